@@ -1,79 +1,28 @@
 //! The machine that turns: cores, lanes, the turn loop, and what holds a server together.
 //!
-//! A [`core::Core`] is everything one thread owns. It talks to the machine through `netio::Kernel` only, so that the same
-//! core runs on io_uring, on epoll and in the simulator; and to other cores through [`peers::Peers`] only.
+//! A [`runtime::core::Core`] is everything one thread owns. It talks to the machine through `netio::Kernel` only, so that the same
+//! core runs on io_uring, on epoll and in the simulator; and to other cores through [`mesh::channels::Peers`] only.
 
-pub mod access;
-pub mod archive;
-pub mod audit;
-pub mod banner;
-mod blocked;
-pub mod board;
-mod client_memory;
-pub mod connection;
-pub mod core;
-pub mod directory;
-mod dispatch;
-pub mod durability;
-pub mod entry_clock;
-pub mod executor;
-pub mod follow;
-mod follower;
-pub mod gateway;
-mod ground;
-mod halt;
-pub mod heat;
-pub mod hold;
-pub mod input;
-mod intake;
-mod joint;
-pub mod journal;
-pub mod journey;
-pub mod keys;
-pub mod lane;
-pub mod latency;
-mod libraries;
-pub mod line;
-mod listeners;
-pub mod load;
-pub mod loan;
-pub mod log;
-pub mod logging;
-pub mod machine;
+pub mod auth;
+pub mod clock;
+mod commands;
+mod compat;
+pub mod config;
+pub mod exec;
+pub mod fault_injection;
 pub mod memory;
-pub mod metrics;
+pub mod mesh;
 pub mod migration;
-pub mod moment;
 pub mod namespaces;
-pub mod notices;
-mod onlookers;
-pub mod options;
-pub mod outlook;
-pub mod parcel;
-mod parking;
-pub mod peers;
-pub mod placement;
-pub mod planted;
-pub mod prefixes;
+pub mod net;
+pub mod persistence;
+pub mod psync;
 pub mod pubsub;
-pub mod remote;
-pub mod replica;
-mod scratch;
-mod script;
-pub mod seal;
-mod serve;
-pub mod settings;
-pub mod slowlog;
-pub mod snapshot;
-mod sockets;
-mod split;
-mod start_clock;
-pub mod succession;
-pub mod survey;
-mod task;
-pub mod tls;
-pub mod tracking;
-mod trail;
-pub mod transaction;
-pub mod turnstile;
-pub mod watch;
+pub mod runtime;
+pub mod scripting;
+pub mod shared_state;
+pub mod telemetry;
+pub mod txn;
+
+#[doc(hidden)]
+pub use compat::*;

@@ -1,7 +1,7 @@
 //! How a server starts on the real machine, and what it leaves undone where it cannot.
 
-use engine::machine::Machine;
-use engine::options::{ServerOptions, Switch};
+use engine::config::args::{ServerOptions, Switch};
+use engine::runtime::server::Machine;
 use netio::{Epoll, Options};
 use std::io::{Read, Write};
 use std::net::TcpListener;

@@ -1,6 +1,6 @@
 //! What the cores answered, taken apart. An answer of another shape than was expected is trouble, never a panic.
 
-use crate::shards::Trouble;
+use crate::pool::Trouble;
 use shards::wire::Value;
 use std::collections::HashMap;
 

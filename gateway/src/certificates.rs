@@ -1,7 +1,7 @@
 //! Certificates: the gateway shows those that the cores show, and asks them for each connection whether there are newer ones.
 
 use crate::answer;
-use crate::shards::{Shards, Trouble};
+use crate::pool::{Shards, Trouble};
 use shards::wire::Value;
 use std::sync::Arc;
 use std::time::Duration;

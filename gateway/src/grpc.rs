@@ -3,9 +3,9 @@
 mod health;
 mod store;
 
+use crate::body_timeout::{Late, pace};
 use crate::caller::{Caller, Proof, Shown};
-use crate::pace::{Late, pace};
-use crate::shards::{PATIENCE, Shards, Trouble};
+use crate::pool::{PATIENCE, Shards, Trouble};
 use crate::traces::parent_of;
 use axum::Router;
 use axum::extract::{ConnectInfo, State};

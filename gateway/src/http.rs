@@ -3,26 +3,26 @@
 
 mod backups;
 mod batch;
-mod bounds;
 mod clients;
 mod config;
 mod counters;
 mod datum;
-mod description;
+mod error;
 mod health;
 mod hotkeys;
 mod input;
 mod keys;
+mod limits;
 mod namespaces;
+mod openapi;
 mod openmetrics;
-mod refusal;
 mod slowlog;
 mod snapshots;
 mod status;
 mod users;
 
 use crate::backups::Backups;
-use crate::shards::Shards;
+use crate::pool::Shards;
 use axum::extract::DefaultBodyLimit;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode};
@@ -30,8 +30,8 @@ use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
-use bounds::{BODY_BYTES_MAX, Keeper};
-use refusal::Refusal;
+use error::Refusal;
+use limits::{BODY_BYTES_MAX, Keeper};
 use std::sync::Arc;
 use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouterExt};
 use utoipa_axum::routes;
@@ -42,21 +42,21 @@ const WORDS_BYTES_MAX: usize = 1024 * 1024;
 /// Everything that is served by HTTP.
 pub(crate) fn router(shards: Shards, backups: Arc<Backups>) -> Router {
     let (router, described) = described_routes().split_for_parts();
-    let description = description::finish(described).to_json().expect("it is made of names and text");
+    let description = openapi::finish(described).to_json().expect("it is made of names and text");
     router
         .route("/openapi.json", get(move || async move { ([(CONTENT_TYPE, "application/json")], description) }))
-        .route("/", get(description::page))
+        .route("/", get(openapi::page))
         .fallback(unknown)
         .method_not_allowed_fallback(not_for)
         .layer(Extension(backups))
         .layer(DefaultBodyLimit::max(WORDS_BYTES_MAX))
-        .layer(from_fn_with_state(Keeper::new(shards.clone()), bounds::keep))
+        .layer(from_fn_with_state(Keeper::new(shards.clone()), limits::keep))
         .with_state(shards)
 }
 
 /// What is in the description, because it is routed by it.
 fn described_routes() -> OpenApiRouter<Shards> {
-    OpenApiRouter::with_openapi(description::opening())
+    OpenApiRouter::with_openapi(openapi::opening())
         .routes(routes!(health::live))
         .routes(routes!(health::ready))
         .routes(routes!(health::metrics))

@@ -10,22 +10,26 @@
 
 mod answer;
 pub mod backups;
+mod body_timeout;
 pub mod caller;
-mod carrier;
 mod certificates;
+mod compat;
+pub mod config;
+mod connection;
 mod grpc;
 mod http;
 mod listener;
-mod pace;
-pub mod plan;
-pub mod shards;
+pub mod pool;
+mod scan;
 mod traces;
-mod walk;
+
+#[doc(hidden)]
+pub use compat::*;
 
 pub use caller::{Caller, Proof};
 pub use certificates::{Certify, Tls};
-pub use plan::{Collector, Listening, Plan};
-pub use shards::{Shards, Trouble};
+pub use config::{Collector, Listening, Plan};
+pub use pool::{Shards, Trouble};
 
 use backups::Backups;
 use certificates::Certificates;

@@ -1,11 +1,11 @@
 //! Traces for a collector of OpenTelemetry: what the cores have traced, once a second, by OTLP over HTTP in JSON.
 //!
-//! Of each request there is a span, and below it one for each part of its time: see `engine::journey`. The names are those of OpenTelemetry's
+//! Of each request there is a span, and below it one for each part of its time: see `engine::telemetry::request_trace`. The names are those of OpenTelemetry's
 //! conventions for databases. What the collector does not take is dropped: nothing waits for it.
 
 use crate::answer::{integer, parts, text};
-use crate::plan::Collector;
-use crate::shards::{Shards, Trouble};
+use crate::config::Collector;
+use crate::pool::{Shards, Trouble};
 use percent_encoding::percent_decode_str;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use serde_json::{Value as Json, json};

@@ -15,19 +15,20 @@
 //! load is one slot per connection and the rests the core hands over.
 
 mod address;
-mod bell;
-mod chance;
 pub mod choice;
 pub mod clock;
+mod compat;
+mod entropy;
 pub mod epoll;
+mod eventfd;
 pub mod facts;
+pub mod fd_passing;
 pub mod file;
 mod files;
-pub mod heritage;
+pub mod inherited_listeners;
 pub mod kernel;
 mod listener;
 pub mod options;
-pub mod passage;
 pub mod placement;
 mod pool;
 pub mod process;
@@ -38,15 +39,18 @@ mod stamp;
 mod stream;
 pub mod uring;
 
+#[doc(hidden)]
+pub use compat::*;
+
 pub use choice::{Backend, Choice, Refused, choose};
 pub use clock::{MonotonicNs, Now, WallMs};
 pub use epoll::Epoll;
 pub use facts::{Facts, Feature};
+pub use fd_passing::Passage;
 pub use file::{Aligned, FileDone, FileFailure, FileId, FileRequest, FileTraits};
 pub use files::disk_space;
 pub use kernel::{BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake};
 pub use options::Options;
-pub use passage::Passage;
 pub use process::Process;
 pub use sim::{Sim, SimDisk, SimNet, SimOptions};
 pub use stream::has_ended;

@@ -9,13 +9,13 @@
 //! - a server that is restarted at once finds its place free: the kernel closes the sockets of a killed
 //!   ring a moment after its process is gone, so a place in use is tried again for half a second, if nobody is served yet.
 //! - a Unix path is bound once per process; the socket file is removed when the last core is done with it.
-//! - what the process before this one left is taken first, see [`crate::heritage`].
+//! - what the process before this one left is taken first, see [`crate::inherited_listeners`].
 //!
 //! Options that accepted sockets inherit on Linux (`TCP_NODELAY`, keep-alive) are set on the listener,
 //! which makes them free per connection.
 
 use crate::address::{Address, bound_address};
-use crate::heritage;
+use crate::inherited_listeners;
 use crate::kernel::{Listen, ListenError};
 use std::collections::BTreeMap;
 use std::io;
@@ -59,7 +59,7 @@ impl Listener {
             Listen::Tcp(addr) => {
                 let mut sockets = lock(&TCP_SOCKETS);
                 sockets.retain(|(_, socket)| socket.strong_count() > 0);
-                let left = heritage::take(at, nonblocking).map_err(|e| error("take over the socket", e))?;
+                let left = inherited_listeners::take(at, nonblocking).map_err(|e| error("take over the socket", e))?;
                 let fd = match left {
                     Some(fd) => fd,
                     None => {
@@ -145,7 +145,8 @@ impl UnixSocket {
         if let Some(socket) = sockets.get(&path).and_then(Weak::upgrade) {
             return Ok(socket);
         }
-        let left = heritage::take(&Listen::Unix { path: path.clone(), mode }, nonblocking).map_err(|e| ("take over the socket", e))?;
+        let left =
+            inherited_listeners::take(&Listen::Unix { path: path.clone(), mode }, nonblocking).map_err(|e| ("take over the socket", e))?;
         let fd = match left {
             Some(fd) => fd,
             None => {
@@ -186,7 +187,7 @@ impl Drop for UnixSocket {
             sockets.remove(&self.path);
         }
         let still_ours = std::fs::symlink_metadata(&self.path).ok().map(|m| (m.dev(), m.ino())) == self.file;
-        if self.file.is_some() && still_ours && !heritage::is_another_s() {
+        if self.file.is_some() && still_ours && !inherited_listeners::is_another_s() {
             // Nobody could act on a failure here, and the next start replaces a stale file anyway.
             let _ = std::fs::remove_file(&self.path);
         }

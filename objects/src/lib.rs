@@ -6,13 +6,13 @@
 //!
 //! Costs one thread per [`Bucket`], which sleeps between requests.
 
-mod environment;
-mod lease;
-mod trouble;
+mod config;
+mod error;
+mod lock;
 mod upload;
 
-pub use lease::Lease;
-pub use trouble::Trouble;
+pub use error::Trouble;
+pub use lock::Lease;
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
@@ -58,7 +58,7 @@ impl Bucket {
     /// # Errors
     /// If the address is none, or the environment contradicts itself.
     pub fn open(address: &str) -> Result<Bucket, Trouble> {
-        environment::open(address)
+        config::open(address)
     }
 
     /// Every whole object, sorted by name. Costs one request for every thousand of them.

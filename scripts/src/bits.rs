@@ -1,7 +1,7 @@
 //! The library `bit`: operations on the lowest 32 bits of numbers, with results from -2³¹ to 2³¹ - 1.
 
 use crate::lua::Lua;
-use crate::machine::Machine;
+use crate::vm::Machine;
 
 pub(crate) fn push_table(lua: Lua, _: &Machine) {
     lua.push_table(0, 16);

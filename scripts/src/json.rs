@@ -4,8 +4,8 @@
 //! same settings on every core and every day.
 
 use crate::lua::{Kind, Lua, upvalue};
-use crate::machine::Machine;
 use crate::number::NumberText;
+use crate::vm::Machine;
 
 /// Tables within tables, as far as a seat's stack carries them, whatever a script allows itself.
 const DEPTH_MAX: i32 = 2_000;

@@ -58,35 +58,35 @@
 //! on; `sandbox` what scripts find there, with `redis` and the libraries beside it; `incoming` and `outgoing` convert replies.
 
 mod bits;
+mod coroutine;
 mod digest;
 mod field;
 mod host;
-mod incoming;
 mod json;
+mod lib_struct;
 mod library;
 mod lua;
-mod machine;
+mod lua_to_resp;
 mod memory;
 mod msgpack;
 mod number;
-mod outgoing;
-mod packed;
 mod random;
 mod redis;
 mod register;
+mod resp_to_lua;
 mod run;
 mod runtime;
 mod sandbox;
 mod script;
-mod seat;
 mod shebang;
+mod vm;
 
+pub use coroutine::PULSE_INSTRUCTIONS;
 pub use digest::{Digest, digest_of};
 pub use host::{Answer, Host, Level, Pulse};
 pub use library::{Function, Library, Restore};
-pub use machine::Settings;
 pub use run::{Run, Step};
 pub use runtime::{Call, Runtime};
 pub use script::Script;
-pub use seat::PULSE_INSTRUCTIONS;
 pub use shebang::Flags;
+pub use vm::Settings;

@@ -3,7 +3,7 @@
 //! A table is an array if its keys are 1 to n, and a map otherwise; whole numbers are integers, others the narrowest float that holds them.
 
 use crate::lua::{Kind, Lua};
-use crate::machine::Machine;
+use crate::vm::Machine;
 
 /// Tables deeper than this are written as nil, so that one that contains itself has an end.
 const NESTING_MAX: usize = 16;

@@ -2,14 +2,14 @@
 //!
 //! Its functions hold the machine's address as their first upvalue and the names of [`Field`] behind it.
 
+use crate::coroutine::Seat;
 use crate::digest::digest_of;
 use crate::field::{self, Field};
 use crate::host::Level;
-use crate::incoming;
 use crate::lua::{Kind, Lua};
-use crate::machine::{Machine, Settings};
 use crate::register::register_function;
-use crate::seat::Seat;
+use crate::resp_to_lua;
+use crate::vm::{Machine, Settings};
 
 /// Names and numbers of `redis.log`'s levels.
 const LEVELS: [(&str, Level); 4] =
@@ -76,7 +76,7 @@ fn answer(lua: Lua, yes: bool) -> i32 {
 
 /// Raises `{err = "ERR …"}`.
 pub(crate) fn complain(lua: Lua, text: &str) -> ! {
-    incoming::push_complaint(lua, text);
+    resp_to_lua::push_complaint(lua, text);
     lua.raise()
 }
 
@@ -89,14 +89,14 @@ fn command(lua: Lua, raises: bool) -> i32 {
     let words = match words(lua, seat) {
         Ok(words) => words,
         Err(complaint) => {
-            incoming::push_complaint(lua, complaint);
+            resp_to_lua::push_complaint(lua, complaint);
             return if raises { lua.raise() } else { 1 };
         }
     };
     let reply = seat.call(lua, words);
     // The words are not needed any more, and their places are.
     lua.set_top(0);
-    incoming::push_reply(lua, reply);
+    resp_to_lua::push_reply(lua, reply);
     if raises && reply[0] == b'-' {
         lua.raise();
     }
@@ -176,18 +176,18 @@ fn sha1hex(lua: Lua) -> i32 {
 /// `redis.error_reply(text)`: `{err = text}`, with `ERR` in front of a single word.
 fn error_reply(lua: Lua) -> i32 {
     if lua.top() != 1 || lua.kind(1) != Kind::String {
-        incoming::push_complaint(lua, "wrong number or type of arguments");
+        resp_to_lua::push_complaint(lua, "wrong number or type of arguments");
         return 1;
     }
     let text = lua.bytes(1).unwrap_or_default();
-    incoming::push_error(lua, text.strip_prefix(b"-").unwrap_or(text));
+    resp_to_lua::push_error(lua, text.strip_prefix(b"-").unwrap_or(text));
     1
 }
 
 /// `redis.status_reply(text)`: `{ok = text}`
 fn status_reply(lua: Lua) -> i32 {
     if lua.top() != 1 || lua.kind(1) != Kind::String {
-        incoming::push_complaint(lua, "wrong number or type of arguments");
+        resp_to_lua::push_complaint(lua, "wrong number or type of arguments");
         return 1;
     }
     lua.push_table(0, 1);

@@ -1,11 +1,11 @@
 //! `redis.register_function`, the one thing that a library can do while it is loaded.
 
+use crate::coroutine::Seat;
 use crate::library::{Registered, check_name};
 use crate::lua::{Kind, Lua};
-use crate::machine::Machine;
 use crate::redis::complain;
-use crate::seat::Seat;
 use crate::shebang::Flags;
+use crate::vm::Machine;
 
 const NAMED_ONLY: &str =
     "calling redis.register_function with a single argument is only applicable to Lua table (representing named arguments).";

@@ -6,11 +6,11 @@
 use std::fmt;
 use std::rc::Rc;
 
+use crate::coroutine::{Pause, Seat, SeatOwner, Task};
 use crate::host::Host;
 use crate::library::{Function, Registered};
-use crate::machine::Machine;
 use crate::script::Script;
-use crate::seat::{Pause, Seat, SeatOwner, Task};
+use crate::vm::Machine;
 
 /// How far a script has come.
 #[derive(Debug)]

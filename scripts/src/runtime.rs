@@ -4,15 +4,15 @@ use std::rc::Rc;
 
 use foldhash::fast::FixedState;
 
+use crate::coroutine::{self, Task, TaskKind};
 use crate::digest::{Digest, digest_of};
 use crate::host::Host;
 use crate::library::{self, Function, Libraries, Library, Registered, Restore};
-use crate::machine::{Machine, Settings};
-use crate::outgoing;
+use crate::lua_to_resp;
 use crate::run::{self, Hold, Step};
 use crate::script::{Script, Scripts};
-use crate::seat::{self, Task, TaskKind};
 use crate::shebang;
+use crate::vm::{Machine, Settings};
 
 /// What a script is called with.
 #[derive(Clone, Copy, Debug)]
@@ -82,7 +82,7 @@ impl Runtime {
             Ok(function) => function,
             Err(error) => {
                 reply.push(b'-');
-                outgoing::write_text(reply, error.as_bytes());
+                lua_to_resp::write_text(reply, error.as_bytes());
                 reply.extend_from_slice(b"\r\n");
                 return Step::Done;
             }
@@ -95,8 +95,8 @@ impl Runtime {
         let task = Task {
             function,
             name: &raw const body.digest[..],
-            keys: seat::lend(call.keys),
-            args: seat::lend(call.args),
+            keys: coroutine::lend(call.keys),
+            args: coroutine::lend(call.args),
             kind: TaskKind::Script,
             client_resp3: call.resp3,
         };
@@ -118,8 +118,8 @@ impl Runtime {
         let task = Task {
             function: number,
             name: &raw const *function.0.name,
-            keys: seat::lend(call.keys),
-            args: seat::lend(call.args),
+            keys: coroutine::lend(call.keys),
+            args: coroutine::lend(call.args),
             kind: TaskKind::Function,
             client_resp3: call.resp3,
         };

@@ -6,11 +6,11 @@
 //!
 //! Also replaced is what could hold a core, or more than its share of memory, within a single call.
 
+use crate::coroutine::{self, Seat};
 use crate::host::Host;
 use crate::lua::{EVERY_RESULT, GLOBALS, Kind, Library, Lua, Outcome, REGISTRY, upvalue};
-use crate::machine::{Machine, Settings};
-use crate::seat::{self, Seat};
-use crate::{bits, json, msgpack, packed, redis};
+use crate::vm::{Machine, Settings};
+use crate::{bits, json, lib_struct, msgpack, redis};
 
 /// At 1 in a metatable: its table stands for a shared one, which is at 2.
 static FENCE: u8 = 0;
@@ -34,7 +34,7 @@ type PushTable = fn(Lua, &Machine);
 
 /// Libraries of ours, by the names that Redis gives them.
 const LIBRARIES: [(&str, PushTable); 4] =
-    [("bit", bits::push_table), ("cjson", json::push_table), ("cmsgpack", msgpack::push_table), ("struct", packed::push_table)];
+    [("bit", bits::push_table), ("cjson", json::push_table), ("cmsgpack", msgpack::push_table), ("struct", lib_struct::push_table)];
 
 const MODIFIED: &[u8] = b"Attempt to modify a readonly table";
 
@@ -420,7 +420,7 @@ fn is_killed(lua: Lua) -> bool {
 
 fn raise_if_killed(lua: Lua) {
     if is_killed(lua) {
-        seat::raise_killed(lua);
+        coroutine::raise_killed(lua);
     }
 }
 

@@ -1,11 +1,11 @@
 //! What is said about keys: the events of keyspace notifications, in the words that Redis uses.
 //!
-//! A command tells nothing itself. What it touched (see [`crate::touched`]) and what it was asked say it all, so that there is one place
+//! A command tells nothing itself. What it touched (see [`crate::modified_keys`]) and what it was asked say it all, so that there is one place
 //! where events are named, and a command pays for them only when somebody wants to know.
 
 use crate::command::{Command, keys_of};
 use crate::key::Db;
-use crate::touched::{Fate, Touch};
+use crate::modified_keys::{Fate, Touch};
 use crate::wire::Args;
 use std::fmt;
 

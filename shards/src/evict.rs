@@ -8,16 +8,16 @@
 //! What is freed at once counts at once, but the slot of a key with a deadline may stay until the wheel forgets it. It
 //! counts as used until then; eviction pays for sweeps as it goes, so that such slots stay a small part.
 
-use crate::chance::Chance;
 use crate::collection::LargeId;
-use crate::heap::{Handle, RECORD_BYTES_MIN};
 use crate::key::{Db, PartitionId};
 use crate::keyspace::Keyspace;
-use crate::record::Record;
+use crate::modified_keys::Fate;
+use crate::rng::Chance;
 use crate::scan::DRAWS_MAX;
 use crate::shard::Shard;
-use crate::table::Entry;
-use crate::touched::Fate;
+use crate::storage::heap::{Handle, RECORD_BYTES_MIN};
+use crate::storage::record::Record;
+use crate::storage::table::Entry;
 
 /// Who may be removed to make room, and in which order. Redis' eight policies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -482,7 +482,7 @@ impl Shard {
             let mut left = 2;
             self.wheel.sample(chance, SAMPLE_CHUNKS, &mut |id| {
                 let handle = crate::expire::handle_of(id);
-                if !crate::record::is_dead(heap.bytes(handle)) && Record::trusted(heap.bytes(handle)).deadline().is_some() {
+                if !crate::storage::record::is_dead(heap.bytes(handle)) && Record::trusted(heap.bytes(handle)).deadline().is_some() {
                     seen.push(handle);
                     left -= 1;
                 }

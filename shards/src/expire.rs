@@ -8,11 +8,11 @@
 //! A hash whose fields have deadlines is armed like a key with one: for the first moment at which anything of it ends.
 
 use crate::evict::Victims;
-use crate::heap::Handle;
 use crate::key::{Db, Key, PartitionId};
-use crate::record::{self, Deadline, Record};
 use crate::shard::Shard;
-use crate::table::Place;
+use crate::storage::heap::Handle;
+use crate::storage::record::{self, Deadline, Record};
+use crate::storage::table::Place;
 use crate::wheel::{BATCH, Batch};
 
 /// Dead slots, and their bytes, that are not worth a sweep.

@@ -2,10 +2,10 @@
 //!
 //! A database nobody has used costs a few words; tables come with the first key.
 
-use crate::heap::{Handle, Heap};
 use crate::key::{PARTITION_COUNT, PartitionId};
-use crate::record::{Deadline, Record};
-use crate::table::{Entry, Place, Table};
+use crate::storage::heap::{Handle, Heap};
+use crate::storage::record::{Deadline, Record};
+use crate::storage::table::{Entry, Place, Table};
 
 /// Tables of one database, before their directories.
 const TABLES_BYTES: usize = PARTITION_COUNT as usize * (size_of::<Table>() + size_of::<u32>());

@@ -4,47 +4,48 @@
 //! never reads a clock and never draws an unseeded random number, so that replay, followers, the simulator and the
 //! live server all run the same function.
 
-mod arena;
-mod bounds;
-mod chance;
+pub mod acl;
 mod collection;
 pub mod command;
+mod compat;
 pub mod events;
 pub mod evict;
 mod expire;
 pub mod glob;
-mod heap;
 pub mod hyperloglog;
 pub mod key;
 mod keyspace;
 mod libraries;
-pub mod log;
 pub mod long_double;
+pub mod modified_keys;
 pub mod number;
+pub mod propagation;
+mod quota;
 pub mod rdb;
-mod record;
 mod replay;
-pub mod retold;
-pub mod rights;
+mod rng;
 mod scan;
 pub mod shard;
 pub mod slot;
 pub mod snapshot;
-mod table;
-pub mod touched;
+mod storage;
+pub mod wal;
 pub mod wheel;
 pub mod wire;
 
-pub use arena::Ground;
-pub use bounds::{Bound, Full};
+#[doc(hidden)]
+pub use compat::*;
+
 pub use collection::PackLimits;
-pub use collection::ahead::SoughtIn;
+pub use collection::prefetch::SoughtIn;
 pub use collection::stream::id::{EntryId, IdText};
 pub use collection::stream::row::NodeLimits;
 pub use evict::{Eviction, Lfu};
 pub use expire::ExpiredField;
 pub use key::{Db, Key, KeySeed, PartitionId};
 pub use libraries::{LIBRARIES, LIBRARIES_AT, Libraries, LibraryStep};
+pub use quota::{Bound, Full};
 pub use shard::{Deadline, Found, Inspected, Kind, Shard, ShardConfig, Usage};
 pub use slot::Slot;
-pub use table::TableStats;
+pub use storage::arena::Ground;
+pub use storage::table::TableStats;

@@ -4,9 +4,9 @@
 //! partition is: in its owner's shard and log, in its section of a snapshot.
 
 use crate::key::{Db, PartitionId};
-use crate::log::{Body, Entry, LogError};
 use crate::replay::refused;
 use crate::shard::Shard;
+use crate::wal::{Body, Entry, LogError};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

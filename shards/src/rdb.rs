@@ -21,10 +21,10 @@ mod writer;
 mod ziplist;
 mod zipmap;
 
+use crate::collection::field_ttl;
 use crate::collection::pack::Pack;
-use crate::collection::timed;
 use crate::number::{self, Digits};
-use crate::record::{Kind, Tag};
+use crate::storage::record::{Kind, Tag};
 use std::borrow::Cow;
 
 pub use collection::Collection;
@@ -153,7 +153,7 @@ fn encode_value(tag: Tag, value: &[u8], text: fn(&[u8], &mut Vec<u8>), out: &mut
     }
     let pack = Pack::trusted(value);
     // Deadlines are counted from the first one, so that they are short; zero is none.
-    let first = if tag.is_timed() { timed::ends_of(&pack).first.map_or(0, |first| first.0) } else { 0 };
+    let first = if tag.is_timed() { field_ttl::ends_of(&pack).first.map_or(0, |first| first.0) } else { 0 };
     if tag.is_timed() {
         out.extend_from_slice(&first.to_le_bytes());
     }
@@ -164,7 +164,7 @@ fn encode_value(tag: Tag, value: &[u8], text: fn(&[u8], &mut Vec<u8>), out: &mut
 /// Appends the elements of a collection, whose number stands before the first. Deadlines of fields are counted from `first`.
 fn encode_elements(tag: Tag, pack: &Pack<'_>, first: u64, text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
     match tag.kind() {
-        Kind::Hash if tag.is_timed() => timed::fields(pack).for_each(|field| {
+        Kind::Hash if tag.is_timed() => field_ttl::fields(pack).for_each(|field| {
             encode_length(field.deadline.map_or(0, |deadline| (deadline.0 - first + 1) as usize), out);
             text(field.name, out);
             text(field.value, out);

@@ -9,10 +9,10 @@ use crate::command::{COMMANDS_BY_NUMBER, Call, Command, Handler, Resolved, keys_
 use crate::key::{Db, Key, PARTITION_COUNT, PartitionId};
 use crate::keyspace::Keyspace;
 use crate::libraries::LIBRARIES;
-use crate::log::{Body, Entry, LogError, PARTITION_ALL, Words};
-use crate::record::Record;
 use crate::shard::Shard;
 use crate::slot::Slot;
+use crate::storage::record::Record;
+use crate::wal::{Body, Entry, LogError, PARTITION_ALL, Words};
 use crate::wire::{Args, Proto, Reply, Span};
 
 /// Memory that replaying uses again and again.

@@ -6,10 +6,10 @@
 use crate::collection::stream::Moments;
 use crate::collection::{Large, View};
 use crate::key::{Db, Key, PARTITION_COUNT, PartitionId};
-use crate::record::{Deadline, Kind};
 use crate::shard::{Cursor, Found, Shard};
 use crate::slot::Slot;
-use crate::table::TableStats;
+use crate::storage::record::{Deadline, Kind};
+use crate::storage::table::TableStats;
 use std::hash::Hasher;
 
 /// Records that [`Shard::random_key`] looks at before it takes the shard for empty. Those past their deadline are

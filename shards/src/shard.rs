@@ -5,28 +5,28 @@
 //!
 //! Records go to other places in `carry`. Time and removal are in `expire`, walks over many records in `scan`, the memory limit in `evict`.
 
-use crate::arena::Ground;
-use crate::bounds::Bounds;
-use crate::chance::Chance;
 use crate::collection::{LargeId, Larges, PackLimits};
 use crate::evict::{self, Eviction, Lfu, Pool, Victims};
-use crate::heap::{Handle, Heap, RECORD_BYTES_MAX};
 use crate::key::{Db, Key, KeySeed, PartitionId};
 use crate::keyspace::{ENTRY_BYTES, Keyspace};
 use crate::libraries::Libraries;
-use crate::record::{self, FIELD_ENDS_BYTES, FieldEnds, Record, Shape, Tag, earlier};
+use crate::modified_keys::{Fate, Touched};
+use crate::propagation::Retold;
+use crate::quota::Bounds;
 use crate::replay::Replaying;
-use crate::retold::Retold;
+use crate::rng::Chance;
 use crate::slot::Slot;
 use crate::snapshot::{NOT_WALKING, Walk};
-use crate::table::Place;
-use crate::touched::{Fate, Touched};
+use crate::storage::arena::Ground;
+use crate::storage::heap::{Handle, Heap, RECORD_BYTES_MAX};
+use crate::storage::record::{self, FIELD_ENDS_BYTES, FieldEnds, Record, Shape, Tag, earlier};
+use crate::storage::table::Place;
 use crate::wheel::Wheel;
 
-pub use crate::record::{Deadline, Kind, MalformedRecord};
+pub use crate::storage::record::{Deadline, Kind, MalformedRecord};
 
-mod carry;
-mod proof;
+mod invariants;
+mod transfer;
 
 /// What to do with a key's deadline when its value is replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! What is wrong with a server, as far as its `INFO` tells: a function from what was measured to what to do.
 
-use crate::figure::{bytes, percent};
+use crate::format::{bytes, percent};
 use crate::info::Info;
 use serde::Serialize;
 

@@ -8,7 +8,7 @@
 
 pub mod cli;
 pub mod doctor;
-mod figure;
+mod format;
 mod health;
 mod histogram;
 mod host;

@@ -1,6 +1,6 @@
 //! `corewheel status`: one screen of how a server is, and an exit code that says whether it is well.
 
-use crate::figure::{bytes, count, micros, percent, span, strip};
+use crate::format::{bytes, count, micros, percent, span, strip};
 use crate::health::{Problem, problems};
 use crate::histogram::Histogram;
 use crate::info::Info;

@@ -13,11 +13,11 @@ mod workload;
 
 pub use shards::wire::Value;
 
-use engine::board::Board;
-use engine::core::Core;
-use engine::peers::Peers;
-use engine::placement::Placement;
-use engine::settings::{LOG_SEGMENT_BYTES_MIN, Settings};
+use engine::config::settings::{LOG_SEGMENT_BYTES_MIN, Settings};
+use engine::mesh::channels::Peers;
+use engine::mesh::slot_map::Placement;
+use engine::runtime::core::Core;
+use engine::shared_state::Board;
 use netio::sim::{Chance, ClientId, ClientView, Sim, SimNet, SimOptions};
 use netio::{Kernel, Listen, Options};
 use shards::wire::{put_request, split_words};

@@ -8,7 +8,7 @@
 mod effect;
 
 use effect::{effect, timed_ms};
-use engine::durability::{Ladder, Level};
+use engine::persistence::wal::policy::{Ladder, Level};
 use shards::Db;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;

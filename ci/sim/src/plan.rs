@@ -1,7 +1,7 @@
 //! What a seed decides about a world that crashes: the machine, the promise, the lives and their ends.
 
 use crate::model::DBS_EACH;
-use engine::durability::{Ladder, Level};
+use engine::persistence::wal::policy::{Ladder, Level};
 use netio::sim::{Chance, DiskOptions};
 use shards::Db;
 use std::fmt;

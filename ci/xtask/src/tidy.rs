@@ -61,7 +61,7 @@ impl fmt::Display for Finding {
 pub(crate) fn findings(files: &[File]) -> Vec<Finding> {
     let mut found = Vec::new();
     for file in files {
-        edges::check(file, files, &mut found);
+        edges::check(file, &mut found);
         purity::check(file, &mut found);
         shape::check(file, &mut found);
     }
@@ -69,7 +69,7 @@ pub(crate) fn findings(files: &[File]) -> Vec<Finding> {
 }
 
 /// Folders that hold no sources of ours: what tools build, install and remember.
-const FOLDERS_SKIPPED: [&str; 6] = [".git", "target", "node_modules", ".venv", "__pycache__", "shared"];
+const FOLDERS_SKIPPED: [&str; 5] = [".git", "target", "node_modules", ".venv", "__pycache__"];
 
 /// Reads every text file under `root`, in the order of their paths.
 pub(crate) fn read_files(root: &Path) -> Result<Vec<File>, String> {

@@ -5,30 +5,30 @@
 //! it was; one that was changed is sent once more, and held until it has arrived: who wants it waits, or somebody who goes on changing it
 //! could keep it here for ever. So no write is lost, and a key is on both servers for a moment, never on none.
 
-mod courier;
-mod idle;
+mod pool;
+mod sender;
 
-use crate::connection::Stalls;
-use crate::core::Core;
-use crate::hold::{DbKey, Extent, JointId, Request};
-use crate::intake::held_key;
-use crate::parcel::Ticket;
-use crate::placement::CoreId;
-use crate::serve::watched_of;
-use crate::survey::{Finding, Question};
-use crate::watch::Watched;
-use courier::{Outcome, send};
+use crate::commands::watched_of;
+use crate::exec::pipeline::held_key;
+use crate::mesh::message::Ticket;
+use crate::mesh::scatter_gather::{Finding, Question};
+use crate::mesh::slot_map::CoreId;
+use crate::net::connection::Stalls;
+use crate::runtime::core::Core;
+use crate::txn::locks::{DbKey, Extent, JointId, Request};
+use crate::txn::watch::Watched;
 use netio::{ConnId, Kernel};
+use sender::{Outcome, send};
 use shards::command::find;
-use shards::log::Lsn;
 use shards::number::Digits;
+use shards::wal::Lsn;
 use shards::wire::{Proto, Reply, put_request};
 use shards::{Db, Slot};
 use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
 
-pub(crate) use courier::Target;
-pub use idle::Idle;
+pub use pool::Idle;
+pub(crate) use sender::Target;
 
 /// Clients of one core whose keys may be on their way at a time: each has a thread.
 const UNDER_WAY_MAX: usize = 16;

@@ -3,8 +3,8 @@
 //! A namespace's rate is asked for once for all that a connection sends at a time, so a request costs nothing for it. Whoever waits is not read
 //! from once its input has piled up, as behind a full lane.
 
-use crate::connection::{Connection, Modes, Stalls};
-use crate::core::Core;
+use crate::net::connection::{Connection, Modes, Stalls};
+use crate::runtime::core::Core;
 use netio::{ConnId, Kernel};
 use shards::Db;
 

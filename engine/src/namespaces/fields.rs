@@ -1,8 +1,8 @@
 //! What can be said of a namespace, each thing declared once: its name, what it is for, how it is written and read.
 
 use super::{NAME_BYTES_MAX, Namespace, Retention};
-use crate::durability::Level;
-use crate::settings::{ENDLESS, Kind, U32_MAX, put};
+use crate::config::settings::{ENDLESS, Kind, U32_MAX, put};
+use crate::persistence::wal::policy::Level;
 use shards::evict::Eviction;
 use std::fmt::Write;
 

@@ -6,13 +6,15 @@
 
 mod clients;
 mod fields;
-pub mod kept;
-pub(crate) mod lifetimes;
+pub mod file;
 pub mod quota;
 pub(crate) mod rules;
 pub mod sweep;
+pub(crate) mod ttl;
 
-use crate::durability::Level;
+#[doc(hidden)]
+pub use crate::compat::in_namespaces::*;
+use crate::persistence::wal::policy::Level;
 pub use fields::{FIELDS, Field};
 use shards::{Db, Eviction};
 use std::fmt;

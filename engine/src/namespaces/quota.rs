@@ -6,7 +6,7 @@
 //! second after another core has begun.
 
 use super::Namespace;
-use crate::placement::CoreId;
+use crate::mesh::slot_map::CoreId;
 use netio::{ConnId, MonotonicNs};
 use shards::{Bound, Db, Full, Shard};
 use std::collections::{HashMap, VecDeque};

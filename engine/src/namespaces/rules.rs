@@ -1,10 +1,10 @@
 //! What namespaces ask of a write: before it runs whether it may, and afterwards how long its keys live.
 
 use super::Namespace;
-use super::lifetimes::Before;
-use crate::executor::{Executor, Job};
-use crate::hold::{DbKey, Request};
-use crate::journal::{other_db, written};
+use super::ttl::Before;
+use crate::exec::executor::{Executor, Job};
+use crate::persistence::wal::buffer::{other_db, written};
+use crate::txn::locks::{DbKey, Request};
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, find, keys_of};
 use shards::wire::{Args, Proto, Span};
 use shards::{Db, Deadline, Full, number};

@@ -1,12 +1,12 @@
 //! Walks through a namespace's keys, a few at a time, for rules that hold for keys which are there already: [`Core::erase_some`] removes those that
 //! begin in a certain way, [`Core::retain_some`] gives others the deadlines that its retention wants.
 
-use super::lifetimes::Before;
-use crate::core::Core;
-use crate::placement::CoreId;
+use super::ttl::Before;
+use crate::mesh::slot_map::CoreId;
+use crate::runtime::core::Core;
 use netio::Kernel;
-use shards::log::Lsn;
 use shards::shard::Cursor;
+use shards::wal::Lsn;
 use shards::{Db, Kind};
 
 /// Keys that are looked at in one go. At about 100 ns each this is a twentieth of a millisecond.

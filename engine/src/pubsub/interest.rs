@@ -4,7 +4,7 @@
 //! is not set means nobody. A core changes its own bits only, and only when somebody is the first or the last to listen; between that
 //! the words stay in every core's cache, and reading them costs a publisher one look.
 
-use crate::placement::CoreId;
+use crate::mesh::slot_map::CoreId;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Buckets that channels are spread over.

@@ -3,7 +3,7 @@
 //! A client listens on the core where it is connected. What is published on any core is told to the listeners there at once, and
 //! travels over the lanes to the other cores where somebody may listen, as one allocation for all of them. Lanes keep their order, so
 //! every listener hears a publisher's messages once and in the order in which they were published; and a publisher is not heard before
-//! what it asked for earlier has happened (see [`Stalls::ORDER`](crate::connection::Stalls::ORDER)).
+//! what it asked for earlier has happened (see [`Stalls::ORDER`](crate::net::connection::Stalls::ORDER)).
 //!
 //! A message is written down once for each dialect and core, and then belongs to all who hear it. Nobody waits for a listener: one that
 //! does not read is closed at the limit of its class. Listeners are sent what they heard a few at a time, so that a message to thousands
@@ -11,24 +11,26 @@
 //!
 //! Nothing here is a rule of a command: those are in `serve::pubsub`.
 
-mod audience;
-mod ear;
 mod interest;
+pub mod keyspace_events;
+mod subscriber;
+mod subscriptions;
+pub mod tracking;
 
-pub(crate) use audience::{Audience, Name, Space};
-pub use ear::Ear;
-pub(crate) use ear::Message;
 pub use interest::Interest;
+pub use subscriber::Ear;
+pub(crate) use subscriber::Message;
+pub(crate) use subscriptions::{Audience, Name, Space};
 
-use crate::connection::{Connection, Modes};
-use crate::core::Core;
-use crate::parcel::{Item, Ticket};
-use crate::parking::Parked;
-use crate::peers::Way;
-use crate::placement::CoreId;
-use crate::settings::ClientClass;
+use crate::config::settings::ClientClass;
+use crate::mesh::channels::Way;
+use crate::mesh::message::{Item, Ticket};
+use crate::mesh::slot_map::CoreId;
+use crate::net::connection::{Connection, Modes};
+use crate::persistence::wal::commit_wait::Parked;
+use crate::runtime::core::Core;
 use netio::{ConnId, Kernel, Sent};
-use shards::log::Lsn;
+use shards::wal::Lsn;
 use shards::wire::{Proto, Reply};
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -150,7 +152,7 @@ impl<K: Kernel> Core<K> {
     /// This is the one way to publish, whoever does it: a client, a transaction, a script, or the server about its keys.
     pub(crate) fn publish(&mut self, publication: Publication, ticket: Option<Ticket>) -> u64 {
         let key = self.executor.shard.key(publication.channel());
-        let bucket = audience::bucket_of(publication.space(), &key);
+        let bucket = subscriptions::bucket_of(publication.space(), &key);
         let heard = self.tell_listeners(&publication);
         let Core { shared, peers, pubsub, id, .. } = self;
         let (bytes, patterned) = (publication.bytes.len(), !publication.is_shard);
@@ -200,7 +202,7 @@ impl<K: Kernel> Core<K> {
     /// Whether other cores may have to be asked how many have heard a message to this channel.
     pub(crate) fn is_heard_elsewhere(&self, is_shard: bool, channel: &[u8]) -> bool {
         let space = if is_shard { Space::Shard } else { Space::Channel };
-        let bucket = audience::bucket_of(space, &self.executor.shard.key(channel));
+        let bucket = subscriptions::bucket_of(space, &self.executor.shard.key(channel));
         self.shared.interest.cores(self.id, bucket, !is_shard).next().is_some()
     }
 

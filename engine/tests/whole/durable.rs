@@ -1,6 +1,6 @@
 //! The log and its ladder on a simulated disk: who is told what when, and what is there after the power was gone.
 
-use engine::core::Halt;
+use engine::runtime::core::Halt;
 use netio::SimDisk;
 use netio::sim::DiskOptions;
 use simulation::{Client, Recipe, World};

@@ -1,7 +1,7 @@
 //! Replicas of another kind, and keys that change their kind: nobody is told to do to a string what was done to a hash.
 
 use crate::replicas::{Hashes, Replica, assert_same};
-use engine::placement::Placement;
+use engine::mesh::slot_map::Placement;
 use netio::sim::Chance;
 use shards::{PartitionId, Slot};
 use simulation::{Client, Recipe, World};

@@ -1,12 +1,12 @@
 //! Recovery from logs written by hand: what counts, what does not, and what makes a start impossible.
 
-use engine::directory::Directory;
-use engine::load::{Damage, Loss, Refusal};
-use engine::placement::Placement;
+use engine::mesh::slot_map::Placement;
+use engine::persistence::data_dir::Directory;
+use engine::persistence::recovery::{Damage, Loss, Refusal};
 use netio::sim::DiskOptions;
 use netio::{Aligned, Event, FileDone, FileFailure, FileRequest, Kernel, Options, Sim, Wait};
 use shards::key::PartitionId;
-use shards::log::{
+use shards::wal::{
     Body, Cores, Entry, FRAME_HEADER_BYTES, FrameFlags, FrameSpec, Generation, Lsn, NodeId, Part, PartMode, SEGMENT_HEADER_BYTES,
     SegmentHeader, SegmentKind, StreamId, Words, encode, frame_header,
 };
@@ -88,11 +88,11 @@ impl Disk {
     /// Writes the openings of generations 1 to `newest`, none of which decided anything.
     fn open_generations(&mut self, newest: u64) {
         for generation in 1..=newest {
-            let opening = shards::log::Opening {
+            let opening = shards::wal::Opening {
                 node: NODE,
                 generation: Generation(generation),
                 core_count: 1,
-                plan: shards::log::Plan::default(),
+                plan: shards::wal::Plan::default(),
                 clock_ms: 0,
                 created_ms: 0,
             };
@@ -172,7 +172,7 @@ impl Log {
     fn new(generation: u64, core: u16, core_count: u16) -> Log {
         let placement = Placement::new(core_count);
         let header =
-            header(SegmentKind::Log, stream(generation, core), core_count, placement.partitions_of(engine::placement::CoreId(core)));
+            header(SegmentKind::Log, stream(generation, core), core_count, placement.partitions_of(engine::mesh::slot_map::CoreId(core)));
         Log { bytes: header.to_bytes().to_vec(), header, next: 1, synced: 0 }
     }
 
@@ -234,7 +234,7 @@ fn encode_words(command: &str, clock_ms: u64, part: Option<Part<'_>>, payload: &
         bytes.extend_from_slice(word);
     }
     let everywhere = words.len() < 2;
-    let partition = if everywhere { shards::log::PARTITION_ALL } else { PartitionId::of(Slot::of(&words[1])).0 };
+    let partition = if everywhere { shards::wal::PARTITION_ALL } else { PartitionId::of(Slot::of(&words[1])).0 };
     let mut buffer = Vec::new();
     let body = Body::Command(Words::write(Args::new(&bytes, &spans), &mut buffer));
     encode(&Entry { partition, db: Db(0), clock_ms, in_group: false, part, body }, clock_ms, payload);
@@ -405,11 +405,11 @@ fn of_two_ends_that_were_decided_the_earlier_counts() {
     log.frame(&["SET a 1"]).frame(&["SET a 2"]);
     disk.put(&log);
     for (generation, end) in [(2, 3), (3, 2)] {
-        let opening = shards::log::Opening {
+        let opening = shards::wal::Opening {
             node: NODE,
             generation: Generation(generation),
             core_count: 1,
-            plan: shards::log::Plan { ends: vec![(stream(1, 0), Lsn(end))], dropped: vec![] },
+            plan: shards::wal::Plan { ends: vec![(stream(1, 0), Lsn(end))], dropped: vec![] },
             clock_ms: 0,
             created_ms: 0,
         };

@@ -1,10 +1,10 @@
 //! What lies on the disk when the log is compressed and encrypted, who can read it again, and where keys never show.
 
-use engine::keys::Keys;
-use engine::load::Refusal;
-use engine::seal::Compression;
+use engine::persistence::codec::Compression;
+use engine::persistence::keyring::Keys;
+use engine::persistence::recovery::Refusal;
 use netio::sim::DiskOptions;
-use shards::log::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader};
+use shards::wal::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader};
 use simulation::{Client, Recipe, World};
 use std::collections::HashMap;
 use std::path::PathBuf;

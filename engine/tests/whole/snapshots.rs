@@ -1,9 +1,9 @@
 //! Snapshots on a simulated disk: what they show, what they make superfluous, and what happens when one cannot be made or read.
 
-use engine::load::Refusal;
+use engine::persistence::recovery::Refusal;
 use netio::SimDisk;
 use netio::sim::Chance;
-use shards::log::{segment_of, snapshot_id};
+use shards::wal::{segment_of, snapshot_id};
 use simulation::{Client, Recipe, World};
 use std::path::PathBuf;
 use std::time::Duration;

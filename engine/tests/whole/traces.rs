@@ -1,7 +1,7 @@
 //! What is traced of requests, through lanes and the log: each once, as a part of its caller's trace, with its own error and nobody else's.
 
 use crate::durable::SLOW;
-use engine::gateway::Door;
+use engine::net::gateway_socket::Door;
 use simulation::{Client, Recipe, Value, World};
 use std::collections::BTreeMap;
 

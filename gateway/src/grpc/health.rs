@@ -1,7 +1,7 @@
 //! `grpc.health.v1.Health`: the truth of `GET /readyz` for those who ask by gRPC.
 
 use super::store::wire::kv_store_server::SERVICE_NAME;
-use crate::shards::Shards;
+use crate::pool::Shards;
 use shards::wire::Value;
 use std::time::Duration;
 use tokio::sync::mpsc;

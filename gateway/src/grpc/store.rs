@@ -3,8 +3,8 @@
 use super::caller_of;
 use crate::answer;
 use crate::caller::Caller;
-use crate::shards::Shards;
-use crate::walk::{Walk, start_of};
+use crate::pool::Shards;
+use crate::scan::{Walk, start_of};
 use shards::wire::Value;
 use tonic::{Request, Response, Status};
 use wire::kv_store_server::KvStore;

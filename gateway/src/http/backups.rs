@@ -1,10 +1,10 @@
 //! `/v1/backups`: what is in the store that the operator has named, and the way to put more into it. For those who may make snapshots.
 
+use super::error::Refusal;
 use super::input::Name;
-use super::refusal::Refusal;
 use crate::backups::{Backup, Backups, Trouble};
 use crate::caller::Caller;
-use crate::shards::Shards;
+use crate::pool::Shards;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};

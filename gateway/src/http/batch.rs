@@ -2,12 +2,12 @@
 
 use super::counters::one;
 use super::datum::Datum;
+use super::error::{Problem, Refusal};
 use super::input::{Scope, Sent};
 use super::keys::seconds;
-use super::refusal::{Problem, Refusal};
 use crate::answer;
 use crate::caller::Caller;
-use crate::shards::{Shards, Trouble};
+use crate::pool::{Shards, Trouble};
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};

@@ -1,10 +1,10 @@
 //! `/v1/clients`: who is connected, and the way to end that.
 
+use super::error::Refusal;
 use super::input::{Asked, Name};
-use super::refusal::Refusal;
 use crate::answer::{self, Fields};
 use crate::caller::Caller;
-use crate::shards::Shards;
+use crate::pool::Shards;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;

@@ -1,10 +1,10 @@
 //! `/v1/config`: settings, read and changed while the server runs. Those that are secrets are never told.
 
+use super::error::Refusal;
 use super::input::{Asked, Sent};
-use super::refusal::Refusal;
 use crate::answer;
 use crate::caller::Caller;
-use crate::shards::Shards;
+use crate::pool::Shards;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;

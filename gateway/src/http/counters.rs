@@ -1,10 +1,10 @@
 //! `/v1/counters`: numbers that many may add to at once.
 
+use super::error::Refusal;
 use super::input::{Asked, Name, Scope};
-use super::refusal::Refusal;
 use crate::answer;
 use crate::caller::Caller;
-use crate::shards::Shards;
+use crate::pool::Shards;
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! Keys and values in JSON, which knows text only.
 
-use super::refusal::Refusal;
+use super::error::Refusal;
 use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};

@@ -1,8 +1,8 @@
 //! Whether the server is well: for those who restart it, send it clients, and draw curves.
 
+use super::error::Refusal;
 use super::openmetrics;
-use super::refusal::Refusal;
-use crate::shards::Shards;
+use crate::pool::Shards;
 use axum::extract::State;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};

@@ -1,8 +1,8 @@
 //! What a request says: in its address, its headers and its body. What cannot be understood is refused in the one way.
 
-use super::refusal::Refusal;
+use super::error::Refusal;
 use crate::caller::{Caller, Proof, Shown};
-use crate::shards::PATIENCE;
+use crate::pool::PATIENCE;
 use crate::traces::parent_of;
 use axum::body::Bytes;
 use axum::extract::{ConnectInfo, FromRequest, FromRequestParts, Query, Request};

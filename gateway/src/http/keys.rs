@@ -1,12 +1,12 @@
 //! `/v1/keys`: values as they are, with conditions as HTTP has them, and names by prefix.
 
 use super::datum::Datum;
+use super::error::Refusal;
 use super::input::{Asked, Body, Name, Scope, asked_bytes};
-use super::refusal::Refusal;
 use crate::answer;
 use crate::caller::Caller;
-use crate::shards::Shards;
-use crate::walk::{Walk, start_of};
+use crate::pool::Shards;
+use crate::scan::{Walk, start_of};
 use axum::Json;
 use axum::extract::{RawQuery, State};
 use axum::http::header::{CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH};

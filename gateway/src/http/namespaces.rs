@@ -1,10 +1,10 @@
 //! `/v1/namespaces`: databases with a name, limits and rules for their keys. `/v1/erasures`: what has to go because somebody asks for it.
 
+use super::error::Refusal;
 use super::input::{Name, Sent};
-use super::refusal::Refusal;
 use crate::answer;
 use crate::caller::Caller;
-use crate::shards::Shards;
+use crate::pool::Shards;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -143,7 +143,7 @@ pub(super) async fn remove(State(shards): State<Shards>, caller: Caller, Name(na
 }
 
 /// A name that means none, if that is what was wrong.
-fn missing(trouble: crate::shards::Trouble) -> Refusal {
+fn missing(trouble: crate::pool::Trouble) -> Refusal {
     Refusal::from(trouble).or(StatusCode::BAD_REQUEST, StatusCode::NOT_FOUND)
 }
 

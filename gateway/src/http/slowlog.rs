@@ -1,11 +1,11 @@
 //! `/v1/slowlog`: requests that took long.
 
 use super::datum::Datum;
+use super::error::Refusal;
 use super::input::Asked;
-use super::refusal::Refusal;
 use crate::answer;
 use crate::caller::Caller;
-use crate::shards::{Shards, Trouble};
+use crate::pool::{Shards, Trouble};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;

@@ -1,9 +1,9 @@
 //! `/v1/snapshots`: when the last was made, and the way to make one.
 
-use super::refusal::Refusal;
+use super::error::Refusal;
 use crate::answer::{self, Fields};
 use crate::caller::Caller;
-use crate::shards::Shards;
+use crate::pool::Shards;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;

@@ -1,9 +1,9 @@
 //! `/v1/status`: how the server is, in what an operator looks at first. Everything else is in `/metrics`.
 
-use super::refusal::Refusal;
+use super::error::Refusal;
 use crate::answer::{self, Fields};
 use crate::caller::Caller;
-use crate::shards::Shards;
+use crate::pool::Shards;
 use axum::Json;
 use axum::extract::State;
 use serde::Serialize;

@@ -1,10 +1,10 @@
 //! `/v1/users`: who there is and what each may do. Passwords and what is kept of them are never told.
 
+use super::error::Refusal;
 use super::input::{Name, Sent};
-use super::refusal::Refusal;
 use crate::answer;
 use crate::caller::Caller;
-use crate::shards::Shards;
+use crate::pool::Shards;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;

@@ -11,9 +11,9 @@
 //! Unlike the ring it pays one system call per receive, and one more per turn.
 
 use crate::address::{bound_address, peer_address};
-use crate::bell::Bell;
-use crate::chance::machine_entropy;
 use crate::clock::{MonotonicNs, Now};
+use crate::entropy::machine_entropy;
+use crate::eventfd::Bell;
 use crate::facts::{Facts, Feature, machine_release};
 use crate::file::FileRequest;
 use crate::files::Files;

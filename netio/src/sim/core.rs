@@ -1,8 +1,8 @@
 //! One simulated core's kernel.
 
-use super::chance::Chance;
 use super::disk::{Answer, Handle, Job, Performed};
 use super::net::{Net, Place, Wanted};
+use super::rng::Chance;
 use crate::clock::Now;
 use crate::facts::Facts;
 use crate::file::{FILE_REQUESTS_MAX, FileDone, FileFailure, FileId, FileRequest, answered_bytes};

@@ -16,14 +16,14 @@
 //! Files are on a [`SimDisk`] that outlives the kernels which wrote them, and the world itself if need be, so that a test can kill
 //! a server at any moment and start it again on what is left.
 
-mod chance;
 mod core;
 mod disk;
 mod net;
+mod rng;
 
 pub use self::core::{Sim, SimWaker};
-pub use chance::Chance;
 pub use disk::{DiskOptions, SimDisk};
+pub use rng::Chance;
 
 use crate::clock::Now;
 use crate::options::Options;

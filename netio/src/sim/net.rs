@@ -1,7 +1,7 @@
 //! The simulated world's state: time, the agenda, listeners, and links with two directions each.
 
-use super::chance::{Chance, mixed};
 use super::disk::{DiskOptions, Job, Performed, SimDisk};
+use super::rng::{Chance, mixed};
 use super::{ClientView, SimOptions};
 use crate::clock::{MonotonicNs, Now, WallMs};
 use crate::kernel::{ConnId, ListenerId};

@@ -24,10 +24,10 @@ mod file;
 mod ring;
 
 use crate::address::{bound_address, peer_address};
-use crate::bell::Bell;
-use crate::chance::machine_entropy;
 use crate::choice::Refused;
 use crate::clock::{MonotonicNs, Now};
+use crate::entropy::machine_entropy;
+use crate::eventfd::Bell;
 use crate::facts::{Facts, machine_release};
 use crate::file::FileRequest;
 use crate::files::Files;

@@ -109,16 +109,16 @@ fn sockets_of_the_process_before_are_taken<K: Kernel>(mut world: Machine<K>) {
     let before = TcpListener::bind("127.0.0.1:0").unwrap();
     let at = Listen::Tcp(before.local_addr().unwrap());
     // Two of its cores listened here.
-    netio::heritage::inherit(before.try_clone().unwrap().into());
-    netio::heritage::inherit(before.into());
+    netio::inherited_listeners::inherit(before.try_clone().unwrap().into());
+    netio::inherited_listeners::inherit(before.into());
     let Listen::Tcp(addr) = at else { unreachable!() };
     let mut client = TcpStream::connect(addr).unwrap();
     client.write_all(b"hello").unwrap();
     let mut kernel = world.open(Options::default());
-    assert!(netio::heritage::is_left(&at));
+    assert!(netio::inherited_listeners::is_left(&at));
     kernel.listen(&at).unwrap();
     kernel.listen(&at).unwrap();
-    assert!(!netio::heritage::is_left(&at));
+    assert!(!netio::inherited_listeners::is_left(&at));
     turn_until(&mut world, &mut kernel, "who came before", |_, kernel, event| {
         let Some(Event::Received { buffer, .. }) = event else { return false };
         take(kernel, buffer) == b"hello"

@@ -4,17 +4,17 @@
 //! for both. [`Elements`] reads a collection in place. [`Editor`] changes one: it changes packed bytes in their
 //! record, or in a copy when more than one element changes, and makes a [`Members`] of them when they outgrow [`PackLimits`](super::PackLimits).
 
+use super::field_ttl::{Field, Timed};
 use super::members::Members;
 use super::pack::{Pack, Packer, take_element};
-use super::timed::{Field, Timed};
 use super::{Large, LargeId, OpenLarge, View, WrongKind};
-use crate::chance::Chance;
-use crate::heap::{Handle, Heap};
 use crate::key::{Db, Key};
-use crate::log::varint;
-use crate::record::{Kind, Tag};
+use crate::rng::Chance;
 use crate::shard::Shard;
-use crate::table::Place;
+use crate::storage::heap::{Handle, Heap};
+use crate::storage::record::{Kind, Tag};
+use crate::storage::table::Place;
+use crate::wal::varint;
 use std::collections::BTreeSet;
 use std::ops::Range;
 

@@ -3,13 +3,13 @@
 use super::PackLimits;
 use super::WrongKind;
 use super::elements::{Editor, Elements};
+use super::field_ttl_editor::TimedEditor;
 use super::pack::Pack;
-use super::timed_editor::TimedEditor;
-use crate::heap::Handle;
 use crate::key::{Db, Key};
-use crate::record::{Deadline, Kind};
 use crate::shard::Shard;
-use crate::table::Place;
+use crate::storage::heap::Handle;
+use crate::storage::record::{Deadline, Kind};
+use crate::storage::table::Place;
 
 /// A hash that is being changed. Whoever has changed something must [`HashEditor::close`] it.
 pub(crate) enum HashEditor<'s, 'k> {

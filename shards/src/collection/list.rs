@@ -4,18 +4,18 @@
 //! once; whatever is in between costs a look at each node's count, from the nearer end, and the change of one node.
 
 mod edit;
-mod leaving;
 mod node;
 mod packed;
+mod snapshot_cursor;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use edit::EditedList;
 
 use super::{Large, View};
-use crate::heap::Heap;
-use leaving::Leaving;
+use crate::storage::heap::Heap;
 use node::Node;
+use snapshot_cursor::Leaving;
 use std::collections::{VecDeque, vec_deque};
 use std::ops::Range;
 

@@ -4,14 +4,14 @@
 //! keys of a partition. So nothing here grows or shrinks with a pause, `SCAN` of any length is stable, a member can be picked
 //! at random, and what is removed gives its memory back at once.
 
-use super::leaving::{Budget, Early, MARK_MAX};
+use super::field_ttl;
 use super::pack::Packer;
-use super::timed;
-use crate::heap::{Handle, Heap};
+use super::snapshot_cursor::{Budget, Early, MARK_MAX};
 use crate::key::KeySeed;
-use crate::record::{self, Deadline, Kind, Record, Shape, Tag};
 use crate::shard::Shard;
-use crate::table::{Entry, Place, Table};
+use crate::storage::heap::{Handle, Heap};
+use crate::storage::record::{self, Deadline, Kind, Record, Shape, Tag};
+use crate::storage::table::{Entry, Place, Table};
 
 /// See the head of this file.
 pub(crate) struct Members {
@@ -19,7 +19,7 @@ pub(crate) struct Members {
     seed: KeySeed,
     /// Of all elements' records.
     record_bytes: usize,
-    /// The last mark that was used, see [`super::leaving`].
+    /// The last mark that was used, see [`super::snapshot_cursor`].
     mark: u32,
     leaving: Option<Box<Leaving>>,
 }
@@ -221,7 +221,7 @@ impl Members {
         self.table.visit(&mut |entry| visit(record(heap, entry.handle)));
     }
 
-    /// Begins to leave as it is now, see [`super::leaving`]. O(1).
+    /// Begins to leave as it is now, see [`super::snapshot_cursor`]. O(1).
     pub(crate) fn begin_leaving(&mut self, what: Elements) {
         self.mark = self.mark % MARK_MAX + 1;
         self.leaving = Some(Box::new(Leaving { what, from: Some(0), early: Early::default() }));
@@ -284,7 +284,7 @@ impl Members {
     /// Memory of all elements and of the table.
     pub(crate) fn bytes(&self, _heap: &Heap) -> usize {
         let stats = self.table.stats();
-        self.record_bytes + stats.buckets * crate::heap::LINE_BYTES + stats.directory_bytes
+        self.record_bytes + stats.buckets * crate::storage::heap::LINE_BYTES + stats.directory_bytes
     }
 
     /// Proves what the rest relies on.
@@ -369,6 +369,6 @@ fn push(out: &mut Packer, record: Record<'_>, what: Elements) {
     match what {
         Elements::Members => out.push(record.key()),
         Elements::Pairs => out.push_pair(record.key(), record.value()),
-        Elements::Timed => out.push_pair(record.key(), &timed::stored(record.value(), record.deadline())),
+        Elements::Timed => out.push_pair(record.key(), &field_ttl::stored(record.value(), record.deadline())),
     }
 }

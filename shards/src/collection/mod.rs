@@ -7,35 +7,35 @@
 //! A command looks at a collection with [`Shard::view`], and changes one between [`Shard::open`] and [`Shard::close`]. What
 //! becomes of a large one that is removed is taken apart in slices by later ticks.
 
-pub(crate) mod ahead;
 pub(crate) mod elements;
+pub(crate) mod field_ttl;
+pub(crate) mod field_ttl_editor;
 pub(crate) mod hash;
-pub(crate) mod leaving;
 pub(crate) mod list;
 pub(crate) mod members;
 pub(crate) mod order;
 pub(crate) mod pack;
+pub(crate) mod prefetch;
 pub(crate) mod ranked;
-mod remake;
+mod rewrite;
 pub(crate) mod set;
+pub(crate) mod snapshot_cursor;
 pub(crate) mod sorted_set;
 pub(crate) mod stream;
-pub(crate) mod timed;
-pub(crate) mod timed_editor;
 
-use crate::heap::{Handle, Heap};
 use crate::hyperloglog::SPARSE_BYTES_DEFAULT;
 use crate::key::{Db, Key};
-use crate::record::{FieldEnds, Kind, Record, Tag};
+use crate::modified_keys::Fate;
 use crate::shard::{Expiry, Shard};
-use crate::touched::Fate;
+use crate::storage::heap::{Handle, Heap};
+use crate::storage::record::{FieldEnds, Kind, Record, Tag};
+use field_ttl::{Field, Timed, TimedMembers};
 use list::{End, List};
 use members::Members;
 use order::Direction;
 use pack::{Pack, Packer};
 use ranked::Ranked;
 use stream::{Moments, NodeLimits, Stream};
-use timed::{Field, Timed, TimedMembers};
 
 /// Bytes of elements above which a collection is not packed any more to be carried elsewhere. A log would have it in one entry, and writes
 /// a frame of at most 1 GiB.
@@ -583,7 +583,7 @@ impl Shard {
     /// The value that a record would have if its large collection were packed, if it is one.
     pub(crate) fn flattened(&self, record: Record<'_>) -> Option<Vec<u8>> {
         let packed = record.tag().is_large().then(|| self.larges.get(LargeId::of(record)).pack(&self.heap))?;
-        Some(if record.tag().is_timed() { timed::value_of(&packed) } else { packed })
+        Some(if record.tag().is_timed() { field_ttl::value_of(&packed) } else { packed })
     }
 
     /// Makes a large hash of packed fields with deadlines, if there are too many or too long ones for a record. The bytes were
@@ -591,10 +591,10 @@ impl Shard {
     pub(crate) fn unpacked_timed(&mut self, packed: &[u8]) -> Option<LargeId> {
         let pack = Pack::trusted(packed);
         let (count_max, bytes_max) = self.pack_limits.hash;
-        if pack.len() <= count_max && timed::fields(&pack).all(|field| field.name.len().max(field.value.len()) <= bytes_max) {
+        if pack.len() <= count_max && field_ttl::fields(&pack).all(|field| field.name.len().max(field.value.len()) <= bytes_max) {
             return None;
         }
-        let members = TimedMembers::of_fields(timed::fields(&pack), &self.config.key_seed, &mut self.heap);
+        let members = TimedMembers::of_fields(field_ttl::fields(&pack), &self.config.key_seed, &mut self.heap);
         Some(self.larges.insert(Large::TimedHash(members)))
     }
 
@@ -636,7 +636,7 @@ impl Shard {
         if part.kind() == Kind::Stream {
             self.put_packed(db, key, Kind::Stream, part.value(), expiry, now);
         } else if let Some((ends, packed)) = FieldEnds::take(part.value()).filter(|_| part.tag().is_timed()) {
-            let fields = timed::fields(&Pack::trusted(packed));
+            let fields = field_ttl::fields(&Pack::trusted(packed));
             let members = TimedMembers::of_fields(fields, &self.config.key_seed, &mut self.heap);
             let id = self.larges.insert(Large::TimedHash(members));
             self.put_tagged(db, key, Tag::TIMED_HASH.with_large(true), &[&ends.bytes()[..], &id.bytes()].concat(), expiry, now);
@@ -657,7 +657,7 @@ impl Shard {
             Large::Set(members) => pack.iter().all(|member| members.set(heap, member, b"")),
             Large::Hash(members) => pack.pairs().all(|(field, value)| members.set(heap, field, value)),
             Large::TimedHash(members) => {
-                let are_new = timed::fields(&pack).all(|field| members.set(heap, field.name, field.value, field.deadline));
+                let are_new = field_ttl::fields(&pack).all(|field| members.set(heap, field.name, field.value, field.deadline));
                 let found = self.locate(db, key).expect("just seen");
                 self.renew_ends(db, key.partition(), found, id, now);
                 are_new

@@ -8,7 +8,7 @@
 //! joined when they fit well into one, and a node that is full at its end goes on in an empty one, which keeps a set dense
 //! that grows at its end.
 
-use crate::heap::Handle;
+use crate::storage::heap::Handle;
 use std::ops::Range;
 
 /// Most entries of a leaf, and children of an inner node.

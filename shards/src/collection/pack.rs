@@ -14,8 +14,8 @@
 //! A stream is packed in its own way, see [`super::stream`]; it begins with a count as well.
 
 use super::stream::{NodeLimits, Stream};
-use crate::log::varint;
-use crate::record::Kind;
+use crate::storage::record::Kind;
+use crate::wal::varint;
 
 /// Bytes of a score: a double, little-endian, never "not a number".
 pub(crate) const SCORE_BYTES: usize = 8;

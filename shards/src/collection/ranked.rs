@@ -3,22 +3,22 @@
 //! Members are records whose value is their score ([`Members`]); the [`Order`] holds their handles. The same score is in both
 //! places, so that most steps of a search need no record.
 
-use super::leaving::{Budget, Early, MARK_MAX};
 use super::members::{Members, Seat};
 use super::order::{Direction, Entry, Order};
 use super::pack::{Packer, SCORE_BYTES};
+use super::snapshot_cursor::{Budget, Early, MARK_MAX};
 use super::sorted_set::Point;
-use crate::heap::{Handle, Heap};
 use crate::key::KeySeed;
-use crate::record::{self, Record};
 use crate::shard::Shard;
+use crate::storage::heap::{Handle, Heap};
+use crate::storage::record::{self, Record};
 use std::ops::Range;
 
 /// See the head of this file.
 pub(crate) struct Ranked {
     members: Members,
     order: Order,
-    /// The last mark that was used, see [`super::leaving`].
+    /// The last mark that was used, see [`super::snapshot_cursor`].
     mark: u32,
     leaving: Option<Box<Leaving>>,
 }
@@ -183,7 +183,7 @@ impl Ranked {
         self.members.scan(heap, cursor, &mut |member, score| visit(member, score_of(score)))
     }
 
-    /// Begins to leave as it is now, see [`super::leaving`]. O(1).
+    /// Begins to leave as it is now, see [`super::snapshot_cursor`]. O(1).
     pub(crate) fn begin_leaving(&mut self) {
         self.mark = self.mark % MARK_MAX + 1;
         self.leaving = Some(Box::new(Leaving { next: Next::Start, early: Early::default() }));

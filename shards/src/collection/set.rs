@@ -5,8 +5,8 @@ use super::pack::{Pack, Packer};
 use super::{PackLimits, WrongKind, is_whole_number};
 use crate::key::{Db, Key};
 use crate::number::I64_BYTES_MAX;
-use crate::record::{Kind, Tag};
 use crate::shard::{Expiry, Shard};
+use crate::storage::record::{Kind, Tag};
 use std::collections::HashSet;
 
 impl Shard {

@@ -7,11 +7,11 @@ use super::order::Direction;
 use super::pack::{Pack, Packer, SCORE_BYTES};
 use super::ranked::{Ranked, Standing};
 use super::{Large, LargeId, Open, OpenLarge, View, WrongKind};
-use crate::heap::Heap;
 use crate::key::{Db, Key};
-use crate::log::varint;
-use crate::record::Tag;
 use crate::shard::{Expiry, Kind, Shard};
+use crate::storage::heap::Heap;
+use crate::storage::record::Tag;
+use crate::wal::varint;
 use std::ops::Range;
 
 /// A point between two members.

@@ -5,28 +5,28 @@
 
 pub(crate) mod group;
 pub(crate) mod id;
-mod leaving;
 mod node;
 mod packed;
 pub(crate) mod row;
+mod snapshot_cursor;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use group::{ConsumerId, Group, Pending};
 pub(crate) use id::EntryId;
-pub(crate) use leaving::Part;
-pub use leaving::StreamRest;
 pub(crate) use node::Entry;
 pub(crate) use packed::Moments;
 pub(crate) use row::{Keep, NodeLimits, Row, Toward, Trim};
+pub(crate) use snapshot_cursor::Part;
+pub use snapshot_cursor::StreamRest;
 
 use super::{Large, LargeId, WrongKind};
-use crate::heap::Handle;
 use crate::key::{Db, Key};
-use crate::record::Kind;
+use crate::modified_keys::Fate;
 use crate::shard::Shard;
-use crate::touched::Fate;
-use leaving::Leaving;
+use crate::storage::heap::Handle;
+use crate::storage::record::Kind;
+use snapshot_cursor::Leaving;
 use std::collections::BTreeMap;
 
 /// See the head of this file.

@@ -3,7 +3,7 @@
 //! Long strings are worked on in words and wider, never bit by bit.
 
 use super::strings::{clamped_range, string_len};
-use super::{Call, STRING_BYTES_MAX, texts};
+use super::{Call, STRING_BYTES_MAX, errors};
 use crate::number;
 use crate::shard::{Expiry, Kind, Shard};
 use crate::wire::Reply;
@@ -11,7 +11,7 @@ use crate::wire::Reply;
 /// `SETBIT key offset value`
 pub fn setbit(shard: &mut Shard, call: &mut Call<'_, '_>) {
     const NOT_BIT: &str = "ERR bit is not an integer or out of range";
-    let Some(offset) = bit_offset(call.args.get(2)) else { return call.reply.error(texts::BIT_OFFSET) };
+    let Some(offset) = bit_offset(call.args.get(2)) else { return call.reply.error(errors::BIT_OFFSET) };
     let on = match call.integer_at_or(3, NOT_BIT) {
         Some(0) => false,
         Some(1) => true,
@@ -33,7 +33,7 @@ pub fn setbit(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `GETBIT key offset`
 pub fn getbit(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(offset) = bit_offset(call.args.get(2)) else { return call.reply.error(texts::BIT_OFFSET) };
+    let Some(offset) = bit_offset(call.args.get(2)) else { return call.reply.error(errors::BIT_OFFSET) };
     let Some(found) = shard.read(call.db, &call.key, call.now) else { return call.reply.integer(0) };
     let Some(value) = call.string(&found) else { return };
     let byte = value.get(offset / 8).copied().unwrap_or(0);
@@ -61,7 +61,7 @@ fn unit_at(call: &mut Call<'_, '_>, index: usize) -> Option<Unit> {
     if call.arg_is(index, "BIT") {
         return Some(Unit::Bit);
     }
-    call.reply.error(texts::SYNTAX);
+    call.reply.error(errors::SYNTAX);
     None
 }
 
@@ -75,7 +75,7 @@ pub fn bitcount(shard: &mut Shard, call: &mut Call<'_, '_>) {
             let Some(unit) = unit_at(call, 4) else { return };
             (start, end, unit)
         }
-        _ => return call.reply.error(texts::SYNTAX),
+        _ => return call.reply.error(errors::SYNTAX),
     };
     let Some(found) = shard.read(call.db, &call.key, call.now) else { return call.reply.integer(0) };
     let Some(value) = call.string(&found) else { return };
@@ -110,7 +110,7 @@ pub fn bitpos(shard: &mut Shard, call: &mut Call<'_, '_>) {
         None => return,
     };
     if call.args.len() > 6 {
-        return call.reply.error(texts::SYNTAX);
+        return call.reply.error(errors::SYNTAX);
     }
     let start = if call.args.len() > 3 { call.integer_at(3) } else { Some(0) };
     let Some(start) = start else { return };
@@ -166,7 +166,7 @@ pub fn bitop(shard: &mut Shard, call: &mut Call<'_, '_>) {
         b"xor" => BitOp::Xor,
         b"not" if call.args.len() == 4 => BitOp::Not,
         b"not" => return call.reply.error("ERR BITOP NOT must be called with a single source key."),
-        _ => return call.reply.error(texts::SYNTAX),
+        _ => return call.reply.error(errors::SYNTAX),
     };
     let mut result: Option<Vec<u8>> = None;
     for index in 3..call.args.len() {
@@ -355,7 +355,7 @@ fn parse_steps(call: &mut Call<'_, '_>) -> Option<Vec<Step>> {
                 index += 4;
             }
             _ => {
-                call.reply.error(texts::SYNTAX);
+                call.reply.error(errors::SYNTAX);
                 return None;
             }
         }
@@ -392,7 +392,7 @@ impl Field {
             position => bit_offset(position),
         };
         if offset.is_none() {
-            call.reply.error(texts::BIT_OFFSET);
+            call.reply.error(errors::BIT_OFFSET);
         }
         offset.map(|offset| Field { kind, offset })
     }

@@ -1,6 +1,6 @@
 //! Commands that count: strings read as numbers.
 
-use super::{Call, texts};
+use super::{Call, errors};
 use crate::long_double::LongDouble;
 use crate::number::{self, Digits};
 use crate::shard::Shard;
@@ -38,7 +38,7 @@ fn add(shard: &mut Shard, call: &mut Call<'_, '_>, increment: i64) {
             let Some(value) = call.string(&found) else { return };
             match number::parse_i64(value) {
                 Some(number) => number,
-                None => return call.reply.error(texts::NOT_INTEGER),
+                None => return call.reply.error(errors::NOT_INTEGER),
             }
         }
     };
@@ -61,7 +61,7 @@ pub fn incrbyfloat(shard: &mut Shard, call: &mut Call<'_, '_>) {
         }
     };
     let (Some(current), Some(increment)) = (current, LongDouble::parse(call.args.get(2))) else {
-        return call.reply.error(texts::NOT_FLOAT);
+        return call.reply.error(errors::NOT_FLOAT);
     };
     let Some(sum) = current.sum(increment) else {
         return call.reply.error("ERR increment would produce NaN or Infinity");

@@ -1,11 +1,11 @@
 //! `DUMP` and `RESTORE`: a value as bytes that Redis and Valkey understand, and back.
 
-use super::{Call, texts};
-use crate::collection::timed;
+use super::{Call, errors};
+use crate::collection::field_ttl;
 use crate::key::{Db, Key};
 use crate::rdb::{self, Decoded};
-use crate::record::{FieldEnds, Tag};
 use crate::shard::{Cursor, Deadline, Expiry, Kind, Shard, Usage};
+use crate::storage::record::{FieldEnds, Tag};
 use std::borrow::Cow;
 
 /// `DUMP key`
@@ -14,7 +14,7 @@ pub fn dump(shard: &mut Shard, call: &mut Call<'_, '_>) {
         return call.reply.null();
     }
     if !shard.is_portable(call.db, &call.key, call.now) {
-        return call.reply.error(texts::TOO_LONG_TO_CARRY);
+        return call.reply.error(errors::TOO_LONG_TO_CARRY);
     }
     let mut payload = Vec::new();
     shard.encode_value(call.db, &call.key, call.now, &mut payload);
@@ -76,7 +76,7 @@ impl Shard {
         let (tag, value): (Tag, Cow<'_, [u8]>) = match value {
             Decoded::String(text) => (Tag::of(Kind::String), text),
             Decoded::Collection { kind, packed } => (Tag::of(kind), packed.into()),
-            Decoded::TimedHash(packed) => (Tag::TIMED_HASH, timed::value_of(&packed).into()),
+            Decoded::TimedHash(packed) => (Tag::TIMED_HASH, field_ttl::value_of(&packed).into()),
         };
         self.put_packed_as(db, key, tag, &value, expiry, now);
     }
@@ -89,7 +89,7 @@ impl Shard {
         match FieldEnds::take(value).filter(|_| record.tag().is_timed()) {
             None => rdb::encode(Tag::of(record.kind()), value, out),
             // Once there were deadlines.
-            Some((ends, packed)) if ends.first.is_none() => rdb::encode(Tag::of(Kind::Hash), &timed::without_deadlines(packed), out),
+            Some((ends, packed)) if ends.first.is_none() => rdb::encode(Tag::of(Kind::Hash), &field_ttl::without_deadlines(packed), out),
             Some((_, packed)) => rdb::encode(Tag::TIMED_HASH, packed, out),
         }
     }
@@ -131,7 +131,7 @@ impl RestoreOptions {
                 };
                 options.usage = Some(Usage::Frequency(frequency));
             } else {
-                call.reply.error(texts::SYNTAX);
+                call.reply.error(errors::SYNTAX);
                 return None;
             }
             index += 1;

@@ -4,7 +4,7 @@ mod grid;
 pub mod search;
 
 use super::sorted_sets::{AddOptions, put_scored};
-use super::{Call, texts};
+use super::{Call, errors};
 use crate::shard::Shard;
 use crate::wire::Proto;
 use grid::{Cell, LATITUDE_MAX, LONGITUDE_MAX, Place, STEP_MAX};
@@ -15,8 +15,8 @@ const UNITS: [(&str, f64); 4] = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("m
 impl Call<'_, '_> {
     /// The place at arguments `index` and the next. Answers the error and gives `None` if it is none.
     fn place_at(&mut self, index: usize) -> Option<Place> {
-        let longitude = self.fraction_at(index, texts::NOT_FLOAT)?;
-        let latitude = self.fraction_at(index + 1, texts::NOT_FLOAT)?;
+        let longitude = self.fraction_at(index, errors::NOT_FLOAT)?;
+        let latitude = self.fraction_at(index + 1, errors::NOT_FLOAT)?;
         if longitude.abs() > LONGITUDE_MAX || latitude.abs() > LATITUDE_MAX {
             self.reply.error(&format!("ERR invalid longitude,latitude pair {longitude:.6},{latitude:.6}"));
             return None;
@@ -68,7 +68,7 @@ pub fn geoadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
     let words = call.args.len() - index;
     if words == 0 || !words.is_multiple_of(3) || (options.only_new && options.only_there) {
-        return call.reply.error(texts::SYNTAX);
+        return call.reply.error(errors::SYNTAX);
     }
     let mut scored = Vec::with_capacity(words / 3);
     for index in (index..call.args.len()).step_by(3) {
@@ -83,7 +83,7 @@ pub fn geodist(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let unit = match call.args.len() {
         4 => Some(1.0),
         5 => call.unit_at(4),
-        _ => return call.reply.error(texts::SYNTAX),
+        _ => return call.reply.error(errors::SYNTAX),
     };
     let Some(unit) = unit else { return };
     let Ok(set) = call.sorted_set(shard) else { return };

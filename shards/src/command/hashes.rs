@@ -1,6 +1,6 @@
 //! Commands on hashes.
 
-use super::{Call, Draw, texts};
+use super::{Call, Draw, errors};
 use crate::collection::WrongKind;
 use crate::collection::elements::Elements;
 use crate::collection::hash::HashEditor;
@@ -14,7 +14,7 @@ fn read<'s>(shard: &'s mut Shard, call: &mut Call<'_, '_>) -> Option<Option<Elem
     match shard.view_hash(call.db, &call.key, call.now) {
         Ok(hash) => Some(hash),
         Err(WrongKind) => {
-            call.reply.error(texts::WRONG_TYPE);
+            call.reply.error(errors::WRONG_TYPE);
             None
         }
     }
@@ -25,7 +25,7 @@ fn edit<'s, 'k>(shard: &'s mut Shard, call: &mut Call<'k, '_>) -> Option<HashEdi
     match shard.edit_hash(call.db, call.key, call.now) {
         Ok(hash) => Some(hash),
         Err(WrongKind) => {
-            call.reply.error(texts::WRONG_TYPE);
+            call.reply.error(errors::WRONG_TYPE);
             None
         }
     }
@@ -62,7 +62,7 @@ fn set_pairs(shard: &mut Shard, call: &mut Call<'_, '_>, arity_error: &str) -> O
         return Some(new as i64);
     }
     let Ok(mut hash) = shard.edit_found_hash(db, key, found, now) else {
-        call.reply.error(texts::WRONG_TYPE);
+        call.reply.error(errors::WRONG_TYPE);
         return None;
     };
     let new = pairs.filter(|(field, value)| hash.set(field, value)).count();
@@ -184,7 +184,7 @@ pub fn hincrby(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `HINCRBYFLOAT key field increment`
 pub fn hincrbyfloat(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(increment) = LongDouble::parse(call.args.get(3)) else { return call.reply.error(texts::NOT_FLOAT) };
+    let Some(increment) = LongDouble::parse(call.args.get(3)) else { return call.reply.error(errors::NOT_FLOAT) };
     if !increment.is_finite() {
         return call.reply.error("ERR value is NaN or Infinity");
     }
@@ -216,7 +216,7 @@ pub fn hrandfield(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(draw) = call.draw_at(2) else { return };
     let with_values = call.args.len() == 4 && call.arg_is(3, "WITHVALUES");
     if call.args.len() > 3 && !with_values {
-        return call.reply.error(texts::SYNTAX);
+        return call.reply.error(errors::SYNTAX);
     }
     // Twice the count must be a count as well.
     if with_values && matches!(draw, Draw::Different(count) if count > i64::MAX as usize / 2) {

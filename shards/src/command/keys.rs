@@ -1,6 +1,6 @@
 //! Commands on keys, whatever they hold.
 
-use super::{Call, texts};
+use super::{Call, errors};
 use crate::key::{Db, Key};
 use crate::shard::{Kind, Shard};
 
@@ -75,7 +75,7 @@ fn rename_key(shard: &mut Shard, call: &mut Call<'_, '_>, existing: Existing) ->
     let (db, now) = (call.db, call.now);
     let (source, target) = (call.key_at(shard, 1), call.key_at(shard, 2));
     if shard.peek(db, &source, now).is_none() {
-        call.reply.error(texts::NO_SUCH_KEY);
+        call.reply.error(errors::NO_SUCH_KEY);
         return None;
     }
     if source.bytes == target.bytes {
@@ -85,7 +85,7 @@ fn rename_key(shard: &mut Shard, call: &mut Call<'_, '_>, existing: Existing) ->
         return Some(false);
     }
     if !shard.is_portable(db, &source, now) {
-        call.reply.error(texts::TOO_LONG_TO_CARRY);
+        call.reply.error(errors::TOO_LONG_TO_CARRY);
         return None;
     }
     relocate(shard, (db, &source), (db, &target), now);
@@ -121,20 +121,20 @@ pub fn copy(shard: &mut Shard, call: &mut Call<'_, '_>) {
                 None => return,
             }
         } else {
-            return call.reply.error(texts::SYNTAX);
+            return call.reply.error(errors::SYNTAX);
         }
         index += 1;
     }
     let (source, target) = (call.key_at(shard, 1), call.key_at(shard, 2));
     if call.db == target_db && source.bytes == target.bytes {
-        return call.reply.error(texts::SAME_OBJECT);
+        return call.reply.error(errors::SAME_OBJECT);
     }
     let absent = shard.look(call.db, &source, call.now).is_none();
     if absent || (existing == Existing::Respect && shard.peek(target_db, &target, call.now).is_some()) {
         return call.reply.integer(0);
     }
     if !shard.is_portable(call.db, &source, call.now) {
-        return call.reply.error(texts::TOO_LONG_TO_CARRY);
+        return call.reply.error(errors::TOO_LONG_TO_CARRY);
     }
     carry(shard, (call.db, &source), (target_db, &target), call.now);
     call.reply.integer(1);
@@ -144,14 +144,14 @@ pub fn copy(shard: &mut Shard, call: &mut Call<'_, '_>) {
 pub fn r#move(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(target_db) = call.db_at(shard, 2) else { return };
     if target_db == call.db {
-        return call.reply.error(texts::SAME_OBJECT);
+        return call.reply.error(errors::SAME_OBJECT);
     }
     let absent = shard.peek(call.db, &call.key, call.now).is_none();
     if absent || shard.peek(target_db, &call.key, call.now).is_some() {
         return call.reply.integer(0);
     }
     if !shard.is_portable(call.db, &call.key, call.now) {
-        return call.reply.error(texts::TOO_LONG_TO_CARRY);
+        return call.reply.error(errors::TOO_LONG_TO_CARRY);
     }
     relocate(shard, (call.db, &call.key), (target_db, &call.key), call.now);
     call.reply.integer(1);
@@ -196,7 +196,7 @@ fn flush_syntax_ok(call: &mut Call<'_, '_>) -> bool {
         _ => false,
     };
     if !ok {
-        call.reply.error(texts::SYNTAX);
+        call.reply.error(errors::SYNTAX);
     }
     ok
 }
@@ -211,6 +211,6 @@ pub fn swapdb(shard: &mut Shard, call: &mut Call<'_, '_>) {
             shard.swap(first, second);
             call.reply.ok();
         }
-        _ => call.reply.error(texts::DB_OUT_OF_RANGE),
+        _ => call.reply.error(errors::DB_OUT_OF_RANGE),
     }
 }

@@ -6,7 +6,7 @@
 //! take 4 ms and less than 1 MiB for the length, 32 ms and 16 MiB for the matches, where redis-server 7.0 takes seconds and 512 MiB.
 //! The answers are those of the table, ties included.
 
-use super::{Call, STRING_BYTES_MAX, texts};
+use super::{Call, STRING_BYTES_MAX, errors};
 use crate::shard::{Kind, Shard};
 
 /// `LCS key1 key2 [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]`
@@ -97,7 +97,7 @@ impl Question {
                 index += 1;
                 question.match_len_min = call.integer_at(index)?;
             } else {
-                call.reply.error(texts::SYNTAX);
+                call.reply.error(errors::SYNTAX);
                 return None;
             }
             index += 1;

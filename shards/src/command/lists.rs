@@ -1,13 +1,13 @@
 //! Commands on lists.
 
-use super::{Call, texts};
+use super::{Call, errors};
 use crate::collection::WrongKind;
 use crate::collection::list::{EditedList, End};
-use crate::heap::Handle;
 use crate::key::Key;
+use crate::modified_keys::Fate;
 use crate::number::Digits;
 use crate::shard::{Kind, Shard};
-use crate::touched::Fate;
+use crate::storage::heap::Handle;
 use crate::wire::Args;
 use std::ops::Range;
 
@@ -77,7 +77,7 @@ fn edit_found<'s, 'k>(shard: &'s mut Shard, call: &mut Call<'_, '_>, key: Key<'k
     match shard.edit_list(call.db, key, found, call.now) {
         Ok(list) => Some(list),
         Err(WrongKind) => {
-            call.reply.error(texts::WRONG_TYPE);
+            call.reply.error(errors::WRONG_TYPE);
             None
         }
     }
@@ -142,7 +142,7 @@ fn number_at_least(call: &mut Call<'_, '_>, index: usize, least: i64, error: &st
 pub fn llen(shard: &mut Shard, call: &mut Call<'_, '_>) {
     match shard.view(call.db, &call.key, Kind::List, call.now) {
         Ok(view) => call.reply.integer(view.map_or(0, |view| view.len()) as i64),
-        Err(WrongKind) => call.reply.error(texts::WRONG_TYPE),
+        Err(WrongKind) => call.reply.error(errors::WRONG_TYPE),
     }
 }
 
@@ -151,7 +151,7 @@ pub fn lindex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let view = match shard.view(call.db, &call.key, Kind::List, call.now) {
         Ok(Some(view)) => view,
         Ok(None) => return call.reply.null(),
-        Err(WrongKind) => return call.reply.error(texts::WRONG_TYPE),
+        Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
     };
     let Some(index) = call.integer_at(2) else { return };
     match position(index, view.len()) {
@@ -177,7 +177,7 @@ pub fn lrange(shard: &mut Shard, call: &mut Call<'_, '_>) {
             view.visit_range(range.start, range.len(), |element| call.reply.bulk(element));
         }
         Ok(None) => call.reply.array(0),
-        Err(WrongKind) => call.reply.error(texts::WRONG_TYPE),
+        Err(WrongKind) => call.reply.error(errors::WRONG_TYPE),
     }
 }
 
@@ -193,7 +193,7 @@ fn inside(start: i64, stop: i64, len: usize) -> Range<usize> {
 pub fn lset(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(mut list) = edit(shard, call, call.key) else { return };
     if list.len() == 0 {
-        return call.reply.error(texts::NO_SUCH_KEY);
+        return call.reply.error(errors::NO_SUCH_KEY);
     }
     let Some(index) = call.integer_at(2) else { return };
     let Some(index) = position(index, list.len()) else { return call.reply.error("ERR index out of range") };
@@ -207,7 +207,7 @@ pub fn linsert(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let behind = match () {
         () if call.arg_is(2, "AFTER") => 1,
         () if call.arg_is(2, "BEFORE") => 0,
-        () => return call.reply.error(texts::SYNTAX),
+        () => return call.reply.error(errors::SYNTAX),
     };
     let Some(mut list) = edit(shard, call, call.key) else { return };
     if list.len() == 0 {
@@ -281,7 +281,7 @@ pub fn lpos(shard: &mut Shard, call: &mut Call<'_, '_>) {
             });
             found
         }
-        Err(WrongKind) => return call.reply.error(texts::WRONG_TYPE),
+        Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
     };
     match (options.count, found.first()) {
         (Some(_), _) => {
@@ -326,7 +326,7 @@ impl PosOptions {
                 let len = number_at_least(call, index + 1, 0, "ERR MAXLEN can't be negative")?;
                 options.len_max = if len == 0 { usize::MAX } else { len };
             } else {
-                call.reply.error(texts::SYNTAX);
+                call.reply.error(errors::SYNTAX);
                 return None;
             }
         }
@@ -406,7 +406,7 @@ fn end_at(call: &mut Call<'_, '_>, index: usize) -> Option<End> {
     } else if call.arg_is(index, "RIGHT") {
         Some(End::Tail)
     } else {
-        call.reply.error(texts::SYNTAX);
+        call.reply.error(errors::SYNTAX);
         None
     }
 }
@@ -432,10 +432,10 @@ fn move_element(shard: &mut Shard, call: &mut Call<'_, '_>, from: End, to: End) 
     match shard.peek_view(call.db, &source, Kind::List, call.now) {
         Ok(Some(_)) => {}
         Ok(None) => return call.reply.null(),
-        Err(WrongKind) => return call.reply.error(texts::WRONG_TYPE),
+        Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
     }
     if shard.peek_view(call.db, &target, Kind::List, call.now).is_err() {
-        return call.reply.error(texts::WRONG_TYPE);
+        return call.reply.error(errors::WRONG_TYPE);
     }
     let changes_before = shard.changes;
     let Some(mut list) = edit(shard, call, source) else { return };
@@ -518,7 +518,7 @@ fn pop_some(shard: &mut Shard, call: &mut Call<'_, '_>, at: usize) {
     let Some(keys) = number_at_least(call, at, 1, "ERR numkeys should be greater than 0") else { return };
     let after = keys.saturating_add(at + 1);
     if after >= call.args.len() {
-        return call.reply.error(texts::SYNTAX);
+        return call.reply.error(errors::SYNTAX);
     }
     let Some(end) = end_at(call, after) else { return };
     let mut count = 1;
@@ -528,10 +528,10 @@ fn pop_some(shard: &mut Shard, call: &mut Call<'_, '_>, at: usize) {
             None => return,
         }
         if call.args.len() > after + 3 {
-            return call.reply.error(texts::SYNTAX);
+            return call.reply.error(errors::SYNTAX);
         }
     } else if call.args.len() > after + 1 {
-        return call.reply.error(texts::SYNTAX);
+        return call.reply.error(errors::SYNTAX);
     }
     if at > 1 && !call.has_seconds_at(1) {
         return;

@@ -7,11 +7,13 @@
 //! checks everything it could refuse before it changes anything.
 
 pub mod bits;
+pub mod blocking;
 pub mod counters;
 pub mod dump;
+pub mod errors;
 pub mod expire;
-pub mod fields;
 pub mod geo;
+pub mod hash_expire;
 pub mod hashes;
 pub mod help;
 pub mod hyperloglog;
@@ -20,7 +22,6 @@ pub mod keys;
 pub mod lcs;
 pub mod lists;
 pub mod object;
-pub mod patience;
 pub mod scan;
 pub mod sets;
 pub mod sort;
@@ -30,8 +31,9 @@ pub mod streams;
 pub mod strings;
 pub mod syntax;
 pub mod table;
-pub mod texts;
 
+#[doc(hidden)]
+pub use crate::compat::in_command::*;
 pub use introspect::keys_with_access;
 pub use spec::{Category, Command, Flags, Handler, KeyAccess, Keys, Spread};
 pub use table::{COMMAND_COUNT, COMMANDS, COMMANDS_BY_NUMBER, KeyIndices, Resolved, find, keys_of, resolve};
@@ -86,7 +88,7 @@ impl<'a> Call<'a, '_> {
 
     /// The argument at `index` as a whole number; answers the error and gives `None` if it is none.
     pub fn integer_at(&mut self, index: usize) -> Option<i64> {
-        self.integer_at_or(index, texts::NOT_INTEGER)
+        self.integer_at_or(index, errors::NOT_INTEGER)
     }
 
     /// [`Call::integer_at`] for commands that word the error in their own way.
@@ -101,7 +103,7 @@ impl<'a> Call<'a, '_> {
     /// [`Call::integer_at`] for numbers that must fit 32 bits. Without words of its own for the error, a command has
     /// others for a number that is only too large.
     pub fn small_integer_at(&mut self, index: usize, error: Option<&str>) -> Option<i32> {
-        let number = self.integer_at_or(index, error.unwrap_or(texts::NOT_INTEGER))?;
+        let number = self.integer_at_or(index, error.unwrap_or(errors::NOT_INTEGER))?;
         let small = i32::try_from(number).ok();
         if small.is_none() {
             self.reply.error(error.unwrap_or("ERR value is out of range, value must between -2147483648 and 2147483647"));
@@ -149,7 +151,7 @@ impl<'a> Call<'a, '_> {
     pub fn db_at(&mut self, shard: &Shard, index: usize) -> Option<Db> {
         let db = Call::db_of(shard, self.small_integer_at(index, None)?);
         if db.is_none() {
-            self.reply.error(texts::DB_OUT_OF_RANGE);
+            self.reply.error(errors::DB_OUT_OF_RANGE);
         }
         db
     }
@@ -165,7 +167,7 @@ impl<'a> Call<'a, '_> {
         if found.kind == Kind::String {
             Some(found.value)
         } else {
-            self.reply.error(texts::WRONG_TYPE);
+            self.reply.error(errors::WRONG_TYPE);
             None
         }
     }

@@ -2,7 +2,7 @@
 //!
 //! Looking leaves no trace. `DEBUG` and `MEMORY` belong to the engine, which asks this file for the parts about one key.
 
-use super::{Call, texts};
+use super::{Call, errors};
 use crate::collection::pack::Pack;
 use crate::hyperloglog::Sketch;
 use crate::key::Key;
@@ -84,11 +84,11 @@ pub fn memory_usage(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let mut index = 3;
     while index < call.args.len() {
         if !call.arg_is(index, "SAMPLES") || index + 1 == call.args.len() {
-            return call.reply.error(texts::SYNTAX);
+            return call.reply.error(errors::SYNTAX);
         }
         match call.integer_at(index + 1) {
             Some(0..) => index += 2,
-            Some(_) => return call.reply.error(texts::SYNTAX),
+            Some(_) => return call.reply.error(errors::SYNTAX),
             None => return,
         }
     }
@@ -102,7 +102,7 @@ pub fn debug_object(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let key = call.key_at(shard, 2);
     match debug_line(shard, call, &key) {
         Some(line) => call.reply.status(&line),
-        None => call.reply.error(texts::NO_SUCH_KEY),
+        None => call.reply.error(errors::NO_SUCH_KEY),
     }
 }
 

@@ -4,7 +4,7 @@
 //! puts the core's number into the cursor that it shows.
 
 use super::sets::Numbers;
-use super::{Call, texts};
+use super::{Call, errors};
 use crate::collection::WrongKind;
 use crate::collection::elements::Elements;
 use crate::glob;
@@ -73,7 +73,7 @@ impl<'a> Filter<'a> {
             } else if valued && call.arg_is(index, "COUNT") {
                 let count = call.integer_at(index + 1)?;
                 if count < 1 {
-                    call.reply.error(texts::SYNTAX);
+                    call.reply.error(errors::SYNTAX);
                     return None;
                 }
                 filter.count = usize::try_from(count).unwrap_or(usize::MAX).min(STEP_KEYS_MAX);
@@ -85,7 +85,7 @@ impl<'a> Filter<'a> {
                 filter.with_values = false;
                 index -= 1; // It stands alone.
             } else {
-                call.reply.error(texts::SYNTAX);
+                call.reply.error(errors::SYNTAX);
                 return None;
             }
             index += 2;
@@ -212,7 +212,7 @@ fn scan_elements(shard: &mut Shard, call: &mut Call<'_, '_>, kind: Kind) {
     let view = match shard.view(call.db, &call.key, kind, call.now) {
         Ok(Some(view)) => view,
         Ok(None) => return answer_step(&mut call.reply, Step { next: Cursor::default(), keys: 0 }, b""),
-        Err(WrongKind) => return call.reply.error(texts::WRONG_TYPE),
+        Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
     };
     let scanned = if kind == Kind::Hash { Scanned::Hash } else { Scanned::Others };
     let Some(filter) = Filter::parse_of(call, 3, scanned) else { return };

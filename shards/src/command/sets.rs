@@ -1,6 +1,6 @@
 //! Commands on sets.
 
-use super::{Call, Draw, texts};
+use super::{Call, Draw, errors};
 use crate::collection::WrongKind;
 use crate::collection::elements::{Editor, Elements};
 use crate::collection::pack::Packer;
@@ -14,7 +14,7 @@ fn read<'s>(shard: &'s mut Shard, call: &mut Call<'_, '_>) -> Option<Option<Elem
     match shard.view_set(call.db, &call.key, call.now) {
         Ok(set) => Some(set),
         Err(WrongKind) => {
-            call.reply.error(texts::WRONG_TYPE);
+            call.reply.error(errors::WRONG_TYPE);
             None
         }
     }
@@ -25,7 +25,7 @@ fn edit<'s, 'k>(shard: &'s mut Shard, call: &mut Call<'k, '_>) -> Option<Editor<
     match shard.edit_set(call.db, call.key, call.now) {
         Ok(set) => Some(set),
         Err(WrongKind) => {
-            call.reply.error(texts::WRONG_TYPE);
+            call.reply.error(errors::WRONG_TYPE);
             None
         }
     }
@@ -42,7 +42,7 @@ pub fn sadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if let Some(new) = new {
         return call.reply.integer(new as i64);
     }
-    let Ok(mut set) = Editor::of(shard, db, key, Kind::Set, found, now) else { return call.reply.error(texts::WRONG_TYPE) };
+    let Ok(mut set) = Editor::of(shard, db, key, Kind::Set, found, now) else { return call.reply.error(errors::WRONG_TYPE) };
     let new = args.iter_from(2).filter(|member| set.add(member)).count();
     set.close();
     call.reply.integer(new as i64);
@@ -140,10 +140,10 @@ pub fn smove(shard: &mut Shard, call: &mut Call<'_, '_>) {
         // What the destination holds is not looked at then.
         Ok(None) => return call.reply.integer(0),
         Ok(Some(set)) => set.contains(member),
-        Err(WrongKind) => return call.reply.error(texts::WRONG_TYPE),
+        Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
     };
     if shard.peek_set(call.db, &target, call.now).is_err() {
-        return call.reply.error(texts::WRONG_TYPE);
+        return call.reply.error(errors::WRONG_TYPE);
     }
     if is_member && source.bytes != target.bytes {
         if let Ok(mut set) = shard.edit_set(call.db, source, call.now) {
@@ -165,13 +165,13 @@ pub fn spop(shard: &mut Shard, call: &mut Call<'_, '_>) {
         2 => None,
         3 => match number::parse_i64(call.args.get(2)).and_then(|count| usize::try_from(count).ok()) {
             Some(count) => Some(count),
-            None => return call.reply.error(texts::NOT_POSITIVE),
+            None => return call.reply.error(errors::NOT_POSITIVE),
         },
-        _ => return call.reply.error(texts::SYNTAX),
+        _ => return call.reply.error(errors::SYNTAX),
     };
     let len = match shard.peek_set(call.db, &call.key, call.now) {
         Ok(set) => set.map_or(0, |set| set.len()),
-        Err(WrongKind) => return call.reply.error(texts::WRONG_TYPE),
+        Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
     };
     match count {
         None if len == 0 => call.reply.null(),
@@ -212,7 +212,7 @@ pub fn srandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
             Some(draw) => Some(draw),
             None => return,
         },
-        _ => return call.reply.error(texts::SYNTAX),
+        _ => return call.reply.error(errors::SYNTAX),
     };
     if read(shard, call).is_none() {
         return;
@@ -311,7 +311,7 @@ pub fn sintercard(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let mut limit = usize::MAX;
     for index in (2 + number..call.args.len()).step_by(2) {
         if !call.arg_is(index, "LIMIT") || index + 1 == call.args.len() {
-            return call.reply.error(texts::SYNTAX);
+            return call.reply.error(errors::SYNTAX);
         }
         const NEGATIVE: &str = "ERR LIMIT can't be negative";
         let Some(asked) = call.integer_at_or(index + 1, NEGATIVE) else { return };
@@ -339,7 +339,7 @@ fn combine(
     for index in keys.clone() {
         let key = call.key_at(shard, index);
         if shard.view_set(call.db, &key, call.now).is_err() {
-            call.reply.error(texts::WRONG_TYPE);
+            call.reply.error(errors::WRONG_TYPE);
             return None;
         }
     }

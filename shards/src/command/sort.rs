@@ -3,7 +3,7 @@
 //! A pattern such as `weight_*` names a key for each element. Where such keys live is not known before the elements are read: the
 //! caller sees to it that they are on this shard; see [`names_by_pattern`] and [`keys_by_pattern`].
 
-use super::{Call, texts};
+use super::{Call, errors};
 use crate::collection::pack::Packer;
 use crate::collection::sorted_set::SortedSet;
 use crate::collection::{View, WrongKind};
@@ -102,7 +102,7 @@ impl<'a> Options<'a> {
                 options.get.push(Pattern::of(call.args.get(index + 1)));
                 taken = 1;
             } else {
-                call.reply.error(texts::SYNTAX);
+                call.reply.error(errors::SYNTAX);
                 return None;
             }
             index += 1 + taken;
@@ -195,7 +195,7 @@ fn run(shard: &mut Shard, call: &mut Call<'_, '_>, grammar: Grammar) {
     let (db, now) = (call.db, call.now);
     let kind = shard.read(db, &call.key, now).map(|found| found.kind);
     if !matches!(kind, None | Some(Kind::List | Kind::Set | Kind::SortedSet)) {
-        return call.reply.error(texts::WRONG_TYPE);
+        return call.reply.error(errors::WRONG_TYPE);
     }
     if options.unsorted && kind == Some(Kind::Set) {
         // A set has no order of its own, and what is stored or told to a script must be the same on every copy.

@@ -7,7 +7,7 @@ pub mod pop;
 pub mod range;
 pub mod walk;
 
-use super::{Call, texts};
+use super::{Call, errors};
 use crate::collection::sorted_set::{SortedSet, SortedSetEdit};
 use crate::number;
 use crate::shard::{Kind, Shard};
@@ -23,7 +23,7 @@ impl<'a> Call<'a, '_> {
         match shard.view(self.db, &self.key, Kind::SortedSet, self.now) {
             Ok(view) => Ok(view.map(SortedSet::of)),
             Err(_) => {
-                self.reply.error(texts::WRONG_TYPE);
+                self.reply.error(errors::WRONG_TYPE);
                 Err(())
             }
         }
@@ -33,7 +33,7 @@ impl<'a> Call<'a, '_> {
     fn open_sorted_set<'s>(&mut self, shard: &'s mut Shard) -> Option<SortedSetEdit<'s, 'a>> {
         let opened = SortedSetEdit::open(shard, self.db, &self.key, self.now).ok();
         if opened.is_none() {
-            self.reply.error(texts::WRONG_TYPE);
+            self.reply.error(errors::WRONG_TYPE);
         }
         opened
     }
@@ -102,7 +102,7 @@ impl AddOptions {
         let words = call.args.len() - index;
         let contradictory = [options.only_new, options.only_greater, options.only_less].into_iter().filter(|set| *set).count() > 1;
         let wrong = if words == 0 || words % 2 == 1 {
-            texts::SYNTAX
+            errors::SYNTAX
         } else if options.only_new && options.only_there {
             "ERR XX and NX options at the same time are not compatible"
         } else if contradictory {
@@ -135,13 +135,13 @@ fn add(shard: &mut Shard, call: &mut Call<'_, '_>, increment: bool) {
     let Some((options, first)) = AddOptions::parse(call, increment) else { return };
     if call.args.len() - first == 2 {
         // Most commands have one member, for which no memory is asked.
-        let Some(score) = call.fraction_at(first, texts::NOT_FLOAT) else { return };
+        let Some(score) = call.fraction_at(first, errors::NOT_FLOAT) else { return };
         let member = call.args.get(first + 1);
         return put_scored(shard, call, &options, &[(score, member)]);
     }
     let mut scored = Vec::with_capacity((call.args.len() - first) / 2);
     for index in (first..call.args.len()).step_by(2) {
-        let Some(score) = call.fraction_at(index, texts::NOT_FLOAT) else { return };
+        let Some(score) = call.fraction_at(index, errors::NOT_FLOAT) else { return };
         scored.push((score, call.args.get(index + 1)));
     }
     put_scored(shard, call, &options, &scored);
@@ -220,7 +220,7 @@ fn rank(shard: &mut Shard, call: &mut Call<'_, '_>, command: &str) {
         return call.reply.error(&format!("ERR wrong number of arguments for '{command}' command"));
     }
     if with_score && !call.arg_is(3, "WITHSCORE") {
-        return call.reply.error(texts::SYNTAX);
+        return call.reply.error(errors::SYNTAX);
     }
     let Ok(set) = call.sorted_set(shard) else { return };
     let found = set.and_then(|set| set.find(call.args.get(2)).map(|found| (set.len(), found)));

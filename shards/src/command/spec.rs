@@ -4,7 +4,7 @@
 //! read by everybody who must know it: routing, limits, access categories, `COMMAND`, completion.
 
 use super::Call;
-use super::patience::{Limit, Patience};
+use super::blocking::{Limit, Patience};
 use crate::shard::{Kind, Shard};
 use std::ops::BitOr;
 

@@ -12,12 +12,12 @@ pub use info::{xinfo_consumers, xinfo_groups, xinfo_stream};
 pub(crate) use read::keys_at;
 pub use read::{claims, cut_at_refused, floats, pinned, xread, xreadgroup};
 
-use super::{Call, texts};
+use super::{Call, errors};
 use crate::collection::WrongKind;
 use crate::collection::stream::{Entry, EntryId, FoundStream, Keep, Row, Toward, Trim};
+use crate::modified_keys::Fate;
 use crate::number::Digits;
 use crate::shard::Shard;
-use crate::touched::Fate;
 use crate::wire::{Args, Reply};
 use options::{AddOptions, IdWanted};
 use std::ops::ControlFlow;
@@ -43,7 +43,7 @@ pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let found = match shard.find_stream(call.db, &call.key, call.now) {
         Ok(None) if options.must_exist => return call.reply.null(),
         Ok(found) => found,
-        Err(WrongKind) => return call.reply.error(texts::WRONG_TYPE),
+        Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
     };
     let last = found.map_or(EntryId::MIN, |found| shard.stream(found).last());
     if last == EntryId::MAX {
@@ -107,7 +107,7 @@ fn find(shard: &Shard, call: &mut Call<'_, '_>) -> Option<FoundStream> {
     match shard.find_stream(call.db, &call.key, call.now) {
         Ok(Some(found)) => return Some(found),
         Ok(None) => call.reply.integer(0),
-        Err(WrongKind) => call.reply.error(texts::WRONG_TYPE),
+        Err(WrongKind) => call.reply.error(errors::WRONG_TYPE),
     }
     None
 }
@@ -158,13 +158,13 @@ pub fn xsetid(shard: &mut Shard, call: &mut Call<'_, '_>) {
             }
             last_removed = id;
         } else {
-            return call.reply.error(texts::SYNTAX);
+            return call.reply.error(errors::SYNTAX);
         }
     }
     let found = match shard.find_stream(call.db, &call.key, call.now) {
         Ok(Some(found)) => found,
-        Ok(None) => return call.reply.error(texts::NO_SUCH_KEY),
-        Err(WrongKind) => return call.reply.error(texts::WRONG_TYPE),
+        Ok(None) => return call.reply.error(errors::NO_SUCH_KEY),
+        Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
     };
     let stream = shard.stream(found);
     if last < stream.last_removed() {
@@ -186,7 +186,7 @@ pub fn xsetid(shard: &mut Shard, call: &mut Call<'_, '_>) {
 pub fn xlen(shard: &mut Shard, call: &mut Call<'_, '_>) {
     match shard.read_stream(call.db, &call.key, call.now) {
         Ok(stream) => call.reply.integer(stream.map_or(0, |stream| stream.entries().len()) as i64),
-        Err(WrongKind) => call.reply.error(texts::WRONG_TYPE),
+        Err(WrongKind) => call.reply.error(errors::WRONG_TYPE),
     }
 }
 
@@ -206,7 +206,7 @@ fn range(shard: &mut Shard, call: &mut Call<'_, '_>, start: usize, end: usize, t
     let mut count = None;
     for index in (4..call.args.len()).step_by(2) {
         if index + 1 == call.args.len() || !call.arg_is(index, "COUNT") {
-            return call.reply.error(texts::SYNTAX);
+            return call.reply.error(errors::SYNTAX);
         }
         let Some(number) = call.integer_at(index + 1) else { return };
         count = Some(usize::try_from(number).unwrap_or(0));
@@ -215,7 +215,7 @@ fn range(shard: &mut Shard, call: &mut Call<'_, '_>, start: usize, end: usize, t
         Ok(None) => call.reply.array(0),
         Ok(Some(_)) if count == Some(0) => call.reply.null_array(),
         Ok(Some(stream)) => write_range(&mut call.reply, stream.entries(), (from, to), toward, count.unwrap_or(usize::MAX)),
-        Err(WrongKind) => call.reply.error(texts::WRONG_TYPE),
+        Err(WrongKind) => call.reply.error(errors::WRONG_TYPE),
     }
 }
 

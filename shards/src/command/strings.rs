@@ -1,7 +1,7 @@
 //! Commands on strings.
 
 use super::expire::{TimeForm, deadline_at};
-use super::{Call, STRING_BYTES_MAX, texts};
+use super::{Call, STRING_BYTES_MAX, errors};
 use crate::key::Key;
 use crate::shard::{Deadline, Expiry, Kind, Shard};
 
@@ -10,7 +10,7 @@ use crate::shard::{Deadline, Expiry, Kind, Shard};
 pub fn get(shard: &mut Shard, call: &mut Call<'_, '_>) {
     match shard.read(call.db, &call.key, call.now) {
         Some(found) if found.kind == Kind::String => call.reply.bulk(found.value),
-        Some(_) => call.reply.error(texts::WRONG_TYPE),
+        Some(_) => call.reply.error(errors::WRONG_TYPE),
         None => call.reply.null(),
     }
 }
@@ -28,7 +28,7 @@ pub fn set(shard: &mut Shard, call: &mut Call<'_, '_>) {
 #[cold]
 #[inline(never)]
 fn set_with_options(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(options) = SetOptions::parse(call, 3, Grammar::Set) else { return call.reply.error(texts::SYNTAX) };
+    let Some(options) = SetOptions::parse(call, 3, Grammar::Set) else { return call.reply.error(errors::SYNTAX) };
     let Some(lifetime) = options.lifetime.resolve(call, "set") else { return };
     if let Condition::Holds(comparison) = options.condition
         && shard.peek(call.db, &call.key, call.now).is_some_and(|found| found.kind == Kind::String)
@@ -267,7 +267,7 @@ fn answer_value(shard: &mut Shard, call: &mut Call<'_, '_>) -> bool {
 
 /// `GETEX key [EX s | PX ms | EXAT s | PXAT ms | PERSIST]`
 pub fn getex(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(options) = SetOptions::parse(call, 2, Grammar::Getex) else { return call.reply.error(texts::SYNTAX) };
+    let Some(options) = SetOptions::parse(call, 2, Grammar::Getex) else { return call.reply.error(errors::SYNTAX) };
     let Some(found) = shard.read(call.db, &call.key, call.now) else { return call.reply.null() };
     let Some(value) = call.string(&found) else { return };
     let Some(expiry) = options.lifetime.resolve(call, "getex") else { return };
@@ -371,7 +371,7 @@ pub fn setrange(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if piece.is_empty() {
         return call.reply.integer(len as i64);
     }
-    let Some(end) = sum_within_max(offset as u64, piece.len()) else { return call.reply.error(texts::TOO_LONG) };
+    let Some(end) = sum_within_max(offset as u64, piece.len()) else { return call.reply.error(errors::TOO_LONG) };
     let value = shard.resize(call.db, &call.key, len.max(end), call.now);
     value[end - piece.len()..end].copy_from_slice(piece);
     call.reply.integer(len.max(end) as i64);
@@ -381,7 +381,7 @@ pub fn setrange(shard: &mut Shard, call: &mut Call<'_, '_>) {
 pub fn append(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let piece = call.args.get(2);
     let Some(len) = string_len(shard, call) else { return };
-    let Some(end) = sum_within_max(len as u64, piece.len()) else { return call.reply.error(texts::TOO_LONG) };
+    let Some(end) = sum_within_max(len as u64, piece.len()) else { return call.reply.error(errors::TOO_LONG) };
     shard.resize(call.db, &call.key, end, call.now)[len..].copy_from_slice(piece);
     call.reply.integer(end as i64);
 }
@@ -444,7 +444,7 @@ pub fn msetex(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if end > call.args.len() {
         return call.reply.error("ERR wrong number of key-value pairs");
     }
-    let Some(options) = SetOptions::parse(call, end, Grammar::Msetex) else { return call.reply.error(texts::SYNTAX) };
+    let Some(options) = SetOptions::parse(call, end, Grammar::Msetex) else { return call.reply.error(errors::SYNTAX) };
     let Some(expiry) = options.lifetime.resolve(call, "msetex") else { return };
     let keys = (2..end).step_by(2);
     for index in keys.clone() {

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::key::KeySeed;
-use crate::record::{Deadline, Kind};
 use crate::shard::{Expiry, ShardConfig};
+use crate::storage::record::{Deadline, Kind};
 use std::collections::BTreeMap;
 
 const START: u64 = 1_700_000_000_000;

@@ -14,16 +14,16 @@
 //! | Valkey's 22 | the same, plain, the deadline last |
 //!
 //! Of two numbers the second is that of a release candidate of Redis 7.4. Whatever form they had, they become packed elements here,
-//! see [`crate::collection::pack`] and [`crate::collection::timed`].
+//! see [`crate::collection::pack`] and [`crate::collection::field_ttl`].
 
 use super::source::{ReadError, Source};
 use super::structure::Family;
 use super::{STRING_BYTES_MAX, encode, intset, listpack, stream, ziplist, zipmap};
+use crate::collection::field_ttl;
 use crate::collection::pack::{Pack, Packer};
 use crate::collection::stream::{EntryId, NodeLimits, Stream, Toward};
-use crate::collection::timed;
 use crate::number;
-use crate::record::{DEADLINE_BYTES, Deadline, Kind, Tag};
+use crate::storage::record::{DEADLINE_BYTES, Deadline, Kind, Tag};
 use std::io::BufRead;
 use std::ops::ControlFlow;
 
@@ -413,7 +413,7 @@ impl Gathered {
     fn add_field(&mut self, field: &[u8], value: &[u8], at: u64) {
         if self.has_room(field.len() + value.len()) {
             let deadline = (at > 0).then(|| Deadline(at).min(Deadline::MAX));
-            self.packer.push_pair(field, &timed::stored(value, deadline));
+            self.packer.push_pair(field, &field_ttl::stored(value, deadline));
         }
     }
 
@@ -428,8 +428,8 @@ impl Gathered {
     /// What a hash has become whose fields have deadlines, or what is wrong with it.
     fn finish_timed(self) -> Result<Read, &'static str> {
         Ok(match self.finish()? {
-            Read::Packed(packed) if timed::ends_of(&Pack::trusted(&packed)).first.is_none() => {
-                Read::Packed(timed::without_deadlines(&packed))
+            Read::Packed(packed) if field_ttl::ends_of(&Pack::trusted(&packed)).first.is_none() => {
+                Read::Packed(field_ttl::without_deadlines(&packed))
             }
             Read::Packed(packed) => Read::Timed(packed),
             other => other,

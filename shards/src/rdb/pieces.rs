@@ -7,12 +7,12 @@ use super::chunks::Chunks;
 use super::functions::OPCODE_FUNCTION;
 use super::writer::{OPCODE_AUX, OPCODE_END, OPCODE_EXPIRE_MS, OPCODE_SELECT_DB};
 use super::{VERSION_WRITTEN, crc64_append, encode_elements, encode_length, encode_text_plain, encode_value, stream, type_of};
+use crate::collection::field_ttl;
 use crate::collection::pack::Pack;
-use crate::collection::timed;
 use crate::key::Db;
-use crate::log::LogError;
-use crate::record::{FieldEnds, Tag};
 use crate::snapshot::{Assembly, Extent, SnapshotItem};
+use crate::storage::record::{FieldEnds, Tag};
+use crate::wal::LogError;
 
 /// Keys on their way into a file. A long collection goes there part by part, and so may go on in the next leaf of the same shard:
 /// nothing else may come between, see [`Leaf::is_open`]. Of other long records the pieces are kept until all have come.
@@ -57,7 +57,7 @@ impl Leaf {
         let Some((db, record, extent)) = assembly.add(item)? else { return Ok(()) };
         // Deadlines of fields are left out: a server of before Redis 7.4 would refuse the whole file.
         let without_deadlines =
-            FieldEnds::take(record.value()).filter(|_| record.tag().is_timed()).map(|(_, packed)| timed::without_deadlines(packed));
+            FieldEnds::take(record.value()).filter(|_| record.tag().is_timed()).map(|(_, packed)| field_ttl::without_deadlines(packed));
         let (tag, value) = (Tag::of(record.kind()), without_deadlines.as_deref().unwrap_or(record.value()));
         if extent == Extent::Next {
             match *item {
@@ -173,9 +173,9 @@ mod tests {
     use crate::collection::stream::{EntryId, Group, Moments, NodeLimits, Pending, Stream, Toward};
     use crate::key::{KeySeed, PartitionId};
     use crate::rdb::{Entry, Item, Reader, Value};
-    use crate::record::Kind;
     use crate::shard::{Deadline, Expiry, Shard, ShardConfig};
     use crate::snapshot::Step;
+    use crate::storage::record::Kind;
     use std::collections::BTreeMap;
 
     /// Every key of a shard as one leaf, in small steps.

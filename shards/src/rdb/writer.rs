@@ -6,7 +6,7 @@
 use super::collection::Collection;
 use super::functions::OPCODE_FUNCTION;
 use super::{VERSION_WRITTEN, crc64_append, encode_length, encode_text, encode_value, type_of};
-use crate::record::{Kind, Tag};
+use crate::storage::record::{Kind, Tag};
 use std::io::{self, Write};
 
 pub(super) const OPCODE_AUX: u8 = 250;

@@ -12,10 +12,10 @@ pub(crate) use walk::{NOT_WALKING, Walk};
 pub use crate::collection::stream::StreamRest;
 
 use crate::key::{Db, Key, PartitionId};
-use crate::log::{Generation, LogError, Lsn, varint};
-use crate::record::{Deadline, Kind, MalformedRecord, Record, Tag};
 use crate::scan::{RecordDigest, digest_of};
 use crate::shard::{Found, Shard};
+use crate::storage::record::{Deadline, Kind, MalformedRecord, Record, Tag};
+use crate::wal::{Generation, LogError, Lsn, varint};
 
 /// A record longer than this leaves in slices.
 pub const RECORD_BYTES_WHOLE_MAX: usize = 1024 * 1024;
@@ -198,7 +198,7 @@ fn put_record(db: Db, bytes: &[u8], out: &mut Vec<u8>) {
     varint::put(bytes.len() as u64, out);
     let from = out.len();
     out.extend_from_slice(bytes);
-    crate::record::set_armed(&mut out[from..], false);
+    crate::storage::record::set_armed(&mut out[from..], false);
 }
 
 fn take<'a>(bytes: &mut &'a [u8]) -> Option<SnapshotItem<'a>> {

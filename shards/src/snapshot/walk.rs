@@ -6,21 +6,21 @@
 //! partition's walk, never the whole.
 //!
 //! Long records leave slice by slice, large collections part by part: the same walk once more, over their elements
-//! ([`crate::collection::leaving`]). One that is about to change or to go before the walk comes to it begins to leave then, and
+//! ([`crate::collection::snapshot_cursor`]). One that is about to change or to go before the walk comes to it begins to leave then, and
 //! takes its turn.
 
 use super::{RECORD_BYTES_WHOLE_MAX, SLICE_BYTES, SnapshotItem, digest_of_part, place_of, put_record};
 use crate::collection::LargeId;
-use crate::collection::leaving::Budget;
+use crate::collection::field_ttl;
 use crate::collection::pack::Packer;
+use crate::collection::snapshot_cursor::Budget;
 use crate::collection::stream::Part;
-use crate::collection::timed;
-use crate::heap::Handle;
 use crate::key::{Db, PartitionId};
-use crate::record::{self, Deadline, Kind, Record, Shape, Tag};
 use crate::scan::{RecordDigest, digest_of};
 use crate::shard::{Found, Shard};
-use crate::table::Entry;
+use crate::storage::heap::Handle;
+use crate::storage::record::{self, Deadline, Kind, Record, Shape, Tag};
+use crate::storage::table::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// What [`Shard`] compares partitions with while nothing is walked: no partition has this number.
@@ -97,7 +97,7 @@ impl Collection {
     /// Appends some elements of it as a record. Returns its digest.
     fn give(&mut self, packer: Packer, out: &mut Vec<u8>) -> u64 {
         let (len, packed) = (packer.len(), packer.finish());
-        let bytes = self.record_of(&if self.tag.is_timed() { timed::value_of(&packed) } else { packed });
+        let bytes = self.record_of(&if self.tag.is_timed() { field_ttl::value_of(&packed) } else { packed });
         let (total, offset) = (self.total as u64, self.offset as u64);
         SnapshotItem::Part { db: self.db, total, offset, bytes: &bytes }.encode(out);
         self.offset += len;

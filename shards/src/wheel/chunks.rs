@@ -3,7 +3,7 @@
 //! Lists join in constant time. Chunks come from pages of the wheel's own range of addresses, which are given back when
 //! they are empty; a chunk's number says where it is.
 
-use crate::arena::{PageSize, Slab, Unit};
+use crate::storage::arena::{PageSize, Slab, Unit};
 
 /// Ids in one chunk: with its two words of its own, 256 bytes.
 const IDS: usize = 62;

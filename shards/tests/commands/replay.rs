@@ -3,7 +3,7 @@
 use super::any_words::{shard_commands, word};
 use proptest::prelude::*;
 use shards::command::{COMMANDS_BY_NUMBER, Call, Command, Flags, Handler, Keys, Resolved, Spread, keys_of, resolve};
-use shards::log::{Body, Entry, FrameFlags, FrameHeader, Lsn, PARTITION_ALL, encode, encode_command, entries};
+use shards::wal::{Body, Entry, FrameFlags, FrameHeader, Lsn, PARTITION_ALL, encode, encode_command, entries};
 use shards::wire::{Args, Proto, Reply, Span};
 use shards::{Db, Eviction, KeySeed, Lfu, NodeLimits, PackLimits, PartitionId, Shard, ShardConfig, Slot};
 

@@ -1,6 +1,6 @@
 //! What a typed line asks for: a request, a request whose reply goes through a shell's command, or something of the client itself.
 
-use crate::figure::read_span;
+use crate::format::read_span;
 use shards::wire::split_words;
 use std::time::Duration;
 

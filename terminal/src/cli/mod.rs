@@ -4,15 +4,15 @@
 //! once: only what cannot be taken back is asked about first.
 
 mod argument;
-mod assistant;
 mod catalog;
-mod conversation;
-mod danger;
+mod completion;
+mod confirm;
 mod history;
 mod json;
 mod line;
 mod password;
 mod printer;
+mod repl;
 mod secret;
 mod session;
 mod text;
@@ -21,11 +21,11 @@ use crate::link::Patience;
 use crate::target::TargetOptions;
 use crate::{EXIT_WRONG, Trouble, ended, reply};
 use clap::Args;
-use conversation::Conversation;
-use danger::{Danger, danger};
+use confirm::{Danger, danger};
 use line::Request;
 pub(crate) use password::ask_password;
 use printer::{Format, pipe, print};
+use repl::Conversation;
 use rustyline::error::ReadlineError;
 use rustyline::history::MemHistory;
 use rustyline::{Config, Editor};

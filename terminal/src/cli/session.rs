@@ -3,8 +3,8 @@
 //!
 //! A request that was under way when a connection broke is never sent again: it may have run.
 
-use super::danger::{BYTES_BIG, Danger, KEYS_WEIGHED_MAX};
-use crate::figure::{bytes, count};
+use super::confirm::{BYTES_BIG, Danger, KEYS_WEIGHED_MAX};
+use crate::format::{bytes, count};
 use crate::info::Info;
 use crate::link::{Link, Patience};
 use crate::target::{Login, Place};

@@ -2,7 +2,7 @@
 //!
 //! Nothing that came from a server reaches the terminal as a control character.
 
-use crate::figure;
+use crate::format;
 use crate::reply::harmless;
 use shards::wire::Value;
 
@@ -91,7 +91,7 @@ fn string(bytes: &[u8]) -> String {
     let Ok(text) = std::str::from_utf8(bytes) else {
         let shown = &bytes[..bytes.len().min(BINARY_BYTES_SHOWN)];
         let rest = if shown.len() < bytes.len() { "..." } else { "" };
-        return format!("\"{}\"{rest} (binary, {})", shown.escape_ascii(), figure::bytes(bytes.len() as u64));
+        return format!("\"{}\"{rest} (binary, {})", shown.escape_ascii(), format::bytes(bytes.len() as u64));
     };
     let mut quoted = String::with_capacity(text.len() + 2);
     quoted.push('"');

@@ -1,7 +1,7 @@
 //! What is wrong with a server's surroundings: functions from facts to findings, each with what was measured, why it matters and what to do.
 
 use super::facts::{Disk, Facts, Machine};
-use crate::figure::{bytes, percent};
+use crate::format::{bytes, percent};
 use crate::health::problems;
 use crate::tune::{Matter, State};
 use serde::Serialize;

@@ -5,7 +5,7 @@
 mod sample;
 mod screen;
 
-use crate::figure::read_span;
+use crate::format::read_span;
 use crate::link::{Link, Patience};
 use crate::target::TargetOptions;
 use crate::{EXIT_INTERRUPTED, Trouble, ended, is_colourful};

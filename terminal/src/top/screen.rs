@@ -1,7 +1,7 @@
 //! The screen of `corewheel top`: a function from a sample to cells. Everything fits 80 columns and 24 lines.
 
 use super::sample::{BigKey, Client, Command, HotKey, Sample, Slow};
-use crate::figure::{bytes, count, micros, percent, span};
+use crate::format::{bytes, count, micros, percent, span};
 use crate::reply::harmless;
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Layout, Rect};

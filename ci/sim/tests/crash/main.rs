@@ -1,6 +1,6 @@
 //! Servers that crash, seed by seed. `COREWHEEL_SIM_SEED` is the first, `COREWHEEL_SIM_SEEDS` how many runs of ten crashes.
 
-use engine::durability::{Ladder, Level};
+use engine::persistence::wal::policy::{Ladder, Level};
 use simulation::crash::{CrashWorld, Report};
 use simulation::plan::{Fault, Plan};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -58,7 +58,7 @@ fn a_seed_is_a_history() {
 }
 
 /// Where a period is all that is promised, on disks that are slow now and then: commands over several cores must not let a crash
-/// take back more. Without lines through all streams (see `engine::line`) some of these seeds find that it does.
+/// take back more. Without lines through all streams (see `engine::persistence::wal::barrier`) some of these seeds find that it does.
 #[test]
 fn a_period_is_one_over_several_cores_too() {
     for seed in seeds(60) {

@@ -1,6 +1,6 @@
 //! The proof that the simulator can fail: each deliberate fault is found within a hundred seeds.
 
-use engine::planted::{self, Bug};
+use engine::fault_injection::{self, Bug};
 use simulation::crash::CrashWorld;
 use simulation::plan::{Fault, Plan};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -45,7 +45,7 @@ fn finds(bug: Bug) -> Option<(u64, String)> {
     let quiet = std::panic::take_hook();
     std::panic::set_hook(Box::new(|_| {}));
     let found = (1..=SEEDS).find_map(|seed| {
-        let run = || planted::with(Some(bug), || CrashWorld::run(&plan(bug, seed), true));
+        let run = || fault_injection::with(Some(bug), || CrashWorld::run(&plan(bug, seed), true));
         match catch_unwind(AssertUnwindSafe(run)) {
             Ok(Ok(_)) => None,
             Ok(Err(finding)) => Some((seed, finding.why.lines().next().unwrap_or_default().to_owned())),

@@ -22,7 +22,7 @@ enum Limit {
     Free,
     /// Only items under this one module of the other crate.
     Module(&'static str),
-    /// Only from `main.rs` and the modules that `main.rs` alone declares.
+    /// Only from the binary, not from the library.
     Program,
 }
 
@@ -42,7 +42,7 @@ const MEMBERS: &[Member] = &[
     Member { name: "netio", folder: "netio/", may_name: &[] },
     Member { name: "shards", folder: "shards/", may_name: &[] },
     Member { name: "scripts", folder: "scripts/", may_name: &[] },
-    Member { name: "replication", folder: "replication/", may_name: &[module("shards", "log")] },
+    Member { name: "replication", folder: "replication/", may_name: &[module("shards", "wal")] },
     Member { name: "objects", folder: "objects/", may_name: &[] },
     Member { name: "gateway", folder: "gateway/", may_name: &[module("shards", "wire")] },
     Member { name: "terminal", folder: "terminal/", may_name: &[module("shards", "wire")] },
@@ -71,7 +71,7 @@ const MEMBERS: &[Member] = &[
     Member { name: "xtask", folder: "ci/xtask/", may_name: &[] },
 ];
 
-pub(super) fn check(file: &File, files: &[File], found: &mut Vec<Finding>) {
+pub(super) fn check(file: &File, found: &mut Vec<Finding>) {
     if file.path == "Cargo.toml" {
         check_members(file, found);
         return;
@@ -82,7 +82,7 @@ pub(super) fn check(file: &File, files: &[File], found: &mut Vec<Finding>) {
     if file.path == format!("{}Cargo.toml", member.folder) {
         check_manifest(member, file, found);
     } else if file.is_rust() {
-        check_paths(member, file, files, found);
+        check_paths(member, file, found);
     }
 }
 
@@ -129,7 +129,7 @@ fn check_edge(member: &Member, name: &str, file: &File, line: usize, found: &mut
     }
 }
 
-fn check_paths(member: &Member, file: &File, files: &[File], found: &mut Vec<Finding>) {
+fn check_paths(member: &Member, file: &File, found: &mut Vec<Finding>) {
     // Where a module of one's own has a crate's name, the module is meant.
     for other in MEMBERS.iter().filter(|other| other.name != member.name && !declares_module(&file.code, other.name)) {
         let edge = member.may_name.iter().find(|edge| edge.to == other.name);
@@ -141,7 +141,7 @@ fn check_paths(member: &Member, file: &File, files: &[File], found: &mut Vec<Fin
                 Some(Limit::Module(module)) => {
                     Some(format!("`{}` may name only `{}::{module}`, not `{}`", member.name, other.name, path.first))
                 }
-                Some(Limit::Program) if is_program(member, file, files) => None,
+                Some(Limit::Program) if is_program(member, file) => None,
                 Some(Limit::Program) => Some(format!("only the program of `{}` may name `{}`, not its library", member.name, other.name)),
             };
             if let Some(what) = refused {
@@ -151,17 +151,9 @@ fn check_paths(member: &Member, file: &File, files: &[File], found: &mut Vec<Fin
     }
 }
 
-/// Whether `file` belongs to the program alone: `main.rs`, or under a module that `main.rs` declares and `lib.rs` does not.
-fn is_program(member: &Member, file: &File, files: &[File]) -> bool {
-    let Some(inside) = file.path.strip_prefix(&format!("{}src/", member.folder)) else {
-        return true;
-    };
-    let top = inside.split('/').next().unwrap_or(inside).trim_end_matches(".rs");
-    let declares = |root: &str| {
-        let path = format!("{}src/{root}", member.folder);
-        files.iter().find(|file| file.path == path).is_some_and(|file| declares_module(&file.code, top))
-    };
-    inside == "main.rs" || (declares("main.rs") && !declares("lib.rs"))
+/// Whether `file` is outside the crate's library: a test, an example, or under `src/bin/`.
+fn is_program(member: &Member, file: &File) -> bool {
+    file.path.strip_prefix(&format!("{}src/", member.folder)).is_none_or(|inside| inside.starts_with("bin/"))
 }
 
 fn declares_module(code: &str, name: &str) -> bool {
@@ -268,19 +260,22 @@ mod tests {
 
     #[test]
     fn an_arrow_that_must_not_exist_is_reported_in_code() {
-        check_findings(&[("replication/src/offer.rs", "//! Head.\nuse shards::table::Table;\n")], &["replication/src/offer.rs:2: edge"]);
-        check_findings(&[("replication/src/offer.rs", "//! Head.\nuse shards::log::Lsn;\n")], &[]);
+        check_findings(
+            &[("replication/src/offer.rs", "//! Head.\nuse shards::storage::table::Table;\n")],
+            &["replication/src/offer.rs:2: edge"],
+        );
+        check_findings(&[("replication/src/offer.rs", "//! Head.\nuse shards::wal::Lsn;\n")], &[]);
         check_findings(&[("loadgen/src/client.rs", "//! Head.\nuse shards::{wire::Reply, slot};\n")], &["loadgen/src/client.rs:2: edge"]);
         check_findings(&[("shards/tests/it.rs", "//! Head.\nfn f() { engine::run(); }\n")], &["shards/tests/it.rs:2: edge"]);
-        check_findings(&[("netio/src/a.rs", "//! Head.\nmod shards;\nuse shards::table::Table;\n")], &[]);
+        check_findings(&[("netio/src/a.rs", "//! Head.\nmod shards;\nuse shards::storage::table::Table;\n")], &[]);
         check_findings(&[("netio/src/a.rs", "//! Head.\n// shards::wire is not named here\n")], &[]);
     }
 
     #[test]
     fn only_the_program_may_name_the_load_generator() {
-        let main = ("engine/src/main.rs", "//! Head.\nmod bench;\nfn main() { loadgen::run(); }\n");
+        let main = ("engine/src/bin/corewheel/main.rs", "//! Head.\nmod bench;\nfn main() { loadgen::run(); }\n");
         let library = ("engine/src/lib.rs", "//! Head.\npub mod turn;\n");
-        let bench = ("engine/src/bench.rs", "//! Head.\nuse loadgen::Plan;\n");
+        let bench = ("engine/src/bin/corewheel/bench.rs", "//! Head.\nuse loadgen::Plan;\n");
         let turn = ("engine/src/turn.rs", "//! Head.\nuse loadgen::Plan;\n");
         check_findings(&[main, library, bench], &[]);
         check_findings(&[main, library, turn], &["engine/src/turn.rs:2: edge"]);

@@ -39,56 +39,56 @@ const PURE: &[Pure] = &[
         // Reading the configuration and claiming the machine once; what the machine says of itself, for people; the program's
         // own commands. None of it on the way of a request for a key.
         except: &[
-            "engine/src/access/jwt",        // keys of those who sign tokens, read when an operator says so
-            "engine/src/access/lockout.rs", // addresses, to tell places apart
-            "engine/src/access/users.rs",   // the file of users, read and written when an administrator says so
-            "engine/src/follow/",           // a thread of its own, for the server that this one follows
-            "engine/src/audit.rs",          // a thread of its own, for the audit log
-            "engine/src/banner.rs",         // addresses, to be shown
-            "engine/src/gateway.rs",        // the same, to be handed on
-            "engine/src/main.rs",
-            "engine/src/demo.rs",
-            "engine/src/directory.rs",       // small files, replaced when somebody says something new
-            "engine/src/namespaces/kept.rs", // one of them
-            "engine/src/handover.rs",        // the program, while another takes its place
-            "engine/src/healthcheck.rs",
-            "engine/src/memory.rs",
-            "engine/src/migration/courier.rs", // a thread of its own, for `MIGRATE`
-            "engine/src/migration/idle.rs",    // connections that it leaves for the next
-            "engine/src/offline/",
-            "engine/src/outlook.rs", // a thread of its own, for what the disk has left
-            "engine/src/options.rs",
-            "engine/src/options/said.rs",
-            "engine/src/remote/", // other servers, for that thread and the program's own commands
-            "engine/src/settings.rs",
-            "engine/src/settings/file.rs",
-            "engine/src/start",
-            "engine/src/upkeep/",
-            "engine/src/settings/bind.rs",
-            "engine/src/serve/config.rs",
-            "engine/src/serve/metrics.rs",
-            "engine/src/serve/info.rs",
-            "engine/src/serve/metrics.rs",
-            "engine/src/banner.rs",  // addresses, to be shown
-            "engine/src/gateway.rs", // … and to be told to the gateway
+            "engine/src/auth/jwt",              // keys of those who sign tokens, read when an operator says so
+            "engine/src/auth/lockout.rs",       // addresses, to tell places apart
+            "engine/src/auth/users.rs",         // the file of users, read and written when an administrator says so
+            "engine/src/psync/replica/",        // a thread of its own, for the server that this one follows
+            "engine/src/auth/audit/mod.rs",     // a thread of its own, for the audit log
+            "engine/src/runtime/banner.rs",     // addresses, to be shown
+            "engine/src/net/gateway_socket.rs", // the same, to be handed on
+            "engine/src/bin/corewheel/main.rs",
+            "engine/src/bin/corewheel/demo.rs",
+            "engine/src/persistence/data_dir.rs", // small files, replaced when somebody says something new
+            "engine/src/namespaces/file.rs",      // one of them
+            "engine/src/bin/corewheel/hot_restart.rs", // the program, while another takes its place
+            "engine/src/bin/corewheel/healthcheck.rs",
+            "engine/src/memory/mod.rs",
+            "engine/src/migration/sender.rs", // a thread of its own, for `MIGRATE`
+            "engine/src/migration/pool.rs",   // connections that it leaves for the next
+            "engine/src/bin/corewheel/tools/",
+            "engine/src/telemetry/capacity_forecast.rs", // a thread of its own, for what the disk has left
+            "engine/src/config/args/mod.rs",
+            "engine/src/config/args/sources.rs",
+            "engine/src/psync/upstream/", // other servers, for that thread and the program's own commands
+            "engine/src/config/settings/mod.rs",
+            "engine/src/config/settings/file.rs",
+            "engine/src/clock/boot.rs",
+            "engine/src/bin/corewheel/tools/integrity/",
+            "engine/src/config/settings/bind.rs",
+            "engine/src/commands/config.rs",
+            "engine/src/commands/metrics.rs",
+            "engine/src/commands/info.rs",
+            "engine/src/commands/metrics.rs",
+            "engine/src/runtime/banner.rs",     // addresses, to be shown
+            "engine/src/net/gateway_socket.rs", // … and to be told to the gateway
         ],
     },
 ];
 
 /// Where `unsafe` may stand. Everything else is kept safe by its crate root or by this list.
 const UNSAFE_PLACES: &[&str] = &[
-    "netio/",              // the kernel's interfaces
-    "engine/src/lane",     // rings between two cores
-    "loadgen/src/machine", // the generator is its own program: threads pinned
-    "loadgen/src/port/",   // … and sockets of its own
-    "scripts/src/lua",     // Lua's interface in C
-    "scripts/src/machine", // … with its memory,
-    "scripts/src/memory",  // … addresses that it keeps
-    "scripts/src/seat",    // … and stacks to run it on
-    "shards/src/arena",    // addresses, and memory behind them
-    "shards/src/heap",     // records in their own arena
-    "shards/src/record",   // records read in place
-    "shards/src/table",    // cache-line buckets
+    "netio/",                    // the kernel's interfaces
+    "engine/src/mesh/spsc",      // rings between two cores
+    "loadgen/src/machine",       // the generator is its own program: threads pinned
+    "loadgen/src/port/",         // … and sockets of its own
+    "scripts/src/lua",           // Lua's interface in C
+    "scripts/src/vm",            // … with its memory,
+    "scripts/src/memory",        // … addresses that it keeps
+    "scripts/src/coroutine",     // … and stacks to run it on
+    "shards/src/storage/arena",  // addresses, and memory behind them
+    "shards/src/storage/heap",   // records in their own arena
+    "shards/src/storage/record", // records read in place
+    "shards/src/storage/table",  // cache-line buckets
 ];
 
 pub(super) fn check(file: &File, found: &mut Vec<Finding>) {
@@ -175,7 +175,10 @@ mod tests {
         let text = "//! Head.\nfn f() { unsafe { g() } }\n";
         check_findings(&[("shards/src/command.rs", text)], &["shards/src/command.rs:2: unsafe"]);
         check_findings(&[("loadgen/src/a.rs", text)], &["loadgen/src/a.rs:2: unsafe"]);
-        check_findings(&[("netio/src/uring.rs", text), ("engine/src/lane.rs", text), ("shards/src/table/bucket.rs", text)], &[]);
+        check_findings(
+            &[("netio/src/uring.rs", text), ("engine/src/mesh/spsc.rs", text), ("shards/src/storage/table/bucket.rs", text)],
+            &[],
+        );
         check_findings(&[("shards/src/b.rs", "//! Head.\n#![forbid(unsafe_code)]\n// unsafe\n")], &[]);
     }
 

@@ -1,6 +1,6 @@
 //! A simulated directory: the names it has, and which of them would survive a loss of power.
 
-use super::super::chance::Chance;
+use crate::sim::rng::Chance;
 use std::collections::BTreeMap;
 
 /// Names, each with the number of what it names.

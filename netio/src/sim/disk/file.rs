@@ -1,6 +1,6 @@
 //! A simulated file: what is durable of it, and what a loss of power may take back.
 
-use super::super::chance::Chance;
+use crate::sim::rng::Chance;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 

@@ -16,7 +16,7 @@ mod tree;
 
 pub use fault::DiskOptions;
 
-use super::chance::Chance;
+use super::rng::Chance;
 use crate::file::{FileDone, FileFailure, FileRequest, FileTraits, Space};
 use file::SECTOR_BYTES;
 use std::cell::RefCell;

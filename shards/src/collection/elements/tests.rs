@@ -3,7 +3,7 @@
 use super::*;
 use crate::collection::PackLimits;
 use crate::collection::stream::NodeLimits;
-use crate::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, resolve, texts};
+use crate::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, errors, resolve};
 use crate::key::{KeySeed, PartitionId};
 use crate::shard::{Deadline, Expiry, ShardConfig};
 use crate::snapshot::{SnapshotItem, Step, Tally};
@@ -387,7 +387,7 @@ fn what_is_too_long_for_one_piece_stays_where_it_is() {
         let Handler::Shard(handler) = COMMANDS_BY_NUMBER[usize::from(number)].handler else { panic!("{line}") };
         let mut out = Vec::new();
         handler(&mut shard, &mut Call { args, key, db: DB, now: NOW, reply: Reply::new(&mut out, Proto::Resp2) });
-        assert_eq!(String::from_utf8(out).unwrap(), format!("-{}\r\n", texts::TOO_LONG_TO_CARRY), "{line}");
+        assert_eq!(String::from_utf8(out).unwrap(), format!("-{}\r\n", errors::TOO_LONG_TO_CARRY), "{line}");
         assert!(shard.peek(DB, &key, NOW).is_some() && shard.peek(DB, &target, NOW).is_none());
     }
 }

@@ -3,10 +3,10 @@
 use super::packed::{PackedList, packed_bytes};
 use super::{End, List};
 use crate::collection::{Large, Open, OpenLarge, View, WrongKind};
-use crate::heap::{Handle, Heap};
 use crate::key::{Db, Key};
-use crate::record::{Kind, Tag};
 use crate::shard::Shard;
+use crate::storage::heap::{Handle, Heap};
+use crate::storage::record::{Kind, Tag};
 use std::ops::Range;
 
 /// A list between [`Shard::edit_list`] and [`EditedList::close`], which must follow if anything was changed, and only then.

@@ -4,7 +4,7 @@
 //! taking one from either side moves nothing, and adding one moves nothing while there is room on that side.
 
 use super::End;
-use crate::log::varint;
+use crate::wal::varint;
 
 /// Most bytes of a buffer, unless it holds a single element that needs more: few enough to be copied in passing.
 pub(super) const NODE_BYTES: usize = 4096;
@@ -24,7 +24,7 @@ pub(super) struct Node {
     end: usize,
     /// How many they are.
     len: usize,
-    /// Its number among those that were changed while the list left, see [`super::leaving`]; else zero.
+    /// Its number among those that were changed while the list left, see [`super::snapshot_cursor`]; else zero.
     pub(super) mark: u64,
 }
 

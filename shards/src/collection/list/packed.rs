@@ -2,7 +2,7 @@
 
 use super::End;
 use crate::collection::pack::Pack;
-use crate::log::varint;
+use crate::wal::varint;
 use std::ops::Range;
 
 /// The bytes of a list's record, being changed.

@@ -4,7 +4,7 @@ use super::node::NODE_BYTES;
 use super::packed::PackedList;
 use super::*;
 use crate::collection::pack::Pack;
-use crate::record::Kind;
+use crate::storage::record::Kind;
 use proptest::prelude::*;
 
 #[derive(Clone, Debug)]

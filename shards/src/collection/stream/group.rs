@@ -3,10 +3,10 @@
 //! An entry that was given is pending, of one consumer. All pending ones of a group are in order of their identifiers, and so are
 //! those of each consumer. Names are in the order of their bytes.
 
-mod leaving;
+mod snapshot_cursor;
 
 use super::id::EntryId;
-pub(super) use leaving::{Left, Was};
+pub(super) use snapshot_cursor::{Left, Was};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Names a consumer of one group while it is there.

@@ -6,8 +6,8 @@
 
 use super::id::EntryId;
 use crate::collection::pack::take_element;
-use crate::log::varint;
 use crate::rdb::listpack::{EMPTY_BYTES, number_bytes, text_bytes};
+use crate::wal::varint;
 
 /// Bytes of the smallest buffer: a stream of one short entry takes no more.
 const BUFFER_BYTES_MIN: usize = 64;

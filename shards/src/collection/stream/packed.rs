@@ -17,7 +17,7 @@ use super::node::{Fields, put_element};
 use super::row::{NodeLimits, Toward};
 use super::{Entry, Stream};
 use crate::collection::pack::take_element;
-use crate::log::varint;
+use crate::wal::varint;
 use std::ops::ControlFlow;
 
 /// Whether the moments at which consumers were seen are told: they change without a trace.

@@ -2,11 +2,11 @@
 //!
 //! An entry is added to the last node; one is found by halving, and a look at the entries of one node. Whole nodes go at once.
 
-mod leaving;
+mod snapshot_cursor;
 
 use super::id::EntryId;
 use super::node::{Entry, Node};
-use leaving::Leaving;
+use snapshot_cursor::Leaving;
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 

@@ -1,8 +1,8 @@
 //! Streams against a map, their packed form, and what removing them gives back.
 
 use super::*;
-use crate::collection::leaving::Budget;
-use crate::heap::Heap;
+use crate::collection::snapshot_cursor::Budget;
+use crate::storage::heap::Heap;
 use proptest::prelude::*;
 use std::ops::{Bound, ControlFlow};
 

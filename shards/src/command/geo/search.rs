@@ -1,9 +1,10 @@
 //! Searches around a place, answered or kept under another key.
 
-use super::super::{Call, texts};
+use super::super::Call;
 use super::grid::{Cell, Place, Shape};
 use crate::collection::order::Direction;
 use crate::collection::sorted_set::{Point, SortedSet};
+use crate::command::errors;
 use crate::shard::{Kind, Shard};
 use std::cmp::Ordering;
 
@@ -85,7 +86,7 @@ impl Query {
             } else if form.is_search() {
                 index += query.parse_shape(call, index, left, set)?;
             } else {
-                call.reply.error(texts::SYNTAX);
+                call.reply.error(errors::SYNTAX);
                 return None;
             }
             index += 1;
@@ -146,7 +147,7 @@ impl Query {
             self.shape = Some(Shape::Box { width: width * self.unit, height: height * self.unit });
             Some(3)
         } else {
-            call.reply.error(texts::SYNTAX);
+            call.reply.error(errors::SYNTAX);
             None
         }
     }

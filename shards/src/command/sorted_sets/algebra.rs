@@ -1,9 +1,10 @@
 //! Several sorted sets together: what is in any of them, in all of them, in the first alone. Sets take part with a score of 1
 //! for every member.
 
-use super::super::{Call, texts};
+use super::super::Call;
 use crate::collection::sorted_set::SortedSet;
 use crate::collection::{Large, View};
+use crate::command::errors;
 use crate::shard::{Kind, Shard};
 use std::cmp::Ordering;
 
@@ -148,7 +149,7 @@ impl Options {
                 index += 1;
                 let all = [("SUM", Aggregate::Sum), ("MIN", Aggregate::Min), ("MAX", Aggregate::Max)];
                 let Some((_, aggregate)) = all.into_iter().find(|(name, _)| call.arg_is(index, name)) else {
-                    call.reply.error(texts::SYNTAX);
+                    call.reply.error(errors::SYNTAX);
                     return None;
                 };
                 options.aggregate = aggregate;
@@ -159,7 +160,7 @@ impl Options {
                 let limit = call.integer_from_at(index, 0, "ERR LIMIT can't be negative")?;
                 options.limit = usize::try_from(limit).unwrap_or(usize::MAX);
             } else {
-                call.reply.error(texts::SYNTAX);
+                call.reply.error(errors::SYNTAX);
                 return None;
             }
             index += 1;
@@ -174,7 +175,7 @@ fn input_kind(shard: &mut Shard, call: &mut Call<'_, '_>, index: usize) -> Resul
     match shard.read(call.db, &key, call.now).map(|found| found.kind) {
         Some(Kind::SortedSet | Kind::Set) | None => {}
         Some(_) => {
-            call.reply.error(texts::WRONG_TYPE);
+            call.reply.error(errors::WRONG_TYPE);
             return Err(());
         }
     }
@@ -207,7 +208,7 @@ fn combine(
         return None;
     };
     if keys > call.args.len() - count - 1 {
-        call.reply.error(texts::SYNTAX);
+        call.reply.error(errors::SYNTAX);
         return None;
     }
     let first = count + 1;

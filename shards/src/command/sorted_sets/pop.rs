@@ -1,8 +1,9 @@
 //! Taking members from the ends of a sorted set.
 
-use super::super::{Call, texts};
+use super::super::Call;
 use crate::collection::order::Direction;
 use crate::collection::sorted_set::SortedSetEdit;
+use crate::command::errors;
 use crate::key::Key;
 use crate::number::Digits;
 use crate::shard::{Kind, Shard};
@@ -30,10 +31,10 @@ pub fn zpopmax(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 fn pop(shard: &mut Shard, call: &mut Call<'_, '_>, direction: Direction) {
     if call.args.len() > 3 {
-        return call.reply.error(texts::SYNTAX);
+        return call.reply.error(errors::SYNTAX);
     }
     let counted = call.args.len() == 3;
-    let Some(count) = (if counted { call.integer_from_at(2, 0, texts::NOT_POSITIVE) } else { Some(1) }) else { return };
+    let Some(count) = (if counted { call.integer_from_at(2, 0, errors::NOT_POSITIVE) } else { Some(1) }) else { return };
     let Some(set) = call.open_sorted_set(shard) else { return };
     let places = end(set.view().len(), direction, count);
     // One pair that nobody counted is never an array of its own.
@@ -102,12 +103,12 @@ fn pop_some(shard: &mut Shard, call: &mut Call<'_, '_>, at: usize) {
         let direction = if call.arg_is(index, "MIN") { Some(Direction::Up) } else { call.arg_is(index, "MAX").then_some(Direction::Down) };
         Some((direction?, index + 1))
     }) else {
-        return call.reply.error(texts::SYNTAX);
+        return call.reply.error(errors::SYNTAX);
     };
     let mut count = None;
     while index < call.args.len() {
         if count.is_some() || !call.arg_is(index, "COUNT") || index + 1 >= call.args.len() {
-            return call.reply.error(texts::SYNTAX);
+            return call.reply.error(errors::SYNTAX);
         }
         count = call.integer_from_at(index + 1, 1, "ERR count should be greater than 0");
         if count.is_none() {
@@ -140,7 +141,7 @@ fn first_set<'s, 'a>(shard: &'s mut Shard, call: &mut Call<'a, '_>, keys: Range<
                 return Some((key, call.open_sorted_set(shard)?));
             }
             Err(_) => {
-                call.reply.error(texts::WRONG_TYPE);
+                call.reply.error(errors::WRONG_TYPE);
                 return None;
             }
         }

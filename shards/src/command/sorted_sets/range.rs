@@ -1,8 +1,9 @@
 //! Ranges of one sorted set: by place, by score, by the members' bytes.
 
-use super::super::{Call, texts};
+use super::super::Call;
 use crate::collection::order::Direction;
 use crate::collection::sorted_set::{Point, SortedSet};
+use crate::command::errors;
 use crate::shard::Shard;
 use std::ops::Range;
 
@@ -142,7 +143,7 @@ impl<'a> Selection<'a> {
             } else if by.is_none() && call.arg_is(index, "BYSCORE") {
                 by = Some(By::Score);
             } else {
-                call.reply.error(texts::SYNTAX);
+                call.reply.error(errors::SYNTAX);
                 return None;
             }
             index += 1;

@@ -1,8 +1,9 @@
 //! Members in no order: some by chance, or all of them step by step.
 
-use super::super::{Call, scan, texts};
+use super::super::{Call, scan};
 use super::score_text;
 use crate::collection::sorted_set::SortedSet;
+use crate::command::errors;
 use crate::shard::{Kind, Shard};
 use crate::wire::{Proto, Reply};
 use std::collections::BTreeSet;
@@ -21,7 +22,7 @@ pub fn zrandmember(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
     let with_scores = call.args.len() == 4 && call.arg_is(3, "WITHSCORES");
     if call.args.len() > 3 && !with_scores {
-        return call.reply.error(texts::SYNTAX);
+        return call.reply.error(errors::SYNTAX);
     }
     if (with_scores && count.unsigned_abs() > i64::MAX as u64 / 2) || (count < 0 && count.unsigned_abs() > REPEATED_MAX) {
         return call.reply.error("ERR value is out of range");

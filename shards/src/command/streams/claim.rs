@@ -5,10 +5,10 @@
 use super::{id_at, refuse_group, start_at, write_entry};
 use crate::collection::WrongKind;
 use crate::collection::stream::{ConsumerId, EntryId, FoundStream, Group, Pending, Row};
-use crate::command::{Call, texts};
+use crate::command::{Call, errors};
+use crate::modified_keys::Fate;
 use crate::number::Digits;
 use crate::shard::Shard;
-use crate::touched::Fate;
 use crate::wire::Reply;
 
 /// How pending entries change hands.
@@ -89,7 +89,7 @@ fn find_group(shard: &mut Shard, call: &mut Call<'_, '_>) -> Option<FoundStream>
     match shard.look_up_stream(call.db, &call.key, call.now) {
         Ok(Some(found)) if shard.stream(found).group(name).is_some() => return Some(found),
         Ok(_) => refuse_group(&mut call.reply, &[b"key '", call.key.bytes, b"' or consumer group '", name, b"'"]),
-        Err(WrongKind) => call.reply.error(texts::WRONG_TYPE),
+        Err(WrongKind) => call.reply.error(errors::WRONG_TYPE),
     }
     None
 }
@@ -164,7 +164,7 @@ pub fn xautoclaim(shard: &mut Shard, call: &mut Call<'_, '_>) {
         } else if call.arg_is(index, "JUSTID") {
             ids_only = true;
         } else {
-            return call.reply.error(texts::SYNTAX);
+            return call.reply.error(errors::SYNTAX);
         }
         index += 1;
     }

@@ -3,7 +3,7 @@
 use super::{end_at, id_at, ids_from, refuse_group, refuse_subcommand, start_at};
 use crate::collection::WrongKind;
 use crate::collection::stream::{EntryId, FoundStream, Group, Stream};
-use crate::command::{Call, texts};
+use crate::command::{Call, errors};
 use crate::shard::Shard;
 use crate::wire::Reply;
 
@@ -14,7 +14,7 @@ pub fn xgroup_create(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let found = match shard.find_stream(call.db, &key, call.now) {
         Ok(None) if !makes => return refuse_key(call),
         Ok(found) => found,
-        Err(WrongKind) => return call.reply.error(texts::WRONG_TYPE),
+        Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
     };
     let last = if call.args.get(4) == b"$" {
         found.map_or(EntryId::MIN, |found| shard.stream(found).last())
@@ -76,7 +76,7 @@ fn find_group(shard: &Shard, call: &mut Call<'_, '_>, must_exist: bool) -> Optio
         Ok(Some(found)) if !must_exist || shard.stream(found).group(name).is_some() => return Some(found),
         Ok(Some(_)) => refuse_group(&mut call.reply, &[b"consumer group '", name, b"' for key name '", key.bytes, b"'"]),
         Ok(None) => refuse_key(call),
-        Err(WrongKind) => call.reply.error(texts::WRONG_TYPE),
+        Err(WrongKind) => call.reply.error(errors::WRONG_TYPE),
     }
     None
 }
@@ -148,7 +148,7 @@ pub fn xack(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let name = call.args.get(2);
     let found = match shard.look_up_stream(call.db, &call.key, call.now) {
         Ok(found) => found.filter(|found| shard.stream(*found).group(name).is_some()),
-        Err(WrongKind) => return call.reply.error(texts::WRONG_TYPE),
+        Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
     };
     let Some(found) = found else { return call.reply.integer(0) };
     let Some(ids) = ids_from(call, 3) else { return };
@@ -165,7 +165,7 @@ pub fn xack(shard: &mut Shard, call: &mut Call<'_, '_>) {
 pub fn xpending(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let len = call.args.len();
     if len != 3 && !(6..=9).contains(&len) {
-        return call.reply.error(texts::SYNTAX);
+        return call.reply.error(errors::SYNTAX);
     }
     let wanted = if len == 3 {
         None
@@ -178,7 +178,7 @@ pub fn xpending(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let (key, name, now) = (call.key, call.args.get(2), call.now);
     let group = match shard.read_stream(call.db, &key, now) {
         Ok(stream) => stream.and_then(|stream: &Stream| stream.group(name)),
-        Err(WrongKind) => return call.reply.error(texts::WRONG_TYPE),
+        Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
     };
     let Some(group) = group else {
         return refuse_group(&mut call.reply, &[b"key '", key.bytes, b"' or consumer group '", name, b"'"]);
@@ -206,7 +206,7 @@ impl Wanted {
             idle_ms_min = call.integer_at(4)?;
             start = 5;
             if call.args.len() < 8 {
-                call.reply.error(texts::SYNTAX);
+                call.reply.error(errors::SYNTAX);
                 return None;
             }
         }

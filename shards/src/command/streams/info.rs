@@ -3,7 +3,7 @@
 use super::{refuse_group, refuse_subcommand, write_entry, write_range};
 use crate::collection::WrongKind;
 use crate::collection::stream::{EntryId, Group, Stream, Toward};
-use crate::command::{Call, texts};
+use crate::command::{Call, errors};
 use crate::shard::Shard;
 use crate::wire::Reply;
 
@@ -12,8 +12,8 @@ fn read<'s>(shard: &'s mut Shard, call: &mut Call<'_, '_>) -> Option<&'s Stream>
     let key = call.key_at(shard, 2);
     match shard.read_stream(call.db, &key, call.now) {
         Ok(Some(stream)) => return Some(stream),
-        Ok(None) => call.reply.error(texts::NO_SUCH_KEY),
-        Err(WrongKind) => call.reply.error(texts::WRONG_TYPE),
+        Ok(None) => call.reply.error(errors::NO_SUCH_KEY),
+        Err(WrongKind) => call.reply.error(errors::WRONG_TYPE),
     }
     None
 }

@@ -2,7 +2,7 @@
 
 use super::{INVALID_ID, Keep, Trim};
 use crate::collection::stream::{EntryId, NodeLimits};
-use crate::command::{Call, texts};
+use crate::command::{Call, errors};
 
 /// See the head of this file.
 pub(super) struct AddOptions {
@@ -89,7 +89,7 @@ impl AddOptions {
                 options.end = index;
                 break;
             } else {
-                call.reply.error(texts::SYNTAX);
+                call.reply.error(errors::SYNTAX);
                 return None;
             }
             index += 1;

@@ -6,11 +6,11 @@
 use super::{INVALID_ID, refuse_group, write_entry, write_parts, write_range};
 use crate::collection::WrongKind;
 use crate::collection::stream::{ConsumerId, Entry, EntryId, Group, Pending, Reading, Toward};
-use crate::command::{Call, texts};
+use crate::command::{Call, errors};
 use crate::key::Db;
+use crate::modified_keys::Fate;
 use crate::number::Digits;
 use crate::shard::Shard;
-use crate::touched::Fate;
 use crate::wire::{Args, Proto, Reply};
 use std::borrow::Cow;
 use std::ops::{ControlFlow, Range};
@@ -157,13 +157,13 @@ impl Asked {
                 }
                 asked.needs_no_ack = true;
             } else {
-                call.reply.error(texts::SYNTAX);
+                call.reply.error(errors::SYNTAX);
                 return None;
             }
             index += 1;
         }
         if asked.keys.is_empty() {
-            call.reply.error(texts::SYNTAX);
+            call.reply.error(errors::SYNTAX);
             return None;
         }
         if by_group && asked.group.is_none() {
@@ -227,7 +227,7 @@ pub fn xread(shard: &mut Shard, call: &mut Call<'_, '_>) {
     for index in asked.keys.clone() {
         let found = match shard.look_up_stream(call.db, &call.key_at(shard, index), call.now) {
             Ok(found) => found,
-            Err(WrongKind) => return call.reply.error(texts::WRONG_TYPE),
+            Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
         };
         let Some(after) = asked.after(call, index) else { return };
         let top = found.and_then(|found| shard.stream(found).entries().last_id());
@@ -284,7 +284,7 @@ pub fn xreadgroup(shard: &mut Shard, call: &mut Call<'_, '_>) {
                 let parts = [&b"key '"[..], key.bytes, b"' or consumer group '", name, b"' in XREADGROUP with GROUP option"];
                 return refuse_group(&mut call.reply, &parts);
             }
-            Err(WrongKind) => return call.reply.error(texts::WRONG_TYPE),
+            Err(WrongKind) => return call.reply.error(errors::WRONG_TYPE),
         }
     }
     let mut told = Told { call: (call.args, names_at), now: call.now, commands: Vec::new() };

@@ -2,7 +2,7 @@
 
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Command, Flags, KeyAccess};
-use crate::command::{fields, hashes, scan};
+use crate::command::{hash_expire, hashes, scan};
 
 /// In alphabetical order.
 pub(super) const COMMANDS: &[Command] = &[
@@ -20,19 +20,19 @@ pub(super) const COMMANDS: &[Command] = &[
         .key(1, &[KeyAccess::RO])
         .element(2)
         .says("key field", "Tells whether a hash has a field."),
-    Command::new("hexpire", -6, Shard(fields::hexpire))
+    Command::new("hexpire", -6, Shard(hash_expire::hexpire))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .says("key seconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Gives fields of a hash a time to live in seconds."),
-    Command::new("hexpireat", -6, Shard(fields::hexpireat))
+    Command::new("hexpireat", -6, Shard(hash_expire::hexpireat))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .says("key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Sets the second at which fields of a hash stop existing."),
-    Command::new("hexpiretime", -5, Shard(fields::hexpiretime))
+    Command::new("hexpiretime", -5, Shard(hash_expire::hexpiretime))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Hash])
@@ -52,13 +52,13 @@ pub(super) const COMMANDS: &[Command] = &[
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output_order"])
         .says("key", "Lists all fields of a hash and their values."),
-    Command::new("hgetdel", -5, Shard(fields::hgetdel))
+    Command::new("hgetdel", -5, Shard(hash_expire::hgetdel))
         .about("hash", "8.0.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .says("key FIELDS numfields:integer field...", "Reads fields of a hash and removes them."),
-    Command::new("hgetex", -5, Shard(fields::hgetex))
+    Command::new("hgetex", -5, Shard(hash_expire::hgetex))
         .about("hash", "8.0.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Hash])
@@ -105,31 +105,31 @@ pub(super) const COMMANDS: &[Command] = &[
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .element(2)
         .says("key (field value)...", "The old name of HSET, which answers OK."),
-    Command::new("hpersist", -5, Shard(fields::hpersist))
+    Command::new("hpersist", -5, Shard(hash_expire::hpersist))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .says("key FIELDS numfields:integer field...", "Lets fields of a hash exist until they are removed."),
-    Command::new("hpexpire", -6, Shard(fields::hpexpire))
+    Command::new("hpexpire", -6, Shard(hash_expire::hpexpire))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .says("key milliseconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Gives fields of a hash a time to live in milliseconds."),
-    Command::new("hpexpireat", -6, Shard(fields::hpexpireat))
+    Command::new("hpexpireat", -6, Shard(hash_expire::hpexpireat))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .says("key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Sets the millisecond at which fields of a hash stop existing."),
-    Command::new("hpexpiretime", -5, Shard(fields::hpexpiretime))
+    Command::new("hpexpiretime", -5, Shard(hash_expire::hpexpiretime))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key FIELDS numfields:integer field...", "Tells the millisecond at which fields of a hash stop existing."),
-    Command::new("hpttl", -5, Shard(fields::hpttl))
+    Command::new("hpttl", -5, Shard(hash_expire::hpttl))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Hash])
@@ -156,7 +156,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .element(2)
         .says("key (field value)...", "Gives fields of a hash values; starts a hash if there is none."),
-    Command::new("hsetex", -6, Shard(fields::hsetex))
+    Command::new("hsetex", -6, Shard(hash_expire::hsetex))
         .about("hash", "8.0.0", "O(n) in the pairs")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
@@ -176,7 +176,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .key(1, &[KeyAccess::RO])
         .element(2)
         .says("key field", "Tells how many bytes the value of a field of a hash has."),
-    Command::new("httl", -5, Shard(fields::httl))
+    Command::new("httl", -5, Shard(hash_expire::httl))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Hash])

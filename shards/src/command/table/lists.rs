@@ -1,7 +1,7 @@
 //! The table: commands on lists.
 
+use crate::command::blocking::Limit;
 use crate::command::lists;
-use crate::command::patience::Limit;
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Command, Flags, KeyAccess, Spread};
 use crate::shard::Kind;

@@ -1,6 +1,6 @@
 //! The table: commands on sorted sets.
 
-use crate::command::patience::Limit;
+use crate::command::blocking::Limit;
 use crate::command::sorted_sets::{self, algebra, pop, range, walk};
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Command, Flags, KeyAccess, Spread};

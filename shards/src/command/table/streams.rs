@@ -1,10 +1,10 @@
 //! The table: commands on streams.
 
-use crate::command::patience::Limit;
+use crate::command::blocking::Limit;
 use crate::command::spec::Handler::{Container, Engine, Shard};
 use crate::command::spec::{Category, Command, Flags, KeyAccess, Spread};
 use crate::command::streams;
-use crate::record::Kind;
+use crate::storage::record::Kind;
 
 /// In alphabetical order.
 pub(super) const COMMANDS: &[Command] = &[

@@ -1,0 +1,337 @@
+//! The audit log: who did what, from where, and what came of it, a line of JSON each.
+//!
+//! Logins, changes of settings, users, functions and replication, looks at what is kept of passwords, and what empties or stops the server. Cores hand lines to a thread with a bounded
+//! queue, so that no disk holds up a client; what finds no place in it is counted, and the next line says how many are missing. Passwords and
+//! values of secret settings are never in it.
+//!
+//! The access log is a second one of these, with other entries: who read and wrote which keys, of those whose names begin as `access-log-prefixes`
+//! says. Values are never in it.
+
+pub(crate) mod events;
+pub mod key_filter;
+
+use crate::clock::timestamp;
+use flume::{Receiver, Sender, TrySendError};
+use serde::Serialize;
+use shards::command::COMMANDS_BY_NUMBER;
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{LazyLock, OnceLock};
+use std::time::{Duration, SystemTime};
+
+/// Entries that may wait for the disk.
+const WAITING_MAX: usize = 4096;
+
+/// Bytes after which a new file is begun.
+pub const FILE_BYTES_MAX: u64 = 64 << 20;
+
+/// How long the end of the server waits for the last entries to be written.
+const END_WITHIN: Duration = Duration::from_secs(5);
+
+/// Files that are kept beside the newest.
+const FILES_KEPT: u32 = 8;
+
+/// Commands of which an entry is made, with all their subcommands; logins are told by themselves.
+const TOLD: &[&str] = &[
+    "bgrewriteaof",
+    "bgsave",
+    "debug",
+    "failover",
+    "flushall",
+    "flushdb",
+    "migrate",
+    "monitor",
+    "psync",
+    "replicaof",
+    "save",
+    "shutdown",
+    "slaveof",
+    "swapdb",
+    "sync",
+];
+
+/// The same for subcommands.
+const TOLD_EXACTLY: &[&str] = &[
+    "acl|addtoken",
+    "acl|delrole",
+    "acl|deltoken",
+    "acl|deluser",
+    "acl|getuser",
+    "acl|list",
+    "acl|load",
+    "acl|log",
+    "acl|save",
+    "acl|setrole",
+    "acl|setuser",
+    "client|kill",
+    "client|pause",
+    "client|unpause",
+    "config|resetstat",
+    "config|rewrite",
+    "config|set",
+    "function|delete",
+    "function|flush",
+    "function|kill",
+    "function|load",
+    "function|restore",
+    "gateway|config",
+    "latency|reset",
+    "module|load",
+    "module|loadex",
+    "module|unload",
+    "namespace|config",
+    "namespace|create",
+    "namespace|drop",
+    "namespace|erase",
+    "script|flush",
+    "script|kill",
+    "slowlog|reset",
+];
+
+/// One thing that was done, or tried.
+#[derive(Debug, Serialize)]
+pub struct Entry {
+    /// When, in UTC.
+    pub at: String,
+    /// Who.
+    pub user: String,
+    /// From where.
+    pub from: String,
+    /// The database, in the access log.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub db: Option<u16>,
+    /// Its words, without secrets; in the access log its name and the keys.
+    pub what: Vec<String>,
+    /// `ok`, or the error it was answered with; `begun` where the answer takes longer, `queued` in a transaction.
+    pub result: String,
+    /// Entries before this one that could not be written.
+    #[serde(skip_serializing_if = "is_zero")]
+    pub missing: u64,
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
+}
+
+/// What is handed to the thread that writes.
+#[derive(Debug)]
+enum Line {
+    Entry(Entry),
+    /// The file may have been moved away: what follows goes into the one that has its name.
+    Reopen,
+    /// Everything before it is to be written; then whoever waits is told.
+    End(Sender<()>),
+}
+
+/// Where cores put entries: on the board.
+#[derive(Debug, Default)]
+pub struct Audit {
+    entries: OnceLock<Sender<Line>>,
+    missing: AtomicU64,
+}
+
+/// Words of a request that are told.
+pub(crate) const WORDS_MAX: usize = 32;
+/// Bytes of one of them: nobody is to push out what others did by saying much.
+const WORD_BYTES_MAX: usize = 128;
+
+/// A word as it is told.
+pub(crate) fn cut(word: &[u8]) -> String {
+    let text = String::from_utf8_lossy(&word[..word.len().min(WORD_BYTES_MAX)]).into_owned();
+    if word.len() > WORD_BYTES_MAX { text + "…" } else { text }
+}
+
+/// Whether an entry is made of a command.
+pub(crate) fn is_told(command: u16) -> bool {
+    static BY_NUMBER: LazyLock<Vec<bool>> = LazyLock::new(|| {
+        let is_named = |name: &str| TOLD.contains(&name) || TOLD_EXACTLY.contains(&name);
+        COMMANDS_BY_NUMBER.iter().map(|command| is_named(command.full_name)).collect()
+    });
+    BY_NUMBER[usize::from(command)]
+}
+
+impl Audit {
+    /// Begins to write into `path`, after what is there.
+    ///
+    /// # Errors
+    /// If it cannot be opened.
+    pub fn begin(&self, path: &Path) -> io::Result<()> {
+        let (entries, taken) = flume::bounded(WAITING_MAX);
+        let writer = Writer::open(path)?;
+        std::thread::Builder::new().name("audit".to_owned()).spawn(move || writer.run(&taken))?;
+        // Once a process: a second one would have no readers.
+        let _ = self.entries.set(entries);
+        self.tell_of_server("start");
+        Ok(())
+    }
+
+    /// The server ends: writes what is still to be written.
+    pub fn end(&self) {
+        self.tell_of_server("end");
+        let (done, is_done) = flume::bounded(1);
+        if self.entries.get().is_some_and(|entries| entries.send_timeout(Line::End(done), END_WITHIN).is_ok()) {
+            let _ = is_done.recv_timeout(END_WITHIN);
+        }
+    }
+
+    /// Goes on in the file of this name, if the one that is written to has another by now.
+    pub fn reopen(&self) {
+        if let Some(entries) = self.entries.get()
+            && entries.send_timeout(Line::Reopen, END_WITHIN).is_err()
+        {
+            tracing::error!("a log of what was done could not be opened again: its disk is too slow");
+        }
+    }
+
+    /// Whoever reads the log is to know when nobody wrote it.
+    fn tell_of_server(&self, what: &str) {
+        let now_ms = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
+        let what = vec![format!("server {what}"), env!("CARGO_PKG_VERSION").to_owned()];
+        self.tell(now_ms, b"", String::new(), None, what, "ok".to_owned());
+    }
+
+    /// Whether there is an audit log.
+    pub fn is_on(&self) -> bool {
+        self.entries.get().is_some()
+    }
+
+    /// Hands an entry over. Never waits.
+    pub(crate) fn tell(&self, now_ms: u64, user: &[u8], from: String, db: Option<u16>, what: Vec<String>, result: String) {
+        let Some(entries) = self.entries.get() else { return };
+        let missing = self.missing.swap(0, Ordering::Relaxed);
+        let entry =
+            Entry { at: timestamp::show(now_ms), user: String::from_utf8_lossy(user).into_owned(), from, db, what, result, missing };
+        if let Err(TrySendError::Full(Line::Entry(entry)) | TrySendError::Disconnected(Line::Entry(entry))) =
+            entries.try_send(Line::Entry(entry))
+        {
+            self.missing.fetch_add(entry.missing + 1, Ordering::Relaxed);
+        }
+    }
+
+    /// Entries that found no place and of which no line tells yet.
+    pub fn missing(&self) -> u64 {
+        self.missing.load(Ordering::Relaxed)
+    }
+}
+
+/// The thread that writes.
+struct Writer {
+    path: PathBuf,
+    file: File,
+    bytes: u64,
+}
+
+impl Writer {
+    fn open(path: &Path) -> io::Result<Writer> {
+        let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path)?;
+        let bytes = file.metadata()?.len();
+        Ok(Writer { path: path.to_owned(), file, bytes })
+    }
+
+    fn run(mut self, lines: &Receiver<Line>) {
+        while let Ok(line) = lines.recv() {
+            match line {
+                Line::Entry(entry) => {
+                    if let Err(error) = self.write(&entry) {
+                        tracing::error!(%error, "an entry of the audit log could not be written: {entry:?}");
+                    }
+                }
+                Line::Reopen => match Writer::open(&self.path) {
+                    Ok(writer) => self = writer,
+                    Err(error) => tracing::error!(%error, "{} could not be opened again", self.path.display()),
+                },
+                Line::End(done) => {
+                    let _ = self.file.sync_data();
+                    let _ = done.send(());
+                }
+            }
+        }
+    }
+
+    fn write(&mut self, entry: &Entry) -> io::Result<()> {
+        let mut line = serde_json::to_vec(entry)?;
+        line.push(b'\n');
+        if self.bytes + line.len() as u64 > FILE_BYTES_MAX {
+            self.turn_over()?;
+        }
+        self.file.write_all(&line)?;
+        self.bytes += line.len() as u64;
+        Ok(())
+    }
+
+    /// Begins a new file: `audit.log` becomes `audit.log.1`, that `audit.log.2`, and the oldest goes.
+    fn turn_over(&mut self) -> io::Result<()> {
+        let name = |number: u32| {
+            let mut name = self.path.clone().into_os_string();
+            if number > 0 {
+                name.push(format!(".{number}"));
+            }
+            PathBuf::from(name)
+        };
+        for number in (0..FILES_KEPT).rev().filter(|number| name(*number).exists()) {
+            std::fs::rename(name(number), name(number + 1))?;
+        }
+        *self = Writer::open(&self.path)?;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_file_is_kept_beside_a_new_one() {
+        let folder = std::env::temp_dir().join(format!("corewheel-audit-{}", std::process::id()));
+        std::fs::create_dir_all(&folder).unwrap();
+        let path = folder.join("audit.log");
+        let mut writer = Writer::open(&path).unwrap();
+        let entry = |what: &str| Entry {
+            at: timestamp::show(0),
+            user: "default".into(),
+            from: "127.0.0.1:1".into(),
+            db: None,
+            what: vec!["FLUSHALL".into(), what.into()],
+            result: "ok".into(),
+            missing: 0,
+        };
+        for turn in 0..12 {
+            writer.bytes = FILE_BYTES_MAX;
+            writer.write(&entry(&turn.to_string())).unwrap();
+        }
+        let line = |name: &str| std::fs::read_to_string(folder.join(name)).unwrap_or_default();
+        assert!(line("audit.log").contains("\"11\"") && line("audit.log.1").contains("\"10\"") && line("audit.log.8").contains("\"3\""));
+        assert!(!folder.join("audit.log.9").exists());
+        assert_eq!(
+            line("audit.log"),
+            "{\"at\":\"1970-01-01T00:00:00.000Z\",\"user\":\"default\",\"from\":\"127.0.0.1:1\",\"what\":[\"FLUSHALL\",\"11\"],\"result\":\"ok\"}\n"
+        );
+        std::fs::remove_dir_all(&folder).unwrap();
+    }
+
+    #[test]
+    fn what_finds_no_place_is_counted_in_the_next_line() {
+        let audit = Audit::default();
+        let (entries, taken) = flume::bounded(1);
+        audit.entries.set(entries).unwrap();
+        let tell = || audit.tell(0, b"default", "?".into(), None, vec![], "ok".into());
+        (0..3).for_each(|_| tell());
+        let missing_of_next = || match taken.recv().unwrap() {
+            Line::Entry(entry) => entry.missing,
+            Line::Reopen | Line::End(_) => unreachable!("nobody has asked for it"),
+        };
+        assert_eq!((audit.missing(), missing_of_next()), (2, 0));
+        tell();
+        assert_eq!((audit.missing(), missing_of_next()), (0, 2));
+    }
+
+    #[test]
+    fn commands_that_are_told_exist() {
+        for name in TOLD.iter().chain(TOLD_EXACTLY) {
+            assert!(COMMANDS_BY_NUMBER.iter().any(|command| command.full_name == *name), "{name}");
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Who may use the server, and as whom.
+//!
+//! All users together are one [`Users`], which is never changed: a change makes a new one under a lock that only changes take, and
+//! then every core is told to look again. So no core sees half a change, and none is undone by another at the same time. On the
+//! way of a request nothing here is touched: a connection has its [`User`], and a bit that says whether anybody need ask for its rights.
+
+mod acl_log;
+pub mod audit;
+mod jwt;
+mod lockout;
+mod password;
+mod roles;
+mod token;
+mod user;
+mod users;
+mod verifier;
+
+pub use acl_log::{Context, Refusal, Refusals};
+pub use jwt::JwtSettings;
+pub use lockout::{Lockout, LoginLimits, Origin};
+pub use password::Password;
+pub use roles::Roles;
+pub use token::Token;
+pub(crate) use token::read as read_token;
+pub use user::{Defaults, User};
+pub use users::Users;
+pub use verifier::{Proven, Verdict, Verifier};
+
+use crate::config::settings::Settings;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+/// The name of the user that everybody is who has not said otherwise.
+pub const DEFAULT_USER: &[u8] = b"default";
+
+/// A client that may not do everything, for whom something runs on a core that may be another one's.
+#[derive(Debug)]
+pub struct Caller {
+    /// Its user, as it was when this began.
+    pub user: Arc<User>,
+    /// How `CLIENT INFO` describes it.
+    pub client: String,
+}
+
+/// What all cores share of it: on the board.
+#[derive(Default)]
+pub struct Access {
+    users: OnceLock<Mutex<Arc<Users>>>,
+    refusals: Mutex<Refusals>,
+    lockout: Mutex<Lockout>,
+    /// Who looks at passwords and tokens that take long.
+    pub verifier: Verifier,
+}
+
+impl Access {
+    /// The users as of now. Before the first call nobody is served; it takes those that the server was started with.
+    pub fn users(&self, settings: &Settings) -> Arc<Users> {
+        self.lock_users(settings).clone()
+    }
+
+    /// Changes the users, or leaves them as they are if `change` fails. Who changed them tells all cores, and only then the client.
+    ///
+    /// # Errors
+    /// Those of `change`.
+    pub fn change<T, E>(&self, settings: &Settings, change: impl FnOnce(&mut Users) -> Result<T, E>) -> Result<T, E> {
+        let mut users = self.lock_users(settings);
+        let mut next = Users::clone(&users);
+        let made = change(&mut next)?;
+        next.index_tokens();
+        *users = Arc::new(next);
+        Ok(made)
+    }
+
+    /// What users were refused, and failed logins.
+    pub fn refusals(&self) -> MutexGuard<'_, Refusals> {
+        // A core that failed while it held the lock has ended the server; until then what it left is as good as any.
+        self.refusals.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Who has to wait before they may try to log in again.
+    pub fn lockout(&self) -> MutexGuard<'_, Lockout> {
+        self.lockout.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn lock_users(&self, settings: &Settings) -> MutexGuard<'_, Arc<Users>> {
+        let users = self.users.get_or_init(|| Mutex::new(settings.users.clone().unwrap_or_else(|| Arc::new(Users::new(settings)))));
+        users.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

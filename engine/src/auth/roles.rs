@@ -1,0 +1,126 @@
+//! Roles: names for rights that several users have. What a role may do comes on top of a user's own rules, and a change of it holds for all of
+//! them at once, as in Valkey 9.2. Four are there from the start.
+
+use super::Defaults;
+use super::user::{Wrong, joined};
+use shards::acl::{BadRule, Rights, SYNTAX};
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+/// Those that are there from the start, with their rules. A role of the same name in a file takes the place of one.
+const BUILT_IN: &[(&str, &str)] = &[
+    ("admin", "~* &* +@all"),
+    // Runs the server, and sees no value and no password.
+    (
+        "operator",
+        "+@connection +info +role +time +lastsave +dbsize +memory +latency +slowlog|len +slowlog|reset +config +cluster +bgsave +save \
+         +bgrewriteaof +shutdown +failover +function|kill +script|kill +pubsub +acl|log +acl|users +acl|roles +acl|cat \
+         +acl|whoami +namespace|config +namespace|create +namespace|info +namespace|list -memory|usage -cluster|getkeysinslot",
+    ),
+    (
+        "read-only",
+        "%R~* &* +@read +@connection +@pubsub +@transaction -publish -spublish -@dangerous +sort_ro +info +time +acl|whoami \
+         +eval_ro +evalsha_ro +fcall_ro +script|load +script|exists +function|list \
+         +cluster|slots +cluster|shards +cluster|nodes +cluster|info +cluster|myid +cluster|keyslot",
+    ),
+    // Scripts run with its rights; libraries of functions are everybody's.
+    (
+        "read-write",
+        "~* &* +@all -@admin -@dangerous +sort +sort_ro +info -function +function|list -script|flush -script|kill -memory +memory|usage",
+    ),
+];
+
+/// A name, and what it allows.
+type Role = (Box<[u8]>, Arc<Rights>);
+
+const NO_SUCH_ROLE: BadRule = "The role does not exist";
+
+/// All roles by name.
+#[derive(Clone, Debug)]
+pub struct Roles(BTreeMap<Box<[u8]>, Arc<Rights>>);
+
+impl Default for Roles {
+    fn default() -> Roles {
+        Roles(BUILT_IN.iter().map(|(name, _)| (name.as_bytes().into(), Arc::new(built_in(name.as_bytes()).expect("just seen")))).collect())
+    }
+}
+
+fn built_in(name: &[u8]) -> Option<Rights> {
+    let (_, rules) = BUILT_IN.iter().find(|(known, _)| known.as_bytes() == name)?;
+    let mut rights = Rights::none(false);
+    rules.split_ascii_whitespace().for_each(|rule| rights.apply(rule.as_bytes(), false).expect("the tests have tried them"));
+    Some(rights)
+}
+
+impl Roles {
+    /// What a role may do.
+    pub fn get(&self, name: &[u8]) -> Option<&Arc<Rights>> {
+        self.0.get(name)
+    }
+
+    /// Their names, in order.
+    pub fn names(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+        self.0.keys().map(|name| &**name)
+    }
+
+    /// The lines that make those that are not as they were at the start: `role cache-reader %R~cache:* resetchannels -@all +get`.
+    pub fn lines(&self) -> impl Iterator<Item = Vec<u8>> {
+        let changed = self.0.iter().filter(|(name, rights)| built_in(name).is_none_or(|built_in| built_in != ***rights));
+        changed.map(|(name, rights)| [b"role ", &**name, b" ", &rights.describe()].concat())
+    }
+
+    /// The roles that `role=` names, with commas between them.
+    ///
+    /// # Errors
+    /// If one does not exist, or none is named.
+    pub(super) fn named(&self, list: &[u8]) -> Result<Vec<Role>, BadRule> {
+        let (mut found, mut seen): (Vec<Role>, HashSet<&[u8]>) = (Vec::new(), HashSet::new());
+        for name in list.split(|byte| *byte == b',') {
+            if name.is_empty() {
+                return Err(SYNTAX);
+            }
+            let rights = self.get(name).ok_or(NO_SUCH_ROLE)?;
+            if seen.insert(name) {
+                found.push((name.into(), rights.clone()));
+            }
+        }
+        Ok(found)
+    }
+
+    /// Changes a role by rules, all or none, or makes it. Where `anew`, it begins with no rights.
+    ///
+    /// # Errors
+    /// The first rule that is wrong.
+    pub(super) fn set(&mut self, name: &[u8], rules: &[&[u8]], defaults: Defaults, anew: bool) -> Result<(), Wrong> {
+        let known = self.get(name).filter(|_| !anew);
+        let mut rights = known.map_or_else(|| Rights::none(defaults.all_channels), |rights| Rights::clone(rights));
+        for rule in joined(rules)? {
+            // The others make a role into a user, or are about more than its rights.
+            let is_wrong = rule.eq_ignore_ascii_case(b"reset");
+            if let Err(why) = if is_wrong { Err(SYNTAX) } else { rights.apply(&rule, defaults.all_channels) } {
+                return Err(Wrong::Rule(rule, why));
+            }
+        }
+        self.0.insert(name.into(), Arc::new(rights));
+        Ok(())
+    }
+
+    /// Removes a role, or makes one of the first what it was. Whether there was anything to do.
+    pub(super) fn remove(&mut self, name: &[u8]) -> bool {
+        match built_in(name).map(Arc::new) {
+            Some(rights) => self.0.insert(name.into(), rights.clone()) != Some(rights),
+            None => self.0.remove(name).is_some(),
+        }
+    }
+}
+
+/// Why this cannot be the name of a role: it would not survive a list of such, or a file.
+pub(super) fn why_no_name(name: &[u8]) -> Option<&'static str> {
+    match name {
+        [] => Some("Role names can't be empty"),
+        name if !name.iter().all(u8::is_ascii_graphic) => Some("Role names must be printable ASCII without spaces"),
+        name if name.contains(&b',') => Some("Role names can't contain commas"),
+        name if name.iter().any(|byte| b"\"'\\".contains(byte)) => Some("Role names can't contain quotes or backslashes"),
+        _ => None,
+    }
+}

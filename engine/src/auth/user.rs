@@ -1,0 +1,202 @@
+//! One user: whether and with what it may log in, and what it may do then.
+
+use super::{Password, Roles, Token};
+use shards::acl::{BadRule, OrderedMap, Rights};
+use std::mem;
+use std::ops::Bound;
+
+const NO_SUCH_PASSWORD: BadRule = "The password you are trying to remove from the user does not exist";
+const BAD_HASH: BadRule = "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters";
+
+/// A user. Its name is where it is found, see [`super::Users`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct User {
+    /// Its name.
+    pub name: Box<[u8]>,
+    /// Different for every user there ever was: who comes back under an old name is somebody else.
+    pub birth: u64,
+    /// Whether anybody may log in as it.
+    pub is_on: bool,
+    /// Any password will do.
+    pub needs_no_password: bool,
+    /// `RESTORE` need not look closely at what it sends. Kept and told; here everybody's is looked at.
+    pub skips_sanitizing: bool,
+    /// Any of these will do.
+    pub passwords: OrderedMap<Password, ()>,
+    /// And any of these, for as long as they hold. By their names.
+    pub tokens: OrderedMap<Box<[u8]>, Token>,
+    /// What it may do.
+    pub rights: Rights,
+}
+
+/// What is wrong with a line of rules.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Wrong {
+    /// This rule begins a parenthesis that does not end.
+    Open(Vec<u8>),
+    /// This rule is none. It may hold a password.
+    Rule(Vec<u8>, BadRule),
+}
+
+/// What new users begin with, as the operator set it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Defaults {
+    /// They may listen and publish everywhere.
+    pub all_channels: bool,
+    /// Passwords that are set are kept in the slow form.
+    pub slow_passwords: bool,
+}
+
+impl User {
+    /// A new user, who may nothing.
+    pub fn new(name: &[u8], birth: u64, defaults: Defaults) -> User {
+        User {
+            name: name.into(),
+            birth,
+            is_on: false,
+            needs_no_password: false,
+            skips_sanitizing: false,
+            passwords: OrderedMap::default(),
+            tokens: OrderedMap::default(),
+            rights: Rights::none(defaults.all_channels),
+        }
+    }
+
+    /// Whether everybody is this user without saying anything.
+    pub fn is_open(&self) -> bool {
+        self.is_on && self.needs_no_password
+    }
+
+    /// Changes it by rules, all or none.
+    ///
+    /// # Errors
+    /// The first that is wrong.
+    pub fn apply_all(&mut self, rules: &[&[u8]], defaults: Defaults, roles: &Roles) -> Result<(), Wrong> {
+        let mut next = self.clone();
+        for rule in joined(rules)? {
+            if let Err(why) = next.apply(&rule, defaults, roles) {
+                return Err(Wrong::Rule(rule, why));
+            }
+        }
+        *self = next;
+        Ok(())
+    }
+
+    /// Changes it by one rule. Those that are not about logging in are about its rights.
+    ///
+    /// # Errors
+    /// If it is none; then nothing has changed.
+    pub fn apply(&mut self, rule: &[u8], defaults: Defaults, roles: &Roles) -> Result<(), BadRule> {
+        match rule.to_ascii_lowercase().as_slice() {
+            b"" => {}
+            b"on" => self.is_on = true,
+            b"off" => self.is_on = false,
+            b"skip-sanitize-payload" => self.skips_sanitizing = true,
+            b"sanitize-payload" => self.skips_sanitizing = false,
+            b"nopass" => (self.needs_no_password, self.passwords) = (true, OrderedMap::default()),
+            // No way in is left.
+            b"resetpass" => {
+                (self.needs_no_password, self.passwords, self.tokens) = (false, OrderedMap::default(), OrderedMap::default());
+            }
+            b"reset" => *self = User::new(&self.name, self.birth, defaults),
+            b"resetroles" => self.rights.set_roles(Vec::new()),
+            [b'r', b'o', b'l', b'e', b'=', ..] => self.rights.set_roles(roles.named(&rule[5..])?),
+            [b't', b'o', b'k', b'e', b'n', b'=', ..] => self.put_token(Token::parse(&rule[6..])?),
+            _ => match rule {
+                [b'>', word @ ..] if self.password_of(word).is_some() => self.needs_no_password = false,
+                [b'>', word @ ..] if defaults.slow_passwords => self.add(Password::argon2id(word)),
+                [b'>', word @ ..] => self.add(Password::sha256(word)),
+                [b'#', hash @ ..] => self.add(Password::parse(hash).ok_or(BAD_HASH)?),
+                [b'<', word @ ..] => self.remove(self.password_of(word))?,
+                [b'!', hash @ ..] => self.remove(Some(Password::parse(hash).ok_or(BAD_HASH)?))?,
+                _ => self.rights.apply(rule, defaults.all_channels)?,
+            },
+        }
+        Ok(())
+    }
+
+    /// What is kept of this password, if it is one of them. Takes long for each that is kept in the slow form.
+    fn password_of(&self, word: &[u8]) -> Option<Password> {
+        let quick = Password::sha256(word);
+        if self.passwords.contains(&quick) { Some(quick) } else { self.slow_passwords().find(|known| known.is_of(word)).cloned() }
+    }
+
+    fn add(&mut self, password: Password) {
+        if !self.passwords.contains(&password) {
+            self.passwords.push(password, ());
+        }
+        self.needs_no_password = false;
+    }
+
+    fn remove(&mut self, password: Option<Password>) -> Result<(), BadRule> {
+        if password.is_some_and(|password| self.passwords.remove(&password)) { Ok(()) } else { Err(NO_SUCH_PASSWORD) }
+    }
+
+    /// Gives it a token, in place of the one of that name.
+    pub(super) fn put_token(&mut self, token: Token) {
+        self.tokens.push(token.name.clone(), token);
+    }
+
+    /// Whether one of its passwords takes long to compare.
+    pub fn has_slow_password(&self) -> bool {
+        self.slow_passwords().next().is_some()
+    }
+
+    fn slow_passwords(&self) -> impl Iterator<Item = &Password> {
+        self.passwords.range((Bound::Excluded(Password::QUICK_LAST), Bound::Unbounded))
+    }
+
+    /// Its marks, in the order in which Redis tells them.
+    pub fn flags(&self) -> impl Iterator<Item = &'static str> + Clone {
+        let on = if self.is_on { "on" } else { "off" };
+        let sanitizing = if self.skips_sanitizing { "skip-sanitize-payload" } else { "sanitize-payload" };
+        std::iter::once(on).chain(self.needs_no_password.then_some("nopass")).chain(std::iter::once(sanitizing))
+    }
+
+    /// The line that makes this user: `user alice on #… ~* &* +@all`.
+    pub fn line(&self) -> Vec<u8> {
+        let mut line = [b"user ", &*self.name].concat();
+        for flag in self.flags() {
+            line.push(b' ');
+            line.extend_from_slice(flag.as_bytes());
+        }
+        for password in self.passwords.keys() {
+            line.extend_from_slice(format!(" #{}", password.text()).as_bytes());
+        }
+        for (_, token) in self.tokens.iter() {
+            line.push(b' ');
+            line.extend_from_slice(&token.rule());
+        }
+        if self.rights.roles().len() > 0 {
+            line.extend_from_slice(b" role=");
+            line.extend_from_slice(&self.rights.roles().collect::<Vec<_>>().join(&b','));
+        }
+        line.push(b' ');
+        line.extend_from_slice(&self.rights.describe());
+        line
+    }
+}
+
+/// Rules with those in parentheses put together, which may have come in pieces.
+pub(super) fn joined(rules: &[&[u8]]) -> Result<Vec<Vec<u8>>, Wrong> {
+    let mut all: Vec<Vec<u8>> = Vec::new();
+    let mut open: Option<(usize, Vec<u8>)> = None;
+    for (index, rule) in rules.iter().enumerate() {
+        match &mut open {
+            None if rule.first() == Some(&b'(') && rule.last() != Some(&b')') => open = Some((index, rule.to_vec())),
+            None => all.push(rule.to_vec()),
+            Some((_, begun)) => {
+                begun.push(b' ');
+                begun.extend_from_slice(rule);
+                if rule.last() == Some(&b')') {
+                    all.push(mem::take(begun));
+                    open = None;
+                }
+            }
+        }
+    }
+    match open {
+        None => Ok(all),
+        Some((from, _)) => Err(Wrong::Open(rules[from].to_vec())),
+    }
+}

@@ -1,0 +1,309 @@
+//! All users and roles, as they are at one moment, and the lines of text that make them.
+
+use super::roles::why_no_name;
+use super::token::TokenHash;
+use super::user::Wrong;
+use super::{DEFAULT_USER, Defaults, Password, Proven, Roles, Token, User, read_token};
+use crate::config::settings::Settings;
+use shards::acl::{Rights, UNKNOWN_COMMAND};
+use std::collections::{BTreeMap, HashSet};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::Arc;
+
+/// All users by name. One of them is always `default`.
+#[derive(Clone, Debug)]
+pub struct Users {
+    by_name: BTreeMap<Box<[u8]>, Arc<User>>,
+    roles: Roles,
+    /// Whose each token is.
+    owners: BTreeMap<TokenHash, Box<[u8]>>,
+    /// How many there ever were.
+    births: u64,
+}
+
+impl Users {
+    /// Only the default user: with the password that the operator set, or open to everybody.
+    pub fn new(settings: &Settings) -> Users {
+        let mut user = User::new(DEFAULT_USER, 0, Defaults::default());
+        (user.is_on, user.needs_no_password, user.rights) = (true, true, Rights::all());
+        let mut users = Users { by_name: BTreeMap::new(), roles: Roles::default(), owners: BTreeMap::new(), births: 1 };
+        users.by_name.insert(DEFAULT_USER.into(), Arc::new(user));
+        if let Some(password) = &settings.password {
+            users.set_default_password(Some(password.hash(settings.user_defaults)));
+        }
+        users
+    }
+
+    /// The user of this name.
+    pub fn get(&self, name: &[u8]) -> Option<&Arc<User>> {
+        self.by_name.get(name)
+    }
+
+    /// Who everybody is who has not said otherwise.
+    pub fn default_user(&self) -> &Arc<User> {
+        &self.by_name[DEFAULT_USER]
+    }
+
+    /// All of them, by name.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<User>> {
+        self.by_name.values()
+    }
+
+    /// The roles that they may have.
+    pub fn roles(&self) -> &Roles {
+        &self.roles
+    }
+
+    /// Those who have a role.
+    pub fn with_role<'a>(&'a self, role: &'a [u8]) -> impl Iterator<Item = &'a Arc<User>> {
+        self.iter().filter(move |user| user.rights.roles().any(|name| name == role))
+    }
+
+    /// Who logs in with this name and password, as far as the quick forms tell. It takes the same time whether there is such a user or not.
+    pub fn log_in(&self, name: &[u8], password: &[u8]) -> Option<&Arc<User>> {
+        let attempt = Password::sha256(password);
+        let user = self.get(name);
+        let passwords = user.into_iter().flat_map(|user| user.passwords.keys());
+        let is_right = passwords.fold(false, |is_right, known| is_right | known.is_same(&attempt));
+        user.filter(|user| user.is_on && (user.needs_no_password || is_right))
+    }
+
+    /// Who has an API token, for as long as it holds.
+    pub fn by_token(&self, word: &[u8], now_s: u64) -> Option<Proven> {
+        let hash = read_token(word)?;
+        let user = self.get(self.owners.get(&hash)?)?;
+        let (_, token) = user.tokens.iter().find(|(_, token)| token.is(&hash, now_s))?;
+        Some(Proven { user: user.name.clone(), until_s: token.until_s })
+    }
+
+    /// To be called after a change, so that tokens are found.
+    pub(super) fn index_tokens(&mut self) {
+        let owned = self.by_name.values().flat_map(|user| user.tokens.iter().map(|(_, token)| (token.hash(), user.name.clone())));
+        self.owners = owned.collect();
+    }
+
+    /// Somebody whose password takes long to compare. If there is one, no login that fails is quicker.
+    pub fn slow_example(&self) -> Option<&Arc<User>> {
+        self.iter().find(|user| user.has_slow_password())
+    }
+
+    /// What has become of a user; none if it is gone, whoever has its name now.
+    pub fn successor(&self, user: &User) -> Option<&Arc<User>> {
+        self.get(&user.name).filter(|now| now.birth == user.birth)
+    }
+
+    /// Changes a user by rules, or makes it.
+    ///
+    /// # Errors
+    /// What is wrong with the rules; then nothing has changed.
+    pub fn set(&mut self, name: &[u8], rules: &[&[u8]], defaults: Defaults) -> Result<(), Vec<u8>> {
+        if !is_name(name) {
+            return Err(b"Usernames can't contain spaces or null characters".to_vec());
+        }
+        let known = self.by_name.get(name).map(|user| User::clone(user));
+        let is_new = known.is_none();
+        let mut user = known.unwrap_or_else(|| User::new(name, self.births, defaults));
+        user.apply_all(rules, defaults, &self.roles).map_err(|wrong| complaint("SETUSER", &wrong))?;
+        self.births += u64::from(is_new);
+        self.by_name.insert(name.into(), Arc::new(user));
+        Ok(())
+    }
+
+    /// Gives a user a token, in place of the one of that name. Whether there is such a user.
+    pub fn add_token(&mut self, user: &[u8], token: Token) -> bool {
+        self.by_name.get_mut(user).is_some_and(|user| {
+            Arc::make_mut(user).put_token(token);
+            true
+        })
+    }
+
+    /// Takes a user's token of this name away. Whether there was one.
+    pub fn remove_token(&mut self, user: &[u8], name: &[u8]) -> bool {
+        self.by_name.get_mut(user).filter(|user| user.tokens.contains(name)).is_some_and(|user| Arc::make_mut(user).tokens.remove(name))
+    }
+
+    /// Changes a role by rules, or makes it. It holds for all who have it.
+    ///
+    /// # Errors
+    /// What is wrong with the name or the rules; then nothing has changed.
+    pub fn set_role(&mut self, name: &[u8], rules: &[&[u8]], defaults: Defaults) -> Result<(), Vec<u8>> {
+        if let Some(why) = why_no_name(name) {
+            return Err(why.into());
+        }
+        self.roles.set(name, rules, defaults, false).map_err(|wrong| complaint("SETROLE", &wrong))?;
+        self.renew_roles();
+        Ok(())
+    }
+
+    /// Removes roles. How many there were.
+    ///
+    /// # Errors
+    /// The first that somebody has; then all stay.
+    pub fn remove_roles(&mut self, names: &[&[u8]]) -> Result<usize, Vec<u8>> {
+        let assigned: HashSet<&[u8]> = self.iter().flat_map(|user| user.rights.roles()).collect();
+        if let Some(name) = names.iter().find(|name| assigned.contains(**name)) {
+            return Err([b"Role '", *name, b"' is assigned to one or more users. Remove it from them first."].concat());
+        }
+        Ok(names.iter().filter(|name| self.roles.remove(name)).count())
+    }
+
+    /// Gives everybody their roles as they are now.
+    fn renew_roles(&mut self) {
+        for user in self.by_name.values_mut() {
+            let named = |name: &[u8]| Some((name.into(), self.roles.get(name)?.clone()));
+            let roles: Vec<_> = user.rights.roles().filter_map(named).collect();
+            let mut next = User::clone(user);
+            next.rights.set_roles(roles);
+            if next != **user {
+                *user = Arc::new(next);
+            }
+        }
+    }
+
+    /// Removes a user. Whether there was one; the default user stays.
+    pub fn remove(&mut self, name: &[u8]) -> bool {
+        name != DEFAULT_USER && self.by_name.remove(name).is_some()
+    }
+
+    /// What `requirepass` means: one password, or none needed.
+    pub fn set_default_password(&mut self, password: Option<Password>) {
+        let mut user = User::clone(self.default_user());
+        user.needs_no_password = password.is_none();
+        user.passwords = password.into_iter().map(|password| (password, ())).collect();
+        self.by_name.insert(DEFAULT_USER.into(), Arc::new(user));
+    }
+
+    /// Those of a file. Who is the same before and after keeps its connections. Without a line of its own the default user is as at
+    /// the start.
+    ///
+    /// # Errors
+    /// Everything that is wrong in the file, in one line, without what may be a password.
+    pub fn read(&self, path: &Path, settings: &Settings) -> Result<Users, Vec<u8>> {
+        let shown = path.display();
+        let text = fs::read(path).map_err(|error| {
+            let why = error.to_string();
+            let why = why.split(" (os error").next().unwrap_or_default();
+            format!("Error loading ACLs, opening file '{shown}': {why}").into_bytes()
+        })?;
+        let lines = text.split(|byte| *byte == b'\n').enumerate().map(|(index, line)| (format!("{shown}:{}", index + 1), line));
+        self.parse(lines, settings).map_err(|mut errors| {
+            errors.extend_from_slice(b"WARNING: ACL errors detected, no change to the previously active ACL rules was performed");
+            errors
+        })
+    }
+
+    /// Those of lines such as `user alice on #… ~* +@all`, each with the place where it stands.
+    pub fn parse<'a>(&self, lines: impl Iterator<Item = (String, &'a [u8])>, settings: &Settings) -> Result<Users, Vec<u8>> {
+        let defaults = settings.user_defaults;
+        let mut users = Users { births: self.births, ..Users::new(settings) };
+        let (mut seen, mut errors): (HashSet<&[u8]>, Vec<u8>) = (HashSet::new(), Vec::new());
+        let words_of = |line: &'a [u8]| line.trim_ascii().split(|byte| *byte == b' ').map(<[u8]>::trim_ascii).collect::<Vec<_>>();
+        // Roles first, wherever they stand: users name them.
+        let (roles, lines): (Vec<_>, Vec<_>) =
+            lines.map(|(place, line)| (place, words_of(line))).partition(|(_, words)| words.first() == Some(&&b"role"[..]));
+        for (place, words) in roles {
+            if let Err(why) = users.read_role(&words[1..], &mut seen, defaults) {
+                errors.extend_from_slice(&[place.as_bytes(), b": ", &why, b". "].concat());
+            }
+        }
+        seen.clear();
+        for (place, words) in lines {
+            let (name, rules) = match words.as_slice() {
+                [b""] => continue,
+                [b"user", name, rules @ ..] => (*name, rules),
+                _ => {
+                    errors.extend_from_slice(format!("{place} should start with user keyword followed by the username. ").as_bytes());
+                    continue;
+                }
+            };
+            if !is_name(name) {
+                errors.extend_from_slice(&[b"'", place.as_bytes(), b": username '", name, b"' contains invalid characters. "].concat());
+                continue;
+            }
+            if !seen.insert(name) {
+                let line = place.rsplit(':').next().unwrap_or_default().as_bytes();
+                errors.extend_from_slice(&[b"WARNING: Duplicate user '", name, b"' found on line ", line, b". "].concat());
+                continue;
+            }
+            let mut user = User::new(name, users.births, defaults);
+            users.births += 1;
+            match user.apply_all(rules, defaults, &users.roles) {
+                Ok(()) => {
+                    users.by_name.insert(name.into(), Arc::new(user));
+                }
+                Err(Wrong::Open(_)) => {
+                    errors.extend_from_slice(format!("{place}: Unmatched parenthesis in selector definition. ").as_bytes())
+                }
+                Err(Wrong::Rule(rule, why)) if why == UNKNOWN_COMMAND => {
+                    let told = [place.as_bytes(), b": Error in applying operation '", &rule, b"': ", why.as_bytes(), b". "];
+                    errors.extend_from_slice(&told.concat());
+                }
+                Err(Wrong::Rule(_, why)) => errors.extend_from_slice(format!("{place}: {why}. ").as_bytes()),
+            }
+        }
+        if !errors.is_empty() {
+            return Err(errors);
+        }
+        for user in users.by_name.values_mut() {
+            let before = self.by_name.get(&user.name).filter(|before| before.line() == user.line() || *user.name == *DEFAULT_USER);
+            if let Some(before) = before {
+                *user = Arc::new(User { birth: before.birth, ..User::clone(user) });
+            }
+        }
+        users.index_tokens();
+        Ok(users)
+    }
+
+    /// Takes a role from the words of a line.
+    fn read_role<'a>(&mut self, words: &[&'a [u8]], seen: &mut HashSet<&'a [u8]>, defaults: Defaults) -> Result<(), Vec<u8>> {
+        let Some((name, rules)) = words.split_first() else { return Err(b"a role line requires a role name".to_vec()) };
+        if let Some(why) = why_no_name(name) {
+            return Err([b"invalid role name: ", why.as_bytes()].concat());
+        }
+        if !seen.insert(name) {
+            return Err([b"Duplicate role '", *name, b"'"].concat());
+        }
+        self.roles.set(name, rules, defaults, true).map_err(|wrong| match wrong {
+            Wrong::Open(_) => b"Unmatched parenthesis in selector definition".to_vec(),
+            // The rule may be a password that stands in the wrong place.
+            Wrong::Rule(_, why) => [b"Error in role declaration: ", why.as_bytes()].concat(),
+        })
+    }
+
+    /// The lines that make them, roles first.
+    pub fn lines(&self) -> impl Iterator<Item = Vec<u8>> {
+        self.roles.lines().chain(self.iter().map(|user| user.line()))
+    }
+
+    /// Writes all of them into a file, which is there whole or as it was.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn write(&self, path: &Path) -> io::Result<()> {
+        let aside = path.with_added_extension("new");
+        let mut file = File::create(&aside)?;
+        for line in self.lines() {
+            file.write_all(&line)?;
+            file.write_all(b"\n")?;
+        }
+        file.sync_all()?;
+        fs::rename(&aside, path)?;
+        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        File::open(folder)?.sync_all()
+    }
+}
+
+/// What `ACL SETUSER` and `SETROLE` are answered.
+fn complaint(command: &str, wrong: &Wrong) -> Vec<u8> {
+    match wrong {
+        Wrong::Open(rule) => [b"Unmatched parenthesis in acl selector starting at '", rule.as_slice(), b"'."].concat(),
+        Wrong::Rule(rule, why) => [b"Error in ACL ", command.as_bytes(), b" modifier '", rule.as_slice(), b"': ", why.as_bytes()].concat(),
+    }
+}
+
+/// Whether a name survives a line of words.
+fn is_name(name: &[u8]) -> bool {
+    !name.iter().any(|byte| byte.is_ascii_whitespace() || matches!(byte, 0 | 0x0b))
+}

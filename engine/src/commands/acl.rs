@@ -1,0 +1,324 @@
+//! `ACL`: users, what they may do and what they were refused.
+
+use crate::auth::{Context, DEFAULT_USER, Token, Users};
+use crate::mesh::scatter_gather::Question;
+use crate::runtime::core::Core;
+use crate::txn::locks::Request;
+use netio::{ConnId, Kernel};
+use shards::acl::Rights;
+use shards::command::{COMMANDS_BY_NUMBER, Category, Resolved, errors, resolve};
+use shards::number;
+use shards::wire::{Args, Reply};
+
+const NO_SUCH_USER: &[u8] = b"There is no such user";
+
+/// Seconds that a token may hold, if not for ever: ten years.
+const TOKEN_S_MAX: u64 = 10 * 366 * 86_400;
+
+const NO_FILE: &str = "ERR This Redis instance is not configured to use an ACL file. You may want to specify users via the ACL SETUSER command \
+                       and then issue a CONFIG REWRITE (assuming you have a Redis configuration file set) in order to store users in the \
+                       Redis configuration.";
+
+/// `ACL WHOAMI`
+pub(super) fn whoami<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let Some(conn) = core.connection(id) else { return };
+    Reply::new(out, request.proto).bulk(conn.user_name());
+}
+
+/// `ACL USERS`
+pub(super) fn users<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let mut reply = Reply::new(out, request.proto);
+    reply.array(core.users.iter().len());
+    core.users.iter().for_each(|user| reply.bulk(&user.name));
+}
+
+/// `ACL LIST`: roles too, as far as they are not as at the start.
+pub(super) fn list<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let mut reply = Reply::new(out, request.proto);
+    reply.array(core.users.lines().count());
+    core.users.lines().for_each(|line| reply.bulk(&line));
+}
+
+/// `ACL GETUSER username`
+pub(super) fn getuser<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let mut reply = Reply::new(out, request.proto);
+    let Some(user) = core.users.get(request.args().get(2)) else { return reply.null() };
+    let (rules, roles) = (user.rights.root_rules(), user.rights.roles());
+    let more = usize::from(roles.len() > 0) + usize::from(!user.tokens.is_empty());
+    reply.map(3 + rules_len(&rules) + more);
+    reply.bulk(b"flags");
+    reply.set(user.flags().count());
+    user.flags().for_each(|flag| reply.bulk(flag.as_bytes()));
+    reply.bulk(b"passwords");
+    reply.array(user.passwords.len());
+    user.passwords.keys().for_each(|password| reply.bulk(password.text().as_bytes()));
+    write_rights(&user.rights, &mut reply);
+    if roles.len() > 0 {
+        reply.bulk(b"roles");
+        reply.array(roles.len());
+        roles.for_each(|role| reply.bulk(role));
+    }
+    if !user.tokens.is_empty() {
+        reply.bulk(b"tokens");
+        reply.array(user.tokens.len());
+        user.tokens.keys().for_each(|name| reply.bulk(name));
+    }
+}
+
+/// `ACL ADDTOKEN username name [EX seconds]`: the token, which is told this once and kept nowhere.
+pub(super) fn addtoken<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
+    let seconds = match args.len() {
+        4 => None,
+        6 if args.get(4).eq_ignore_ascii_case(b"ex") => {
+            match number::parse_u64(args.get(5)).filter(|seconds| (1..=TOKEN_S_MAX).contains(seconds)) {
+                Some(seconds) => Some(seconds),
+                None => return reply.error("ERR invalid expire time in 'acl|addtoken' command"),
+            }
+        }
+        _ => return reply.error(errors::SYNTAX),
+    };
+    let (token, word) = match Token::new(args.get(3), seconds.map(|seconds| core.now_ms() / 1000 + seconds)) {
+        Ok(made) => made,
+        Err(_) => return reply.error("ERR Names of tokens must be printable ASCII without spaces, quotes, commas and colons"),
+    };
+    let add = |users: &mut Users| if users.add_token(args.get(2), token) { Ok(word) } else { Err(NO_SUCH_USER.to_vec()) };
+    core.change_users(id, request, out, add, |word, reply| reply.bulk(word.as_bytes()));
+}
+
+/// `ACL DELTOKEN username name`: whoever comes with it is turned away from now on.
+pub(super) fn deltoken<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let remove = |users: &mut Users| Ok(users.remove_token(args.get(2), args.get(3)));
+    core.change_users(id, request, out, remove, |removed, reply| reply.integer(removed.into()));
+}
+
+fn write_rights(rights: &Rights, reply: &mut Reply<'_>) {
+    write_rules(&rights.root_rules(), reply);
+    reply.bulk(b"selectors");
+    let selectors = rights.selector_rules();
+    reply.array(selectors.len());
+    for rules in selectors {
+        reply.map(rules_len(&rules));
+        write_rules(&rules, reply);
+    }
+}
+
+/// How many fields there are: databases are told of where not all are allowed, for Redis has no such field.
+fn rules_len([_, _, _, dbs]: &[Vec<u8>; 4]) -> usize {
+    3 + usize::from(dbs != b"alldbs")
+}
+
+fn write_rules(rules: &[Vec<u8>; 4], reply: &mut Reply<'_>) {
+    for (field, value) in ["commands", "keys", "channels", "databases"].into_iter().zip(rules).take(rules_len(rules)) {
+        reply.bulk(field.as_bytes());
+        reply.bulk(value);
+    }
+}
+
+/// `ACL ROLES`
+pub(super) fn roles<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let mut reply = Reply::new(out, request.proto);
+    let names = core.users.roles().names();
+    reply.array(names.len());
+    names.for_each(|name| reply.bulk(name));
+}
+
+/// `ACL GETROLE role`
+pub(super) fn getrole<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let mut reply = Reply::new(out, request.proto);
+    let name = request.args().get(2);
+    let Some(rights) = core.users.roles().get(name) else { return reply.null() };
+    reply.map(2 + rules_len(&rights.root_rules()));
+    write_rights(rights, &mut reply);
+    reply.bulk(b"users");
+    reply.array(core.users.with_role(name).count());
+    core.users.with_role(name).for_each(|user| reply.bulk(&user.name));
+}
+
+/// `ACL SETROLE role [rule ...]`: on every core, and for all who have it, before the answer.
+pub(super) fn setrole<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let rules: Vec<&[u8]> = args.iter_from(3).collect();
+    let defaults = core.executor.settings.user_defaults;
+    core.change_users(id, request, out, |users| users.set_role(args.get(2), &rules, defaults), |(), reply| reply.ok());
+}
+
+/// `ACL DELROLE role [role ...]`
+pub(super) fn delrole<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let names: Vec<&[u8]> = request.args().iter_from(2).collect();
+    core.change_users(id, request, out, |users| users.remove_roles(&names), |count, reply| reply.integer(count as i64));
+}
+
+impl<K: Kernel> Core<K> {
+    /// Changes the users, or says why not; answers when every core knows.
+    fn change_users<T: Send + 'static>(
+        &mut self,
+        id: ConnId,
+        request: &Request,
+        out: &mut Vec<u8>,
+        change: impl FnOnce(&mut Users) -> Result<T, Vec<u8>>,
+        answer: fn(T, &mut Reply<'_>),
+    ) {
+        match self.shared.access.change(&self.executor.settings, change) {
+            Ok(made) => self.survey(id, Question::Users, Box::new(move |_, _, _, reply| answer(made, reply))),
+            Err(why) => Reply::new(out, request.proto).error_bytes(&[b"ERR ", why.as_slice()].concat()),
+        }
+    }
+}
+
+/// `ACL SETUSER username [rule ...]`: on every core before the answer.
+pub(super) fn setuser<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let rules: Vec<&[u8]> = args.iter_from(3).collect();
+    let defaults = core.executor.settings.user_defaults;
+    core.change_users(id, request, out, |users| users.set(args.get(2), &rules, defaults), |(), reply| reply.ok());
+}
+
+/// `ACL DELUSER username [username ...]`: their connections are closed before the answer.
+pub(super) fn deluser<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    if args.iter_from(2).any(|name| name == DEFAULT_USER) {
+        return Reply::new(out, request.proto).error("ERR The 'default' user cannot be removed");
+    }
+    let remove = |users: &mut Users| Ok(args.iter_from(2).filter(|name| users.remove(name)).count());
+    core.change_users(id, request, out, remove, |removed, reply| reply.integer(removed as i64));
+}
+
+/// `ACL LOAD`: what the file says, or nothing of it. Connections of users that are gone or changed are closed.
+pub(super) fn load<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let settings = core.executor.settings.clone();
+    let Some(path) = &settings.acl_file else { return Reply::new(out, request.proto).error(NO_FILE) };
+    let read = |users: &mut Users| users.read(path, &settings).map(|read| *users = read);
+    core.change_users(id, request, out, read, |(), reply| reply.ok());
+}
+
+/// `ACL SAVE`
+pub(super) fn save<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let mut reply = Reply::new(out, request.proto);
+    let Some(path) = &core.executor.settings.acl_file else { return reply.error(NO_FILE) };
+    match core.users.write(path) {
+        Ok(()) => reply.ok(),
+        Err(error) => {
+            tracing::warn!(path = %path.display(), %error, "ACL SAVE failed");
+            reply.error("ERR There was an error trying to save the ACLs. Please check the server logs for more information");
+        }
+    }
+}
+
+/// `ACL CAT [category]`
+pub(super) fn cat<K: Kernel>(_core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
+    match args.len() {
+        2 => {
+            reply.array(Category::ALL.len());
+            Category::ALL.iter().for_each(|category| reply.bulk(category.name().as_bytes()));
+        }
+        3 => {
+            let Some(category) = Category::named(args.get(2)) else {
+                let name = &args.get(2)[..args.get(2).len().min(128)];
+                return reply.error_bytes(&[b"ERR Unknown category '", name, b"'"].concat());
+            };
+            let listed = || COMMANDS_BY_NUMBER.iter().filter(|command| command.categories_all().has(category));
+            reply.array(listed().count());
+            listed().for_each(|command| reply.bulk(command.full_name.as_bytes()));
+        }
+        _ => reply.error_bytes(&wrong_use(args)),
+    }
+}
+
+fn wrong_use(args: Args<'_>) -> Vec<u8> {
+    [b"ERR unknown subcommand or wrong number of arguments for '", args.get(1), b"'. Try ACL HELP."].concat()
+}
+
+/// `ACL GENPASS [bits]`
+pub(super) fn genpass<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
+    let bits = match args.len() {
+        2 => 256,
+        3 => match number::parse_i64(args.get(2)) {
+            Some(bits) => bits,
+            None => return reply.error(errors::NOT_INTEGER),
+        },
+        _ => return reply.error_bytes(&wrong_use(args)),
+    };
+    if !(1..=4096).contains(&bits) {
+        return reply.error("ERR ACL GENPASS argument must be the number of bits for the output password, a positive number up to 4096");
+    }
+    let digits = (bits as usize).div_ceil(4);
+    let mut text = String::new();
+    while text.len() < digits {
+        text += &format!("{:016x}", core.kernel.entropy());
+    }
+    reply.bulk(&text.as_bytes()[..digits]);
+}
+
+/// `ACL DRYRUN username command [arg ...]`
+pub(super) fn dryrun<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
+    let Some(user) = core.users.get(args.get(2)) else {
+        return reply.error_bytes(&[b"ERR User '", args.get(2), b"' not found"].concat());
+    };
+    let asked = args.skip(3);
+    let command = match resolve(asked) {
+        Resolved::Command(command) => command,
+        wrong @ Resolved::WrongArity { .. } => return wrong.refuse(asked, &mut reply),
+        _ => return reply.error_bytes(&[b"ERR Command '", asked.get(0), b"' not found"].concat()),
+    };
+    match core.judge(user, command, asked, request.db) {
+        Ok(()) => reply.ok(),
+        Err(denial) => reply.bulk(&denial.explained(&user.name, COMMANDS_BY_NUMBER[usize::from(command)], asked)),
+    }
+}
+
+/// `ACL LOG [count | RESET]`
+pub(super) fn log<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    /// Entries that are told without being asked for more.
+    const COUNT: i64 = 10;
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
+    let count = match args.len() {
+        2 => COUNT,
+        3 if args.get(2).eq_ignore_ascii_case(b"reset") => {
+            core.shared.access.refusals().clear();
+            return reply.ok();
+        }
+        3 => match number::parse_i64(args.get(2)) {
+            Some(count) => count,
+            None => return reply.error(errors::NOT_INTEGER),
+        },
+        _ => return reply.error_bytes(&wrong_use(args)),
+    };
+    let now = core.now_ms();
+    let refusals = core.shared.access.refusals();
+    let newest = refusals.newest(usize::try_from(count).unwrap_or(0));
+    reply.array(newest.len());
+    for kept in newest {
+        let refusal = &kept.refusal;
+        reply.map(10);
+        reply.bulk(b"count");
+        reply.integer(kept.count as i64);
+        let context = Context::name(refusal.context);
+        for (field, value) in [
+            ("reason", refusal.reason.as_bytes()),
+            ("context", context.as_bytes()),
+            ("object", &refusal.object),
+            ("username", &refusal.user),
+        ] {
+            reply.bulk(field.as_bytes());
+            reply.bulk(value);
+        }
+        reply.bulk(b"age-seconds");
+        reply.double(now.saturating_sub(refusal.last_ms) as f64 / 1000.0);
+        reply.bulk(b"client-info");
+        reply.bulk(refusal.client.as_bytes());
+        for (field, value) in [("entry-id", kept.id), ("timestamp-created", kept.first_ms), ("timestamp-last-updated", refusal.last_ms)] {
+            reply.bulk(field.as_bytes());
+            reply.integer(value as i64);
+        }
+    }
+}

@@ -1,0 +1,358 @@
+//! Whose connection it is, and whether its requests may run: what asks [`shards::acl::Rights::check`] for every request of a
+//! connection that is not allowed everything, and remembers what was refused.
+
+use crate::auth::audit::cut;
+use crate::auth::{Caller, Context, Proven, Refusal, User, Verdict, read_token};
+use crate::mesh::message::Ticket;
+use crate::net::connection::{Connection, Modes, Stalls};
+use crate::pubsub::Space;
+use crate::runtime::core::Core;
+use crate::txn::locks::Request;
+use netio::{ConnId, Kernel};
+use shards::Db;
+use shards::acl::{Denial, Find, by_number};
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Resolved, resolve};
+use shards::wire::Args;
+use std::sync::Arc;
+
+/// What a client of another machine is told in protected mode. Clients look for the first word.
+pub(crate) const PROTECTED: &[u8] =
+    b"-DENIED This server is in protected mode: it takes clients of other machines only when the default user \
+needs a password. Set one (requirepass), or set protected-mode to no.\r\n";
+
+/// A login that failed, whatever was wrong with it: nobody learns which names exist.
+pub(crate) const WRONG_PASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
+
+/// What whoever has failed too often is told, without a look at what they say.
+fn locked_out(wait_s: u64) -> String {
+    format!("LOCKED too many failed logins, try again in {wait_s} seconds")
+}
+
+/// Requests to log in whose password or token takes long to look at.
+#[derive(Default)]
+pub(crate) struct Logins {
+    waiting: Vec<(Ticket, Request, Verdict)>,
+    /// What was found about the one that is served again.
+    found: Option<Option<Proven>>,
+}
+
+impl Logins {
+    /// Whether nobody waits.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+}
+
+impl Connection {
+    /// From now on it is this user's.
+    pub(crate) fn belong_to(&mut self, user: Arc<User>) {
+        self.modes.set(Modes::CHECKED, !user.rights.is_all());
+        self.user = Some(user);
+    }
+
+    /// It has not said whose it is: it is the default user's, and may run commands if that needs no password.
+    pub(crate) fn belong_to_anybody(&mut self, default: Arc<User>) {
+        self.hold_until(None);
+        self.authenticated = default.is_open() && !self.is_at_the_door();
+        self.modes.set(Modes::GUEST, false);
+        self.belong_to(default);
+    }
+
+    /// Until when it may go on as it is, in seconds since 1970; without a word for as long as it likes.
+    pub(crate) fn hold_until(&mut self, until_s: Option<u64>) {
+        if until_s.is_some() || self.names.is_some() {
+            self.names.get_or_insert_default().until_s = until_s;
+        }
+    }
+
+    /// Whether it logged in with a token that does not hold any more. The gateway's clients show theirs with each request.
+    pub(crate) fn is_over(&self, now_s: u64) -> bool {
+        self.names.as_ref().and_then(|names| names.until_s).is_some_and(|until_s| until_s <= now_s) && !self.is_gateway()
+    }
+
+    /// Whether its user may run this on that database, and on others that it means, as [`Rights::check`](shards::acl::Rights::check). Costs one
+    /// bit for who may do everything.
+    #[inline]
+    pub(crate) fn check(&self, command: u16, args: Args<'_>, db: Db, find: Find<'_>) -> Result<(), Denial> {
+        if !self.modes.has(Modes::CHECKED) {
+            return Ok(());
+        }
+        self.user.as_ref().map_or(Err(Denial::Command), |user| user.rights.check(command, args, db, find))
+    }
+
+    /// Whether it is told what its user may not hear any more.
+    fn hears_too_much(&self) -> bool {
+        let Some(user) = &self.user else { return false };
+        let may_ask = |words: &[&[u8]]| {
+            let request = Request::of(0, self.db, self.proto, words.iter().copied());
+            matches!(resolve(request.args()), Resolved::Command(command) if user.rights.check(command, request.args(), self.db, &by_number).is_ok())
+        };
+        if (self.modes.has(Modes::MONITOR) && !may_ask(&[b"MONITOR"]))
+            || (self.modes.has(Modes::REPLICA) && !may_ask(&[b"PSYNC", b"?", b"-1"]))
+            || (self.caching.as_ref().is_some_and(|caching| caching.is_broadcast) && !may_ask(&[b"CLIENT", b"TRACKING", b"ON", b"BCAST"]))
+        {
+            return true;
+        }
+        let Some(ear) = &self.ear else { return false };
+        let spaces = [(Space::Channel, false), (Space::Pattern, true), (Space::Shard, false)];
+        spaces.into_iter().any(|(space, is_pattern)| ear.names(space).iter().any(|name| !user.rights.may_listen(name, is_pattern)))
+    }
+
+    /// The name of its user.
+    pub(crate) fn user_name(&self) -> &[u8] {
+        self.user.as_ref().map_or(crate::auth::DEFAULT_USER, |user| &user.name)
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// Logs the connection in as the user of this name, if `word` is a password or a token of theirs; without a name as whoever's token it is.
+    /// A failure is remembered for `ACL LOG`, and is the error to be answered. None if it takes long to tell: then the request, which must have
+    /// changed nothing so far, is served again when it is known.
+    pub(crate) fn log_in(&mut self, id: ConnId, request: &Request, name: Option<&[u8]>, word: &[u8]) -> Option<Result<(), String>> {
+        let (limits, now_ms, origin) = (self.executor.settings.login_limits, self.now_ms(), self.place_of(id));
+        let tried = name.unwrap_or_default();
+        let found = match self.logins.found.take() {
+            Some(found) => found,
+            None => {
+                if let Some(wait_s) = self.shared.access.lockout().wait_s(origin, tried, limits, now_ms) {
+                    self.executor.metrics.auth_failures += 1;
+                    return Some(Err(locked_out(wait_s)));
+                }
+                match self.recognise(name, word) {
+                    Ok(found) => found,
+                    Err(verdict) => {
+                        let ticket = Ticket { conn: id, sequence: self.connection(id)?.reserve_reply() };
+                        self.stall(id, Stalls::JOINT);
+                        self.logins.waiting.push((ticket, request.clone(), verdict));
+                        return None;
+                    }
+                }
+            }
+        };
+        let proven = found.filter(|proven| name.is_none_or(|name| *proven.user == *name));
+        let known = proven.and_then(|proven| Some((self.users.get(&proven.user).filter(|user| user.is_on)?.clone(), proven.until_s)));
+        let Some((user, until_s)) = known else {
+            self.tell_login(id, tried, b"-wrong password or token, or no such user");
+            self.note_refusal(id, "auth", Context::TopLevel, request.args().get(0), tried);
+            if self.shared.access.lockout().note(origin, tried, limits, now_ms) {
+                self.tell_login(id, tried, format!("-too many failures, locked out for {} s", limits.lockout_s).as_bytes());
+            }
+            return Some(Err(WRONG_PASS.to_owned()));
+        };
+        self.shared.access.lockout().forgive(origin, tried, &user.name);
+        let name = user.name.clone();
+        let conn = self.connection(id)?;
+        conn.authenticated = true;
+        conn.modes.set(Modes::GUEST, false);
+        conn.belong_to(user);
+        conn.hold_until(until_s);
+        // The gateway says who asks with each request: only what is wrong is worth a line.
+        if !conn.is_gateway() {
+            self.tell_login(id, &name, b"+OK");
+        }
+        Some(Ok(()))
+    }
+
+    /// Whom a word proves somebody to be, as far as that is quick to tell; or who will tell.
+    fn recognise(&self, name: Option<&[u8]>, word: &[u8]) -> Result<Option<Proven>, Verdict> {
+        let (users, verifier, now_s) = (&self.users, &self.shared.access.verifier, self.now_ms() / 1000);
+        if let Some(user) = name.and_then(|name| users.log_in(name, word)) {
+            return Ok(Some(Proven { user: user.name.clone(), until_s: None }));
+        }
+        if let Some(proven) = users.by_token(word, now_s) {
+            return Ok(Some(proven));
+        }
+        if let Some(trust) = self.executor.settings.jwt.trust(word) {
+            return verifier.recall_token(trust, word, now_s).map(Some).ok_or_else(|| verifier.ask_token(trust, word, now_s));
+        }
+        let (Some(name), Some(decoy)) = (name, users.slow_example()) else { return Ok(None) };
+        let user = users.get(name).map(|user| &**user);
+        user.and_then(|user| verifier.recall_password(user, word)).map(Some).ok_or_else(|| verifier.ask_password(user, decoy, word))
+    }
+
+    /// Whether somebody who says this and nothing else says who they are.
+    pub(crate) fn is_token(&self, word: &[u8]) -> bool {
+        read_token(word).is_some() || self.executor.settings.jwt.trust(word).is_some()
+    }
+
+    fn tell_login(&mut self, id: ConnId, name: &[u8], result: &[u8]) {
+        if self.shared.audit.is_on() {
+            self.tell_audit(id, vec!["login".to_owned(), cut(name)], result);
+        }
+    }
+
+    /// Whether protected mode turns away whoever has just connected.
+    pub(crate) fn is_shut_to(&self, id: ConnId) -> bool {
+        self.executor.settings.protected_mode
+            && self.users.default_user().needs_no_password
+            && self.kernel.peer_addr(id).is_some_and(|peer| !peer.ip().to_canonical().is_loopback())
+    }
+
+    /// Serves those again whose passwords were compared.
+    pub(crate) fn end_logins(&mut self) {
+        if self.logins.is_empty() {
+            return;
+        }
+        for (ticket, request, verdict) in std::mem::take(&mut self.logins.waiting) {
+            let Some(found) = verdict.get().cloned() else {
+                self.logins.waiting.push((ticket, request, verdict));
+                continue;
+            };
+            if self.connection(ticket.conn).is_none() {
+                continue;
+            }
+            self.logins.found = Some(found);
+            let serve = self.serves[usize::from(request.command)].expect("it was served before");
+            let mut reply = Vec::new();
+            serve(self, ticket.conn, &request, &mut reply);
+            self.logins.found = None;
+            self.settle(ticket, &reply);
+            self.unstall(ticket.conn, Stalls::JOINT);
+        }
+    }
+
+    /// Why the connection's user may not run this command, as an error to answer; none if it may. A refusal is remembered for
+    /// `ACL LOG`. To be asked whenever a command is about to run, or to be queued to run later.
+    pub(crate) fn denial(&mut self, id: ConnId, command: u16, args: Args<'_>) -> Option<Vec<u8>> {
+        let conn = self.connection(id)?;
+        let (context, db) = match conn.multi.as_ref().and_then(|multi| multi.db_next()) {
+            Some(db) => (Context::Multi, db),
+            None => (Context::TopLevel, conn.db),
+        };
+        let denial = self.denied(id, command, args, db, context)?;
+        Some(denial.error(self.connection(id)?.user_name(), COMMANDS_BY_NUMBER[usize::from(command)]))
+    }
+
+    /// The same for a command that was allowed when it was queued, and is about to run with `EXEC`.
+    pub(crate) fn denial_late(&mut self, id: ConnId, request: &Request) -> Option<String> {
+        let is_for_anybody = COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::NO_AUTH);
+        if !is_for_anybody && !self.connection(id)?.authenticated {
+            return Some("NOAUTH Authentication required.".to_owned());
+        }
+        let reason = match self.denied(id, request.command, request.args(), request.db, Context::Multi)? {
+            Denial::Database(_) => "no permission to access the database",
+            Denial::Command | Denial::Setting(_) => "no permission to execute the command or subcommand",
+            Denial::Key(_) | Denial::Lookup(_) => "no permission to touch the specified keys",
+            Denial::Channel(_) => "no permission to access one of the channels used as arguments",
+        };
+        Some(format!(
+            "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This command is no longer \
+             allowed for the following reason: {reason}"
+        ))
+    }
+
+    fn denied(&mut self, id: ConnId, command: u16, args: Args<'_>, db: Db, context: Context) -> Option<Denial> {
+        let settings = &self.executor.settings;
+        let conn = self.connections.get(id.index as usize)?.as_deref().filter(|conn| conn.id == id)?;
+        let denial = conn.check(command, args, db, &|word| settings.db_meant(word)).err()?;
+        let user = conn.user_name().to_vec();
+        if !matches!(denial, Denial::Lookup(_)) {
+            self.note_refusal(id, denial.reason(), context, &denial.object(COMMANDS_BY_NUMBER[usize::from(command)], args), &user);
+        }
+        Some(denial)
+    }
+
+    /// Whether a user may run this on that database, for whoever asks beside a connection.
+    pub(crate) fn judge(&self, user: &User, command: u16, args: Args<'_>, db: Db) -> Result<(), Denial> {
+        let settings = &self.executor.settings;
+        user.rights.check(command, args, db, &|word| settings.db_meant(word))
+    }
+
+    /// Whose a connection is, for what is decided later or elsewhere; none if it may do everything and nobody wants to know.
+    pub(crate) fn caller(&mut self, id: ConnId) -> Option<Arc<Caller>> {
+        let is_audited = self.shared.audit.is_on();
+        let user = self.connection(id).filter(|conn| is_audited || conn.modes.has(Modes::CHECKED))?.user.clone()?;
+        let client = self.client_line(id)?.trim_end().to_owned();
+        Some(Arc::new(Caller { user, client }))
+    }
+
+    /// Why a script may not run this command for its caller, as an error.
+    pub(crate) fn denial_in_script(&mut self, caller: &Caller, request: &Request) -> Option<String> {
+        let args = request.args();
+        let denial = self.judge(&caller.user, request.command, args, request.db).err()?;
+        let spec = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        self.count_refusal(denial.reason());
+        let refusal = Refusal {
+            reason: denial.reason(),
+            context: Context::Lua,
+            object: denial.object(spec, args).to_vec(),
+            user: caller.user.name.to_vec(),
+            client: caller.client.clone(),
+            last_ms: self.now_ms(),
+        };
+        self.shared.access.refusals().note(refusal, self.executor.settings.refusals_max);
+        let error = String::from_utf8_lossy(&denial.error(&caller.user.name, spec)).into_owned();
+        let (_, why) = error.split_once(' ').expect("an error begins with its code");
+        Some(format!("ERR ACL failure in script: {why}"))
+    }
+
+    fn count_refusal(&mut self, reason: &str) {
+        let metrics = &mut self.executor.metrics;
+        match reason {
+            "auth" => metrics.auth_failures += 1,
+            "command" => metrics.denied_commands += 1,
+            "database" => metrics.denied_databases += 1,
+            "key" => metrics.denied_keys += 1,
+            _ => metrics.denied_channels += 1,
+        }
+    }
+
+    /// Remembers what somebody was refused.
+    pub(crate) fn note_refusal(&mut self, id: ConnId, reason: &'static str, context: Context, object: &[u8], user: &[u8]) {
+        self.count_refusal(reason);
+        let client = self.client_line(id).unwrap_or_default().trim_end().to_owned();
+        let (object, user, last_ms) = (object.to_vec(), user.to_vec(), self.now_ms());
+        let refusal = Refusal { reason, context, object, user, client, last_ms };
+        self.shared.access.refusals().note(refusal, self.executor.settings.refusals_max);
+    }
+
+    /// Takes the users as they are now: whoever's rights changed has the new ones from its next request on, and whoever's user is gone
+    /// is closed, as is who listens to what it may not hear any more.
+    pub(crate) fn take_users(&mut self) {
+        let users = self.shared.access.users(&self.executor.settings);
+        if Arc::ptr_eq(&users, &self.users) {
+            return;
+        }
+        let mut orphans = Vec::new();
+        for conn in self.connections.iter_mut().flatten() {
+            let Some(user) = &conn.user else { continue };
+            match users.successor(user) {
+                Some(now) if Arc::ptr_eq(now, user) => {}
+                Some(now) => {
+                    conn.belong_to(now.clone());
+                    if conn.hears_too_much() {
+                        orphans.push(conn.id);
+                    }
+                }
+                // It says anew for whom it asks before each request.
+                None if conn.is_gateway() => {
+                    conn.belong_to(users.default_user().clone());
+                    conn.authenticated = false;
+                }
+                None => orphans.push(conn.id),
+            }
+            // Who never said who it is may run commands for as long as nobody has to say so.
+            if (!conn.authenticated && !conn.modes.has(Modes::DOOR)) || conn.modes.has(Modes::GUEST) {
+                conn.authenticated = users.default_user().is_open();
+                conn.modes.set(Modes::GUEST, conn.authenticated);
+            }
+        }
+        self.users = users;
+        for id in orphans {
+            self.close_orphan(id);
+        }
+    }
+
+    /// Closes a connection whose user is gone. One that is owed the answer to what it asked, such as the end of its own user, gets it.
+    fn close_orphan(&mut self, id: ConnId) {
+        let default = self.users.default_user().clone();
+        let Some(conn) = self.connection(id) else { return };
+        if conn.stalls.has(Stalls::JOINT) {
+            conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
+            conn.belong_to(default);
+            conn.authenticated = false;
+        } else {
+            self.close(id);
+        }
+    }
+}

@@ -1,0 +1,158 @@
+//! `CONFIG`: reading and changing settings, on all cores at once.
+
+use crate::auth::Users;
+use crate::commands::Then;
+use crate::config::settings::{HIDDEN, Settings};
+use crate::mesh::scatter_gather::{Finding, Question};
+use crate::namespaces::file;
+use crate::runtime::core::Core;
+use crate::txn::locks::Request;
+use netio::{ConnId, Kernel};
+use shards::glob;
+use shards::wire::Reply;
+use std::convert::Infallible;
+use std::sync::Arc;
+
+/// `CONFIG GET parameter [parameter ...]`
+pub(super) fn get<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let patterns: Vec<&[u8]> = args.iter_from(2).collect();
+    let found: Vec<(&str, String)> = core
+        .executor
+        .settings
+        .pairs()
+        .filter(|(name, _)| patterns.iter().any(|pattern| glob::matches_in_any_case(pattern, name.as_bytes())))
+        .collect();
+    let mut reply = Reply::new(out, request.proto);
+    reply.map(found.len());
+    for (name, value) in found {
+        // As in Redis, one that was asked for by its name is called as it was asked for.
+        let asked = patterns.iter().find(|pattern| pattern.eq_ignore_ascii_case(name.as_bytes()));
+        reply.bulk(asked.map_or(name.as_bytes(), |asked| asked));
+        reply.bulk(value.as_bytes());
+    }
+}
+
+/// `CONFIG SET parameter value [parameter value ...]`: all or none, and on every core before the answer.
+pub(super) fn set<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
+    if !args.len().is_multiple_of(2) {
+        return reply.error("ERR wrong number of arguments for 'config|set' command");
+    }
+    let mut changes: Vec<(String, String)> = Vec::new();
+    for index in (2..args.len()).step_by(2) {
+        let name = String::from_utf8_lossy(args.get(index)).into_owned();
+        // A password that is not what was sent would lock everybody out.
+        let Ok(value) = std::str::from_utf8(args.get(index + 1)) else {
+            return reply.error(&format!("ERR CONFIG SET failed (possibly related to argument '{name}') - argument must be UTF-8 text"));
+        };
+        if ["replicaof", "slaveof"].iter().any(|fixed| name.eq_ignore_ascii_case(fixed)) {
+            return reply.error(&format!("ERR CONFIG SET failed (possibly related to argument '{name}') - can't set immutable config"));
+        }
+        changes.push((name, value.to_owned()));
+    }
+    let now = core.shared.settings.get(&core.executor.settings);
+    match now.changed_now(&changes) {
+        Err(why) => reply.error(&why),
+        Ok(next) if next.listens == now.listens && next.tls_addresses().eq(now.tls_addresses()) => core.adopt(id, &changes, &mut reply),
+        Ok(next) => core.listen_first(id, changes, next),
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// Lets these settings hold on every core, and answers then.
+    fn adopt(&mut self, id: ConnId, changes: &[(String, String)], reply: &mut Reply<'_>) {
+        let change = |now: &Arc<Settings>| {
+            let next: Settings = now.changed_now(changes)?;
+            file::keep(now, &next).map_err(|why| format!("ERR CONFIG SET failed (possibly related to argument 'namespaces') - {why}"))?;
+            Ok::<_, String>(Arc::new(next))
+        };
+        let next = match self.shared.settings.change(&self.executor.settings, change) {
+            Ok(next) => next,
+            Err(why) => return reply.error(&why),
+        };
+        if changes.iter().any(|(name, value)| name.eq_ignore_ascii_case("requirepass") && value != HIDDEN) {
+            self.set_default_password(&next);
+        }
+        self.spread(id, next, Box::new(|_, _, _, reply| reply.ok()));
+    }
+
+    /// Lets settings hold on every core; `then` answers.
+    pub(crate) fn spread(&mut self, id: ConnId, next: Arc<Settings>, then: Then<K>) {
+        if self.logs_newly(&next) {
+            return self.begin_to_log(id, next, then);
+        }
+        self.survey(id, Question::Settings(next), then);
+    }
+
+    /// Lets these settings hold if every core can listen where they say; nothing changes if one cannot.
+    fn listen_first(&mut self, id: ConnId, changes: Vec<(String, String)>, next: Settings) {
+        let has_port = changes.iter().any(|(name, _)| name.eq_ignore_ascii_case("port"));
+        let (name, failed) =
+            if has_port { ("port", "Unable to listen on this port") } else { ("bind", "Failed to bind to specified addresses") };
+        let question = Question::OpenListeners(Arc::new(next));
+        let opened: Then<K> = Box::new(move |core, id, findings, reply| {
+            let Some(why) = findings.iter().find_map(|finding| if let Finding::Failed(why) = finding { Some(why) } else { None }) else {
+                return core.adopt(id, &changes, reply);
+            };
+            let refusal = format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {failed}: {why}");
+            core.survey(id, Question::CloseListeners, Box::new(move |_, _, _, reply| reply.error(&refusal)));
+        });
+        self.survey(id, question, opened);
+    }
+
+    /// `requirepass` is the default user's only password. Cores see it with the settings.
+    fn set_default_password(&mut self, next: &Settings) {
+        let password = next.password.as_ref().map(|secret| secret.hash(next.user_defaults));
+        let set = |users: &mut Users| {
+            users.set_default_password(password);
+            Ok::<(), Infallible>(())
+        };
+        let Ok(()) = self.shared.access.change(next, set);
+    }
+
+    /// Whether these settings log a namespace of which nothing was logged so far.
+    fn logs_newly(&self, next: &Settings) -> bool {
+        self.executor.journal.ladder().newly_logged(&next.ladder(), next.db_count).next().is_some()
+    }
+
+    /// Logs from now on what was in memory only. That counts once a snapshot has what was there before, which is begun when every
+    /// core logs, and nothing is on its way that was begun before. A crash until then leaves what it would have left before.
+    fn begin_to_log(&mut self, id: ConnId, next: Arc<Settings>, then: Then<K>) {
+        self.shared.snapshots.need_base();
+        let all_log: Then<K> = Box::new(move |core, id, _, _| {
+            core.survey(
+                id,
+                Question::Stats,
+                Box::new(move |core, id, findings, reply| {
+                    core.shared.snapshots.want_base();
+                    then(core, id, findings, reply);
+                }),
+            );
+        });
+        self.survey(id, Question::Settings(next), all_log);
+    }
+}
+
+/// `CONFIG RESETSTAT`
+pub(super) fn resetstat<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
+    core.survey(id, Question::ResetStats, Box::new(|_, _, _, reply| reply.ok()));
+}
+
+/// `CONFIG REWRITE`: puts what differs from the defaults into the configuration file; what else the file says stays.
+pub(super) fn rewrite<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let mut reply = Reply::new(out, request.proto);
+    let settings = &core.executor.settings;
+    let Some(path) = settings.config_file.clone() else {
+        return reply.error("ERR The server is running without a config file");
+    };
+    let settings = Settings { users: Some(core.users.clone()), ..Settings::clone(settings) };
+    match settings.rewrite(&path) {
+        Ok(()) => reply.ok(),
+        Err(why) => {
+            tracing::warn!(path = %path.display(), %why, "CONFIG REWRITE failed");
+            reply.error(&format!("ERR Rewriting config file: {why}"));
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! `PING`, `ECHO`, `HELLO`, `AUTH`, `SELECT`, `QUIT`, `RESET` and the words of cluster clients: a connection about itself.
+
+use crate::auth::DEFAULT_USER;
+use crate::commands::{NO_CLUSTER, REDIS_VERSION, client};
+use crate::net::connection::{Modes, Names};
+use crate::runtime::core::Core;
+use crate::txn::locks::Request;
+use netio::{ConnId, Kernel};
+use shards::Db;
+use shards::command::errors;
+use shards::number;
+use shards::wire::{Proto, Reply};
+
+/// `PING [message]`
+pub(super) fn ping<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
+    let is_confined = core.connection(id).is_some_and(|conn| conn.modes.has(Modes::CONFINED));
+    match args.len() {
+        // In the form of a message, because that is what the client's library reads.
+        1 | 2 if is_confined => {
+            reply.array(2);
+            reply.bulk(b"pong");
+            reply.bulk(if args.len() == 2 { args.get(1) } else { b"" });
+        }
+        1 => reply.status("PONG"),
+        2 => reply.bulk(args.get(1)),
+        _ => reply.error("ERR wrong number of arguments for 'ping' command"),
+    }
+}
+
+/// `ECHO message`
+pub(super) fn echo<K: Kernel>(_core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    Reply::new(out, request.proto).bulk(request.args().get(1));
+}
+
+/// `AUTH [username] password`; or a token, which says whose it is
+pub(super) fn auth<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
+    let (user, password) = match args.len() {
+        2 if core.is_token(args.get(1)) => (None, args.get(1)),
+        2 if core.users.default_user().needs_no_password => {
+            return reply.error(
+                "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is \
+                 correct?",
+            );
+        }
+        2 => (Some(DEFAULT_USER), args.get(1)),
+        3 => (Some(args.get(1)), args.get(2)),
+        _ => return reply.error(errors::SYNTAX),
+    };
+    match core.log_in(id, request, user, password) {
+        Some(Ok(())) => reply.ok(),
+        Some(Err(why)) => reply.error(&why),
+        None => {}
+    }
+}
+
+/// `HELLO [protover [AUTH username password] [SETNAME clientname]]`
+pub(super) fn hello<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
+    let mut proto = None;
+    if args.len() > 1 {
+        proto = match number::parse_i64(args.get(1)) {
+            Some(2) => Some(Proto::Resp2),
+            Some(3) => Some(Proto::Resp3),
+            Some(_) => return reply.error("NOPROTO unsupported protocol version"),
+            None => return reply.error("ERR Protocol version is not an integer or out of range"),
+        };
+    }
+    let (mut login, mut name) = (None, None);
+    let mut index = 2;
+    while index < args.len() {
+        let left = args.len() - 1 - index;
+        let word = args.get(index);
+        if word.eq_ignore_ascii_case(b"AUTH") && left >= 2 {
+            login = Some((args.get(index + 1), args.get(index + 2)));
+            index += 3;
+        } else if word.eq_ignore_ascii_case(b"SETNAME") && left >= 1 {
+            match client::checked_name(args.get(index + 1)) {
+                Ok(checked) => name = Some(checked),
+                Err(text) => return reply.error(text),
+            }
+            index += 2;
+        } else {
+            return reply.error_bytes(&[b"ERR Syntax error in HELLO option '", word, b"'"].concat());
+        }
+    }
+    if let Some((user, password)) = login {
+        match core.log_in(id, request, Some(user), password) {
+            Some(Ok(())) => {}
+            Some(Err(why)) => return reply.error(&why),
+            None => return,
+        }
+    }
+    let server = core.executor.settings.hello_server.clone();
+    let role: &[u8] = if core.executor.settings.origin.is_some() { b"replica" } else { b"master" };
+    let Some(conn) = core.connection(id) else { return };
+    if !conn.authenticated {
+        return reply.error(
+            "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option \
+             can be used to authenticate the client and select the RESP protocol version at the same time",
+        );
+    }
+    if let Some(name) = name {
+        conn.names.get_or_insert_default().name = name;
+    }
+    conn.proto = proto.unwrap_or(conn.proto);
+    conn.mark_listener();
+    let mode = if conn.modes.has(Modes::CLUSTER_PORT) { "cluster" } else { "standalone" };
+    let (client_id, proto) = (conn.client_id, conn.proto);
+    let mut reply = Reply::new(out, proto);
+    reply.map(7);
+    reply.bulk(b"server");
+    reply.bulk(server.as_bytes());
+    reply.bulk(b"version");
+    reply.bulk(REDIS_VERSION.as_bytes());
+    reply.bulk(b"proto");
+    reply.integer(if proto == Proto::Resp3 { 3 } else { 2 });
+    reply.bulk(b"id");
+    reply.integer(client_id as i64);
+    reply.bulk(b"mode");
+    reply.bulk(mode.as_bytes());
+    reply.bulk(b"role");
+    reply.bulk(role);
+    reply.bulk(b"modules");
+    reply.array(0);
+}
+
+/// `SELECT index`, or the name of a namespace.
+pub(super) fn select<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let mut reply = Reply::new(out, request.proto);
+    let (word, settings) = (request.args().get(1), core.executor.settings.clone());
+    let db = match number::parse_i64(word) {
+        Some(index) if i32::try_from(index).is_err() => {
+            return reply.error("ERR value is out of range, value must between -2147483648 and 2147483647");
+        }
+        Some(_) => settings.db_meant(word),
+        None => match settings.db_meant(word) {
+            None => return reply.error(errors::NOT_INTEGER),
+            named => named,
+        },
+    };
+    if core.connection(id).is_some_and(|conn| conn.modes.has(Modes::CLUSTER_PORT)) && db != Some(Db(0)) {
+        return reply.error("ERR SELECT is not allowed in cluster mode");
+    }
+    let Some(db) = db else { return reply.error(errors::DB_OUT_OF_RANGE) };
+    if core.enter_namespace(id, db) {
+        reply.ok();
+    } else {
+        reply.error(&format!("ERR max number of clients reached for namespace {}", settings.namespaces.title(db)));
+    }
+}
+
+/// `QUIT`
+pub(super) fn quit<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    if let Some(conn) = core.connection(id) {
+        conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
+    }
+    Reply::new(out, request.proto).ok();
+}
+
+/// `RESET`: the connection is as it was when it came, except for what it said of its library.
+pub(super) fn reset<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    core.stop_monitoring(id);
+    if let Some(conn) = core.connection(id) {
+        conn.catch_up();
+    }
+    core.unsubscribe_all(id);
+    core.stop_caching(id);
+    core.forget_multi(id);
+    if !core.enter_namespace(id, Db(0)) {
+        return Reply::new(out, request.proto).error("ERR max number of clients reached for namespace 0");
+    }
+    let default = core.users.default_user().clone();
+    let Some(conn) = core.connection(id) else { return };
+    conn.proto = Proto::Resp2;
+    conn.belong_to_anybody(default);
+    for mode in
+        [Modes::REPLY_OFF, Modes::REPLY_SKIP, Modes::REPLY_SKIP_NEXT, Modes::NO_EVICT, Modes::NO_TOUCH, Modes::READONLY, Modes::ASKING]
+    {
+        conn.modes.set(mode, false);
+    }
+    if let Some(names) = &mut conn.names {
+        **names = Names { name: String::new(), ..std::mem::take(&mut **names) };
+    }
+    Reply::new(out, Proto::Resp2).status("RESET");
+}
+
+/// `ASKING`, `READONLY`, `READWRITE`
+pub(super) fn cluster_word<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let mut reply = Reply::new(out, request.proto);
+    if !core.sees_cluster(id) {
+        return reply.error(NO_CLUSTER);
+    }
+    let word = request.args().get(0).to_ascii_lowercase();
+    let Some(conn) = core.connection(id) else { return };
+    match word.as_slice() {
+        b"asking" => conn.modes.set(Modes::ASKING, true),
+        b"readonly" => conn.modes.set(Modes::READONLY, true),
+        _ => conn.modes.set(Modes::READONLY, false),
+    }
+    reply.ok();
+}

@@ -1,0 +1,289 @@
+//! `DEBUG`: for tests. Only who sits on this machine may use it, unless `enable-debug-command` says otherwise.
+
+use crate::mesh::scatter_gather::{Finding, Population, Question};
+use crate::net::connection::Modes;
+use crate::runtime::core::Core;
+use crate::txn::locks::Request;
+use netio::{ConnId, Kernel};
+use shards::command::{COMMANDS_BY_NUMBER, STRING_BYTES_MAX, find, object};
+use shards::glob;
+use shards::number;
+use shards::wire::{Args, Proto, Reply};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The longest that `DEBUG SLEEP` stops everything.
+const SLEEP_S_MAX: f64 = 60.0;
+const SLEEP_BOUNDS: &str = "ERR the time to sleep must be between 0 and 60 seconds";
+
+fn seconds_of(text: &[u8]) -> Option<Duration> {
+    // hiredis' own tests leave an end of line in the number.
+    number::parse_f64(text.trim_ascii()).filter(|seconds| (0.0..=SLEEP_S_MAX).contains(seconds)).map(Duration::from_secs_f64)
+}
+
+/// `DEBUG subcommand [arg ...]`
+pub(super) fn debug<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
+    if !core.may_debug(id) {
+        return reply.error(
+            "ERR DEBUG command not allowed. If the enable-debug-command option is set to \"local\", you can run it from a local \
+             connection, otherwise you need to set this option in the configuration file, and then restart the server.",
+        );
+    }
+    let name = args.get(1).to_ascii_lowercase();
+    match (name.as_slice(), args.len()) {
+        (b"sleep", 3) => match seconds_of(args.get(2)) {
+            Some(time) => {
+                core.survey(id, Question::Sleep { ns: time.as_nanos() as u64 }, Box::new(|_, _, _, reply| reply.ok()));
+            }
+            None => reply.error(SLEEP_BOUNDS),
+        },
+        (b"object", 3 | 4) => core.debug_object(id, request),
+        (b"set-active-expire", 3) => {
+            let on = args.get(2) != b"0";
+            core.survey(id, Question::ActiveExpire(on), Box::new(|_, _, _, reply| reply.ok()));
+        }
+        (b"set-disable-deny-scripts", 3) => {
+            let on = args.get(2) != b"0";
+            core.survey(id, Question::DebugInScripts(on), Box::new(|_, _, _, reply| reply.ok()));
+        }
+        (b"stringmatch-len", 4) => match number::parse_u64(args.get(2)) {
+            Some(bytes) if bytes <= 1 << 24 => {
+                let text = vec![b'a'; bytes as usize];
+                reply.integer(i64::from(glob::matches(args.get(3), &text)));
+            }
+            _ => reply.error("ERR the length must be a number up to 16777216"),
+        },
+        (b"digest", 2) => core.survey(
+            id,
+            Question::Digest,
+            Box::new(|_, _, findings, reply| {
+                let digest = findings.iter().fold(0, |all, finding| all ^ if let Finding::Count(part) = finding { *part } else { 0 });
+                reply.status(&format!("{digest:040x}"));
+            }),
+        ),
+        (b"digest-value", _) => {
+            let keys = args.iter_from(2).map(<[u8]>::to_vec).collect();
+            core.survey(id, Question::DigestValues(request.db, keys), Box::new(|_, _, findings, reply| answer_digests(&findings, reply)));
+        }
+        (b"reload" | b"loadaof", _) => core.survey(
+            id,
+            Question::Reload,
+            Box::new(|_, _, findings, reply| {
+                match findings.iter().find_map(|finding| if let Finding::Failed(why) = finding { Some(why) } else { None }) {
+                    Some(why) => reply.error(why),
+                    None => reply.ok(),
+                }
+            }),
+        ),
+        (b"populate", 3..=5) => match Population::parse(request) {
+            Some(population) => core.survey(id, Question::Populate(Arc::new(population)), Box::new(|_, _, _, reply| reply.ok())),
+            None => reply.error("ERR value is out of range, must be positive"),
+        },
+        (b"protocol", 3) => protocol(&args.get(2).to_ascii_lowercase(), &mut reply),
+        (b"error", 3) => reply.error_bytes(args.get(2)),
+        (b"log", 3) => {
+            tracing::info!("DEBUG LOG: {}", String::from_utf8_lossy(args.get(2)));
+            reply.ok();
+        }
+        // They change how Redis keeps things, which is not seen from outside.
+        (b"quicklist-packed-threshold" | b"change-repl-id" | b"pause-cron" | b"replybuffer", _) => reply.ok(),
+        (b"help", 2) => help(&mut reply),
+        _ => {
+            reply.error_bytes(&[b"ERR unknown subcommand or wrong number of arguments for '", args.get(1), b"'. Try DEBUG HELP."].concat())
+        }
+    }
+}
+
+/// What of `DEBUG` a script can use, once `SET-DISABLE-DENY-SCRIPTS` was said.
+pub(crate) fn debug_in_script(args: Args<'_>, reply: &mut Reply<'_>) {
+    match (args.get(1).to_ascii_lowercase().as_slice(), args.len()) {
+        (b"protocol", 3) => protocol(&args.get(2).to_ascii_lowercase(), reply),
+        (b"sleep", 3) => match seconds_of(args.get(2)) {
+            Some(time) => {
+                std::thread::sleep(time);
+                reply.ok();
+            }
+            None => reply.error(SLEEP_BOUNDS),
+        },
+        _ => reply.error("ERR of DEBUG scripts can use PROTOCOL and SLEEP"),
+    }
+}
+
+/// `PFSELFTEST`
+pub(super) fn pfselftest<K: Kernel>(_core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let mut reply = Reply::new(out, request.proto);
+    match shards::hyperloglog::self_test() {
+        Ok(()) => reply.ok(),
+        Err(why) => reply.error(&format!("TESTFAILED {why}")),
+    }
+}
+
+/// Each value's digest; every core has said those of its own keys, and zero for others.
+fn answer_digests(findings: &[Finding], reply: &mut Reply<'_>) {
+    let counts = || findings.iter().filter_map(|finding| if let Finding::Counts(counts) = finding { Some(counts) } else { None });
+    let len = counts().next().map_or(0, Vec::len);
+    reply.array(len);
+    for index in 0..len {
+        let digest = counts().fold(0, |all, counts| all ^ counts[index]);
+        reply.status(&format!("{digest:040x}"));
+    }
+}
+
+/// An example of each type, for clients' tests. The values are those that they expect.
+#[expect(clippy::approx_constant, reason = "it is not meant to be pi")]
+fn protocol(kind: &[u8], reply: &mut Reply<'_>) {
+    let numbers = |reply: &mut Reply<'_>| (0..3).for_each(|number| reply.integer(number));
+    match kind {
+        b"string" => reply.bulk(b"Hello World"),
+        b"integer" => reply.integer(12345),
+        b"double" => reply.double(3.141),
+        b"bignum" => reply.big_number("1234567999999999999999999999999999999"),
+        b"null" => reply.null(),
+        b"array" => {
+            reply.array(3);
+            numbers(reply);
+        }
+        b"set" => {
+            reply.set(3);
+            numbers(reply);
+        }
+        b"map" => {
+            reply.map(3);
+            for number in 0..3 {
+                reply.integer(number);
+                reply.boolean(number == 1);
+            }
+        }
+        b"attrib" => {
+            if reply.attribute(1) {
+                reply.bulk(b"key-popularity");
+                reply.array(2);
+                reply.bulk(b"key:123");
+                reply.integer(90);
+            }
+            reply.bulk(b"Some real reply following the attribute");
+        }
+        b"push" if reply.proto() == Proto::Resp2 => reply.error("ERR RESP2 is not supported by this command"),
+        b"push" => {
+            reply.push(2);
+            reply.bulk(b"server-cpu-usage");
+            reply.integer(42);
+            // What is pushed answers nothing.
+            reply.bulk(b"Some real reply following the push reply");
+        }
+        b"true" => reply.boolean(true),
+        b"false" => reply.boolean(false),
+        b"verbatim" => reply.verbatim(b"This is a verbatim\nstring"),
+        _ => reply.error(
+            "ERR Wrong protocol type name. Please use one of the following: \
+             string|integer|double|bignum|null|array|set|map|attrib|push|verbatim|true|false",
+        ),
+    }
+}
+
+impl Population {
+    fn parse(request: &Request) -> Option<Population> {
+        let args = request.args();
+        let number = |index: usize| if index < args.len() { number::parse_u64(args.get(index)) } else { Some(0) };
+        let value_bytes = usize::try_from(number(4)?).ok().filter(|bytes| *bytes <= STRING_BYTES_MAX)?;
+        let prefix = if args.len() > 3 { args.get(3) } else { b"key" };
+        Some(Population { db: request.db, count: number(2)?, prefix: prefix.to_vec(), value_bytes })
+    }
+}
+
+fn help(reply: &mut Reply<'_>) {
+    const LINES: &[&str] = &[
+        "DEBUG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
+        "DIGEST",
+        "    A number that two servers share exactly if they hold the same data.",
+        "DIGEST-VALUE <key> [<key> ...]",
+        "    The same for single values, whatever their keys are called.",
+        "ERROR <message>",
+        "    Answers an error of these words.",
+        "LOG <message>",
+        "    Writes a line to the server's log.",
+        "OBJECT <key>",
+        "    Tells how a key is kept.",
+        "POPULATE <count> [<prefix>] [<size>]",
+        "    Makes so many keys with strings, unless they are there.",
+        "PROTOCOL <type>",
+        "    Answers an example of a type of the protocol.",
+        "RELOAD",
+        "    Writes every value in the format of RDB files and reads it back.",
+        "SET-ACTIVE-EXPIRE (0|1)",
+        "    Whether keys are removed when their time comes; reads never see them either way.",
+        "SET-DISABLE-DENY-SCRIPTS (0|1)",
+        "    Whether scripts may use PROTOCOL and SLEEP.",
+        "SLEEP <seconds>",
+        "    Stops every core for some seconds.",
+        "STRINGMATCH-LEN <length> <pattern>",
+        "    Matches a pattern against so many letters a.",
+        "HELP",
+        "    Prints this help.",
+    ];
+    reply.array(LINES.len());
+    LINES.iter().for_each(|line| reply.status(line));
+}
+
+impl<K: Kernel> Core<K> {
+    /// Makes this core's share of many keys, as if a client had set each.
+    pub(super) fn populate(&mut self, population: &Population) {
+        let (set, _) = find(b"set").expect("there is a SET");
+        let mut reply = Vec::new();
+        for number in 0..population.count {
+            let key = [&population.prefix[..], b":", number.to_string().as_bytes()].concat();
+            if self.placement.core_of(shards::Slot::of(&key)) != self.id {
+                continue;
+            }
+            let mut value = format!("value:{number}").into_bytes();
+            if population.value_bytes > 0 {
+                value.resize(population.value_bytes, 0);
+            }
+            let request = Request::of(set, population.db, Proto::Resp2, [&b"SET"[..], &key, &value, b"NX"].into_iter());
+            let hashed = self.executor.shard.key(&key);
+            self.execute(&request, hashed.hash, hashed.slot, &mut reply);
+            reply.clear();
+        }
+    }
+
+    fn may_debug(&mut self, id: ConnId) -> bool {
+        let local = match self.kernel.peer_addr(id) {
+            Some(addr) => addr.ip().to_canonical().is_loopback(),
+            None => self.connection(id).is_some_and(|conn| conn.modes.has(Modes::UNIX)),
+        };
+        match self.executor.settings.debug_command.as_str() {
+            "yes" => true,
+            "local" => local,
+            _ => false,
+        }
+    }
+
+    fn debug_object(&mut self, id: ConnId, request: &Request) {
+        let slot = shards::Slot::of(request.args().get(2));
+        let owner = self.placement.core_of(slot);
+        let now = self.now_ms();
+        self.survey_cores(
+            id,
+            &[owner],
+            Question::DebugObject(request.clone(), now),
+            Box::new(|_, _, findings, reply| match findings.into_iter().next() {
+                Some(Finding::Reply { bytes, .. }) => reply.raw(&bytes),
+                _ => unreachable!("the question is for a reply"),
+            }),
+        );
+    }
+
+    /// Runs `DEBUG OBJECT` on this core's shard.
+    pub(super) fn run_debug_object(&mut self, request: &Request, now: u64) -> Finding {
+        debug_assert_eq!(COMMANDS_BY_NUMBER[usize::from(request.command)].full_name, "debug");
+        let mut bytes = Vec::new();
+        let args: Args<'_> = request.args();
+        let shard = &mut self.executor.shard;
+        let key = shard.key(args.get(2));
+        let reply = Reply::new(&mut bytes, request.proto);
+        object::debug_object(shard, &mut shards::command::Call { args, key, db: request.db, now, reply });
+        Finding::Reply { bytes, keys: 0 }
+    }
+}

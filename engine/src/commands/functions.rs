@@ -1,0 +1,145 @@
+//! `FUNCTION …`: libraries of functions, which every core has. `FCALL` runs like a script, see [`crate::scripting::host`].
+
+use crate::mesh::scatter_gather::{Finding, Question};
+use crate::runtime::core::Core;
+use crate::scripting::functions::{Change, LIBRARIAN};
+use crate::txn::locks::Request;
+use netio::{ConnId, Kernel};
+use scripts::Library;
+use shards::glob;
+use shards::rdb::encode_functions;
+use shards::wire::{Args, Reply};
+
+/// `FUNCTION LOAD [REPLACE] code`, `FUNCTION DELETE library`, `FUNCTION FLUSH [ASYNC | SYNC]`,
+/// `FUNCTION RESTORE payload [FLUSH | APPEND | REPLACE]`
+pub(super) fn change<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    if let Err(why) = Change::of(request) {
+        return Reply::new(out, request.proto).error_bytes(&why);
+    }
+    core.survey_cores(
+        id,
+        &[LIBRARIAN],
+        Question::ChangeLibraries(request.clone()),
+        Box::new(|_, _, findings, reply| {
+            let Some(Finding::Reply { bytes, .. }) = findings.first() else { unreachable!("the question is for a reply") };
+            reply.raw(bytes);
+        }),
+    );
+}
+
+/// `FUNCTION DUMP`
+pub(super) fn dump<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let mut payload = Vec::new();
+    core.with_libraries(|libraries| encode_functions(libraries.iter().map(|(_, library)| library.code()), &mut payload));
+    Reply::new(out, request.proto).bulk(&payload);
+}
+
+/// `FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]`
+pub(super) fn list<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let mut reply = Reply::new(out, request.proto);
+    let Some((pattern, with_code)) = list_options(request.args(), &mut reply) else { return };
+    core.with_libraries(|libraries| {
+        let shown: Vec<_> =
+            libraries.iter().filter(|(name, _)| pattern.is_none_or(|pattern| glob::matches_in_any_case(pattern, name))).collect();
+        reply.array(shown.len());
+        for (name, library) in shown {
+            show(name, library, with_code, &mut reply);
+        }
+    });
+}
+
+fn list_options<'a>(args: Args<'a>, reply: &mut Reply<'_>) -> Option<(Option<&'a [u8]>, bool)> {
+    let (mut pattern, mut with_code) = (None, false);
+    let mut index = 2;
+    while index < args.len() {
+        let word = args.get(index);
+        if word.eq_ignore_ascii_case(b"withcode") && !with_code {
+            with_code = true;
+        } else if word.eq_ignore_ascii_case(b"libraryname") && pattern.is_none() {
+            index += 1;
+            if index == args.len() {
+                reply.error("ERR library name argument was not given");
+                return None;
+            }
+            pattern = Some(args.get(index));
+        } else {
+            reply.error_bytes(&[b"ERR Unknown argument ", word].concat());
+            return None;
+        }
+        index += 1;
+    }
+    Some((pattern, with_code))
+}
+
+fn show(name: &[u8], library: &Library, with_code: bool, reply: &mut Reply<'_>) {
+    reply.map(3 + usize::from(with_code));
+    reply.bulk(b"library_name");
+    reply.bulk(name);
+    reply.bulk(b"engine");
+    reply.bulk(b"LUA");
+    reply.bulk(b"functions");
+    reply.array(library.functions().len());
+    for function in library.functions() {
+        reply.map(3);
+        reply.bulk(b"name");
+        reply.bulk(function.name());
+        reply.bulk(b"description");
+        match function.description() {
+            Some(description) => reply.bulk(description),
+            None => reply.null(),
+        }
+        reply.bulk(b"flags");
+        let flags: Vec<&str> = function.flags().names().collect();
+        reply.set(flags.len());
+        flags.into_iter().for_each(|flag| reply.bulk(flag.as_bytes()));
+    }
+    if with_code {
+        reply.bulk(b"library_code");
+        reply.bulk(library.code());
+    }
+}
+
+/// `FUNCTION STATS`
+pub(super) fn stats<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
+    core.survey(id, Question::RunningScript, Box::new(|core, _, findings, reply| tell_stats(core, &findings, reply)));
+}
+
+fn tell_stats<K: Kernel>(core: &mut Core<K>, findings: &[Finding], reply: &mut Reply<'_>) {
+    let running = findings.iter().find_map(|finding| if let Finding::Running(running) = finding { running.as_deref() } else { None });
+    reply.map(2);
+    reply.bulk(b"running_script");
+    match running {
+        Some((request, ms)) => {
+            let args = request.args();
+            reply.map(3);
+            reply.bulk(b"name");
+            reply.bulk(args.get(1));
+            reply.bulk(b"command");
+            reply.array(args.len());
+            args.iter_from(0).for_each(|arg| reply.bulk(arg));
+            reply.bulk(b"duration_ms");
+            reply.integer(*ms as i64);
+        }
+        None => reply.null(),
+    }
+    reply.bulk(b"engines");
+    core.with_libraries(|libraries| {
+        reply.map(1);
+        reply.bulk(b"LUA");
+        reply.map(2);
+        reply.bulk(b"libraries_count");
+        reply.integer(libraries.len() as i64);
+        reply.bulk(b"functions_count");
+        reply.integer(libraries.iter().map(|(_, library)| library.functions().len()).sum::<usize>() as i64);
+    });
+}
+
+/// `FUNCTION KILL`
+pub(super) fn kill<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
+    core.kill_running(id, true);
+}
+
+/// Why a function cannot be called as it was.
+pub(crate) fn refusal(is_read_only: bool, has_no_writes: bool) -> Option<&'static str> {
+    (is_read_only && !has_no_writes).then_some("ERR Can not execute a script with write flag using *_ro command.")
+}

@@ -1,0 +1,88 @@
+//! `HOTKEYS` and `BIGKEYS`: the keys of all cores that are asked for most, and those that take most memory.
+
+use crate::mesh::scatter_gather::{Finding, Question};
+use crate::runtime::core::Core;
+use crate::telemetry::hotkeys::{BigKey, HotKey};
+use crate::txn::locks::Request;
+use netio::{ConnId, Kernel};
+use shards::command::errors;
+use shards::number;
+use shards::wire::Reply;
+
+/// Keys that are told if nobody says how many, and at most.
+const COUNT_DEFAULT: usize = 10;
+const COUNT_MAX: usize = 1000;
+
+/// `HOTKEYS [COUNT count]`
+pub(super) fn hotkeys<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let Some(count_max) = count_of(request, out) else { return };
+    core.survey(
+        id,
+        Question::HotKeys { count_max },
+        Box::new(move |_, _, findings, reply| {
+            let found = findings.into_iter().flat_map(|finding| if let Finding::HotKeys(some) = finding { some } else { Vec::new() });
+            let mut all: Vec<HotKey> = found.collect();
+            all.sort_by(|a, b| (b.reads + b.writes).total_cmp(&(a.reads + a.writes)));
+            all.truncate(count_max);
+            reply.array(all.len());
+            for HotKey { db, key, reads, writes } in &all {
+                reply.map(4);
+                tell_key(key, db.0, reply);
+                reply.bulk(b"reads-per-second");
+                reply.integer(reads.round() as i64);
+                reply.bulk(b"writes-per-second");
+                reply.integer(writes.round() as i64);
+            }
+        }),
+    );
+}
+
+/// `BIGKEYS [COUNT count]`
+pub(super) fn bigkeys<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let Some(count_max) = count_of(request, out) else { return };
+    core.survey(
+        id,
+        Question::BigKeys { count_max },
+        Box::new(move |_, _, findings, reply| {
+            let found = findings.into_iter().flat_map(|finding| if let Finding::BigKeys(some) = finding { some } else { Vec::new() });
+            let mut all: Vec<BigKey> = found.collect();
+            all.sort_by_key(|big| std::cmp::Reverse(big.bytes));
+            all.truncate(count_max);
+            reply.array(all.len());
+            for BigKey { db, key, bytes, kind } in &all {
+                reply.map(4);
+                tell_key(key, db.0, reply);
+                reply.bulk(b"type");
+                reply.bulk(kind.as_bytes());
+                reply.bulk(b"bytes");
+                reply.integer(*bytes as i64);
+            }
+        }),
+    );
+}
+
+fn tell_key(key: &[u8], db: u16, reply: &mut Reply<'_>) {
+    reply.bulk(b"key");
+    reply.bulk(key);
+    reply.bulk(b"db");
+    reply.integer(i64::from(db));
+}
+
+/// How many are wanted. Answers why it cannot tell.
+fn count_of(request: &Request, out: &mut Vec<u8>) -> Option<usize> {
+    let args = request.args();
+    let count = match args.len() {
+        1 => return Some(COUNT_DEFAULT),
+        3 if args.get(1).eq_ignore_ascii_case(b"count") => number::parse_u64(args.get(2)),
+        // Redis 8 begins and ends to look by subcommands.
+        _ => {
+            Reply::new(out, request.proto).error(errors::SYNTAX);
+            return None;
+        }
+    };
+    let count = count.filter(|count| (1..=COUNT_MAX as u64).contains(count));
+    if count.is_none() {
+        Reply::new(out, request.proto).error(&format!("ERR count should be between 1 and {COUNT_MAX}"));
+    }
+    count.map(|count| count as usize)
+}

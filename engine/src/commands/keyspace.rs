@@ -1,0 +1,241 @@
+//! Commands without keys that every core answers for its own shard: `DBSIZE`, `KEYS`, `RANDOMKEY`; and `SCAN`, which asks one
+//! core after the other. They hold nothing. Those that write, such as `FLUSHALL`, hold every core, see [`crate::txn::coordinator`].
+
+use crate::exec::executor::Job;
+use crate::mesh::scatter_gather::{Finding, Question};
+use crate::mesh::slot_map::{CoreId, Placement};
+use crate::runtime::core::Core;
+use crate::txn::locks::Request;
+use netio::{ConnId, Kernel};
+use shards::PartitionId;
+use shards::command::COMMANDS_BY_NUMBER;
+use shards::number;
+use shards::wire::{Args, Proto, Reply};
+
+impl<K: Kernel> Core<K> {
+    /// Asks every core to run a request, and joins their replies.
+    pub(crate) fn ask_everywhere(&mut self, id: ConnId, request: Request) {
+        let name = COMMANDS_BY_NUMBER[usize::from(request.command)].full_name;
+        if name == "scan" {
+            return self.ask_scan(id, request);
+        }
+        let proto = request.proto;
+        self.survey(
+            id,
+            Question::Run(request, self.now_ms()),
+            Box::new(move |core, _, findings, reply| {
+                let parts = findings
+                    .into_iter()
+                    .map(|finding| match finding {
+                        Finding::Reply { bytes, keys } => (bytes, keys),
+                        _ => unreachable!("the question is for a reply"),
+                    })
+                    .collect();
+                let chance = core.kernel.entropy();
+                join_everywhere(name, parts, proto, chance, reply);
+            }),
+        );
+    }
+
+    /// Asks the core whose turn it is by the cursor. When that one has come to its end, the next is asked for what is left of `COUNT`: few keys
+    /// are told in one answer, as a client of one core expects.
+    fn ask_scan(&mut self, id: ConnId, request: Request) {
+        self.scan_on(id, request, Found::default());
+    }
+
+    fn scan_on(&mut self, id: ConnId, request: Request, mut found: Found) {
+        let placement = self.placement;
+        let core = core_of_cursor(placement, number::parse_u64(request.args().get(1)).unwrap_or(0));
+        let question = Question::Run(request.clone(), self.now_ms());
+        let then = move |asking: &mut Core<K>, id: ConnId, findings: Vec<Finding>, reply: &mut Reply<'_>| {
+            let Some(Finding::Reply { bytes, .. }) = findings.into_iter().next() else { unreachable!("the question is for a reply") };
+            let Some(elements) = bytes.strip_prefix(SCAN_ENDED).filter(|_| core.0 + 1 < placement.core_count()) else {
+                return found.tell_before(&bytes, reply);
+            };
+            found.add(elements);
+            let cursor = cursor_of_core(placement, CoreId(core.0 + 1)).to_string();
+            if found.count >= count_wanted(request.args()) {
+                return found.tell(cursor.as_bytes(), reply);
+            }
+            let args = request.args();
+            let words = args.iter_from(0).enumerate().map(|(index, word)| if index == 1 { cursor.as_bytes() } else { word });
+            let next = Request { no_touch: request.no_touch, ..Request::of(request.command, request.db, request.proto, words) };
+            asking.scan_on(id, next, found);
+        };
+        self.survey_cores(id, &[core], question, Box::new(then));
+    }
+
+    /// Runs a request of every core on this one's shard.
+    pub(super) fn run_everywhere(&mut self, request: &Request, now: u64) -> Finding {
+        let mut bytes = Vec::new();
+        let key = self.executor.shard.key(b"");
+        let job = Job {
+            command: request.command,
+            args: request.args(),
+            key,
+            db: request.db,
+            proto: request.proto,
+            now: now.max(self.now_ms()),
+            no_touch: request.no_touch,
+        };
+        let Core { kernel, executor, .. } = self;
+        executor.run(&job, &mut bytes, kernel.stamp_ns(), || kernel.stamp_ns());
+        Finding::Reply { bytes, keys: self.executor.shard.len(request.db) as u64 }
+    }
+}
+
+/// How a step of `SCAN` begins after which nothing is left on its shard.
+const SCAN_ENDED: &[u8] = b"*2\r\n$1\r\n0\r\n";
+
+/// Keys that were found on cores which have come to their end.
+#[derive(Default)]
+struct Found {
+    count: usize,
+    /// As they stand in a reply.
+    bytes: Vec<u8>,
+}
+
+impl Found {
+    /// Adds an array's elements.
+    fn add(&mut self, array: &[u8]) {
+        self.count += integer_of(array) as usize;
+        self.bytes.extend_from_slice(&array[line_bytes(array)..]);
+    }
+
+    fn tell(&self, cursor: &[u8], reply: &mut Reply<'_>) {
+        reply.array(2);
+        reply.bulk(cursor);
+        reply.array(self.count);
+        reply.raw(&self.bytes);
+    }
+
+    /// Tells them together with what stands in the last core's reply.
+    fn tell_before(mut self, last: &[u8], reply: &mut Reply<'_>) {
+        // An array of the cursor and the keys, or an error.
+        if self.count == 0 || last.first() != Some(&b'*') {
+            return reply.raw(last);
+        }
+        let length = line_bytes(last);
+        let cursor = length + line_bytes(&last[length..]);
+        let elements = cursor + line_bytes(&last[cursor..]);
+        self.add(&last[elements..]);
+        self.tell(last[cursor..elements].trim_ascii_end(), reply);
+    }
+}
+
+/// How many keys a `SCAN` is to look for in one go.
+fn count_wanted(args: Args<'_>) -> usize {
+    const COUNT_USUAL: usize = 10;
+    let said = (2..args.len() - 1).rev().find(|index| args.get(*index).eq_ignore_ascii_case(b"count"));
+    let count = said.and_then(|index| number::parse_u64(args.get(index + 1)));
+    count.map_or(COUNT_USUAL, |count| usize::try_from(count).unwrap_or(usize::MAX))
+}
+
+/// A shard's cursor has its partition in the high half. Partitions are owned in ascending ranges, so that a cursor says whose it is.
+const PARTITION_SHIFT: u32 = 32;
+
+/// Whose turn it is in a `SCAN`.
+pub(crate) fn core_of_cursor(placement: Placement, cursor: u64) -> CoreId {
+    let partition = (cursor >> PARTITION_SHIFT).min(u64::from(shards::key::PARTITION_COUNT - 1));
+    placement.core_of_partition(PartitionId(partition as u16))
+}
+
+fn cursor_of_core(placement: Placement, core: CoreId) -> u64 {
+    u64::from(placement.partitions_of(core).start) << PARTITION_SHIFT
+}
+
+/// A core's reply to `SCAN`; where it has come to its end, with the cursor of the next core, if there is one.
+pub(crate) fn pass_cursor_on(placement: Placement, core: CoreId, bytes: &[u8], reply: &mut Reply<'_>) {
+    match bytes.strip_prefix(SCAN_ENDED) {
+        Some(keys) if core.0 + 1 < placement.core_count() => {
+            reply.array(2);
+            reply.bulk(cursor_of_core(placement, CoreId(core.0 + 1)).to_string().as_bytes());
+            reply.raw(keys);
+        }
+        _ => reply.raw(bytes),
+    }
+}
+
+/// One core's reply, and how many keys it has.
+type Part = (Vec<u8>, u64);
+
+/// One reply out of all cores'.
+pub(crate) fn join_everywhere(name: &str, parts: Vec<Part>, proto: Proto, chance: u64, reply: &mut Reply<'_>) {
+    if let Some(error) = parts.iter().find(|(bytes, _)| bytes.first() == Some(&b'-')) {
+        return reply.raw(&error.0);
+    }
+    match name {
+        "dbsize" => reply.integer(parts.iter().map(|(bytes, _)| integer_of(bytes)).sum()),
+        "keys" => {
+            reply.array(parts.iter().map(|(bytes, _)| integer_of(bytes) as usize).sum());
+            parts.iter().for_each(|(bytes, _)| reply.raw(&bytes[line_bytes(bytes)..]));
+        }
+        "randomkey" => pick(parts, proto, chance, reply),
+        // Those that write do the same on every core.
+        _ => reply.raw(&parts[0].0),
+    }
+}
+
+/// A core's key wins as often as the core has keys, so that every key is as likely as the next.
+fn pick(parts: Vec<Part>, proto: Proto, chance: u64, reply: &mut Reply<'_>) {
+    let mut none = Vec::new();
+    Reply::new(&mut none, proto).null();
+    let found: Vec<Part> = parts.into_iter().filter(|(bytes, keys)| *bytes != none && *keys > 0).collect();
+    let total: u64 = found.iter().map(|(_, keys)| keys).sum();
+    if total == 0 {
+        return reply.null();
+    }
+    let mut at = chance % total;
+    for (bytes, keys) in found {
+        if at < keys {
+            return reply.raw(&bytes);
+        }
+        at -= keys;
+    }
+    unreachable!("the parts' keys add up to the total")
+}
+
+/// The number in a first line such as `:12` or `*12`.
+fn integer_of(reply: &[u8]) -> i64 {
+    std::str::from_utf8(&reply[1..line_bytes(reply) - 2]).expect("our own reply").parse().expect("an integer")
+}
+
+fn line_bytes(reply: &[u8]) -> usize {
+    reply.windows(2).position(|pair| pair == b"\r\n").expect("our own reply") + 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cursor_names_the_core_it_belongs_to() {
+        for core_count in [1, 2, 3, 7, 256] {
+            let placement = Placement::new(core_count);
+            assert_eq!(core_of_cursor(placement, 0), CoreId(0));
+            for core in placement.cores() {
+                let first = cursor_of_core(placement, core);
+                assert_eq!(core_of_cursor(placement, first), core);
+                assert_eq!(core_of_cursor(placement, first | 0xffff_ffff), core);
+            }
+            assert_eq!(core_of_cursor(placement, u64::MAX), CoreId(core_count - 1));
+        }
+    }
+
+    #[test]
+    fn a_random_key_comes_from_a_core_as_often_as_the_core_has_keys() {
+        let parts = || {
+            let part = |bytes: &[u8], keys| (bytes.to_vec(), keys);
+            vec![part(b"$1\r\na\r\n", 3), part(b"$-1\r\n", 0), part(b"$1\r\nb\r\n", 1)]
+        };
+        let picked = |chance| {
+            let mut out = Vec::new();
+            pick(parts(), Proto::Resp2, chance, &mut Reply::new(&mut out, Proto::Resp2));
+            out[4]
+        };
+        assert_eq!([0, 1, 2, 3, 4].map(picked), *b"aaaba");
+        let mut out = Vec::new();
+        pick(Vec::new(), Proto::Resp3, 0, &mut Reply::new(&mut out, Proto::Resp3));
+        assert_eq!(out, b"_\r\n");
+    }
+}

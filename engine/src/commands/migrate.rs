@@ -1,0 +1,72 @@
+//! `MIGRATE`: what is asked. What becomes of it is in [`crate::migration`].
+
+use crate::migration::{Plan, Target, in_db};
+use crate::runtime::core::Core;
+use crate::txn::locks::Request;
+use netio::{ConnId, Kernel};
+use shards::command::{COMMANDS_BY_NUMBER, errors, keys_of};
+use shards::number;
+use shards::wire::{Args, Reply};
+use std::time::Duration;
+use zeroize::Zeroizing;
+
+/// How long each step may take if it is not said, in milliseconds.
+const TIMEOUT_MS: u64 = 1000;
+
+/// `MIGRATE host port key | "" destination-db timeout [COPY] [REPLACE] [AUTH password | AUTH2 username password] [KEYS key [key ...]]`
+pub(super) fn migrate<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
+    match plan_of(args) {
+        Ok(plan) => {
+            let keys = keys_of(COMMANDS_BY_NUMBER[usize::from(request.command)], args).map(|index| args.get(index));
+            core.migrate(id, plan, in_db(request.db, keys), &mut reply);
+        }
+        Err(why) => reply.error(why),
+    }
+}
+
+fn plan_of(args: Args<'_>) -> Result<Plan, &'static str> {
+    let (mut copies, mut replaces, mut login) = (false, false, Vec::new());
+    let mut index = 6;
+    while index < args.len() {
+        let is = |word: &str| args.get(index).eq_ignore_ascii_case(word.as_bytes());
+        let words = match () {
+            () if is("COPY") => {
+                copies = true;
+                0
+            }
+            () if is("REPLACE") => {
+                replaces = true;
+                0
+            }
+            () if is("AUTH") => 1,
+            () if is("AUTH2") => 2,
+            () if is("KEYS") && !args.get(3).is_empty() => {
+                return Err("ERR When using MIGRATE KEYS option, the key argument must be set to the empty string");
+            }
+            () if is("KEYS") => break,
+            () => return Err(errors::SYNTAX),
+        };
+        if index + words >= args.len() {
+            return Err(errors::SYNTAX);
+        }
+        if words > 0 {
+            login = (index + 1..=index + words).map(|word| Zeroizing::new(args.get(word).to_vec())).collect();
+        }
+        index += 1 + words;
+    }
+    let timeout = number::parse_i64(args.get(5)).ok_or(errors::NOT_INTEGER)?;
+    let db = number::parse_i64(args.get(4)).ok_or(errors::NOT_INTEGER)?;
+    let timeout_ms = u64::try_from(timeout).ok().filter(|ms| *ms > 0).unwrap_or(TIMEOUT_MS);
+    let port = number::parse_u64(args.get(2)).and_then(|port| u16::try_from(port).ok());
+    let target = Target {
+        host: String::from_utf8_lossy(args.get(1)).into_owned(),
+        // Nobody listens there, which is what the client is told.
+        port: port.unwrap_or(0),
+        db: u64::try_from(db).map_err(|_| "ERR Target instance replied with error: ERR DB index is out of range")?,
+        timeout: Duration::from_millis(timeout_ms),
+        login,
+    };
+    Ok(Plan::new(target, copies, replaces))
+}

@@ -1,0 +1,16 @@
+//! `MODULE`: the truth about the modules there are not.
+
+use crate::runtime::core::Core;
+use crate::txn::locks::Request;
+use netio::{ConnId, Kernel};
+use shards::wire::Reply;
+
+/// `MODULE LIST`
+pub(super) fn list<K: Kernel>(_core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    Reply::new(out, request.proto).array(0);
+}
+
+/// `MODULE LOAD`, `LOADEX`, `UNLOAD`
+pub(super) fn refuse<K: Kernel>(_core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    Reply::new(out, request.proto).error("ERR this server loads no modules");
+}

@@ -1,0 +1,258 @@
+//! `NAMESPACE`: databases with a name, limits and rules for how long their keys live. See [`crate::namespaces`].
+
+use crate::commands::{Then, merged_dbs, stats_of};
+use crate::config::settings::Settings;
+use crate::mesh::scatter_gather::{DbStats, Finding, Question};
+use crate::mesh::slot_map::CoreId;
+use crate::namespaces::sweep::Erased;
+use crate::namespaces::{FIELDS, Namespace, Namespaces, file};
+use crate::runtime::core::Core;
+use crate::txn::locks::Request;
+use netio::{ConnId, Kernel};
+use shards::command::{errors, find};
+use shards::shard::Cursor;
+use shards::wire::{Args, Reply};
+use shards::{Db, Kind, number};
+use std::sync::Arc;
+
+/// Times that [`erase`] goes through a namespace at most: whoever writes such keys all the while is not waited for.
+const PASSES_MAX: u64 = 8;
+
+/// `NAMESPACE CREATE name [DB index] [setting value ...]`
+pub(super) fn create<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
+    let name = String::from_utf8_lossy(args.get(2)).into_owned();
+    let wants_db = args.len() > 4 && args.get(3).eq_ignore_ascii_case(b"db");
+    let Some(said) = settings_from(args, if wants_db { 5 } else { 3 }) else { return reply.error(errors::SYNTAX) };
+    let db_count = core.executor.settings.db_count;
+    let number_at = |index: usize| number::parse_u64(args.get(index)).and_then(|db| u16::try_from(db).ok()).map(Db);
+    let wanted = if wants_db { number_at(4) } else { None };
+    if wants_db && wanted.is_none_or(|db| db.0 >= db_count) {
+        return reply.error(errors::DB_OUT_OF_RANGE);
+    }
+    if name.is_empty() {
+        return reply.error("ERR a namespace needs a name");
+    }
+    // Which are free is known when every core has said what it holds.
+    let then: Then<K> = Box::new(move |core, id, findings, reply| {
+        let held = merged_dbs(&stats_of(findings));
+        let mut chosen = Db(0);
+        let change = |namespaces: &mut Namespaces| {
+            let is_free = |db: &Db| namespaces.get(*db).is_none() && held[usize::from(db.0)].keys == 0;
+            let free = || (1..db_count).map(Db).find(is_free).ok_or_else(|| "every database is in use; say which one, with DB".to_owned());
+            chosen = wanted.map_or_else(free, Ok)?;
+            if let Some(there) = namespaces.get(chosen).filter(|there| !there.name.is_empty()) {
+                return Err(format!("namespace {} is called {} already", there.db.0, there.name));
+            }
+            namespaces.change(chosen, |namespace| {
+                namespace.set("name", &name)?;
+                said.iter().try_for_each(|(setting, value)| namespace.set(setting, value))
+            })
+        };
+        match core.change_namespaces(change) {
+            Ok(next) => core.spread(id, next, Box::new(move |_, _, _, reply| reply.integer(i64::from(chosen.0)))),
+            Err(why) => reply.error(&format!("ERR {why}")),
+        }
+    });
+    core.survey(id, Question::Stats, then);
+}
+
+/// `NAMESPACE CONFIG namespace setting value [setting value ...]`: all or none, and on every core before the answer.
+pub(super) fn configure<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
+    let Some(db) = meant(core, args, &mut reply) else { return };
+    let Some(said) = settings_from(args, 3) else { return reply.error(errors::SYNTAX) };
+    let change = |namespace: &mut Namespace| said.iter().try_for_each(|(setting, value)| namespace.set(setting, value));
+    match core.change_namespaces(|namespaces| namespaces.change(db, change)) {
+        Ok(next) => core.spread(id, next, Box::new(|_, _, _, reply| reply.ok())),
+        Err(why) => reply.error(&format!("ERR {why}")),
+    }
+}
+
+/// `NAMESPACE DROP namespace`: its number is a plain database again, with nothing in it.
+pub(super) fn remove<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let mut reply = Reply::new(out, request.proto);
+    let Some(db) = meant(core, request.args(), &mut reply) else { return };
+    let proto = request.proto;
+    let change = |namespaces: &mut Namespaces| {
+        namespaces.remove(db);
+        Ok(())
+    };
+    match core.change_namespaces(change) {
+        Ok(next) => {
+            let emptied: Then<K> = Box::new(move |core, id, _, _| {
+                let (flush, _) = find(b"flushdb").expect("there is such a command");
+                core.begin_joint(id, Request::of(flush, db, proto, std::iter::once(&b"FLUSHDB"[..])));
+            });
+            core.spread(id, next, emptied);
+        }
+        Err(why) => reply.error(&format!("ERR {why}")),
+    }
+}
+
+/// `NAMESPACE INFO namespace`
+pub(super) fn info<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let Some(db) = meant(core, request.args(), &mut Reply::new(out, request.proto)) else { return };
+    let then: Then<K> = Box::new(move |core, _, findings, reply| {
+        let held = merged_dbs(&stats_of(findings));
+        describe(&core.executor.settings.namespaces, db, &held[usize::from(db.0)], reply);
+    });
+    core.survey(id, Question::Stats, then);
+}
+
+/// `NAMESPACE LIST`
+pub(super) fn list<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
+    let then: Then<K> = Box::new(|core, _, findings, reply| {
+        let held = merged_dbs(&stats_of(findings));
+        let namespaces = &core.executor.settings.namespaces;
+        let is_told = |(db, stats): &(Db, &DbStats)| stats.keys > 0 || namespaces.get(*db).is_some();
+        let told: Vec<(Db, &DbStats)> = (0..).map(Db).zip(&held).filter(is_told).collect();
+        reply.array(told.len());
+        told.into_iter().for_each(|(db, stats)| describe(namespaces, db, stats, reply));
+    });
+    core.survey(id, Question::Stats, then);
+}
+
+/// What is said of a namespace, and what it uses.
+fn describe(namespaces: &Namespaces, db: Db, held: &DbStats, reply: &mut Reply<'_>) {
+    let plain = Namespace { db, ..Namespace::default() };
+    let namespace = namespaces.get(db).unwrap_or(&plain);
+    let used = [
+        ("number", u64::from(db.0)),
+        ("keys", held.keys),
+        ("expiring", held.timed),
+        ("ttl-ms-mean", held.ttl_ms_mean),
+        ("memory", held.bytes),
+        ("clients", held.clients),
+        ("commands", held.commands),
+        ("waits", held.waits),
+        ("refusals", held.refusals),
+    ];
+    reply.map(used.len() + FIELDS.len());
+    for (name, value) in used {
+        reply.bulk(name.as_bytes());
+        reply.integer(value as i64);
+    }
+    for field in FIELDS {
+        reply.bulk(field.name.as_bytes());
+        reply.bulk((field.get)(namespace).as_bytes());
+    }
+}
+
+/// What [`erase`] has done so far.
+struct Errand {
+    db: Db,
+    prefix: Arc<[u8]>,
+    keys: [u64; Kind::ALL.len()],
+    bytes: u64,
+    /// Times that all keys were looked at.
+    passes: u64,
+    /// Keys that this pass has met, those included that stayed because somebody held them.
+    met: u64,
+    /// Who has not come to the end of this pass, and how far it is.
+    places: Vec<(CoreId, Cursor)>,
+}
+
+/// `NAMESPACE ERASE namespace prefix`: goes through all keys until none is met that begins like this, and reports.
+pub(super) fn erase<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
+    let Some(db) = meant(core, args, &mut reply) else { return };
+    if args.get(3).is_empty() {
+        return reply.error("ERR the prefix is empty; NAMESPACE DROP or FLUSHDB removes every key");
+    }
+    let prefix = args.get(3).into();
+    let mut errand = Errand { db, prefix, keys: [0; Kind::ALL.len()], bytes: 0, passes: 0, met: 0, places: Vec::new() };
+    errand.begin_pass(core);
+    go_on(core, id, errand);
+}
+
+fn go_on<K: Kernel>(core: &mut Core<K>, id: ConnId, errand: Errand) {
+    let cores: Vec<CoreId> = errand.places.iter().map(|(core, _)| *core).collect();
+    let question = Question::Erase { db: errand.db, prefix: errand.prefix.clone(), places: errand.places.as_slice().into() };
+    let then: Then<K> = Box::new(move |core, id, findings, reply| {
+        let mut errand = errand;
+        errand.places.clear();
+        findings.iter().for_each(|finding| {
+            if let Finding::Erased(erased) = finding {
+                errand.take(erased)
+            }
+        });
+        if errand.places.is_empty() && errand.met > 0 && errand.passes < PASSES_MAX {
+            errand.begin_pass(core);
+        }
+        if errand.places.is_empty() { errand.report(&core.executor.settings, reply) } else { go_on(core, id, errand) }
+    });
+    core.survey_cores(id, &cores, question, then);
+}
+
+impl Errand {
+    fn begin_pass<K: Kernel>(&mut self, core: &Core<K>) {
+        self.places = core.placement.cores().map(|core| (core, Cursor::default())).collect();
+        self.met = 0;
+        self.passes += 1;
+    }
+
+    fn take(&mut self, erased: &Erased) {
+        self.keys.iter_mut().zip(erased.keys).for_each(|(all, more)| *all += more);
+        self.bytes += erased.bytes;
+        self.met += erased.held + erased.keys.iter().sum::<u64>();
+        if erased.next != Cursor::default() {
+            self.places.push((erased.core, erased.next));
+        }
+    }
+
+    /// What was erased, by kind; whether the last look found nothing more; and how many snapshots must be made until none shows any of it.
+    fn report(&self, settings: &Settings, reply: &mut Reply<'_>) {
+        let snapshots = if settings.dir.is_some() { u64::from(settings.snapshot_keep) } else { 0 };
+        let sums = [
+            ("keys", self.keys.iter().sum()),
+            ("memory", self.bytes),
+            ("passes", self.passes),
+            ("complete", u64::from(self.met == 0)),
+            ("snapshots-until-gone", snapshots),
+        ];
+        reply.map(2 + sums.len() + Kind::ALL.len());
+        reply.bulk(b"namespace");
+        reply.bulk(settings.namespaces.title(self.db).as_bytes());
+        reply.bulk(b"prefix");
+        reply.bulk(&self.prefix);
+        for (name, count) in sums.into_iter().chain(Kind::ALL.iter().map(|kind| kind.name()).zip(self.keys)) {
+            reply.bulk(name.as_bytes());
+            reply.integer(count as i64);
+        }
+    }
+}
+
+/// The namespace that the second argument means; answers the error if it means none.
+fn meant<K: Kernel>(core: &Core<K>, args: Args<'_>, reply: &mut Reply<'_>) -> Option<Db> {
+    let settings = &core.executor.settings;
+    let found = settings.db_meant(args.get(2));
+    if found.is_none() {
+        reply.error_bytes(&[b"ERR there is no namespace '", args.get(2), b"'"].concat());
+    }
+    found
+}
+
+/// Settings with their values, from an argument on.
+fn settings_from(args: Args<'_>, from: usize) -> Option<Vec<(String, String)>> {
+    let words: Vec<String> = args.iter_from(from).map(|word| String::from_utf8_lossy(word).into_owned()).collect();
+    let pairs = words.chunks_exact(2);
+    pairs.remainder().is_empty().then(|| pairs.map(|pair| (pair[0].clone(), pair[1].clone())).collect())
+}
+
+impl<K: Kernel> Core<K> {
+    /// Says other things of namespaces, and keeps them. The settings that every core is to be told of.
+    fn change_namespaces(&self, change: impl FnOnce(&mut Namespaces) -> Result<(), String>) -> Result<Arc<Settings>, String> {
+        self.shared.settings.change(&self.executor.settings, |now| {
+            let mut namespaces = now.namespaces.clone();
+            change(&mut namespaces)?;
+            let mut next = Settings::clone(now);
+            next.set_namespaces(namespaces)?;
+            file::keep(now, &next)?;
+            Ok(Arc::new(next))
+        })
+    }
+}

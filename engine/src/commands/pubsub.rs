@@ -1,0 +1,177 @@
+//! `SUBSCRIBE`, `PUBLISH`, `PUBSUB` and their kin. How messages travel is in [`crate::pubsub`].
+
+use crate::mesh::message::Ticket;
+use crate::mesh::scatter_gather::{Finding, LISTENED_MAX, Question};
+use crate::net::connection::Stalls;
+use crate::persistence::wal::commit_wait::Parked;
+use crate::pubsub::{Publication, Space};
+use crate::runtime::core::Core;
+use crate::txn::locks::Request;
+use netio::{ConnId, Kernel};
+use shards::command::COMMANDS_BY_NUMBER;
+use shards::wal::Lsn;
+use shards::wire::Reply;
+use std::collections::BTreeSet;
+
+/// `SUBSCRIBE`, `PSUBSCRIBE`, `SSUBSCRIBE`: one answer for each name, in the form of a message.
+pub(super) fn subscribe<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let (word, space) = word_and_space(request);
+    let mut reply = Reply::new(out, request.proto);
+    for name in request.args().iter_from(1) {
+        let count = core.subscribe(id, space, name);
+        answer(word, Some(name), count, &mut reply);
+    }
+}
+
+/// `UNSUBSCRIBE`, `PUNSUBSCRIBE`, `SUNSUBSCRIBE`: without names, from all.
+pub(super) fn unsubscribe<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let (word, space) = word_and_space(request);
+    let mut reply = Reply::new(out, request.proto);
+    let Some(conn) = core.connection(id) else { return };
+    // Whoever reads that it is over hears nothing more.
+    conn.catch_up();
+    let ear = conn.ear.as_deref();
+    if request.args().len() > 1 {
+        for name in request.args().iter_from(1) {
+            let count = core.unsubscribe(id, space, name);
+            answer(word, Some(name), count, &mut reply);
+        }
+        return;
+    }
+    let names = ear.map_or_else(Vec::new, |ear| ear.names(space).iter().cloned().collect());
+    if names.is_empty() {
+        let count = ear.map_or(0, |ear| ear.count(space));
+        answer(word, None, count, &mut reply);
+    }
+    for name in names {
+        let count = core.unsubscribe(id, space, &name);
+        answer(word, Some(&*name), count, &mut reply);
+    }
+}
+
+fn word_and_space(request: &Request) -> (&'static str, Space) {
+    let word = COMMANDS_BY_NUMBER[usize::from(request.command)].name;
+    let space = match word {
+        "psubscribe" | "punsubscribe" => Space::Pattern,
+        "ssubscribe" | "sunsubscribe" => Space::Shard,
+        _ => Space::Channel,
+    };
+    (word, space)
+}
+
+fn answer(word: &str, name: Option<&[u8]>, count: usize, reply: &mut Reply<'_>) {
+    reply.push(3);
+    reply.bulk(word.as_bytes());
+    match name {
+        Some(name) => reply.bulk(name),
+        None => reply.null(),
+    }
+    reply.integer(count as i64);
+}
+
+/// `PUBLISH channel message`, `SPUBLISH shardchannel message`: answers how many have heard it.
+pub(super) fn publish<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let is_shard = COMMANDS_BY_NUMBER[usize::from(request.command)].name == "spublish";
+    let (channel, message) = (args.get(1), args.get(2));
+    let publication = Publication::new(is_shard, channel, message);
+    if core.connection(id).is_some_and(|conn| conn.awaits_effects()) {
+        // Only behind a transaction it did not wait for that: what was done is heard of when it is durable.
+        core.depend_on_all();
+        let until = core.executor.take_depends();
+        if until > Lsn(0) {
+            let Some(conn) = core.connection(id) else { return };
+            let ticket = Ticket { conn: id, sequence: conn.reserve_count() };
+            return core.parking.park(until, Parked::Publication(Some(ticket), publication));
+        }
+    }
+    if core.is_heard_elsewhere(is_shard, channel) {
+        let Some(conn) = core.connection(id) else { return };
+        let ticket = Ticket { conn: id, sequence: conn.reserve_count() };
+        core.publish(publication, Some(ticket));
+    } else {
+        let heard = core.publish(publication, None);
+        Reply::new(out, request.proto).integer(heard as i64);
+    }
+    let is_ahead = core.has_told_enough() || core.peers.any_congested();
+    if core.connection(id).is_some_and(|conn| is_ahead || !conn.window_is_open()) {
+        core.stall(id, Stalls::LANE);
+    }
+}
+
+/// `PUBSUB CHANNELS [pattern]`, `PUBSUB SHARDCHANNELS [pattern]`
+pub(super) fn channels<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    if args.len() > 3 {
+        let text = [b"ERR unknown subcommand or wrong number of arguments for '", args.get(1), b"'. Try PUBSUB HELP."].concat();
+        return Reply::new(out, request.proto).error_bytes(&text);
+    }
+    let pattern = (args.len() == 3).then(|| args.get(2).to_vec());
+    let space = asked_space(request);
+    core.survey(
+        id,
+        Question::Listened { space, pattern },
+        Box::new(|_, _, findings, reply| {
+            let names = distinct(findings);
+            reply.array(names.len());
+            names.iter().for_each(|name| reply.bulk(name));
+        }),
+    );
+}
+
+/// `PUBSUB NUMPAT`
+pub(super) fn numpat<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
+    core.survey(
+        id,
+        Question::Listened { space: Space::Pattern, pattern: None },
+        Box::new(|_, _, findings, reply| reply.integer(distinct(findings).len() as i64)),
+    );
+}
+
+/// `PUBSUB NUMSUB [channel ...]`, `PUBSUB SHARDNUMSUB [channel ...]`
+pub(super) fn numsub<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, _out: &mut Vec<u8>) {
+    let names: Vec<Vec<u8>> = request.args().iter_from(2).map(<[u8]>::to_vec).collect();
+    core.survey(
+        id,
+        Question::Listeners { space: asked_space(request), names: names.clone() },
+        Box::new(move |_, _, findings, reply| {
+            reply.array(2 * names.len());
+            for (index, name) in names.iter().enumerate() {
+                let count = findings.iter().map(|finding| if let Finding::Counts(counts) = finding { counts[index] } else { 0 });
+                reply.bulk(name);
+                reply.integer(count.sum::<u64>() as i64);
+            }
+        }),
+    );
+}
+
+fn asked_space(request: &Request) -> Space {
+    let name = COMMANDS_BY_NUMBER[usize::from(request.command)].name;
+    if name.starts_with("shard") { Space::Shard } else { Space::Channel }
+}
+
+/// Names that any core has found, in order: a client may listen to the same on several.
+fn distinct(findings: Vec<Finding>) -> BTreeSet<Vec<u8>> {
+    findings.into_iter().flat_map(|finding| if let Finding::Keys(names) = finding { names } else { Vec::new() }).collect()
+}
+
+impl<K: Kernel> Core<K> {
+    /// What somebody on this core listens to, of what matches.
+    pub(super) fn names_listened(&self, space: Space, pattern: Option<&[u8]>) -> Vec<Vec<u8>> {
+        let matches = |name: &[u8]| pattern.is_none_or(|pattern| shards::glob::matches(pattern, name));
+        self.pubsub.audience.names(space).filter(|name| matches(name)).map(|name| name.to_vec()).collect()
+    }
+
+    /// Hashes of what somebody on this core listens to, if there are not too many, and how many there are.
+    pub(super) fn hashes_listened(&self, space: Space) -> (Vec<u32>, u64) {
+        let names = || self.pubsub.audience.names(space);
+        let count = names().count();
+        let hashes = if count > LISTENED_MAX { Vec::new() } else { names().map(|name| self.executor.shard.key(name).hash).collect() };
+        (hashes, count as u64)
+    }
+
+    /// How many on this core listen to each of these names.
+    pub(super) fn count_listeners(&self, space: Space, names: &[Vec<u8>]) -> Vec<u64> {
+        names.iter().map(|name| self.pubsub.audience.of(space, name).map_or(0, |listeners| listeners.len() as u64)).collect()
+    }
+}

@@ -1,0 +1,146 @@
+//! What is shown of a request to whoever watches: everything but secrets, and of long arguments their beginning.
+
+use shards::acl::Rights;
+use shards::command::COMMANDS_BY_NUMBER;
+use shards::wire::Args;
+use std::borrow::Cow;
+
+/// Bytes shown of one argument.
+const ARG_BYTES_MAX: usize = 16 * 1024;
+/// Arguments shown of one request.
+const ARGS_MAX: usize = 1024;
+
+const HIDDEN: &[u8] = b"(redacted)";
+
+/// The arguments of a request as they may be shown.
+pub(crate) fn shown<'a>(command: u16, args: Args<'a>) -> Vec<Cow<'a, [u8]>> {
+    let name = COMMANDS_BY_NUMBER[usize::from(command)].full_name;
+    let kept = args.len().min(ARGS_MAX);
+    let mut words: Vec<Cow<'a, [u8]>> =
+        (0..kept).map(|index| if is_secret(name, args, index) { Cow::Borrowed(HIDDEN) } else { shortened(args.get(index)) }).collect();
+    if kept < args.len() {
+        words.push(Cow::Owned(format!("... ({} more arguments)", args.len() - kept).into_bytes()));
+    }
+    words
+}
+
+/// The same for the audit log, which says whose rights were changed, and how. A rule that could be a password is not told.
+pub(crate) fn audited<'a>(command: u16, args: Args<'a>) -> Vec<Cow<'a, [u8]>> {
+    let mut words = shown(command, args);
+    if matches!(COMMANDS_BY_NUMBER[usize::from(command)].full_name, "acl|setuser" | "acl|setrole") {
+        for (index, word) in words.iter_mut().enumerate().take(args.len()).skip(2) {
+            if index == 2 || is_plain_rule(args.get(index)) {
+                *word = shortened(args.get(index));
+            }
+        }
+    }
+    words
+}
+
+/// Whether a rule is one about rights, or a word that has no secret in it. A password that somebody forgot to mark is neither.
+fn is_plain_rule(rule: &[u8]) -> bool {
+    const WORDS: [&[u8]; 6] = [b"on", b"off", b"nopass", b"resetpass", b"reset", b"resetroles"];
+    let is_word = WORDS.iter().any(|word| rule.eq_ignore_ascii_case(word)) || rule.starts_with(b"role=");
+    is_word || Rights::none(false).apply(rule, false).is_ok()
+}
+
+fn is_secret(name: &str, args: Args<'_>, index: usize) -> bool {
+    let is = |index: usize, word: &str| args.get(index).eq_ignore_ascii_case(word.as_bytes());
+    match name {
+        "auth" => index > 0,
+        "acl|setrole" | "acl|setuser" | "gateway|open" => index > 1,
+        "gateway|as" => index > 4,
+        // The two words behind AUTH.
+        "hello" => (1..=2).any(|back| index >= 2 + back && is(index - back, "auth")),
+        // The word behind AUTH, and the two behind AUTH2; keys may be called anything.
+        "migrate" => {
+            index > 6
+                && !(6..index).any(|keys| is(keys, "keys"))
+                && (is(index - 1, "auth") || is(index - 1, "auth2") || (index > 7 && is(index - 2, "auth2")))
+        }
+        // Names and values take turns, from the third word on or from the fourth.
+        "config|set" | "gateway|config" => {
+            let first = if name == "config|set" { 2 } else { 3 };
+            let is_value = index > first && (index - first) % 2 == 1;
+            is_value && ["requirepass", "masterauth", "masteruser"].iter().any(|secret| is(index - 1, secret))
+        }
+        _ => false,
+    }
+}
+
+fn shortened(arg: &[u8]) -> Cow<'_, [u8]> {
+    if arg.len() <= ARG_BYTES_MAX {
+        return Cow::Borrowed(arg);
+    }
+    let mut short = arg[..ARG_BYTES_MAX].to_vec();
+    short.extend_from_slice(format!("... ({} more bytes)", arg.len() - ARG_BYTES_MAX).as_bytes());
+    Cow::Owned(short)
+}
+
+/// An argument in quotes, with everything that is not plain text escaped.
+pub(super) fn quote(arg: &[u8], out: &mut Vec<u8>) {
+    out.push(b'"');
+    for byte in arg {
+        match byte {
+            b'\\' | b'"' => out.extend_from_slice(&[b'\\', *byte]),
+            b'\n' => out.extend_from_slice(b"\\n"),
+            b'\r' => out.extend_from_slice(b"\\r"),
+            b'\t' => out.extend_from_slice(b"\\t"),
+            0x07 => out.extend_from_slice(b"\\a"),
+            0x08 => out.extend_from_slice(b"\\b"),
+            b' '..=b'~' => out.push(*byte),
+            _ => {
+                const DIGITS: &[u8; 16] = b"0123456789abcdef";
+                out.extend_from_slice(&[b'\\', b'x', DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]);
+            }
+        }
+    }
+    out.push(b'"');
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::txn::locks::Request;
+    use shards::Db;
+    use shards::command::{Resolved, resolve};
+    use shards::wire::Proto;
+
+    #[track_caller]
+    fn check(words: &str, expected: &str) {
+        let request = Request::of(0, Db(0), Proto::Resp2, words.split(' ').map(str::as_bytes));
+        let Resolved::Command(command) = resolve(request.args()) else { panic!("{words} is no command") };
+        let shown: Vec<String> = shown(command, request.args()).iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect();
+        assert_eq!(shown.join(" "), expected);
+    }
+
+    #[test]
+    fn secrets_are_never_shown() {
+        check("AUTH pw", "AUTH (redacted)");
+        check("auth user pw", "auth (redacted) (redacted)");
+        check("HELLO 3 AUTH default pw SETNAME x", "HELLO 3 AUTH (redacted) (redacted) SETNAME x");
+        check("hello 3 setname auth auth u p", "hello 3 setname auth (redacted) (redacted) (redacted)");
+        check("CONFIG SET requirepass pw timeout 5", "CONFIG SET requirepass (redacted) timeout 5");
+        check("config set timeout 5 RequirePass pw", "config set timeout 5 RequirePass (redacted)");
+        check("GATEWAY CONFIG SET timeout 5 masterauth pw", "GATEWAY CONFIG SET timeout 5 masterauth (redacted)");
+        check("ACL SETUSER me on >pw", "ACL SETUSER (redacted) (redacted) (redacted)");
+        check("MIGRATE h 1 k 0 5 COPY AUTH pw REPLACE", "MIGRATE h 1 k 0 5 COPY AUTH (redacted) REPLACE");
+        check("MIGRATE h 1 k 0 5 AUTH2 me pw KEYS auth a", "MIGRATE h 1 k 0 5 AUTH2 (redacted) (redacted) KEYS auth a");
+        check("SET auth requirepass", "SET auth requirepass");
+    }
+
+    #[test]
+    fn the_audit_log_says_whose_rights_were_changed_and_no_password() {
+        let request = Request::of(0, Db(0), Proto::Resp2, "ACL SETUSER me on >pw pw -pw +get ~a (+set #pw".split(' ').map(str::as_bytes));
+        let Resolved::Command(command) = resolve(request.args()) else { panic!("it is a command") };
+        let words: Vec<String> = audited(command, request.args()).iter().map(|word| String::from_utf8_lossy(word).into_owned()).collect();
+        assert_eq!(words.join(" ").replace("(redacted)", "?"), "ACL SETUSER me on ? ? ? +get ~a ? ?");
+    }
+
+    #[test]
+    fn arguments_are_quoted_as_redis_does() {
+        let mut out = Vec::new();
+        quote(b"a\"\\\r\n\t\x07\x08\x00\xff ~", &mut out);
+        assert_eq!(out, br#""a\"\\\r\n\t\a\b\x00\xff ~""#);
+    }
+}

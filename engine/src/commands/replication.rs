@@ -1,0 +1,288 @@
+//! Replicas as clients meet them: `REPLCONF`, `PSYNC`, `SYNC`, `WAIT`, `ROLE`, `REPLICAOF`. What becomes of them is in
+//! [`crate::psync::primary`].
+
+use crate::commands::NEVER;
+use crate::commands::server::timeout_of;
+use crate::config::settings::Origin;
+use crate::mesh::message::Ticket;
+use crate::mesh::scatter_gather::{Finding, Question};
+use crate::mesh::slot_map::CoreId;
+use crate::net::connection::Stalls;
+use crate::psync::primary::{Follower, Introduction, ReplicaId, Stage, Standing, Wish};
+use crate::psync::replica::Following;
+use crate::runtime::core::Core;
+use crate::txn::locks::Request;
+use netio::{ConnId, Kernel};
+use shards::command::errors;
+use shards::number;
+use shards::wire::{Args, Reply};
+
+/// The longest address that a replica may say it has.
+const ADDRESS_BYTES_MAX: usize = 255;
+
+/// `REPLCONF option value ...`
+pub(super) fn replconf<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
+    let option = args.get(1.min(args.len() - 1)).to_ascii_lowercase();
+    match option.as_slice() {
+        // How far it is: never answered.
+        b"ack" => {
+            if let Some(offset) = args.len().gt(&2).then(|| number::parse_u64(args.get(2))).flatten() {
+                core.take_replica_ack(id, offset);
+            }
+        }
+        b"getack" => {}
+        _ if args.len().is_multiple_of(2) => reply.error(errors::SYNTAX),
+        _ => match introduce(core, id, args) {
+            Ok(()) => reply.ok(),
+            Err(why) => reply.error(&why),
+        },
+    }
+}
+
+/// Takes what a client says of itself. What is wrong with it, if something is.
+fn introduce<K: Kernel>(core: &mut Core<K>, id: ConnId, args: Args<'_>) -> Result<(), String> {
+    let words: Vec<&[u8]> = args.iter_from(1).collect();
+    let mut introduction = core.replication.introductions.get(&id).cloned().unwrap_or_default();
+    for pair in words.chunks_exact(2) {
+        match pair[0].to_ascii_lowercase().as_slice() {
+            b"listening-port" => {
+                let port = number::parse_u64(pair[1]).and_then(|port| u16::try_from(port).ok());
+                introduction.port = port.ok_or(errors::NOT_INTEGER)?;
+            }
+            b"ip-address" => {
+                let is_plain = pair[1].len() <= ADDRESS_BYTES_MAX && pair[1].iter().all(u8::is_ascii_graphic);
+                let address = is_plain.then(|| String::from_utf8_lossy(pair[1]).into_owned());
+                introduction.address = Some(address.ok_or("ERR REPLCONF ip-address is not an address")?);
+            }
+            b"capa" if pair[1].eq_ignore_ascii_case(b"eof") => introduction.knows_eof = true,
+            b"capa" if pair[1].eq_ignore_ascii_case(b"psync2") => introduction.knows_psync2 = true,
+            // What it can do beyond is not needed; what version it is changes nothing.
+            b"capa" | b"version" => {}
+            b"rdb-only" => introduction.keys_only = number::parse_i64(pair[1]).ok_or(errors::NOT_INTEGER)? != 0,
+            b"rdb-filter-only" => {
+                let wants = |part: &[u8]| pair[1].split(|byte| *byte == b' ').any(|word| word.eq_ignore_ascii_case(part));
+                (introduction.no_keys, introduction.no_libraries) = (!wants(b"data"), !wants(b"functions"));
+            }
+            _ => return Err(format!("ERR Unrecognized REPLCONF option: {}", String::from_utf8_lossy(pair[0]).escape_default())),
+        }
+    }
+    core.replication.introductions.insert(id, introduction);
+    Ok(())
+}
+
+/// `PSYNC replicationid offset`
+pub(super) fn psync<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
+    if args.len() > 3 {
+        return reply.error("ERR PSYNC FAILOVER can't be sent to a master.");
+    }
+    let Some(from) = number::parse_i64(args.get(2)) else { return reply.error(errors::NOT_INTEGER) };
+    // It names the first byte that it does not have.
+    let known = u64::try_from(from).ok().filter(|from| *from > 0).map(|from| {
+        let name = String::from_utf8_lossy(args.get(1)).into_owned();
+        (name, from - 1)
+    });
+    admit(core, id, known, false, &mut reply);
+}
+
+/// `SYNC`
+pub(super) fn sync<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    admit(core, id, None, true, &mut Reply::new(out, request.proto));
+}
+
+/// Lets a client become a replica, or says why not. There is no other answer: what it asked for comes instead.
+fn admit<K: Kernel>(core: &mut Core<K>, id: ConnId, known: Option<(String, u64)>, is_plain: bool, reply: &mut Reply<'_>) {
+    let introduction = core.replication.introductions.get(&id).cloned().unwrap_or_default();
+    // Two that follow each other would empty each other, and so would one that follows itself.
+    let following = &core.shared.following;
+    if core.executor.settings.origin.is_some() && (following.is_half() || !following.is_up()) {
+        return reply.error("NOMASTERLINK Can't SYNC while not connected with my master");
+    }
+    let Some(conn) = core.connection(id) else { return };
+    if !conn.pending.is_empty() {
+        return reply.error("ERR replies to earlier commands are still due: wait for them before SYNC or PSYNC");
+    }
+    let introduction = Introduction { is_plain, ..introduction };
+    let peer = core.kernel.peer_addr(id).map_or_else(String::new, |addr| addr.ip().to_canonical().to_string());
+    let wish = Wish {
+        id: ReplicaId { home: core.id, conn: id },
+        address: introduction.address.clone().unwrap_or(peer),
+        port: introduction.port,
+        keys_only: introduction.keys_only,
+        no_keys: introduction.no_keys,
+        no_libraries: introduction.no_libraries,
+        known,
+    };
+    core.admit_replica(id, introduction);
+    core.wish(wish);
+}
+
+/// `REPLICAOF (host port | NO ONE)`, `SLAVEOF`: from now on this server follows another, or leads. See [`crate::psync::replica`].
+pub(super) fn replicaof<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
+    let settings = &core.executor.settings;
+    if args.get(1).eq_ignore_ascii_case(b"no") && args.get(2).eq_ignore_ascii_case(b"one") {
+        if settings.origin.is_none() {
+            return reply.ok();
+        }
+        let release = Following::release(&core.shared);
+        let Some(conn) = core.connection(id) else { return };
+        let ticket = Ticket { conn: id, sequence: conn.reserve_reply() };
+        core.stall(id, Stalls::JOINT);
+        return core.promotions.push((ticket, release));
+    }
+    let Some(port) = number::parse_u64(args.get(2)).and_then(|port| u16::try_from(port).ok()) else {
+        return reply.error("ERR Invalid master port");
+    };
+    let Some(host) =
+        std::str::from_utf8(args.get(1)).ok().filter(|host| !host.is_empty() && host.bytes().all(|byte| byte.is_ascii_graphic()))
+    else {
+        return reply.error("ERR Invalid master host");
+    };
+    let origin = Origin { host: host.to_owned(), port };
+    if settings.origin.as_ref() == Some(&origin) {
+        return reply.status("OK Already connected to specified master");
+    }
+    tracing::info!("this server is told to follow {origin}");
+    core.lead_by(id, Some(origin));
+}
+
+/// `FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]`: what is wrong with it is told as Redis tells it. What is right is refused
+/// too: who hands over has to follow from then on, and this server follows nobody.
+pub(super) fn failover<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    if core.executor.settings.origin.is_some() {
+        return Reply::new(out, request.proto).error("ERR FAILOVER is not valid when server is a replica.");
+    }
+    let takeover = match Takeover::of(request.args()) {
+        Ok(takeover) => takeover,
+        Err(why) => return Reply::new(out, request.proto).error(why),
+    };
+    core.survey_cores(
+        id,
+        &[CoreId(0)],
+        Question::Standing,
+        Box::new(move |_, _, findings, reply| {
+            let Some(Finding::Standing(Some(standing))) = findings.into_iter().next() else { unreachable!("core 0 knows") };
+            reply.error(takeover.refusal(&standing.followers));
+        }),
+    );
+}
+
+/// What `FAILOVER` asks for.
+struct Takeover {
+    target: Option<(String, u16)>,
+    has_timeout: bool,
+    forces: bool,
+}
+
+impl Takeover {
+    fn of(args: Args<'_>) -> Result<Takeover, &'static str> {
+        let mut takeover = Takeover { target: None, has_timeout: false, forces: false };
+        let (mut aborts, mut index) = (false, 1);
+        while index < args.len() {
+            let is = |word: &str| args.get(index).eq_ignore_ascii_case(word.as_bytes());
+            let more = args.len() - 1 - index;
+            if is("TIMEOUT") && more > 0 && !takeover.has_timeout {
+                if number::parse_i64(args.get(index + 1)).ok_or(errors::NOT_INTEGER)? <= 0 {
+                    return Err("ERR FAILOVER timeout must be greater than 0");
+                }
+                takeover.has_timeout = true;
+                index += 1;
+            } else if is("TO") && more > 1 && takeover.target.is_none() {
+                let port = number::parse_i64(args.get(index + 2)).ok_or(errors::NOT_INTEGER)?;
+                // No replica has another port.
+                takeover.target = Some((String::from_utf8_lossy(args.get(index + 1)).into_owned(), u16::try_from(port).unwrap_or(0)));
+                index += 2;
+            } else if is("FORCE") && !takeover.forces {
+                takeover.forces = true;
+            } else if is("ABORT") && !aborts {
+                aborts = true;
+            } else {
+                return Err(errors::SYNTAX);
+            }
+            index += 1;
+        }
+        if aborts { Err("ERR No failover in progress.") } else { Ok(takeover) }
+    }
+
+    fn refusal(&self, followers: &[Follower]) -> &'static str {
+        if followers.is_empty() {
+            return "ERR FAILOVER requires connected replicas.";
+        }
+        if self.forces && !(self.has_timeout && self.target.is_some()) {
+            return "ERR FAILOVER with force option requires both a timeout and target HOST and IP.";
+        }
+        if let Some((host, port)) = &self.target {
+            match followers.iter().find(|follower| (&follower.address, follower.port) == (host, *port)) {
+                None => return "ERR FAILOVER target HOST and PORT is not a replica.",
+                Some(follower) if follower.stage != Stage::Online => return "ERR FAILOVER target replica is not online.",
+                Some(_) => {}
+            }
+        }
+        "ERR this server cannot follow the replica that takes over; stop writing, WAIT, tell the replica REPLICAOF NO ONE, and point clients there"
+    }
+}
+
+/// `WAIT numreplicas timeout`: until so many replicas have what was written before, by anybody and on any core.
+pub(super) fn wait<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
+    let Some(replicas) = number::parse_i64(args.get(1)) else { return reply.error(errors::NOT_INTEGER) };
+    let Some(timeout) = number::parse_i64(args.get(2)) else {
+        return reply.error("ERR timeout is not an integer or out of range");
+    };
+    if timeout < 0 {
+        return reply.error("ERR timeout is negative");
+    }
+    if core.executor.settings.origin.is_some() {
+        return reply.error(
+            "ERR WAIT cannot be used with replica instances. Please also note that since Redis 4.0 if a replica is configured to be \
+             writable (which is not the default) writes to replicas are just local and are not propagated.",
+        );
+    }
+    let mut none = Vec::new();
+    Reply::new(&mut none, request.proto).integer(0);
+    // Who wants none is told how many there are, as soon as that is known.
+    let until = if replicas <= 0 { NEVER } else { timeout_of(core, timeout) };
+    core.wait_in_vain(id, until, none);
+    if let Some(ticket) = core.survey_of(id) {
+        core.wait_for_replicas(ticket, replicas.max(0) as u64);
+    }
+}
+
+/// `ROLE`: a leader, and who follows; or whom this server follows, and how far.
+pub(super) fn role<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    if let Some(origin) = &core.executor.settings.origin {
+        let (report, mut reply) = (core.shared.following.report(), Reply::new(out, request.proto));
+        reply.array(5);
+        reply.bulk(b"slave");
+        reply.bulk(origin.host.as_bytes());
+        reply.integer(origin.port.into());
+        reply.bulk(report.stage.name().as_bytes());
+        return reply.integer(if report.id.is_empty() { -1 } else { report.offset as i64 });
+    }
+    core.survey_cores(
+        id,
+        &[CoreId(0)],
+        Question::Standing,
+        Box::new(|_, _, findings, reply| {
+            let Some(Finding::Standing(Some(standing))) = findings.into_iter().next() else { unreachable!("core 0 knows") };
+            let Standing { offset, followers, .. } = *standing;
+            reply.array(3);
+            reply.bulk(b"master");
+            reply.integer(offset as i64);
+            let online: Vec<&Follower> = followers.iter().filter(|follower| follower.stage == Stage::Online).collect();
+            reply.array(online.len());
+            for follower in online {
+                reply.array(3);
+                reply.bulk(follower.address.as_bytes());
+                reply.bulk_integer(follower.port.into());
+                reply.bulk_integer(follower.acked as i64);
+            }
+        }),
+    );
+}

@@ -1,0 +1,103 @@
+//! `SLOWLOG`: the slow requests of all cores, the newest first.
+
+use crate::mesh::scatter_gather::{Finding, Question};
+use crate::runtime::core::Core;
+use crate::telemetry::request_trace::Times;
+use crate::telemetry::slowlog::SlowRequest;
+use crate::txn::locks::Request;
+use netio::{ConnId, Kernel};
+use shards::number;
+use shards::wire::Reply;
+
+/// Entries that `SLOWLOG GET` shows if nobody says how many.
+const COUNT_DEFAULT: usize = 10;
+
+/// `SLOWLOG GET [count]`; -1 for all.
+pub(super) fn get<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    list(core, id, request, out, tell);
+}
+
+/// `SLOWLOG TIMES [count]`: the same with where their time went. Apart from `GET`, because clients read what that answers by position, and one
+/// field more puts some of them out of step.
+pub(super) fn times<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    list(core, id, request, out, tell_times);
+}
+
+fn list<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>, tell: fn(&SlowRequest, &mut Reply<'_>)) {
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
+    let count_max = match args.len() {
+        2 => COUNT_DEFAULT,
+        3 => match number::parse_i64(args.get(2)) {
+            Some(-1) => usize::MAX,
+            Some(count) if count >= 0 => count as usize,
+            _ => return reply.error("ERR count should be greater than or equal to -1"),
+        },
+        _ => {
+            let name = String::from_utf8_lossy(args.get(1)).to_lowercase();
+            return reply.error(&format!("ERR unknown subcommand or wrong number of arguments for '{name}'. Try SLOWLOG HELP."));
+        }
+    };
+    // Every core keeps as many as are shown of all, because the newest may all be of one.
+    let count_max = count_max.min(core.executor.settings.slowlog_entries_max);
+    core.survey(
+        id,
+        Question::Slowlog { count_max },
+        Box::new(move |_, _, findings, reply| {
+            let mut all: Vec<SlowRequest> = Vec::new();
+            for finding in findings {
+                if let Finding::Slowlog(some) = finding {
+                    all.extend(some);
+                }
+            }
+            all.sort_by_key(|slow| std::cmp::Reverse(slow.id));
+            all.truncate(count_max);
+            reply.array(all.len());
+            all.iter().for_each(|slow| tell(slow, reply));
+        }),
+    );
+}
+
+fn tell(slow: &SlowRequest, reply: &mut Reply<'_>) {
+    reply.array(6);
+    reply.integer(slow.id as i64);
+    reply.integer((slow.at_ms / 1000) as i64);
+    reply.integer((slow.ns / 1000) as i64);
+    reply.array(slow.args.len());
+    slow.args.iter().for_each(|arg| reply.bulk(arg));
+    reply.bulk(slow.client_addr.as_bytes());
+    reply.bulk(slow.client_name.as_bytes());
+}
+
+fn tell_times(slow: &SlowRequest, reply: &mut Reply<'_>) {
+    let integers = [("id", slow.id), ("at-ms", slow.at_ms), ("total-us", slow.times.total_ns() / 1000)];
+    reply.map(integers.len() + Times::NAMES.len() + 3);
+    let parts = Times::NAMES.map(|name| format!("{name}-us"));
+    let parts = parts.iter().map(String::as_str).zip(slow.times.parts().map(|ns| ns / 1000));
+    for (name, value) in integers.into_iter().chain(parts) {
+        reply.bulk(name.as_bytes());
+        reply.integer(value as i64);
+    }
+    reply.bulk(b"command");
+    reply.array(slow.args.len());
+    slow.args.iter().for_each(|arg| reply.bulk(arg));
+    reply.bulk(b"client-address");
+    reply.bulk(slow.client_addr.as_bytes());
+    reply.bulk(b"client-name");
+    reply.bulk(slow.client_name.as_bytes());
+}
+
+/// `SLOWLOG LEN`
+pub(super) fn len<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
+    let entries_max = core.executor.settings.slowlog_entries_max as u64;
+    core.survey(
+        id,
+        Question::SlowlogLen,
+        Box::new(move |_, _, findings, reply| reply.integer(super::sum_of(&findings).min(entries_max) as i64)),
+    );
+}
+
+/// `SLOWLOG RESET`
+pub(super) fn reset<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
+    core.survey(id, Question::SlowlogReset, Box::new(|_, _, _, reply| reply.ok()));
+}

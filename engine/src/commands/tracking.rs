@@ -1,0 +1,207 @@
+//! `CLIENT TRACKING`, `CACHING`, `TRACKINGINFO`, `GETREDIR`: how a client wants to hear of keys it has copies of.
+
+use crate::mesh::scatter_gather::{Finding, Question};
+use crate::mesh::slot_map::CoreId;
+use crate::pubsub::tracking::{Cacher, Caching};
+use crate::runtime::core::Core;
+use crate::txn::locks::Request;
+use netio::{ConnId, Kernel};
+use shards::command::errors;
+use shards::number;
+use shards::wire::{Args, Reply};
+
+/// `CLIENT TRACKING (ON | OFF) [REDIRECT client-id] [PREFIX prefix ...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]`
+pub(super) fn tracking<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
+    let Some((wish, redirect)) = parse(args, &mut reply) else { return };
+    if args.get(2).eq_ignore_ascii_case(b"off") {
+        core.stop_caching(id);
+        return reply.ok();
+    }
+    if !args.get(2).eq_ignore_ascii_case(b"on") {
+        return reply.error(errors::SYNTAX);
+    }
+    let Some(client_id) = redirect else { return begin(core, id, wish, &mut reply) };
+    // Clients' numbers tell where they are connected.
+    let Some(number) = u64::try_from(client_id).ok().and_then(|client_id| client_id.checked_sub(1)) else {
+        return reply.error(NO_CLIENT);
+    };
+    let owner = CoreId((number % u64::from(core.placement.core_count())) as u16);
+    core.survey_cores(
+        id,
+        &[owner],
+        Question::FindClient(number + 1),
+        Box::new(move |core, id, findings, reply| match findings.into_iter().next() {
+            Some(Finding::Client(Some(conn))) => {
+                let mut wish = wish;
+                wish.redirect = Some((number + 1, Cacher { core: owner, conn }));
+                begin(core, id, wish, reply);
+            }
+            _ => reply.error(NO_CLIENT),
+        }),
+    );
+}
+
+const NO_CLIENT: &str = "ERR The client ID you want redirect to does not exist";
+
+/// What is wished for, and to whom it is to be told; answers the error if that cannot be said so.
+fn parse(args: Args<'_>, reply: &mut Reply<'_>) -> Option<(Caching, Option<i64>)> {
+    let (mut wish, mut redirect) = (Caching::default(), None);
+    let mut index = 3;
+    while index < args.len() {
+        let has_more = index + 1 < args.len();
+        match args.get(index).to_ascii_lowercase().as_slice() {
+            b"redirect" if has_more => {
+                index += 1;
+                if redirect.is_some() {
+                    reply.error("ERR A client can only redirect to a single other client");
+                    return None;
+                }
+                redirect = number::parse_i64(args.get(index));
+                if redirect.is_none() {
+                    reply.error(errors::NOT_INTEGER);
+                    return None;
+                }
+            }
+            b"prefix" if has_more => {
+                index += 1;
+                wish.prefixes.push(args.get(index).into());
+            }
+            b"bcast" => wish.is_broadcast = true,
+            b"optin" => wish.opts_in = true,
+            b"optout" => wish.opts_out = true,
+            b"noloop" => wish.no_loop = true,
+            _ => {
+                reply.error(errors::SYNTAX);
+                return None;
+            }
+        }
+        index += 1;
+    }
+    Some((wish, redirect))
+}
+
+/// Begins or changes a client's tracking, if that can be. Answers now, or when every core knows.
+fn begin<K: Kernel>(core: &mut Core<K>, id: ConnId, mut wish: Caching, reply: &mut Reply<'_>) {
+    let Some(conn) = core.connection(id) else { return };
+    if let Err(text) = check(&wish, conn.caching.as_deref()) {
+        return reply.error_bytes(&text);
+    }
+    if !wish.is_broadcast {
+        core.start_caching(id, wish);
+        return reply.ok();
+    }
+    if wish.prefixes.is_empty() && conn.caching.is_none() {
+        wish.prefixes.push(Box::default());
+    }
+    let known = conn.caching.as_ref().map_or_else(Vec::new, |caching| caching.prefixes.clone());
+    wish.prefixes.extend(known);
+    wish.prefixes.sort_unstable();
+    let prefixes = wish.prefixes.clone();
+    core.start_caching(id, wish);
+    let cacher = Cacher { core: core.id, conn: id };
+    core.survey(id, Question::Listen(cacher, prefixes), Box::new(|_, _, _, reply| reply.ok()));
+}
+
+/// What is wrong with a wish, given what holds now.
+fn check(wish: &Caching, now: Option<&Caching>) -> Result<(), Vec<u8>> {
+    let text = |text: &str| Err(text.as_bytes().to_vec());
+    if !wish.is_broadcast && !wish.prefixes.is_empty() {
+        return text("ERR PREFIX option requires BCAST mode to be enabled");
+    }
+    if now.is_some_and(|now| now.is_broadcast != wish.is_broadcast) {
+        return text(
+            "ERR You can't switch BCAST mode on/off before disabling tracking for this client, and then re-enabling it with a different mode.",
+        );
+    }
+    if wish.is_broadcast && (wish.opts_in || wish.opts_out) {
+        return text("ERR OPTIN and OPTOUT are not compatible with BCAST");
+    }
+    if wish.opts_in && wish.opts_out {
+        return text("ERR You can't specify both OPTIN mode and OPTOUT mode");
+    }
+    if now.is_some_and(|now| (now.opts_in && wish.opts_out) || (now.opts_out && wish.opts_in)) {
+        return text(
+            "ERR You can't switch OPTIN/OPTOUT mode before disabling tracking for this client, and then re-enabling it with a different mode.",
+        );
+    }
+    let overlap = |one: &[u8], other: &[u8]| one.starts_with(other) || other.starts_with(one);
+    for (index, prefix) in wish.prefixes.iter().enumerate() {
+        let existing = now.into_iter().flat_map(|now| &now.prefixes).map(|known| ("an existing", known));
+        let provided = wish.prefixes[index + 1..].iter().map(|other| ("another provided", other));
+        if let Some((which, other)) = existing.chain(provided).find(|(_, other)| overlap(prefix, other)) {
+            let parts: [&[u8]; 7] = [
+                b"ERR Prefix '",
+                prefix,
+                b"' overlaps with ",
+                which.as_bytes(),
+                b" prefix '",
+                other,
+                b"'. Prefixes for a single client must not overlap.",
+            ];
+            return Err(parts.concat());
+        }
+    }
+    Ok(())
+}
+
+/// `CLIENT CACHING (YES | NO)`
+pub(super) fn caching<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let mut reply = Reply::new(out, request.proto);
+    let caching = core.connection(id).and_then(|conn| conn.caching.as_mut()).filter(|caching| caching.opts_in || caching.opts_out);
+    let Some(caching) = caching else {
+        return reply.error("ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled");
+    };
+    match request.args().get(2).to_ascii_lowercase().as_slice() {
+        b"yes" if caching.opts_in => caching.next = Some(true),
+        b"yes" => return reply.error("ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode."),
+        b"no" if caching.opts_out => caching.next = Some(false),
+        b"no" => return reply.error("ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode."),
+        _ => return reply.error(errors::SYNTAX),
+    }
+    reply.ok();
+}
+
+/// `CLIENT TRACKINGINFO`
+pub(super) fn trackinginfo<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let mut reply = Reply::new(out, request.proto);
+    let caching = core.connection(id).and_then(|conn| conn.caching.as_deref());
+    let flags: Vec<&str> = match caching {
+        None => vec!["off"],
+        Some(caching) => [
+            (true, "on"),
+            (caching.is_broadcast, "bcast"),
+            (caching.opts_in, "optin"),
+            (caching.opts_in && caching.next == Some(true), "caching-yes"),
+            (caching.opts_out, "optout"),
+            (caching.opts_out && caching.next == Some(false), "caching-no"),
+            (caching.no_loop, "noloop"),
+            (caching.redirect_lost, "broken_redirect"),
+        ]
+        .into_iter()
+        .filter_map(|(is_set, name)| is_set.then_some(name))
+        .collect(),
+    };
+    reply.map(3);
+    reply.bulk(b"flags");
+    reply.set(flags.len());
+    flags.iter().for_each(|flag| reply.bulk(flag.as_bytes()));
+    reply.bulk(b"redirect");
+    reply.integer(redirect_of(caching));
+    reply.bulk(b"prefixes");
+    let prefixes = caching.map_or(&[][..], |caching| &caching.prefixes);
+    reply.array(prefixes.len());
+    prefixes.iter().for_each(|prefix| reply.bulk(prefix));
+}
+
+/// `CLIENT GETREDIR`
+pub(super) fn getredir<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+    let redirect = redirect_of(core.connection(id).and_then(|conn| conn.caching.as_deref()));
+    Reply::new(out, request.proto).integer(redirect);
+}
+
+/// The number of whoever is told instead: 0 for nobody, -1 if nothing is tracked.
+pub(super) fn redirect_of(caching: Option<&Caching>) -> i64 {
+    caching.map_or(-1, |caching| caching.redirect.map_or(0, |(client_id, _)| client_id as i64))
+}

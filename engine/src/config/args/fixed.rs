@@ -1,0 +1,95 @@
+//! Flags that hold until the server ends and that no core needs: kept only for those who ask what was said.
+
+use super::{CpuList, ServerOptions, ranges};
+use crate::config::settings::{HIDDEN, Kind};
+use clap::ValueEnum;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// One of them. Its sentence for people is the flag's own.
+pub struct Fixed {
+    /// Its name, as a flag and in files.
+    pub name: &'static str,
+    /// What it may be.
+    pub kind: Kind,
+    said: fn(&ServerOptions) -> String,
+}
+
+/// All of them, in alphabetical order.
+pub static FIXED: &[Fixed] = &[
+    Fixed { name: "access-log", kind: Kind::Text("a path"), said: |o| path(o.access_log.as_ref()) },
+    Fixed { name: "archive", kind: Kind::Text("a directory, or s3://BUCKET/PREFIX"), said: |o| text(o.archive.store.as_ref()) },
+    Fixed { name: "archive-every-s", kind: Kind::Count(1, 86_400, "seconds"), said: |o| text(o.archive.every_s.as_ref()) },
+    Fixed { name: "archive-kept-bytes", kind: Kind::Bytes(0, u64::MAX), said: |o| text(o.archive.kept_bytes.as_ref()) },
+    Fixed { name: "audit-log", kind: Kind::Text("a path"), said: |o| path(o.audit_log.as_ref()) },
+    Fixed { name: "backup-to", kind: Kind::Text("a directory, or s3://BUCKET/PREFIX"), said: |o| text(o.backup_to.as_ref()) },
+    Fixed { name: "cluster-port-first", kind: PORT, said: |o| text(o.cluster_port_first.as_ref()) },
+    Fixed { name: "cluster-ports", kind: ON_OR_OFF, said: |o| word(o.cluster_ports.as_ref()) },
+    Fixed {
+        name: "cores",
+        kind: Kind::Text("numbers of processors, such as 0-3 or 0,2,4"),
+        said: |o| o.cores.as_ref().map_or_else(String::new, |CpuList(cpus)| ranges(cpus)),
+    },
+    Fixed { name: "grpc-port", kind: PORT_OR_OFF, said: |o| text(o.grpc_port.as_ref()) },
+    Fixed { name: "http-plain", kind: ON_OR_OFF, said: |o| word(o.http_plain.as_ref()) },
+    Fixed { name: "http-port", kind: PORT_OR_OFF, said: |o| text(o.http_port.as_ref()) },
+    Fixed { name: "io", kind: Kind::Word(&["auto", "uring", "epoll"]), said: |o| word(o.io.as_ref()) },
+    Fixed { name: "masterauth-file", kind: Kind::Text("a path"), said: |o| path(o.masterauth_file.as_ref()) },
+    Fixed {
+        name: "otlp-endpoint",
+        kind: Kind::Text("an address that begins with http:// or https://"),
+        // Whoever must log in there may have said how in the address.
+        said: |o| {
+            let shown = |url: &String| url.rsplit_once('@').map_or(url.clone(), |(_, host)| format!("{HIDDEN}@{host}"));
+            o.otlp_endpoint.as_ref().map_or_else(String::new, shown)
+        },
+    },
+    Fixed { name: "requirepass-file", kind: Kind::Text("a path"), said: |o| path(o.requirepass_file.as_ref()) },
+];
+
+impl ServerOptions {
+    /// What was said of everything in [`FIXED`]; empty where nothing was.
+    pub fn fixed(&self) -> BTreeMap<&'static str, String> {
+        FIXED.iter().map(|fixed| (fixed.name, (fixed.said)(self))).collect()
+    }
+}
+
+const PORT: Kind = Kind::Count(0, u16::MAX as i64, "");
+const PORT_OR_OFF: Kind = Kind::Text("a port below 65536, or off");
+const ON_OR_OFF: Kind = Kind::Word(&["on", "off"]);
+
+fn text<T: ToString>(value: Option<&T>) -> String {
+    value.map_or_else(String::new, T::to_string)
+}
+
+fn path(path: Option<&PathBuf>) -> String {
+    path.map_or_else(String::new, |path| path.display().to_string())
+}
+
+fn word<T: ValueEnum>(value: Option<&T>) -> String {
+    value.and_then(ValueEnum::to_possible_value).map_or_else(String::new, |value| value.get_name().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::{Args, Command};
+
+    /// The flag itself refuses what is wrong, so the two must say the same.
+    #[test]
+    fn flags_take_what_is_told_of_them() {
+        let takes = |name: &str, value: &str| {
+            let flag = format!("--{name}={value}");
+            ServerOptions::augment_args(Command::new("server")).try_get_matches_from(["server", &flag]).is_ok()
+        };
+        for Fixed { name, kind, .. } in FIXED {
+            let (good, bad) = match *kind {
+                Kind::Count(min, max, _) => (vec![min.to_string(), max.to_string()], vec![(min - 1).to_string(), (max + 1).to_string()]),
+                Kind::Word(words) => (words.iter().map(ToString::to_string).collect(), vec!["other".to_owned()]),
+                _ => continue,
+            };
+            assert!(good.iter().all(|value| takes(name, value)), "{name}: {good:?}");
+            assert!(!bad.iter().any(|value| takes(name, value)), "{name}: {bad:?}");
+        }
+    }
+}

@@ -1,0 +1,4 @@
+//! Command-line arguments, configuration files and runtime settings.
+
+pub mod args;
+pub mod settings;

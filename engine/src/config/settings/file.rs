@@ -1,0 +1,131 @@
+//! The configuration file, as `CONFIG REWRITE` leaves it.
+
+use super::inert::{INERT, name_now};
+use super::{HIDDEN, SETTINGS, Secret, Settings};
+use crate::auth::{DEFAULT_USER, User, Users};
+use shards::acl::OrderedMap;
+use std::fs;
+use std::path::Path;
+
+/// Passwords do not stand in this file as they are, and other words for `durability` would only contradict it.
+const NOT_REWRITTEN: &[&str] = &["appendfsync", "appendonly", "masterauth", "requirepass"];
+
+/// Passwords as they were said when the server started, by a file, the environment or a flag. A restart finds them there again.
+#[derive(Clone, Debug, Default)]
+pub struct SaidPasswords {
+    /// `requirepass`
+    pub own: Option<Secret>,
+    /// `masterauth`
+    pub origin: Option<Secret>,
+}
+
+impl Settings {
+    /// Writes what was changed from the defaults, and `users`, into a configuration file: a setting that the file names gets its new value in
+    /// place, others are put at the end, and everything else in the file stays as it is.
+    ///
+    /// Of the default user's password its hash is written, unless a restart finds it where it was said.
+    ///
+    /// # Errors
+    /// If the file cannot be written, or a restart would lack a password that only this process has.
+    pub fn rewrite(&self, path: &Path) -> Result<(), String> {
+        if path.extension().is_some_and(|extension| ["json", "yaml", "yml"].iter().any(|other| extension == *other)) {
+            return Err("only a file in TOML is written; change this one by hand".to_owned());
+        }
+        let before = fs::read_to_string(path).map_err(|error| error.to_string())?;
+        let after = self.rewritten(&before)?;
+        // Aside and renamed, so that a crash leaves one whole file or the other; and for those to read who could before.
+        let aside = path.with_extension("toml.new");
+        let written = fs::write(&aside, "")
+            .and_then(|()| fs::set_permissions(&aside, fs::metadata(path)?.permissions()))
+            .and_then(|()| fs::write(&aside, after))
+            .and_then(|()| fs::rename(&aside, path));
+        written.map_err(|error| error.to_string())
+    }
+
+    pub(super) fn rewritten(&self, before: &str) -> Result<String, String> {
+        if !self.is_said("masterauth", self.origin_password.as_ref(), self.said_passwords.origin.as_ref()) {
+            return Err(
+                "masterauth was changed while the server ran, and is not written as it is; put it into a file that masterauth-file names"
+                    .into(),
+            );
+        }
+        let mut after = String::new();
+        let mut wanted = self.wanted(before);
+        for line in before.lines() {
+            match wanted.iter().position(|(name, _)| line_names(line, name)) {
+                Some(index) => {
+                    let (name, value) = wanted.remove(index);
+                    after += &format!("{name} = {value}\n");
+                }
+                None => {
+                    after += line;
+                    after.push('\n');
+                }
+            }
+        }
+        for (name, value) in wanted {
+            after += &format!("{name} = {value}\n");
+        }
+        // A value over several lines would be cut in two; better no change than a file that cannot be read.
+        after.parse::<toml::Table>().map_err(|_| "the file has values over several lines; write them in one".to_owned())?;
+        Ok(after)
+    }
+
+    /// What has to stand in the file.
+    fn wanted(&self, before: &str) -> Vec<(&'static str, toml::Value)> {
+        let defaults = Settings::default();
+        let mut wanted: Vec<(&str, toml::Value)> = SETTINGS
+            .iter()
+            .filter(|setting| setting.is_live() && !NOT_REWRITTEN.contains(&setting.name))
+            // A directory keeps them by itself, unless the file has the say.
+            .filter(|setting| setting.name != "namespaces" || self.dir.is_none() || names_setting(before, setting.name))
+            .map(|setting| (setting.name, (setting.get)(self), (setting.get)(&defaults)))
+            .chain(self.inert.iter().zip(INERT).map(|((name, value), inert)| (*name, value.clone(), inert.1.to_owned())))
+            .filter(|(name, value, default)| value != HIDDEN && (value != default || names_setting(before, name)))
+            .map(|(name, value, _)| (name, toml::Value::String(value)))
+            .collect();
+        if let Some(users) = &self.users
+            && self.acl_file.is_none()
+        {
+            let ruled = users.iter().filter(|user| *user.name != *DEFAULT_USER || !self.makes(user));
+            for (name, lines) in [("role", users.roles().lines().collect::<Vec<_>>()), ("user", ruled.map(|user| user.line()).collect())] {
+                let rules = |line: &Vec<u8>| toml::Value::from(String::from_utf8_lossy(&line[name.len() + 1..]).into_owned());
+                if !lines.is_empty() || names_setting(before, name) {
+                    wanted.push((name, toml::Value::Array(lines.iter().map(rules).collect())));
+                }
+            }
+        }
+        wanted
+    }
+
+    /// Whether a restart makes this of the default user by itself.
+    fn makes(&self, user: &User) -> bool {
+        let without_passwords = |user: &User| User { passwords: OrderedMap::default(), ..user.clone() }.line();
+        let has_its_password = match &self.password {
+            None => user.passwords.is_empty(),
+            // What is kept of it may be salted.
+            Some(secret) => user.passwords.len() == 1 && user.passwords.keys().all(|password| password.is_of(secret.bytes())),
+        };
+        has_its_password
+            && self.is_said("requirepass", self.password.as_ref(), self.said_passwords.own.as_ref())
+            && without_passwords(user) == without_passwords(Users::new(self).default_user())
+    }
+
+    /// Whether a restart finds this password: where it was said at the start, or in the file that was named there, which may have changed since.
+    fn is_said(&self, name: &str, password: Option<&Secret>, at_start: Option<&Secret>) -> bool {
+        let in_file = || {
+            let path = self.fixed.get(format!("{name}-file").as_str()).filter(|path| !path.is_empty())?;
+            Secret::read(Path::new(path)).ok()
+        };
+        password == at_start || (password.is_some() && password == in_file().as_ref())
+    }
+}
+
+/// Whether a line of a configuration file sets `name`, written with `-` or with `_`, or as it was called once.
+fn line_names(line: &str, name: &str) -> bool {
+    line.split_once('=').is_some_and(|(key, _)| name_now(&key.trim().trim_matches('"').replace('_', "-")) == name)
+}
+
+fn names_setting(text: &str, name: &str) -> bool {
+    text.lines().any(|line| line_names(line, name))
+}

@@ -1,0 +1,68 @@
+//! How much is kept, and the words that Redis has for it: `appendonly`, `appendfsync` and `save` say in other ways what `durability` and
+//! `snapshot-interval-s` say.
+
+use super::Settings;
+use crate::namespaces::Namespace;
+use crate::persistence::wal::policy::{Ladder, Level};
+
+pub(super) fn set_save(settings: &mut Settings, text: &str) -> Result<(), String> {
+    let numbers: Option<Vec<u32>> = text.split_ascii_whitespace().map(|word| word.parse().ok()).collect();
+    let Some(numbers) = numbers.filter(|numbers| numbers.len().is_multiple_of(2)) else { return Err("Invalid save parameters".into()) };
+    // The log has everything meanwhile, so that the pair counts that wants the fewest changes.
+    match numbers.chunks_exact(2).min_by_key(|pair| pair[1]) {
+        None if settings.save.is_empty() => {}
+        // The log needs its snapshots in any case.
+        None => settings.snapshot_interval_s = Settings::default().snapshot_interval_s,
+        Some([0, _]) => return Err("Invalid save parameters".into()),
+        Some(_) if settings.dir.is_none() => return Err("snapshots are not available without a log directory".into()),
+        Some(pair) => settings.snapshot_interval_s = pair[0],
+    }
+    settings.save = numbers.iter().map(u32::to_string).collect::<Vec<_>>().join(" ");
+    Ok(())
+}
+
+pub(super) fn set_ladder(settings: &mut Settings, ladder: Ladder) -> Result<(), String> {
+    if settings.dir.is_none() && ladder.logs() {
+        return Err("nothing can be kept without a directory; start the server with --dir".into());
+    }
+    if let Some(db) = ladder.db_max().filter(|db| db.0 >= settings.db_count) {
+        return Err(format!("there is no namespace {}", db.0));
+    }
+    let own = |namespace: &&Namespace| namespace.durability.is_some_and(|own| own != ladder.level(namespace.db));
+    if let Some(named) = settings.namespaces.iter().filter(|namespace| ladder.names(namespace.db)).find(own) {
+        return Err(format!("namespace {} has a level of its own; see NAMESPACE CONFIG {}", named.title(), named.db.0));
+    }
+    settings.durability = Some(ladder);
+    Ok(())
+}
+
+pub(super) fn set_appendonly(settings: &mut Settings, text: &str) -> Result<(), String> {
+    match (text == "yes", settings.ladder().logs()) {
+        (true, false) => set_ladder(settings, Ladder::of(settings.level_logged)),
+        (false, true) => set_ladder(settings, Ladder::of(Level::None)),
+        _ => Ok(()),
+    }
+}
+
+/// What comes nearest in the words of Redis.
+pub(super) fn appendfsync_of(level: Level) -> &'static str {
+    match level {
+        Level::Batch => "always",
+        Level::Every { .. } | Level::Periodic { ms: ..=1000 } => "everysec",
+        Level::Periodic { .. } | Level::None => "no",
+    }
+}
+
+pub(super) fn set_appendfsync(settings: &mut Settings, word: &str) -> Result<(), String> {
+    let level = match word {
+        "always" => Level::Batch,
+        "no" => Level::Periodic { ms: 30_000 },
+        _ => Level::Periodic { ms: 1000 },
+    };
+    // Where nothing is logged, nothing begins to be: that is `appendonly`.
+    if settings.ladder().logs() && appendfsync_of(settings.ladder().default_level()) != word {
+        set_ladder(settings, Ladder::of(level))?;
+    }
+    settings.level_logged = level;
+    Ok(())
+}

@@ -1,0 +1,384 @@
+//! Who waits for keys of this core, in the order in which they came.
+//!
+//! A key that changed is ready: its waiters have their turns, the longest waiting first, until nothing is left for them. Where all keys of a
+//! client are here, a turn is its command run again. Where some are on other cores, a turn is an offer to the client's home core, and the
+//! queue stands still until that has said what became of it.
+//!
+//! The list knows no shard and no connection: [`super`] does what it says. Its size is bounded by the number of connections, of
+//! which each waits once.
+
+use crate::mesh::message::Ticket;
+use crate::mesh::slot_map::CoreId;
+use crate::txn::locks::{DbKey, Request};
+use netio::MonotonicNs;
+use shards::command::blocking::Patience;
+use shards::shard::Kind;
+use shards::{Db, Slot};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+
+/// A connection, and the reply that it waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Client {
+    /// Whose connection it is.
+    pub(crate) home: CoreId,
+    /// Where the reply belongs.
+    pub(crate) ticket: Ticket,
+}
+
+/// One client, and what is to be done when it has its turn.
+#[derive(Clone, Debug)]
+pub(crate) struct Waiter {
+    pub(crate) client: Client,
+    pub(crate) db: Db,
+    /// Without repeats.
+    pub(crate) keys: Vec<Box<[u8]>>,
+    pub(crate) patience: Patience,
+    pub(crate) stake: Stake,
+    /// Time alone may bring something for it.
+    pub(crate) is_restless: bool,
+    /// When it is answered that there was nothing; only where all of its keys are here.
+    pub(crate) until: Option<MonotonicNs>,
+}
+
+/// How many of a client's keys are here.
+#[derive(Clone, Debug)]
+pub(crate) enum Stake {
+    /// All: this request is run again. With its first key's hash and slot.
+    Whole(Request, u32, Slot),
+    /// Some: its home core makes the attempt.
+    Part,
+}
+
+/// See the head of this file.
+#[derive(Default)]
+pub(crate) struct Waitlist {
+    waiters: HashMap<u64, Waiter>,
+    numbers: HashMap<Client, u64>,
+    next: u64,
+    /// By database, then by key: a queue for each kind of value that somebody waits for.
+    queues: BTreeMap<Db, HashMap<Box<[u8]>, Vec<Queue>>>,
+    due: BTreeSet<(MonotonicNs, u64)>,
+    /// Those for whom time alone may bring something.
+    restless: BTreeSet<u64>,
+    /// Keys whose waiters have not all had their turn since they changed.
+    ready: VecDeque<DbKey>,
+    /// Those of them that a command on several cores holds.
+    held: Vec<DbKey>,
+}
+
+struct Queue {
+    kind: Kind,
+    waiting: BTreeSet<u64>,
+    /// How many of them mind that the key is gone.
+    minders: usize,
+    /// Those with lower numbers have had their turn since the key last changed.
+    turn: u64,
+    /// Whom the key is offered to.
+    offered: Option<u64>,
+    /// The key changed, and not everybody has had a turn.
+    is_moving: bool,
+}
+
+impl Waitlist {
+    /// How many wait.
+    pub(crate) fn len(&self) -> usize {
+        self.waiters.len()
+    }
+
+    /// How many of them will be told that it has lasted long enough.
+    pub(crate) fn timed(&self) -> usize {
+        self.due.len()
+    }
+
+    /// For how many keys they wait, and how many of those somebody minds the end of.
+    pub(crate) fn key_counts(&self) -> (u64, u64) {
+        let queues = || self.queues.values().flat_map(HashMap::values);
+        (queues().count() as u64, queues().filter(|queues| queues.iter().any(|queue| queue.minders > 0)).count() as u64)
+    }
+
+    /// Whether some key's waiters are to have their turns.
+    #[inline]
+    pub(crate) fn has_ready(&self) -> bool {
+        !self.ready.is_empty()
+    }
+
+    /// Whether somebody's turn at one of these keys is not over: who comes now stands behind.
+    pub(crate) fn is_contested(&self, db: Db, keys: &[&[u8]]) -> bool {
+        let Some(queues) = self.queues.get(&db) else { return false };
+        keys.iter().any(|key| queues.get(*key).into_iter().flatten().any(|queue| queue.is_moving || queue.offered.is_some()))
+    }
+
+    /// Somebody waits from now on, behind all others.
+    ///
+    /// # Panics
+    /// If it waits already: its connection runs nothing else meanwhile.
+    pub(crate) fn join(&mut self, waiter: Waiter) {
+        let number = self.next;
+        self.next += 1;
+        let queues = self.queues.entry(waiter.db).or_default();
+        for key in &waiter.keys {
+            let queues = queues.entry(key.clone()).or_default();
+            let place = queues.iter().position(|queue| queue.kind == waiter.patience.kind).unwrap_or_else(|| {
+                queues.push(Queue {
+                    kind: waiter.patience.kind,
+                    waiting: BTreeSet::new(),
+                    minders: 0,
+                    turn: 0,
+                    offered: None,
+                    is_moving: false,
+                });
+                queues.len() - 1
+            });
+            queues[place].waiting.insert(number);
+            queues[place].minders += usize::from(waiter.patience.minds_removal);
+        }
+        if let Some(until) = waiter.until {
+            self.due.insert((until, number));
+        }
+        if waiter.is_restless {
+            self.restless.insert(number);
+        }
+        let before = self.numbers.insert(waiter.client, number);
+        assert!(before.is_none(), "a connection waits once");
+        self.waiters.insert(number, waiter);
+    }
+
+    /// Somebody waits no longer. `None` if it did not.
+    pub(crate) fn leave(&mut self, client: Client) -> Option<Waiter> {
+        let number = self.numbers.remove(&client)?;
+        let waiter = self.waiters.remove(&number).expect("whoever has a number waits");
+        self.restless.remove(&number);
+        if let Some(until) = waiter.until {
+            self.due.remove(&(until, number));
+        }
+        let queues = self.queues.get_mut(&waiter.db).expect("it waits for keys of this database");
+        for key in &waiter.keys {
+            let of_key = queues.get_mut(key).expect("it waits for this key");
+            let place = of_key.iter().position(|queue| queue.kind == waiter.patience.kind).expect("and for this kind");
+            let queue = &mut of_key[place];
+            queue.waiting.remove(&number);
+            queue.minders -= usize::from(waiter.patience.minds_removal);
+            if queue.offered.take_if(|offered| *offered == number).is_some() {
+                queue.is_moving = true;
+                self.ready.push_back((waiter.db, key.clone()));
+            }
+            if queue.waiting.is_empty() {
+                of_key.swap_remove(place);
+            }
+            if of_key.is_empty() {
+                queues.remove(key);
+            }
+        }
+        if queues.is_empty() {
+            self.queues.remove(&waiter.db);
+        }
+        Some(waiter)
+    }
+
+    /// A key is not what it was: all who wait for it have a turn again.
+    pub(crate) fn note_key(&mut self, db: Db, key: &[u8]) {
+        let Some(queues) = self.queues.get_mut(&db).and_then(|queues| queues.get_mut(key)) else { return };
+        queues.iter_mut().for_each(Queue::restart);
+        self.ready.push_back((db, key.into()));
+    }
+
+    /// Time has passed: who may have something of that has a turn again.
+    pub(crate) fn note_time(&mut self) {
+        let keys: BTreeSet<DbKey> = self
+            .restless
+            .iter()
+            .map(|number| &self.waiters[number])
+            .flat_map(|waiter| waiter.keys.iter().map(|key| (waiter.db, key.clone())))
+            .collect();
+        keys.iter().for_each(|(db, key)| self.note_key(*db, key));
+    }
+
+    /// No key of a database is what it was. Those for which somebody has waited longest come first.
+    pub(crate) fn note_database(&mut self, db: Db) {
+        let Some(queues) = self.queues.get_mut(&db) else { return };
+        let mut keys: Vec<(u64, Box<[u8]>)> = Vec::new();
+        for (key, queues) in queues {
+            queues.iter_mut().for_each(Queue::restart);
+            let first = queues.iter().filter_map(|queue| queue.waiting.first()).min();
+            keys.push((*first.expect("a queue has somebody in it"), key.clone()));
+        }
+        keys.sort_unstable();
+        self.ready.extend(keys.into_iter().map(|(_, key)| (db, key)));
+    }
+
+    /// The next key whose waiters are to have their turns.
+    pub(crate) fn next_ready(&mut self) -> Option<DbKey> {
+        self.ready.pop_front()
+    }
+
+    /// Everybody has had a turn at this key, or the queue stands still.
+    pub(crate) fn end_turns(&mut self, db: Db, key: &[u8]) {
+        let queues = self.queues.get_mut(&db).and_then(|queues| queues.get_mut(key));
+        queues.into_iter().flatten().for_each(|queue| queue.is_moving = false);
+    }
+
+    /// The key cannot be looked at before a command on several cores lets go of it, or of another.
+    pub(crate) fn postpone(&mut self, key: DbKey) {
+        self.held.push(key);
+    }
+
+    /// Not all turns could be had now.
+    pub(crate) fn put_back(&mut self, key: DbKey) {
+        self.ready.push_front(key);
+    }
+
+    /// Some command has let go of its keys.
+    pub(crate) fn resume_held(&mut self) {
+        self.ready.extend(self.held.drain(..));
+    }
+
+    /// Whose turn it is at a key, which holds this kind of value now, or nothing. `None` if everybody has had one, or if the queue
+    /// stands still.
+    pub(crate) fn turn(&self, db: Db, key: &[u8], kind: Option<Kind>) -> Option<&Waiter> {
+        self.queues.get(&db)?.get(key)?.iter().filter(|queue| queue.offered.is_none()).find_map(|queue| {
+            // Something else under the key is as good as nothing.
+            let is_there = kind == Some(queue.kind);
+            let mut waiters = queue.waiting.range(queue.turn..).map(|number| &self.waiters[number]);
+            if is_there || queue.minders > 0 { waiters.find(|waiter| is_there || waiter.patience.minds_removal) } else { None }
+        })
+    }
+
+    /// Somebody has had a turn at a key, and waits on.
+    pub(crate) fn end_turn(&mut self, client: Client, key: &[u8]) {
+        self.with_queue(client, key, |queue, number| queue.turn = number + 1);
+    }
+
+    /// A key is offered to somebody, at whose home core the attempt is made.
+    pub(crate) fn offer(&mut self, client: Client, key: &[u8]) {
+        self.with_queue(client, key, |queue, number| (queue.turn, queue.offered) = (number + 1, Some(number)));
+    }
+
+    fn with_queue(&mut self, client: Client, key: &[u8], change: impl FnOnce(&mut Queue, u64)) {
+        let Some(number) = self.numbers.get(&client) else { return };
+        let waiter = &self.waiters[number];
+        let queues = self.queues.get_mut(&waiter.db).and_then(|queues| queues.get_mut(key)).expect("it waits for this key");
+        change(queues.iter_mut().find(|queue| queue.kind == waiter.patience.kind).expect("and for this kind"), *number);
+    }
+
+    /// What was offered to somebody was not for it: the others go on.
+    pub(crate) fn pass(&mut self, client: Client) {
+        let Some(number) = self.numbers.get(&client) else { return };
+        let waiter = &self.waiters[number];
+        let Some(queues) = self.queues.get_mut(&waiter.db) else { return };
+        for key in &waiter.keys {
+            for queue in queues.get_mut(key).into_iter().flatten() {
+                if queue.offered.take_if(|offered| offered == number).is_some() {
+                    queue.is_moving = true;
+                    self.ready.push_back((waiter.db, key.clone()));
+                }
+            }
+        }
+    }
+
+    /// When the first of them will have waited long enough.
+    pub(crate) fn due(&self) -> Option<MonotonicNs> {
+        self.due.first().map(|(due, _)| *due)
+    }
+
+    /// Somebody who has waited long enough.
+    pub(crate) fn overdue(&self, now: MonotonicNs) -> Option<Client> {
+        self.due.first().filter(|(due, _)| *due <= now).map(|(_, number)| self.waiters[number].client)
+    }
+}
+
+impl Queue {
+    fn restart(&mut self) {
+        (self.turn, self.is_moving) = (0, true);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use netio::ConnId;
+    use shards::command::blocking::Limit;
+
+    fn client(number: u32) -> Client {
+        Client { home: CoreId(0), ticket: Ticket { conn: ConnId { index: number, generation: 0 }, sequence: 0 } }
+    }
+
+    fn waiter(number: u32, keys: &[&str], kind: Kind, until: Option<u64>) -> Waiter {
+        let patience = Patience { kind, limit: Limit::Seconds(0), minds_removal: kind == Kind::Hash };
+        let keys = keys.iter().map(|key| key.as_bytes().into()).collect();
+        Waiter { client: client(number), db: Db(0), keys, patience, stake: Stake::Part, is_restless: false, until: until.map(MonotonicNs) }
+    }
+
+    fn turn(list: &Waitlist, key: &str, kind: Option<Kind>) -> Option<u32> {
+        list.turn(Db(0), key.as_bytes(), kind).map(|waiter| waiter.client.ticket.conn.index)
+    }
+
+    #[test]
+    fn each_has_one_turn_for_every_change_in_the_order_of_coming() {
+        let mut list = Waitlist::default();
+        list.join(waiter(1, &["a", "b"], Kind::List, None));
+        list.join(waiter(2, &["a"], Kind::SortedSet, None));
+        list.join(waiter(3, &["a"], Kind::List, None));
+        list.note_key(Db(0), b"other");
+        list.note_key(Db(1), b"a");
+        assert!(!list.has_ready(), "nobody waits for these");
+        list.note_key(Db(0), b"a");
+        assert_eq!(list.next_ready(), Some((Db(0), b"a".as_slice().into())));
+        assert_eq!(
+            (turn(&list, "a", Some(Kind::SortedSet)), turn(&list, "a", Some(Kind::String)), turn(&list, "a", None)),
+            (Some(2), None, None)
+        );
+        assert_eq!(turn(&list, "a", Some(Kind::List)), Some(1));
+        list.end_turn(client(1), b"a");
+        assert_eq!(turn(&list, "a", Some(Kind::List)), Some(3));
+        list.end_turn(client(3), b"a");
+        assert_eq!(turn(&list, "a", Some(Kind::List)), None);
+        list.note_key(Db(0), b"a");
+        assert_eq!(turn(&list, "a", Some(Kind::List)), Some(1), "it changed again");
+    }
+
+    #[test]
+    fn a_queue_stands_still_while_its_key_is_offered() {
+        let mut list = Waitlist::default();
+        let keys = [&b"a"[..]];
+        list.join(waiter(1, &["a", "b"], Kind::List, None));
+        list.join(waiter(2, &["a"], Kind::List, None));
+        assert!(!list.is_contested(Db(0), &keys));
+        list.offer(client(1), b"a");
+        assert!(list.is_contested(Db(0), &keys));
+        assert_eq!((turn(&list, "a", Some(Kind::List)), turn(&list, "b", Some(Kind::List))), (None, Some(1)));
+        list.pass(client(1));
+        assert!(list.has_ready() && list.is_contested(Db(0), &keys));
+        assert_eq!(turn(&list, "a", Some(Kind::List)), Some(2), "the first one has had its turn");
+        list.note_key(Db(0), b"a");
+        list.offer(client(1), b"a");
+        assert!(list.leave(client(1)).is_some() && list.leave(client(1)).is_none());
+        assert_eq!(turn(&list, "a", Some(Kind::List)), Some(2), "who leaves does not hold up the others");
+    }
+
+    #[test]
+    fn whoever_leaves_leaves_nothing_behind() {
+        let mut list = Waitlist::default();
+        for number in 0..100 {
+            list.join(waiter(number, &["a", "b", "c"][..1 + number as usize % 3], Kind::List, Some(u64::from(number) % 7)));
+        }
+        assert_eq!((list.due(), list.overdue(MonotonicNs(0))), (Some(MonotonicNs(0)), Some(client(0))));
+        while let Some(client) = list.overdue(MonotonicNs(6)) {
+            assert!(list.leave(client).is_some());
+        }
+        assert_eq!((list.len(), list.numbers.len(), list.queues.len(), list.due.len()), (0, 0, 0, 0));
+    }
+
+    #[test]
+    fn a_key_that_is_gone_is_a_matter_for_those_who_mind() {
+        let mut list = Waitlist::default();
+        list.join(waiter(1, &["a"], Kind::List, None));
+        list.join(waiter(2, &["a"], Kind::Hash, None));
+        list.join(waiter(3, &["b"], Kind::Hash, None));
+        list.note_database(Db(0));
+        let ready: Vec<DbKey> = std::iter::from_fn(|| list.next_ready()).collect();
+        assert_eq!(ready, [(Db(0), b"a".as_slice().into()), (Db(0), b"b".as_slice().into())]);
+        assert_eq!((turn(&list, "a", None), turn(&list, "b", None)), (Some(2), Some(3)));
+        // Something else took its place.
+        assert_eq!((turn(&list, "b", Some(Kind::String)), turn(&list, "a", Some(Kind::List))), (Some(3), Some(1)));
+    }
+}

@@ -1,0 +1,601 @@
+//! The general way of a request: whatever it is, whoever asks. The fast way in [`crate::exec::pipeline`] is a shortcut through it.
+
+use crate::exec::blocking::may_wait;
+use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY, TOO_FEW_REPLICAS, first_word_of_error};
+use crate::exec::pipeline::{Route, first_key, held_key};
+use crate::mesh::channels::Way;
+use crate::mesh::message::{Ask, Item, Parcel, Ticket};
+use crate::mesh::scatter_gather::{Finding, Question};
+use crate::mesh::slot_map::CoreId;
+use crate::net::connection::{Modes, Stalls};
+use crate::persistence::wal::FindingBehindParts;
+use crate::persistence::wal::commit_wait::Parked;
+use crate::pubsub::tracking::{Cacher, keys_read};
+use crate::runtime::core::Core;
+use crate::telemetry::request_trace::{Departure, Noticed, Times};
+use crate::txn::locks::{Request, Waiter};
+use crate::txn::multi::reaches_far;
+use crate::txn::shard_transfer::BUSY;
+use netio::{ConnId, Kernel};
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Resolved, keys_of, resolve};
+use shards::wal::Lsn;
+use shards::wire::{Malformed, Proto, Reply};
+use shards::{Db, Slot};
+use std::collections::VecDeque;
+
+/// What a client that listens may run in RESP2.
+const ALLOWED_TO_LISTENERS: &[&str] =
+    &["ping", "psubscribe", "punsubscribe", "quit", "reset", "ssubscribe", "subscribe", "sunsubscribe", "unsubscribe"];
+
+/// The span of another's trace in which a request is made.
+struct Span {
+    /// W3C's `traceparent`.
+    parent: String,
+    began_ns: u64,
+}
+
+impl<K: Kernel> Core<K> {
+    /// Sends one request where it belongs, and its reply, if there is one already, to `output`.
+    pub(crate) fn dispatch(&mut self, id: ConnId, route: Route, request: Request, hash: u32, slot: Slot, output: &mut Vec<u8>) {
+        let Some(conn) = self.connection(id) else { return };
+        conn.totals.commands += 1;
+        let authenticated = conn.authenticated;
+        if route != Route::Unresolved {
+            conn.last_command = Some(request.command);
+            let in_multi = conn.modes.has(Modes::MULTI);
+            if let Some(caching) = conn.caching.as_deref_mut() {
+                caching.begin(COMMANDS_BY_NUMBER[usize::from(request.command)], in_multi);
+            }
+        }
+        if matches!(route, Route::Engine | Route::Everywhere | Route::Joint | Route::Wait(_)) {
+            // What this core alone is asked is settled at once: what was answered before must already stand in front of it.
+            conn.output.append(output);
+        }
+        self.executor.metrics.count_requests(request.db, 1);
+        let command = request.command;
+        if self.is_out_of_place(id, route, command) {
+            return self.close(id);
+        }
+        if let Some(conn) = self.connection(id) {
+            conn.modes.set(Modes::ANSWERING, true);
+        }
+        let span = self.begin_span(id, command);
+        self.executor.noticed = None;
+        let is_told = route != Route::Unresolved && self.begin_trail(id, &request);
+        let skip_before = self.connection(id).is_some_and(|conn| conn.modes.has(Modes::REPLY_SKIP));
+        let mut reply = Vec::new();
+        let mut until = Lsn(0);
+        self.refuse(id, route, &request, slot, authenticated, &mut Reply::new(&mut reply, request.proto));
+        if !reply.is_empty() {
+            let rejected = match resolve(request.args()) {
+                Resolved::Command(command) | Resolved::WrongArity { command } => Some(command),
+                _ => None,
+            };
+            if let Some(command) = rejected {
+                self.executor.metrics.commands[usize::from(command)].rejected += 1;
+            }
+            self.executor.metrics.count_error(&reply);
+            self.spoil_multi(id);
+            match rejected.map(|command| COMMANDS_BY_NUMBER[usize::from(command)].full_name) {
+                Some("exec") => self.abort_multi(id, &mut reply),
+                // The gateway has sent the rest already, and none of it may run by itself.
+                Some("multi") if self.connection(id).is_some_and(|conn| conn.is_gateway()) => self.begin_spoiled_multi(id),
+                _ => {}
+            }
+        } else if self.queue_in_multi(id, &request, &mut Reply::new(&mut reply, request.proto)) {
+            // It runs with `EXEC`.
+        } else {
+            if self.monitored {
+                self.queued_by(id, &request).iter().for_each(|queued| self.show_monitors(id, queued));
+                self.show_monitors(id, &request);
+            }
+            match route {
+                Route::Own => until = self.run_own_request(id, request, hash, slot, &mut reply),
+                Route::Hop(to) => {
+                    if span.is_some() {
+                        self.peers.put(to, Way::Ask, Item::Notice);
+                    }
+                    self.hop(id, to, request, hash, slot);
+                }
+                Route::Joint if reaches_far(&request) => self.begin_far_reaching(id, request, &mut reply),
+                Route::Joint => self.begin_joint(id, request),
+                Route::Wait(to) => self.begin_wait(id, to, request, hash, slot),
+                Route::Everywhere => self.ask_everywhere(id, request),
+                Route::Engine => {
+                    self.serve(id, request, &mut reply);
+                    until = self.executor.take_depends();
+                }
+                Route::Unresolved | Route::Moved | Route::CrossSlot => unreachable!("refused above"),
+            }
+        }
+        // It may have run elsewhere, or not at all.
+        self.executor.notices_next = false;
+        if is_told {
+            self.follow_trail(id, command, &reply);
+        }
+        let Some(conn) = self.connection(id) else { return };
+        // Answers to subscriptions are messages themselves.
+        let is_message =
+            reply.first() != Some(&b'-') && COMMANDS_BY_NUMBER[usize::from(command)].flags.has(Flags::PUBSUB | Flags::NOSCRIPT);
+        // `CLIENT REPLY ON` is answered, whatever was said before it.
+        if (conn.modes.has(Modes::REPLY_SKIP) || conn.modes.has(Modes::REPLY_OFF)) && !is_message {
+            reply.clear();
+        }
+        if skip_before {
+            conn.modes.set(Modes::REPLY_SKIP, false);
+        }
+        if COMMANDS_BY_NUMBER[usize::from(command)].name != "asking" {
+            conn.modes.set(Modes::ASKING, false);
+        }
+        if conn.modes.has(Modes::REPLY_SKIP_NEXT) {
+            conn.modes.set(Modes::REPLY_SKIP_NEXT, false);
+            conn.modes.set(Modes::REPLY_SKIP, true);
+        }
+        if conn.pending.is_empty() && until == Lsn(0) {
+            output.extend_from_slice(&reply);
+        } else if !reply.is_empty() {
+            let taken = self.executor.journal.taken();
+            let Some(conn) = self.connection(id) else { return };
+            conn.queue_reply(until, &reply, taken);
+            self.park_connection(id);
+        }
+        self.end_answer(id);
+        if self.executor.noticed.is_some() || span.is_some() {
+            self.follow_request(id, command, until, span.as_ref(), &reply);
+        }
+        if self.executor.shard.has_touched() {
+            // What this client is told of it stands behind what it was answered.
+            if let Some(conn) = self.connection(id) {
+                conn.output.append(output);
+            }
+            self.take_touched_by(self.id, id);
+        }
+        self.remember_late();
+    }
+
+    /// Has a request traced that the gateway makes for somebody who wants that. Its own words are nobody's request.
+    fn begin_span(&mut self, id: ConnId, command: u16) -> Option<Span> {
+        let conn = self.connection(id).filter(|conn| conn.modes.has(Modes::TRACED))?;
+        let parent = conn.names.as_ref().map(|names| names.trace.clone())?;
+        if COMMANDS_BY_NUMBER[usize::from(command)].full_name.starts_with("gateway|") {
+            return None;
+        }
+        self.executor.notice_next();
+        Some(Span { parent, began_ns: self.kernel.stamp_ns() })
+    }
+
+    /// Follows what has been run, or begun, for a client: its reply is the newest of those that it has not been sent.
+    #[cold]
+    fn follow_request(&mut self, id: ConnId, command: u16, until: Lsn, span: Option<&Span>, reply: &[u8]) {
+        let Core { connections, kernel, executor, journeys, arrival, .. } = self;
+        let Some(conn) = connections[id.index as usize].as_deref().filter(|conn| conn.id == id) else { return };
+        let noticed = executor.noticed.take();
+        // What has no reply here may have been answered already, or its client does not want to hear of it.
+        let is_away = reply.is_empty() && conn.newest_reply().is_some_and(|sequence| conn.owes(sequence));
+        let mut follow = |parent: &str, noticed: Noticed| {
+            if is_away { journeys.send_off(conn, parent, noticed) } else { journeys.follow(conn, until, parent, noticed) }
+        };
+        let Some(Span { parent, began_ns }) = span else {
+            if let Some(noticed) = noticed {
+                follow("", noticed.arrived(*arrival));
+            }
+            return;
+        };
+        // What is queued in a transaction runs with `EXEC`, and that is told as one.
+        if reply == b"+QUEUED\r\n" {
+            return;
+        }
+        let noticed = noticed.filter(|noticed| noticed.command == command).unwrap_or_else(|| {
+            let ended_ns = kernel.stamp_ns();
+            let apply_ns = if is_away { 0 } else { ended_ns.saturating_sub(*began_ns) };
+            let (error, times) = (first_word_of_error(reply), Times { apply_ns, ..Times::default() });
+            Box::new(Noticed { command, db: conn.db, error, times, ended_ns, ..Noticed::default() })
+        });
+        follow(parent, Noticed { is_traced: true, ..noticed.arrived(*arrival) });
+    }
+
+    /// Whether a replica says anything but how far it is: an answer would stand in the middle of its stream.
+    fn is_out_of_place(&mut self, id: ConnId, route: Route, command: u16) -> bool {
+        let is_replica = self.connection(id).is_some_and(|conn| conn.modes.has(Modes::REPLICA));
+        let is_odd = is_replica && (route == Route::Unresolved || COMMANDS_BY_NUMBER[usize::from(command)].full_name != "replconf");
+        if is_odd {
+            tracing::warn!("a replica sent a command that is not for replicas; connection closed");
+        }
+        is_odd
+    }
+
+    /// Answers why a request is not run, if it is not.
+    fn refuse(&mut self, id: ConnId, route: Route, request: &Request, slot: Slot, authenticated: bool, reply: &mut Reply<'_>) {
+        if route == Route::Unresolved {
+            return resolve(request.args()).refuse(request.args(), reply);
+        }
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let is_at_the_door = self.connection(id).is_some_and(|conn| conn.is_at_the_door());
+        if (!authenticated && !command.flags.has(Flags::NO_AUTH)) || (is_at_the_door && command.full_name != "gateway|open") {
+            return reply.error("NOAUTH Authentication required.");
+        }
+        if let Some(why) = self.denial(id, request.command, request.args()) {
+            return reply.error_bytes(&why);
+        }
+        if !self.connection(id).is_some_and(|conn| conn.modes.has(Modes::SOURCE))
+            && let Some(why) = self.refusal_of_follower(id, request)
+        {
+            return reply.error(why);
+        }
+        if self.loading.is_some() && !command.flags.has(Flags::LOADING) {
+            return reply.error("LOADING Corewheel is loading the dataset in memory");
+        }
+        if self.connection(id).is_some_and(|conn| conn.modes.has(Modes::CONFINED)) && !ALLOWED_TO_LISTENERS.contains(&command.full_name) {
+            return reply.error(&format!(
+                "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
+                command.full_name
+            ));
+        }
+        // What other cores have is not touched by a script on this one's keys.
+        let is_about_all = self.placement.core_count() == 1 && !command.flags.has(Flags::ALLOW_BUSY);
+        let is_ours = matches!(route, Route::Own | Route::Everywhere) || route == Route::Wait(Some(self.id));
+        if self.lending.is_busy() && (is_about_all || is_ours) {
+            return reply.raw(BUSY);
+        }
+        if command.flags.has(Flags::WRITE)
+            && self.lacks_replicas()
+            && !self.connection(id).is_some_and(|conn| conn.modes.has(Modes::SOURCE))
+        {
+            return reply.raw(TOO_FEW_REPLICAS);
+        }
+        match route {
+            Route::CrossSlot => reply.error("CROSSSLOT Keys in request don't hash to the same slot"),
+            Route::Moved => {
+                let owner = self.placement.core_of(slot);
+                let (host, port) = self.node_address(id, owner);
+                reply.error(&format!("MOVED {} {host}:{port}", slot.0));
+            }
+            Route::Engine if command.flags.has(Flags::DENYOOM) && !self.executor.has_room(self.now.wall.0) => reply.raw(OUT_OF_MEMORY),
+            Route::Joint | Route::Wait(None) if command.flags.has(Flags::WRITE) => {
+                // Once its parts are under way it must happen on every core.
+                let Executor { journal, .. } = &self.executor;
+                let unlogged = if journal.is_on() { journal.refusal(command, request.args(), request.db, 0) } else { None };
+                let now = self.now.wall.0;
+                if let Some(why) = unlogged.or_else(|| self.executor.refusal_of_size(command, request.args(), request.db, now)) {
+                    reply.raw(why);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Bytes that are no request: says so, closes.
+    pub(crate) fn hang_up(&mut self, id: ConnId, reason: Malformed, output: &mut Vec<u8>) {
+        let Some(conn) = self.connection(id) else { return };
+        conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
+        let mut reply = Vec::new();
+        if let Some(text) = reason.text() {
+            Reply::new(&mut reply, Proto::Resp2).error(&text);
+        } else {
+            tracing::warn!("possible cross-protocol attack: a client speaks HTTP on the Redis port; connection closed");
+        }
+        if conn.pending.is_empty() {
+            output.extend_from_slice(&reply);
+        } else {
+            conn.queue_ready(&reply);
+        }
+        if !reply.is_empty() {
+            self.executor.metrics.count_error(&reply);
+        }
+    }
+
+    /// Runs it, or lets it wait for a held key. Up to where the log must be durable before the reply may leave.
+    fn run_own_request(&mut self, id: ConnId, request: Request, hash: u32, slot: Slot, reply: &mut Vec<u8>) -> Lsn {
+        let is_tracked = self.is_tracked(id, &request);
+        if let Some(held) = held_key(request.command, request.args(), request.db, &self.executor.holds) {
+            let (db, key): (Db, Box<[u8]>) = (request.db, held.into());
+            let Some(conn) = self.connection(id) else { return Lsn(0) };
+            let ticket = Ticket { conn: id, sequence: conn.reserve_reply() };
+            if is_tracked {
+                self.mark_tracked(self.id, ticket);
+            }
+            self.executor.holds.wait(db, &key, Waiter::Own(ticket, hash, slot, request));
+            self.stall(id, Stalls::JOINT);
+            return Lsn(0);
+        }
+        let until = self.execute(&request, hash, slot, reply);
+        if is_tracked {
+            self.remember_keys(Cacher { core: self.id, conn: id }, &keys_read(&request));
+        }
+        until
+    }
+
+    /// Runs a request on this core's shard, now. Up to where the log must be durable before the reply may leave.
+    pub(crate) fn execute(&mut self, request: &Request, hash: u32, slot: Slot, reply: &mut Vec<u8>) -> Lsn {
+        let args = request.args();
+        let job = Job {
+            command: request.command,
+            args,
+            key: first_key(request.command, args, hash, slot),
+            db: request.db,
+            proto: request.proto,
+            now: self.now.wall.0,
+            no_touch: request.no_touch,
+        };
+        let Core { kernel, executor, .. } = self;
+        executor.run(&job, reply, kernel.stamp_ns(), || kernel.stamp_ns());
+        executor.take_depends()
+    }
+
+    fn hop(&mut self, id: ConnId, to: CoreId, request: Request, hash: u32, slot: Slot) {
+        let Some(conn) = self.connection(id) else { return };
+        let ticket = Ticket { conn: id, sequence: conn.reserve_reply() };
+        self.ask(ticket, to, request, hash, slot);
+    }
+
+    /// Sends a request to another core, whose answer takes a place that was reserved.
+    pub(crate) fn ask(&mut self, ticket: Ticket, to: CoreId, request: Request, hash: u32, slot: Slot) {
+        self.executor.metrics.hops += 1;
+        if self.is_tracked(ticket.conn, &request) {
+            // In front of it on the same lane.
+            self.mark_tracked(to, ticket);
+        }
+        let Request { command, db, proto, no_touch, bytes, spans } = request;
+        self.peers.outbox(to, Way::Ask).put_request(&bytes, &spans, |request, spans| Ask {
+            ticket,
+            command,
+            proto,
+            db,
+            no_touch,
+            hash,
+            slot,
+            request,
+            spans,
+        });
+    }
+
+    /// Takes what other cores answered.
+    pub(crate) fn take_answers(&mut self) {
+        while let Some((from, mut parcel)) = self.peers.next_answers() {
+            let mut items = parcel.take_items();
+            for item in items.drain(..) {
+                match item {
+                    // Most are.
+                    Item::Answer { ticket, reply } => self.settle(ticket, parcel.bytes(&reply)),
+                    other => self.take_item(from, other, None),
+                }
+            }
+            self.peers.recycle(parcel, items);
+        }
+    }
+
+    /// Takes what other cores ask, as long as they can be answered.
+    pub(crate) fn take_asks(&mut self) {
+        // What a line waits for must go on, or what waits for the line never would.
+        while !self.waits_for_disk() || self.lines.is_paused() {
+            let Some((from, mut parcel)) = self.peers.next_asks() else { return };
+            if let Some(Departure { sent_ns, .. }) = parcel.departure
+                && self.executor.settings.latency_tracking
+            {
+                self.executor.metrics.lane.record(self.kernel.stamp_ns().saturating_sub(sent_ns));
+            }
+            // Another core may have seen the end of recovery earlier; what it asks for is there.
+            self.load();
+            let mut items = parcel.take_items();
+            for item in &items {
+                if let Item::Ask(ask) = item {
+                    self.executor.shard.prefetch_bucket(ask.db, ask.slot, ask.hash);
+                }
+            }
+            for item in &items {
+                if let Item::Ask(ask) = item {
+                    self.executor.shard.prefetch_record(ask.db, ask.slot, ask.hash);
+                }
+            }
+            for item in items.drain(..) {
+                self.take_item(from, item, Some(&parcel));
+            }
+            self.peers.recycle(parcel, items);
+        }
+    }
+
+    /// Puts a message for a core, which may be this one.
+    pub(crate) fn put(&mut self, to: CoreId, way: Way, item: Item) {
+        if to == self.id { self.take_item(to, item, None) } else { self.peers.put(to, way, item) }
+    }
+
+    fn take_item(&mut self, from: CoreId, item: Item, parcel: Option<&Parcel>) {
+        match item {
+            Item::Ask(ask) => self.take_ask(from, ask, parcel.expect("requests travel in parcels")),
+            Item::Answer { ticket, reply } => self.settle(ticket, parcel.expect("replies travel in parcels").bytes(&reply)),
+            Item::Notice => self.executor.notice_next(),
+            Item::Noticed(ticket, noticed) => self.take_noticed(ticket, *noticed),
+            Item::Fate(fate) => self.executor.slowlog.complete(*fate),
+            Item::Hold(hold) => self.take_hold(*hold),
+            Item::Held(held) => self.take_held(*held),
+            Item::Settle(settle) => self.take_settle(*settle),
+            Item::Settled { joint, reply, late } => self.take_settled(joint, from, reply, late),
+            Item::Release(joint) => self.take_release(joint),
+            Item::Transaction(ticket, transaction) => self.take_transaction(from, ticket, &transaction),
+            Item::Outcome(ticket, outcome) => self.take_outcome(ticket, *outcome),
+            Item::Unwatch(watched) => self.leave_watched(&watched),
+            Item::Line(step) => self.take_line(step),
+            Item::Wait(step) => self.take_wait_step(from, step),
+            Item::Question(ticket, question) => self.take_question(from, ticket, &question),
+            Item::Finding(ticket, finding) => self.take_finding(ticket, *finding),
+            Item::Feed(lines) => self.take_feed(&lines),
+            Item::Replica(note) => self.take_note(from, *note),
+            Item::Publication(ticket, publication) => self.take_publication(from, ticket, &publication),
+            Item::Heard(ticket, heard) => self.take_heard(ticket, heard),
+            Item::Tracked(ticket) => self.take_tracked(from, ticket),
+            Item::Cached(cacher, keys) => self.remember_keys(cacher, &keys),
+            Item::Listen(cacher, prefixes) => self.take_listen(cacher, &prefixes),
+            Item::Stale(conn, keys, concern) => self.take_stale(conn, keys, concern),
+            Item::Redirected(conn, cacher, keys) => self.take_redirected(conn, cacher, keys),
+            Item::RedirectLost(conn) => self.take_redirect_lost(conn),
+            Item::Emptied => self.tell_emptied(),
+            Item::Relieve => self.relieve(),
+        }
+    }
+
+    fn take_ask(&mut self, from: CoreId, ask: Ask, parcel: &Parcel) {
+        let args = parcel.args(&ask);
+        // One that has to wait is not to leave it to the next.
+        let is_traced = std::mem::take(&mut self.executor.notices_next);
+        if self.lending.is_busy() {
+            return self.answer_busy(from, ask.ticket);
+        }
+        if !self.executor.holds.is_empty() {
+            let held = held_key(ask.command, args, ask.db, &self.executor.holds).map(|key| (ask.db, key));
+            if let Some((db, key)) = self.executor.holds.in_the_way(from, ask.ticket.conn, held) {
+                let request = Request::of(ask.command, ask.db, ask.proto, args.iter_from(0));
+                let (key, request): (Box<[u8]>, _) = (key.into(), Request { no_touch: ask.no_touch, ..request });
+                self.executor.holds.wait_to_answer(from, ask, db, &key, request);
+                return;
+            }
+        }
+        if may_wait(COMMANDS_BY_NUMBER[usize::from(ask.command)], args) {
+            let request = Request { no_touch: ask.no_touch, ..Request::of(ask.command, ask.db, ask.proto, args.iter_from(0)) };
+            self.attempt(from, ask.ticket, request, ask.hash, ask.slot);
+            return self.take_touched();
+        }
+        let key = first_key(ask.command, args, ask.hash, ask.slot);
+        let job = Job { command: ask.command, args, key, db: ask.db, proto: ask.proto, now: self.now.wall.0, no_touch: ask.no_touch };
+        let Core { kernel, executor, peers, parking, .. } = self;
+        (executor.noticed, executor.notices_next) = (None, is_traced);
+        let mut is_syncing = false;
+        if executor.journal.is_on() {
+            // Only when it has run is it known whether its answer must wait.
+            let mut reply = Vec::new();
+            executor.run(&job, &mut reply, kernel.stamp_ns(), || kernel.stamp_ns());
+            match executor.take_depends() {
+                Lsn(0) => peers.outbox(from, Way::Answer).put_answer(ask.ticket, |out| out.extend_from_slice(&reply)),
+                until => {
+                    is_syncing = true;
+                    parking.park(until, Parked::Answer(from, ask.ticket, reply));
+                }
+            }
+        } else {
+            peers.outbox(from, Way::Answer).put_answer(ask.ticket, |out| {
+                executor.run(&job, out, kernel.stamp_ns(), || kernel.stamp_ns());
+            });
+        }
+        if let Some(noticed) = executor.noticed.take() {
+            let noticed = match parcel.departure {
+                Some(departure) => noticed.hopped(departure),
+                None => *noticed,
+            };
+            let noticed = Noticed { is_syncing, ..noticed };
+            peers.put(from, Way::Answer, Item::Noticed(ask.ticket, Box::new(noticed)));
+        }
+        self.end_tracked(from, ask.ticket, || {
+            keys_of(COMMANDS_BY_NUMBER[usize::from(ask.command)], args).map(|index| args.get(index).into()).collect()
+        });
+        self.take_touched_by(from, ask.ticket.conn);
+    }
+
+    /// Answers a question that every core is asked, when what it tells of is durable.
+    pub(crate) fn take_question(&mut self, from: CoreId, ticket: Ticket, question: &Question) {
+        if !self.lending.is_at_hand() && !matches!(question, Question::KillScript { .. } | Question::RunningScript) {
+            if self.lending.is_busy() && question.only_looks() {
+                return self.tell_finding(from, ticket, Box::new(Finding::Busy), Lsn(0));
+            }
+            return self.lending.ask_later(from, ticket, question.clone());
+        }
+        let finding = Box::new(self.answer_question(question));
+        let until = self.executor.take_depends();
+        // No hold stands in the way of who looks at all keys.
+        let sees_parts = matches!(question, Question::Run(..)) && self.executor.journal.ladder().parks_reads();
+        if sees_parts && !self.open_parts.is_empty() {
+            let parts = self.open_parts.keys().copied().collect();
+            return self.findings_behind_parts.push(FindingBehindParts { parts, from, ticket, finding, until });
+        }
+        self.tell_finding(from, ticket, finding, until);
+    }
+
+    /// Ends a command's hold, and goes on with those who waited for it.
+    pub(crate) fn wake_waiters(&mut self, joint: crate::txn::locks::JointId) {
+        let waiters = self.executor.holds.release(joint);
+        self.run_waiters(waiters);
+    }
+
+    /// Goes on with those who waited for a hold, and grants the core to who wants it whole once nobody holds a key.
+    pub(crate) fn run_waiters(&mut self, waiters: VecDeque<Waiter>) {
+        self.take_touched();
+        self.resume_chances();
+        for waiter in waiters {
+            match waiter {
+                Waiter::Hold(hold) => self.take_hold(*hold),
+                Waiter::Own(ticket, hash, slot, request) => {
+                    if let Some(held) = held_key(request.command, request.args(), request.db, &self.executor.holds) {
+                        let held: Box<[u8]> = held.into();
+                        self.executor.holds.wait(request.db, &held, Waiter::Own(ticket, hash, slot, request));
+                        continue;
+                    }
+                    if may_wait(COMMANDS_BY_NUMBER[usize::from(request.command)], request.args()) {
+                        self.attempt(self.id, ticket, request, hash, slot);
+                        self.take_touched();
+                        continue;
+                    }
+                    let mut reply = Vec::new();
+                    match self.execute(&request, hash, slot, &mut reply) {
+                        Lsn(0) => self.settle(ticket, &reply),
+                        until => self.parking.park(until, Parked::Reply(ticket, reply)),
+                    }
+                    self.end_tracked(self.id, ticket, || keys_read(&request));
+                    self.unstall(ticket.conn, Stalls::JOINT);
+                    self.take_touched_by(self.id, ticket.conn);
+                }
+                Waiter::Ask(from, ask, request) => {
+                    self.executor.holds.asked_again(from, ask.ticket.conn);
+                    let held = held_key(request.command, request.args(), request.db, &self.executor.holds).map(|key| (request.db, key));
+                    if let Some((db, key)) = self.executor.holds.in_the_way(from, ask.ticket.conn, held) {
+                        let key: Box<[u8]> = key.into();
+                        self.executor.holds.wait_to_answer(from, ask, db, &key, request);
+                        continue;
+                    }
+                    if may_wait(COMMANDS_BY_NUMBER[usize::from(request.command)], request.args()) {
+                        self.attempt(from, ask.ticket, request, ask.hash, ask.slot);
+                        self.take_touched();
+                        continue;
+                    }
+                    let mut reply = Vec::new();
+                    match self.execute(&request, ask.hash, ask.slot, &mut reply) {
+                        Lsn(0) => self.peers.outbox(from, Way::Answer).put_answer(ask.ticket, |out| out.extend_from_slice(&reply)),
+                        until => self.parking.park(until, Parked::Answer(from, ask.ticket, reply)),
+                    }
+                    self.end_tracked(from, ask.ticket, || keys_read(&request));
+                    self.take_touched_by(from, ask.ticket.conn);
+                }
+            }
+        }
+        if let Some(hold) = self.executor.holds.drained() {
+            self.grant(&hold);
+        }
+    }
+
+    /// Gives a connection a reply it was owed.
+    pub(crate) fn settle(&mut self, ticket: Ticket, reply: &[u8]) {
+        if !self.trail.is_empty() {
+            self.end_trail(ticket, reply);
+        }
+        if !self.journeys.is_empty() {
+            self.journeys.answered(ticket, reply, self.kernel.stamp_ns());
+        }
+        let safe = self.executor.journal.safe();
+        let Some(conn) = self.connection(ticket.conn) else { return };
+        conn.settle_reply(ticket.sequence, reply, safe);
+        self.park_connection(ticket.conn);
+        self.end_order(ticket.conn);
+        let Some(conn) = self.connection(ticket.conn) else { return };
+        let waits = conn.stalls.has(Stalls::WAIT);
+        if !conn.stalls.has(Stalls::OUTPUT) || !conn.output.is_empty() {
+            self.dirty.push(ticket.conn);
+        }
+        if waits {
+            self.end_vigil(ticket);
+        }
+    }
+
+    /// Lets a connection publish if everything it asked for before has happened.
+    pub(crate) fn end_order(&mut self, id: ConnId) {
+        if self.connection(id).is_some_and(|conn| conn.stalls.has(Stalls::ORDER) && !conn.awaits_effects()) {
+            self.unstall(id, Stalls::ORDER);
+        }
+    }
+}

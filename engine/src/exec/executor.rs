@@ -1,0 +1,394 @@
+//! Runs one request on this core's shard: checks, room, the handler, and what is remembered of it.
+//!
+//! Whether the request came from a connection of this core, over a lane, or waited for a held key makes no difference here.
+
+use crate::config::settings::Settings;
+use crate::exec::blocking::is_nothing;
+use crate::namespaces::quota::Quotas;
+use crate::persistence::scan_lock::Turnstile;
+use crate::persistence::wal::buffer::Journal;
+use crate::persistence::wal::policy::Level;
+use crate::psync::primary::Effects;
+use crate::pubsub::keyspace_events::Notices;
+use crate::telemetry::hotkeys::Heat;
+use crate::telemetry::latency::{LatencyMonitor, Moment};
+use crate::telemetry::metrics::Metrics;
+use crate::telemetry::request_trace::{Noticed, Times, Tracer};
+use crate::telemetry::slowlog::{Kept, Slowlog};
+use crate::txn::locks::{DbKey, Holds};
+use shards::command::{COMMANDS_BY_NUMBER, Call, Command, Flags, Handler, keys_of};
+use shards::wal::Lsn;
+use shards::wire::{Args, Proto, Reply};
+use shards::{Db, Key, Shard};
+use std::sync::Arc;
+
+/// A core's shard and what it remembers of the requests that ran on it.
+pub struct Executor {
+    /// The data.
+    pub shard: Shard,
+    /// What the log is to say.
+    pub journal: Journal,
+    /// What replicas are to be told.
+    pub effects: Effects,
+    /// Who walks the shard.
+    pub turnstile: Turnstile,
+    /// Up to where the log must be durable before the last reply may leave; zero if it may. See [`Executor::take_depends`].
+    pub depends: Lsn,
+    /// Keys held for commands on several cores.
+    pub holds: Holds,
+    /// Room was found for what runs now before other cores began their parts of it: it must happen here too.
+    pub granted: bool,
+    /// What runs now waits if there is nothing for it: then it has not ended, and is counted later.
+    pub may_wait: bool,
+    /// Whether it is timed by itself.
+    pub streak: Streak,
+    /// Counts.
+    pub metrics: Metrics,
+    /// Requests that took long.
+    pub slowlog: Slowlog,
+    /// Slow moments.
+    pub latency: LatencyMonitor,
+    /// Which keys are hot, and which are large.
+    pub heat: Heat,
+    /// Which requests are traced.
+    pub tracer: Tracer,
+    /// The last request that is to be followed. Whoever runs requests for clients clears it before and takes it after.
+    pub noticed: Option<Box<Noticed>>,
+    /// The next request is traced.
+    pub notices_next: bool,
+    /// Somebody wants to know where the time of requests went. If not, no clock is read for it.
+    pub times_requests: bool,
+    /// From how many nanoseconds on a request interests one of the two.
+    pub slow_ns: u64,
+    /// What is to be told of keys.
+    pub notices: Notices,
+    /// What the operator set.
+    pub settings: Arc<Settings>,
+    /// This core's part of what namespaces may use.
+    pub quotas: Quotas,
+}
+
+/// Quick requests that are alike, follow each other on a connection and are timed together, each as long as the mean: reading the clock is a tenth of
+/// what such a request costs.
+#[derive(Default)]
+pub struct Streak {
+    /// What counts as slow is so long that nobody misses which one of a few quick requests it was.
+    may_be: bool,
+    /// What runs now is followed by another that it is timed with.
+    pub goes_on: bool,
+    /// Requests that have run and are still to be timed.
+    untimed: u32,
+}
+
+/// From what counts as slow on may quick requests be timed together.
+const STREAK_SLOW_NS_MIN: u64 = 1_000_000;
+
+/// A request on its way to the shard.
+pub struct Job<'a> {
+    /// The command's number.
+    pub command: u16,
+    /// Its arguments.
+    pub args: Args<'a>,
+    /// Its first key.
+    pub key: Key<'a>,
+    /// The connection's database.
+    pub db: Db,
+    /// The connection's dialect.
+    pub proto: Proto,
+    /// The entry's clock.
+    pub now: u64,
+    /// The connection asked for `CLIENT NO-TOUCH`.
+    pub no_touch: bool,
+}
+
+/// The refusal of a command that may need memory when there is none.
+pub const OUT_OF_MEMORY: &[u8] = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n";
+
+/// The refusal of a command that writes while there are fewer replicas than the operator wants.
+pub const TOO_FEW_REPLICAS: &[u8] = b"-NOREPLICAS Not enough good replicas to write.\r\n";
+
+impl Executor {
+    /// Runs a request, appends its reply to `out`. `started_ns` is when it began, `clock` says the moment it ended, which is
+    /// returned, so that a batch reads the clock once per request.
+    ///
+    /// # Panics
+    /// If the command is not one that runs on a shard.
+    #[inline]
+    pub fn run(&mut self, job: &Job<'_>, out: &mut Vec<u8>, started_ns: u64, clock: impl FnOnce() -> u64) -> u64 {
+        if self.quotas.rule_writes() {
+            self.run_by_rules(job, out, started_ns, clock)
+        } else {
+            self.run_plainly(job, out, started_ns, clock)
+        }
+    }
+
+    /// The same where no namespace has rules for writes, or after they were asked.
+    #[inline]
+    pub(crate) fn run_plainly(&mut self, job: &Job<'_>, out: &mut Vec<u8>, started_ns: u64, clock: impl FnOnce() -> u64) -> u64 {
+        let command = COMMANDS_BY_NUMBER[usize::from(job.command)];
+        let Handler::Shard(handler) = command.handler else { unreachable!("{} does not run on a shard", command.name) };
+        let reply_from = out.len();
+        let evicted_before = self.shard.counts().evicted;
+        let logs = self.journal.is_on();
+        if logs && let Some(refusal) = self.refusal(job, command) {
+            return self.reject(job, refusal, out, started_ns, clock);
+        }
+        if command.flags.has(Flags::DENYOOM) && !self.shard.make_room(job.now) && !self.granted {
+            if logs || self.effects.is_on() {
+                self.tell_removed(job.now);
+            }
+            return self.reject(job, OUT_OF_MEMORY, out, started_ns, clock);
+        }
+        if self.shard.keeps_expired() && command.flags.has(Flags::WRITE) {
+            self.revive_keys(job, command);
+        }
+        self.perform(job, command, handler, out);
+        debug_assert!(out.len() > reply_from, "{} answered nothing", command.name);
+        if self.may_wait && is_nothing(&out[reply_from..]) {
+            return clock();
+        }
+        self.metrics.count_failure(job.command, &out[reply_from..]);
+        let is_due = self.heat.is_due(job.args.size_bytes());
+        if self.streak.goes_on && self.streak.may_be && !is_due {
+            self.streak.untimed += 1;
+            return started_ns;
+        }
+        let ended_ns = clock();
+        let streak_ns = ended_ns.saturating_sub(started_ns);
+        let together = self.count_run(job.command, streak_ns, 1);
+        let is_slow = self.is_slow(streak_ns);
+        if is_due || is_slow {
+            // Who of a streak was slow is not known: the last one is told of, with the time of all.
+            let ns = if is_slow { streak_ns } else { streak_ns / u64::from(together) };
+            let evicted = self.shard.counts().evicted > evicted_before;
+            self.notice(job, &out[reply_from..], Ran { ns, ended_ns, evicted, is_due });
+        }
+        ended_ns
+    }
+
+    /// Counts requests that have just run, those of their streak that are still to be timed included. How many that were.
+    #[inline]
+    fn count_run(&mut self, command: u16, ns: u64, requests: u32) -> u32 {
+        let together = std::mem::take(&mut self.streak.untimed) + requests;
+        self.metrics.count_runs(command, ns, together, self.settings.latency_tracking);
+        together
+    }
+
+    /// Ends a streak that was interrupted, if one was, whose command is given and when its first untimed request began. Returns when the next one begins.
+    #[inline]
+    pub(crate) fn end_streak(&mut self, command: u16, started_ns: u64, clock: impl FnOnce() -> u64) -> u64 {
+        if self.streak.untimed == 0 {
+            return started_ns;
+        }
+        let ended_ns = clock();
+        self.count_run(command, ended_ns.saturating_sub(started_ns), 0);
+        ended_ns
+    }
+
+    /// Looks closer at a request that was slow, or that is one in some dozens.
+    #[cold]
+    fn notice(&mut self, job: &Job<'_>, reply: &[u8], ran: Ran) {
+        let Ran { ns, ended_ns, evicted, is_due } = ran;
+        let mut slow = None;
+        if self.is_slow(ns) {
+            slow = self.note_slow(job.command, job.args, ns, job.now);
+            if evicted {
+                self.latency.note(Moment::EvictionCycle, ns, job.now);
+            }
+        }
+        let mut is_traced = false;
+        if is_due {
+            self.heat.look(&self.shard, COMMANDS_BY_NUMBER[usize::from(job.command)], job.args, job.db, job.now);
+            is_traced = std::mem::take(&mut self.notices_next) || self.tracer.is_due(self.heat.every());
+        }
+        if slow.is_some() || is_traced {
+            let error = first_word_of_error(reply);
+            let times = Times { apply_ns: ns, ..Times::default() };
+            let noticed = Noticed { slow, is_traced, command: job.command, db: job.db, error, times, ended_ns, is_syncing: false };
+            self.noticed = Some(Box::new(noticed));
+        }
+    }
+
+    /// Has the next request traced that runs.
+    pub fn notice_next(&mut self) {
+        self.notices_next = true;
+        self.heat.look_soon();
+    }
+
+    /// Lets the shard do it, and tells log, replicas and listeners what it came to.
+    #[inline]
+    pub(crate) fn perform(&mut self, job: &Job<'_>, command: &Command, handler: fn(&mut Shard, &mut Call<'_, '_>), out: &mut Vec<u8>) {
+        let changes_before = self.shard.changes();
+        self.shard.heed_retold(self.journal.is_on() || self.effects.is_on());
+        let mut call = Call { args: job.args, key: job.key, db: job.db, now: job.now, reply: Reply::new(out, job.proto) };
+        if job.no_touch {
+            self.shard.set_no_touch(true);
+        }
+        handler(&mut self.shard, &mut call);
+        if job.no_touch {
+            self.shard.set_no_touch(false);
+        }
+        if self.journal.is_on() {
+            self.log(job, command, changes_before);
+        }
+        if self.effects.is_on() {
+            self.tell(job, command, changes_before);
+        }
+        if self.notices.is_on() {
+            self.name_events(Some((command, job.args)));
+        }
+    }
+
+    /// Lets a command of the followed server find keys that are over by this one's clock, and were not by that one's.
+    #[cold]
+    fn revive_keys(&mut self, job: &Job<'_>, command: &Command) {
+        // Those replace or remove whatever there is.
+        if !matches!(command.name, "del" | "unlink" | "mset" | "restore") {
+            for index in keys_of(command, job.args) {
+                self.revive(job.db, job.args.get(index), job.now);
+            }
+        }
+    }
+
+    /// The same for one key. Log and replicas are told of it, because by their clocks it would be gone.
+    pub(crate) fn revive(&mut self, db: Db, key: &[u8], now: u64) {
+        let Executor { shard, journal, effects, .. } = self;
+        let hashed = shard.key(key);
+        if !shard.revive(db, &hashed, now) {
+            return;
+        }
+        if journal.is_on() && journal.ladder().level(db) != Level::None {
+            journal.store(db, &hashed, shard.export(db, &hashed, now).as_deref(), now, false);
+        }
+        if effects.is_on() {
+            effects.record_keys(shard, &[(db, key)], now);
+        }
+    }
+
+    /// Why a request that would write must not, as far as the log is concerned.
+    #[inline(never)]
+    fn refusal(&self, job: &Job<'_>, command: &Command) -> Option<&'static [u8]> {
+        if !command.flags.has(Flags::WRITE) {
+            return None;
+        }
+        self.journal.refusal(command, job.args, job.db, self.journal.carried_bytes(&self.shard, job, command))
+    }
+
+    #[cold]
+    pub(crate) fn reject(
+        &mut self,
+        job: &Job<'_>,
+        why: &'static [u8],
+        out: &mut Vec<u8>,
+        started_ns: u64,
+        clock: impl FnOnce() -> u64,
+    ) -> u64 {
+        out.extend_from_slice(why);
+        self.metrics.commands[usize::from(job.command)].rejected += 1;
+        self.metrics.count_error(why);
+        let ended_ns = clock();
+        self.end_streak(job.command, started_ns, || ended_ns);
+        ended_ns
+    }
+
+    /// Appends to the journal what a request has done, and keeps what its reply tells of. Out of line: without a log it is not run.
+    #[inline(never)]
+    fn log(&mut self, job: &Job<'_>, command: &Command, changes_before: u64) {
+        self.tell_gone(job.now, false);
+        if self.shard.changes() != changes_before {
+            self.journal.record(&self.shard, job, command);
+        }
+        self.depends = self.journal.depends(&self.shard, job, command);
+    }
+
+    /// Says what a request has done to those who follow. Out of line: without any it is not run.
+    #[inline(never)]
+    fn tell(&mut self, job: &Job<'_>, command: &Command, changes_before: u64) {
+        self.tell_gone(job.now, false);
+        if self.shard.changes() != changes_before {
+            self.effects.record(&self.shard, job, command);
+        }
+    }
+
+    /// Whether there is room for more, after keys have made some if they may.
+    pub fn has_room(&mut self, now: u64) -> bool {
+        let has_room = self.shard.make_room(now);
+        if self.journal.is_on() || self.effects.is_on() {
+            self.tell_removed(now);
+        }
+        has_room
+    }
+
+    /// Tells the log which keys had to make room, and those who follow that these and expired ones are gone.
+    pub fn tell_removed(&mut self, now: u64) {
+        self.tell_gone(now, true);
+    }
+
+    /// The same; not `is_settled` if a command has run that is still to be told.
+    fn tell_gone(&mut self, now: u64, is_settled: bool) {
+        let mut victims: Vec<DbKey> = Vec::new();
+        let mut expired: Vec<DbKey> = Vec::new();
+        self.shard.drain_victims(&mut |db, key| victims.push((db, key.into())));
+        self.shard.drain_expired(&mut |db, key| expired.push((db, key.into())));
+        let mut fields: Vec<(DbKey, Box<[u8]>)> = Vec::new();
+        let is_heard = self.effects.is_heard();
+        self.shard.drain_expired_fields(&mut |field| {
+            if is_heard {
+                fields.push(((field.db, field.key.into()), field.name.into()));
+            }
+        });
+        self.effects.record_field_removals(&self.shard, &fields, now, is_settled);
+        if self.journal.is_on() {
+            victims.iter().for_each(|(db, key)| self.journal.evict(*db, &self.shard.key(key), now));
+        }
+        expired.iter().chain(&victims).for_each(|(db, key)| self.effects.record_removal(*db, key));
+    }
+
+    /// Up to where the log must be durable before the last reply may leave; zero if it may. Asked once.
+    #[inline]
+    pub fn take_depends(&mut self) -> Lsn {
+        std::mem::take(&mut self.depends)
+    }
+
+    /// Whether a request that took so long is remembered by anybody.
+    #[inline]
+    pub fn is_slow(&self, ns: u64) -> bool {
+        ns >= self.slow_ns
+    }
+
+    /// Remembers a request that took long. Where it is in the slow log, if it came there.
+    #[cold]
+    pub fn note_slow(&mut self, command: u16, args: Args<'_>, ns: u64, now: u64) -> Option<Kept> {
+        let flags = COMMANDS_BY_NUMBER[usize::from(command)].flags;
+        self.latency.note(if flags.has(Flags::FAST) { Moment::FastCommand } else { Moment::Command }, ns, now);
+        let is_kept = self.slowlog.is_slow(ns) && !flags.has(Flags::SKIP_SLOWLOG);
+        is_kept.then(|| self.slowlog.note(args, ns, now))
+    }
+
+    /// Takes new thresholds of what counts as slow.
+    pub fn watch_slow(&mut self, settings: &Settings) {
+        self.slowlog.configure(settings.slowlog_slower_than_us, settings.slowlog_entries_max);
+        self.latency.configure(settings.latency_threshold_ms);
+        self.slow_ns = self.slowlog.slower_than_ns().min(self.latency.threshold_ns());
+        self.streak.may_be = self.slow_ns >= STREAK_SLOW_NS_MIN;
+        self.heat.configure(settings.heat_sample, settings.trace_sample);
+        self.tracer.every = settings.trace_sample;
+        self.times_requests = settings.latency_tracking || self.heat.every() > 0 || self.slow_ns != u64::MAX;
+    }
+}
+
+/// What is known of a request that has just run.
+struct Ran {
+    ns: u64,
+    ended_ns: u64,
+    /// Keys had to make room for it.
+    evicted: bool,
+    /// It is one of those that are looked at whether they were slow or not.
+    is_due: bool,
+}
+
+/// `WRONGTYPE` and its like; none if the reply is no error.
+pub(crate) fn first_word_of_error(reply: &[u8]) -> Option<Box<str>> {
+    let word = reply.strip_prefix(b"-")?.split(|byte| matches!(byte, b' ' | b'\r')).next()?;
+    Some(String::from_utf8_lossy(word).into())
+}

@@ -1,0 +1,61 @@
+//! Who must hear of a changed key before the next command runs on its core.
+//!
+//! The shard tells what a command touched (see `shards::modified_keys`) while at least one onlooker is there; [`Core::take_touched`] hands it
+//! on, in order. It is called behind every command that ran here, whoever sent it, and behind everything that lets keys go by themselves.
+
+use crate::mesh::slot_map::CoreId;
+use crate::pubsub::tracking::Cacher;
+use crate::runtime::core::Core;
+use netio::{ConnId, Kernel};
+use shards::events::Classes;
+
+impl<K: Kernel> Core<K> {
+    /// An onlooker came or went. While there is none a command pays for one branch.
+    pub(crate) fn attend(&mut self) {
+        if !self.lending.is_out() {
+            let classes = self.executor.notices.classes();
+            let tells = classes.tells();
+            self.executor.shard.note_touched(tells || !self.watches.is_empty() || self.blocked.listens() || !self.copies.is_idle());
+            self.executor.shard.note_news(tells && classes.has(Classes::NEW), tells && classes.has(Classes::MISSED));
+        }
+    }
+
+    /// Hands on what was touched since the last time. Those who hear of it may touch more.
+    #[inline]
+    pub(crate) fn take_touched(&mut self) {
+        if self.executor.shard.has_touched() {
+            self.tell_onlookers();
+        }
+    }
+
+    /// The same where it is known whose command it was.
+    #[inline]
+    pub(crate) fn take_touched_by(&mut self, core: CoreId, conn: ConnId) {
+        if self.executor.shard.has_touched() {
+            self.author = Some(Cacher { core, conn });
+            self.tell_onlookers();
+        }
+    }
+
+    #[cold]
+    fn tell_onlookers(&mut self) {
+        let now = self.now_ms();
+        let author = self.author.take();
+        while self.executor.shard.has_touched() {
+            if self.executor.notices.is_on() {
+                // What no command did: the clock, or the want of room.
+                self.executor.name_events(None);
+            }
+            let notices = self.executor.notices.take();
+            let touched = self.executor.shard.take_touched();
+            for touch in touched.iter() {
+                self.watches.note(&self.executor.shard, touch, now);
+                self.blocked.note(touch);
+            }
+            self.tell_copies(&touched, author);
+            self.executor.shard.recycle_touched(touched);
+            self.publish_notices(notices);
+            self.give_chances();
+        }
+    }
+}

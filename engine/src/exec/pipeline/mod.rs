@@ -1,0 +1,695 @@
+//! Received bytes to requests, and requests to where they run.
+//!
+//! A turn's bytes are parsed first, all of them, and each request's key is hashed on the way. While they run, the buckets and
+//! then the records of the requests behind are asked for, over all connections of the turn. So cache misses overlap instead
+//! of waiting in line, and what was asked for is still there when its turn comes.
+
+use crate::auth::audit::is_told;
+use crate::auth::audit::key_filter::Prefixes;
+use crate::exec::executor::Job;
+use crate::mesh::channels::Way;
+use crate::mesh::message::{Ask, Ticket};
+use crate::mesh::slot_map::CoreId;
+use crate::net::connection::{Connection, Modes, OUTPUT_BURST_BYTES, Stalls};
+use crate::net::read_buffer::Input;
+use crate::runtime::core::Core;
+use crate::txn::locks::{Request, Waiter};
+use netio::{BufferId, ConnId, Kernel};
+use prefetch::{Ahead, SoughtKey};
+use router::{Beginning, Router};
+use shards::acl::by_number;
+use shards::command::{COMMANDS_BY_NUMBER, Flags, keys_of};
+use shards::wal::Lsn;
+use shards::wire::{Args, Limits, Malformed, Parsed, Partial, Span, parse, parse_rest};
+use shards::{Db, Key, Shard, Slot};
+use std::ops::Range;
+use tenants::Tenants;
+
+mod prefetch;
+mod router;
+mod tenants;
+
+/// Requests parsed of one connection in one turn. The rest waits for the next turn, so that one pipeline does not starve
+/// the others.
+const REQUESTS_PER_RUN_MAX: usize = 1024;
+
+/// Requests of a pipeline that are timed together if they are alike and quick, at most.
+const TIMED_TOGETHER_MAX: usize = 8;
+
+/// What arrived in a turn.
+#[derive(Default)]
+pub(crate) struct Batch {
+    runs: Vec<Run>,
+    requests: Vec<Parsee>,
+    spans: Vec<Span>,
+    /// What they will look for.
+    ahead: Ahead,
+    /// Whose bytes these are.
+    tenants: Tenants,
+}
+
+/// Consecutive bytes of one connection.
+struct Run {
+    conn: ConnId,
+    /// When the oldest of them came, by the clock that times requests.
+    came_ns: u64,
+    source: Source,
+    requests: Range<usize>,
+    /// Bytes of whole requests; what follows is the beginning of one.
+    whole_bytes: usize,
+    /// What follows cannot be understood.
+    malformed: Option<Malformed>,
+    /// What follows is the beginning of a request, and more bytes are needed.
+    incomplete: bool,
+    /// How far it was understood.
+    partial: Option<Box<Partial>>,
+}
+
+enum Source {
+    Buffer(BufferId),
+    Input(Input),
+}
+
+/// One parsed request.
+struct Parsee {
+    /// Its first byte in the run.
+    start: usize,
+    end: usize,
+    spans: Range<usize>,
+    route: Route,
+    command: u16,
+    /// Which argument is the first key, 0 if none is.
+    key_index: u8,
+    /// It has others beside that.
+    has_more_keys: bool,
+    slot: Slot,
+    hash: u32,
+    /// The connection's database when it was parsed: what is asked for ahead goes by it.
+    db: Db,
+    /// The next one is timed with it.
+    begins_streak: bool,
+}
+
+/// Where a request goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Route {
+    /// To this core's shard.
+    Own,
+    /// To one other core.
+    Hop(CoreId),
+    /// To several cores, held together; or to one, held whole.
+    Joint,
+    /// May wait if there is nothing for it: to the core that owns its keys, or to several.
+    Wait(Option<CoreId>),
+    /// To every core.
+    Everywhere,
+    /// To the engine itself.
+    Engine,
+    /// To the core whose port the client should have used.
+    Moved,
+    /// Nowhere: its keys are in different slots, and the port is one core's own.
+    CrossSlot,
+    /// Nowhere: it is no command, or has too few arguments.
+    Unresolved,
+}
+
+/// Why a run's loop returns to its caller, which may touch more than the loop can.
+enum Pause {
+    /// All requests ran.
+    Done,
+    /// Output should be sent first.
+    Output,
+    /// The last request changed what somebody must hear of first; then the next one must wait, if there is a reason.
+    Touched(Option<Stalls>),
+    /// The next request belongs to the caller.
+    Engine,
+    /// The next request must wait.
+    Stall(Stalls),
+}
+
+impl Batch {
+    /// Whether nothing has arrived.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.runs.is_empty()
+    }
+
+    /// A buffer arrived for a connection that had nothing waiting.
+    pub(crate) fn take_buffer(&mut self, conn: ConnId, db: Db, buffer: BufferId, came_ns: u64) {
+        self.tenants.note(db);
+        self.runs.push(Run::new(conn, came_ns, Source::Buffer(buffer)));
+    }
+
+    /// A connection's own input is to be run.
+    pub(crate) fn take_input(&mut self, conn: ConnId, db: Db, input: Input) {
+        self.tenants.note(db);
+        self.runs.push(Run::new(conn, input.came_ns, Source::Input(input)));
+    }
+
+    /// Parses everything taken.
+    pub(crate) fn parse<K: Kernel>(&mut self, core: &mut Core<K>) {
+        for index in 0..self.runs.len() {
+            let mut run =
+                std::mem::replace(&mut self.runs[index], Run::new(ConnId { index: 0, generation: 0 }, 0, Source::Input(Input::default())));
+            self.parse_run(core, &mut run);
+            self.runs[index] = run;
+        }
+        self.tenants.clear();
+    }
+
+    fn parse_run<K: Kernel>(&mut self, core: &mut Core<K>, run: &mut Run) {
+        run.requests = self.requests.len()..self.requests.len();
+        let now = core.now.monotonic;
+        let Core { connections, kernel, executor, placement, id, .. } = core;
+        let Some(conn) =
+            connections.get_mut(run.conn.index as usize).and_then(|slot| slot.as_deref_mut()).filter(|conn| conn.id == run.conn)
+        else {
+            return;
+        };
+        let mut limits = if conn.is_known() { Limits::OPEN } else { Limits::UNAUTHENTICATED };
+        if !conn.modes.has(Modes::SOURCE) {
+            limits.bulk_bytes_max = limits.bulk_bytes_max.min(executor.settings.bulk_bytes_max);
+        }
+        let mut router = Router::new(*placement, *id, conn.modes.has(Modes::CLUSTER_PORT));
+        let mut partial = conn.partial.take();
+        // What an unknown client sends after AUTH must be judged after AUTH has run.
+        let mut requests_max = if conn.is_known() { self.tenants.requests_max(conn.db) } else { 1 };
+        let is_metered = executor.quotas.are_metered() && conn.is_tenant();
+        if is_metered {
+            requests_max = requests_max.min(executor.quotas.allowance(conn.db, now));
+            if requests_max == 0 {
+                run.partial = partial;
+                conn.stalls.set(Stalls::RATE, true);
+                return executor.quotas.wait(conn.db, conn.id);
+            }
+        }
+        if let Source::Buffer(buffer) = run.source
+            && let Some((bytes, requests)) = Run::inline_requests(kernel.bytes(buffer), &limits, requests_max)
+        {
+            let mut rest = Input::of(kernel.bytes(buffer)[bytes..].to_vec());
+            rest.extend(conn.input.as_slice());
+            conn.input = rest;
+            kernel.release(buffer);
+            run.source = Source::Input(Input::of(requests));
+        } else if partial.is_none()
+            && let Source::Input(input) = &mut run.source
+            && let Some((bytes, requests)) = Run::inline_requests(input.as_slice(), &limits, requests_max)
+        {
+            input.consume(bytes);
+            conn.input = std::mem::take(input);
+            run.source = Source::Input(Input::of(requests));
+        }
+        let bytes: &[u8] = match &run.source {
+            Source::Buffer(buffer) => kernel.bytes(*buffer),
+            Source::Input(input) => input.as_slice(),
+        };
+        let mut at = 0;
+        while at < bytes.len() && self.requests.len() - run.requests.start < requests_max {
+            if let Some(beginning) = router.beginning()
+                && let Some(length) = self.parse_alike(&bytes[at..], at, &beginning, &limits, &executor.shard)
+            {
+                at += length;
+                continue;
+            }
+            let spans_from = self.spans.len();
+            let parsed = match &mut partial {
+                Some(begun) => {
+                    let parsed = begun.advance(bytes, &limits);
+                    if matches!(parsed, Parsed::Request { .. }) {
+                        self.spans.extend_from_slice(&begun.spans);
+                    }
+                    parsed
+                }
+                None => parse(&bytes[at..], &limits, &mut self.spans),
+            };
+            match parsed {
+                Parsed::Request { bytes: length } => {
+                    partial = None;
+                    // Filled in where it stays: moved, it would be read back while it is still on its way to the cache.
+                    let place = self.requests.len();
+                    self.requests.push(Parsee::new(at, length, spans_from..self.spans.len(), conn.db));
+                    let parsee = self.requests.last_mut().expect("just pushed");
+                    let (request, spans) = (&bytes[at..at + length], &self.spans[spans_from..]);
+                    router.route(request, spans, &executor.shard, parsee);
+                    if parsee.route == Route::Own && parsee.key_index != 0 {
+                        let key = parsee.sought_key(place);
+                        if !router.repeats_key() {
+                            self.ahead.seek(key);
+                        }
+                        let element = usize::from(COMMANDS_BY_NUMBER[usize::from(parsee.command)].element);
+                        if element != 0 {
+                            self.ahead.seek_element(key, executor.shard.hash_element(Args::new(request, spans).get(element)));
+                        }
+                    }
+                    at += length;
+                }
+                Parsed::Nothing { bytes: length } => {
+                    partial = None;
+                    at += length;
+                }
+                Parsed::Inline { .. } => break,
+                Parsed::Incomplete => {
+                    run.incomplete = true;
+                    if partial.is_none() && bytes[at] == b'*' {
+                        let mut begun = Box::<Partial>::default();
+                        // Understood up to here once, so that the rest of a long request is not read again and again.
+                        let _ = begun.advance(&bytes[at..], &limits);
+                        partial = Some(begun);
+                    }
+                    break;
+                }
+                Parsed::Malformed(reason) => {
+                    run.malformed = Some(reason);
+                    break;
+                }
+            }
+        }
+        run.requests.end = self.requests.len();
+        run.whole_bytes = at;
+        run.partial = partial;
+        if is_metered {
+            executor.quotas.spend(conn.db, run.requests.len(), requests_max, now);
+        }
+    }
+
+    /// Parses a request that begins as the last one does, up to the end of its key, and so goes where that went. Its length; `None` if it does
+    /// not begin so, or is not whole.
+    #[inline]
+    fn parse_alike(&mut self, bytes: &[u8], at: usize, beginning: &Beginning<'_>, limits: &Limits, shard: &Shard) -> Option<usize> {
+        if !bytes.starts_with(beginning.bytes) {
+            return None;
+        }
+        let last = self.requests.last().expect("its beginning was noted");
+        let spans_from = self.spans.len();
+        let known = last.spans.start;
+        let parsee = Parsee { start: at, spans: spans_from..spans_from, begins_streak: false, ..*last };
+        for index in known..known + Beginning::ARGS {
+            self.spans.push(self.spans[index]);
+        }
+        let Parsed::Request { bytes: length } = parse_rest(bytes, beginning.bytes.len(), beginning.args_behind, limits, &mut self.spans)
+        else {
+            self.spans.truncate(spans_from);
+            return None;
+        };
+        let spans = spans_from..self.spans.len();
+        if beginning.element != 0 && parsee.route == Route::Own {
+            let element = Args::new(bytes, &self.spans[spans.clone()]).get(beginning.element);
+            self.ahead.seek_element(parsee.sought_key(self.requests.len()), shard.hash_element(element));
+        }
+        let place = self.requests.len();
+        self.requests[place - 1].begins_streak = beginning.is_quick && !place.is_multiple_of(TIMED_TOGETHER_MAX);
+        self.requests.push(Parsee { end: at + length, spans, ..parsee });
+        Some(length)
+    }
+
+    /// Runs everything parsed.
+    pub(crate) fn run<K: Kernel>(&mut self, core: &mut Core<K>) {
+        let mut runs = std::mem::take(&mut self.runs);
+        for run in runs.drain(..) {
+            self.run_one(core, run);
+        }
+        self.runs = runs;
+        self.requests.clear();
+        self.spans.clear();
+        self.ahead.clear();
+    }
+
+    /// Out of line: within its caller the loop over requests keeps less in registers.
+    #[inline(never)]
+    fn run_one<K: Kernel>(&self, core: &mut Core<K>, mut run: Run) {
+        let id = run.conn;
+        if let Some(conn) = core.connection(id) {
+            conn.queued = false;
+            conn.catch_up();
+        }
+        let mut output = std::mem::take(&mut core.output);
+        let mut next = run.requests.start;
+        let mut stamp_ns = core.kernel.stamp_ns();
+        core.arrival.came_ns = run.came_ns;
+        if core.executor.settings.latency_tracking {
+            core.executor.metrics.queue.record(stamp_ns.saturating_sub(run.came_ns));
+        }
+        let mut blocked = core.connection(id).is_none_or(|conn| conn.stalls.any());
+        while !blocked {
+            match self.run_own(core, &run, &mut next, &mut output, &mut stamp_ns) {
+                Pause::Done => break,
+                Pause::Output => core.flush(id, &mut output),
+                Pause::Stall(reason) => core.stall(id, reason),
+                Pause::Touched(reason) => {
+                    // What this client is told of it stands behind what it was answered.
+                    if let Some(conn) = core.connection(id) {
+                        conn.output.append(&mut output);
+                    }
+                    core.take_touched_by(core.id, id);
+                    if let Some(conn) = core.connection(id) {
+                        conn.catch_up();
+                    }
+                    if let Some(reason) = reason {
+                        core.stall(id, reason);
+                    }
+                    if core.connection(id).is_some_and(|conn| conn.output.len() >= OUTPUT_BURST_BYTES) {
+                        core.flush(id, &mut output);
+                    }
+                    stamp_ns = core.kernel.stamp_ns();
+                }
+                Pause::Engine => {
+                    let request = self.request(core, &run, next);
+                    let Parsee { route, hash, slot, .. } = self.requests[next];
+                    if (route == Route::Engine && core.waits_for_pause(id, &request)) || core.waits_for_load(id, &request) {
+                        core.stall(id, Stalls::PAUSE);
+                        break;
+                    }
+                    next += 1;
+                    core.dispatch(id, route, request, hash, slot, &mut output);
+                    if let Some(conn) = core.connection(id).filter(|conn| conn.told_bytes() > 0) {
+                        // What it told itself comes after the answer and before the next one.
+                        conn.output.append(&mut output);
+                        conn.catch_up();
+                    }
+                    if core.connection(id).is_some_and(|conn| conn.output.len() + output.len() >= OUTPUT_BURST_BYTES) {
+                        core.flush(id, &mut output);
+                    }
+                    stamp_ns = core.kernel.stamp_ns();
+                }
+            }
+            blocked = core.connection(id).is_none_or(|conn| conn.stalls.any() || conn.modes.has(Modes::CLOSE_AFTER_REPLY));
+        }
+        if next == run.requests.end
+            && !blocked
+            && let Some(reason) = run.malformed
+        {
+            core.hang_up(id, reason, &mut output);
+        }
+        let from = if next == run.requests.end { run.whole_bytes } else { self.requests[next].start };
+        let all_ran = next == run.requests.end;
+        if !all_ran && core.executor.quotas.are_metered() && core.connection(id).is_some_and(|conn| conn.is_tenant()) {
+            core.executor.quotas.give_back(self.requests[next].db, run.requests.end - next);
+        }
+        self.keep_rest(core, &mut run, from, all_ran);
+        core.flush(id, &mut output);
+        core.close_if_finished(id);
+        output.clear();
+        core.output = output;
+    }
+
+    /// Keeps what was not run, and gives the buffer back.
+    fn keep_rest<K: Kernel>(&self, core: &mut Core<K>, run: &mut Run, from: usize, all_ran: bool) {
+        let id = run.conn;
+        let Core { connections, kernel, ready, .. } = core;
+        let conn = connections.get_mut(id.index as usize).and_then(|slot| slot.as_deref_mut()).filter(|conn| conn.id == id);
+        if let Some(conn) = conn
+            && !conn.modes.has(Modes::CLOSE_AFTER_REPLY)
+        {
+            if all_ran {
+                conn.partial = run.partial.take();
+            }
+            let mut rest = match &mut run.source {
+                Source::Buffer(buffer) => Input::of(kernel.bytes(*buffer)[from..].to_vec()),
+                Source::Input(input) => {
+                    input.consume(from);
+                    std::mem::take(input)
+                }
+            };
+            conn.input_bytes_wanted = conn.partial.as_ref().map_or(0, |partial| rest.len() + partial.missing_bytes_min(rest.as_slice()));
+            // Bytes that came later in this turn are behind those that were not run.
+            let more_came = !conn.input.is_empty();
+            if !rest.is_empty() {
+                rest.extend(conn.input.as_slice());
+                rest.came_ns = run.came_ns;
+                conn.input = rest;
+            }
+            if !conn.stalls.any() {
+                let waits = conn.input.is_empty() || (all_ran && run.incomplete && !more_came);
+                if !waits {
+                    ready.push(id);
+                }
+                // Nothing more can be run without more bytes, or most of what had piled up was run.
+                if conn.paused && (waits || conn.input.len() <= conn.input_bytes_piled_max()) {
+                    conn.paused = false;
+                    kernel.resume_receive(id);
+                }
+            }
+        }
+        if let Source::Buffer(buffer) = run.source {
+            core.kernel.release(buffer);
+        }
+    }
+
+    /// Runs requests while they are this core's own or one hop away; everything else is the caller's.
+    fn run_own<K: Kernel>(&self, core: &mut Core<K>, run: &Run, next: &mut usize, output: &mut Vec<u8>, stamp_ns: &mut u64) -> Pause {
+        let now = core.now.wall.0;
+        // Somebody has to look at every request: those who watch, or whoever says that nothing is served yet.
+        let mut observed = core.monitored || core.loading.is_some() || core.lending.is_busy() || core.lacks_replicas();
+        let (mut is_read_only, is_veiled) = (core.is_read_only(), core.veil().is_some());
+        let is_audited = core.shared.audit.is_on();
+        let reviews = core.shared.accesses.is_on();
+        let Core { connections, kernel, executor, peers, pause, parking, journeys, arrival, .. } = core;
+        executor.noticed = None;
+        let Some(conn) = connections.get_mut(run.conn.index as usize).and_then(|slot| slot.as_deref_mut()) else { return Pause::Done };
+        let bytes: &[u8] = match &run.source {
+            Source::Buffer(buffer) => kernel.bytes(*buffer),
+            Source::Input(input) => input.as_slice(),
+        };
+        let mut pause = pause.as_ref();
+        if conn.modes.has(Modes::SOURCE) {
+            (is_read_only, pause) = (false, None);
+        } else {
+            observed |= is_veiled;
+        }
+        let plain = conn.authenticated && !observed && !is_read_only && pause.is_none() && !conn.modes.has(Modes::LOOKED_AT);
+        let first = *next;
+        let mut disk_is_behind = false;
+        let paused = loop {
+            if *next == run.requests.end {
+                break Pause::Done;
+            }
+            self.ahead.look(&executor.shard, *next);
+            let request = &self.requests[*next];
+            if let Route::Hop(to) = request.route
+                && (peers.is_congested(to) || !conn.window_is_open())
+            {
+                executor.metrics.lane_pushbacks += 1;
+                break Pause::Stall(Stalls::LANE);
+            }
+            let spans = &self.spans[request.spans.clone()];
+            let args = Args::new(&bytes[request.start..request.end], spans);
+            if !plain || !matches!(request.route, Route::Own | Route::Hop(_)) {
+                // The slow way asks every question; most connections never see it.
+                match conn.gate(request.route, request.command, args, pause, observed || (is_read_only && request.writes())) {
+                    Gate::Engine => break Pause::Engine,
+                    Gate::Stall(reason) => break Pause::Stall(reason),
+                    Gate::Open => {}
+                }
+            }
+            if is_audited && request.key_index == 0 && is_told(request.command) {
+                break Pause::Engine;
+            }
+            let bytes_of_key = if request.key_index == 0 { b"" } else { args.get(usize::from(request.key_index)) };
+            if reviews {
+                let prefixes = &executor.settings.access_prefixes;
+                if prefixes.cover(bytes_of_key) || (request.has_more_keys && request.touches(args, prefixes)) {
+                    break Pause::Engine;
+                }
+            }
+            match request.route {
+                Route::Own => {
+                    let key = Key { bytes: bytes_of_key, hash: request.hash, slot: request.slot };
+                    if !executor.holds.is_empty()
+                        && let Some(held) = held_key(request.command, args, conn.db, &executor.holds)
+                    {
+                        let ticket = Ticket { conn: conn.id, sequence: conn.reserve_reply() };
+                        let own = Request {
+                            command: request.command,
+                            db: conn.db,
+                            proto: conn.proto,
+                            no_touch: conn.modes.has(Modes::NO_TOUCH),
+                            bytes: bytes[request.start..request.end].to_vec(),
+                            spans: spans.to_vec(),
+                        };
+                        executor.holds.wait(conn.db, held, Waiter::Own(ticket, request.hash, request.slot, own));
+                        *next += 1;
+                        // What follows must see its effect, also on those of its keys that nobody holds.
+                        break Pause::Stall(Stalls::JOINT);
+                    }
+                    let no_touch = conn.modes.has(Modes::NO_TOUCH);
+                    let job = Job { command: request.command, args, key, db: conn.db, proto: conn.proto, now, no_touch };
+                    let from = output.len();
+                    // Where touched keys are told of, each request that touches one ends the loop.
+                    executor.streak.goes_on = request.begins_streak && !executor.shard.notes_touched();
+                    *stamp_ns = executor.run(&job, output, *stamp_ns, || kernel.stamp_ns());
+                    let mut until = Lsn(0);
+                    if executor.depends != Lsn(0) || !conn.pending.is_empty() {
+                        until = executor.take_depends();
+                        conn.queue_reply(until, &output[from..], executor.journal.taken());
+                        output.truncate(from);
+                        parking.park_connection(conn);
+                        disk_is_behind = executor.journal.is_full();
+                    }
+                    if executor.noticed.is_some()
+                        && let Some(noticed) = executor.noticed.take()
+                    {
+                        journeys.follow(conn, until, "", noticed.arrived(*arrival));
+                    }
+                }
+                Route::Hop(to) => {
+                    executor.metrics.hops += 1;
+                    let ticket = Ticket { conn: conn.id, sequence: conn.reserve_reply() };
+                    peers.outbox(to, Way::Ask).put_request(&bytes[request.start..request.end], spans, |at, spans| Ask {
+                        ticket,
+                        command: request.command,
+                        proto: conn.proto,
+                        db: conn.db,
+                        no_touch: conn.modes.has(Modes::NO_TOUCH),
+                        hash: request.hash,
+                        slot: request.slot,
+                        request: at,
+                        spans,
+                    });
+                }
+                _ => unreachable!("the gate sends everything else to the caller"),
+            }
+            *next += 1;
+            let owed = (conn.pending_bytes >= OUTPUT_BURST_BYTES || disk_is_behind).then_some(Stalls::LANE);
+            if executor.shard.has_touched() {
+                break Pause::Touched(owed);
+            }
+            if let Some(reason) = owed {
+                break Pause::Stall(reason);
+            }
+            if output.len() >= OUTPUT_BURST_BYTES {
+                break Pause::Output;
+            }
+        };
+        executor.streak.goes_on = false;
+        let ran = (*next - first) as u64;
+        if ran > 0 {
+            *stamp_ns = executor.end_streak(self.requests[*next - 1].command, *stamp_ns, || kernel.stamp_ns());
+            conn.totals.commands += ran;
+            conn.last_command = Some(self.requests[*next - 1].command);
+            executor.metrics.count_requests(conn.db, ran);
+        }
+        paused
+    }
+
+    fn request<K: Kernel>(&self, core: &Core<K>, run: &Run, index: usize) -> Request {
+        let request = &self.requests[index];
+        let bytes: &[u8] = match &run.source {
+            Source::Buffer(buffer) => core.kernel.bytes(*buffer),
+            Source::Input(input) => input.as_slice(),
+        };
+        let (db, proto, no_touch) = core.connections[run.conn.index as usize]
+            .as_deref()
+            .map_or_else(Default::default, |conn| (conn.db, conn.proto, conn.modes.has(Modes::NO_TOUCH)));
+        Request {
+            command: request.command,
+            db,
+            proto,
+            no_touch,
+            bytes: bytes[request.start..request.end].to_vec(),
+            spans: self.spans[request.spans.clone()].to_vec(),
+        }
+    }
+}
+
+impl Parsee {
+    fn writes(&self) -> bool {
+        COMMANDS_BY_NUMBER[usize::from(self.command)].flags.has(Flags::WRITE)
+    }
+
+    /// Whether any of its keys begins like that.
+    #[inline(never)]
+    fn touches(&self, args: Args<'_>, prefixes: &Prefixes) -> bool {
+        keys_of(COMMANDS_BY_NUMBER[usize::from(self.command)], args).any(|index| prefixes.cover(args.get(index)))
+    }
+
+    /// A request of `length` bytes from `start` on, not yet looked at.
+    #[inline]
+    fn new(start: usize, length: usize, spans: Range<usize>, db: Db) -> Parsee {
+        Parsee {
+            start,
+            end: start + length,
+            spans,
+            route: Route::Unresolved,
+            command: 0,
+            key_index: 0,
+            has_more_keys: false,
+            slot: Slot(0),
+            hash: 0,
+            db,
+            begins_streak: false,
+        }
+    }
+
+    /// Where its key is to be looked for; `request` is its place in the turn.
+    #[inline]
+    fn sought_key(&self, request: usize) -> SoughtKey {
+        SoughtKey { request, db: self.db, slot: self.slot, hash: self.hash }
+    }
+}
+
+impl Run {
+    fn new(conn: ConnId, came_ns: u64, source: Source) -> Run {
+        Run { conn, came_ns, source, requests: 0..0, whole_bytes: 0, malformed: None, incomplete: false, partial: None }
+    }
+
+    /// Inline commands at the beginning of `bytes` in array form, and how many bytes they were; `None` if there are none.
+    /// Arrays behind them end it, as they end a run the other way round.
+    fn inline_requests(bytes: &[u8], limits: &Limits, requests_max: usize) -> Option<(usize, Vec<u8>)> {
+        if bytes.first().is_none_or(|first| *first == b'*') {
+            return None;
+        }
+        let (mut at, mut requests, mut spans) = (0, Vec::new(), Vec::new());
+        for _ in 0..requests_max {
+            match parse(&bytes[at..], limits, &mut spans) {
+                Parsed::Inline { bytes: length, request } => {
+                    requests.extend_from_slice(&request);
+                    at += length;
+                }
+                Parsed::Nothing { bytes: length } => at += length,
+                Parsed::Request { .. } | Parsed::Incomplete | Parsed::Malformed(_) => break,
+            }
+        }
+        (at > 0).then_some((at, requests))
+    }
+}
+
+/// The first key of a request that was hashed before.
+#[inline]
+pub(crate) fn first_key<'a>(command: u16, args: Args<'a>, hash: u32, slot: Slot) -> Key<'a> {
+    let index = keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args).next();
+    Key { bytes: index.map_or(b"", |index| args.get(index)), hash, slot }
+}
+
+/// What the slow way says to a request.
+enum Gate {
+    Open,
+    Engine,
+    Stall(Stalls),
+}
+
+impl Connection {
+    fn gate(&self, route: Route, command: u16, args: Args<'_>, pause: Option<&crate::runtime::core::Pause>, observed: bool) -> Gate {
+        let flags = COMMANDS_BY_NUMBER[usize::from(command)].flags;
+        if route == Route::Engine && flags.has(Flags::PUBSUB | Flags::MAY_REPLICATE) && self.awaits_effects() {
+            return Gate::Stall(Stalls::ORDER);
+        }
+        if matches!(route, Route::Engine | Route::Unresolved | Route::Moved | Route::CrossSlot) || !self.authenticated {
+            return Gate::Engine;
+        }
+        if let Some(pause) = pause
+            && (!pause.writes_only || flags.has(Flags::WRITE) || flags.has(Flags::MAY_REPLICATE))
+        {
+            return Gate::Stall(Stalls::PAUSE);
+        }
+        let is_plain = !observed && !self.modes.has(Modes::PER_REQUEST) && matches!(route, Route::Own | Route::Hop(_));
+        // What is refused is refused where it is remembered, and where namespaces have names.
+        if !is_plain || self.check(command, args, self.db, &by_number).is_err() { Gate::Engine } else { Gate::Open }
+    }
+}
+
+/// The first key of a request that somebody holds; an empty one if it has none and is about all that somebody holds.
+pub(crate) fn held_key<'a>(command: u16, args: Args<'a>, db: Db, holds: &crate::txn::locks::Holds) -> Option<&'a [u8]> {
+    if holds.is_held_whole() {
+        return Some(keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args).next().map_or(b"", |index| args.get(index)));
+    }
+    keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args).map(|index| args.get(index)).find(|key| holds.is_held(db, key))
+}

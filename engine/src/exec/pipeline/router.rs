@@ -1,0 +1,208 @@
+//! Where each request of one connection goes.
+
+use super::{Parsee, Route};
+use crate::exec::blocking::may_wait;
+use crate::mesh::slot_map::{CoreId, Placement};
+use shards::command::{COMMANDS, COMMANDS_BY_NUMBER, Command, Flags, Handler, Keys, Resolved, Spread, keys_of, resolve, sort};
+use shards::wire::{Args, Span};
+use shards::{Key, Shard, Slot};
+
+/// What decides where requests of one connection go.
+pub(super) struct Router<'a> {
+    placement: Placement,
+    me: CoreId,
+    /// The connection came through this core's own port.
+    moved: bool,
+    /// The last command that was found by its name alone: pipelines repeat theirs.
+    last: Option<(&'a [u8], usize, u16)>,
+    /// The last key: pipelines often work on one.
+    last_key: Option<Key<'a>>,
+    /// The last request had the key of the one before it.
+    repeats_key: bool,
+    /// How the last request begins, if others that begin so go where it went.
+    beginning: Option<Beginning<'a>>,
+}
+
+/// The beginning of a request up to the end of its only key. Pipelines often do the same to one key many times; then these bytes need only be
+/// compared, and neither read nor looked up again.
+#[derive(Clone, Copy)]
+pub(super) struct Beginning<'a> {
+    pub(super) bytes: &'a [u8],
+    /// Arguments behind the key.
+    pub(super) args_behind: usize,
+    /// The command's [`element`](Command::element).
+    pub(super) element: usize,
+    /// The command never takes long.
+    pub(super) is_quick: bool,
+}
+
+impl Beginning<'_> {
+    /// Arguments that it has: the command's name, and the key.
+    pub(super) const ARGS: usize = 2;
+}
+
+impl<'a> Router<'a> {
+    /// For a connection of core `me`; `moved` says that it came through that core's own port.
+    pub(super) fn new(placement: Placement, me: CoreId, moved: bool) -> Router<'a> {
+        Router { placement, me, moved, last: None, last_key: None, repeats_key: false, beginning: None }
+    }
+
+    /// How the next request must begin to go where the last one went.
+    #[inline]
+    pub(super) fn beginning(&self) -> Option<Beginning<'a>> {
+        self.beginning
+    }
+
+    /// Whether the last request had the key of the one before it. Only for one that has a key.
+    #[inline]
+    pub(super) fn repeats_key(&self) -> bool {
+        self.repeats_key
+    }
+
+    /// Remembers how a request begins whose route is known. Its key was the last one's too, so it may well be the next one's.
+    fn note_beginning(&mut self, request: &'a [u8], spans: &[Span], command: &Command, route: Route) {
+        let is_told_by_key = matches!(command.keys, Keys::Range { first: 1, last: 1, .. })
+            && !command.flags.has(Flags::BLOCKING)
+            && !command.flags.has(Flags::TOUCHES_ARBITRARY_KEYS)
+            && matches!(route, Route::Own | Route::Hop(_));
+        self.beginning = is_told_by_key.then(|| {
+            // With the two bytes that end the key.
+            let end = (spans[1].start + spans[1].len) as usize + 2;
+            Beginning {
+                bytes: &request[..end],
+                args_behind: spans.len() - Beginning::ARGS,
+                element: usize::from(command.element),
+                is_quick: command.flags.has(Flags::FAST),
+            }
+        });
+    }
+
+    /// Sends away what the engine runs for others' slots, such as subscriptions to shard channels, where a core is a node of its own.
+    #[cold]
+    fn route_by_slot<'k>(&self, mut names: impl Iterator<Item = &'k [u8]>, parsee: &mut Parsee) {
+        let Some(first) = names.next() else { return };
+        parsee.slot = Slot::of(first);
+        if names.any(|name| Slot::of(name) != parsee.slot) {
+            parsee.route = Route::CrossSlot;
+        } else if self.placement.core_of(parsee.slot) != self.me {
+            parsee.route = Route::Moved;
+        }
+    }
+
+    #[inline]
+    fn resolve(&mut self, name: &'a [u8], args: Args<'_>) -> Option<u16> {
+        if let Some((last, args_len, number)) = self.last
+            && args.len() == args_len
+            && name == last
+        {
+            return Some(number);
+        }
+        let Resolved::Command(number) = resolve(args) else { return None };
+        if COMMANDS.get(usize::from(number)).is_some_and(|command| command.subcommands.is_empty()) {
+            self.last = Some((name, args.len(), number));
+        }
+        Some(number)
+    }
+
+    /// Hashes a key, unless it is the last one again. Whether it is.
+    #[inline]
+    fn hash(&mut self, bytes: &'a [u8], shard: &Shard) -> (Key<'a>, bool) {
+        // Keys that differ mostly do so at their end.
+        if let Some(last) = self.last_key
+            && last.bytes.last() == bytes.last()
+            && last.bytes == bytes
+        {
+            return (last, true);
+        }
+        let key = shard.key(bytes);
+        self.last_key = Some(key);
+        (key, false)
+    }
+
+    /// Finds out where a request goes.
+    #[inline]
+    pub(super) fn route(&mut self, request: &'a [u8], spans: &[Span], shard: &Shard, parsee: &mut Parsee) {
+        self.beginning = None;
+        let args = Args::new(request, spans);
+        let argument = |index: usize| &request[spans[index].start as usize..][..spans[index].len as usize];
+        let Some(number) = self.resolve(argument(0), args) else { return };
+        parsee.command = number;
+        let command = COMMANDS_BY_NUMBER[usize::from(number)];
+        if !matches!(command.handler, Handler::Shard(_)) {
+            parsee.route = Route::Engine;
+            if self.moved {
+                self.route_by_slot(keys_of(command, args).map(|index| args.get(index)), parsee);
+            }
+            return;
+        }
+        if command.spread == Spread::Everywhere {
+            parsee.route = match (self.placement.core_count(), command.flags.has(Flags::WRITE)) {
+                (1, _) => Route::Own,
+                // Nobody may see it half done, nor may it fall between the parts of another.
+                (_, true) => Route::Joint,
+                // Through a core's own port a client sees a node, and asks every node itself.
+                (_, false) if self.moved => Route::Own,
+                (_, false) => Route::Everywhere,
+            };
+            return;
+        }
+        let mut keys = keys_of(command, args);
+        let Some(first) = keys.next() else {
+            parsee.route = Route::Own;
+            return;
+        };
+        let (key, is_repeated) = self.hash(argument(first), shard);
+        (parsee.hash, parsee.slot, parsee.key_index) = (key.hash, key.slot, first as u8);
+        parsee.has_more_keys = keys.clone().next().is_some();
+        self.repeats_key = is_repeated;
+        if self.placement.core_count() == 1 && !self.moved {
+            parsee.route = self.waiting(Route::Own, command, args);
+            if is_repeated {
+                self.note_beginning(request, spans, command, parsee.route);
+            }
+            return;
+        }
+        let owner = self.placement.core_of(key.slot);
+        let mut same_core = true;
+        let mut same_slot = true;
+        let mut last = first;
+        for index in keys {
+            last = index;
+            let slot = Slot::of(args.get(index));
+            same_slot &= slot == key.slot;
+            same_core &= self.placement.core_of(slot) == owner;
+        }
+        let step = if let Keys::Range { step, .. } = command.keys { step as usize } else { 1 };
+        parsee.route = match (self.moved, same_slot, same_core, owner == self.me) {
+            (true, false, _, _) => Route::CrossSlot,
+            (true, true, _, false) => Route::Moved,
+            (_, _, true, true) => Route::Own,
+            (_, _, true, false) => Route::Hop(owner),
+            // A key without its value (`MSET a 1 b`) is refused by the command itself, before it looks at any key.
+            (_, _, false, _) if last + step > args.len() => Route::Own,
+            (_, _, false, _) => Route::Joint,
+        };
+        let reaches_far =
+            self.placement.core_count() > 1 && command.flags.has(Flags::TOUCHES_ARBITRARY_KEYS) && sort::names_by_pattern(args);
+        if reaches_far && matches!(parsee.route, Route::Own | Route::Hop(_)) {
+            // Which cores have what it reads is not known yet.
+            parsee.route = Route::Joint;
+        }
+        parsee.route = self.waiting(parsee.route, command, args);
+        if is_repeated {
+            self.note_beginning(request, spans, command, parsee.route);
+        }
+    }
+
+    /// The route of a request that may wait, by the one it would have if it did not.
+    #[inline]
+    fn waiting(&self, route: Route, command: &Command, args: Args<'_>) -> Route {
+        match route {
+            _ if !may_wait(command, args) => route,
+            Route::Own => Route::Wait(Some(self.me)),
+            Route::Hop(to) => Route::Wait(Some(to)),
+            Route::Joint => Route::Wait(None),
+            _ => route,
+        }
+    }
+}

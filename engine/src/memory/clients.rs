@@ -1,0 +1,76 @@
+//! `maxmemory-clients`: what clients may hold together. Above it those who hold most are closed, until the others fit.
+//!
+//! A client is weighed when what it holds may have changed: when it is sent something, and when its input piles up. Without a limit nobody is.
+//! Each core closes its own clients; on the board each says how much its clients hold and how much the largest of them does, so that cores
+//! agree on who goes first.
+
+use crate::mesh::channels::Way;
+use crate::mesh::message::Item;
+use crate::net::connection::Modes;
+use crate::runtime::core::Core;
+use netio::{ConnId, Kernel};
+
+/// What the clients of one core hold.
+#[derive(Debug, Default)]
+pub(crate) struct ClientMemory {
+    /// As it was last weighed, by the connection's place.
+    weights: Vec<usize>,
+    sum: usize,
+}
+
+impl ClientMemory {
+    fn set(&mut self, place: usize, bytes: usize) {
+        if place >= self.weights.len() {
+            self.weights.resize(place + 1, 0);
+        }
+        self.sum -= std::mem::replace(&mut self.weights[place], bytes);
+        self.sum += bytes;
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// Looks at what a client holds, which may be gone.
+    #[inline]
+    pub(crate) fn weigh(&mut self, id: ConnId) {
+        if self.executor.settings.client_bytes_max() > 0 {
+            self.weigh_now(id);
+        }
+    }
+
+    #[inline(never)]
+    fn weigh_now(&mut self, id: ConnId) {
+        let bytes = self.connection(id).filter(|conn| !conn.modes.has(Modes::UNWEIGHED)).map_or(0, |conn| conn.weight_bytes());
+        self.client_memory.set(id.index as usize, bytes);
+        self.shared.publish_client_bytes(self.id, self.client_memory.sum);
+        self.shared.raise_largest_client(self.id, bytes);
+    }
+
+    /// Takes a new limit: everybody is weighed, and nobody if there is none.
+    pub(crate) fn weigh_all(&mut self) {
+        self.client_memory = ClientMemory::default();
+        self.shared.publish_client_bytes(self.id, 0);
+        let all: Vec<ConnId> = self.connections.iter().flatten().map(|conn| conn.id).collect();
+        all.into_iter().for_each(|id| self.weigh(id));
+        self.relieve();
+    }
+
+    /// Closes clients of this core while all clients hold too much and the largest is here; asks the core that has it, if it is not.
+    pub(crate) fn relieve(&mut self) {
+        let bytes_max = self.executor.settings.client_bytes_max();
+        while bytes_max > 0 && self.shared.client_bytes() > bytes_max {
+            let may_go =
+                self.connections.iter().flatten().filter(|conn| !conn.modes.has(Modes::NO_EVICT) && !conn.modes.has(Modes::UNWEIGHED));
+            let weighed = may_go.map(|conn| (self.client_memory.weights.get(conn.id.index as usize).copied().unwrap_or(0), conn.id));
+            let (bytes, largest) = weighed.max_by_key(|(bytes, _)| *bytes).filter(|(bytes, _)| *bytes > 0).unzip();
+            self.shared.publish_largest_client(self.id, bytes.unwrap_or(0));
+            match (self.shared.core_of_largest_client(), largest) {
+                (Some(core), Some(id)) if core == self.id => {
+                    self.executor.metrics.closed_for_memory += 1;
+                    self.close(id);
+                }
+                (Some(core), _) if core != self.id => return self.peers.put(core, Way::Ask, Item::Relieve),
+                _ => return,
+            }
+        }
+    }
+}

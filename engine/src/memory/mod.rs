@@ -1,0 +1,213 @@
+//! How much memory there is to use: the machine's, or what its container was given.
+
+pub(crate) mod clients;
+pub(crate) mod prefault;
+
+use crate::net::connection::Modes;
+use crate::runtime::core::Core;
+use netio::{Kernel, MonotonicNs};
+use std::fs;
+
+/// The share of it that is used when nobody says otherwise. The rest is for the kernel's socket buffers and page tables.
+const DEFAULT_SHARE_PERCENT: u64 = 80;
+
+/// The default of `maxmemory`: a share of the smallest of the machine's memory and the control groups' limits.
+pub fn default_bytes_max() -> u64 {
+    available_bytes() / 100 * DEFAULT_SHARE_PERCENT
+}
+
+/// The machine's memory, or the tightest limit of the control groups around this process.
+pub fn available_bytes() -> u64 {
+    let machine = total_bytes(&fs::read_to_string("/proc/meminfo").unwrap_or_default());
+    let group = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let mut limits: Vec<u64> = group_limit_paths(&group).iter().filter_map(|path| parse_limit(&fs::read_to_string(path).ok()?)).collect();
+    limits.extend(machine);
+    limits.into_iter().min().unwrap_or(1 << 30)
+}
+
+/// Memory that a process could take now: what the machine has free, or what is left below the tightest limit of the control groups.
+pub fn free_bytes() -> u64 {
+    let group = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let left = |path: &String| {
+        let limit = parse_limit(&fs::read_to_string(path).ok()?)?;
+        let used = path.replace("memory.max", "memory.current").replace("memory.limit_in_bytes", "memory.usage_in_bytes");
+        Some(limit.saturating_sub(fs::read_to_string(used).ok()?.trim().parse().ok()?))
+    };
+    let machine = line_bytes(&fs::read_to_string("/proc/meminfo").unwrap_or_default(), "MemAvailable:");
+    group_limit_paths(&group).iter().filter_map(left).chain(machine).min().unwrap_or(u64::MAX)
+}
+
+/// Resident bytes of this process.
+pub fn resident_bytes() -> u64 {
+    let pages: Option<u64> =
+        fs::read_to_string("/proc/self/statm").ok().and_then(|text| text.split_ascii_whitespace().nth(1)?.parse().ok());
+    pages.unwrap_or(0) * 4096
+}
+
+/// The machine's memory.
+pub fn machine_bytes() -> u64 {
+    total_bytes(&fs::read_to_string("/proc/meminfo").unwrap_or_default()).unwrap_or(0)
+}
+
+fn total_bytes(meminfo: &str) -> Option<u64> {
+    line_bytes(meminfo, "MemTotal:")
+}
+
+fn line_bytes(meminfo: &str, name: &str) -> Option<u64> {
+    let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
+    Some(line.trim().trim_end_matches(" kB").parse::<u64>().ok()? * 1024)
+}
+
+/// Where limits may be written: every group from ours to the root counts, in version 2 and in version 1.
+fn group_limit_paths(proc_self_cgroup: &str) -> Vec<String> {
+    let mut paths = Vec::new();
+    for line in proc_self_cgroup.lines() {
+        let mut fields = line.splitn(3, ':');
+        let (Some(_), Some(controllers), Some(group)) = (fields.next(), fields.next(), fields.next()) else { continue };
+        let (root, file) = match controllers {
+            "" => ("/sys/fs/cgroup", "memory.max"),
+            "memory" => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+            _ => continue,
+        };
+        let mut group = group.trim_end_matches('/');
+        loop {
+            paths.push(format!("{root}{group}/{file}"));
+            match group.rfind('/') {
+                Some(end) => group = &group[..end],
+                None => break,
+            }
+        }
+    }
+    paths
+}
+
+fn parse_limit(text: &str) -> Option<u64> {
+    // "max" in version 2; a number close to 2^63 stands for "no limit" in version 1, and the minimum with the machine undoes it.
+    text.trim().parse().ok()
+}
+
+/// What a client holds when it goes, from which on others may have it at once. Less waits for the next round.
+const CLIENT_BYTES_LARGE: usize = 16 * 1024;
+
+/// How often a core that is short of memory asks whether there is more by now.
+const SHARE_NS: u64 = 1_000_000;
+
+/// What a core holds beside its shard, in bytes.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Holdings {
+    /// Connections and their buffers, but none of replicas.
+    pub connections: u64,
+    /// Rings and receive buffers.
+    pub kernel: u64,
+    /// Lanes and parcels.
+    pub lanes: u64,
+    /// What was logged and is not written, and who waits for it.
+    pub log: u64,
+    /// What replicas that come back may want.
+    pub backlog: u64,
+    /// What waits for replicas. It counts under no limit but their own: what is evicted is told them, and would make it more.
+    pub replicas: u64,
+}
+
+impl Holdings {
+    /// What counts under `maxmemory`.
+    pub(crate) fn limited(&self) -> u64 {
+        self.connections + self.kernel + self.lanes + self.log + self.backlog
+    }
+
+    /// Adds another core's.
+    pub(crate) fn merge(&mut self, other: &Holdings) {
+        self.connections += other.connections;
+        self.kernel += other.kernel;
+        self.lanes += other.lanes;
+        self.log += other.log;
+        self.backlog += other.backlog;
+        self.replicas += other.replicas;
+    }
+}
+
+/// One core's part of `maxmemory`.
+#[derive(Debug, Default)]
+pub(crate) struct Share {
+    /// What this core holds beside its shard, as of the last round.
+    overhead_bytes: usize,
+    taken: MonotonicNs,
+}
+
+impl<K: Kernel> Core<K> {
+    /// Tells the others how much memory this core holds, and takes its part of what is left.
+    pub(crate) fn share_memory(&mut self) {
+        self.share.overhead_bytes = self.holdings().limited() as usize;
+        self.take_share();
+    }
+
+    /// What this core holds beside its shard.
+    pub(crate) fn holdings(&self) -> Holdings {
+        let (mut connections, mut replicas) = (self.connections.capacity() * size_of::<usize>(), self.replication.waiting_bytes());
+        for conn in self.connections.iter().flatten() {
+            *if conn.modes.has(Modes::REPLICA) { &mut replicas } else { &mut connections } += conn.memory_bytes();
+        }
+        Holdings {
+            connections: (connections + self.pubsub.memory_bytes()) as u64,
+            kernel: self.kernel_bytes() as u64,
+            lanes: self.peers.memory_bytes() as u64,
+            log: self.log_bytes() as u64,
+            backlog: (self.executor.effects.memory_bytes() + self.replication.backlog_bytes()) as u64,
+            replicas: replicas as u64,
+        }
+    }
+
+    /// What the kernel interface holds. A rest of output on its way is counted with its client.
+    pub(crate) fn kernel_bytes(&self) -> usize {
+        let rests: usize = self.connections.iter().flatten().map(|conn| conn.sending_bytes).sum();
+        self.kernel.memory_bytes().saturating_sub(rests)
+    }
+
+    /// Before keys go because there is no room: somebody may have given some back since the last round.
+    #[inline]
+    pub(crate) fn look_for_room(&mut self) {
+        if self.executor.shard.is_over_budget() && self.now.monotonic.since(self.share.taken) >= SHARE_NS {
+            self.take_share();
+        }
+    }
+
+    /// A client has gone that held so much.
+    pub(crate) fn give_back(&mut self, bytes: usize) {
+        if bytes >= CLIENT_BYTES_LARGE {
+            self.share.overhead_bytes = self.share.overhead_bytes.saturating_sub(bytes);
+            self.take_share();
+        }
+    }
+
+    fn take_share(&mut self) {
+        if !self.lending.is_at_hand() {
+            return;
+        }
+        self.share.taken = self.now.monotonic;
+        let shard = self.executor.shard.used_bytes();
+        let total = self.shared.publish_memory(self.id, (shard + self.share.overhead_bytes) as u64);
+        // Who follows holds what its leader holds, and removes nothing by itself.
+        let max = if self.executor.settings.origin.is_none() { self.executor.settings.memory_bytes_max } else { 0 };
+        // What nobody uses is divided evenly; what is used stays where it is. So skewed keys do not waste memory.
+        let spare = (max as i64 - total as i64) / i64::from(self.placement.core_count());
+        let budget = (shard as i64 + spare).max(0) as usize;
+        self.executor.shard.set_memory_budget(Some(budget).filter(|_| max > 0));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn limits_of_all_enclosing_groups_are_looked_at() {
+        assert_eq!(
+            group_limit_paths("0::/system.slice/a.service\n"),
+            ["/sys/fs/cgroup/system.slice/a.service/memory.max", "/sys/fs/cgroup/system.slice/memory.max", "/sys/fs/cgroup/memory.max"]
+        );
+        assert_eq!(group_limit_paths("4:memory:/\n3:cpu:/x\n"), ["/sys/fs/cgroup/memory/memory.limit_in_bytes"]);
+        assert_eq!(parse_limit("max\n"), None);
+        assert_eq!(parse_limit("1048576\n"), Some(1 << 20));
+        assert_eq!(total_bytes("MemTotal:       16000 kB\nMemFree: 1 kB"), Some(16_384_000));
+    }
+}

@@ -1,0 +1,9 @@
+//! Client connections, listeners and TLS.
+
+pub mod connection;
+pub mod gateway_socket;
+pub mod hot_restart;
+pub(crate) mod listeners;
+pub mod read_buffer;
+pub(crate) mod sockets;
+pub mod tls;

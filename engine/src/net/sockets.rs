@@ -1,0 +1,572 @@
+//! What this core's sockets bring, and what is sent to them: bytes on their way to requests, replies on theirs to clients.
+//!
+//! A connection that cannot go on is stalled, for one reason or several, and keeps what it receives meanwhile, up to a bound; when the last
+//! reason ends it is made ready. One that does not read, or is idle for too long, is closed.
+
+use crate::commands::PROTECTED;
+use crate::config::settings::ClientClass;
+use crate::exec::blocking::Ending;
+use crate::net::connection::{AHEAD_BYTES_MAX, Connection, Modes, Stalls};
+use crate::net::read_buffer::Input;
+use crate::net::tls::Opened;
+use crate::runtime::core::{Core, Stop};
+use netio::{BufferId, ConnId, Event, Kernel, ListenerId};
+use std::os::fd::OwnedFd;
+
+/// Connections beyond `maxclients` for whoever looks after the server.
+const DOOR_CLIENTS_MAX: u64 = 32;
+
+/// Room for what TLS puts around a reply of ordinary size.
+const SEAL_BYTES: usize = 64;
+
+/// How long a client takes nothing before it is served on, in nanoseconds.
+const AHEAD_AFTER_NS: u64 = 50_000_000;
+
+/// The part of `maxmemory` that may be held for such clients, on all cores together; and how many of them there may be on a core in any case.
+const AHEAD_SHARE: u64 = 16;
+const AHEAD_CLIENTS_MIN: usize = 2;
+/// What whoever connects is told if the namespace in which all begin has as many clients as it may.
+const NAMESPACE_FULL: &[u8] = b"-ERR max number of clients reached for namespace 0\r\n";
+
+/// The allocation of a rest that a connection keeps for its next output.
+const OUTPUT_BYTES_KEPT: usize = 64 * 1024;
+
+impl<K: Kernel> Core<K> {
+    /// Takes what the machine has to tell.
+    pub(crate) fn take_events(&mut self, events: &mut Vec<Event>) {
+        for event in events.drain(..) {
+            match event {
+                Event::Accepted { listener, conn } => self.accept(listener, conn),
+                Event::Received { conn, buffer } => self.receive(conn, buffer),
+                Event::Ended { conn, error } => self.end(conn, error.is_some()),
+                Event::SentRest { conn, bytes, result } => self.sent_rest(conn, bytes, result.is_ok()),
+                Event::Woken => {}
+                Event::File { token, outcome } => self.take_file(token, outcome),
+            }
+        }
+    }
+
+    fn accept(&mut self, listener: ListenerId, id: ConnId) {
+        let Some(modes) = self.modes_from(listener) else { return self.kernel.close(id) };
+        self.executor.metrics.connections_total += 1;
+        // Who looks after the server must get in when clients do not.
+        let more = if modes.has(Modes::DOOR) { DOOR_CLIENTS_MAX } else { 0 };
+        let is_full = self.shared.client_count() >= u64::from(self.executor.settings.clients_max) + more;
+        // Whoever came at the last moment goes to the process that takes over.
+        let is_over = self.stop != Stop::Running && self.shared.succession.heir().is_none();
+        if is_over || is_full {
+            return self.turn_away(id, modes, b"-ERR max number of clients reached\r\n");
+        }
+        if self.is_shut_to(id) {
+            return self.turn_away(id, modes, PROTECTED);
+        }
+        // The cores' own ports take whoever speaks TLS, and whoever does not for as long as the main port does.
+        let settings = &self.executor.settings;
+        let (is_own_port, is_sealed) = (modes.has(Modes::CLUSTER_PORT), modes.has(Modes::TLS));
+        let may_be_plain = is_own_port && settings.has_plain_port();
+        let tls = if is_sealed || is_own_port { settings.tls.accept(may_be_plain) } else { None };
+        if tls.is_none() && (is_sealed || (is_own_port && !may_be_plain)) {
+            return self.turn_away(id, modes, b"");
+        }
+        let mut conn = Connection::new(id, self.client_id_next, listener, self.now.monotonic);
+        if !modes.has(Modes::DOOR) && !self.executor.quotas.enter(conn.db) {
+            return self.turn_away(id, modes, NAMESPACE_FULL);
+        }
+        conn.tls = tls.map(Box::new);
+        self.client_id_next += u64::from(self.placement.core_count());
+        conn.modes = modes;
+        conn.belong_to_anybody(self.users.default_user().clone());
+        self.keep_connection(conn);
+    }
+
+    /// Takes the connection through which the followed server speaks, if one was made. It may do everything.
+    pub(crate) fn adopt_source(&mut self) {
+        let Some(mut conn) = self.shared.following.take_caller().and_then(|socket| self.adopt_socket(socket.into())) else { return };
+        conn.authenticated = true;
+        conn.modes.set(Modes::SOURCE, true);
+        self.keep_connection(conn);
+    }
+
+    /// A connection that came through no listener.
+    pub(crate) fn adopt_socket(&mut self, socket: OwnedFd) -> Option<Connection> {
+        let id = self.kernel.adopt(socket)?;
+        let client_id = self.client_id_next;
+        self.client_id_next += u64::from(self.placement.core_count());
+        Some(Connection::new(id, client_id, ListenerId(u32::MAX), self.now.monotonic))
+    }
+
+    pub(crate) fn keep_connection(&mut self, conn: Connection) {
+        let index = conn.id.index as usize;
+        if index >= self.connections.len() {
+            self.connections.resize_with(index + 1, || None);
+        }
+        self.connections[index] = Some(Box::new(conn));
+        self.connection_count += 1;
+        self.shared.publish_clients(self.id, self.connection_count);
+    }
+
+    fn turn_away(&mut self, id: ConnId, modes: Modes, why: &[u8]) {
+        self.executor.metrics.connections_rejected += 1;
+        // Who speaks TLS could not read it.
+        if !modes.has(Modes::TLS) {
+            // The socket's buffer is empty, so this always fits; if not, the close says it too.
+            let _ = self.kernel.send(id, why);
+        }
+        self.kernel.close(id);
+    }
+
+    fn receive(&mut self, id: ConnId, buffer: netio::BufferId) {
+        let now = self.now.monotonic;
+        let Some(conn) = self.connections.get_mut(id.index as usize).and_then(|slot| slot.as_deref_mut()).filter(|conn| conn.id == id)
+        else {
+            self.kernel.release(buffer);
+            return;
+        };
+        let bytes = self.kernel.bytes(buffer);
+        conn.active = now;
+        conn.totals.bytes_in += bytes.len() as u64;
+        self.executor.metrics.bytes_in += bytes.len() as u64;
+        self.executor.metrics.reads_total += 1;
+        if conn.is_sealed(bytes) {
+            self.receive_sealed(id, buffer);
+        } else if conn.modes.has(Modes::CLOSE_AFTER_REPLY) {
+            self.kernel.release(buffer);
+        } else if conn.input.is_empty() && !conn.queued && !conn.stalls.any() {
+            conn.queued = true;
+            self.batch.take_buffer(id, conn.db, buffer, self.turn_ns);
+        } else {
+            conn.input.came(self.turn_ns);
+            conn.input.grow_towards(conn.input_bytes_wanted, bytes.len());
+            conn.input.extend(bytes);
+            self.kernel.release(buffer);
+            self.input_grew(id);
+        }
+    }
+
+    /// Takes what a TLS client has sent: first out of its seal, then as from anybody.
+    fn receive_sealed(&mut self, id: ConnId, buffer: BufferId) {
+        let mut plain = std::mem::take(&mut self.opened);
+        let Core { connections, kernel, dirty, users, .. } = self;
+        let conn = connections[id.index as usize].as_deref_mut().expect("whoever receives is there");
+        let tls = conn.tls.as_deref_mut().expect("it speaks TLS");
+        let opened = tls.open(kernel.bytes(buffer), &mut plain);
+        kernel.release(buffer);
+        let mut is_new = false;
+        // Whoever is nobody's user stays a stranger, and may still say a password.
+        if let Some(user) = tls.take_user_name().and_then(|name| users.get(name.as_bytes())).filter(|user| user.is_on).cloned() {
+            conn.authenticated = true;
+            conn.belong_to(user);
+            is_new = true;
+        }
+        let known = conn.user.as_ref().filter(|_| is_new).map(|user| user.name.to_vec());
+        let tls = conn.tls.as_deref_mut().expect("it speaks TLS");
+        if tls.has_word() {
+            dirty.push(id);
+        }
+        let is_heard = !conn.modes.has(Modes::CLOSE_AFTER_REPLY);
+        if is_heard && !plain.is_empty() {
+            conn.input.came(self.turn_ns);
+            conn.input.extend(&plain);
+        }
+        let came = is_heard && !plain.is_empty();
+        plain.clear();
+        plain.shrink_to(OUTPUT_BYTES_KEPT);
+        self.opened = plain;
+        if let Some(name) = known.filter(|_| self.shared.audit.is_on()) {
+            self.tell_audit(id, vec!["login".to_owned(), String::from_utf8_lossy(&name).into_owned(), "by certificate".to_owned()], b"+OK");
+        }
+        match opened {
+            Opened::Broken => {
+                // It is told why, in as far as the protocol has words for it, unless it has not even taken what came before.
+                if self.connection(id).is_some_and(|conn| !conn.sending) {
+                    self.flush_sealed(id, &mut Vec::new());
+                }
+                self.close(id);
+            }
+            Opened::Open if came => self.input_grew(id),
+            Opened::Open => {}
+            Opened::Ended => {
+                if came {
+                    self.input_grew(id);
+                }
+                self.end(id, false);
+            }
+        }
+    }
+
+    /// [`Core::flush`] for TLS clients: everything in one piece, sealed.
+    fn flush_sealed(&mut self, id: ConnId, more: &mut Vec<u8>) {
+        let Core { connections, kernel, executor, .. } = self;
+        let Some(conn) = connections.get_mut(id.index as usize).and_then(|slot| slot.as_deref_mut()).filter(|conn| conn.id == id) else {
+            return more.clear();
+        };
+        conn.output.append(more);
+        conn.catch_up();
+        let plain = std::mem::take(&mut conn.output);
+        let Some(tls) = conn.tls.as_deref_mut().filter(|tls| !plain.is_empty() || tls.has_word()) else {
+            if conn.stalls.has(Stalls::OUTPUT) {
+                self.unstall(id, Stalls::OUTPUT);
+            }
+            return;
+        };
+        let mut sealed = Vec::with_capacity(plain.len() + SEAL_BYTES);
+        tls.seal(&plain, &mut sealed);
+        conn.totals.bytes_out += plain.len() as u64;
+        executor.metrics.bytes_out += plain.len() as u64;
+        executor.metrics.sends_total += 1;
+        match kernel.send(id, &sealed) {
+            netio::Sent::All if conn.stalls.has(Stalls::OUTPUT) => self.unstall(id, Stalls::OUTPUT),
+            netio::Sent::All => {}
+            netio::Sent::Part { taken_bytes } => self.send_rest(id, sealed, taken_bytes),
+            netio::Sent::Gone => self.close(id),
+        }
+    }
+
+    /// Bounds what a connection may have waiting, and runs it if nothing holds it up.
+    fn input_grew(&mut self, id: ConnId) {
+        let query_bytes_max = self.executor.settings.query_bytes_max;
+        let Some(conn) = self.connection(id) else { return };
+        if conn.input.len() > query_bytes_max && !conn.modes.has(Modes::SOURCE) {
+            self.executor.metrics.closed_input_over_limit += 1;
+            self.close(id);
+            return;
+        }
+        let piled = conn.input.len() > conn.input_bytes_piled_max() && !conn.paused;
+        conn.paused |= piled;
+        if piled {
+            conn.input.shrink();
+        }
+        if !conn.stalls.any() && !conn.queued {
+            self.ready.push(id);
+        }
+        if piled {
+            self.kernel.pause_receive(id);
+        }
+        self.weigh(id);
+    }
+
+    fn end(&mut self, id: ConnId, failed: bool) {
+        if failed {
+            self.close(id);
+            return;
+        }
+        let Some(conn) = self.connection(id) else { return };
+        conn.ended = true;
+        let has_runs = conn.queued;
+        self.leave_wait(id, Ending::Gone);
+        // What it sent before is still answered; the runs of this turn come first.
+        self.dirty.push(id);
+        if !has_runs {
+            // One that has nothing under way is gone before anybody asks who is here.
+            self.flush(id, &mut Vec::new());
+            self.close_if_finished(id);
+        }
+    }
+
+    fn sent_rest(&mut self, id: ConnId, mut bytes: Vec<u8>, sent: bool) {
+        let now = self.now.monotonic;
+        let Some(conn) = self.connection(id) else { return };
+        conn.sending = false;
+        conn.sending_bytes = 0;
+        conn.progress = now;
+        if !sent {
+            self.close(id);
+            return;
+        }
+        if conn.output.capacity() == 0 && bytes.capacity() <= OUTPUT_BYTES_KEPT {
+            bytes.clear();
+            conn.output = bytes;
+        }
+        self.dirty.push(id);
+    }
+
+    pub(crate) fn run_ready(&mut self) {
+        // Those that become ready meanwhile have their next turn, so that nobody starves the sockets.
+        for id in std::mem::take(&mut self.ready) {
+            let Some(conn) = self.connection(id) else { continue };
+            // More than one thing may have made it ready. The second time its input is in the batch, which is not to have none.
+            if conn.stalls.any() || conn.queued {
+                continue;
+            }
+            if conn.input.is_empty() && conn.paused {
+                conn.paused = false;
+                self.kernel.resume_receive(id);
+            }
+            let Some(conn) = self.connection(id) else { continue };
+            if conn.modes.has(Modes::CLOSE_AFTER_REPLY) {
+                // It came before that was decided. A client that went away while it waited would take its answer for the one it never got.
+                conn.input = Input::default();
+            }
+            if !conn.input.is_empty() {
+                let input = std::mem::take(&mut conn.input);
+                conn.queued = true;
+                let db = conn.db;
+                self.batch.take_input(id, db, input);
+            } else {
+                self.dirty.push(id);
+            }
+        }
+        self.run_batch();
+    }
+
+    pub(crate) fn retry_stalled(&mut self) {
+        if self.lane_stalled.is_empty() {
+            return;
+        }
+        for id in std::mem::take(&mut self.lane_stalled) {
+            let congested = self.peers.any_congested() || self.waits_for_disk();
+            let Some(conn) = self.connection(id) else { continue };
+            if congested || !conn.window_is_open() {
+                self.lane_stalled.push(id);
+            } else {
+                self.unstall(id, Stalls::LANE);
+            }
+        }
+    }
+
+    /// Stops running a connection's requests for one more reason.
+    pub(crate) fn stall(&mut self, id: ConnId, reason: Stalls) {
+        let Some(conn) = self.connection(id) else { return };
+        if !conn.stalls.has(reason) {
+            conn.stalls.set(reason, true);
+            if reason == Stalls::LANE {
+                self.lane_stalled.push(id);
+            }
+        }
+    }
+
+    /// Ends one reason; runs the connection's requests if it was the last.
+    pub(crate) fn unstall(&mut self, id: ConnId, reason: Stalls) {
+        if reason == Stalls::JOINT && self.go_on_with_exec(id) {
+            return;
+        }
+        let Some(conn) = self.connection(id) else { return };
+        conn.stalls.set(reason, false);
+        if !conn.stalls.any() {
+            self.ready.push(id);
+        }
+    }
+
+    pub(crate) fn flush_dirty(&mut self) {
+        for id in std::mem::take(&mut self.dirty) {
+            let mut none = Vec::new();
+            self.flush(id, &mut none);
+            self.close_if_finished(id);
+        }
+    }
+
+    /// Sends a connection's output, `more` after what it already had; keeps what the socket does not take.
+    pub(crate) fn flush(&mut self, id: ConnId, more: &mut Vec<u8>) {
+        self.send_output(id, more);
+        if !self.journeys.is_empty() {
+            self.end_journeys(id);
+        }
+        self.weigh(id);
+    }
+
+    fn send_output(&mut self, id: ConnId, more: &mut Vec<u8>) {
+        let Some(conn) = self.connections.get_mut(id.index as usize).and_then(|slot| slot.as_deref_mut()).filter(|conn| conn.id == id)
+        else {
+            more.clear();
+            return;
+        };
+        if conn.sending || !conn.output.is_empty() {
+            conn.output.append(more);
+        }
+        // Before anything is sent, so that of a reply above the limit nothing is.
+        if conn.output_bytes() + more.len() > conn.output_bytes_max(&self.executor.settings) {
+            more.clear();
+            self.executor.metrics.closed_output_over_limit += 1;
+            return self.close(id);
+        }
+        if conn.sending {
+            if conn.modes.has(Modes::AHEAD) && conn.output_bytes() >= AHEAD_BYTES_MAX {
+                self.stall(id, Stalls::OUTPUT);
+            }
+            return;
+        }
+        if conn.tls.is_some() {
+            return self.flush_sealed(id, more);
+        }
+        let own = !conn.output.is_empty();
+        let bytes: &mut Vec<u8> = if own { &mut conn.output } else { more };
+        if !bytes.is_empty() {
+            self.executor.metrics.sends_total += 1;
+            match self.kernel.send(id, bytes) {
+                netio::Sent::All => {
+                    conn.totals.bytes_out += bytes.len() as u64;
+                    self.executor.metrics.bytes_out += bytes.len() as u64;
+                    bytes.clear();
+                    if own {
+                        // An idle connection owns no buffer.
+                        conn.output = Vec::new();
+                    }
+                }
+                netio::Sent::Part { taken_bytes } => {
+                    conn.totals.bytes_out += bytes.len() as u64;
+                    self.executor.metrics.bytes_out += bytes.len() as u64;
+                    let rest = if own { std::mem::take(bytes) } else { bytes.split_off(0) };
+                    return self.send_rest(id, rest, taken_bytes);
+                }
+                netio::Sent::Gone => {
+                    more.clear();
+                    self.close(id);
+                    return;
+                }
+            }
+        }
+        if conn.may_be_told() {
+            self.flush_told(id);
+        }
+        if self.connection(id).is_some_and(|conn| !conn.sending && conn.stalls.has(Stalls::OUTPUT)) {
+            self.unstall(id, Stalls::OUTPUT);
+        }
+    }
+
+    /// Leaves to the machine what a socket did not take; the connection runs nothing until it has left, or until [`Core::let_ahead`] lets it.
+    pub(crate) fn send_rest(&mut self, id: ConnId, rest: Vec<u8>, from: usize) {
+        let now = self.now.monotonic;
+        let Some(conn) = self.connection(id) else { return };
+        conn.sending = true;
+        conn.sending_bytes = rest.capacity();
+        conn.progress = now;
+        let may_go_on = conn.modes.has(Modes::AHEAD) && conn.output_bytes() < AHEAD_BYTES_MAX;
+        if !may_go_on && !conn.stalls.has(Stalls::OUTPUT) {
+            conn.stalls.set(Stalls::OUTPUT, true);
+            self.executor.metrics.pauses += 1;
+        }
+        self.kernel.send_rest(id, rest, from);
+    }
+
+    /// Closes a connection that has nothing more to do and was told so, by itself or by us.
+    pub(crate) fn close_if_finished(&mut self, id: ConnId) {
+        let Some(conn) = self.connection(id) else { return };
+        let answered = !conn.sending && conn.output.is_empty() && conn.pending.is_empty();
+        let waiting = conn.stalls.any() || (!conn.input.is_empty() && self.ready.contains(&id));
+        let Some(conn) = self.connection(id) else { return };
+        if answered && (conn.modes.has(Modes::CLOSE_AFTER_REPLY) || (conn.ended && !waiting)) {
+            self.close(id);
+        }
+    }
+
+    /// Closes a connection now.
+    pub(crate) fn close(&mut self, id: ConnId) {
+        self.end_exec(id);
+        if self.connection(id).is_none() {
+            return;
+        }
+        self.leave_trail(id);
+        self.unsubscribe_all(id);
+        self.stop_caching(id);
+        if !self.journeys.is_empty() {
+            self.journeys.forget(id);
+        }
+        let mut closed = self.connections[id.index as usize].take();
+        if let Some(conn) = &mut closed
+            && !conn.sending
+            && let Some(tls) = &mut conn.tls
+        {
+            // Without a last word a client cannot tell an end from a cut. Whether it hears it is not ours to know.
+            let mut word = Vec::new();
+            tls.close(&mut word);
+            let _ = self.kernel.send(id, &word);
+        }
+        self.give_back(closed.as_ref().map_or(0, |conn| conn.memory_bytes()));
+        if let Some(conn) = closed.as_ref().filter(|conn| conn.is_tenant()) {
+            self.executor.quotas.leave(conn.db);
+        }
+        self.connection_count -= 1;
+        self.shared.publish_clients(self.id, self.connection_count);
+        self.weigh(id);
+        // Before its socket may be another's.
+        self.forget_vigil(id, true);
+        self.kernel.close(id);
+        if let Some(position) = self.monitors.iter().position(|monitor| *monitor == id) {
+            self.monitors.swap_remove(position);
+            self.shared.publish_monitors(self.id, self.monitors.len());
+        }
+        self.forget_replica(id);
+        if let Some(multi) = closed.and_then(|conn| conn.multi) {
+            self.drop_multi(*multi);
+        }
+    }
+
+    /// Lets clients go on that have taken nothing of their replies for a while. Many write all of a long pipeline before they read the first
+    /// reply; were they not heard, both sides would wait for ever. Not more of them than there is memory for.
+    pub(crate) fn let_ahead(&mut self) {
+        let share_bytes = self.executor.settings.memory_bytes_max / AHEAD_SHARE / u64::from(self.placement.core_count());
+        let clients_max = (share_bytes as usize / (2 * AHEAD_BYTES_MAX)).max(AHEAD_CLIENTS_MIN);
+        let (mut ahead, mut waiting) = (0, Vec::new());
+        for conn in self.connections.iter_mut().flatten() {
+            if conn.modes.has(Modes::AHEAD) {
+                let is_done = !conn.sending && conn.output.is_empty();
+                conn.modes.set(Modes::AHEAD, !is_done);
+                ahead += usize::from(!is_done);
+            } else if conn.stalls.has(Stalls::OUTPUT)
+                && self.now.monotonic.since(conn.progress) > AHEAD_AFTER_NS
+                && conn.is_known()
+                && conn.class() == ClientClass::Normal
+            {
+                waiting.push(conn.id);
+            }
+        }
+        for id in waiting.into_iter().take(clients_max.saturating_sub(ahead)) {
+            let conn = self.connection(id).expect("it was seen a moment ago");
+            conn.modes.set(Modes::AHEAD, true);
+            let (has_room, hears_more) =
+                (conn.output_bytes() < AHEAD_BYTES_MAX, conn.paused && conn.input.len() <= conn.input_bytes_piled_max());
+            conn.paused &= !hears_more;
+            if hears_more {
+                self.kernel.resume_receive(id);
+            }
+            if has_room {
+                self.unstall(id, Stalls::OUTPUT);
+            }
+        }
+    }
+
+    /// Looks at some connections: who was idle too long, who does not read or not fast enough, whose token is over. Each is seen about once a second.
+    pub(crate) fn sweep_connections(&mut self) {
+        let idle_ns = u64::from(self.executor.settings.idle_timeout_s) * 1_000_000_000;
+        let stuck_ns = u64::from(self.executor.settings.stuck_timeout_s) * 1_000_000_000;
+        let now = self.now.monotonic;
+        let step = self.connections.len().div_ceil(10);
+        let from = if self.sweep_at >= self.connections.len() { 0 } else { self.sweep_at };
+        let to = (from + step).min(self.connections.len());
+        self.sweep_at = to;
+        if from == 0 {
+            self.connection_bytes = std::mem::take(&mut self.connection_bytes_swept);
+        }
+        let mut idle = Vec::new();
+        let mut stuck = Vec::new();
+        let mut over = Vec::new();
+        let (mut outdated, now_s) = (Vec::new(), self.now_ms() / 1000);
+        for conn in self.connections[from..to].iter_mut().flatten() {
+            self.connection_bytes_swept += conn.memory_bytes();
+            if !conn.modes.has(Modes::UNWEIGHED) && conn.is_over_soft_limit(self.executor.settings.output_limit(conn.class()), now) {
+                over.push(conn.id);
+                continue;
+            }
+            if conn.is_over(now_s) {
+                outdated.push(conn.id);
+            } else if stuck_ns > 0 && conn.sending && now.since(conn.progress) > stuck_ns {
+                stuck.push(conn.id);
+            } else if idle_ns > 0
+                && now.since(conn.active) > idle_ns
+                && !conn.modes.has(Modes::LISTENS)
+                && !conn.is_gateway()
+                && !conn.modes.has(Modes::SOURCE)
+                && conn.pending.is_empty()
+                && !conn.sending
+            {
+                idle.push(conn.id);
+            }
+        }
+        self.executor.metrics.closed_stuck += stuck.len() as u64;
+        self.executor.metrics.closed_idle += idle.len() as u64;
+        self.executor.metrics.closed_output_over_limit += over.len() as u64;
+        for id in stuck.into_iter().chain(idle).chain(over).chain(outdated) {
+            self.close(id);
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! The data directory: WAL, snapshots and recovery.
+
+pub mod archive;
+pub mod codec;
+pub mod data_dir;
+pub mod keyring;
+pub mod recovery;
+pub mod scan_lock;
+pub mod snapshot;
+pub(crate) mod task;
+pub mod wal;

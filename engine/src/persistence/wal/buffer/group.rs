@@ -1,0 +1,129 @@
+//! Several commands that the log keeps whole or not at all: a transaction on one core, or what one core has of one.
+//!
+//! Entries of a group are in one frame, and all but the last say that another follows. What a transaction does to a shard that was
+//! lent to another core is written down there, in a [`Journal::transcript`], and taken in when the shard is back.
+
+use super::{Journal, Payload};
+use crate::txn::locks::DbKey;
+use shards::Shard;
+use shards::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
+use shards::wal::{Body, Entry, appended, end_group};
+
+/// A group that is being appended.
+#[derive(Debug, Default)]
+pub(super) struct Group {
+    /// Where its newest entry begins in the frame being filled.
+    last_at: Option<usize>,
+    /// What the frame held when it began: bytes and entries.
+    from: (usize, u32),
+    /// The clock of the newest entry before it.
+    clock_ms: u64,
+}
+
+impl Group {
+    /// Another entry of it begins here.
+    pub(super) fn note(&mut self, at: usize) {
+        self.last_at = Some(at);
+    }
+}
+
+impl Journal {
+    /// What is appended until [`Journal::end_group`] belongs together.
+    pub fn begin_group(&mut self) {
+        assert!(self.group.is_none(), "one after the other");
+        let Payload { bytes, count, .. } = &self.filling;
+        self.group = Some(Group { last_at: None, from: (bytes.len(), *count), clock_ms: self.clock_ms });
+    }
+
+    /// The group is complete.
+    pub fn end_group(&mut self) {
+        let group = self.group.take().expect("it was begun");
+        if let Some(at) = group.last_at {
+            end_group(at, &mut self.filling.bytes);
+            self.close_if_large();
+        }
+    }
+
+    /// A journal for what is done elsewhere to this core's keys: the same levels, one group, nothing that waits for a disk.
+    pub(crate) fn transcript(&self) -> Journal {
+        let mut transcript = Journal { refuses: self.refuses, group: Some(Group::default()), ..Journal::default() };
+        transcript.ladder = self.ladder.clone();
+        transcript.mixed = self.mixed;
+        transcript.open = self.open;
+        // Nothing that is done elsewhere is earlier than what is logged already, or it would not be the same when it is repeated.
+        transcript.clock_ms = self.clock_ms;
+        transcript.decide();
+        transcript
+    }
+
+    /// Takes the group that is being appended out of this journal, as a transcript that goes on with it.
+    pub(crate) fn set_group_apart(&mut self) -> Journal {
+        let group = self.group.take().expect("it was begun");
+        let mut transcript = self.transcript();
+        let (bytes_before, count_before) = group.from;
+        let filling = &mut self.filling;
+        if filling.count == count_before {
+            return transcript;
+        }
+        transcript.filling = Payload { count: filling.count - count_before, ..std::mem::take(filling) };
+        filling.bytes = transcript.filling.bytes[..bytes_before].to_vec();
+        transcript.filling.bytes.drain(..bytes_before);
+        transcript.group = Some(Group { last_at: group.last_at.map(|at| at - bytes_before), ..Group::default() });
+        transcript.last = self.last;
+        transcript.clock_ms = self.clock_ms;
+        self.last.0 -= u64::from(transcript.filling.count);
+        self.clock_ms = group.clock_ms;
+        if count_before == 0 {
+            self.ages.pop_back();
+        } else {
+            let Payload { first, clock_ms, since, .. } = transcript.filling;
+            (filling.count, filling.first, filling.clock_ms, filling.since) = (count_before, first, clock_ms, since);
+        }
+        transcript
+    }
+
+    /// The keys that had to make room, as this transcript says.
+    pub(crate) fn evicted(&self) -> Vec<DbKey> {
+        let Payload { bytes, count, clock_ms, .. } = &self.filling;
+        let entries = appended(bytes, *count, *clock_ms).map(|entry| entry.expect("this process wrote it a moment ago"));
+        entries
+            .filter_map(|entry| if let (_, Entry { db, body: Body::Evict { key }, .. }) = entry { Some((db, key.into())) } else { None })
+            .collect()
+    }
+
+    /// Whether there is anything to take in.
+    pub(crate) fn is_blank(&self) -> bool {
+        self.filling.count == 0
+    }
+
+    /// Appends what a transcript says, as this core's own. The keys that were written; `None` if it was all of them.
+    pub(crate) fn take_in(&mut self, shard: &Shard, transcript: Journal) -> Option<Vec<DbKey>> {
+        let Payload { bytes, count, clock_ms, .. } = transcript.filling;
+        let (mut keys, mut is_everything) = (Vec::new(), false);
+        let mut spans = Vec::new();
+        for (nth, entry) in (1..).zip(appended(&bytes, count, clock_ms)) {
+            let (_, entry) = entry.expect("this process wrote it a moment ago");
+            self.append(entry.partition, entry.db, entry.clock_ms, entry.body, nth < count);
+            match entry.body {
+                Body::Command(words) => {
+                    let args = words.spans(&mut spans);
+                    let Resolved::Command(number) = resolve(args) else { unreachable!("only commands are logged") };
+                    let before = keys.len();
+                    let named = keys_of(COMMANDS_BY_NUMBER[usize::from(number)], args);
+                    keys.extend(named.map(|index| (entry.db, Box::from(args.get(index)))));
+                    is_everything |= keys.len() == before;
+                }
+                Body::Store { key, .. } | Body::Evict { key } => keys.push((entry.db, key.into())),
+                Body::Tick => {}
+            }
+        }
+        if is_everything {
+            self.fresh_all = self.last;
+        }
+        keys.sort_unstable();
+        keys.dedup();
+        keys.iter().for_each(|(_, key)| self.note_key(&shard.key(key)));
+        self.close_if_large();
+        (!is_everything).then_some(keys)
+    }
+}

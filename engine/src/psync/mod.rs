@@ -1,0 +1,5 @@
+//! Redis-protocol replication (`PSYNC`), as primary and as replica.
+
+pub mod primary;
+pub mod replica;
+pub mod upstream;

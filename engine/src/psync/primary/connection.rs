@@ -1,0 +1,327 @@
+//! The core of a replica's connection: writes the keys to it as one RDB file, then what was said meanwhile and since.
+//!
+//! Keys are taken from the cores as fast as the socket takes them. The stream waits while the file is under way and until the
+//! replica has answered that it has it; that is bounded by `client-output-buffer-limit replica`.
+
+use super::{Note, ReplicaId};
+use crate::config::settings::ClientClass;
+use crate::mesh::slot_map::CoreId;
+use crate::net::connection::Modes;
+use crate::runtime::core::Core;
+use netio::{ConnId, Kernel, MonotonicNs};
+use shards::rdb::Binding;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// Output that is made ready for a socket ahead of what it takes. A single piece may be larger.
+const OUTPUT_BYTES_AHEAD: usize = 256 * 1024;
+
+/// The longest file of keys that is put together before it is sent, for a replica that must know its length first.
+const MEASURED_BYTES_MAX: usize = 256 * 1024 * 1024;
+
+/// How often a replica that waits for its keys hears that it is not forgotten.
+const NEWLINE_NS: u64 = 1_000_000_000;
+
+/// What a client has said of itself before it asks for keys.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Introduction {
+    pub(crate) port: u16,
+    pub(crate) address: Option<String>,
+    /// It understands a file whose length is not known beforehand.
+    pub(crate) knows_eof: bool,
+    /// It understands a stream's name behind `+CONTINUE`.
+    pub(crate) knows_psync2: bool,
+    /// It wants the keys and nothing else.
+    pub(crate) keys_only: bool,
+    /// It wants no keys.
+    pub(crate) no_keys: bool,
+    /// It wants no libraries of functions.
+    pub(crate) no_libraries: bool,
+    /// It asked with `SYNC`: it says only once that it is there.
+    pub(crate) is_plain: bool,
+}
+
+/// How far it is.
+#[derive(Debug)]
+enum Step {
+    /// Its turn has not come.
+    Waiting,
+    /// The file is under way.
+    Keys {
+        binding: Binding,
+        frame: Frame,
+    },
+    /// It has not said that it has the file.
+    Loading,
+    Following,
+}
+
+/// How a replica finds the end of the file.
+#[derive(Debug)]
+enum Frame {
+    /// These words stand there.
+    Mark(String),
+    /// It is told the length, and so nothing is sent before all of this is there.
+    Length(Vec<u8>),
+}
+
+/// Keys that a core has sent.
+pub(super) struct Sent {
+    pub(super) from: CoreId,
+    pub(super) number: u64,
+    pub(super) bytes: Vec<u8>,
+    /// The last one goes on in what that core sends next.
+    pub(super) is_open: bool,
+}
+
+/// One replica of this core.
+pub(crate) struct Replica {
+    pub(super) conn: ConnId,
+    introduction: Introduction,
+    step: Step,
+    leaves: VecDeque<Sent>,
+    /// The core whose last key is not complete in the file.
+    open: Option<CoreId>,
+    /// Cores whose last leaf has not come.
+    cores_left: u16,
+    stream: VecDeque<Arc<[u8]>>,
+    stream_bytes: usize,
+    newline: MonotonicNs,
+    over_soft_since: Option<MonotonicNs>,
+}
+
+impl Replica {
+    pub(super) fn memory_bytes(&self) -> usize {
+        let gathered = if let Step::Keys { frame: Frame::Length(file), .. } = &self.step { file.capacity() } else { 0 };
+        self.stream_bytes + gathered + self.leaves.iter().map(|sent| sent.bytes.len()).sum::<usize>()
+    }
+
+    /// Whether nothing can be sent to it yet, and its client may lose patience.
+    fn waits(&self) -> bool {
+        matches!(self.step, Step::Waiting | Step::Keys { frame: Frame::Length(_), .. })
+    }
+
+    /// What goes into the file next, if it has come.
+    fn next_leaf(&mut self) -> Option<Sent> {
+        let index = self.leaves.iter().position(|sent| self.open.is_none_or(|open| open == sent.from))?;
+        let sent = self.leaves.remove(index)?;
+        self.open = sent.is_open.then_some(sent.from);
+        Some(sent)
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// A client becomes a replica. What it is answered comes when its turn does.
+    pub(crate) fn admit_replica(&mut self, conn: ConnId, introduction: Introduction) {
+        self.replication.introductions.remove(&conn);
+        self.replication.replicas.push(Replica {
+            conn,
+            introduction,
+            step: Step::Waiting,
+            leaves: VecDeque::new(),
+            open: None,
+            cores_left: self.placement.core_count(),
+            stream: VecDeque::new(),
+            stream_bytes: 0,
+            newline: self.now.monotonic,
+            over_soft_since: None,
+        });
+        if let Some(conn) = self.connection(conn) {
+            conn.modes.set(Modes::REPLICA, true);
+        }
+    }
+
+    fn replica(&mut self, conn: ConnId) -> Option<&mut Replica> {
+        self.replication.replicas.iter_mut().find(|replica| replica.conn == conn)
+    }
+
+    fn say_to_replica(&mut self, conn: ConnId, text: &str) {
+        if let Some(known) = self.connection(conn) {
+            known.output.extend_from_slice(text.as_bytes());
+            self.dirty.push(conn);
+        }
+    }
+
+    pub(super) fn begin_keys(&mut self, conn: ConnId, id: &str, offset: u64) {
+        let mut half = || self.kernel.entropy();
+        let mark = format!("{:016x}{:016x}{:08x}", half(), half(), half() as u32);
+        let seconds = (self.now.wall.0 / 1000).to_string();
+        let Some(replica) = self.replica(conn) else { return };
+        let mut head = Vec::new();
+        if !replica.introduction.is_plain {
+            head.extend_from_slice(format!("+FULLRESYNC {id} {offset}\r\n").as_bytes());
+        }
+        let about = [("redis-ver", crate::commands::REDIS_VERSION), ("redis-bits", "64"), ("ctime", &seconds)];
+        replica.step = if replica.introduction.knows_eof {
+            head.extend_from_slice(format!("$EOF:{mark}\r\n").as_bytes());
+            Step::Keys { binding: Binding::begin(&about, &mut head), frame: Frame::Mark(mark) }
+        } else {
+            let mut file = Vec::new();
+            Step::Keys { binding: Binding::begin(&about, &mut file), frame: Frame::Length(file) }
+        };
+        if let Some(known) = self.connection(conn) {
+            known.output.extend_from_slice(&head);
+            self.dirty.push(conn);
+        }
+        tracing::info!("a replica is given the keys: {}", self.replica_text(conn));
+    }
+
+    pub(super) fn continue_stream(&mut self, conn: ConnId, id: &str, chunks: Vec<Arc<[u8]>>) {
+        let Some(replica) = self.replica(conn) else { return };
+        replica.step = Step::Following;
+        replica.stream_bytes = chunks.iter().map(|chunk| chunk.len()).sum();
+        replica.stream = chunks.into();
+        let reply = if replica.introduction.knows_psync2 { format!("+CONTINUE {id}\r\n") } else { "+CONTINUE\r\n".to_owned() };
+        self.say_to_replica(conn, &reply);
+        tracing::info!("a replica goes on where it was: {}", self.replica_text(conn));
+    }
+
+    pub(super) fn take_leaf(&mut self, conn: ConnId, sent: Sent, is_last: bool) {
+        if let Some(replica) = self.replica(conn) {
+            replica.leaves.push_back(sent);
+            replica.cores_left -= u16::from(is_last);
+        }
+    }
+
+    pub(super) fn take_stream(&mut self, conn: ConnId, bytes: Arc<[u8]>) {
+        let limit = self.executor.settings.output_limit(ClientClass::Replica);
+        let Some(replica) = self.replica(conn) else { return };
+        replica.stream_bytes += bytes.len();
+        replica.stream.push_back(bytes);
+        if limit.hard_bytes > 0 && replica.stream_bytes > limit.hard_bytes {
+            self.executor.metrics.closed_output_over_limit += 1;
+            self.drop_replica(conn, "more waits for it than client-output-buffer-limit allows");
+        }
+    }
+
+    /// `REPLCONF ACK`.
+    pub(crate) fn take_replica_ack(&mut self, conn: ConnId, offset: u64) {
+        let Some(replica) = self.replica(conn) else { return };
+        match replica.step {
+            Step::Waiting | Step::Keys { .. } => return,
+            Step::Loading => {
+                replica.step = Step::Following;
+                tracing::info!("a replica has the keys and follows: {}", self.replica_text(conn));
+            }
+            Step::Following => {}
+        }
+        self.send_note(super::KEEPER, Note::Acked(ReplicaId { home: self.id, conn }, offset));
+    }
+
+    /// Makes output for this core's replicas, as much as their sockets take.
+    pub(super) fn feed_replicas(&mut self) {
+        for index in 0..self.replication.replicas.len() {
+            let Core { replication, connections, dirty, .. } = self;
+            let Some(replica) = replication.replicas.get_mut(index) else { return };
+            let conn = connections.get_mut(replica.conn.index as usize).and_then(|slot| slot.as_deref_mut());
+            let Some(conn) = conn.filter(|conn| conn.id == replica.conn) else { continue };
+            let (before, mut taken, mut outcome) = (conn.output.len(), Vec::new(), None);
+            while conn.output_bytes() < OUTPUT_BYTES_AHEAD {
+                match &mut replica.step {
+                    Step::Keys { .. } if !replica.leaves.is_empty() => {
+                        let Some(Sent { from, number, bytes, .. }) = replica.next_leaf() else { break };
+                        let Step::Keys { binding, frame } = &mut replica.step else { break };
+                        match frame {
+                            Frame::Mark(_) => binding.add(&bytes, &mut conn.output),
+                            Frame::Length(file) => binding.add(&bytes, file),
+                        }
+                        taken.push((from, number, bytes.len()));
+                        if matches!(frame, Frame::Length(file) if file.len() > MEASURED_BYTES_MAX) {
+                            outcome = Some(Err("its keys are too many for a file of known length; it did not say REPLCONF capa eof"));
+                            break;
+                        }
+                    }
+                    Step::Keys { .. } if replica.cores_left == 0 => {
+                        let Step::Keys { binding, frame } = std::mem::replace(&mut replica.step, Step::Loading) else { break };
+                        match frame {
+                            Frame::Mark(mark) => {
+                                binding.end(&mut conn.output);
+                                conn.output.extend_from_slice(mark.as_bytes());
+                            }
+                            Frame::Length(mut file) => {
+                                binding.end(&mut file);
+                                conn.output.extend_from_slice(format!("${}\r\n", file.len()).as_bytes());
+                                conn.output.append(&mut file);
+                                // It has no word for having the file: what comes next may follow at once.
+                                replica.step = Step::Following;
+                                outcome = Some(Ok(()));
+                            }
+                        }
+                        conn.modes.set(Modes::CLOSE_AFTER_REPLY, replica.introduction.keys_only);
+                    }
+                    Step::Following => {
+                        let Some(bytes) = replica.stream.pop_front() else { break };
+                        replica.stream_bytes -= bytes.len();
+                        conn.output.extend_from_slice(&bytes);
+                    }
+                    _ => break,
+                }
+            }
+            if conn.output.len() > before {
+                dirty.push(conn.id);
+            }
+            let id = conn.id;
+            for (core, number, bytes) in taken {
+                self.send_note(core, Note::Taken(number, bytes));
+            }
+            match outcome {
+                Some(Ok(())) => self.send_note(super::KEEPER, Note::Acked(ReplicaId { home: self.id, conn: id }, 0)),
+                Some(Err(why)) => self.drop_replica(id, why),
+                None => {}
+            }
+        }
+    }
+
+    /// Ten times a second: who has been too slow or silent for too long, and who should hear that it is not forgotten.
+    pub(super) fn check_replicas(&mut self) {
+        let now = self.now.monotonic;
+        let settings = self.executor.settings.clone();
+        let limit = settings.output_limit(ClientClass::Replica);
+        let (soft_ns, silent_ns) = (u64::from(limit.soft_s) * 1_000_000_000, u64::from(settings.replica_timeout_s) * 1_000_000_000);
+        let (mut dropped, mut hailed) = (Vec::new(), Vec::new());
+        for replica in &mut self.replication.replicas {
+            let Some(conn) = self.connections.get(replica.conn.index as usize).and_then(|slot| slot.as_deref()) else { continue };
+            let is_over = limit.soft_bytes > 0 && replica.stream_bytes > limit.soft_bytes && matches!(replica.step, Step::Following);
+            replica.over_soft_since = is_over.then(|| replica.over_soft_since.unwrap_or(now));
+            if replica.over_soft_since.is_some_and(|since| now.since(since) > soft_ns) {
+                dropped.push((replica.conn, "too much has waited for it for too long, see client-output-buffer-limit"));
+            } else if matches!(replica.step, Step::Loading | Step::Following)
+                && !replica.introduction.is_plain
+                && now.since(conn.active) > silent_ns
+            {
+                dropped.push((replica.conn, "nothing was heard of it for repl-timeout"));
+            } else if matches!(replica.step, Step::Keys { .. }) && conn.sending && now.since(conn.progress) > silent_ns {
+                dropped.push((replica.conn, "it has taken none of its keys for repl-timeout"));
+            } else if replica.waits() && now.since(replica.newline) >= NEWLINE_NS {
+                replica.newline = now;
+                hailed.push(replica.conn);
+            }
+        }
+        hailed.into_iter().for_each(|conn| self.say_to_replica(conn, "\n"));
+        for (conn, why) in dropped {
+            self.drop_replica(conn, why);
+        }
+    }
+
+    /// Closes a replica's connection. It will come again.
+    pub(super) fn drop_replica(&mut self, conn: ConnId, why: &str) {
+        if self.replica(conn).is_some() {
+            tracing::warn!("a replica is let go, {}: {why}", self.replica_text(conn));
+            self.close(conn);
+        }
+    }
+
+    /// Whether all that was said is with the sockets of this core's replicas, as far as they follow.
+    pub(super) fn replicas_are_fed(&self) -> bool {
+        self.replication.replicas.iter().all(|replica| {
+            let conn = self.connections.get(replica.conn.index as usize).and_then(|slot| slot.as_deref());
+            let is_sent = conn.is_none_or(|conn| !conn.sending && conn.output.is_empty());
+            !matches!(replica.step, Step::Following) || (replica.stream.is_empty() && is_sent)
+        })
+    }
+
+    pub(super) fn replica_text(&self, conn: ConnId) -> String {
+        let conn = self.connections.get(conn.index as usize).and_then(|slot| slot.as_deref()).filter(|known| known.id == conn);
+        conn.map_or_else(String::new, |conn| self.peer_text(conn))
+    }
+}

@@ -1,0 +1,343 @@
+//! The thread that keeps the connection to the server that is followed: introduces itself, takes its keys, hands on what it says, and tells
+//! it once a second how far that is. A connection that breaks is made again, and goes on where it was if the other server still has what came
+//! since; else the keys are taken anew.
+
+use super::applier::Inlet;
+use super::offset::{Begun, Deed, Patience, Place, Track};
+use super::state_file::Note;
+use super::{Order, Stage, now_ms};
+use crate::psync::upstream::{Address, Answer, Next, Password, Peer, Requests, Trouble, put_store};
+use crate::shared_state::Board;
+use shards::rdb::{Entry, Item, Reader, Value};
+use shards::wire::put_request;
+use std::io::{self, BufReader, Write};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// How long to wait for the next command before looking at everything else.
+const WAIT: Duration = Duration::from_millis(100);
+const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(1);
+/// Keys, or commands, between two looks at everything else.
+const LOOK_EVERY: u32 = 256;
+/// How long to wait after a transfer that can only go as the last one did, unless an operator changes something.
+const VAIN_PAUSE: Duration = Duration::from_secs(3600);
+/// How often it looks whether all cores refuse the writes of others.
+const CORES_LOOK: Duration = Duration::from_millis(1);
+
+/// Starts the thread. `port` is where this server listens, `dir` its directory.
+pub(crate) fn start(board: &Arc<Board>, port: u16, dir: Option<PathBuf>) -> io::Result<()> {
+    board.following.man(dir.clone());
+    let link = Link { board: board.clone(), port, dir, place: None, reign: 0, noted: None, was_in_vain: false };
+    thread::Builder::new().name("follower".into()).spawn(move || link.run()).map(drop)
+}
+
+struct Link {
+    board: Arc<Board>,
+    port: u16,
+    dir: Option<PathBuf>,
+    /// Up to where the cores have the stream, if that is known.
+    place: Option<Place>,
+    /// See [`Order::reign`].
+    reign: u64,
+    /// The order whose note is written.
+    noted: Option<u64>,
+    /// The last transfer of keys met one that has no place here.
+    was_in_vain: bool,
+}
+
+impl Link {
+    fn run(mut self) {
+        let (mut patience, mut pause, mut told) = (Patience::default(), Duration::ZERO, String::new());
+        while !self.board.is_stopping() {
+            let order = self.board.following.next(pause);
+            pause = Duration::ZERO;
+            let followed = self.follow(&order);
+            let was_up = self.board.following.is_up();
+            self.board.following.disengage();
+            self.board.following.tell(|report| {
+                report.down_ms = if was_up { now_ms() } else { report.down_ms };
+                report.stage = Stage::Waiting;
+            });
+            if !self.board.following.is_current(order.number) || self.board.is_stopping() {
+                continue;
+            }
+            if was_up {
+                (patience, told) = (Patience::default(), String::new());
+            }
+            if let Err(trouble) = followed {
+                self.board.following.tell(|report| report.trouble.clone_from(&trouble.text));
+                // Said once, not with every try.
+                if told != trouble.text {
+                    tracing::warn!("following {}: {trouble}", order.origin);
+                    told = trouble.text;
+                }
+                pause = if self.was_in_vain { VAIN_PAUSE } else { patience.next() };
+            }
+        }
+    }
+
+    /// Follows until the connection breaks, or until somebody else is to be followed.
+    fn follow(&mut self, order: &Order) -> Result<(), Trouble> {
+        self.was_in_vain = false;
+        if std::mem::replace(&mut self.reign, order.reign) != order.reign {
+            self.place = None;
+        }
+        if self.noted != Some(order.number) {
+            self.settle_in(order)?;
+        }
+        let board = self.board.clone();
+        let following = &board.following;
+        following.tell(|report| report.stage = Stage::Connecting);
+        let mut master = self.reach(order)?;
+        if !following.keep(order.number, master.input.get_ref().try_clone().map_err(Trouble::step("a socket"))?) {
+            return Ok(());
+        }
+        // Some may not ask this: what has no place here is then found when it comes.
+        if let Ok(databases) = master.key_counts() {
+            databases.iter().try_for_each(|(db, _)| has_place(*db, order))?;
+        }
+        let begun = self.ask(&mut master)?;
+        let Some(mut inlet) = self.inlet(order)? else { return Ok(()) };
+        let track = match begun {
+            Begun::Goes(place) => {
+                tracing::info!("following {}: it goes on where it was, at {}", order.origin, place.offset);
+                inlet.say(&[b"SELECT", place.db.to_string().as_bytes()])?;
+                Track::new(place)
+            }
+            Begun::Anew(place) => {
+                self.place = None;
+                following.tell(|report| report.stage = Stage::Syncing);
+                let taken = self.take_keys(order, &mut master, &mut inlet);
+                if !matches!(taken, Ok(true)) {
+                    // Nothing of it may come behind what is done next.
+                    inlet.finish();
+                    return taken.map(drop);
+                }
+                Track::new(place)
+            }
+        };
+        following.tell(|report| {
+            (report.stage, report.heard_ms) = (Stage::Connected, now_ms());
+            (report.id, report.offset) = (track.place.id.clone(), track.place.offset);
+            report.trouble.clear();
+        });
+        let mut stream = Stream { requests: Requests::new(master.input, track.place.offset), track, inlet, acknowledged: Instant::now() };
+        let told = self.listen(order, &mut stream);
+        // What was handed on is done, or nobody knows how much of it.
+        self.place = stream.inlet.finish().then(|| stream.track.place.clone());
+        following.tell(|report| report.offset = self.place.as_ref().map_or(0, |place| place.offset));
+        told
+    }
+
+    /// Waits until all cores have recovered and refuse the writes of others, and lets the directory remember whom this server follows.
+    fn settle_in(&mut self, order: &Order) -> Result<(), Trouble> {
+        while !self.board.all_follow() {
+            if !self.board.following.is_current(order.number) || self.board.is_stopping() {
+                return Ok(());
+            }
+            thread::sleep(CORES_LOOK);
+        }
+        let Some(mut inlet) = self.inlet(order)? else { return Ok(()) };
+        // Who followed this server asks again, and is told to wait until it has what it is to hand on.
+        inlet.say(&[b"CLIENT", b"KILL", b"TYPE", b"replica"])?;
+        inlet.drain()?;
+        self.note(order, self.board.following.is_half())?;
+        self.noted = Some(order.number);
+        drop(inlet);
+        self.board.following.disengage();
+        Ok(())
+    }
+
+    fn note(&self, order: &Order, is_half: bool) -> Result<(), Trouble> {
+        let note = Note { origin: order.origin.clone(), is_half };
+        note.save(self.dir.as_deref()).map_err(Trouble::step("the directory cannot remember whom this server follows"))
+    }
+
+    fn inlet(&self, order: &Order) -> Result<Option<Inlet>, Trouble> {
+        let socket = self.board.following.engage(order.number).map_err(Trouble::step("a pair of sockets"))?;
+        Ok(socket.map(Inlet::new))
+    }
+
+    /// Connects and introduces this server.
+    fn reach(&self, order: &Order) -> Result<Peer, Trouble> {
+        let mut master = if order.origin.is_before() {
+            let given = self.board.following.take_given().ok_or_else(|| Trouble::new("it is gone"))?;
+            Peer::over(given, "server before this one")
+        } else {
+            let user = Some(order.user.clone()).filter(|user| !user.is_empty());
+            let address = Address { host: order.origin.host.clone(), port: order.origin.port, user };
+            let password = order.password.as_ref().map(|secret| Password(secret.bytes().to_vec()));
+            let mut master = Peer::reach("master", &address, order.from)?;
+            // In the words that people look for in the logs of Redis.
+            master.log_in(&address, password.as_ref()).map_err(|trouble| Trouble::new(format!("Unable to AUTH to MASTER: {trouble}")))?;
+            master
+        };
+        master.set_silence_max(order.timeout).map_err(Trouble::step("a socket"))?;
+        master.demand(&[b"PING"])?;
+        // Old servers do not know all of this, and do without.
+        master.call(&[b"REPLCONF", b"listening-port", self.port.to_string().as_bytes()])?;
+        if let Answer::Error(why) = master.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])? {
+            tracing::info!("following {}: it answers REPLCONF capa with {why}", order.origin);
+        }
+        Ok(master)
+    }
+
+    /// Asks for the stream from where we are, if that is known.
+    fn ask(&self, master: &mut Peer) -> Result<Begun, Trouble> {
+        let mut ask = Vec::new();
+        match &self.place {
+            Some(place) => put_request(&mut ask, &[b"PSYNC", place.id.as_bytes(), (place.offset + 1).to_string().as_bytes()]),
+            None => put_request(&mut ask, &[b"PSYNC", b"?", b"-1"]),
+        }
+        master.send(&ask)?;
+        let answer = master.spoken_line()?;
+        Begun::of(&answer, self.place.as_ref()).map_err(|why| master.refused(&why))
+    }
+
+    /// Puts the other server's keys in the place of ours. What there was can be read until the first of them comes. False if it was left.
+    fn take_keys(&mut self, order: &Order, master: &mut Peer, inlet: &mut Inlet) -> Result<bool, Trouble> {
+        let board = self.board.clone();
+        let following = &board.following;
+        let head = master.spoken_line()?;
+        let mut reader = Reader::begin(&mut master.input).map_err(|error| Trouble::new(format!("the master's keys: {error}")))?;
+        tracing::info!("following {}: its keys come, in the place of what there was", order.origin);
+        let was_half = following.is_half();
+        self.note(order, true)?;
+        following.remember(true);
+        if let Err(trouble) = inlet.empty() {
+            if !was_half && inlet.has_kept() {
+                // Nothing was removed, for want of room in the log: what there is, is whole.
+                self.note(order, false)?;
+                following.remember(false);
+            }
+            return Err(trouble);
+        }
+        let (mut db, mut looks) = (0, 0u32);
+        loop {
+            looks += 1;
+            if looks.is_multiple_of(LOOK_EVERY) {
+                let synced_bytes = reader.position().at;
+                following.tell(|report| (report.synced_bytes, report.heard_ms) = (synced_bytes, now_ms()));
+                if !following.is_current(order.number) {
+                    return Ok(false);
+                }
+            }
+            match reader.next().map_err(|error| Trouble::new(format!("the master's keys: {error}")))? {
+                Item::About { .. } | Item::Sizes { .. } => {}
+                Item::Library(code) => inlet.say(&[b"FUNCTION", b"LOAD", b"REPLACE", code])?,
+                Item::ModuleData => inlet.tell("module data", "there are no modules here"),
+                Item::Key(Entry { value: Value::Other(kind), .. }) => inlet.tell(kind.name(), kind.reason()),
+                Item::Key(Entry { db: of, key, value, expires_at_ms }) => {
+                    if of != db {
+                        // The same would come each time: the other server is not asked for all its keys again and again.
+                        has_place(of, order).inspect_err(|_| self.was_in_vain = true)?;
+                        inlet.say(&[b"SELECT", of.to_string().as_bytes()])?;
+                        db = of;
+                    }
+                    let mut raw = Vec::new();
+                    put_store(&mut raw, key, &value, expires_at_ms, true);
+                    inlet.put(b"RESTORE", &raw)?;
+                }
+                Item::End => break,
+            }
+        }
+        let bytes = reader.position().at;
+        master.end_keys(&head, bytes)?;
+        inlet.say(&[b"SELECT", b"0"])?;
+        inlet.drain()?;
+        if order.logs {
+            // Else the note could outlive a crash that takes some of them back.
+            inlet.make_durable()?;
+        }
+        self.note(order, false)?;
+        following.remember(false);
+        tracing::info!("following {}: all its keys are here", order.origin);
+        Ok(true)
+    }
+
+    /// Hands on what is said until the connection breaks or is not wanted any more.
+    fn listen(&self, order: &Order, stream: &mut Stream) -> Result<(), Trouble> {
+        let following = &self.board.following;
+        stream.requests.input().get_ref().set_read_timeout(Some(WAIT)).map_err(Trouble::step("a socket"))?;
+        stream.acknowledge()?;
+        let (mut heard, mut looks) = (Instant::now(), 0u32);
+        loop {
+            let mut next = stream.requests.next_here()?;
+            if next == Next::Quiet {
+                // Nobody waits longer for what was gathered.
+                stream.inlet.flush()?;
+                next = stream.requests.read_next()?;
+            }
+            match next {
+                Next::Command => {
+                    stream.take()?;
+                    heard = Instant::now();
+                    looks += 1;
+                    if !looks.is_multiple_of(LOOK_EVERY) && stream.acknowledged.elapsed() < ACKNOWLEDGE_EVERY {
+                        continue;
+                    }
+                }
+                Next::Quiet => stream.inlet.drain()?,
+                Next::End(_) if order.origin.is_before() => return Ok(()),
+                Next::End(_) => return Err(Trouble::new("it closed the connection")),
+            }
+            if heard.elapsed() > following.silence_max() {
+                return Err(Trouble::new("it has said nothing for repl-timeout"));
+            }
+            if !following.is_current(order.number) {
+                return Ok(());
+            }
+            if stream.acknowledged.elapsed() >= ACKNOWLEDGE_EVERY {
+                stream.acknowledge()?;
+            }
+            let (offset, heard_ms) = (stream.track.place.offset, now_ms() - heard.elapsed().as_millis() as u64);
+            following.tell(|report| (report.offset, report.heard_ms) = (offset, heard_ms));
+        }
+    }
+}
+
+/// Whether there is such a database here.
+fn has_place(db: u32, order: &Order) -> Result<(), Trouble> {
+    let count = order.db_count;
+    if db < u32::from(count) {
+        return Ok(());
+    }
+    Err(Trouble::new(format!("it has keys in database {db}, and this server has {count}, numbered from 0")))
+}
+
+/// What is said, and how far it was handed on.
+struct Stream {
+    requests: Requests<BufReader<TcpStream>>,
+    track: Track,
+    inlet: Inlet,
+    acknowledged: Instant,
+}
+
+impl Stream {
+    /// Takes the command that was read.
+    fn take(&mut self) -> Result<(), Trouble> {
+        let (raw, args) = (self.requests.raw(), self.requests.args());
+        match self.track.take(raw, args, self.requests.at())? {
+            Deed::Hand(raw) => self.inlet.put(args.get(0), &raw),
+            Deed::Acknowledge => self.acknowledge(),
+            Deed::Nothing => Ok(()),
+            Deed::Leave(why) => {
+                let name = String::from_utf8_lossy(args.get(0)).to_ascii_uppercase();
+                self.inlet.tell(&name, why);
+                Ok(())
+            }
+        }
+    }
+
+    /// Tells the other server what the cores have done, no more.
+    fn acknowledge(&mut self) -> Result<(), Trouble> {
+        self.inlet.drain()?;
+        self.acknowledged = Instant::now();
+        let mut request = Vec::new();
+        put_request(&mut request, &[b"REPLCONF", b"ACK", self.track.place.offset.to_string().as_bytes()]);
+        self.requests.input().get_mut().write_all(&request).map_err(Trouble::step("it cannot be told how far this server is"))
+    }
+}

@@ -1,0 +1,177 @@
+//! Where in another server's stream this one is: what its answer to `PSYNC` means, what each command does to that place, and when to try again.
+//! No socket and no clock.
+
+use crate::psync::upstream::{Meaning, Trouble};
+use shards::wire::{Args, put_request};
+use std::borrow::Cow;
+use std::time::Duration;
+
+/// A place in a stream that one can go on from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Place {
+    /// The stream's name.
+    pub(super) id: String,
+    /// So many bytes of it came before.
+    pub(super) offset: u64,
+    /// The database that is selected there.
+    pub(super) db: u32,
+}
+
+/// How a sync begins.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Begun {
+    /// The stream goes on where we were. It may have another name by now.
+    Goes(Place),
+    /// All keys come, and then the stream from here on.
+    Anew(Place),
+}
+
+impl Begun {
+    /// By the answer to `PSYNC`, which was asked with `place`. Of a refusal, its words.
+    pub(super) fn of(answer: &str, place: Option<&Place>) -> Result<Begun, String> {
+        let words: Vec<&str> = answer.split(' ').collect();
+        match (&words[..], place) {
+            (["+CONTINUE"], Some(place)) => Ok(Begun::Goes(place.clone())),
+            (["+CONTINUE", id], Some(place)) => Ok(Begun::Goes(Place { id: (*id).to_owned(), ..place.clone() })),
+            (["+FULLRESYNC", id, offset], _) => match offset.parse() {
+                Ok(offset) => Ok(Begun::Anew(Place { id: (*id).to_owned(), offset, db: 0 })),
+                Err(_) => Err(answer.to_owned()),
+            },
+            _ => Err(answer.trim_start_matches('-').to_owned()),
+        }
+    }
+}
+
+/// What is to be done about a command.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Deed<'a> {
+    /// It is handed on, in this form.
+    Hand(Cow<'a, [u8]>),
+    /// The other server is told how far we are.
+    Acknowledge,
+    /// Nothing.
+    Nothing,
+    /// It is left out, for this reason.
+    Leave(&'static str),
+}
+
+/// The place of what was handed on. In the middle of a transaction nobody can go on, so that the place stays before it.
+#[derive(Debug)]
+pub(super) struct Track {
+    pub(super) place: Place,
+    /// The database selected in the transaction that has begun.
+    inside: Option<u32>,
+}
+
+impl Track {
+    pub(super) fn new(place: Place) -> Track {
+        Track { place, inside: None }
+    }
+
+    /// Takes a command that came as `raw` and ends at `offset`.
+    pub(super) fn take<'a>(&mut self, raw: &'a [u8], args: Args<'a>, offset: u64) -> Result<Deed<'a>, Trouble> {
+        let as_it_came = Deed::Hand(Cow::Borrowed(raw));
+        let mut db = self.inside.unwrap_or(self.place.db);
+        let deed = match Meaning::of(args)? {
+            Meaning::Select(selected) => {
+                db = selected;
+                as_it_came
+            }
+            Meaning::Begin => {
+                self.inside = Some(db);
+                return Ok(as_it_came);
+            }
+            Meaning::End => {
+                self.inside = None;
+                as_it_came
+            }
+            Meaning::Change | Meaning::Tell => as_it_came,
+            Meaning::Remove(key) => {
+                let mut gone = Vec::new();
+                put_request(&mut gone, &[b"DEL", key]);
+                Deed::Hand(Cow::Owned(gone))
+            }
+            Meaning::Acknowledge => Deed::Acknowledge,
+            Meaning::Nothing => Deed::Nothing,
+            Meaning::Unusable(reason) => Deed::Leave(reason),
+        };
+        match &mut self.inside {
+            Some(inside) => *inside = db,
+            None => (self.place.offset, self.place.db) = (offset, db),
+        }
+        Ok(deed)
+    }
+}
+
+/// How long to wait before the next try: longer each time, up to a bound.
+#[derive(Debug, Default)]
+pub(super) struct Patience(u32);
+
+impl Patience {
+    const FIRST: Duration = Duration::from_millis(100);
+    const LONGEST: Duration = Duration::from_secs(3);
+
+    pub(super) fn next(&mut self) -> Duration {
+        let pause = (Patience::FIRST * 2u32.pow(self.0)).min(Patience::LONGEST);
+        self.0 = (self.0 + 1).min(8);
+        pause
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shards::wire::{Limits, Parsed, parse};
+
+    fn place(id: &str, offset: u64, db: u32) -> Place {
+        Place { id: id.to_owned(), offset, db }
+    }
+
+    #[test]
+    fn a_stream_goes_on_only_from_a_known_place() {
+        let known = place("a", 7, 3);
+        assert_eq!(Begun::of("+CONTINUE", Some(&known)), Ok(Begun::Goes(known.clone())));
+        assert_eq!(Begun::of("+CONTINUE b", Some(&known)), Ok(Begun::Goes(place("b", 7, 3))));
+        assert_eq!(Begun::of("+FULLRESYNC c 99", Some(&known)), Ok(Begun::Anew(place("c", 99, 0))));
+        assert!(Begun::of("+CONTINUE", None).is_err());
+        assert!(Begun::of("+FULLRESYNC c many", None).is_err());
+        assert_eq!(Begun::of("-NOMASTERLINK not now", None), Err("NOMASTERLINK not now".into()));
+    }
+
+    /// Takes commands of ten bytes of stream each, and says what became of them.
+    fn take(track: &mut Track, commands: &[&str]) -> Vec<String> {
+        let mut said = Vec::new();
+        for command in commands {
+            let (mut raw, mut spans) = (Vec::new(), Vec::new());
+            put_request(&mut raw, &command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+            assert!(matches!(parse(&raw, &Limits::OPEN, &mut spans), Parsed::Request { .. }));
+            let offset = track.place.offset + 10;
+            said.push(match track.take(&raw, Args::new(&raw, &spans), offset).expect("numbers are numbers") {
+                Deed::Hand(bytes) if *bytes == raw[..] => "handed".to_owned(),
+                other => format!("{other:?}"),
+            });
+        }
+        said
+    }
+
+    #[test]
+    fn the_place_is_never_in_the_middle_of_a_transaction() {
+        let mut track = Track::new(place("a", 0, 0));
+        assert_eq!(take(&mut track, &["SELECT 2", "SET k v", "PING"]), ["handed", "handed", "Nothing"]);
+        assert_eq!(track.place, place("a", 30, 2));
+        assert_eq!(take(&mut track, &["MULTI", "INCR a", "SELECT 5", "INCR b"]), ["handed"; 4]);
+        assert_eq!(track.place, place("a", 30, 2), "who goes on from here does all of it");
+        assert_eq!(take(&mut track, &["EXEC"]), ["handed"]);
+        assert_eq!(track.place, place("a", 40, 5));
+        assert_eq!(take(&mut track, &["REPLCONF GETACK *"]), ["Acknowledge"]);
+        assert_eq!(take(&mut track, &["JSON.SET k"]), ["Leave(\"there is no such command here\")"]);
+    }
+
+    #[test]
+    fn tries_become_rarer_up_to_a_bound() {
+        let mut patience = Patience::default();
+        let pauses: Vec<u128> = (0..20).map(|_| patience.next().as_millis()).collect();
+        assert_eq!(pauses[..6], [100, 200, 400, 800, 1600, 3000]);
+        assert_eq!(pauses[19], 3000);
+    }
+}

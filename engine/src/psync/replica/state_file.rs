@@ -1,0 +1,80 @@
+//! What a directory remembers of following: whom, and whether its data is whole. So a restart goes on, and never takes half a data set for all.
+
+use crate::config::settings::Origin;
+use crate::persistence::data_dir::{Directory, replace};
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+/// The note of a directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Note {
+    /// Whom.
+    pub origin: Origin,
+    /// Whether a transfer of its keys has not come to its end.
+    pub is_half: bool,
+}
+
+/// What was found in a directory.
+pub type Remembered = Option<Note>;
+
+const WHOLE: &str = "whole";
+const HALF: &str = "half";
+
+impl Note {
+    /// The note in this directory, if there is one.
+    ///
+    /// # Errors
+    /// If it cannot be read, or is none.
+    pub fn load(dir: &Path) -> io::Result<Remembered> {
+        let text = match fs::read_to_string(Directory::new(dir).following()) {
+            Ok(text) => text,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        let note = Note::parse(&text);
+        note.map(Some).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "it does not say whom this server follows"))
+    }
+
+    fn parse(text: &str) -> Option<Note> {
+        let (origin, state) = text.trim_end().split_once('\n')?;
+        let is_half = [(WHOLE, false), (HALF, true)].into_iter().find(|(word, _)| *word == state)?.1;
+        Some(Note { origin: origin.parse().ok()?, is_half })
+    }
+
+    fn text(&self) -> String {
+        format!("{}\n{}\n", self.origin, if self.is_half { HALF } else { WHOLE })
+    }
+
+    /// Writes it, durably.
+    pub(super) fn save(&self, dir: Option<&Path>) -> io::Result<()> {
+        let Some(dir) = dir else { return Ok(()) };
+        replace(&Directory::new(dir).following(), self.text().as_bytes())
+    }
+
+    /// Removes it, durably.
+    pub(super) fn remove(dir: Option<&Path>) -> io::Result<()> {
+        let Some(dir) = dir else { return Ok(()) };
+        match fs::remove_file(Directory::new(dir).following()) {
+            Ok(()) => File::open(dir)?.sync_all(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_note_is_read_as_it_was_written_or_not_at_all() {
+        for is_half in [false, true] {
+            let note = Note { origin: Origin { host: "::1".into(), port: 7 }, is_half };
+            assert_eq!(Note::parse(&note.text()), Some(note));
+        }
+        for text in ["", "host 7", "host 7\nperhaps\n", "host\nwhole\n", "host 70000\nwhole\n"] {
+            assert_eq!(Note::parse(text), None, "{text:?}");
+        }
+    }
+}

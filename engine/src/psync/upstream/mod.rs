@@ -1,0 +1,50 @@
+//! Another server as its client sees it: where it is, what it answers, and the commands that a master or an append-only file gives.
+//!
+//! For the program's commands and for the thread that follows another server; a core never waits for a socket like this.
+
+mod address;
+mod classify;
+mod peer;
+mod requests;
+mod restore;
+
+pub use address::{Address, Password};
+pub use classify::Meaning;
+pub use peer::{Answer, Peer};
+pub use requests::{Next, Requests};
+pub use restore::put_store;
+
+use std::fmt;
+use std::io;
+
+/// Why something could not be done, for people. Never holds a password or a value.
+#[derive(Debug)]
+pub struct Trouble {
+    /// One sentence.
+    pub text: String,
+    /// The command line was wrong, not the world.
+    pub usage: bool,
+}
+
+impl Trouble {
+    /// The world was wrong.
+    pub fn new(text: impl Into<String>) -> Trouble {
+        Trouble { text: text.into(), usage: false }
+    }
+
+    /// The command line was.
+    pub fn usage(text: impl Into<String>) -> Trouble {
+        Trouble { text: text.into(), usage: true }
+    }
+
+    /// An error of the machine with the step it happened in.
+    pub fn step(what: impl fmt::Display) -> impl FnOnce(io::Error) -> Trouble {
+        move |error| Trouble::new(format!("{what}: {error}"))
+    }
+}
+
+impl fmt::Display for Trouble {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}

@@ -1,0 +1,92 @@
+//! Keyspace notifications: what happened to keys, published on channels that are named after the key and after the event.
+//!
+//! What a command did is named where it runs, by `shards::events`, and published behind its answer; where it runs for keys of several
+//! cores, when all of them have it. Like an answer, a notice leaves when what it tells of is as durable as its namespace wants. Nothing
+//! of this costs anything while `notify-keyspace-events` is empty.
+
+use crate::exec::executor::Executor;
+use crate::pubsub::Publication;
+use crate::runtime::core::Core;
+use netio::Kernel;
+use shards::Db;
+use shards::command::Command;
+use shards::events::{Classes, name_touches};
+use shards::wal::Lsn;
+use shards::wire::Args;
+
+/// What is to be told of keys.
+#[derive(Debug, Default)]
+pub struct Notices {
+    classes: Classes,
+    named: Vec<Notice>,
+}
+
+/// One event.
+#[derive(Clone, Debug)]
+pub(crate) struct Notice {
+    name: &'static str,
+    db: Db,
+    key: Box<[u8]>,
+}
+
+impl Notices {
+    /// From now on these classes are told.
+    pub(crate) fn set_classes(&mut self, classes: Classes) {
+        self.classes = classes;
+    }
+
+    /// Which classes are told.
+    pub(crate) fn classes(&self) -> Classes {
+        self.classes
+    }
+
+    /// Whether any are.
+    #[inline]
+    pub(crate) fn is_on(&self) -> bool {
+        self.classes.tells()
+    }
+
+    /// Takes what was named.
+    pub(crate) fn take(&mut self) -> Vec<Notice> {
+        std::mem::take(&mut self.named)
+    }
+}
+
+impl Executor {
+    /// Names what was touched since the last time: by a command, or by nobody.
+    #[inline(never)]
+    pub(crate) fn name_events(&mut self, by: Option<(&Command, Args<'_>)>) {
+        let Executor { shard, notices, .. } = self;
+        let Notices { classes, named } = notices;
+        name_touches(by, shard.touched_lately(), |event| {
+            if classes.has(event.class) {
+                named.push(Notice { name: event.name, db: event.db, key: event.key.into() });
+            }
+        });
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// Publishes what was named, when it may be told.
+    pub(crate) fn publish_notices(&mut self, notices: Vec<Notice>) {
+        for Notice { name, db, key } in notices {
+            let classes = self.executor.notices.classes();
+            // Keys of other cores are durable by now.
+            let until = if self.executor.journal.is_on() { self.told_until(&[(db, key.clone())]) } else { Lsn(0) };
+            if classes.has(Classes::BY_KEY) {
+                let channel = [format!("__keyspace@{}__:", db.0).as_bytes(), &key].concat();
+                self.publish_when_safe(until, &channel, name.as_bytes());
+            }
+            if classes.has(Classes::BY_EVENT) {
+                self.publish_when_safe(until, format!("__keyevent@{}__:{name}", db.0).as_bytes(), &key);
+            }
+        }
+    }
+
+    fn publish_when_safe(&mut self, until: Lsn, channel: &[u8], message: &[u8]) {
+        if !self.is_heard(channel) {
+            return;
+        }
+        self.publish_behind(until, Publication::new(false, channel, message));
+    }
+}

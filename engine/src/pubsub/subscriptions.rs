@@ -1,0 +1,168 @@
+//! Who on one core listens to what.
+//!
+//! Names are kept once, however many listen. What other cores must know of it is told to [`Interest`] by the first and the last who
+//! listens in a bucket.
+
+use super::interest::{BUCKET_COUNT, Interest};
+use crate::mesh::slot_map::CoreId;
+use netio::ConnId;
+use shards::{Key, glob};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+/// The name of a channel, or a pattern.
+pub(crate) type Name = Arc<[u8]>;
+
+/// What a subscription is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Space {
+    /// One channel.
+    Channel,
+    /// Every channel whose name matches.
+    Pattern,
+    /// One shard channel, which patterns do not reach.
+    Shard,
+}
+
+/// All subscriptions of one core's clients.
+#[derive(Default)]
+pub(crate) struct Audience {
+    channels: HashMap<Name, BTreeSet<ConnId>>,
+    shards: HashMap<Name, BTreeSet<ConnId>>,
+    patterns: BTreeMap<Name, BTreeSet<ConnId>>,
+    /// Channels of each bucket that somebody here listens to. Empty until somebody does.
+    buckets: Vec<u32>,
+}
+
+impl Audience {
+    /// `conn` listens to `key` from now on. The name, to be remembered with the connection.
+    pub(crate) fn join(&mut self, space: Space, key: &Key<'_>, conn: ConnId, interest: &Interest, me: CoreId) -> Name {
+        if space == Space::Pattern {
+            if self.patterns.is_empty() {
+                interest.listen_to_patterns(me, true);
+            }
+            let name = self.patterns.get_key_value(key.bytes).map_or_else(|| Name::from(key.bytes), |(name, _)| name.clone());
+            self.patterns.entry(name.clone()).or_default().insert(conn);
+            return name;
+        }
+        let names = if space == Space::Shard { &mut self.shards } else { &mut self.channels };
+        if let Some((name, _)) = names.get_key_value(key.bytes) {
+            let name = name.clone();
+            names.get_mut(key.bytes).expect("just seen").insert(conn);
+            return name;
+        }
+        let name = Name::from(key.bytes);
+        names.insert(name.clone(), BTreeSet::from([conn]));
+        let bucket = bucket_of(space, key);
+        if self.buckets.is_empty() {
+            self.buckets = vec![0; BUCKET_COUNT];
+        }
+        self.buckets[bucket] += 1;
+        if self.buckets[bucket] == 1 {
+            interest.listen(me, bucket, true);
+        }
+        name
+    }
+
+    /// `conn` listens to `key` no longer, which it did.
+    pub(crate) fn leave(&mut self, space: Space, key: &Key<'_>, conn: ConnId, interest: &Interest, me: CoreId) {
+        if space == Space::Pattern {
+            let listeners = self.patterns.get_mut(key.bytes).expect("it listened to this");
+            listeners.remove(&conn);
+            if listeners.is_empty() {
+                self.patterns.remove(key.bytes);
+            }
+            if self.patterns.is_empty() {
+                interest.listen_to_patterns(me, false);
+            }
+            return;
+        }
+        let names = if space == Space::Shard { &mut self.shards } else { &mut self.channels };
+        let listeners = names.get_mut(key.bytes).expect("it listened to this");
+        listeners.remove(&conn);
+        if !listeners.is_empty() {
+            return;
+        }
+        names.remove(key.bytes);
+        let bucket = bucket_of(space, key);
+        self.buckets[bucket] -= 1;
+        if self.buckets[bucket] == 0 {
+            interest.listen(me, bucket, false);
+        }
+    }
+
+    /// Whether nobody listens to anything.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.channels.is_empty() && self.patterns.is_empty() && self.shards.is_empty()
+    }
+
+    /// Whether anybody listens to this channel, in one way or another.
+    pub(crate) fn hears(&self, channel: &[u8]) -> bool {
+        self.channels.contains_key(channel) || self.matching(channel).next().is_some()
+    }
+
+    /// Who listens to exactly this name.
+    pub(crate) fn of(&self, space: Space, name: &[u8]) -> Option<&BTreeSet<ConnId>> {
+        match space {
+            Space::Channel => self.channels.get(name),
+            Space::Pattern => self.patterns.get(name),
+            Space::Shard => self.shards.get(name),
+        }
+    }
+
+    /// The patterns that a channel's name matches, and who listens to each. Looks at every pattern.
+    pub(crate) fn matching(&self, channel: &[u8]) -> impl Iterator<Item = (&Name, &BTreeSet<ConnId>)> {
+        self.patterns.iter().filter(move |(pattern, _)| glob::matches(pattern, channel))
+    }
+
+    /// Names that somebody listens to, in no order.
+    pub(crate) fn names(&self, space: Space) -> Box<dyn Iterator<Item = &Name> + '_> {
+        match space {
+            Space::Channel => Box::new(self.channels.keys()),
+            Space::Pattern => Box::new(self.patterns.keys()),
+            Space::Shard => Box::new(self.shards.keys()),
+        }
+    }
+}
+
+/// The bucket of a channel. A shard channel is another one than a channel of the same name.
+pub(super) fn bucket_of(space: Space, key: &Key<'_>) -> usize {
+    key.hash.wrapping_add(u32::from(space == Space::Shard)) as usize % BUCKET_COUNT
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shards::KeySeed;
+
+    #[test]
+    fn others_know_whether_anybody_listens_and_nothing_is_left_of_who_went() {
+        let (interest, me, other) = (Interest::new(2), CoreId(1), CoreId(0));
+        let seed = KeySeed::new(7);
+        let conn = |index| ConnId { index, generation: 0 };
+        let mut audience = Audience::default();
+        for space in [Space::Channel, Space::Shard, Space::Pattern] {
+            let keys: Vec<Vec<u8>> = (0..100_u32).map(|number| number.to_le_bytes().to_vec()).collect();
+            let heard = |key: &[u8]| {
+                let key = Key::new(key, &seed);
+                interest.cores(other, bucket_of(space, &key), space != Space::Shard).next() == Some(me)
+            };
+            for key in &keys {
+                for index in 0..3 {
+                    let name = audience.join(space, &Key::new(key, &seed), conn(index), &interest, me);
+                    assert_eq!(*name, key[..]);
+                }
+                audience.join(space, &Key::new(key, &seed), conn(0), &interest, me);
+                assert!(heard(key));
+                assert_eq!(audience.of(space, key).map(BTreeSet::len), Some(3));
+            }
+            assert_eq!(audience.names(space).count(), keys.len());
+            for index in 0..3 {
+                assert!(keys.iter().all(|key| heard(key)));
+                keys.iter().for_each(|key| audience.leave(space, &Key::new(key, &seed), conn(index), &interest, me));
+            }
+            assert!(!keys.iter().any(|key| heard(key)));
+            assert!(audience.is_empty());
+        }
+    }
+}

@@ -1,0 +1,443 @@
+//! Clients that keep copies of what they read, and are told when a key is not what it was: `CLIENT TRACKING`.
+//!
+//! The core that owns a key remembers who has read it, at the moment when the read runs, so that no change falls between. It tells them
+//! over the lane on which the answers travel, behind the answer: a client never hears that a copy is out of date before it has the copy.
+//! What happens then (nothing, a message, or a message to somebody else) is decided where the client is connected.
+//!
+//! Clients that want to hear of all keys that begin in some way are known to every core.
+
+mod table;
+
+pub(crate) use table::Copies;
+pub use table::{Cacher, KeysRead};
+
+use crate::config::settings::ClientClass;
+use crate::mesh::channels::Way;
+use crate::mesh::message::{Item, Ticket};
+use crate::mesh::slot_map::CoreId;
+use crate::net::connection::Modes;
+use crate::persistence::wal::commit_wait::Parked;
+use crate::pubsub::{Message, Name};
+use crate::runtime::core::Core;
+use crate::txn::locks::Request;
+use crate::txn::multi::{Transaction, is_script};
+use netio::{ConnId, Kernel};
+use shards::Slot;
+use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Keys, Spread, keys_of};
+use shards::modified_keys::{Fate, Touch, Touched};
+use shards::wire::{Proto, Reply};
+use std::collections::HashSet;
+use std::sync::Arc;
+
+/// Keys that are not what they were; `None` for all there are.
+pub type Stale = Option<Arc<[Name]>>;
+
+/// How a client has to do with a key that it is told of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Concern {
+    /// It has read it.
+    Read {
+        /// And changed it itself.
+        is_own: bool,
+    },
+    /// It listens to all keys that begin so.
+    Listens {
+        /// And has changed it itself.
+        is_own: bool,
+    },
+}
+
+/// The channel on which clients of RESP2 hear of them.
+const CHANNEL: &[u8] = b"__redis__:invalidate";
+
+/// How a client wants its reads to be tracked.
+#[derive(Debug, Default)]
+pub struct Caching {
+    /// Who is told instead: the number that clients see, and where it is connected.
+    pub(crate) redirect: Option<(u64, Cacher)>,
+    /// That one is gone.
+    pub(crate) redirect_lost: bool,
+    /// Told of all keys that begin in these ways, whether it has read them or not.
+    pub(crate) prefixes: Vec<Box<[u8]>>,
+    /// The same as `prefixes` having any.
+    pub(crate) is_broadcast: bool,
+    /// Only reads behind `CLIENT CACHING YES` count.
+    pub(crate) opts_in: bool,
+    /// Reads behind `CLIENT CACHING NO` do not.
+    pub(crate) opts_out: bool,
+    /// Not told of what it changes itself.
+    pub(crate) no_loop: bool,
+    /// What `CLIENT CACHING` said of the next command.
+    pub(crate) next: Option<bool>,
+    /// And of the one that runs now.
+    now: Option<bool>,
+}
+
+impl Caching {
+    pub(crate) fn memory_bytes(&self) -> usize {
+        size_of::<Caching>() + self.prefixes.iter().map(|prefix| size_of_val(prefix) + prefix.len()).sum::<usize>()
+    }
+
+    /// A command begins. What was said of it ends with it; or with `EXEC`, if it is part of a transaction.
+    pub(crate) fn begin(&mut self, command: &Command, in_multi: bool) {
+        if !in_multi && !command.full_name.starts_with("client|") {
+            self.now = self.next.take();
+        }
+    }
+
+    /// Whether what is read now is to be remembered.
+    fn counts_reads(&self) -> bool {
+        !self.is_broadcast && if self.opts_in { self.now == Some(true) } else { !self.opts_out || self.now != Some(false) }
+    }
+
+    /// Whether the keys of this command are to be remembered. Of a script that is known when it has run.
+    fn counts(&self, command: &Command) -> bool {
+        self.counts_reads() && command.flags.has(Flags::READONLY) && !matches!(command.keys, Keys::Counted { .. })
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// Whether what a request of this connection reads is to be remembered.
+    pub(crate) fn is_tracked(&mut self, id: ConnId, request: &Request) -> bool {
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        self.connection(id).and_then(|conn| conn.caching.as_ref()).is_some_and(|caching| caching.counts(command))
+    }
+
+    /// A request that is on its way to another core, or waits on this one, reads for a copy.
+    pub(crate) fn mark_tracked(&mut self, to: CoreId, ticket: Ticket) {
+        self.put(to, Way::Ask, Item::Tracked(ticket));
+    }
+
+    /// Another core's request, or one of this core, will read for a copy.
+    pub(crate) fn take_tracked(&mut self, from: CoreId, ticket: Ticket) {
+        self.copies.mark(from, ticket);
+    }
+
+    /// A request has run that may have been marked.
+    #[inline]
+    pub(crate) fn end_tracked(&mut self, from: CoreId, ticket: Ticket, request: impl FnOnce() -> Vec<Box<[u8]>>) {
+        if self.copies.take_mark(from, ticket) {
+            self.remember_keys(Cacher { core: from, conn: ticket.conn }, &request());
+        }
+    }
+
+    /// A client has read keys of this core.
+    pub(crate) fn remember_keys(&mut self, cacher: Cacher, keys: &[Box<[u8]>]) {
+        let was_idle = self.copies.is_idle();
+        keys.iter().for_each(|key| self.copies.remember(key, cacher));
+        if was_idle {
+            self.attend();
+        }
+    }
+
+    /// Gives up keys that are too many, once a turn: by then whoever has read them has been answered.
+    pub(crate) fn give_up_copies(&mut self) {
+        let keys_max = self.executor.settings.tracked_keys_max;
+        // Each core has its part, and more than nothing.
+        let keys_max = if keys_max == 0 { 0 } else { keys_max.div_ceil(usize::from(self.placement.core_count())) };
+        while let Some((name, keepers)) = self.copies.give_up(keys_max) {
+            let keys: Arc<[Name]> = Arc::new([name]);
+            keepers.into_iter().for_each(|cacher| self.send_stale(cacher, Some(keys.clone()), Concern::Read { is_own: false }));
+        }
+    }
+
+    /// Tells those who listen to keys that begin in some way what has changed: once a turn, in one message for each way.
+    pub(crate) fn tell_news(&mut self) {
+        for news in self.copies.take_news() {
+            self.send_stale(news.cacher, Some(news.keys.into_iter().collect()), Concern::Listens { is_own: news.is_own });
+        }
+    }
+
+    /// A transaction of a connection has run here, and nobody has been told yet what it touched. What it read and then wrote itself is out of
+    /// date already; what it only wrote before it read is not.
+    pub(crate) fn remember_ran(&mut self, id: ConnId, requests: &[Request]) {
+        let cacher = Cacher { core: self.id, conn: id };
+        let Some(caching) = self.connection(id).and_then(|conn| conn.caching.as_ref()) else { return };
+        let [early, late] = split_read(requests, |command| caching.counts(command));
+        self.remember_keys(cacher, &early);
+        if !late.is_empty() {
+            self.copies.late.push((cacher, late));
+        }
+    }
+
+    /// What was touched has been told.
+    #[inline]
+    pub(crate) fn remember_late(&mut self) {
+        while let Some((cacher, keys)) = self.copies.late.pop() {
+            self.remember_keys(cacher, &keys);
+        }
+    }
+
+    /// A connection's command has read keys that its cores still hold: they remember it before they let go.
+    pub(crate) fn remember_held(&mut self, id: ConnId, requests: &[Request]) {
+        let mut keys: Vec<Box<[u8]>> = Vec::new();
+        for request in requests {
+            if self.is_tracked(id, request) {
+                keys.extend(keys_read(request));
+            }
+        }
+        self.remember_on_owners(id, keys);
+    }
+
+    fn remember_on_owners(&mut self, id: ConnId, keys: Vec<Box<[u8]>>) {
+        let cacher = Cacher { core: self.id, conn: id };
+        for core in self.placement.cores() {
+            let mine: Vec<Box<[u8]>> = keys.iter().filter(|key| self.placement.core_of(Slot::of(key)) == core).cloned().collect();
+            if !mine.is_empty() {
+                self.put(core, Way::Ask, Item::Cached(cacher, mine));
+            }
+        }
+    }
+
+    /// A connection's scripts have read something, or may have: then all keys that they declare count as read. `late` if they have run here,
+    /// and nobody has been told yet what they wrote.
+    pub(crate) fn remember_scripts(&mut self, id: ConnId, requests: &[Request], late: bool) {
+        if self.connection(id).and_then(|conn| conn.caching.as_ref()).is_some_and(|caching| caching.counts_reads()) {
+            let keys = requests.iter().filter(|request| is_script(request)).flat_map(keys_read).collect();
+            if late {
+                self.copies.late.push((Cacher { core: self.id, conn: id }, keys));
+            } else {
+                self.remember_on_owners(id, keys);
+            }
+        }
+    }
+
+    /// The keys that a connection keeps copies of when these have run; those that its scripts declare are among them.
+    pub(crate) fn keys_cached(&mut self, id: ConnId, requests: &[Request]) -> Vec<Box<[u8]>> {
+        let Some(caching) = self.connection(id).and_then(|conn| conn.caching.as_ref()) else { return Vec::new() };
+        let counts = |request: &&Request| {
+            caching.counts(COMMANDS_BY_NUMBER[usize::from(request.command)]) || caching.counts_reads() && is_script(request)
+        };
+        requests.iter().filter(counts).flat_map(keys_read).collect()
+    }
+
+    /// A marked transaction of another core's connection has run here, as far as it comes now: what it read is remembered when it was told
+    /// what it wrote.
+    pub(crate) fn remember_transaction(&mut self, cacher: Cacher, transaction: &Transaction) {
+        let reads = |request: &&Request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::READONLY) || is_script(request);
+        self.copies.late.push((cacher, transaction.requests.iter().filter(reads).flat_map(keys_read).collect()));
+    }
+
+    /// Tells those who have copies what was touched; `author` did it.
+    pub(crate) fn tell_copies(&mut self, touched: &Touched, author: Option<Cacher>) {
+        if self.copies.is_idle() {
+            return;
+        }
+        let mut is_emptied = false;
+        for touch in touched.iter() {
+            match touch {
+                Touch::Database(_) => is_emptied = true,
+                Touch::Key(_, _, Fate::Made | Fate::Missed | Fate::Joined | Fate::Kept | Fate::Trimmed | Fate::FieldsEnded) => {}
+                Touch::Key(_, key, _) => {
+                    if let Some((name, keepers)) = self.copies.forget(key) {
+                        let keys: Arc<[Name]> = Arc::new([name]);
+                        for cacher in keepers {
+                            self.send_stale(cacher, Some(keys.clone()), Concern::Read { is_own: author == Some(cacher) });
+                        }
+                    }
+                    self.copies.match_prefixes(key, author);
+                }
+            }
+        }
+        if is_emptied {
+            self.tell_emptied();
+        }
+        if self.copies.is_idle() {
+            self.attend();
+        }
+    }
+
+    /// Tells this core's clients that they have to forget everything. Every core does so that has emptied a database.
+    pub(crate) fn tell_emptied(&mut self) {
+        self.copies.clear();
+        let cachers: Vec<ConnId> =
+            self.connections.iter().flatten().filter(|conn| conn.modes.has(Modes::CACHES)).map(|conn| conn.id).collect();
+        cachers.into_iter().for_each(|id| self.take_stale(id, None, Concern::Read { is_own: false }));
+    }
+
+    fn send_stale(&mut self, cacher: Cacher, keys: Stale, concern: Concern) {
+        if cacher.core == self.id {
+            return self.take_stale(cacher.conn, keys, concern);
+        }
+        let item = Item::Stale(cacher.conn, keys, concern);
+        if self.parking.is_empty() {
+            self.peers.put(cacher.core, Way::Answer, item);
+        } else {
+            // The answer that brings the copy may still wait.
+            self.parking.park(self.parking.wanted(), Parked::Stale(cacher.core, Box::new(item)));
+        }
+    }
+
+    /// A client of this core has copies that are out of date.
+    pub(crate) fn take_stale(&mut self, id: ConnId, keys: Stale, concern: Concern) {
+        let me = Cacher { core: self.id, conn: id };
+        let Some(conn) = self.connection(id) else { return };
+        let wants = |caching: &Caching| match concern {
+            _ if keys.is_none() => true,
+            // What it read before it began to listen is nothing to it now.
+            Concern::Read { is_own } => !(caching.is_broadcast || is_own && caching.no_loop),
+            Concern::Listens { is_own } => !(is_own && caching.no_loop),
+        };
+        let Some(caching) = conn.caching.as_deref().filter(|caching| wants(caching)) else { return };
+        let (redirect, proto) = (caching.redirect, conn.proto);
+        match redirect {
+            Some((_, target)) => self.put(target.core, Way::Ask, Item::Redirected(target.conn, me, keys)),
+            None if proto == Proto::Resp3 => self.push_to(id, |reply| invalidate(&keys, reply)),
+            // Nothing can be told in RESP2 that was not asked for.
+            None => {}
+        }
+    }
+
+    /// A client of this core is told what is meant for another.
+    pub(crate) fn take_redirected(&mut self, id: ConnId, from: Cacher, keys: Stale) {
+        match self.connection(id).map(|conn| (conn.proto, conn.modes.has(Modes::LISTENER))) {
+            None => self.put(from.core, Way::Ask, Item::RedirectLost(from.conn)),
+            Some((Proto::Resp3, _)) => self.push_to(id, |reply| invalidate(&keys, reply)),
+            Some((Proto::Resp2, true)) => self.push_to(id, |reply| {
+                reply.push(3);
+                reply.bulk(b"message");
+                reply.bulk(CHANNEL);
+                names(&keys, reply);
+            }),
+            Some((Proto::Resp2, false)) => {}
+        }
+    }
+
+    /// Whoever was to be told for this client is gone.
+    pub(crate) fn take_redirect_lost(&mut self, id: ConnId) {
+        let Some(conn) = self.connection(id) else { return };
+        let proto = conn.proto;
+        let Some(caching) = conn.caching.as_mut() else { return };
+        caching.redirect_lost = true;
+        if let Some((client_id, _)) = caching.redirect.filter(|_| proto == Proto::Resp3) {
+            self.push_to(id, |reply| {
+                reply.push(2);
+                reply.bulk(b"tracking-redir-broken");
+                reply.integer(client_id as i64);
+            });
+        }
+    }
+
+    /// Tells one client something that it did not ask for.
+    fn push_to(&mut self, id: ConnId, write: impl FnOnce(&mut Reply<'_>)) {
+        let Some(conn) = self.connection(id) else { return };
+        let (proto, class) = (conn.proto, conn.class());
+        let mut bytes = Vec::new();
+        write(&mut Reply::new(&mut bytes, proto));
+        // Nobody is paused who has not asked: where an ordinary client has no limit, that of listeners holds for what it is told.
+        let settings = &self.executor.settings;
+        let bytes_max = match settings.output_limit(class).hard_bytes {
+            0 => settings.output_limit(ClientClass::Pubsub).hard_bytes,
+            hard_bytes => hard_bytes,
+        };
+        let message = Message::new(bytes, &self.pubsub.message_bytes);
+        let Core { connections, pubsub, .. } = self;
+        let conn = connections[id.index as usize].as_deref_mut().expect("just seen");
+        if !pubsub.tell(conn, &message, bytes_max) {
+            self.close_over_limit(vec![id]);
+        }
+    }
+
+    /// Ends a client's tracking. What it has read is forgotten when it changes.
+    pub(crate) fn stop_caching(&mut self, id: ConnId) {
+        let Some(conn) = self.connection(id) else { return };
+        let Some(caching) = conn.caching.take() else { return };
+        conn.modes.set(Modes::CACHES, false);
+        self.copies.clients -= 1;
+        if caching.is_broadcast {
+            let cacher = Cacher { core: self.id, conn: id };
+            for core in self.placement.cores() {
+                self.put(core, Way::Ask, Item::Listen(cacher, Vec::new()));
+            }
+        }
+        self.attend();
+    }
+
+    /// Begins or changes a client's tracking. Clients that listen to beginnings of keys are made known by a question to every core.
+    pub(crate) fn start_caching(&mut self, id: ConnId, caching: Caching) {
+        let Some(conn) = self.connection(id) else { return };
+        let is_new = conn.caching.replace(Box::new(caching)).is_none();
+        conn.modes.set(Modes::CACHES, true);
+        self.copies.clients += usize::from(is_new);
+        self.attend();
+    }
+
+    /// A client of some core listens to keys that begin like this; to none any more, if there is no way.
+    pub(crate) fn take_listen(&mut self, cacher: Cacher, prefixes: &[Box<[u8]>]) {
+        if prefixes.is_empty() {
+            self.copies.listen_no_longer(cacher);
+        } else {
+            self.copies.listen(cacher, prefixes);
+        }
+        self.attend();
+    }
+}
+
+/// The keys that a transaction reads by the commands that count: those that a later request of it may change, and the others.
+fn split_read(requests: &[Request], counts: impl Fn(&Command) -> bool) -> [Vec<Box<[u8]>>; 2] {
+    let (mut early, mut late) = (Vec::new(), Vec::new());
+    // From the last to the first, so that what is changed later is known and each request is looked at once.
+    let (mut changed, mut is_all_changed) = (HashSet::new(), false);
+    for request in requests.iter().rev() {
+        let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
+        let keys = || keys_of(command, args).map(|index| args.get(index));
+        if counts(command) {
+            let mut read: Vec<&[u8]> = keys().collect();
+            read.reverse();
+            for key in read {
+                let list = if is_all_changed || changed.contains(key) { &mut early } else { &mut late };
+                list.push(key.into());
+            }
+        }
+        let writes = command.flags.has(Flags::WRITE);
+        is_all_changed |= is_script(request) || writes && command.spread == Spread::Everywhere;
+        if writes {
+            changed.extend(keys());
+        }
+    }
+    early.reverse();
+    late.reverse();
+    [early, late]
+}
+
+/// The keys of a request.
+pub(crate) fn keys_read(request: &Request) -> Vec<Box<[u8]>> {
+    let args = request.args();
+    keys_of(COMMANDS_BY_NUMBER[usize::from(request.command)], args).map(|index| args.get(index).into()).collect()
+}
+
+fn invalidate(keys: &Stale, reply: &mut Reply<'_>) {
+    reply.push(2);
+    reply.bulk(b"invalidate");
+    names(keys, reply);
+}
+
+fn names(keys: &Stale, reply: &mut Reply<'_>) {
+    match keys {
+        None => reply.null(),
+        Some(keys) => {
+            reply.array(keys.len());
+            keys.iter().for_each(|key| reply.bulk(key));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shards::Db;
+    use shards::command::find;
+
+    #[test]
+    fn what_a_transaction_reads_before_it_changes_it_is_told_apart() {
+        let lines = ["GET a", "MGET b c a", "SET b 1", "GET b", "DEL d a", "EXISTS c d"];
+        let requests = lines.map(|line| {
+            let words = || line.split(' ').map(str::as_bytes);
+            let (command, _) = find(words().next().expect("a line has a word")).expect("it is a command");
+            Request::of(command, Db(0), Proto::Resp2, words())
+        });
+        let texts = |keys: Vec<Box<[u8]>>| keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect::<String>();
+        let split = |requests: &[Request]| split_read(requests, |command| command.flags.has(Flags::READONLY)).map(texts);
+        assert_eq!(split(&requests), ["aba", "cbcd"]);
+    }
+}

@@ -1,0 +1,228 @@
+//! Who keeps copies of one core's keys.
+//!
+//! A key is forgotten when its keepers are told that it changed; they have to read it again. There is a bound for keys: with one more,
+//! the one that was first read longest ago is given up, and its keepers are told as if it had changed.
+
+use crate::mesh::message::Ticket;
+use crate::mesh::slot_map::CoreId;
+use crate::pubsub::Name;
+use netio::ConnId;
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+
+/// A client that keeps copies of what it reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Cacher {
+    /// Where it is connected.
+    pub core: CoreId,
+    /// As which connection.
+    pub conn: ConnId,
+}
+
+/// Keys of one core that a client has read, to keep copies of them.
+pub type KeysRead = (Cacher, Vec<Box<[u8]>>);
+
+/// What one core knows of copies.
+#[derive(Debug, Default)]
+pub(crate) struct Copies {
+    keys: HashMap<Name, Copied>,
+    /// Keys in the order in which they came, by number. Some have gone since, or have come again under another number.
+    order: VecDeque<(u64, Name)>,
+    number_next: u64,
+    /// All keepers of all keys.
+    keepers: usize,
+    /// Clients of all cores that want to hear of all keys that begin in some way.
+    listeners: Vec<Listener>,
+    /// Requests on their way here whose keys are to be remembered when they run.
+    marks: HashSet<(CoreId, Ticket)>,
+    /// What those have to be told at the end of this turn. As long as what one turn can change.
+    news: Vec<News>,
+    /// What a transaction has read that ran here, as it left it: to be remembered when it was told what it has touched before.
+    pub(super) late: Vec<KeysRead>,
+    /// Clients of this core that track keys in any way.
+    pub(super) clients: usize,
+}
+
+#[derive(Debug)]
+struct Copied {
+    number: u64,
+    /// In order.
+    keepers: Vec<Cacher>,
+}
+
+#[derive(Debug)]
+struct Listener {
+    cacher: Cacher,
+    prefixes: Vec<Box<[u8]>>,
+}
+
+/// News for one client: keys that begin in the same way.
+#[derive(Debug)]
+pub(super) struct News {
+    pub(super) cacher: Cacher,
+    prefix: usize,
+    /// It has changed them itself.
+    pub(super) is_own: bool,
+    pub(super) keys: BTreeSet<Name>,
+}
+
+impl Copies {
+    /// Whether nobody has to be told of any key.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.clients == 0 && self.keys.is_empty() && self.listeners.is_empty()
+    }
+
+    /// Keys that are remembered, and their keepers together.
+    pub(crate) fn counts(&self) -> (usize, usize) {
+        (self.keys.len(), self.keepers)
+    }
+
+    /// Ways in which keys begin that somebody listens to.
+    pub(crate) fn prefix_count(&self) -> usize {
+        self.listeners.iter().flat_map(|listener| &listener.prefixes).collect::<HashSet<_>>().len()
+    }
+
+    /// The keys of this request are to be remembered.
+    pub(super) fn mark(&mut self, from: CoreId, ticket: Ticket) {
+        self.marks.insert((from, ticket));
+    }
+
+    /// Whether they were to be. Asked once, when it runs.
+    #[inline]
+    pub(crate) fn take_mark(&mut self, from: CoreId, ticket: Ticket) -> bool {
+        !self.marks.is_empty() && self.marks.remove(&(from, ticket))
+    }
+
+    /// A client has read this key.
+    pub(super) fn remember(&mut self, key: &[u8], cacher: Cacher) {
+        if let Some(copied) = self.keys.get_mut(key) {
+            if let Err(place) = copied.keepers.binary_search(&cacher) {
+                copied.keepers.insert(place, cacher);
+                self.keepers += 1;
+            }
+            return;
+        }
+        let name = Name::from(key);
+        self.number_next += 1;
+        self.keepers += 1;
+        self.keys.insert(name.clone(), Copied { number: self.number_next, keepers: vec![cacher] });
+        self.order.push_back((self.number_next, name));
+        if self.order.len() > 2 * self.keys.len() + 1024 {
+            let keys = &self.keys;
+            self.order.retain(|(number, name)| keys.get(name).is_some_and(|copied| copied.number == *number));
+        }
+    }
+
+    /// The key is not what was read any more. Who has to be told.
+    pub(super) fn forget(&mut self, key: &[u8]) -> Option<(Name, Vec<Cacher>)> {
+        let (name, copied) = self.keys.remove_entry(key)?;
+        self.keepers -= copied.keepers.len();
+        Some((name, copied.keepers))
+    }
+
+    /// Gives up a key if there are more than so many; 0 for no bound.
+    pub(super) fn give_up(&mut self, keys_max: usize) -> Option<(Name, Vec<Cacher>)> {
+        if keys_max == 0 || self.keys.len() <= keys_max {
+            return None;
+        }
+        loop {
+            let (number, name) = self.order.pop_front().expect("every key is in the order");
+            if self.keys.get(&name).is_some_and(|copied| copied.number == number) {
+                return self.forget(&name);
+            }
+        }
+    }
+
+    /// Nothing is what was read any more.
+    pub(super) fn clear(&mut self) {
+        (self.keys, self.order, self.keepers) = (HashMap::new(), VecDeque::new(), 0);
+    }
+
+    /// From now on a client hears of all keys that begin like this.
+    pub(super) fn listen(&mut self, cacher: Cacher, prefixes: &[Box<[u8]>]) {
+        self.listen_no_longer(cacher);
+        self.listeners.push(Listener { cacher, prefixes: prefixes.to_vec() });
+    }
+
+    /// A client does not any more.
+    pub(super) fn listen_no_longer(&mut self, cacher: Cacher) {
+        self.listeners.retain(|listener| listener.cacher != cacher);
+    }
+
+    /// Adds a key that `author` changed to the news of those who listen to keys that begin like it. Each has at most one way that fits.
+    pub(super) fn match_prefixes(&mut self, key: &[u8], author: Option<Cacher>) {
+        for Listener { cacher, prefixes } in &self.listeners {
+            let Some(prefix) = prefixes.iter().position(|prefix| key.starts_with(prefix)) else { continue };
+            let is_own = author == Some(*cacher);
+            match self.news.iter_mut().find(|news| news.cacher == *cacher && news.prefix == prefix && news.is_own == is_own) {
+                Some(news) if news.keys.contains(key) => {}
+                Some(news) => drop(news.keys.insert(key.into())),
+                None => self.news.push(News { cacher: *cacher, prefix, is_own, keys: [key.into()].into() }),
+            }
+        }
+    }
+
+    /// Whether somebody who listens has to be told something.
+    pub(crate) fn has_news(&self) -> bool {
+        !self.news.is_empty()
+    }
+
+    /// What they have to be told.
+    pub(super) fn take_news(&mut self) -> Vec<News> {
+        std::mem::take(&mut self.news)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cacher(index: u32) -> Cacher {
+        Cacher { core: CoreId(0), conn: ConnId { index, generation: 0 } }
+    }
+
+    #[test]
+    fn a_key_is_told_once_to_each_who_read_it() {
+        let mut copies = Copies::default();
+        for index in [3, 1, 2, 1, 3] {
+            copies.remember(b"a", cacher(index));
+        }
+        assert_eq!(copies.counts(), (1, 3));
+        let (name, keepers) = copies.forget(b"a").expect("it was read");
+        assert_eq!((&*name, keepers), (&b"a"[..], vec![cacher(1), cacher(2), cacher(3)]));
+        assert!(copies.forget(b"a").is_none() && copies.is_idle());
+    }
+
+    #[test]
+    fn with_too_many_keys_the_oldest_is_given_up() {
+        let mut copies = Copies::default();
+        for round in 0..3000_u32 {
+            let key = (round % 7).to_le_bytes();
+            if round % 3 == 0 {
+                copies.forget(&key);
+            }
+            copies.remember(&key, cacher(round % 5));
+            while let Some((name, keepers)) = copies.give_up(4) {
+                assert!(!keepers.is_empty() && *name != key, "the newest stays");
+            }
+            assert!(copies.counts().0 <= 4 && copies.order.len() <= 2 * 5 + 1024 + 1);
+        }
+        assert!(copies.give_up(0).is_none(), "no bound");
+    }
+
+    #[test]
+    fn who_listens_to_beginnings_hears_of_each_key_once() {
+        let mut copies = Copies::default();
+        copies.listen(cacher(1), &[b"a".as_slice().into(), b"b".as_slice().into()]);
+        copies.listen(cacher(2), &[b"".as_slice().into()]);
+        for key in [&b"a1"[..], b"b1", b"a2", b"c", b"a1"] {
+            copies.match_prefixes(key, None);
+        }
+        copies.match_prefixes(b"a1", Some(cacher(1)));
+        let told: Vec<(u32, bool, usize)> =
+            copies.take_news().iter().map(|news| (news.cacher.conn.index, news.is_own, news.keys.len())).collect();
+        assert_eq!((told, copies.prefix_count()), (vec![(1, false, 2), (2, false, 4), (1, false, 1), (1, true, 1)], 3));
+        assert!(!copies.has_news());
+        copies.listen_no_longer(cacher(2));
+        assert_eq!(copies.prefix_count(), 2);
+    }
+}

@@ -1,0 +1,224 @@
+//! The node's libraries of functions, where they are changed: on the core that owns their partition.
+//!
+//! Every change comes here, one after the other. It is tried in a runtime that runs nothing else, then it is in this core's shard and
+//! log, and when the log says that no crash takes it back it is on the shelf that all cores share (see [`crate::scripting::host`]). From there
+//! each core takes the libraries that it runs. So nobody sees or calls a function that could be gone after a crash.
+
+use crate::exec::executor::OUT_OF_MEMORY;
+use crate::mesh::scatter_gather::Finding;
+use crate::mesh::slot_map::CoreId;
+use crate::persistence::wal::buffer::{COMMAND_BYTES_MAX, TOO_LARGE};
+use crate::persistence::wal::commit_wait::Parked;
+use crate::runtime::core::Core;
+use crate::scripting::host::Listener;
+use crate::txn::locks::Request;
+use crate::txn::multi::Transaction;
+use netio::Kernel;
+use scripts::{Restore, Runtime};
+use shards::command::COMMANDS_BY_NUMBER;
+use shards::rdb::{decode_functions, encode_functions};
+use shards::wal::Lsn;
+use shards::wire::Reply;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The core that keeps them: [`shards::LIBRARIES_AT`] is the first partition, and so the first core's, however many there are.
+pub(crate) const LIBRARIAN: CoreId = CoreId(0);
+
+/// The sources of all libraries, in the order of their names.
+pub(crate) type Sources = Vec<Arc<[u8]>>;
+
+/// What one core needs to change them.
+#[derive(Default)]
+pub(crate) struct Librarian {
+    /// Made with the first library. It has what the shard has.
+    runtime: Option<Runtime>,
+    /// Counts the changes.
+    edition: u64,
+    /// The newest entry about them.
+    newest: Lsn,
+    /// Names of those that this version could not load: kept for one that can.
+    left_out: BTreeSet<Box<[u8]>>,
+}
+
+/// What all copies of all libraries may take of `maxmemory`: this part of it.
+const MEMORY_PART: u64 = 4;
+
+/// A change that was asked for.
+pub(crate) enum Change<'a> {
+    Load { code: &'a [u8], replaces: bool },
+    Delete { name: &'a [u8] },
+    Flush,
+    Restore { codes: Vec<Vec<u8>>, restore: Restore },
+}
+
+impl Change<'_> {
+    /// What a request means. The error is a reply's line without its `-`.
+    pub(crate) fn of(request: &Request) -> Result<Change<'_>, Vec<u8>> {
+        let args = request.args();
+        let odd = |word: &[u8]| [b"ERR unknown subcommand or wrong number of arguments for '", word, b"'. Try FUNCTION HELP."].concat();
+        match COMMANDS_BY_NUMBER[usize::from(request.command)].full_name {
+            "function|load" => {
+                let (options, last) = (2..args.len() - 1, args.len() - 1);
+                if let Some(unknown) = options.clone().find(|index| !args.get(*index).eq_ignore_ascii_case(b"replace")) {
+                    return Err([b"ERR Unknown option given: ", args.get(unknown)].concat());
+                }
+                Ok(Change::Load { code: args.get(last), replaces: !options.is_empty() })
+            }
+            "function|delete" => Ok(Change::Delete { name: args.get(2) }),
+            "function|flush" => {
+                let is_known = |word: &[u8]| word.eq_ignore_ascii_case(b"async") || word.eq_ignore_ascii_case(b"sync");
+                if args.len() > 3 {
+                    return Err(odd(args.get(1)));
+                }
+                if args.iter_from(2).any(|word| !is_known(word)) {
+                    return Err(b"ERR FUNCTION FLUSH only supports SYNC|ASYNC option".to_vec());
+                }
+                Ok(Change::Flush)
+            }
+            "function|restore" => {
+                let restore = match args.iter_from(3).map(<[u8]>::to_ascii_lowercase).collect::<Vec<_>>().as_slice() {
+                    [] => Restore::Append,
+                    [word] if word == b"append" => Restore::Append,
+                    [word] if word == b"replace" => Restore::Replace,
+                    [word] if word == b"flush" => Restore::Flush,
+                    [_] => return Err(b"ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.".to_vec()),
+                    _ => return Err(odd(args.get(1))),
+                };
+                let codes = decode_functions(args.get(2)).map_err(|_| b"ERR DUMP payload version or checksum are wrong".to_vec())?;
+                if codes.iter().map(Vec::len).sum::<usize>() > COMMAND_BYTES_MAX {
+                    return Err(TOO_LARGE[1..].trim_ascii_end().to_vec());
+                }
+                Ok(Change::Restore { codes, restore })
+            }
+            other => unreachable!("{other} changes no library"),
+        }
+    }
+
+    /// Bytes of the sources that it brings.
+    fn new_bytes(&self) -> usize {
+        match self {
+            Change::Load { code, .. } => code.len(),
+            Change::Restore { codes, .. } => codes.iter().map(Vec::len).sum(),
+            Change::Delete { .. } | Change::Flush => 0,
+        }
+    }
+
+    /// Carries it out, whole or not at all. The name of what was loaded, if it was one library.
+    fn apply(&self, runtime: &mut Runtime) -> Result<Option<Vec<u8>>, String> {
+        match self {
+            Change::Load { code, replaces } => runtime.library_load(code, *replaces, &mut Listener).map(Some),
+            Change::Delete { name } if !runtime.library_delete(name) => Err("ERR Library not found".to_owned()),
+            Change::Delete { .. } => Ok(None),
+            Change::Flush => {
+                runtime.libraries_flush();
+                Ok(None)
+            }
+            Change::Restore { codes, restore } => {
+                let codes: Vec<&[u8]> = codes.iter().map(|code| &code[..]).collect();
+                runtime.libraries_restore(&codes, *restore, &mut Listener).map(|()| None)
+            }
+        }
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// Changes the libraries as a client of any core has asked. Its answer waits for the log.
+    pub(crate) fn change_libraries(&mut self, request: &Request) -> Finding {
+        assert_eq!(self.id, LIBRARIAN, "one core keeps them");
+        let mut bytes = Vec::new();
+        let mut reply = Reply::new(&mut bytes, request.proto);
+        let now = self.now_ms();
+        let alone = Transaction { requests: [request.clone()].into(), ..Transaction::default() };
+        if let Some(why) = self.executor.refusal_of_all(&alone, now) {
+            reply.raw(why);
+            return Finding::Reply { bytes, keys: 0 };
+        }
+        let change = Change::of(request).expect("whoever asks has looked");
+        // Every core has them, the one that keeps them twice more.
+        let copies = u64::from(self.placement.core_count()) + 2;
+        let sources_bytes = self.executor.shard.libraries().iter().map(|(_, code)| code.len()).sum::<usize>() + change.new_bytes();
+        let bytes_max = self.executor.settings.memory_bytes_max / MEMORY_PART;
+        if change.new_bytes() > 0 && bytes_max > 0 && sources_bytes as u64 * copies > bytes_max {
+            reply.raw(OUT_OF_MEMORY);
+            return Finding::Reply { bytes, keys: 0 };
+        }
+        let mut runtime = self.librarian.runtime.take().unwrap_or_else(|| self.new_runtime());
+        let changed = change.apply(&mut runtime);
+        match &changed {
+            Ok(None) => reply.ok(),
+            Ok(Some(name)) => reply.bulk(name),
+            Err(why) => reply.error(why),
+        }
+        if changed.is_ok() {
+            self.keep_libraries(&runtime, request, now);
+        }
+        self.librarian.runtime = Some(runtime);
+        // Also an error tells of what is there.
+        let journal = &self.executor.journal;
+        self.executor.depends = journal.park_until(journal.ladder().strongest(), self.librarian.newest);
+        Finding::Reply { bytes, keys: 0 }
+    }
+
+    /// Makes shard, log, replicas and shelf have what the runtime has after a request.
+    fn keep_libraries(&mut self, runtime: &Runtime, request: &Request, now: u64) {
+        let wanted: BTreeMap<&[u8], &[u8]> = runtime.libraries().map(|(name, library)| (name, library.code())).collect();
+        let crate::exec::executor::Executor { shard, journal, effects, .. } = &mut self.executor;
+        let left_out = &mut self.librarian.left_out;
+        if COMMANDS_BY_NUMBER[usize::from(request.command)].full_name == "function|flush" {
+            left_out.clear();
+        }
+        left_out.retain(|name| !wanted.contains_key(&**name));
+        let mut steps = shard.libraries().steps_to(&wanted);
+        steps.retain(|(name, code)| code.is_some() || !left_out.contains(name));
+        if steps.is_empty() {
+            return;
+        }
+        let logs = journal.is_on();
+        if logs {
+            journal.begin_group();
+        }
+        for (name, code) in steps {
+            shard.store_library(&name, code);
+            if logs {
+                journal.store_library(&name, code, now);
+            }
+        }
+        if logs {
+            journal.end_group();
+            self.librarian.newest = journal.last();
+        }
+        effects.record_libraries(request.args(), || {
+            let mut payload = Vec::new();
+            encode_functions(shard.libraries().iter().map(|(_, code)| &code[..]), &mut payload);
+            payload
+        });
+        self.librarian.edition += 1;
+        let (edition, sources) = (self.librarian.edition, shard.libraries().iter().map(|(_, code)| code.clone()).collect());
+        match journal.park_until(journal.ladder().strongest(), self.librarian.newest) {
+            Lsn(0) => self.shared.scripts.put_libraries(edition, sources),
+            until => self.parking.park(until, Parked::Libraries(edition, sources)),
+        }
+    }
+
+    /// Recovery is over: puts the libraries that were recovered on the shelf.
+    pub(crate) fn open_libraries(&mut self) {
+        if self.executor.shard.libraries().iter().next().is_none() {
+            return;
+        }
+        let mut runtime = self.new_runtime();
+        for (name, code) in self.executor.shard.libraries().iter() {
+            if let Err(why) = runtime.library_load(code, false, &mut Listener) {
+                self.librarian.left_out.insert(name.into());
+                tracing::error!(
+                    "the library of functions {} cannot be loaded by this version, and is left out: {why}",
+                    String::from_utf8_lossy(name)
+                );
+            }
+        }
+        self.librarian.edition += 1;
+        let sources = runtime.libraries().map(|(_, library)| library.code().into()).collect();
+        self.shared.scripts.put_libraries(self.librarian.edition, sources);
+        self.librarian.runtime = Some(runtime);
+    }
+}

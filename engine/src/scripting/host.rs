@@ -1,0 +1,699 @@
+//! Scripts on this core: what they find when they call the server.
+//!
+//! A script's commands run on the shards that its transaction has at hand, see [`crate::txn::multi`]. Each is logged and told to replicas
+//! as if a client had sent it, all of them as one; so nobody has to run the script again. Its texts are on a shelf that all cores
+//! share: one that came to one core can be called by its digest on every other.
+
+use crate::auth::Caller;
+use crate::auth::audit::is_told;
+use crate::commands::{debug_in_script, tell_time};
+use crate::exec::blocking::may_wait;
+use crate::exec::executor::{OUT_OF_MEMORY, TOO_FEW_REPLICAS};
+use crate::mesh::slot_map::CoreId;
+use crate::psync::replica::state::READ_ONLY;
+use crate::pubsub::Publication;
+use crate::runtime::core::Core;
+use crate::scripting::functions::Sources;
+use crate::txn::locks::Request;
+use crate::txn::multi::{Image, Pause, Progress, reaches_far, seen_of};
+use crate::txn::shard_transfer::Lent;
+use netio::Kernel;
+use scripts::{Answer, Call, Digest, Function, Host, Level, Library, Pulse, Restore, Runtime, Script, Step};
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Resolved, Spread, errors, keys_of, resolve};
+use shards::wal::Lsn;
+use shards::wire::{Args, Proto, Reply, Span};
+use shards::{Db, Slot, number};
+use std::borrow::Cow;
+use std::collections::{HashMap, HashSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+/// How long a script runs before its core has a turn, in nanoseconds.
+const SLICE_NS: u64 = 5_000_000;
+
+/// The same in pulses of the runtime, for a clock that stands still.
+const SLICE_PULSES: u32 = 100;
+
+/// Texts that came with `EVAL` and are on the shelf; those of `SCRIPT LOAD` stay until `SCRIPT FLUSH`.
+const PASSING_TEXTS_MAX: usize = 500;
+
+/// Scripts that are known to reach for keys of other cores.
+const ROAMERS_MAX: usize = 4096;
+
+/// Memory of one command of a script that is kept for the next.
+const REQUEST_BYTES_KEPT: usize = 64 * 1024;
+
+/// The texts of all scripts, for all cores. A core takes the lock when it meets a script for the first time.
+#[derive(Debug, Default)]
+pub struct Shelf {
+    texts: Mutex<Texts>,
+    /// How often it was emptied.
+    flushes: AtomicU64,
+    /// All libraries of functions, as far as no crash takes them back.
+    libraries: Mutex<Sources>,
+    /// Which edition of them that is, see [`crate::scripting::functions`].
+    edition: AtomicU64,
+}
+
+#[derive(Debug, Default)]
+struct Texts {
+    by_digest: HashMap<Digest, (Arc<[u8]>, bool)>,
+    /// Those that may go, the oldest first.
+    passing: std::collections::VecDeque<Digest>,
+}
+
+impl Shelf {
+    /// Puts a script there; `stays` if nothing but `SCRIPT FLUSH` is to remove it.
+    pub(crate) fn put(&self, digest: Digest, text: &[u8], stays: bool) {
+        let mut texts = self.texts.lock().expect("nobody panics with it");
+        let Texts { by_digest, passing } = &mut *texts;
+        let entry = by_digest.entry(digest).or_insert_with(|| {
+            passing.push_back(digest);
+            (text.into(), false)
+        });
+        if stays && !entry.1 {
+            entry.1 = true;
+            passing.retain(|other| *other != digest);
+        }
+        if passing.len() > PASSING_TEXTS_MAX
+            && let Some(oldest) = passing.pop_front()
+        {
+            by_digest.remove(&oldest);
+        }
+    }
+
+    /// The same for a script that another process had.
+    pub fn keep(&self, text: &[u8], stays: bool) {
+        self.put(scripts::digest_of(text), text, stays);
+    }
+
+    /// All texts, and which of them stay.
+    pub fn all(&self) -> Vec<(Arc<[u8]>, bool)> {
+        self.texts.lock().expect("nobody panics with it").by_digest.values().cloned().collect()
+    }
+
+    /// The text of this digest, in letters of either case.
+    pub(crate) fn get(&self, digest: &[u8]) -> Option<Arc<[u8]>> {
+        let digest = Digest::try_from(digest).ok()?.map(|digit| digit.to_ascii_lowercase());
+        self.texts.lock().expect("nobody panics with it").by_digest.get(&digest).map(|(text, _)| text.clone())
+    }
+
+    /// Puts libraries there, unless there are newer ones.
+    pub(crate) fn put_libraries(&self, edition: u64, sources: Sources) {
+        let mut libraries = self.libraries.lock().expect("nobody panics with it");
+        if edition > self.edition.load(Ordering::Acquire) {
+            *libraries = sources;
+            self.edition.store(edition, Ordering::Release);
+        }
+    }
+
+    /// How many texts there are, and their bytes.
+    pub(crate) fn texts(&self) -> (usize, usize) {
+        let texts = self.texts.lock().expect("nobody panics with it");
+        (texts.by_digest.len(), texts.by_digest.values().map(|(text, _)| text.len()).sum())
+    }
+
+    /// How many libraries of functions there are, and their bytes.
+    pub(crate) fn libraries(&self) -> (usize, usize) {
+        let libraries = self.libraries.lock().expect("nobody panics with it");
+        (libraries.len(), libraries.iter().map(|code| code.len()).sum())
+    }
+
+    /// Forgets all scripts.
+    pub(crate) fn flush(&self) {
+        *self.texts.lock().expect("nobody panics with it") = Texts::default();
+        self.flushes.fetch_add(1, Ordering::Release);
+    }
+}
+
+/// One core's scripts.
+#[derive(Default)]
+pub(crate) struct ScriptShelf {
+    /// Made with the first script.
+    runtime: Option<Runtime>,
+    /// How often the common shelf had been emptied when this core last looked.
+    flushes: u64,
+    /// Which edition of the libraries this core has.
+    edition: u64,
+    /// Scripts, by the argument that names them, that have reached for keys of other cores.
+    roamers: HashSet<Digest>,
+    /// Used again for each command of a script.
+    request: Option<Request>,
+    /// The last script ended with an error that was counted when the command failed that it comes from.
+    pub(crate) error_is_counted: bool,
+    /// A script has read something.
+    pub(crate) has_read: bool,
+}
+
+impl ScriptShelf {
+    /// Forgets all scripts, if the common shelf was emptied since this core last looked.
+    fn heed_flushes(&mut self, runtime: &mut Runtime, shelf: &Shelf) {
+        let flushes = shelf.flushes.load(Ordering::Acquire);
+        if self.flushes != flushes {
+            self.flushes = flushes;
+            runtime.flush();
+        }
+    }
+
+    /// Makes a core's libraries be these.
+    fn take_edition(&mut self, runtime: &mut Runtime, shelf: &Shelf, libraries: &[Arc<[u8]>]) {
+        let edition = shelf.edition.load(Ordering::Acquire);
+        if self.edition != edition {
+            let codes: Vec<&[u8]> = libraries.iter().map(|code| &code[..]).collect();
+            match runtime.libraries_restore(&codes, Restore::Flush, &mut Listener) {
+                Ok(()) => self.edition = edition,
+                // They were loaded elsewhere, but a script here may have taken the memory: until it ends, those that were known stay.
+                Err(why) => tracing::warn!("libraries of functions cannot be loaded on this core yet: {why}"),
+            }
+        }
+    }
+
+    /// Whether the script of a request has reached for keys of other cores before.
+    pub(crate) fn roams(&self, request: &Request) -> bool {
+        !self.roamers.is_empty() && self.roamers.contains(&digest_of_request(request))
+    }
+
+    /// It has.
+    pub(crate) fn note_roamer(&mut self, request: &Request) {
+        let digest = digest_of_request(request);
+        if self.roamers.len() >= ROAMERS_MAX {
+            self.roamers.clear();
+        }
+        if self.roamers.insert(digest) {
+            tracing::info!(
+                "script {} uses keys of several cores that it does not declare: it is run on all of them together, which is slower; \
+                 give its keys a common {{hash tag}} to keep it on one",
+                String::from_utf8_lossy(&digest)
+            );
+        }
+    }
+}
+
+fn digest_of_request(request: &Request) -> Digest {
+    let args = request.args();
+    match Digest::try_from(args.get(1)) {
+        Ok(digest) if args.get(0).to_ascii_lowercase().starts_with(b"evalsha") => digest.map(|digit| digit.to_ascii_lowercase()),
+        _ => scripts::digest_of(args.get(1)),
+    }
+}
+
+/// What a script has done so far.
+#[derive(Debug, Default)]
+pub(crate) struct Footing {
+    /// The database that its commands work on, if a script is under way.
+    db: Option<Db>,
+    /// What it says of itself.
+    flags: scripts::Flags,
+    /// The last error that one of its commands was answered, which is counted.
+    error: Vec<u8>,
+    /// It has changed something, and cannot be killed any more.
+    pub(crate) has_written: bool,
+    /// It is to end.
+    pub(crate) is_killed: bool,
+    /// It reached for keys of other cores.
+    roams: bool,
+    /// What to put back then.
+    pub(crate) image: Image,
+    /// What it has published, to be heard when it has come to its end.
+    said: Vec<Publication>,
+}
+
+impl Progress {
+    /// The request whose script was left in the middle.
+    pub(crate) fn running(&self) -> Option<&Request> {
+        self.run.as_ref().and_then(|_| self.transaction.requests.get(self.replies.count()))
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// Whether a script of this digest can be run here.
+    pub(crate) fn knows_script(&mut self, digest: &[u8]) -> bool {
+        let Some(mut runtime) = self.script_shelf.runtime.take() else { return self.shared.scripts.get(digest).is_some() };
+        self.script_shelf.heed_flushes(&mut runtime, &self.shared.scripts);
+        let is_known = runtime.find(digest).is_some();
+        self.script_shelf.runtime = Some(runtime);
+        is_known || self.shared.scripts.get(digest).is_some()
+    }
+
+    /// Compiles a script and puts it on the shelf. The error is a reply's line without its `-`.
+    pub(crate) fn learn_script(&mut self, text: &[u8], stays: bool) -> Result<Digest, String> {
+        let mut runtime = self.take_runtime();
+        let learnt = self.learn_script_with(&mut runtime, text, stays);
+        self.script_shelf.runtime = Some(runtime);
+        learnt.map(|script| *script.digest())
+    }
+
+    fn learn_script_with(&mut self, runtime: &mut Runtime, text: &[u8], stays: bool) -> Result<Script, String> {
+        self.script_shelf.heed_flushes(runtime, &self.shared.scripts);
+        let known = runtime.scripts_count();
+        let script = if stays { runtime.load(text) } else { runtime.script(text) }?;
+        if runtime.scripts_count() != known || stays {
+            self.shared.scripts.put(*script.digest(), text, stays);
+        }
+        Ok(script)
+    }
+
+    /// Shows every library with its name, in the order of names.
+    pub(crate) fn with_libraries(&mut self, show: impl FnOnce(&[(&[u8], &Library)])) {
+        let mut runtime = self.take_runtime();
+        self.look_at_libraries(&mut runtime);
+        show(&runtime.libraries().collect::<Vec<_>>());
+        self.script_shelf.runtime = Some(runtime);
+    }
+
+    /// What a function says of itself; `None` if there is no such function.
+    pub(crate) fn function_flags(&mut self, name: &[u8]) -> Option<scripts::Flags> {
+        let mut runtime = self.take_runtime();
+        self.look_at_libraries(&mut runtime);
+        let flags = runtime.function(name).map(|function| scripts::Flags { declared: true, ..function.flags() });
+        self.script_shelf.runtime = Some(runtime);
+        flags
+    }
+
+    /// What the script of a request says of itself; nothing, if there is no such script.
+    pub(crate) fn script_flags(&mut self, request: &Request) -> scripts::Flags {
+        let (command, named) = (COMMANDS_BY_NUMBER[usize::from(request.command)].name, request.args().get(1));
+        let flags = if command.starts_with("fcall") {
+            self.function_flags(named).unwrap_or_default()
+        } else if command.starts_with("evalsha") {
+            // Most are known here: the shelf of all cores has a lock.
+            let known = self.script_shelf.runtime.as_mut().and_then(|runtime| runtime.find(named)).map(|script| script.flags());
+            known.or_else(|| self.shared.scripts.get(named).map(|text| scripts::Flags::of(&text))).unwrap_or_default()
+        } else {
+            scripts::Flags::of(named)
+        };
+        scripts::Flags { no_writes: flags.no_writes || command.ends_with("_ro"), ..flags }
+    }
+
+    /// Why a script that says what it needs cannot begin.
+    pub(crate) fn refusal_of_script(&mut self, flags: scripts::Flags) -> Option<&'static [u8]> {
+        if !flags.declared || flags.no_writes {
+            return None;
+        }
+        if self.is_read_only() {
+            return Some(b"-READONLY Can not run script with write flag on readonly replica.\r\n");
+        }
+        if self.lacks_replicas() {
+            return Some(TOO_FEW_REPLICAS);
+        }
+        if flags.allow_oom {
+            return None;
+        }
+        let now = self.now_ms();
+        (!self.executor.has_room(now)).then_some(OUT_OF_MEMORY)
+    }
+
+    /// Takes over the libraries if they were changed elsewhere.
+    fn look_at_libraries(&mut self, runtime: &mut Runtime) {
+        let shelf = &self.shared.scripts;
+        if shelf.edition.load(Ordering::Acquire) != self.script_shelf.edition {
+            let libraries = shelf.libraries.lock().expect("nobody panics with it");
+            self.script_shelf.take_edition(runtime, shelf, &libraries);
+        }
+    }
+
+    fn take_runtime(&mut self) -> Runtime {
+        self.script_shelf.runtime.take().unwrap_or_else(|| self.new_runtime())
+    }
+
+    /// An empty runtime.
+    pub(crate) fn new_runtime(&self) -> Runtime {
+        let settings = scripts::Settings { version: crate::commands::REDIS_VERSION.to_owned(), ..scripts::Settings::default() };
+        Runtime::new(&settings, self.shared.key_seed ^ u64::from(self.id.0))
+    }
+
+    /// Starts the script of a request, or goes on with it.
+    pub(crate) fn run_script(&mut self, progress: &mut Progress, request: &Request) -> Pause {
+        let mut runtime = self.take_runtime();
+        let pause = self.run_script_with(&mut runtime, progress, request);
+        self.script_shelf.runtime = Some(runtime);
+        pause
+    }
+
+    fn run_script_with(&mut self, runtime: &mut Runtime, progress: &mut Progress, request: &Request) -> Pause {
+        let args = request.args();
+        let name = COMMANDS_BY_NUMBER[usize::from(request.command)].name;
+        if name.starts_with("fcall") {
+            self.look_at_libraries(runtime);
+        }
+        let Progress { transaction, replies, now, until, loans, footing, run, .. } = progress;
+        footing.db.get_or_insert(request.db);
+        let (run, footing_flags) = (run.take(), footing.flags);
+        let mut host = ScriptHost {
+            core: self,
+            caller: transaction.caller.as_deref(),
+            loans,
+            node: transaction.node,
+            footing,
+            now: *now,
+            until,
+            proto_is_3: request.proto == Proto::Resp3,
+            is_read_only: name.ends_with("_ro") || footing_flags.no_writes,
+            begun_ns: 0,
+            pulses: 0,
+        };
+        host.begun_ns = host.core.kernel.stamp_ns();
+        // Nothing is written there before the script has ended.
+        let reply = replies.begin();
+        let reply_from = reply.len();
+        let step = match run {
+            Some(run) => run.resume(&mut host, reply),
+            None => match host.core.script_of(runtime, name, args.get(1)) {
+                Ok(named) => {
+                    let count = number::parse_u64(args.get(2)).expect("whoever took the request has looked") as usize;
+                    let words: Vec<&[u8]> = args.iter_from(3).collect();
+                    let (keys, args) = words.split_at(count);
+                    let call = Call { keys, args, resp3: host.proto_is_3 };
+                    match named {
+                        Named::Script(script) => {
+                            host.declare(script.flags());
+                            runtime.run(&script, call, &mut host, reply)
+                        }
+                        Named::Function(function) => {
+                            host.declare(function.flags());
+                            runtime.call(&function, call, &mut host, reply)
+                        }
+                    }
+                }
+                Err(why) => {
+                    Reply::new(reply, request.proto).error(&why);
+                    Step::Done
+                }
+            },
+        };
+        if footing.roams {
+            return Pause::Roams;
+        }
+        if let Step::Suspended(run) = step {
+            progress.run = Some(run);
+            return Pause::Suspended;
+        }
+        // The next script of the same transaction is another one.
+        let Footing { db, is_killed, has_written, flags, error, .. } = &mut progress.footing;
+        (*db, *is_killed, *has_written, *flags) = (None, false, false, scripts::Flags::default());
+        let error = std::mem::take(error);
+        self.script_shelf.error_is_counted = !error.is_empty() && reply[reply_from..].starts_with(error.trim_ascii_end());
+        for publication in std::mem::take(&mut progress.footing.said) {
+            self.publish_behind(progress.until, publication);
+        }
+        replies.end();
+        Pause::Done
+    }
+
+    /// What a request names.
+    fn script_of(&mut self, runtime: &mut Runtime, command: &str, named: &[u8]) -> Result<Named, String> {
+        if command.starts_with("fcall") {
+            return runtime.function(named).map(Named::Function).ok_or_else(|| "ERR Function not found".to_owned());
+        }
+        if !command.starts_with("evalsha") {
+            return self.learn_script_with(runtime, named, false).map(Named::Script);
+        }
+        self.script_shelf.heed_flushes(runtime, &self.shared.scripts);
+        if let Some(script) = runtime.find(named) {
+            return Ok(Named::Script(script));
+        }
+        let text = self.shared.scripts.get(named).ok_or("NOSCRIPT No matching script. Please use EVAL.")?;
+        runtime.script(&text).map(Named::Script)
+    }
+}
+
+/// What can be called.
+enum Named {
+    Script(Script),
+    Function(Function),
+}
+
+/// The server for a library that is being loaded: it can only be told something.
+pub(crate) struct Listener;
+
+impl Host for Listener {
+    fn call(&mut self, _words: &[&[u8]], _resp3: bool, _reply: &mut Vec<u8>) -> Answer {
+        Answer::Kill
+    }
+
+    fn permits(&mut self, _words: &[&[u8]]) -> Option<bool> {
+        None
+    }
+
+    fn log(&mut self, level: Level, text: &[u8]) {
+        log(level, text);
+    }
+
+    fn clock_seconds(&mut self) -> f64 {
+        0.0
+    }
+
+    fn pulse(&mut self) -> Pulse {
+        Pulse::Go
+    }
+}
+
+/// The server, for one slice of one script.
+struct ScriptHost<'a, K: Kernel> {
+    core: &'a mut Core<K>,
+    /// Whose rights the script has; none if it may do everything.
+    caller: Option<&'a Caller>,
+    /// The shards at hand; none if it is this core's own, in its place.
+    loans: &'a mut Vec<(CoreId, Box<Lent>)>,
+    /// See [`crate::txn::multi::Transaction::node`].
+    node: Option<CoreId>,
+    footing: &'a mut Footing,
+    now: u64,
+    until: &'a mut Lsn,
+    proto_is_3: bool,
+    is_read_only: bool,
+    begun_ns: u64,
+    pulses: u32,
+}
+
+impl<K: Kernel> Host for ScriptHost<'_, K> {
+    fn call(&mut self, words: &[&[u8]], resp3: bool, reply: &mut Vec<u8>) -> Answer {
+        let proto = if resp3 { Proto::Resp3 } else { Proto::Resp2 };
+        let db = self.footing.db.expect("a script is under way");
+        let mut request = self.core.script_shelf.request.take().unwrap_or_else(|| Request::of(0, db, proto, std::iter::empty()));
+        request.fill(words);
+        (request.db, request.proto) = (db, proto);
+        let from = reply.len();
+        let answer = match self.refusal(&mut request) {
+            Ok(()) => self.run(&request, reply),
+            Err(why) => {
+                Reply::new(reply, proto).error(&why);
+                let metrics = &mut self.core.executor.metrics;
+                metrics.count_error(&reply[from..]);
+                if let Resolved::Command(command) | Resolved::WrongArity { command } = resolve(request.args()) {
+                    metrics.commands[usize::from(command)].rejected += 1;
+                }
+                self.footing.error = reply[from..].to_vec();
+                Answer::Done
+            }
+        };
+        // What has to run again elsewhere is told there.
+        if self.core.shared.audit.is_on() && matches!(answer, Answer::Done) && is_told(request.command) {
+            self.core.tell_of_script(self.caller, &request, &reply[from..]);
+        }
+        self.core.script_shelf.request = Some(request).filter(|request| request.bytes.capacity() <= REQUEST_BYTES_KEPT);
+        answer
+    }
+
+    fn permits(&mut self, words: &[&[u8]]) -> Option<bool> {
+        let db = self.footing.db.expect("a script is under way");
+        let request = Request::of(0, db, Proto::Resp2, words.iter().copied());
+        let Resolved::Command(command) = resolve(request.args()) else { return None };
+        Some(self.caller.is_none_or(|caller| self.core.judge(&caller.user, command, request.args(), db).is_ok()))
+    }
+
+    fn log(&mut self, level: Level, text: &[u8]) {
+        log(level, text);
+    }
+
+    fn clock_seconds(&mut self) -> f64 {
+        self.core.kernel.stamp_ns() as f64 / 1e9
+    }
+
+    fn pulse(&mut self) -> Pulse {
+        if self.footing.is_killed {
+            return Pulse::Kill;
+        }
+        self.pulses += 1;
+        let has_had_its_time = self.core.kernel.stamp_ns().saturating_sub(self.begun_ns) > SLICE_NS || self.pulses > SLICE_PULSES;
+        if has_had_its_time { Pulse::Suspend } else { Pulse::Go }
+    }
+}
+
+impl<K: Kernel> ScriptHost<'_, K> {
+    /// The script has begun, and says this of itself.
+    fn declare(&mut self, flags: scripts::Flags) {
+        self.footing.flags = flags;
+        self.is_read_only |= flags.no_writes;
+    }
+
+    /// Finds the command; why a script may not run it, if it may not.
+    fn refusal(&mut self, request: &mut Request) -> Result<(), Cow<'static, str>> {
+        match resolve(request.args()) {
+            Resolved::Command(number) => request.command = number,
+            Resolved::WrongArity { .. } => return Err("ERR Wrong number of args calling Redis command from script".into()),
+            _ => return Err("ERR Unknown Redis command called from script".into()),
+        }
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let flags = command.flags;
+        if flags.has(Flags::NOSCRIPT) && !(command.name == "debug" && self.core.scripts_may_debug) {
+            return Err("ERR This Redis command is not allowed from script".into());
+        }
+        if self.is_read_only && (flags.has(Flags::WRITE) || flags.has(Flags::MAY_REPLICATE)) {
+            return Err("ERR Write commands are not allowed from read-only scripts.".into());
+        }
+        if flags.has(Flags::WRITE) && self.core.is_read_only() {
+            return Err(READ_ONLY.into());
+        }
+        if let Some(veil) = self.core.veil().filter(|veil| veil.hides(command)) {
+            return Err(veil.text().into());
+        }
+        // What has begun to write comes to its end.
+        if flags.has(Flags::WRITE) && !self.footing.has_written && self.core.lacks_replicas() {
+            return Err("NOREPLICAS Not enough good replicas to write.".into());
+        }
+        if command.name.starts_with("xread") && may_wait(command, request.args()) {
+            let name = String::from_utf8_lossy(request.args().get(0));
+            return Err(format!("ERR {name} command is not allowed with BLOCK option from scripts").into());
+        }
+        if let Some(caller) = self.caller
+            && let Some(why) = self.core.denial_in_script(caller, request)
+        {
+            return Err(why.into());
+        }
+        Ok(())
+    }
+
+    fn run(&mut self, request: &Request, reply: &mut Vec<u8>) -> Answer {
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        if self.core.monitored {
+            self.core.show_of_script(request);
+        }
+        let from = reply.len();
+        if !matches!(command.handler, Handler::Shard(_)) {
+            self.answer_itself(command.full_name, request, reply);
+            let metrics = &mut self.core.executor.metrics;
+            metrics.count_run(request.command, 0, false);
+            metrics.count_failure(request.command, &reply[from..]);
+            if reply.get(from) == Some(&b'-') {
+                self.footing.error = reply[from..].to_vec();
+            }
+            return Answer::Done;
+        }
+        if !self.has_at_hand(request) || !self.can_be_taken_back(request) {
+            self.footing.roams = true;
+            return Answer::Kill;
+        }
+        if let Some(why) = self.core.executor.refusal_of_size(command, request.args(), request.db, self.now) {
+            reply.extend_from_slice(why);
+            self.footing.error = why.to_vec();
+            return Answer::Done;
+        }
+        // One that has written is not left half done for want of memory.
+        let granted = self.footing.flags.allow_oom || self.footing.has_written;
+        self.core.script_shelf.has_read |= command.flags.has(Flags::READONLY);
+        if self.loans.is_empty() {
+            let Core { executor, kernel, .. } = &mut *self.core;
+            executor.granted = granted;
+            executor.run_request(request, self.now, reply, kernel.stamp_ns(), || kernel.stamp_ns());
+            executor.granted = false;
+            *self.until = (*self.until).max(executor.take_depends());
+        } else {
+            self.core.run_on_lent(request, seen_of(self.node, request, self.loans), self.now, granted, reply);
+        }
+        let has_failed = reply.get(from) == Some(&b'-');
+        if has_failed {
+            self.footing.error = reply[from..].to_vec();
+        }
+        self.footing.has_written |= command.flags.has(Flags::WRITE) && !has_failed;
+        Answer::Done
+    }
+
+    /// Whether the shards that a request is about are at hand.
+    fn has_at_hand(&self, request: &Request) -> bool {
+        let placement = self.core.placement;
+        let count = usize::from(placement.core_count());
+        if count == 1 || self.loans.len() == count {
+            return true;
+        }
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let args: Args<'_> = request.args();
+        (command.spread != Spread::Everywhere || self.node.is_some())
+            && !reaches_far(request)
+            && keys_of(command, args).all(|index| placement.core_of(Slot::of(args.get(index))) == self.core.id)
+    }
+
+    /// Keeps what a request may change, in case the script reaches for other cores later. `false` if that is not possible.
+    fn can_be_taken_back(&mut self, request: &Request) -> bool {
+        let count = usize::from(self.core.placement.core_count());
+        if count == 1 || self.loans.len() == count {
+            return true;
+        }
+        let Footing { image, .. } = self.footing;
+        match self.loans.first_mut() {
+            None => image.keep(&self.core.executor, request, self.now),
+            Some((_, lent)) => lent.with(&mut self.core.executor, |executor| image.keep(executor, request, self.now)),
+        }
+    }
+
+    /// Commands without a shard that scripts may use.
+    fn answer_itself(&mut self, name: &str, request: &Request, out: &mut Vec<u8>) {
+        let args = request.args();
+        let mut reply = Reply::new(out, request.proto);
+        match name {
+            "ping" if args.len() == 1 => reply.status("PONG"),
+            "ping" | "echo" => reply.bulk(args.get(1)),
+            // Its entries all have the same clock, but who waits in a loop must see the time pass.
+            "time" => tell_time(self.core.kernel.precise_now(), &mut reply),
+            "select" => {
+                let settings = &self.core.executor.settings;
+                match settings.db_meant(args.get(1)) {
+                    None => reply.error(errors::DB_OUT_OF_RANGE),
+                    found => {
+                        self.footing.db = found;
+                        reply.ok();
+                    }
+                }
+            }
+            "debug" => debug_in_script(args, &mut reply),
+            "publish" | "spublish" => {
+                // A script waits for nobody: it learns who listens on this core.
+                let publication = Publication::new(name == "spublish", args.get(1), args.get(2));
+                reply.integer(self.core.count_audience(&publication) as i64);
+                self.footing.said.push(publication);
+            }
+            _ if tells_of_server(name) => self.core.serve_script(request, out),
+            _ => reply.error("ERR This Redis command is not allowed from script"),
+        }
+    }
+}
+
+/// Whether a command only tells something of the server, and nothing of its client.
+fn tells_of_server(name: &str) -> bool {
+    let (container, subcommand) = name.split_once('|').unwrap_or((name, ""));
+    subcommand == "help"
+        || matches!(container, "command" | "info" | "lastsave" | "lolwut" | "pubsub")
+        || matches!(name, "memory|doctor" | "memory|malloc-stats" | "memory|stats" | "slowlog|get" | "slowlog|len")
+}
+
+/// A line that a script wrote.
+fn log(level: Level, text: &[u8]) {
+    let text = String::from_utf8_lossy(text);
+    match level {
+        Level::Debug => tracing::debug!(target: "script", "{text}"),
+        Level::Verbose | Level::Notice => tracing::info!(target: "script", "{text}"),
+        Level::Warning => tracing::warn!(target: "script", "{text}"),
+    }
+}
+
+impl Request {
+    /// Makes it say these words.
+    fn fill(&mut self, words: &[&[u8]]) {
+        self.bytes.clear();
+        self.spans.clear();
+        for word in words {
+            self.spans.push(Span { start: self.bytes.len() as u32, len: word.len() as u32 });
+            self.bytes.extend_from_slice(word);
+        }
+    }
+}

@@ -1,0 +1,4 @@
+//! Lua scripts and function libraries.
+
+pub(crate) mod functions;
+pub(crate) mod host;

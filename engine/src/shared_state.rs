@@ -1,0 +1,298 @@
+//! The board: the few words all cores see. Each core writes its own line only, at most ten times a second or when a connection comes
+//! or goes; nothing on the way of a request reads them.
+
+use crate::auth::Access;
+use crate::auth::audit::Audit;
+use crate::config::settings::Newest;
+use crate::exec::blocking::Sockets;
+use crate::mesh::slot_map::{CoreId, Placement};
+use crate::migration::Idle;
+use crate::namespaces::quota::Uses;
+use crate::net::hot_restart::Succession;
+use crate::persistence::archive::Archive;
+use crate::persistence::recovery::Loading;
+use crate::persistence::snapshot::Snapshots;
+use crate::psync::replica::Following;
+use crate::pubsub::Interest;
+use crate::scripting::host::Shelf;
+use crate::telemetry::capacity_forecast::Outlook;
+use netio::{MonotonicNs, WallMs};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+/// What all cores see.
+pub struct Board {
+    lines: Box<[Line]>,
+    draining: AtomicBool,
+    stopping: AtomicBool,
+    /// Recovery, of which nothing is left once the server serves.
+    pub loading: Loading,
+    /// Snapshots, and how far the one under way is.
+    pub snapshots: Snapshots,
+    /// The texts of all scripts.
+    pub scripts: Shelf,
+    /// Whether the log is archived, and how far.
+    pub archive: Archive,
+    /// The newest settings.
+    pub settings: Newest,
+    /// Who did what, if that is kept.
+    pub audit: Audit,
+    /// Who read and wrote keys that are under review, if that is kept.
+    pub accesses: Audit,
+    /// When memory and the disk will be full.
+    pub outlook: Outlook,
+    /// Who may use the server.
+    pub access: Access,
+    /// Which cores somebody listens on, and to what.
+    pub interest: Interest,
+    /// Those of clients that wait for keys of other cores.
+    pub(crate) waiting_sockets: Sockets,
+    /// Connections that `MIGRATE` may use again.
+    pub migrations: Idle,
+    /// Which server this one follows.
+    pub following: Following,
+    /// What cores use of namespaces with limits.
+    pub uses: Arc<Uses>,
+    /// The next number in the slow log, of which every core has a part.
+    pub(crate) slow_ids: Arc<AtomicU64>,
+    /// Which process takes the place of which.
+    pub succession: Succession,
+    failed: AtomicBool,
+    /// Replicas were told the last.
+    passed_on: AtomicBool,
+    /// Seed of the key hash, the same on all cores.
+    pub key_seed: u64,
+    /// Forty hexadecimal digits that name this run.
+    pub run_id: String,
+    /// Node names of the cores, when they show themselves as a cluster.
+    pub node_ids: Vec<String>,
+    /// When the process started.
+    pub started_wall: WallMs,
+    /// The same on the other clock.
+    pub started: MonotonicNs,
+}
+
+/// One core's words, alone on their cache lines.
+#[derive(Default)]
+#[repr(align(128))]
+struct Line {
+    clients: AtomicU64,
+    monitors: AtomicU64,
+    quiet: AtomicBool,
+    said: AtomicBool,
+    follows: AtomicBool,
+    memory_bytes: AtomicU64,
+    memory_bytes_peak: AtomicU64,
+    client_bytes: AtomicU64,
+    client_bytes_largest: AtomicU64,
+    log_bytes: AtomicU64,
+    changes_unsaved: AtomicU64,
+    replicas_following: AtomicU64,
+}
+
+impl Board {
+    /// For the cores of `placement`; `entropy` gives 64 bits of chance at a time.
+    pub fn new(placement: Placement, started_wall: WallMs, started: MonotonicNs, mut entropy: impl FnMut() -> u64) -> Board {
+        let mut name = || format!("{:016x}{:016x}{:08x}", entropy(), entropy(), entropy() as u32);
+        let run_id = name();
+        let node_ids = placement.cores().map(|_| name()).collect();
+        let lines = placement.cores().map(|_| Line::default()).collect();
+        Board {
+            lines,
+            draining: AtomicBool::new(false),
+            stopping: AtomicBool::new(false),
+            loading: Loading::none(),
+            scripts: Shelf::default(),
+            snapshots: Snapshots::default(),
+            archive: Archive::default(),
+            settings: Newest::default(),
+            audit: Audit::default(),
+            accesses: Audit::default(),
+            outlook: Outlook::default(),
+            access: Access::default(),
+            interest: Interest::new(placement.core_count()),
+            waiting_sockets: Sockets::default(),
+            migrations: Idle::default(),
+            following: Following::default(),
+            uses: Arc::default(),
+            slow_ids: Arc::default(),
+            succession: Succession::default(),
+            failed: AtomicBool::new(false),
+            passed_on: AtomicBool::new(false),
+            key_seed: entropy(),
+            run_id,
+            node_ids,
+            started_wall,
+            started,
+        }
+    }
+
+    /// Says that the server is to stop soon. Clients are served as before.
+    pub fn drain(&self) {
+        self.draining.store(true, Ordering::Release);
+    }
+
+    /// Whether the server is to stop: soon, or now.
+    pub fn is_leaving(&self) -> bool {
+        self.draining.load(Ordering::Acquire) || self.is_stopping()
+    }
+
+    /// Asks every core to stop; each sees it within a tenth of a second. Safe in a signal handler.
+    pub fn stop(&self) {
+        self.stopping.store(true, Ordering::Release);
+    }
+
+    /// Whether the cores were asked to stop.
+    pub fn is_stopping(&self) -> bool {
+        self.stopping.load(Ordering::Acquire)
+    }
+
+    /// A core has stopped by itself: the others stop too, and wait for nothing of it.
+    pub fn fail(&self) {
+        self.failed.store(true, Ordering::Release);
+        self.stop();
+    }
+
+    /// Whether a core has stopped by itself.
+    pub fn has_failed(&self) -> bool {
+        self.failed.load(Ordering::Acquire)
+    }
+
+    /// A core that is to stop has no clients any more, and no command of its own under way on others. Whether that is so of all.
+    pub fn publish_quiet(&self, core: CoreId) -> bool {
+        self.line(core).quiet.store(true, Ordering::Release);
+        self.lines.iter().all(|line| line.quiet.load(Ordering::Acquire))
+    }
+
+    /// A core that is to stop has told the keeper of replicas all that its commands came to. Whether that is so of all.
+    pub fn publish_said(&self, core: CoreId) -> bool {
+        self.line(core).said.store(true, Ordering::Release);
+        self.lines.iter().all(|line| line.said.load(Ordering::Acquire))
+    }
+
+    /// The keeper of replicas has passed it on, up to there in its stream.
+    pub fn pass_on(&self, said: u64) {
+        self.succession.note_said(said);
+        self.passed_on.store(true, Ordering::Release);
+    }
+
+    /// Whether it has.
+    pub fn is_passed_on(&self) -> bool {
+        self.passed_on.load(Ordering::Acquire)
+    }
+
+    /// A core takes data from the server that this one follows, and writes of nobody else unless that is allowed; or not any more.
+    pub fn publish_follows(&self, core: CoreId, follows: bool) {
+        self.line(core).follows.store(follows, Ordering::Release);
+    }
+
+    /// Whether that is so of all.
+    pub fn all_follow(&self) -> bool {
+        self.lines.iter().all(|line| line.follows.load(Ordering::Acquire))
+    }
+
+    /// Connections of all cores.
+    pub fn client_count(&self) -> u64 {
+        self.sum(|line| &line.clients)
+    }
+
+    /// Clients of all cores that watch commands.
+    pub fn monitor_count(&self) -> u64 {
+        self.sum(|line| &line.monitors)
+    }
+
+    /// Clients of one core that watch commands.
+    pub fn monitor_count_of(&self, core: CoreId) -> u64 {
+        self.line(core).monitors.load(Ordering::Relaxed)
+    }
+
+    /// Bytes all cores hold, as of their last rounds.
+    pub fn memory_bytes(&self) -> u64 {
+        self.sum(|line| &line.memory_bytes)
+    }
+
+    /// The most that the cores held, each at its own time.
+    pub fn memory_bytes_peak(&self) -> u64 {
+        self.sum(|line| &line.memory_bytes_peak)
+    }
+
+    /// A core's connections changed.
+    pub fn publish_clients(&self, core: CoreId, count: usize) {
+        self.line(core).clients.store(count as u64, Ordering::Relaxed);
+    }
+
+    /// How many replicas have said lately how far they are, as the core knows that looks after them.
+    pub fn publish_replicas(&self, core: CoreId, count: usize) {
+        self.line(core).replicas_following.store(count as u64, Ordering::Relaxed);
+    }
+
+    /// The same for all cores, as of a tenth of a second ago.
+    pub fn replicas_following(&self) -> u64 {
+        self.sum(|line| &line.replicas_following)
+    }
+
+    /// A core's watching clients changed.
+    pub fn publish_monitors(&self, core: CoreId, count: usize) {
+        self.line(core).monitors.store(count as u64, Ordering::Relaxed);
+    }
+
+    /// A core's memory changed. Returns what all cores hold.
+    pub fn publish_memory(&self, core: CoreId, bytes: u64) -> u64 {
+        let line = self.line(core);
+        line.memory_bytes.store(bytes, Ordering::Relaxed);
+        line.memory_bytes_peak.fetch_max(bytes, Ordering::Relaxed);
+        self.memory_bytes()
+    }
+
+    /// What a core's clients hold. Only where there is a limit for it.
+    pub fn publish_client_bytes(&self, core: CoreId, bytes: usize) {
+        self.line(core).client_bytes.store(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// What all clients hold.
+    pub fn client_bytes(&self) -> u64 {
+        self.sum(|line| &line.client_bytes)
+    }
+
+    /// A core has found out what its largest client holds, of those that may be closed for it.
+    pub fn publish_largest_client(&self, core: CoreId, bytes: usize) {
+        self.line(core).client_bytes_largest.store(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// One of a core's clients holds so much: its largest does not hold less.
+    pub fn raise_largest_client(&self, core: CoreId, bytes: usize) {
+        self.line(core).client_bytes_largest.fetch_max(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Which core has the largest client, as far as they say; none if nobody may be closed.
+    pub fn core_of_largest_client(&self) -> Option<CoreId> {
+        let largest = |line: &Line| line.client_bytes_largest.load(Ordering::Relaxed);
+        let found = (0..).zip(self.lines.iter().map(largest)).filter(|(_, bytes)| *bytes > 0);
+        found.max_by_key(|(core, bytes)| (*bytes, std::cmp::Reverse(*core))).map(|(core, _)| CoreId(core))
+    }
+
+    /// Bytes that all cores' logs have taken since the start, as of their last rounds.
+    pub fn log_bytes(&self) -> u64 {
+        self.sum(|line| &line.log_bytes)
+    }
+
+    /// Changes of all cores' shards that no snapshot shows, as of their last rounds.
+    pub fn changes_unsaved(&self) -> u64 {
+        self.sum(|line| &line.changes_unsaved)
+    }
+
+    /// A core's log has grown, and its shard has changed.
+    pub fn publish_log(&self, core: CoreId, bytes: u64, changes_unsaved: u64) {
+        let line = self.line(core);
+        line.log_bytes.store(bytes, Ordering::Relaxed);
+        line.changes_unsaved.store(changes_unsaved, Ordering::Relaxed);
+    }
+
+    fn line(&self, core: CoreId) -> &Line {
+        &self.lines[usize::from(core.0)]
+    }
+
+    fn sum(&self, field: impl Fn(&Line) -> &AtomicU64) -> u64 {
+        self.lines.iter().map(|line| field(line).load(Ordering::Relaxed)).sum()
+    }
+}

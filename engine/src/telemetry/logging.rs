@@ -1,0 +1,173 @@
+//! What the program says of itself on its standard error: from which level on, by module, and as text or JSON. Both can be switched while it runs.
+
+use std::fmt;
+use std::io::{IsTerminal, stderr};
+use std::str::FromStr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, OnceLock};
+use tracing::{Event, Subscriber};
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::format::{Format, Full, Json, Writer};
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::registry::LookupSpan;
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{Registry, reload};
+
+/// Where a program finds its levels before it has read any settings, and `json` if that is how lines are to look.
+pub const LEVELS_VARIABLE: &str = "COREWHEEL_LOG";
+/// See above.
+pub const FORMAT_VARIABLE: &str = "COREWHEEL_LOG_FORMAT";
+
+/// What the store's client tries again is said when it has failed for good.
+const ALWAYS: &str = "object_store=error,";
+
+static SWITCH: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
+static IS_JSON: AtomicBool = AtomicBool::new(false);
+static NOW: Mutex<Option<Manner>> = Mutex::new(None);
+
+/// From which level on a process logs, and whether in JSON. Written in a line, so that another process can be told.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Manner {
+    /// See [`Levels`].
+    pub levels: Levels,
+    /// Else it is text.
+    pub is_json: bool,
+}
+
+impl Manner {
+    /// What the environment says.
+    pub fn of_environment() -> Manner {
+        let levels = std::env::var(LEVELS_VARIABLE).ok().and_then(|text| text.parse().ok()).unwrap_or_default();
+        Manner { levels, is_json: std::env::var(FORMAT_VARIABLE).is_ok_and(|format| format.eq_ignore_ascii_case("json")) }
+    }
+
+    /// How this process logs now.
+    pub fn now() -> Manner {
+        NOW.lock().expect("nobody panics with it").clone().unwrap_or_else(Manner::of_environment)
+    }
+}
+
+impl fmt::Display for Manner {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", if self.is_json { "json" } else { "text" }, self.levels)
+    }
+}
+
+impl FromStr for Manner {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Manner, String> {
+        let (format, levels) = text.trim_end().split_once(' ').ok_or("a format and levels are missing")?;
+        Ok(Manner { levels: levels.parse()?, is_json: format == "json" })
+    }
+}
+
+/// A level, and others for some modules: `info,engine::psync::replica=debug`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Levels(String);
+
+impl Default for Levels {
+    fn default() -> Levels {
+        Levels("info".to_owned())
+    }
+}
+
+impl Levels {
+    /// The level where no module is named, in the words of Redis' `loglevel`.
+    pub fn redis_word(&self) -> &'static str {
+        match self.0.split(',').rfind(|part| !part.contains('=')) {
+            Some("trace" | "debug") => "debug",
+            Some("info") => "notice",
+            Some("warn" | "error") => "warning",
+            _ => "nothing",
+        }
+    }
+}
+
+impl FromStr for Levels {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Levels, String> {
+        let text = text.to_ascii_lowercase().replace(' ', "");
+        let is_level = |word: &str| matches!(word, "trace" | "debug" | "info" | "warn" | "error" | "off");
+        let is_known = |part: &str| match part.split_once('=') {
+            Some((module, level)) => !module.is_empty() && is_level(level),
+            None => is_level(part),
+        };
+        match text.split(',').find(|part| !is_known(part)) {
+            None => Ok(Levels(text)),
+            Some(part) => Err(format!("'{part}': write trace, debug, info, warn, error or off, or MODULE=LEVEL, with commas between")),
+        }
+    }
+}
+
+impl fmt::Display for Levels {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// Begins to log. Once a process.
+pub fn begin() {
+    let manner = Manner::of_environment();
+    let (targets, switch) = reload::Layer::new(targets(&manner.levels));
+    let _ = SWITCH.set(switch);
+    IS_JSON.store(manner.is_json, Ordering::Relaxed);
+    let text = Format::default().with_target(false);
+    let json = Format::default().json().flatten_event(true).with_current_span(false).with_span_list(false);
+    let lines = tracing_subscriber::fmt::layer().with_writer(stderr).with_ansi(stderr().is_terminal()).event_format(Lines { text, json });
+    tracing_subscriber::registry().with(targets).with(lines).init();
+}
+
+/// Goes on like this.
+pub fn switch(manner: Manner) {
+    IS_JSON.store(manner.is_json, Ordering::Relaxed);
+    if let Some(switch) = SWITCH.get() {
+        // It fails when nobody logs any more.
+        let _ = switch.reload(targets(&manner.levels));
+    }
+    *NOW.lock().expect("nobody panics with it") = Some(manner);
+}
+
+fn targets(levels: &Levels) -> Targets {
+    format!("{ALWAYS}{levels}").parse().expect("levels are checked when they are read")
+}
+
+/// One line an event, as text or as JSON.
+struct Lines {
+    text: Format<Full>,
+    json: Format<Json>,
+}
+
+impl<S, N> FormatEvent<S, N> for Lines
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(&self, context: &FmtContext<'_, S, N>, writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
+        if IS_JSON.load(Ordering::Relaxed) {
+            self.json.format_event(context, writer, event)
+        } else {
+            self.text.format_event(context, writer, event)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn levels_are_words_and_modules_may_differ() {
+        let levels: Levels = "Info, engine::psync::replica=debug".parse().unwrap();
+        assert_eq!((levels.to_string().as_str(), levels.redis_word()), ("info,engine::psync::replica=debug", "notice"));
+        assert!(targets(&levels).would_enable("engine::psync::replica::link", &tracing::Level::DEBUG));
+        assert!(!targets(&levels).would_enable("engine::runtime::core", &tracing::Level::DEBUG));
+        let manner = Manner { levels, is_json: true };
+        assert_eq!(format!("{manner}\n").parse(), Ok(manner));
+        for wrong in ["", "loud", "info,", "=debug", "engine=loud", "engine"] {
+            assert!(wrong.parse::<Levels>().is_err(), "{wrong}");
+        }
+    }
+}

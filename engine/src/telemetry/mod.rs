@@ -1,0 +1,9 @@
+//! Metrics, logs, request traces and key statistics.
+
+pub mod capacity_forecast;
+pub mod hotkeys;
+pub mod latency;
+pub mod logging;
+pub mod metrics;
+pub mod request_trace;
+pub mod slowlog;

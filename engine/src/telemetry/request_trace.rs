@@ -1,0 +1,416 @@
+//! Where the time of single requests went: of those that were slow, and of those that are traced.
+//!
+//! A request is noticed when it has run. From there its reply is followed until the socket has it, on the core whose client waits for it;
+//! another core that ran it sends what it knows behind the answer. All others cost one look at whether there is anything to follow.
+
+use crate::exec::executor::first_word_of_error;
+use crate::mesh::channels::Way;
+use crate::mesh::message::{Item, Ticket};
+use crate::mesh::slot_map::CoreId;
+use crate::net::connection::Connection;
+use crate::runtime::core::Core;
+use crate::telemetry::slowlog::Kept;
+use netio::{ConnId, Kernel};
+use shards::Db;
+use shards::wal::Lsn;
+
+/// Requests that one core follows at a time. Of more only is known how long they ran.
+const UNDER_WAY_MAX: usize = 256;
+/// Traces that wait to be asked for.
+const FINISHED_MAX: usize = 1024;
+
+/// Where the time of one request went, in nanoseconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Times {
+    /// Reading it, and all that came in the same turn: nothing runs before that is done.
+    pub parse_ns: u64,
+    /// In line before it ran, or left for another core.
+    pub queue_ns: u64,
+    /// On the way to another core, in line there, and back.
+    pub hop_ns: u64,
+    /// Running.
+    pub apply_ns: u64,
+    /// Until the log had on the disk what its reply tells of.
+    pub sync_ns: u64,
+    /// Behind the replies before it, until the socket had it.
+    pub send_ns: u64,
+}
+
+impl Times {
+    /// Names of the parts, in the order in which they happen.
+    pub const NAMES: [&'static str; 6] = ["parse", "queue", "hop", "apply", "sync", "send"];
+
+    /// The parts, in that order.
+    pub fn parts(&self) -> [u64; 6] {
+        [self.parse_ns, self.queue_ns, self.hop_ns, self.apply_ns, self.sync_ns, self.send_ns]
+    }
+
+    /// From the arrival of its last byte until its reply was sent.
+    pub fn total_ns(&self) -> u64 {
+        self.parts().iter().sum()
+    }
+}
+
+/// When something arrived, and how long it took to read what arrived with it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Arrival {
+    /// When the turn began in which it came.
+    pub came_ns: u64,
+    /// Reading all that came then.
+    pub parse_ns: u64,
+}
+
+/// When requests left for another core.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Departure {
+    /// Of the turn's requests.
+    pub arrival: Arrival,
+    /// When the lane had them.
+    pub sent_ns: u64,
+}
+
+/// A request that is to be followed, as the core knows it that ran it.
+#[derive(Clone, Debug, Default)]
+pub struct Noticed {
+    /// Where it is in the slow log.
+    pub slow: Option<Kept>,
+    /// It is to be told as a trace.
+    pub is_traced: bool,
+    /// The command's number.
+    pub command: u16,
+    /// Its database.
+    pub db: Db,
+    /// The first word of the error that it was answered with.
+    pub error: Option<Box<str>>,
+    /// What is known so far.
+    pub times: Times,
+    /// When it had run.
+    pub ended_ns: u64,
+    /// Its answer waits for the log of that core.
+    pub is_syncing: bool,
+}
+
+impl Noticed {
+    /// Fills in what came before it ran.
+    pub(crate) fn arrived(mut self, arrival: Arrival) -> Noticed {
+        let waited_ns = self.ended_ns.saturating_sub(self.times.apply_ns).saturating_sub(arrival.came_ns);
+        self.times.parse_ns = arrival.parse_ns.min(waited_ns);
+        self.times.queue_ns = waited_ns - self.times.parse_ns;
+        self
+    }
+
+    /// The same where it came by a lane.
+    pub(crate) fn hopped(mut self, departure: Departure) -> Noticed {
+        let Departure { arrival, sent_ns } = departure;
+        self.times.hop_ns = self.ended_ns.saturating_sub(self.times.apply_ns).saturating_sub(sent_ns);
+        self.times.parse_ns = arrival.parse_ns;
+        self.times.queue_ns = sent_ns.saturating_sub(arrival.came_ns).saturating_sub(arrival.parse_ns);
+        self
+    }
+}
+
+/// Which requests are traced that nobody has asked to trace.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Tracer {
+    /// One in so many; 0 for none.
+    pub every: u32,
+    passed: u32,
+}
+
+impl Tracer {
+    /// Whether the request is traced that is being looked at, which stands for so many.
+    pub(crate) fn is_due(&mut self, requests: u32) -> bool {
+        self.passed = self.passed.saturating_add(requests);
+        let is_due = self.every > 0 && self.passed >= self.every;
+        if is_due {
+            self.passed = 0;
+        }
+        is_due
+    }
+}
+
+/// A request that has been answered.
+#[derive(Clone, Debug)]
+pub struct Trace {
+    /// Who asked, in the words of W3C's `traceparent`; empty if this is where it begins.
+    pub parent: Box<str>,
+    /// See [`Noticed`].
+    pub command: u16,
+    /// See [`Noticed`].
+    pub db: Db,
+    /// See [`Noticed`].
+    pub error: Option<Box<str>>,
+    /// The core whose client it was.
+    pub core: CoreId,
+    /// When it came, in nanoseconds since 1970.
+    pub came_unix_ns: u64,
+    /// Where its time went.
+    pub times: Times,
+}
+
+/// What is written into a slow log when it is known.
+#[derive(Clone, Debug)]
+pub struct Fate {
+    /// The request's number there.
+    pub slow: u64,
+    /// Where its time went.
+    pub times: Times,
+    /// The client's address.
+    pub client_addr: String,
+    /// The client's name.
+    pub client_name: String,
+}
+
+struct Journey {
+    conn: ConnId,
+    /// Its reply's number, if it was queued behind others.
+    place: Option<u32>,
+    stage: Stage,
+    /// Since when.
+    since_ns: u64,
+    parent: Box<str>,
+    noticed: Noticed,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// Other cores have a part in it.
+    Away,
+    /// This core's log has not got it.
+    Syncing(Lsn),
+    /// Its reply is on its way to the socket.
+    Sending,
+}
+
+/// The requests that a core follows.
+#[derive(Default)]
+pub(crate) struct Journeys {
+    under_way: Vec<Journey>,
+    finished: Vec<Trace>,
+}
+
+impl Journeys {
+    /// Whether there is nobody to follow.
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.under_way.is_empty()
+    }
+
+    /// Follows the newest reply of a connection: to a request that this core has run and whose log is to be durable up to `until`.
+    pub(crate) fn follow(&mut self, conn: &Connection, until: Lsn, parent: &str, noticed: Noticed) {
+        let stage = if until == Lsn(0) { Stage::Sending } else { Stage::Syncing(until) };
+        self.put(conn.id, conn.newest_reply(), stage, parent, noticed);
+    }
+
+    /// The same for a request that is with other cores.
+    pub(crate) fn send_off(&mut self, conn: &Connection, parent: &str, noticed: Noticed) {
+        self.put(conn.id, conn.newest_reply(), Stage::Away, parent, noticed);
+    }
+
+    fn put(&mut self, conn: ConnId, place: Option<u32>, stage: Stage, parent: &str, noticed: Noticed) {
+        if self.under_way.len() < UNDER_WAY_MAX {
+            self.under_way.push(Journey { conn, place, stage, since_ns: noticed.ended_ns, parent: parent.into(), noticed });
+        }
+    }
+
+    /// Another core tells of a request that it has run. Its answer came before this, or waits there for the log.
+    fn hear(&mut self, conn: &Connection, sequence: u32, noticed: Noticed, now_ns: u64) {
+        let is_it = |journey: &Journey| journey.conn == conn.id && journey.place == Some(sequence);
+        if !self.under_way.iter().any(is_it) {
+            self.put(conn.id, Some(sequence), Stage::Away, "", Noticed::default());
+        }
+        let Some(journey) = self.under_way.iter_mut().find(|journey| is_it(journey)) else { return };
+        let answered_ns = if journey.stage == Stage::Sending { journey.since_ns } else { now_ns };
+        // What was measured here while it was away is less exact.
+        (journey.stage, journey.since_ns) = (Stage::Away, noticed.ended_ns);
+        journey.noticed = Noticed { is_traced: noticed.is_traced || journey.noticed.is_traced, ..noticed };
+        if !conn.owes(sequence) {
+            journey.come_home(answered_ns);
+        }
+    }
+
+    /// What other cores have a part in is answered.
+    #[cold]
+    pub(crate) fn answered(&mut self, ticket: Ticket, reply: &[u8], now_ns: u64) {
+        let is_it = |journey: &&mut Journey| journey.conn == ticket.conn && journey.place == Some(ticket.sequence);
+        for journey in self.under_way.iter_mut().filter(is_it) {
+            journey.noticed.error = first_word_of_error(reply);
+            journey.come_home(now_ns);
+        }
+    }
+
+    /// This core's log is durable up to `safe`.
+    #[cold]
+    pub(crate) fn synced(&mut self, safe: Lsn, now_ns: u64) {
+        for journey in &mut self.under_way {
+            if matches!(journey.stage, Stage::Syncing(until) if until <= safe) {
+                journey.noticed.times.sync_ns = now_ns.saturating_sub(journey.since_ns);
+                (journey.stage, journey.since_ns) = (Stage::Sending, now_ns);
+            }
+        }
+    }
+
+    /// Everything has been sent to a connection that was ready. Whose reply was among it.
+    fn sent(&mut self, conn: &Connection, now_ns: u64) -> Vec<Journey> {
+        let has_left = |place: u32| conn.sequence_front.wrapping_sub(place) as i32 > 0;
+        let is_there = |journey: &Journey| {
+            let has_left = match journey.stage {
+                Stage::Away => false,
+                // Only what the log has may leave.
+                Stage::Syncing(_) => journey.place.is_some_and(has_left),
+                Stage::Sending => journey.place.is_none_or(has_left),
+            };
+            journey.conn == conn.id && has_left
+        };
+        let mut there: Vec<Journey> = self.under_way.extract_if(.., |journey| is_there(journey)).collect();
+        for Journey { stage, since_ns, noticed: Noticed { times, .. }, .. } in &mut there {
+            *(if *stage == Stage::Sending { &mut times.send_ns } else { &mut times.sync_ns }) = now_ns.saturating_sub(*since_ns);
+        }
+        there
+    }
+
+    /// A client is gone.
+    #[cold]
+    pub(crate) fn forget(&mut self, conn: ConnId) {
+        self.under_way.retain(|journey| journey.conn != conn);
+    }
+
+    /// The traces that are finished. They are told once.
+    pub(crate) fn take_finished(&mut self) -> Vec<Trace> {
+        std::mem::take(&mut self.finished)
+    }
+}
+
+impl Journey {
+    /// It was on its way, or waited for another core's log.
+    fn come_home(&mut self, now_ns: u64) {
+        if self.stage == Stage::Away {
+            let Noticed { times, is_syncing, .. } = &mut self.noticed;
+            *(if *is_syncing { &mut times.sync_ns } else { &mut times.hop_ns }) += now_ns.saturating_sub(self.since_ns);
+            (self.stage, self.since_ns) = (Stage::Sending, now_ns);
+        }
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// A request of a client of this core was noticed by the core that ran it.
+    pub(crate) fn take_noticed(&mut self, ticket: Ticket, noticed: Noticed) {
+        let now_ns = self.kernel.stamp_ns();
+        let conn = self.connections.get(ticket.conn.index as usize).and_then(|slot| slot.as_deref()).filter(|conn| conn.id == ticket.conn);
+        if let Some(conn) = conn {
+            self.journeys.hear(conn, ticket.sequence, noticed, now_ns);
+        }
+    }
+
+    /// Ends the journeys of replies that a connection's socket has taken.
+    #[cold]
+    pub(crate) fn end_journeys(&mut self, id: ConnId) {
+        if !self.journeys.under_way.iter().any(|journey| journey.conn == id) {
+            return;
+        }
+        let Some(conn) = self.connections.get(id.index as usize).and_then(|slot| slot.as_deref()).filter(|conn| conn.id == id) else {
+            return self.journeys.forget(id);
+        };
+        if conn.sending || !conn.output.is_empty() {
+            return;
+        }
+        let now_ns = self.kernel.stamp_ns();
+        let ended = self.journeys.sent(conn, now_ns);
+        if ended.is_empty() {
+            return;
+        }
+        let (client_addr, client_name) = (self.peer_text(conn), conn.names.as_ref().map_or_else(String::new, |names| names.name.clone()));
+        let now_unix_ns = (self.now.wall.0 * 1000 + u64::from(self.now.wall_us_part)) * 1000 + now_ns.saturating_sub(self.turn_ns);
+        for Journey { parent, noticed: Noticed { slow, is_traced, command, db, error, times, .. }, .. } in ended {
+            if let Some(slow) = slow {
+                let fate = Fate { slow: slow.id, times, client_addr: client_addr.clone(), client_name: client_name.clone() };
+                self.put(slow.core, Way::Answer, Item::Fate(Box::new(fate)));
+            }
+            if is_traced && self.journeys.finished.len() < FINISHED_MAX {
+                let came_unix_ns = now_unix_ns.saturating_sub(times.total_ns());
+                self.journeys.finished.push(Trace { parent, command, db, error, core: self.id, came_unix_ns, times });
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use netio::{ListenerId, MonotonicNs};
+
+    fn connection() -> Connection {
+        Connection::new(ConnId { index: 0, generation: 0 }, 1, ListenerId(0), MonotonicNs(0))
+    }
+
+    /// Began at 1000 and ran for 10.
+    fn ran() -> Noticed {
+        Noticed {
+            slow: Some(Kept { core: CoreId(0), id: 1 }),
+            times: Times { apply_ns: 10, ..Times::default() },
+            ended_ns: 1010,
+            ..Noticed::default()
+        }
+    }
+
+    const ARRIVAL: Arrival = Arrival { came_ns: 900, parse_ns: 30 };
+
+    fn ended(journeys: &mut Journeys, conn: &Connection, now_ns: u64) -> Vec<[u64; 6]> {
+        journeys.sent(conn, now_ns).iter().map(|journey| journey.noticed.times.parts()).collect()
+    }
+
+    #[test]
+    fn a_reply_waits_for_the_log_and_for_those_before_it() {
+        let (mut conn, mut journeys) = (connection(), Journeys::default());
+        journeys.follow(&conn, Lsn(0), "", ran().arrived(ARRIVAL));
+        let first = conn.reserve_reply();
+        conn.queue_reply(Lsn(7), b"x", Lsn(0));
+        journeys.follow(&conn, Lsn(7), "", ran().arrived(ARRIVAL));
+        assert_eq!(ended(&mut journeys, &conn, 1050), [[30, 70, 0, 10, 0, 40]], "the one that waits for nothing");
+        journeys.synced(Lsn(6), 1100);
+        journeys.synced(Lsn(7), 1200);
+        conn.release_ready(Lsn(7));
+        assert_eq!(ended(&mut journeys, &conn, 1300), [[0; 6]; 0], "one before it is owed");
+        conn.settle_reply(first, b"y", Lsn(7));
+        assert_eq!(ended(&mut journeys, &conn, 1400), [[30, 70, 0, 10, 190, 200]]);
+        assert!(journeys.is_empty());
+    }
+
+    #[test]
+    fn the_way_to_another_core_and_back_is_told_apart_from_its_log() {
+        let departure = Departure { arrival: ARRIVAL, sent_ns: 950 };
+        for is_syncing in [false, true] {
+            let (mut conn, mut journeys) = (connection(), Journeys::default());
+            let sequence = conn.reserve_reply();
+            let ticket = Ticket { conn: conn.id, sequence };
+            let noticed = Noticed { is_syncing, ..ran().hopped(departure) };
+            if is_syncing {
+                journeys.hear(&conn, sequence, noticed, 1100);
+                journeys.answered(ticket, b"x", 1200);
+                conn.settle_reply(sequence, b"x", Lsn(0));
+            } else {
+                conn.settle_reply(sequence, b"x", Lsn(0));
+                journeys.hear(&conn, sequence, noticed, 1200);
+            }
+            let expected = if is_syncing { [30, 20, 50, 10, 190, 5] } else { [30, 20, 240, 10, 0, 5] };
+            assert_eq!(ended(&mut journeys, &conn, 1205), [expected]);
+        }
+    }
+
+    #[test]
+    fn what_is_followed_is_bounded_and_goes_with_its_client() {
+        let (conn, mut journeys) = (connection(), Journeys::default());
+        (0..2 * UNDER_WAY_MAX).for_each(|_| journeys.follow(&conn, Lsn(1), "", ran()));
+        assert_eq!(journeys.under_way.len(), UNDER_WAY_MAX);
+        journeys.forget(conn.id);
+        assert!(journeys.is_empty());
+    }
+
+    #[test]
+    fn one_in_so_many_is_traced() {
+        let mut tracer = Tracer { every: 1000, ..Tracer::default() };
+        assert_eq!((0..1000).filter(|_| tracer.is_due(64)).count(), 62);
+        tracer.every = 0;
+        assert!(!(0..1000).any(|_| tracer.is_due(64)));
+    }
+}

@@ -1,0 +1,782 @@
+//! Commands whose keys live on several cores: who coordinates them, and how.
+//!
+//! The core where the command arrived holds all its keys (see [`crate::txn::locks`]), does the work, and lets go. Three kinds of
+//! work: each core does its own keys and the replies are joined (`MGET`, `DEL`, `MSET`); or each core does the whole command on
+//! all it has (`FLUSHALL`, `SWAPDB`); or the records are brought here, the command runs on a scratch shard, and what it changed
+//! is sent back (`RENAME`, `BITOP`, anything). The last is slow and always right, so every command on keys has it, except those that
+//! take one element out of many ([`frugal`]).
+//!
+//! While one is under way its connection runs nothing else: what follows must see its effect. Where there is a log, each core logs
+//! its part with the names of all that have one; see [`crate::txn::locks`] for how long the keys are held then.
+
+mod single_element;
+
+use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY};
+use crate::fault_injection::{Bug, planted};
+use crate::mesh::channels::Way;
+use crate::mesh::message::{Item, Ticket};
+use crate::mesh::slot_map::CoreId;
+use crate::namespaces::rules::adds_to;
+use crate::net::connection::{Modes, Stalls};
+use crate::persistence::wal::buffer::{COMMAND_BYTES_MAX, DISK_FULL, Journal, PartTag, TOO_LARGE};
+use crate::persistence::wal::commit_wait::Parked;
+use crate::persistence::wal::policy::Level;
+use crate::pubsub::keyspace_events::Notice;
+use crate::pubsub::tracking::{Cacher, KeysRead};
+use crate::runtime::core::Core;
+use crate::txn::locks::{DbKey, Extent, Held, Hold, HoldOutcome, JointId, Look, Replacement, Request, Settle, Sight, Work};
+use crate::txn::multi::{CUT_OFF, Outcome, Replies, Transaction};
+use crate::txn::scratch_shard::first_key_hashed;
+use crate::txn::shard_transfer::{BUSY, Lent};
+use crate::txn::split::{Portion, join};
+use netio::{ConnId, Kernel};
+use shards::command::streams::cut_at_refused;
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread};
+use shards::wal::{Lsn, PartMode};
+use shards::{Db, Slot};
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// A command on several cores, at the core that coordinates it.
+pub(crate) struct Joint {
+    ticket: Ticket,
+    errand: Errand,
+    parts: Vec<Part>,
+    phase: Phase,
+    now: u64,
+    /// Cores whose parts the log keeps together; none if it need not.
+    logged: Arc<[CoreId]>,
+    /// A crash that leaves only some of the parts ends the streams there.
+    cut: bool,
+    /// The reply waits for the next line.
+    late: bool,
+    /// Those of a transaction that has run.
+    replies: Option<Replies>,
+    /// What is to be told of keys when every core has done its part.
+    notices: Vec<Notice>,
+}
+
+/// The refusal of a command whose keys would have to be brought to one core, and cannot.
+const TOO_LONG: &[u8] = b"-ERR a collection of more than 768 MiB cannot be brought to the core of another key\r\n";
+
+/// The reply of a command that waits to one that waits no longer.
+const NOTHING: &[u8] = b"*-1\r\n";
+
+/// What its client is told in the end.
+pub(crate) enum End {
+    Reply(Vec<u8>),
+    Outcome(Outcome),
+}
+
+/// Why it is not done.
+enum Refusal {
+    Words(&'static [u8]),
+    /// A watched key is not as it was.
+    Changed,
+}
+
+/// What is to be done.
+enum Errand {
+    Command(Request),
+    Transaction(Transaction),
+}
+
+/// What one core has to do with it.
+struct Part {
+    portion: Portion,
+    outcome: Option<HoldOutcome>,
+    reply: Option<Vec<u8>>,
+    settles: bool,
+    /// The core's shard, on its way back.
+    loan: Option<Box<Lent>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    /// All cores were asked at once.
+    Trying,
+    /// One core after the other is asked, and waits; this one now.
+    Ordering(usize),
+    /// The work is being done.
+    Settling,
+}
+
+impl<K: Kernel> Core<K> {
+    /// Begins a command whose keys live on several cores.
+    pub(crate) fn begin_joint(&mut self, id: ConnId, request: Request) {
+        let Some(conn) = self.connection(id) else { return };
+        let ticket = Ticket { conn: id, sequence: conn.reserve_reply() };
+        self.begin_joint_for(ticket, request);
+    }
+
+    /// The same for a reply whose place was reserved before.
+    pub(crate) fn begin_joint_for(&mut self, ticket: Ticket, request: Request) {
+        let id = ticket.conn;
+        let Some(conn) = self.connection(id) else { return };
+        let cut = cut_at_refused(request.args()).map(|words| Request {
+            no_touch: request.no_touch,
+            ..Request::of(request.command, request.db, request.proto, words.into_iter())
+        });
+        let request = cut.unwrap_or(request);
+        let parts = match COMMANDS_BY_NUMBER[usize::from(request.command)].spread {
+            // Through a core's own port a client sees a node, and asks every node itself.
+            Spread::Everywhere if conn.modes.has(Modes::CLUSTER_PORT) => vec![Portion::whole(self.id)],
+            Spread::Everywhere => self.placement.cores().map(Portion::whole).collect(),
+            _ => Portion::all(&request, self.placement, self.executor.settings.db_count),
+        };
+        self.stall(id, Stalls::JOINT);
+        self.begin_errand(ticket, Errand::Command(request), parts);
+    }
+
+    /// Begins a transaction that needs these cores whole. Its connection waits already.
+    pub(crate) fn begin_joint_transaction(&mut self, ticket: Ticket, cores: Vec<CoreId>, transaction: Transaction) {
+        // One that reads no key still has to run somewhere.
+        let cores = if cores.is_empty() { vec![self.id] } else { cores };
+        self.begin_errand(ticket, Errand::Transaction(transaction), cores.into_iter().map(Portion::whole).collect());
+    }
+
+    fn begin_errand(&mut self, ticket: Ticket, errand: Errand, portions: Vec<Portion>) {
+        let parts: Vec<Part> = portions.into_iter().map(Part::of).collect();
+        self.executor.metrics.joints += 1;
+        let number = self.joint_next;
+        self.joint_next += 1;
+        let now = self.now_ms();
+        let cores: Vec<CoreId> = parts.iter().map(|part| part.portion.core).collect();
+        self.joints.insert(
+            number,
+            Joint {
+                ticket,
+                errand,
+                parts,
+                phase: Phase::Trying,
+                now,
+                logged: Arc::new([]),
+                cut: false,
+                late: false,
+                replies: None,
+                notices: Vec::new(),
+            },
+        );
+        // In front of the hold as well: what expires between the look and the work is told of.
+        self.remember_joint(number);
+        for (index, core) in cores.into_iter().enumerate() {
+            self.ask_hold(number, index, core, false);
+        }
+    }
+
+    fn ask_hold(&mut self, number: u64, index: usize, core: CoreId, wait: bool) {
+        let Some(joint) = self.joints.get(&number) else { return };
+        let (joint_id, now, portion) = (JointId { core: self.id, number }, joint.now, &joint.parts[index].portion);
+        let ticket = joint.ticket;
+        let hold = match &joint.errand {
+            Errand::Transaction(transaction) => {
+                let (room, write, look) = (transaction.needs_room(), transaction.writes(), Look::Loan(transaction.clone()));
+                Hold { joint: joint_id, extent: Extent::Whole, wait, room, adds: write, write, patient: false, look, now }
+            }
+            Errand::Command(request) => {
+                let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+                let look = match command.spread {
+                    Spread::Sum | Spread::Gather | Spread::Read if !command.flags.has(Flags::WRITE) => {
+                        Look::Reply(portion.request(request))
+                    }
+                    Spread::Sum | Spread::Gather | Spread::Read | Spread::Each | Spread::Everywhere => Look::Nothing,
+                    Spread::First => Look::Presence(portion.keys.clone()),
+                    Spread::Move => single_element::look_for_move(request, portion),
+                    Spread::Single | Spread::Borrow => Look::Records(portion.keys.clone()),
+                };
+                let extent = if command.spread == Spread::Everywhere { Extent::Whole } else { Extent::Keys(portion.keys.clone()) };
+                let (room, write) = (command.flags.has(Flags::DENYOOM), command.flags.has(Flags::WRITE));
+                Hold {
+                    joint: joint_id,
+                    extent,
+                    wait,
+                    room,
+                    adds: adds_to(command, request.args(), &portion.keys),
+                    write,
+                    patient: command.patience.is_some() && self.has_looked(ticket),
+                    look,
+                    now,
+                }
+            }
+        };
+        self.put(core, Way::Ask, Item::Hold(Box::new(hold)));
+    }
+
+    /// Another core's command wants keys of this one, or all of it.
+    pub(crate) fn take_hold(&mut self, hold: Hold) {
+        if self.lending.is_busy() && (!hold.patient || self.is_draining()) {
+            return self.answer_hold(hold.joint, HoldOutcome::InScript, Lsn(0));
+        }
+        match self.executor.holds.hold(hold.joint, &hold.extent) {
+            Ok(()) => self.grant(&hold),
+            Err(busy) if hold.wait => self.executor.holds.wait_to_hold(&busy, hold),
+            Err(_) => self.answer_hold(hold.joint, HoldOutcome::Busy, Lsn(0)),
+        }
+    }
+
+    /// A command holds what it wanted here: looks for it, or lets go if there is no room for its write.
+    pub(crate) fn grant(&mut self, hold: &Hold) {
+        if hold.write && self.executor.journal.is_on() && self.executor.journal.refuses_all() {
+            self.wake_waiters(hold.joint);
+            return self.answer_hold(hold.joint, HoldOutcome::NoDisk, Lsn(0));
+        }
+        let has_room = !hold.room || self.executor.shard.make_room(hold.now);
+        if hold.room {
+            self.executor.tell_removed(hold.now.max(self.now_ms()));
+            self.take_touched();
+        }
+        let refusal = if has_room { self.refusal_of_hold(hold) } else { Some(OUT_OF_MEMORY) };
+        if let Some(why) = refusal {
+            self.wake_waiters(hold.joint);
+            return self.answer_hold(hold.joint, HoldOutcome::NoRoom(why), Lsn(0));
+        }
+        if hold.write
+            && self.executor.shard.keeps_expired()
+            && let Extent::Keys(keys) = &hold.extent
+        {
+            keys.iter().for_each(|(db, key)| self.executor.revive(*db, key, hold.now));
+        }
+        if let Look::Records(keys) = &hold.look {
+            let shard = &self.executor.shard;
+            if !keys.iter().all(|(db, key)| shard.is_portable(*db, &shard.key(key), hold.now)) {
+                self.wake_waiters(hold.joint);
+                return self.answer_hold(hold.joint, HoldOutcome::TooLong, Lsn(0));
+            }
+        }
+        if let Look::Loan(transaction) = &hold.look {
+            let now = hold.now.max(self.now_ms());
+            let is_mine = |key: &[u8]| self.placement.core_of(Slot::of(key)) == self.id;
+            if transaction.is_disturbed(&self.executor, &self.watches, is_mine, now) {
+                self.wake_waiters(hold.joint);
+                return self.answer_hold(hold.joint, HoldOutcome::Changed, Lsn(0));
+            }
+        }
+        let (sight, until) = self.look(hold);
+        self.answer_hold(hold.joint, HoldOutcome::Granted(sight), until);
+    }
+
+    /// Why the namespaces of what is held have no room for what may be written to it.
+    fn refusal_of_hold(&mut self, hold: &Hold) -> Option<&'static [u8]> {
+        if !hold.adds || !self.executor.quotas.rule_writes() {
+            return None;
+        }
+        let now = hold.now.max(self.now_ms());
+        let (placement, id) = (self.placement, self.id);
+        match &hold.look {
+            Look::Loan(transaction) => {
+                let is_mine = |key: &[u8]| placement.core_of(Slot::of(key)) == id;
+                self.executor.refusal_of_requests(&transaction.requests, is_mine, now)
+            }
+            _ => self.executor.refusal_of_all_keys(hold.extent.keys().iter().map(|(db, key)| (*db, &**key)).collect(), now),
+        }
+    }
+
+    pub(crate) fn answer_hold(&mut self, joint: JointId, outcome: HoldOutcome, until: Lsn) {
+        let held = Box::new(Held { joint, core: self.id, outcome });
+        if until > Lsn(0) {
+            // What it shows may end up in another core's log, which must not be ahead of this one.
+            return self.parking.park(until, Parked::Held(held));
+        }
+        self.put(joint.core, Way::Answer, Item::Held(held));
+    }
+
+    /// What was asked for, and up to where the log must be durable before it may be shown.
+    fn look(&mut self, hold: &Hold) -> (Sight, Lsn) {
+        match &hold.look {
+            Look::Nothing => (Sight::Nothing, Lsn(0)),
+            // What it shows is not ahead of this core's log: that has a part of whatever comes of it.
+            Look::Loan(_) => (Sight::Loan(self.lend()), Lsn(0)),
+            Look::Reply(request) => {
+                // Who waits has looked before, and a write only finds out what it will do.
+                let paused = (hold.patient || hold.write).then(|| self.executor.shard.pause_lookup_counts());
+                let reply = self.run_part(request, hold.now);
+                if let Some(counts) = paused {
+                    self.executor.shard.resume_lookup_counts(counts);
+                }
+                (Sight::Reply(reply), self.executor.take_depends())
+            }
+            Look::Presence(keys) => {
+                let there = keys.iter().map(|(db, key)| self.executor.shard.peek(*db, &self.executor.shard.key(key), hold.now).is_some());
+                (Sight::Presence(there.collect()), self.told_until(keys))
+            }
+            Look::Records(keys) => {
+                let (shard, until) = (&self.executor.shard, self.told_until(keys));
+                (Sight::Records(keys.iter().map(|(db, key)| shard.export(*db, &shard.key(key), hold.now)).collect()), until)
+            }
+        }
+    }
+
+    /// Up to where the log must be durable before anybody may be told what these keys hold.
+    pub(crate) fn told_until(&self, keys: &[DbKey]) -> Lsn {
+        let Executor { shard, journal, .. } = &self.executor;
+        let fresh = |(db, key): &DbKey| journal.park_until(journal.ladder().level(*db), journal.fresh_of(&shard.key(key)));
+        keys.iter().map(fresh).max().unwrap_or_default()
+    }
+
+    /// Runs a request of one core's keys, or of all it has. What its reply depends on is the executor's to say.
+    fn run_part(&mut self, request: &Request, now: u64) -> Vec<u8> {
+        let now = now.max(self.now_ms());
+        let mut reply = Vec::new();
+        let args = request.args();
+        let key = first_key_hashed(request.command, args, &self.executor.shard);
+        let job = Job { command: request.command, args, key, db: request.db, proto: request.proto, now, no_touch: request.no_touch };
+        let Core { kernel, executor, .. } = self;
+        executor.run(&job, &mut reply, kernel.stamp_ns(), || kernel.stamp_ns());
+        reply
+    }
+
+    /// A core says whether it holds its keys.
+    pub(crate) fn take_held(&mut self, held: Held) {
+        let number = held.joint.number;
+        let joint = self.joints.get_mut(&number).expect("a hold is answered before its command ends");
+        let index = joint.parts.iter().position(|part| part.portion.core == held.core).expect("only parts are asked");
+        joint.parts[index].outcome = Some(held.outcome);
+        match joint.phase {
+            Phase::Trying => {
+                if joint.parts.iter().any(|part| part.outcome.is_none()) {
+                    return;
+                }
+                if let Some(why) = joint.refusal() {
+                    self.give_up(number, why);
+                } else if joint.any(|outcome| matches!(outcome, HoldOutcome::Busy)) {
+                    self.executor.metrics.joints_ordered += 1;
+                    self.let_go(number);
+                    self.order(number, 0);
+                } else {
+                    self.work(number);
+                }
+            }
+            Phase::Ordering(at) => {
+                assert_eq!(at, index, "one core is asked at a time");
+                if let Some(why) = joint.refusal() {
+                    self.give_up(number, why);
+                } else if index + 1 < joint.parts.len() {
+                    self.order(number, index + 1);
+                } else {
+                    self.work(number);
+                }
+            }
+            Phase::Settling => unreachable!("all holds are answered before the work begins"),
+        }
+    }
+
+    fn order(&mut self, number: u64, index: usize) {
+        let joint = self.joints.get_mut(&number).expect("under way");
+        joint.phase = Phase::Ordering(index);
+        let core = joint.parts[index].portion.core;
+        self.ask_hold(number, index, core, true);
+    }
+
+    /// Lets go of what is held, with nothing done.
+    fn let_go(&mut self, number: u64) {
+        let joint = self.joints.get_mut(&number).expect("under way");
+        let now = joint.now;
+        let mut held = Vec::new();
+        for part in &mut joint.parts {
+            match part.outcome.take() {
+                Some(HoldOutcome::Granted(Sight::Loan(lent))) => held.push((part.portion.core, Some(lent))),
+                Some(HoldOutcome::Granted(_)) => held.push((part.portion.core, None)),
+                _ => {}
+            }
+        }
+        for (core, loan) in held {
+            let joint = JointId { core: self.id, number };
+            let settle = Settle { joint, work: Work::Nothing, cores: 0, part: None, now, loan, read: None };
+            self.put(core, Way::Ask, Item::Settle(Box::new(settle)));
+        }
+    }
+
+    fn give_up(&mut self, number: u64, why: Refusal) {
+        self.let_go(number);
+        let joint = self.joints.remove(&number).expect("finished once");
+        let end = match (joint.errand, why) {
+            (Errand::Command(_), Refusal::Words(why)) => {
+                self.executor.metrics.count_error(why);
+                End::Reply(why.to_vec())
+            }
+            (_, Refusal::Words(why)) => End::Outcome(Outcome::Refused(why)),
+            (_, Refusal::Changed) => End::Outcome(Outcome::Changed),
+        };
+        self.finish(joint.ticket, end);
+    }
+
+    /// All keys are held: does the work.
+    fn work(&mut self, number: u64) {
+        self.remember_joint(number);
+        let joint = self.joints.get_mut(&number).expect("under way");
+        joint.phase = Phase::Settling;
+        let ticket = joint.ticket;
+        let Errand::Command(request) = &joint.errand else { return self.work_on_loans(number) };
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        if command.patience.is_some() && (self.connection(ticket.conn).is_none() || self.is_over(ticket)) {
+            // Whoever waited is gone, or has waited long enough: what came for it stays for others.
+            self.let_go(number);
+            self.joints.remove(&number);
+            return self.finish(ticket, End::Reply(NOTHING.to_vec()));
+        }
+        let joint = self.joints.get_mut(&number).expect("under way");
+        let Errand::Command(request) = &joint.errand else { unreachable!("just seen") };
+        match command.spread {
+            Spread::Sum | Spread::Gather | Spread::Read if !command.flags.has(Flags::WRITE) => {
+                for part in &mut joint.parts {
+                    if let Some(HoldOutcome::Granted(Sight::Reply(reply))) = &mut part.outcome {
+                        part.reply = Some(std::mem::take(reply));
+                    }
+                }
+                let reply = join(request, joint.parts.iter().map(|part| (&part.portion, part.reply.as_deref())));
+                self.let_go(number);
+                let joint = self.joints.remove(&number).expect("finished once");
+                self.finish(joint.ticket, End::Reply(reply));
+            }
+            Spread::Sum | Spread::Gather | Spread::Read | Spread::Each | Spread::Everywhere => {
+                let works = (0..joint.parts.len()).map(|index| Work::Run(joint.parts[index].portion.request(request))).collect();
+                self.settle_parts(number, works);
+            }
+            Spread::First => self.work_on_first(number),
+            Spread::Move => self.work_on_move(number),
+            Spread::Single | Spread::Borrow => self.work_on_scratch(number),
+        }
+    }
+
+    /// If the client keeps copies, the cores remember what it reads before they let go.
+    fn remember_joint(&mut self, number: u64) {
+        let id = self.joints[&number].ticket.conn;
+        if self.connection(id).is_none_or(|conn| !conn.modes.has(Modes::CACHES)) {
+            return;
+        }
+        let requests = match &self.joints[&number].errand {
+            Errand::Command(request) => vec![request.clone()],
+            Errand::Transaction(transaction) => transaction.requests.to_vec(),
+        };
+        self.remember_held(id, &requests);
+    }
+
+    /// What a transaction's client has read in it and keeps copies of, by the core that has it.
+    fn read_in_transaction(&mut self, number: u64) -> HashMap<CoreId, KeysRead> {
+        let joint = &self.joints[&number];
+        let Errand::Transaction(transaction) = &joint.errand else { return HashMap::new() };
+        let (id, requests) = (joint.ticket.conn, transaction.requests.clone());
+        let mut read = HashMap::new();
+        for key in self.keys_cached(id, &requests) {
+            let (_, keys) =
+                read.entry(self.placement.core_of(Slot::of(&key))).or_insert_with(|| (Cacher { core: self.id, conn: id }, Vec::new()));
+            keys.push(key);
+        }
+        read
+    }
+
+    /// Brings the records here, runs the command on them, sends back what changed.
+    fn work_on_scratch(&mut self, number: u64) {
+        let joint = self.joints.get_mut(&number).expect("under way");
+        let mut records: Vec<Replacement> = Vec::new();
+        for part in &mut joint.parts {
+            let Some(HoldOutcome::Granted(Sight::Records(found))) = &mut part.outcome else { unreachable!("records were asked for") };
+            let found = part.portion.keys.iter().zip(std::mem::take(found));
+            records.extend(found.map(|((db, key), record)| Replacement { db: *db, key: key.clone(), record, is_kept: false }));
+        }
+        let Errand::Command(request) = &joint.errand else { unreachable!("transactions run on loans") };
+        let (reply, changed) = self.scratch.run(&mut self.executor, &self.kernel, self.shared.key_seed, request, records, joint.now);
+        joint.notices = self.executor.notices.take();
+        if changed.iter().flat_map(|changed| &changed.record).map(Vec::len).sum::<usize>() > COMMAND_BYTES_MAX {
+            return self.give_up(number, Refusal::Words(TOO_LARGE));
+        }
+        let mut works: Vec<Work> = joint.parts.iter().map(|_| Work::Nothing).collect();
+        for replacement in changed {
+            let core = self.placement.core_of(Slot::of(&replacement.key));
+            let index = joint.parts.iter().position(|part| part.portion.core == core).expect("every key is of a part");
+            match &mut works[index] {
+                Work::Store(records) => records.push(replacement),
+                work => *work = Work::Store(vec![replacement]),
+            }
+        }
+        joint.parts[0].reply = Some(reply);
+        self.settle_parts(number, works);
+    }
+
+    /// Runs a transaction on the shards that were lent.
+    fn work_on_loans(&mut self, number: u64) {
+        let joint = self.joints.get_mut(&number).expect("under way");
+        let mut loans = Vec::with_capacity(joint.parts.len());
+        for part in &mut joint.parts {
+            let Some(HoldOutcome::Granted(Sight::Loan(lent))) = part.outcome.take() else { unreachable!("a shard was asked for") };
+            loans.push((part.portion.core, lent));
+        }
+        let Errand::Transaction(transaction) = &joint.errand else { unreachable!("commands look at records") };
+        let clocks = loans.iter().map(|(_, lent)| lent.clock_ms());
+        let (transaction, now) = (transaction.clone(), clocks.fold(joint.now.max(self.now.wall.0), u64::max));
+        joint.now = now;
+        self.begin_on_loans(number, transaction, loans, now);
+    }
+
+    /// A transaction has run on the shards that were lent, or was cut off: gives them back.
+    pub(crate) fn settle_loans(&mut self, number: u64, loans: Vec<(CoreId, Box<Lent>)>, replies: Option<Replies>) {
+        let joint = self.joints.get_mut(&number).expect("under way");
+        joint.replies = replies;
+        joint.notices = self.executor.notices.take();
+        let works = loans.iter().map(|_| Work::Store(Vec::new())).collect();
+        for (part, (_, lent)) in joint.parts.iter_mut().zip(loans) {
+            part.loan = Some(lent);
+        }
+        self.settle_parts(number, works);
+    }
+
+    pub(crate) fn settle_parts(&mut self, number: u64, works: Vec<Work>) {
+        let joint = self.joints.get_mut(&number).expect("under way");
+        let now = joint.now;
+        let cores: Vec<CoreId> = joint.parts.iter().map(|part| part.portion.core).collect();
+        let count = cores.len();
+        for (part, work) in joint.parts.iter_mut().zip(&works) {
+            part.settles = !matches!(work, Work::Nothing);
+        }
+        let id = JointId { core: self.id, number };
+        let part = self.part_tag(id);
+        let mut works = works;
+        if part.as_ref().is_some_and(|part| part.mode == PartMode::Cut) {
+            let Some(begun) = self.begin_cut(number, works) else { return };
+            works = begun;
+            self.joints.get_mut(&number).expect("under way").cut = true;
+        }
+        let mut loans: Vec<Option<Box<Lent>>> =
+            self.joints.get_mut(&number).expect("under way").parts.iter_mut().map(|part| part.loan.take()).collect();
+        let mut read = self.read_in_transaction(number);
+        for (index, (core, work)) in cores.into_iter().zip(works).enumerate() {
+            let part = part.clone().filter(|_| !matches!(work, Work::Nothing));
+            let settle = Settle { joint: id, work, cores: count, part, now, loan: loans[index].take(), read: read.remove(&core) };
+            self.put(core, Way::Ask, Item::Settle(Box::new(settle)));
+        }
+        self.finish_if_settled(number);
+    }
+
+    /// How the log keeps the parts of a command together; `None` if only one core writes, or nothing is logged.
+    fn part_tag(&mut self, id: JointId) -> Option<PartTag> {
+        let journal = &self.executor.journal;
+        let joint = self.joints.get_mut(&id.number).expect("under way");
+        let is_logged = match &joint.errand {
+            Errand::Command(request) => {
+                let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+                // Most commands stay in their namespace; those that do not are logged if any is.
+                let leaves_db = command.spread == Spread::Everywhere || command.name == "copy";
+                leaves_db || journal.ladder().level(request.db) != Level::None
+            }
+            // A core whose keys were only read has a part too: what was written may follow from what its log does not have yet.
+            Errand::Transaction(_) => joint.parts.iter().any(|part| part.loan.as_ref().is_some_and(|lent| lent.was_changed())),
+        };
+        if !journal.is_on() || !is_logged {
+            return None;
+        }
+        let participants: Arc<[CoreId]> = joint.parts.iter().filter(|part| part.settles).map(|part| part.portion.core).collect();
+        if participants.len() < 2 {
+            return None;
+        }
+        joint.logged = participants.clone();
+        let mode = if journal.ladder().parks_reads() { PartMode::Held } else { PartMode::Cut };
+        Some(PartTag { joint: id, mode, participants, line: self.lines.drawn() })
+    }
+
+    /// The work of a command over several cores on this one. Ends the hold, unless it is kept until other cores' parts are durable.
+    pub(crate) fn take_settle(&mut self, settle: Settle) {
+        let Settle { joint, work, cores, part, now, loan, read } = settle;
+        let now = now.max(self.now_ms());
+        let part_mode = part.as_ref().map(|part| part.mode);
+        let held = part_mode == Some(PartMode::Held) && !planted(Bug::HoldsReleasedEarly);
+        if let Some(part) = part {
+            self.draw_before(&part);
+            self.executor.journal.begin_part(part);
+        }
+        let cut = part_mode == Some(PartMode::Cut);
+        let was_lent = loan.is_some();
+        let written = loan.and_then(|lent| self.take_back(*lent));
+        let (reply, mut until) = match work {
+            Work::Nothing => (None, Lsn(0)),
+            Work::Run(request) => {
+                self.executor.granted = true;
+                let reply = self.run_settled(joint, cores, &request, now);
+                self.executor.granted = false;
+                (Some(reply), self.executor.take_depends())
+            }
+            Work::Store(_) if was_lent => (Some(Vec::new()), self.seen_until()),
+            Work::Store(records) => (Some(Vec::new()), self.store_records(&records, now)),
+        };
+        if part_mode.is_some() {
+            let last = self.executor.journal.end_part(now);
+            self.open_parts.insert(joint, last);
+            if held {
+                until = self.executor.journal.park_until(Level::Batch, last);
+            }
+        }
+        if was_lent {
+            self.take_late();
+        }
+        if let Some((cacher, keys)) = read {
+            // What it had written before it read is told first: that is not out of date.
+            self.take_touched_by(cacher.core, cacher.conn);
+            self.remember_keys(cacher, &keys);
+        }
+        if !held {
+            self.wake_waiters(joint);
+        } else if let Some(keys) = written {
+            // Only what was written has to wait until every part is durable.
+            let waiters = self.executor.holds.narrow(joint, keys);
+            self.run_waiters(waiters);
+        } else {
+            // Or the next command here would be taken for its author.
+            self.take_touched();
+        }
+        let Some(reply) = reply else { return };
+        if until > Lsn(0) && !cut {
+            return self.parking.park(until, Parked::Settled(joint, reply));
+        }
+        // A line waits until all parts are made: that must not wait for a line.
+        self.put(joint.core, Way::Answer, Item::Settled { joint, reply, late: until > Lsn(0) });
+    }
+
+    /// Runs this core's part. If it is on all keys, replicas are told once, when every core has done its own.
+    fn run_settled(&mut self, joint: JointId, cores: usize, request: &Request, now: u64) -> Vec<u8> {
+        if COMMANDS_BY_NUMBER[usize::from(request.command)].spread != Spread::Everywhere {
+            return self.run_part(request, now);
+        }
+        self.executor.effects.set_joint(Some((joint, cores)));
+        let reply = self.run_part(request, now);
+        self.executor.effects.set_joint(None);
+        reply
+    }
+
+    /// Up to where the log must be durable before anybody may be told of any key of this core.
+    pub(crate) fn seen_until(&self) -> Lsn {
+        let journal = &self.executor.journal;
+        if journal.is_on() { journal.park_until(journal.ladder().strongest(), journal.last()) } else { Lsn(0) }
+    }
+
+    /// Puts records that another core has made. Up to where the log must be durable before that may be told.
+    pub(crate) fn store_records(&mut self, records: &[Replacement], now: u64) -> Lsn {
+        let Executor { shard, journal, .. } = &mut self.executor;
+        let is_logged = |journal: &Journal, db: Db| journal.is_on() && journal.ladder().level(db) != Level::None;
+        let last_logged = records.iter().rposition(|record| is_logged(journal, record.db));
+        let mut until = Lsn(0);
+        for (index, Replacement { db, key, record, is_kept }) in records.iter().enumerate() {
+            let key = shard.key(key);
+            match record {
+                Some(bytes) if *is_kept => shard.import_kept(*db, &key, bytes, now).expect("another core of this process gives records"),
+                Some(bytes) => shard.import(*db, &key, bytes, now).expect("another core of this process gives records"),
+                None => {
+                    shard.delete(*db, &key, now);
+                }
+            }
+            if is_logged(journal, *db) {
+                journal.store(*db, &key, record.as_deref(), now, Some(index) < last_logged);
+                until = until.max(journal.park_until(journal.ladder().level(*db), journal.last()));
+            }
+        }
+        let Executor { shard, quotas, .. } = &mut self.executor;
+        if quotas.rule_writes() {
+            quotas.note_moved(shard, |db| records.iter().any(|record| record.db == db));
+        }
+        if self.executor.effects.is_on() {
+            self.executor.tell_removed(now);
+            let keys: Vec<(Db, &[u8])> = records.iter().map(|record| (record.db, &*record.key)).collect();
+            let Executor { shard, effects, .. } = &mut self.executor;
+            effects.record_keys(shard, &keys, now);
+        }
+        until
+    }
+
+    /// All parts of a command are as durable as they must be, on every core.
+    pub(crate) fn take_release(&mut self, joint: JointId) {
+        self.open_parts.remove(&joint);
+        self.wake_waiters(joint);
+        self.release_findings(joint);
+    }
+
+    /// A core has done its part.
+    pub(crate) fn take_settled(&mut self, id: JointId, from: CoreId, reply: Vec<u8>, late: bool) {
+        let joint = self.joints.get_mut(&id.number).expect("a command ends after its parts");
+        let part = joint.parts.iter_mut().find(|part| part.portion.core == from).expect("only parts answer");
+        part.settles = false;
+        if part.reply.is_none() {
+            part.reply = Some(reply);
+        }
+        joint.late |= late;
+        self.finish_if_settled(id.number);
+    }
+
+    fn finish_if_settled(&mut self, number: u64) {
+        let Some(joint) = self.joints.get_mut(&number) else { return };
+        if joint.parts.iter().any(|part| part.settles) {
+            return;
+        }
+        let Joint { ticket, errand, parts, logged, cut, late, replies, notices, .. } = self.joints.remove(&number).expect("just seen");
+        if let Errand::Command(request) = &errand
+            && parts.len() == 1
+        {
+            self.tell_others_emptied(request);
+        }
+        let end = match errand {
+            Errand::Command(request) => End::Reply(join(&request, parts.iter().map(|part| (&part.portion, part.reply.as_deref())))),
+            Errand::Transaction(_) => End::Outcome(replies.map_or(Outcome::Refused(CUT_OFF), Outcome::Done)),
+        };
+        if late {
+            self.finish_behind_line(ticket, end)
+        } else {
+            self.finish(ticket, end)
+        }
+        self.publish_notices(notices);
+        let id = JointId { core: self.id, number };
+        logged.iter().for_each(|core| self.put(*core, Way::Ask, Item::Release(id)));
+        if cut {
+            self.end_cut();
+        }
+    }
+
+    /// A request has run on all keys of one core alone, through that core's own port. If it has emptied it: nobody else has emptied
+    /// anything, and clients of other cores have copies too.
+    pub(crate) fn tell_others_emptied(&mut self, request: &Request) {
+        if request.empties() {
+            self.peers.others().for_each(|core| self.peers.put(core, Way::Ask, Item::Emptied));
+        }
+    }
+
+    /// The client that waited for something over several cores is answered, and goes on.
+    pub(crate) fn finish(&mut self, ticket: Ticket, end: End) {
+        match end {
+            End::Reply(reply) => {
+                self.unstall(ticket.conn, Stalls::JOINT);
+                if !self.goes_on_waiting(ticket, &reply) {
+                    self.settle(ticket, &reply);
+                }
+            }
+            End::Outcome(outcome) => self.take_outcome(ticket, outcome),
+        }
+    }
+}
+
+impl Request {
+    /// Whether it is a command that leaves nothing in a database as it was.
+    pub(crate) fn empties(&self) -> bool {
+        let command = COMMANDS_BY_NUMBER[usize::from(self.command)];
+        command.spread == Spread::Everywhere && command.flags.has(Flags::WRITE)
+    }
+}
+
+impl Part {
+    fn of(portion: Portion) -> Part {
+        Part { portion, outcome: None, reply: None, settles: false, loan: None }
+    }
+}
+
+impl Joint {
+    /// Why some core will not do it, if one will not.
+    fn refusal(&self) -> Option<Refusal> {
+        self.parts.iter().find_map(|part| match part.outcome {
+            Some(HoldOutcome::NoRoom(why)) => Some(Refusal::Words(why)),
+            Some(HoldOutcome::NoDisk) => Some(Refusal::Words(DISK_FULL)),
+            Some(HoldOutcome::TooLong) => Some(Refusal::Words(TOO_LONG)),
+            Some(HoldOutcome::InScript) => Some(Refusal::Words(BUSY)),
+            Some(HoldOutcome::Changed) => Some(Refusal::Changed),
+            _ => None,
+        })
+    }
+
+    fn any(&self, is: impl Fn(&HoldOutcome) -> bool) -> bool {
+        self.parts.iter().filter_map(|part| part.outcome.as_ref()).any(is)
+    }
+}

@@ -1,0 +1,345 @@
+//! Several commands that nobody sees half done: `EXEC`, and scripts.
+//!
+//! Where all keys are on one core, the transaction runs there in one go, sent on if it must be. Where they are on several, or somebody
+//! holds one of them, it is a work of [`crate::txn::coordinator`]: the cores lend their shards (see [`crate::txn::shard_transfer`]), and it runs on them here.
+//! Either way the log has it whole or not at all, and so do replicas.
+//!
+//! A script may reach for keys that nobody has declared. Where one on a single core's keys reaches for another core's, what it has done
+//! is undone ([`undo`]), and it runs again on all cores' shards. One that takes long is left in the middle now and then, so that its core
+//! can turn ([`progress`]).
+
+mod progress;
+mod undo;
+
+pub(crate) use progress::{CUT_OFF, Pause, Progress, Suspended, Teller};
+pub(crate) use undo::Image;
+
+use crate::auth::Caller;
+use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY};
+use crate::exec::pipeline::held_key;
+use crate::mesh::channels::Way;
+use crate::mesh::message::{Item, Ticket};
+use crate::mesh::slot_map::{CoreId, Placement};
+use crate::persistence::wal::buffer::DISK_FULL;
+use crate::persistence::wal::commit_wait::Parked;
+use crate::pubsub::tracking::Cacher;
+use crate::runtime::core::Core;
+use crate::txn::locks::Request;
+use crate::txn::scratch_shard::first_key_hashed;
+use crate::txn::shard_transfer::Lent;
+use crate::txn::watch::{Watched, Watches};
+use netio::Kernel;
+use shards::Slot;
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Keys, Spread, keys_of, sort};
+use shards::wal::Lsn;
+use std::sync::Arc;
+
+/// What is to be run.
+#[derive(Clone, Debug, Default)]
+pub struct Transaction {
+    /// Whose it is, if scripts in it may not do everything.
+    pub caller: Option<Arc<Caller>>,
+    /// In order. All run on a shard.
+    pub requests: Arc<[Request]>,
+    /// What must be as it was.
+    pub watched: Arc<[Watched]>,
+    /// It came through this core's own port: to its client, the keys of this core are all that there are.
+    pub node: Option<CoreId>,
+}
+
+/// What came of it.
+#[derive(Clone, Debug)]
+pub enum Outcome {
+    /// All ran.
+    Done(Replies),
+    /// A watched key is not as it was. Nothing ran.
+    Changed,
+    /// There is no room for what it writes, in these words. Nothing ran.
+    Refused(&'static [u8]),
+    /// Somebody holds a key of it. Nothing ran.
+    Busy,
+    /// A script reached for keys of other cores. Nothing ran that was not undone.
+    Roams,
+}
+
+impl Outcome {
+    /// Bytes of its replies.
+    pub(crate) fn bytes(&self) -> usize {
+        if let Outcome::Done(replies) = self { replies.bytes.len() } else { 0 }
+    }
+
+    /// What a command is answered that is a transaction by itself.
+    pub(crate) fn words_alone(&self) -> &[u8] {
+        match self {
+            Outcome::Done(replies) => replies.bytes(),
+            Outcome::Refused(why) => why,
+            _ => unreachable!("it watches nothing, and was tried until it ran"),
+        }
+    }
+}
+
+/// Replies, one behind the other.
+#[derive(Clone, Debug, Default)]
+pub struct Replies {
+    bytes: Vec<u8>,
+    ends: Vec<usize>,
+}
+
+impl Replies {
+    /// How many.
+    pub fn count(&self) -> usize {
+        self.ends.len()
+    }
+
+    /// All of them.
+    pub fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// The one of this command.
+    ///
+    /// # Panics
+    /// If there are not so many.
+    pub(crate) fn get(&self, index: usize) -> &[u8] {
+        let start = index.checked_sub(1).map_or(0, |before| self.ends[before]);
+        &self.bytes[start..self.ends[index]]
+    }
+
+    /// Appends what `write` writes.
+    pub(crate) fn push<R>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> R) -> R {
+        let written = write(self.begin());
+        self.end();
+        written
+    }
+
+    /// Where the next reply is written, until [`Replies::end`].
+    pub(crate) fn begin(&mut self) -> &mut Vec<u8> {
+        &mut self.bytes
+    }
+
+    /// What was written is one reply.
+    pub(crate) fn end(&mut self) {
+        self.ends.push(self.bytes.len());
+    }
+}
+
+impl Transaction {
+    fn has(&self, flags: Flags) -> bool {
+        self.requests.iter().any(|request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(flags))
+    }
+
+    /// Whether it may change anything.
+    pub(crate) fn writes(&self) -> bool {
+        self.has(Flags::WRITE)
+    }
+
+    /// Whether it may need memory.
+    pub(crate) fn needs_room(&self) -> bool {
+        self.has(Flags::DENYOOM)
+    }
+
+    /// Whether it empties this core and no other, which others must be told.
+    fn empties_node(&self) -> bool {
+        self.node.is_some() && self.requests.iter().any(Request::empties)
+    }
+
+    /// Whether there is a script in it.
+    pub(crate) fn has_script(&self) -> bool {
+        self.requests.iter().any(is_script)
+    }
+
+    /// The cores that have something to do with it, in their order; none if no command has a key.
+    fn cores<K: Kernel>(&self, core: &Core<K>) -> Vec<CoreId> {
+        let placement = core.placement;
+        let cores = self.cores_declared(placement);
+        // A script on several cores' keys, or one among other commands, could reach for any.
+        let is_open = self.has_script() && (cores.len() > 1 || self.requests.len() > 1 || core.script_shelf.roams(&self.requests[0]));
+        if is_open { placement.cores().collect() } else { cores }
+    }
+
+    fn cores_declared(&self, placement: Placement) -> Vec<CoreId> {
+        let mut cores: Vec<CoreId> = self.watched.iter().map(|watched| placement.core_of(Slot::of(&watched.key.1))).collect();
+        for request in &*self.requests {
+            let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+            match self.node {
+                _ if reaches_far(request) => return placement.cores().collect(),
+                Some(node) if command.spread == Spread::Everywhere => cores.push(node),
+                None if command.spread == Spread::Everywhere => return placement.cores().collect(),
+                _ => {}
+            }
+            cores.extend(keys_of(command, request.args()).map(|index| placement.core_of(Slot::of(request.args().get(index)))));
+        }
+        cores.sort_unstable();
+        cores.dedup();
+        cores
+    }
+
+    /// Whether somebody holds one of its keys.
+    fn is_held(&self, executor: &Executor) -> bool {
+        // A script may reach for any key.
+        !executor.holds.is_empty()
+            && (executor.holds.is_held_whole()
+                || self.has_script()
+                || self.requests.iter().any(|request| held_key(request.command, request.args(), request.db, &executor.holds).is_some()))
+    }
+
+    /// Whether a watched key of this shard is not as it was.
+    pub(crate) fn is_disturbed(&self, executor: &Executor, watches: &Watches, mine: impl Fn(&[u8]) -> bool, now: u64) -> bool {
+        self.watched.iter().any(|watched| mine(&watched.key.1) && watches.is_changed(&executor.shard, watched, now))
+    }
+}
+
+/// Whether a request may read keys that it does not name, of any core.
+pub(crate) fn reaches_far(request: &Request) -> bool {
+    let flags = COMMANDS_BY_NUMBER[usize::from(request.command)].flags;
+    flags.has(Flags::TOUCHES_ARBITRARY_KEYS) && sort::names_by_pattern(request.args())
+}
+
+/// Of these shards, those that a request is about whose client sees this node only, if it does.
+pub(crate) fn seen_of<'l>(node: Option<CoreId>, request: &Request, loans: &'l mut [(CoreId, Box<Lent>)]) -> &'l mut [(CoreId, Box<Lent>)] {
+    let is_everywhere = COMMANDS_BY_NUMBER[usize::from(request.command)].spread == Spread::Everywhere;
+    match node.filter(|_| is_everywhere).and_then(|node| loans.iter().position(|(core, _)| *core == node)) {
+        Some(at) => &mut loans[at..=at],
+        None => loans,
+    }
+}
+
+/// Whether a request runs a script.
+pub(crate) fn is_script(request: &Request) -> bool {
+    let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+    matches!(command.handler, Handler::Engine) && matches!(command.keys, Keys::Counted { .. })
+}
+
+/// How a transaction went on one core.
+pub(crate) enum Ran {
+    /// To its end, with up to where the log must be durable before that may be told.
+    Through(Outcome, Lsn),
+    /// Not yet: a script takes long.
+    Partly(Box<Suspended>),
+}
+
+impl<K: Kernel> Core<K> {
+    /// Runs a transaction if this core has all it needs. Else it is to be sent.
+    pub(crate) fn run_if_own(&mut self, transaction: &Transaction) -> Option<Ran> {
+        let is_elsewhere = |transaction: &Transaction| transaction.cores(self).iter().any(|core| *core != self.id);
+        if self.placement.core_count() > 1 && (is_elsewhere(transaction) || transaction.empties_node()) {
+            return None;
+        }
+        match self.run_transaction(transaction) {
+            Ran::Through(Outcome::Busy, _) => None,
+            Ran::Through(Outcome::Roams, _) => {
+                self.script_shelf.note_roamer(&transaction.requests[0]);
+                None
+            }
+            ran => Some(ran),
+        }
+    }
+
+    /// Sends a transaction where it can run; [`Core::take_outcome`] will hear of it. Its connection waits.
+    pub(crate) fn send_transaction(&mut self, ticket: Ticket, transaction: Transaction) {
+        match transaction.cores(self)[..] {
+            [core] if core != self.id => {
+                if !self.keys_cached(ticket.conn, &transaction.requests).is_empty() {
+                    self.mark_tracked(core, ticket);
+                }
+                self.executor.metrics.hops += 1;
+                self.peers.put(core, Way::Ask, Item::Transaction(ticket, Box::new(transaction)));
+            }
+            _ => self.send_joint_transaction(ticket, transaction),
+        }
+    }
+
+    /// The same where somebody else holds a key of it, or where it reached for keys of other cores.
+    pub(crate) fn send_joint_transaction(&mut self, ticket: Ticket, transaction: Transaction) {
+        let cores = if transaction.has_script() { self.placement.cores().collect() } else { transaction.cores(self) };
+        self.begin_joint_transaction(ticket, cores, transaction);
+    }
+
+    /// Runs a transaction of another core's connection, all of whose keys are here.
+    pub(crate) fn take_transaction(&mut self, from: CoreId, ticket: Ticket, transaction: &Transaction) {
+        let is_marked = self.copies.take_mark(from, ticket);
+        // A request that this connection sent before may still wait here.
+        if self.executor.holds.is_asking(from, ticket.conn) {
+            return self.tell_home(from, ticket, Outcome::Busy, Lsn(0));
+        }
+        match self.run_transaction(transaction) {
+            Ran::Through(outcome, until) => self.tell_home(from, ticket, outcome, until),
+            Ran::Partly(suspended) => self.keep_suspended(*suspended, Teller::Home(from, ticket)),
+        }
+        if is_marked {
+            self.remember_transaction(Cacher { core: from, conn: ticket.conn }, transaction);
+        }
+        self.take_touched_by(from, ticket.conn);
+        self.remember_late();
+    }
+
+    /// Tells a connection's core what came of its transaction, when the log is durable up to `until`.
+    pub(crate) fn tell_home(&mut self, home: CoreId, ticket: Ticket, outcome: Outcome, until: Lsn) {
+        if until > Lsn(0) {
+            return self.parking.park(until, Parked::Outcome(home, ticket, Box::new(outcome)));
+        }
+        self.put(home, Way::Answer, Item::Outcome(ticket, Box::new(outcome)));
+    }
+
+    /// Runs a transaction on this core's shard, unless somebody holds one of its keys.
+    fn run_transaction(&mut self, transaction: &Transaction) -> Ran {
+        let now = self.now_ms();
+        let Core { executor, watches, lending, .. } = self;
+        if transaction.is_held(executor) || lending.is_busy() {
+            return Ran::Through(Outcome::Busy, Lsn(0));
+        }
+        if transaction.is_disturbed(executor, watches, |_| true, now) {
+            return Ran::Through(Outcome::Changed, Lsn(0));
+        }
+        if let Some(why) = executor.refusal_of_all(transaction, now) {
+            return Ran::Through(Outcome::Refused(why), Lsn(0));
+        }
+        executor.begin_group();
+        self.begin_progress(transaction.clone(), now)
+    }
+}
+
+impl Executor {
+    /// Why a transaction cannot run, because there is no room for what it writes.
+    pub(crate) fn refusal_of_all(&mut self, transaction: &Transaction, now: u64) -> Option<&'static [u8]> {
+        if self.journal.is_on() && self.journal.refuses_all() && transaction.writes() {
+            return Some(DISK_FULL);
+        }
+        if !transaction.writes() {
+            return None;
+        }
+        let has_room = !transaction.needs_room() || {
+            let has_room = self.shard.make_room(now);
+            self.tell_removed(now);
+            has_room
+        };
+        if has_room { self.refusal_of_requests(&transaction.requests, |_| true, now) } else { Some(OUT_OF_MEMORY) }
+    }
+
+    /// What runs until [`Executor::end_group`] is one for log and replicas.
+    pub(crate) fn begin_group(&mut self) {
+        self.journal.begin_group();
+        self.effects.begin_group();
+    }
+
+    /// The group is complete.
+    pub(crate) fn end_group(&mut self, now: u64) {
+        self.effects.end_group(&self.shard, now);
+        self.journal.end_group();
+    }
+
+    /// Runs a request that owns its bytes. See [`Executor::run`].
+    pub(crate) fn run_request(
+        &mut self,
+        request: &Request,
+        now: u64,
+        out: &mut Vec<u8>,
+        started_ns: u64,
+        clock: impl FnOnce() -> u64,
+    ) -> u64 {
+        let args = request.args();
+        let key = first_key_hashed(request.command, args, &self.shard);
+        let job = Job { command: request.command, args, key, db: request.db, proto: request.proto, now, no_touch: request.no_touch };
+        self.run(&job, out, started_ns, clock)
+    }
+}

@@ -1,0 +1,187 @@
+//! A transaction under way: how far it is, and on whose shards it runs.
+//!
+//! Commands take no time that matters, scripts may. One that runs longer than a slice is suspended; then the shards it runs on are kept
+//! here as loans, this core's own among them, and every turn goes on with it for another slice.
+
+use super::{Outcome, Ran, Replies, Transaction, is_script, seen_of};
+use crate::mesh::message::Ticket;
+use crate::mesh::slot_map::CoreId;
+use crate::runtime::core::Core;
+use crate::scripting::host::Footing;
+use crate::txn::locks::{Extent, JointId};
+use crate::txn::shard_transfer::Lent;
+use netio::Kernel;
+use scripts::Run;
+use shards::wal::Lsn;
+
+/// What is answered when the server ends before a script does.
+pub(crate) const CUT_OFF: &[u8] = b"-ERR the server is stopping: the script was ended, and nothing of it has happened\r\n";
+
+/// See the head of this file.
+#[derive(Debug)]
+pub(crate) struct Progress {
+    pub(crate) transaction: Transaction,
+    pub(crate) replies: Replies,
+    /// The clock of all its entries.
+    pub(crate) now: u64,
+    /// Up to where the log must be durable before anybody may be told.
+    pub(crate) until: Lsn,
+    /// The shards it runs on; none while it runs on this core's own, in its place.
+    pub(crate) loans: Vec<(CoreId, Box<Lent>)>,
+    /// What its script, if one has begun, has done so far.
+    pub(crate) footing: Footing,
+    /// The script that was left in the middle.
+    pub(crate) run: Option<Run>,
+}
+
+/// Why a transaction is left.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pause {
+    /// All of it has run.
+    Done,
+    /// Its script has had its slice.
+    Suspended,
+    /// Its script reached for keys of other cores.
+    Roams,
+}
+
+/// A transaction whose script takes long.
+#[derive(Debug)]
+pub(crate) struct Suspended {
+    pub(crate) progress: Progress,
+    /// Who holds this core whole for it; none if the loans are a joint transaction's.
+    hold: Option<JointId>,
+    teller: Teller,
+}
+
+/// Who is told of its end.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Teller {
+    /// The core of the connection that it came from.
+    Home(CoreId, Ticket),
+    /// The coordinator of loans, by number.
+    Joint(u64),
+}
+
+impl Progress {
+    pub(crate) fn new(transaction: Transaction, now: u64, loans: Vec<(CoreId, Box<Lent>)>) -> Progress {
+        Progress { transaction, replies: Replies::default(), now, until: Lsn(0), loans, footing: Footing::default(), run: None }
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// Runs a transaction on this core's shard, whose group has begun.
+    pub(super) fn begin_progress(&mut self, transaction: Transaction, now: u64) -> Ran {
+        let mut progress = Progress::new(transaction, now, Vec::new());
+        match self.advance(&mut progress) {
+            Pause::Done => {
+                self.executor.end_group(now);
+                Ran::Through(Outcome::Done(progress.replies), progress.until)
+            }
+            Pause::Roams => {
+                let transcript = self.executor.journal.set_group_apart();
+                let gone = self.executor.effects.forget_group();
+                self.executor.notices.take();
+                self.take_back_script(progress.footing.image, &transcript, &gone, now);
+                Ran::Through(Outcome::Roams, Lsn(0))
+            }
+            Pause::Suspended => {
+                let hold = JointId { core: self.id, number: self.joint_next };
+                self.joint_next += 1;
+                self.executor.holds.hold(hold, &Extent::Whole).expect("it was asked before whether anything is held");
+                progress.loans.push((self.id, self.lend_in_group()));
+                Ran::Partly(Box::new(Suspended { progress, hold: Some(hold), teller: Teller::Joint(0) }))
+            }
+        }
+    }
+
+    /// Runs a transaction on lent shards, and tells its coordinator.
+    pub(crate) fn begin_on_loans(&mut self, number: u64, transaction: Transaction, loans: Vec<(CoreId, Box<Lent>)>, now: u64) {
+        let mut progress = Progress::new(transaction, now, loans);
+        progress.loans.iter_mut().for_each(|(_, lent)| lent.begin_group());
+        self.go_on(Suspended { progress, hold: None, teller: Teller::Joint(number) });
+    }
+
+    /// A script that takes long goes on with the next turn.
+    pub(crate) fn keep_suspended(&mut self, mut suspended: Suspended, teller: Teller) {
+        suspended.teller = teller;
+        self.suspended.push(suspended);
+    }
+
+    /// Goes on with every script that takes long, for a slice each.
+    pub(crate) fn go_on_with_scripts(&mut self) {
+        for suspended in std::mem::take(&mut self.suspended) {
+            self.go_on(suspended);
+        }
+    }
+
+    fn go_on(&mut self, mut suspended: Suspended) {
+        // What has not come to its end when the server stops has not happened.
+        let is_too_late = self.is_draining() && suspended.progress.run.is_some();
+        if is_too_late {
+            suspended.progress.footing.is_killed = true;
+            // The entries that this names are taken back: nothing may wait for them.
+            suspended.progress.until = Lsn(0);
+            // What stands behind the script does not begin.
+            let Progress { transaction, replies, .. } = &mut suspended.progress;
+            transaction.requests = transaction.requests[..=replies.count()].into();
+        }
+        let pause = self.advance(&mut suspended.progress);
+        if pause == Pause::Suspended {
+            return self.suspended.push(suspended);
+        }
+        let Suspended { progress, hold, teller, .. } = suspended;
+        let Progress { replies, now, until, mut loans, footing, .. } = progress;
+        if is_too_late {
+            loans.iter_mut().for_each(|(_, lent)| lent.forget_group());
+        }
+        let Some(hold) = hold else {
+            let Teller::Joint(number) = teller else { unreachable!("loans are a coordinator's") };
+            loans.iter_mut().for_each(|(_, lent)| lent.end_group(now));
+            return self.settle_loans(number, loans, (!is_too_late).then_some(replies));
+        };
+        let Teller::Home(home, ticket) = teller else { unreachable!("it was said who is to be told") };
+        let (_, mut lent) = loans.pop().expect("its own shard");
+        let (outcome, until) = if is_too_late {
+            lent.end_group(now);
+            self.take_back(*lent);
+            (Outcome::Refused(CUT_OFF), Lsn(0))
+        } else if pause == Pause::Done {
+            lent.end_group(now);
+            self.take_back(*lent);
+            (Outcome::Done(replies), until.max(self.seen_until()))
+        } else {
+            let (transcript, gone) = self.take_back_unsaid(*lent);
+            self.executor.notices.take();
+            self.take_back_script(footing.image, &transcript, &gone, now);
+            (Outcome::Roams, Lsn(0))
+        };
+        self.take_late();
+        self.wake_waiters(hold);
+        self.tell_home(home, ticket, outcome, until);
+    }
+
+    /// Runs what is left of a transaction, as far as it comes.
+    fn advance(&mut self, progress: &mut Progress) -> Pause {
+        let requests = progress.transaction.requests.clone();
+        let mut stamp_ns = self.kernel.stamp_ns();
+        while let Some(request) = requests.get(progress.replies.count()) {
+            if is_script(request) {
+                match self.run_script(progress, request) {
+                    Pause::Done => stamp_ns = self.kernel.stamp_ns(),
+                    pause => return pause,
+                }
+            } else if progress.loans.is_empty() {
+                let Core { executor, kernel, .. } = self;
+                executor.granted = true;
+                stamp_ns = progress.replies.push(|out| executor.run_request(request, progress.now, out, stamp_ns, || kernel.stamp_ns()));
+                executor.granted = false;
+                progress.until = progress.until.max(executor.take_depends());
+            } else {
+                let loans = seen_of(progress.transaction.node, request, &mut progress.loans);
+                progress.replies.push(|out| self.run_on_lent(request, loans, progress.now, true, out));
+            }
+        }
+        Pause::Done
+    }
+}

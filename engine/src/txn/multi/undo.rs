@@ -1,0 +1,64 @@
+//! Taking back what a script has done on one core before it reached for another's keys.
+//!
+//! Before each command that writes, the records that it may change are kept as they are. Large collections are not: a script that
+//! would change one runs on all cores' shards from the start, where it never has to be taken back.
+
+use crate::exec::executor::Executor;
+use crate::persistence::wal::buffer::{Journal, other_db, written};
+use crate::runtime::core::Core;
+use crate::txn::locks::{DbKey, Request};
+use netio::Kernel;
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread};
+use std::collections::BTreeMap;
+
+/// Records as they were before a script first wrote to them; none where there was no such key.
+#[derive(Debug, Default)]
+pub(crate) struct Image(BTreeMap<DbKey, Option<Vec<u8>>>);
+
+impl Image {
+    /// Keeps what a request may change. `false` if it must not run, because that could not be taken back.
+    pub(crate) fn keep(&mut self, executor: &Executor, request: &Request, now: u64) -> bool {
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        if !command.flags.has(Flags::WRITE) {
+            return true;
+        }
+        if command.spread == Spread::Everywhere {
+            return false;
+        }
+        let args = request.args();
+        for (db, bytes) in written(command, args, request.db, other_db(command, args)) {
+            let key: DbKey = (db, bytes.into());
+            if self.0.contains_key(&key) {
+                continue;
+            }
+            let hashed = executor.shard.key(bytes);
+            if executor.shard.peek(db, &hashed, now).is_some_and(|found| found.is_large) {
+                return false;
+            }
+            self.0.insert(key, executor.shard.export(db, &hashed, now));
+        }
+        true
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// Puts this core's shard back to where a script began. What had to make room meanwhile, or has expired, stays gone, and is said, unless
+    /// the script had written to it before.
+    pub(crate) fn take_back_script(&mut self, image: Image, transcript: &Journal, gone: &[DbKey], now: u64) {
+        let executor = &mut self.executor;
+        for ((db, key), record) in image.0 {
+            let key = executor.shard.key(&key);
+            match record {
+                Some(bytes) => executor.shard.import(db, &key, &bytes, now).expect("it was exported a moment ago"),
+                None => drop(executor.shard.delete(db, &key, now)),
+            }
+        }
+        // Nobody has seen what was touched, and it is as it was.
+        let touched = executor.shard.take_touched();
+        executor.shard.recycle_touched(touched);
+        let Executor { shard, journal, effects, .. } = executor;
+        let is_gone = |(db, key): &DbKey| shard.peek(*db, &shard.key(key), now).is_none();
+        transcript.evicted().iter().filter(|key| is_gone(key)).for_each(|(db, key)| journal.evict(*db, &shard.key(key), now));
+        gone.iter().filter(|key| is_gone(key)).for_each(|(db, key)| effects.record_removal(*db, key));
+    }
+}

@@ -1,0 +1,408 @@
+//! Shards in another core's hands: how a transaction runs on keys of several cores.
+//!
+//! A transaction that reaches over cores holds each of them whole (see [`crate::txn::locks`]). With the grant a core sends its shard: not a
+//! copy, the shard itself changes hands, and so nothing is locked and nothing is shared. The core where the transaction arrived runs
+//! one command after the other on the shards that the command's keys are on, and sends them back with what its log is to say.
+//!
+//! A core without its shard goes on turning: it sends replies, writes its log, and refuses who wants to hold it. Requests wait for the
+//! hold, and questions about its keys wait here. Its records are walked by nobody, and none of them expires.
+
+use crate::commands::keyspace::{core_of_cursor, join_everywhere, pass_cursor_on};
+use crate::exec::executor::Executor;
+use crate::mesh::channels::Way;
+use crate::mesh::message::Ticket;
+use crate::mesh::scatter_gather::{Finding, Question};
+use crate::mesh::slot_map::CoreId;
+use crate::net::connection::Stalls;
+use crate::persistence::wal::buffer::Journal;
+use crate::psync::primary::{Effects, Note};
+use crate::runtime::core::Core;
+use crate::txn::locks::{DbKey, HoldOutcome, JointId, Replacement, Request, Waiter};
+use crate::txn::multi::reaches_far;
+use crate::txn::split::{Portion, join};
+use netio::{Kernel, MonotonicNs};
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, sort};
+use shards::wal::Lsn;
+use shards::wire::Reply;
+use shards::{KeySeed, Shard, ShardConfig, Slot, number};
+use std::{fmt, slice};
+
+/// What is answered by a core whose shard a script has for too long.
+pub(crate) const BUSY: &[u8] = b"-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.\r\n";
+
+/// The same where it is a function.
+pub(crate) const BUSY_WITH_FUNCTION: &[u8] =
+    b"-BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE.\r\n";
+
+/// A shard on its way, and what it must bring back.
+pub struct Lent {
+    shard: Shard,
+    /// What the owner's log is to say.
+    transcript: Journal,
+    /// What replicas are to be told of this shard.
+    effects: Effects,
+    /// A group was left in the middle: what it has done is there, and in no log.
+    is_spoiled: bool,
+    /// Keys have come from other shards, or have gone there.
+    has_moved: bool,
+}
+
+impl fmt::Debug for Lent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Lent").finish_non_exhaustive()
+    }
+}
+
+impl Lent {
+    /// Whether the owner's log has something to say.
+    pub(crate) fn was_changed(&self) -> bool {
+        !self.transcript.is_blank()
+    }
+
+    /// The clock of its log's newest entry: nothing may happen to it before that.
+    pub(crate) fn clock_ms(&self) -> u64 {
+        self.transcript.clock_ms()
+    }
+
+    /// What happens to it until [`Lent::end_group`] is one for replicas. Its log has no other way.
+    pub(crate) fn begin_group(&mut self) {
+        self.effects.begin_group();
+    }
+
+    /// The group is complete.
+    pub(crate) fn end_group(&mut self, now: u64) {
+        self.effects.end_group(&self.shard, now);
+    }
+
+    /// The group has not happened, as far as log and replicas are concerned. The shard is not served from any more.
+    pub(crate) fn forget_group(&mut self) {
+        self.is_spoiled = true;
+        self.transcript = self.transcript.transcript();
+        self.effects.forget_group();
+        self.effects.begin_group();
+    }
+
+    /// Lets somebody look at it as at the executor's own.
+    pub(crate) fn with<R>(&mut self, executor: &mut Executor, look: impl FnOnce(&mut Executor) -> R) -> R {
+        self.swap(executor);
+        let seen = look(executor);
+        self.swap(executor);
+        seen
+    }
+
+    /// Puts the shard in the place of the executor's, or back.
+    fn swap(&mut self, executor: &mut Executor) {
+        std::mem::swap(&mut self.shard, &mut executor.shard);
+        std::mem::swap(&mut self.transcript, &mut executor.journal);
+        std::mem::swap(&mut self.effects, &mut executor.effects);
+        executor.quotas.go_abroad_or_home();
+    }
+}
+
+/// What a core keeps while its shard is away.
+#[derive(Default)]
+pub(crate) struct Lending {
+    is_out: bool,
+    /// Since when.
+    since: MonotonicNs,
+    /// It has been away for so long that nobody is to wait for it.
+    is_busy: bool,
+    /// It came back with half of what a script wanted to do, because the server ends. Nobody may see that, and nothing may follow from it.
+    is_spoiled: bool,
+    /// What stands in the shard's place: empty, and only good for hashing keys.
+    stand_in: Option<Shard>,
+    /// Questions that only the shard can answer.
+    questions: Vec<(CoreId, Ticket, Question)>,
+    /// What was said about replicas.
+    notes: Vec<(CoreId, Note)>,
+    /// A turn has ended in which the shard was not there for what every turn does with it.
+    is_behind: bool,
+}
+
+impl Lending {
+    /// Whether the shard is away.
+    #[inline]
+    pub(crate) fn is_out(&self) -> bool {
+        self.is_out
+    }
+
+    /// Whether nobody is to wait for the shard: a script takes long, or was ended in the middle.
+    #[inline]
+    pub(crate) fn is_busy(&self) -> bool {
+        self.is_busy || self.is_spoiled
+    }
+
+    /// Whether there is a shard to be looked at, and changed.
+    #[inline]
+    pub(crate) fn is_at_hand(&self) -> bool {
+        !self.is_out && !self.is_spoiled
+    }
+
+    /// A question waits until the shard is back.
+    pub(crate) fn ask_later(&mut self, from: CoreId, ticket: Ticket, question: Question) {
+        self.questions.push((from, ticket, question));
+    }
+
+    /// A turn ends without the shard.
+    pub(crate) fn fall_behind(&mut self) {
+        self.is_behind = true;
+    }
+
+    /// A note about replicas waits until then.
+    pub(crate) fn note_later(&mut self, from: CoreId, note: Note) {
+        self.notes.push((from, note));
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// Gives this core's shard away. It is held whole.
+    pub(crate) fn lend(&mut self) -> Box<Lent> {
+        let transcript = self.executor.journal.transcript();
+        self.lend_with(transcript)
+    }
+
+    /// The same in the middle of a group, which goes with it.
+    pub(crate) fn lend_in_group(&mut self) -> Box<Lent> {
+        let transcript = self.executor.journal.set_group_apart();
+        self.lend_with(transcript)
+    }
+
+    fn lend_with(&mut self, transcript: Journal) -> Box<Lent> {
+        let config =
+            ShardConfig { key_seed: KeySeed::new(self.shared.key_seed), chance_seed: 0, db_count: self.executor.settings.db_count };
+        let stand_in = self.lending.stand_in.take().unwrap_or_else(|| Shard::new(config));
+        assert!(!std::mem::replace(&mut self.lending.is_out, true), "who holds a core whole is alone");
+        self.lending.since = self.now.monotonic;
+        Box::new(Lent {
+            shard: std::mem::replace(&mut self.executor.shard, stand_in),
+            transcript,
+            effects: std::mem::take(&mut self.executor.effects),
+            is_spoiled: false,
+            has_moved: false,
+        })
+    }
+
+    /// Takes it back, with what was done to it. The keys that were written; `None` if it was all of them.
+    pub(crate) fn take_back(&mut self, lent: Lent) -> Option<Vec<DbKey>> {
+        let transcript = self.take_shard_back(lent);
+        self.executor.journal.take_in(&self.executor.shard, transcript)
+    }
+
+    /// Takes it back from a group that will not have happened: what would have been said of it is only returned, and the keys that had to
+    /// go in it.
+    pub(crate) fn take_back_unsaid(&mut self, mut lent: Lent) -> (Journal, Vec<DbKey>) {
+        let gone = lent.effects.forget_group();
+        (self.take_shard_back(lent), gone)
+    }
+
+    fn take_shard_back(&mut self, lent: Lent) -> Journal {
+        let Lent { shard, transcript, effects, is_spoiled, has_moved } = lent;
+        assert!(std::mem::take(&mut self.lending.is_out), "it was lent once");
+        self.lending.is_busy = false;
+        self.lending.stand_in = Some(std::mem::replace(&mut self.executor.shard, shard));
+        self.executor.effects = effects;
+        if is_spoiled {
+            self.lending.is_spoiled = true;
+            self.refuse_waiters();
+        }
+        if has_moved {
+            self.executor.quotas.note_moved(&self.executor.shard, |_| true);
+        }
+        self.attend();
+        transcript
+    }
+
+    /// If a script has this core's shard for too long: whoever waits for it is told so, and so is everybody from now on.
+    pub(crate) fn look_at_loan(&mut self) {
+        let limit_ns = u64::from(self.executor.settings.busy_ms) * 1_000_000;
+        if !self.lending.is_out || self.lending.is_busy || self.now.monotonic.since(self.lending.since) < limit_ns {
+            return;
+        }
+        self.lending.is_busy = true;
+        self.refuse_waiters();
+    }
+
+    fn refuse_waiters(&mut self) {
+        let (refused, waiting): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.lending.questions).into_iter().partition(|(_, _, question)| question.only_looks());
+        self.lending.questions = waiting;
+        for (from, ticket, _) in refused {
+            self.tell_finding(from, ticket, Box::new(Finding::Busy), Lsn(0));
+        }
+        for waiter in self.executor.holds.take_impatient() {
+            match waiter {
+                Waiter::Own(ticket, ..) => {
+                    // It has read nothing that its client could keep.
+                    self.copies.take_mark(self.id, ticket);
+                    self.settle(ticket, BUSY);
+                    self.unstall(ticket.conn, Stalls::JOINT);
+                }
+                Waiter::Ask(from, ask, _) => {
+                    self.executor.holds.asked_again(from, ask.ticket.conn);
+                    self.answer_busy(from, ask.ticket);
+                }
+                Waiter::Hold(hold) => self.answer_hold(hold.joint, HoldOutcome::InScript, Lsn(0)),
+            }
+        }
+    }
+
+    /// Answers a request of another core that nothing can be done for it.
+    pub(crate) fn answer_busy(&mut self, from: CoreId, ticket: Ticket) {
+        self.copies.take_mark(from, ticket);
+        self.peers.outbox(from, Way::Answer).put_answer(ticket, |out| out.extend_from_slice(BUSY));
+    }
+
+    /// Goes on with what came while the shard was away. Before the next one may borrow it: else, where somebody always waits for it, this
+    /// would for ever.
+    pub(crate) fn take_late(&mut self) {
+        if std::mem::take(&mut self.lending.is_behind) {
+            self.use_shard();
+        }
+        for (from, note) in std::mem::take(&mut self.lending.notes) {
+            self.take_note(from, note);
+        }
+        for (from, ticket, question) in std::mem::take(&mut self.lending.questions) {
+            self.take_question(from, ticket, &question);
+        }
+    }
+
+    /// Runs one request on the shards that have its keys. `granted` if it was seen before that there is room for what it writes.
+    pub(crate) fn run_on_lent(&mut self, request: &Request, loans: &mut [(CoreId, Box<Lent>)], now: u64, granted: bool, out: &mut Vec<u8>) {
+        self.executor.granted = granted;
+        self.run_on_loans(request, loans, now, out);
+        self.executor.granted = false;
+    }
+
+    fn run_on_loans(&mut self, request: &Request, loans: &mut [(CoreId, Box<Lent>)], now: u64, out: &mut Vec<u8>) {
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        if command.spread == Spread::Everywhere {
+            return self.run_on_all(request, loans, now, out);
+        }
+        let portions = Portion::all(request, self.placement, self.executor.settings.db_count);
+        let others = if reaches_far(request) { self.records_reached(request, &portions, loans, now) } else { Vec::new() };
+        if portions.len() <= 1 && others.is_empty() {
+            let owner = portions.first().map_or(loans[0].0, |portion| portion.core);
+            return self.run_on_one(request, lent_by(loans, owner), now, out);
+        }
+        if matches!(command.spread, Spread::Sum | Spread::Gather | Spread::Read | Spread::Each) {
+            let mut parts: Vec<Vec<u8>> = Vec::with_capacity(portions.len());
+            for portion in &portions {
+                let mut part = Vec::new();
+                self.run_on_one(&portion.request(request), lent_by(loans, portion.core), now, &mut part);
+                parts.push(part);
+            }
+            return out.extend_from_slice(&join(request, portions.iter().zip(parts.iter().map(|part| Some(&part[..])))));
+        }
+        if !self.executor.granted
+            && let Some(why) = self.refusal_on_loans(request, &portions, loans, now)
+        {
+            self.executor.metrics.count_error(why);
+            return out.extend_from_slice(why);
+        }
+        let mut records = others;
+        for Portion { core, keys, .. } in &portions {
+            let lent = lent_by(loans, *core);
+            if lent.shard.keeps_expired() && command.flags.has(Flags::WRITE) {
+                lent.with(&mut self.executor, |executor| keys.iter().for_each(|(db, key)| executor.revive(*db, key, now)));
+            }
+            let shard = &lent.shard;
+            let record_of = |(db, key): &DbKey| {
+                let record = shard.export(*db, &shard.key(key), now);
+                Replacement { db: *db, key: key.clone(), record, is_kept: false }
+            };
+            records.extend(keys.iter().map(record_of));
+        }
+        let (reply, changed) = self.scratch.run(&mut self.executor, &self.kernel, self.shared.key_seed, request, records, now);
+        for Portion { core, .. } in &portions {
+            let mine: Vec<_> = changed.iter().filter(|changed| self.placement.core_of(Slot::of(&changed.key)) == *core).cloned().collect();
+            if !mine.is_empty() {
+                let lent = lent_by(loans, *core);
+                lent.swap(&mut self.executor);
+                self.store_records(&mine, now);
+                lent.swap(&mut self.executor);
+                lent.has_moved = true;
+            }
+        }
+        out.extend_from_slice(&reply);
+    }
+
+    /// Why a command may not write keys of several shards, as far as their namespace is concerned.
+    fn refusal_on_loans(
+        &mut self,
+        request: &Request,
+        portions: &[Portion],
+        loans: &mut [(CoreId, Box<Lent>)],
+        now: u64,
+    ) -> Option<&'static [u8]> {
+        let placement = self.placement;
+        portions.iter().find_map(|Portion { core, .. }| {
+            let is_mine = |key: &[u8]| placement.core_of(Slot::of(key)) == *core;
+            let look = |executor: &mut Executor| executor.refusal_of_requests(slice::from_ref(request), is_mine, now);
+            lent_by(loans, *core).with(&mut self.executor, look)
+        })
+    }
+
+    /// Records that a request reads beside those that it names.
+    fn records_reached(&self, request: &Request, portions: &[Portion], loans: &mut [(CoreId, Box<Lent>)], now: u64) -> Vec<Replacement> {
+        let args = request.args();
+        let source = self.placement.core_of(Slot::of(args.get(1)));
+        let mut keys = sort::keys_by_pattern(&lent_by(loans, source).shard, args, request.db, now);
+        let is_named = |key: &Vec<u8>| portions.iter().any(|portion| portion.keys.iter().any(|(_, named)| **named == **key));
+        keys.retain(|key| !is_named(key));
+        let mut record_of = |key: Vec<u8>| {
+            let shard = &lent_by(loans, self.placement.core_of(Slot::of(&key))).shard;
+            let record = shard.export(request.db, &shard.key(&key), now)?;
+            Some(Replacement { db: request.db, key: key.into_boxed_slice(), record: Some(record), is_kept: false })
+        };
+        keys.into_iter().filter_map(&mut record_of).collect()
+    }
+
+    fn run_on_one(&mut self, request: &Request, lent: &mut Lent, now: u64, out: &mut Vec<u8>) {
+        let Core { executor, kernel, .. } = self;
+        lent.swap(executor);
+        executor.run_request(request, now, out, kernel.stamp_ns(), || kernel.stamp_ns());
+        // The owner knows what its log must have before anybody may be told.
+        executor.take_depends();
+        lent.swap(executor);
+    }
+
+    /// Runs a command on everything, which is lent.
+    fn run_on_all(&mut self, request: &Request, loans: &mut [(CoreId, Box<Lent>)], now: u64, out: &mut Vec<u8>) {
+        let name = COMMANDS_BY_NUMBER[usize::from(request.command)].full_name;
+        let (joint, count) = (JointId { core: self.id, number: self.joint_next }, loans.len());
+        self.joint_next += 1;
+        let core_count = usize::from(self.placement.core_count());
+        if let [(_, lent)] = loans
+            && core_count > 1
+        {
+            // To the client, this core's keys are all that there are.
+            lent.effects.set_joint(Some((joint, 1)));
+            self.run_on_one(request, lent, now, out);
+            lent.effects.set_joint(None);
+            return self.tell_others_emptied(request);
+        }
+        if name == "scan" {
+            let cursor = number::parse_u64(request.args().get(1)).unwrap_or(0);
+            let owner = core_of_cursor(self.placement, cursor);
+            let mut part = Vec::new();
+            self.run_on_one(request, lent_by(loans, owner), now, &mut part);
+            return pass_cursor_on(self.placement, owner, &part, &mut Reply::new(out, request.proto));
+        }
+        // For replicas it is one command: each core has a part of it, if there are several.
+        let part = (count > 1).then_some((joint, count));
+        let mut parts = Vec::with_capacity(count);
+        for (_, lent) in loans {
+            lent.effects.set_joint(part);
+            let mut part = Vec::new();
+            self.run_on_one(request, lent, now, &mut part);
+            lent.effects.set_joint(None);
+            parts.push((part, lent.shard.len(request.db) as u64));
+        }
+        let chance = self.kernel.entropy();
+        join_everywhere(name, parts, request.proto, chance, &mut Reply::new(out, request.proto));
+    }
+}
+
+fn lent_by(loans: &mut [(CoreId, Box<Lent>)], owner: CoreId) -> &mut Lent {
+    &mut loans.iter_mut().find(|(core, _)| *core == owner).expect("every core of the transaction has lent its shard").1
+}

@@ -1,0 +1,175 @@
+//! Keys that clients watch: whether each is still as it was, which is what `EXEC` asks.
+//!
+//! The core that owns a key counts who watches it and remembers when it was last touched. A client keeps what it was told of each, and
+//! sends that along with its transaction, to be compared where and when the transaction runs.
+
+use crate::txn::locks::{DbKey, JointId};
+use shards::Shard;
+use shards::modified_keys::{Fate, Touch};
+use std::collections::HashMap;
+
+/// The watched keys of one core.
+#[derive(Debug, Default)]
+pub(crate) struct Watches {
+    keys: HashMap<DbKey, Watch>,
+    /// Touches of watched keys so far.
+    touches: u64,
+}
+
+#[derive(Debug)]
+struct Watch {
+    /// How many times it is watched. The key is forgotten with the last.
+    watchers: u32,
+    /// The number of its last touch.
+    touched: u64,
+    exists: bool,
+}
+
+/// What a client knows of a key that it watches.
+#[derive(Clone, Debug)]
+pub struct Watched {
+    /// Which.
+    pub key: DbKey,
+    touched: u64,
+    existed: bool,
+    /// The hold that keeps it as it is for as long as it is watched.
+    pub(crate) hold: Option<JointId>,
+}
+
+impl Watches {
+    /// Whether nobody watches anything.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
+    /// A client watches a key from now on, until [`Watches::leave`].
+    pub(crate) fn watch(&mut self, shard: &Shard, key: DbKey, now: u64) -> Watched {
+        let exists = exists(shard, &key, now);
+        let watch = self.keys.entry(key.clone()).or_insert(Watch { watchers: 0, touched: self.touches, exists });
+        watch.watchers += 1;
+        watch.exists = exists;
+        Watched { key, touched: watch.touched, existed: exists, hold: None }
+    }
+
+    /// A client watches it no longer.
+    pub(crate) fn leave(&mut self, watched: &Watched) {
+        let watch = self.keys.get_mut(&watched.key).expect("it is forgotten with its last watcher");
+        watch.watchers -= 1;
+        if watch.watchers == 0 {
+            self.keys.remove(&watched.key);
+        }
+    }
+
+    /// Something happened to keys of this core.
+    pub(crate) fn note(&mut self, shard: &Shard, touch: Touch<'_>, now: u64) {
+        match touch {
+            Touch::Key(_, _, Fate::Joined | Fate::Kept | Fate::Trimmed | Fate::FieldsEnded) => {}
+            Touch::Key(db, key, fate) => {
+                let Some(watch) = self.keys.get_mut(&(db, Box::from(key))) else { return };
+                let exists = matches!(fate, Fate::Written | Fate::FieldsExpired);
+                // One that had expired before it was watched goes without changing anything.
+                if exists || watch.exists {
+                    self.touches += 1;
+                    watch.touched = self.touches;
+                }
+                watch.exists = exists;
+            }
+            Touch::Database(db) => {
+                for (key, watch) in self.keys.iter_mut().filter(|(key, _)| key.0 == db) {
+                    let exists = exists(shard, key, now);
+                    if watch.exists || exists {
+                        self.touches += 1;
+                        watch.touched = self.touches;
+                    }
+                    watch.exists = exists;
+                }
+            }
+        }
+    }
+
+    /// Whether a watched key is not as it was any more.
+    pub(crate) fn is_changed(&self, shard: &Shard, watched: &Watched, now: u64) -> bool {
+        // Its client is gone.
+        let Some(watch) = self.keys.get(&watched.key) else { return true };
+        // Its time may have come without anybody having looked.
+        watch.touched != watched.touched || (watched.existed && !exists(shard, &watched.key, now))
+    }
+}
+
+fn exists(shard: &Shard, (db, key): &DbKey, now: u64) -> bool {
+    shard.peek(*db, &shard.key(key), now).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shards::shard::Expiry;
+    use shards::{Db, Deadline, KeySeed, Kind, ShardConfig};
+
+    struct Bench {
+        shard: Shard,
+        watches: Watches,
+    }
+
+    impl Bench {
+        fn new() -> Bench {
+            let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 2 });
+            shard.note_touched(true);
+            Bench { shard, watches: Watches::default() }
+        }
+
+        fn put(&mut self, key: &str, expiry: Expiry, now: u64) {
+            let key = self.shard.key(key.as_bytes());
+            self.shard.put(Db(0), &key, Kind::String, b"v", expiry, now);
+            self.tell(now);
+        }
+
+        fn tell(&mut self, now: u64) {
+            let touched = self.shard.take_touched();
+            touched.iter().for_each(|touch| self.watches.note(&self.shard, touch, now));
+        }
+
+        fn watch(&mut self, key: &str, now: u64) -> Watched {
+            self.watches.watch(&self.shard, (Db(0), key.as_bytes().into()), now)
+        }
+
+        fn is_changed(&self, watched: &Watched, now: u64) -> bool {
+            self.watches.is_changed(&self.shard, watched, now)
+        }
+    }
+
+    #[test]
+    fn a_touched_key_is_changed_for_those_who_watched_it_before() {
+        let mut bench = Bench::new();
+        let first = bench.watch("a", 1);
+        let other = bench.watch("b", 1);
+        bench.put("a", Expiry::Never, 1);
+        let second = bench.watch("a", 1);
+        assert!(bench.is_changed(&first, 1) && !bench.is_changed(&second, 1) && !bench.is_changed(&other, 1));
+        [&first, &second, &other].into_iter().for_each(|watched| bench.watches.leave(watched));
+        assert!(bench.watches.is_empty());
+    }
+
+    #[test]
+    fn a_key_that_expires_meanwhile_is_changed_and_one_that_had_expired_is_not() {
+        let mut bench = Bench::new();
+        bench.put("early", Expiry::At(Deadline(5)), 1);
+        bench.put("late", Expiry::At(Deadline(50)), 1);
+        let (early, late) = (bench.watch("early", 10), bench.watch("late", 10));
+        assert!(!bench.is_changed(&early, 10) && !bench.is_changed(&late, 10));
+        assert!(bench.is_changed(&late, 60), "nobody has looked at it yet");
+        bench.shard.tick(60, usize::MAX);
+        bench.tell(60);
+        assert!(!bench.is_changed(&early, 60) && bench.is_changed(&late, 60));
+    }
+
+    #[test]
+    fn emptying_a_database_changes_only_what_was_there() {
+        let mut bench = Bench::new();
+        bench.put("there", Expiry::Never, 1);
+        let (there, absent) = (bench.watch("there", 1), bench.watch("absent", 1));
+        bench.shard.clear(Db(0));
+        bench.tell(1);
+        assert!(bench.is_changed(&there, 1) && !bench.is_changed(&absent, 1));
+    }
+}

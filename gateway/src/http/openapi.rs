@@ -1,0 +1,90 @@
+//! What there is, for programs and for people: OpenAPI made of the routes themselves, and a page that shows it.
+
+use super::error::{PROBLEM, Problem};
+use axum::http::header::CONTENT_SECURITY_POLICY;
+use axum::response::{Html, IntoResponse};
+use std::collections::BTreeMap;
+use utoipa::openapi::path::Operation;
+use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityRequirement, SecurityScheme};
+use utoipa::openapi::{ContentBuilder, OpenApi, PathItem, Ref, RefOr, ResponseBuilder};
+use utoipa::{OpenApi as _, PartialSchema};
+
+const REFUSAL: &str = "Refusal";
+
+/// How the description begins. Routes add themselves.
+pub(super) fn opening() -> OpenApi {
+    #[derive(utoipa::OpenApi)]
+    #[openapi(
+        info(title = "Corewheel", description = "Keys by HTTP, and what operators ask. Whoever may run a command may use its route."),
+        tags(
+            (name = "keys", description = "Values, one at a time and many"),
+            (name = "operators", description = "The server itself"),
+            (name = "health", description = "For those who restart it, send it clients, and draw curves"),
+        )
+    )]
+    struct Opening;
+    Opening::openapi()
+}
+
+/// Adds what is the same of every route: how it refuses, and how a client says who it is.
+pub(super) fn finish(mut api: OpenApi) -> OpenApi {
+    let problem = ContentBuilder::new().schema(Some(Ref::from_schema_name("Problem"))).build();
+    let refusal = ResponseBuilder::new().description("It was not done, for this reason.").content(PROBLEM, problem).build();
+    let components = api.components.get_or_insert_default();
+    components.schemas.insert("Problem".to_owned(), Problem::schema());
+    components.responses.insert(REFUSAL.to_owned(), RefOr::T(refusal));
+    components.add_security_scheme("password", SecurityScheme::Http(Http::new(HttpAuthScheme::Basic)));
+    components.add_security_scheme("token", SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer)));
+    // Nobody, where the default user needs no password.
+    api.security = Some(vec![
+        SecurityRequirement::default(),
+        SecurityRequirement::new("password", [""; 0]),
+        SecurityRequirement::new("token", [""; 0]),
+    ]);
+    let paths = std::mem::take(&mut api.paths.paths);
+    let paths = paths.into_iter().map(|(path, mut item)| {
+        // What a generated client calls it: `list_keys`, `read_users`.
+        let noun = path.split('/').nth(2).map_or_else(String::new, |noun| format!("_{noun}"));
+        for operation in operations(&mut item) {
+            operation.operation_id = operation.operation_id.take().map(|verb| verb + &noun);
+            operation.responses.responses.insert("default".to_owned(), RefOr::Ref(Ref::from_response_name(REFUSAL)));
+        }
+        // A star lets slashes through, and means nothing in OpenAPI.
+        (path.replace("{*", "{"), item)
+    });
+    api.paths.paths = paths.collect::<BTreeMap<_, _>>();
+    api
+}
+
+fn operations(item: &mut PathItem) -> impl Iterator<Item = &mut Operation> {
+    [&mut item.get, &mut item.put, &mut item.post, &mut item.delete, &mut item.patch].into_iter().flatten()
+}
+
+/// `GET /`: a page that shows it. It asks nobody but this server.
+pub(super) async fn page() -> impl IntoResponse {
+    let policy = "default-src 'none'; connect-src 'self'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; frame-ancestors 'none'";
+    ([(CONTENT_SECURITY_POLICY, policy)], Html(include_str!("description.html")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn every_route_is_described_with_its_refusal() {
+        let api = finish(super::super::described_routes().to_openapi());
+        let json = serde_json::to_value(&api).unwrap();
+        assert!(json["openapi"].as_str().unwrap().starts_with("3."), "{}", json["openapi"]);
+        let paths = json["paths"].as_object().unwrap();
+        assert!(paths.contains_key("/v1/keys/{key}") && !paths.keys().any(|path| path.contains('*')), "{:?}", paths.keys());
+        let mut names = BTreeSet::new();
+        for (path, item) in paths {
+            for (method, operation) in item.as_object().unwrap() {
+                assert_eq!(operation["responses"]["default"]["$ref"], "#/components/responses/Refusal", "{method} {path}");
+                assert!(names.insert(operation["operationId"].as_str()), "{method} {path}: {} is another's name", operation["operationId"]);
+                assert!(operation["summary"].is_string() && operation["tags"].is_array(), "{method} {path}");
+            }
+        }
+    }
+}

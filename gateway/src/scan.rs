@@ -1,0 +1,151 @@
+//! Keys by how they begin, a page at a time. However many there are, a core looks at a thousand or so in one turn.
+
+use crate::answer;
+use crate::caller::Caller;
+use crate::pool::{Shards, Trouble};
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+
+/// Keys that a core looks at in one step.
+const STEP_KEYS_MAX: usize = 1000;
+
+/// Steps of one page: a page of few keys among many others ends after so many looks, and says where to go on.
+const STEPS_MAX: usize = 200;
+
+/// Bytes of keys that a cursor holds, which has to fit into an address.
+const REST_BYTES_MAX: usize = 4096;
+
+/// Which keys are wanted.
+pub(crate) struct Walk<'a> {
+    /// How they begin.
+    pub(crate) prefix: &'a [u8],
+    /// Of which type, as `TYPE` says it.
+    pub(crate) kind: Option<&'a str>,
+    /// How many on a page.
+    pub(crate) keys_max: usize,
+}
+
+/// Some of them.
+pub(crate) struct Page {
+    pub(crate) keys: Vec<Vec<u8>>,
+    /// Where to go on; `None` on the last page.
+    pub(crate) next: Option<String>,
+}
+
+/// Where a page begins: keys that the one before had no room for, and the server's cursor, if that has not come to its end.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Start {
+    rest: Vec<Vec<u8>>,
+    cursor: Option<u64>,
+}
+
+/// What a page has said about the next; the first begins at an empty one. `None` if none has said that.
+pub(crate) fn start_of(next: &str) -> Option<Start> {
+    if next.is_empty() {
+        return Some(Start { rest: Vec::new(), cursor: Some(0) });
+    }
+    let mut words = next.split('.');
+    let cursor = words.next().filter(|cursor| !cursor.is_empty()).map(str::parse).transpose().ok()?;
+    let rest = words.map(|word| BASE64_URL_SAFE_NO_PAD.decode(word)).collect::<Result<_, _>>().ok()?;
+    Some(Start { rest, cursor })
+}
+
+impl Start {
+    /// `None` if nothing is left.
+    fn told(&self) -> Option<String> {
+        if self.rest.is_empty() && self.cursor.is_none() {
+            return None;
+        }
+        let cursor = self.cursor.map_or_else(String::new, |cursor| cursor.to_string());
+        Some(self.rest.iter().fold(cursor, |told, key| format!("{told}.{}", BASE64_URL_SAFE_NO_PAD.encode(key))))
+    }
+}
+
+impl Shards {
+    /// A page of keys. It has as many as are wanted, or ends where the keys do, or after much looking. Only keys too long for a cursor may
+    /// make it a few more.
+    ///
+    /// # Errors
+    /// If there is no reply, or it is an error.
+    pub(crate) async fn walk(&self, caller: &Caller, walk: &Walk<'_>, start: Start) -> Result<Page, Trouble> {
+        let Start { rest: mut keys, mut cursor } = start;
+        let pattern = pattern_of(walk.prefix);
+        let mut look_at = walk.keys_max.min(STEP_KEYS_MAX);
+        for _ in 0..STEPS_MAX {
+            let Some(at) = cursor.filter(|_| keys.len() < walk.keys_max) else { break };
+            let missing = walk.keys_max - keys.len();
+            let (next, found) = self.step(caller, walk.kind, &pattern, at, look_at).await?;
+            if found.len() > missing && look_at > missing {
+                // More than there is room for: the same step again, shorter.
+                look_at = missing;
+                continue;
+            }
+            if found.is_empty() {
+                look_at = (look_at * 2).min(STEP_KEYS_MAX);
+            }
+            keys.extend(found);
+            cursor = (next != 0).then_some(next);
+        }
+        let mut rest = keys.split_off(walk.keys_max.min(keys.len()));
+        if rest.iter().map(Vec::len).sum::<usize>() > REST_BYTES_MAX {
+            keys.append(&mut rest);
+        }
+        Ok(Page { keys, next: Start { rest, cursor }.told() })
+    }
+
+    async fn step(
+        &self,
+        caller: &Caller,
+        kind: Option<&str>,
+        pattern: &[u8],
+        at: u64,
+        look_at: usize,
+    ) -> Result<(u64, Vec<Vec<u8>>), Trouble> {
+        let (at, look_at) = (at.to_string(), look_at.to_string());
+        let mut words: Vec<&[u8]> = vec![b"SCAN", at.as_bytes(), b"MATCH", pattern, b"COUNT", look_at.as_bytes()];
+        if let Some(kind) = kind {
+            words.extend([b"TYPE", kind.as_bytes()]);
+        }
+        let mut parts = answer::parts(self.ask(caller, &words).await?)?.into_iter();
+        let (Some(next), Some(keys)) = (parts.next(), parts.next()) else { return Err(Trouble::Odd) };
+        let next = answer::text(next)?.parse().map_err(|_| Trouble::Odd)?;
+        let keys = answer::parts(keys)?.into_iter().map(|key| answer::bytes(key)?.ok_or(Trouble::Odd));
+        Ok((next, keys.collect::<Result<_, _>>()?))
+    }
+}
+
+/// The pattern of `SCAN` for everything that begins so.
+fn pattern_of(prefix: &[u8]) -> Vec<u8> {
+    let mut pattern = Vec::with_capacity(prefix.len() + 1);
+    for byte in prefix {
+        if b"*?[]\\".contains(byte) {
+            pattern.push(b'\\');
+        }
+        pattern.push(*byte);
+    }
+    pattern.push(b'*');
+    pattern
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_page_begins_where_the_one_before_said() {
+        for (rest, cursor) in [(vec![], Some(7)), (vec![b"a.b".to_vec(), vec![0xff]], Some(u64::MAX)), (vec![vec![]], None)] {
+            let start = Start { rest, cursor };
+            assert_eq!(start_of(&start.told().expect("something is left")), Some(start));
+        }
+        assert_eq!(Start { rest: vec![], cursor: None }.told(), None);
+        assert_eq!(start_of("").and_then(|start| start.cursor), Some(0));
+        for wrong in ["x", "-1", "1.!", "99999999999999999999"] {
+            assert_eq!(start_of(wrong), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn what_is_special_in_a_pattern_is_not_in_a_prefix() {
+        assert_eq!(pattern_of(b"a*[\\?]"), b"a\\*\\[\\\\\\?\\]*");
+    }
+}

@@ -1,0 +1,295 @@
+//! Changes a hash some of whose fields have deadlines, or are about to.
+//!
+//! A packed one is changed in a copy: it is small, and what is over is removed from it first. In a large one a field that is over
+//! goes when it is touched. Either way whoever asked is told what went ([`Shard::drain_expired_fields`]), and the hash's record says
+//! at the end when its fields end.
+
+use super::elements::{Packed, find};
+use super::field_ttl::{self, Field, Timed, TimedMembers};
+use super::pack::{Pack, Packer};
+use super::{Large, LargeId};
+use crate::key::{Db, Key, PartitionId};
+use crate::modified_keys::Fate;
+use crate::shard::{Expiry, Shard, may_stay_armed};
+use crate::storage::heap::{Handle, Heap};
+use crate::storage::record::{self, Deadline, FIELD_ENDS_BYTES, FieldEnds, Kind, Record, Shape, Tag, earlier};
+use crate::storage::table::Place;
+
+/// See the head of this file. Whoever has changed something must [`TimedEditor::close`] it.
+pub(crate) struct TimedEditor<'s, 'k> {
+    shard: &'s mut Shard,
+    db: Db,
+    key: Key<'k>,
+    now: u64,
+    state: State,
+    /// Some field has, or had, a deadline before this change.
+    was_timed: bool,
+    has_changed: bool,
+    /// A field that was over is gone, which is no change to clients, but the record may say of it when it ends.
+    has_settled: bool,
+}
+
+enum State {
+    /// Each value with its deadline in front.
+    Packed(Packed),
+    Large(LargeId),
+    /// Was packed when the change began: no record names it yet.
+    Outgrown(Box<TimedMembers>),
+}
+
+impl<'s, 'k> TimedEditor<'s, 'k> {
+    /// Begins to change the live hash that was found, or a new one.
+    pub(super) fn open(shard: &'s mut Shard, db: Db, key: Key<'k>, found: Option<(Place, Handle)>, now: u64) -> TimedEditor<'s, 'k> {
+        let mut was_timed = false;
+        let state = match found {
+            None => State::Packed(Packed::empty()),
+            Some((place, handle)) => {
+                let tag = shard.record(handle).tag();
+                was_timed = tag.is_timed();
+                if tag.is_large() {
+                    State::Large(LargeId::of(shard.record(handle)))
+                } else if was_timed {
+                    let handle = shard.expire_packed_fields(db, key.partition(), (place, handle), now);
+                    State::Packed(Packed::copy(&shard.record(handle).value()[FIELD_ENDS_BYTES..]))
+                } else {
+                    let mut packer = Packer::default();
+                    let pack = Pack::trusted(shard.record(handle).value());
+                    pack.pairs().for_each(|(name, value)| packer.push_pair(name, &field_ttl::stored(value, None)));
+                    State::Packed(Packed::copy(&packer.finish()))
+                }
+            }
+        };
+        TimedEditor { shard, db, key, now, state, was_timed, has_changed: false, has_settled: false }
+    }
+
+    /// A field that is not over.
+    pub(crate) fn get(&self, name: &[u8]) -> Option<Field<'_>> {
+        let timed = match &self.state {
+            State::Packed(packed) => Timed::packed(packed.pack(), self.now),
+            State::Outgrown(members) => Timed::large(members, &self.shard.heap, self.now),
+            State::Large(id) => match self.shard.large(*id) {
+                (Large::TimedHash(members), heap) => Timed::large(members, heap, self.now),
+                (large, heap) => {
+                    let record = Record::trusted(heap.bytes(large.members().find(heap, name)?));
+                    return Some(Field { name: record.key(), value: record.value(), deadline: None });
+                }
+            },
+        };
+        timed.get(name)
+    }
+
+    /// Gives a field this value and this deadline, which lies ahead. Whether it is new.
+    pub(crate) fn set(&mut self, name: &[u8], value: &[u8], deadline: Option<Deadline>) -> bool {
+        self.has_changed = true;
+        if let State::Packed(packed) = &mut self.state {
+            let pack = packed.pack();
+            let (found, len, end) = (find(&pack, true, name), pack.len(), pack.elements().len());
+            if self.shard.pack_limits.admits_pair(&pack, found.is_none(), name, value) {
+                let stored = field_ttl::stored(value, deadline);
+                match &found {
+                    Some(spot) => packed.splice(spot.value.clone(), &[&stored], len),
+                    None => packed.splice(end..end, &[name, &stored], len + 1),
+                }
+                return found.is_none();
+            }
+            let members = TimedMembers::of_fields(field_ttl::fields(&packed.pack()), &self.shard.config.key_seed, &mut self.shard.heap);
+            self.state = State::Outgrown(Box::new(members));
+        }
+        self.settle(name);
+        let (members, heap) = self.members();
+        members.set(heap, name, value, deadline)
+    }
+
+    /// Gives a field that is there this deadline, which lies ahead, or none.
+    pub(crate) fn set_deadline(&mut self, name: &[u8], deadline: Option<Deadline>) {
+        if let Some(value) = self.get(name).map(|field| field.value.to_vec()) {
+            self.set(name, &value, deadline);
+        }
+    }
+
+    /// Whether it was there.
+    pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
+        let was_there = if let State::Packed(packed) = &mut self.state {
+            let (found, len) = (find(&packed.pack(), true, name), packed.pack().len());
+            if let Some(spot) = &found {
+                packed.splice(spot.start..spot.value.end, &[], len - 1);
+            }
+            found.is_some()
+        } else {
+            self.settle(name);
+            // Looked at first: a removal that removes nothing must leave no trace.
+            self.get(name).is_some() && {
+                let (members, heap) = self.members();
+                members.remove(heap, name)
+            }
+        };
+        self.has_changed |= was_there;
+        was_there
+    }
+
+    /// Puts what has changed in its place; the key goes with the last field. The key's deadline stays.
+    pub(crate) fn close(self) {
+        if !self.has_changed && !self.has_settled {
+            return;
+        }
+        let TimedEditor { shard, db, key, now, state, was_timed, has_changed, .. } = self;
+        match state {
+            State::Packed(packed) if packed.pack().len() == 0 => {
+                shard.delete(db, &key, now);
+            }
+            State::Packed(packed) => {
+                let value = field_ttl::value_of(&packed.finish());
+                if !was_timed && FieldEnds::take(&value).is_some_and(|(ends, _)| ends.first.is_none()) {
+                    let packed = field_ttl::without_deadlines(&value[FIELD_ENDS_BYTES..]);
+                    return shard.put_packed(db, &key, Kind::Hash, &packed, Expiry::Keep, now);
+                }
+                shard.put_packed_as(db, &key, Tag::TIMED_HASH, &value, Expiry::Keep, now);
+            }
+            State::Outgrown(members) => {
+                let ends = members.ends();
+                let id = shard.larges.insert(Large::TimedHash(*members));
+                let value = [&ends.bytes()[..], &id.bytes()].concat();
+                shard.put_tagged(db, &key, Tag::TIMED_HASH.with_large(true), &value, Expiry::Keep, now);
+            }
+            State::Large(id) if shard.large(id).0.len() == 0 => {
+                shard.delete(db, &key, now);
+            }
+            State::Large(id) => {
+                if let Some(found) = shard.locate(db, &key) {
+                    shard.renew_ends(db, key.partition(), found, id, now);
+                }
+                if has_changed {
+                    shard.note_change(db, &key, now);
+                }
+            }
+        }
+    }
+
+    /// Removes a field of a large hash if it is over, so that nobody takes it for one that is there.
+    fn settle(&mut self, name: &[u8]) {
+        let (large, heap) = match &self.state {
+            State::Large(id) => self.shard.large(*id),
+            _ => return,
+        };
+        let Large::TimedHash(members) = large else { return };
+        if members.get(heap, name).is_some_and(|field| field.is_over(self.now)) {
+            let (members, heap) = self.members();
+            members.remove(heap, name);
+            self.shard.note_expired_field(self.db, self.key.bytes, name);
+            self.shard.touch_key(self.db, self.key.bytes, Fate::FieldsExpired);
+            self.has_settled = true;
+        }
+    }
+
+    /// The large fields for changing, and what that takes.
+    fn members(&mut self) -> (&mut TimedMembers, &mut Heap) {
+        if let State::Large(_) = self.state {
+            // Once is enough, and a second time finds nothing to do.
+            self.shard.leave_before_change(self.db, &self.key);
+        }
+        match &mut self.state {
+            State::Outgrown(members) => (members, &mut self.shard.heap),
+            State::Large(id) => {
+                let (large, heap) = self.shard.large_mut(*id);
+                (large.timed_mut(), heap)
+            }
+            State::Packed(_) => unreachable!("packed fields are changed in their copy"),
+        }
+    }
+}
+
+impl Shard {
+    /// Removes fields that are over from a hash some of whose fields are not: all of a packed one, of a large one at most about
+    /// `budget`. How many were looked at. The hash's record may be another afterwards.
+    pub(crate) fn expire_fields(&mut self, db: Db, partition: PartitionId, found: (Place, Handle), budget: usize, now: u64) -> usize {
+        let record = self.record(found.1);
+        if !record.tag().is_large() {
+            let looked = Pack::trusted(&record.value()[FIELD_ENDS_BYTES..]).len();
+            self.expire_packed_fields(db, partition, found, now);
+            return looked;
+        }
+        let (id, key) = (LargeId::of(record), record.key().to_vec());
+        if self.walked == partition.0 {
+            self.leave_before_removal(db, found.1);
+        }
+        let Shard { larges, heap, expired_fields, .. } = self;
+        let count = larges.get_mut(id).timed_mut().remove_over(heap, now, budget, &mut |name| {
+            expired_fields.note(db, &key);
+            expired_fields.note(db, name);
+        });
+        self.counts.expired_fields += count as u64;
+        self.touch_key(db, &key, Fate::FieldsExpired);
+        self.renew_ends(db, partition, found, id, now);
+        count
+    }
+
+    /// The same for a packed hash. Its record's handle.
+    fn expire_packed_fields(&mut self, db: Db, partition: PartitionId, found: (Place, Handle), now: u64) -> Handle {
+        let record = self.record(found.1);
+        if record.field_ends().and_then(|ends| ends.first).is_none_or(|first| first.0 > now) {
+            return found.1;
+        }
+        if self.walked == partition.0 {
+            self.leave_before_removal(db, found.1);
+        }
+        let value = self.record(found.1).value().to_vec();
+        let key = self.record(found.1).key().to_vec();
+        let mut packer = Packer::default();
+        for field in field_ttl::fields(&Pack::trusted(&value[FIELD_ENDS_BYTES..])) {
+            if field.is_over(now) {
+                self.note_expired_field(db, &key, field.name);
+            } else {
+                packer.push_pair(field.name, &field_ttl::stored(field.value, field.deadline));
+            }
+        }
+        self.touch_key(db, &key, Fate::FieldsExpired);
+        self.renew(db, partition, found, &field_ttl::value_of(&packer.finish()), now)
+    }
+
+    /// Says in the record of a large hash when its fields end now.
+    pub(crate) fn renew_ends(&mut self, db: Db, partition: PartitionId, found: (Place, Handle), id: LargeId, now: u64) {
+        let Large::TimedHash(members) = self.large(id).0 else { return };
+        let value = [&members.ends().bytes()[..], &id.bytes()].concat();
+        self.renew(db, partition, found, &value, now);
+    }
+
+    /// Gives the record of a hash with deadlines another value, and lets the wheel know when it must come back. What the record
+    /// names stays. The record's handle.
+    fn renew(&mut self, db: Db, partition: PartitionId, found: (Place, Handle), value: &[u8], now: u64) -> Handle {
+        let (place, old) = found;
+        let record = self.record(old);
+        let (deadline, access, is_armed, old_wake) = (record.deadline(), record.access(), record.is_armed(), record.wakes_at());
+        let (tag, key) = (Tag::TIMED_HASH.with_large(record.tag().is_large()), record.key().to_vec());
+        let field_end = FieldEnds::take(value).and_then(|(ends, _)| ends.first);
+        let had_field_deadlines = record.has_field_deadlines();
+        self.dbs[usize::from(db.0)].note_field_deadlines(had_field_deadlines, field_end.is_some());
+        let wake = earlier(deadline, field_end);
+        let bytes = Shape { key_bytes: key.len(), value_bytes: value.len(), has_deadline: deadline.is_some() }.bytes();
+        if self.heap.fits_exactly(old, bytes) && may_stay_armed(is_armed, old_wake, wake) {
+            let target = self.heap.bytes_mut(old);
+            record::write(target, tag, access, deadline, &key, value);
+            record::set_armed(target, is_armed);
+            self.arm(old, now);
+            return old;
+        }
+        let new = self.heap.take(bytes);
+        record::write(self.heap.bytes_mut(new), tag, access, deadline, &key, value);
+        self.replace(db, partition, place, old, new, now);
+        new
+    }
+
+    /// Proves that a record says rightly when its fields end.
+    ///
+    /// # Panics
+    /// If it does not.
+    pub(crate) fn check_timed(&self, record: Record<'_>) {
+        let ends = match record.tag().is_large() {
+            false => field_ttl::ends_of(&Pack::trusted(&record.value()[FIELD_ENDS_BYTES..])),
+            true => match self.larges.get(LargeId::of(record)) {
+                Large::TimedHash(members) => members.ends(),
+                _ => panic!("a record that says more than there is"),
+            },
+        };
+        assert_eq!(record.field_ends(), Some(ends), "when the fields of a hash end");
+    }
+}

@@ -1,0 +1,119 @@
+//! Elements of large collections, asked for before the commands that look for them run.
+//!
+//! What a batch asks for by key brings the record of a large collection and none of its elements: those of a pipeline on one key
+//! would miss the cache one after the other. So whoever batches asks for them as well, in two steps as for keys: first the bucket,
+//! a few requests later the record. Both are hints. A collection that has changed in between, or is gone, makes them useless, never
+//! wrong.
+
+use super::members::Members;
+use super::{Large, LargeId, Larges};
+use crate::key::{Db, PartitionId};
+use crate::shard::Shard;
+use crate::slot::Slot;
+
+/// A large collection in which elements will be looked for. Good for asking for them, whatever happens meanwhile.
+#[derive(Clone, Copy, Debug)]
+pub struct SoughtIn(LargeId);
+
+impl Shard {
+    /// What collections find an element by.
+    #[inline]
+    pub fn hash_element(&self, element: &[u8]) -> u32 {
+        self.config.key_seed.hash(element)
+    }
+
+    /// The large collection under a key of this slot and hash. Waits for the key's own lines, which should have been asked for before.
+    pub fn seek_collection(&self, db: Db, slot: Slot, hash: u32) -> Option<SoughtIn> {
+        let table = self.dbs.get(usize::from(db.0))?.table(PartitionId::of(slot))?;
+        // The hash alone will do: another key's collection would be as harmless as one that changes.
+        let (_, handle) = table.find(hash, |handle| self.record(handle).tag().is_large())?;
+        Some(SoughtIn(LargeId::of(self.record(handle))))
+    }
+
+    /// First step: asks for the cache line where the collection would have an element of this hash, if it finds its elements so.
+    #[inline]
+    pub fn prefetch_element_bucket(&self, SoughtIn(collection): SoughtIn, element: u32) {
+        if let Some(members) = self.larges.members(collection) {
+            members.prefetch(element);
+        }
+    }
+
+    /// Second step, a few requests later: asks for the lines of the record that seems to be the element's.
+    #[inline]
+    pub fn prefetch_element_record(&self, SoughtIn(collection): SoughtIn, element: u32) {
+        if let Some(members) = self.larges.members(collection) {
+            members.prefetch_record(&self.heap, element);
+        }
+    }
+}
+
+impl Larges {
+    /// What a collection finds its elements by; `None` if it has none that are found by their bytes, or is gone.
+    #[inline]
+    fn members(&self, id: LargeId) -> Option<&Members> {
+        match self.slots.get(id.0 as usize)?.as_ref()? {
+            Large::Set(members) | Large::Hash(members) => Some(members),
+            Large::TimedHash(timed) => Some(timed.members()),
+            Large::SortedSet(ranked) => Some(ranked.members()),
+            Large::List(_) | Large::Stream(_) => None,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::collection::PackLimits;
+    use crate::collection::elements::Editor;
+    use crate::collection::list::End;
+    use crate::key::{Key, KeySeed};
+    use crate::shard::{Expiry, ShardConfig};
+    use crate::storage::record::Kind;
+
+    const DB: Db = Db(0);
+    const SEED: u64 = 5;
+
+    fn key(bytes: &[u8]) -> Key<'_> {
+        Key::new(bytes, &KeySeed::new(SEED))
+    }
+
+    fn seek(shard: &Shard, name: &[u8]) -> Option<SoughtIn> {
+        shard.seek_collection(DB, key(name).slot, key(name).hash)
+    }
+
+    fn push_many(shard: &mut Shard, name: &[u8]) {
+        let mut list = shard.edit_list(DB, key(name), None, 0).expect("it is not there yet");
+        list.push(End::Tail, [&b"a"[..]; 20].into_iter());
+        list.close();
+    }
+
+    #[test]
+    fn only_large_collections_are_looked_into() {
+        let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(SEED), chance_seed: 5, db_count: 1 });
+        shard.pack_limits = PackLimits { set: (2, 64), list: 2, ..PackLimits::default() };
+        for (name, members) in [(&b"small"[..], 2), (b"large", 20)] {
+            let mut set = Editor::open(&mut shard, DB, key(name), Kind::Set, 0).expect("it is not there yet");
+            (0..members).for_each(|member| assert!(set.add(&[b'a' + member])));
+            set.close();
+        }
+        push_many(&mut shard, b"list");
+        shard.put(DB, &key(b"string"), Kind::String, b"a", Expiry::Never, 0);
+        for name in [&b"none"[..], b"small", b"string"] {
+            assert!(seek(&shard, name).is_none(), "{}", String::from_utf8_lossy(name));
+        }
+        let element = shard.hash_element(b"a");
+        let ask = |shard: &Shard, collection| {
+            shard.prefetch_element_bucket(collection, element);
+            shard.prefetch_element_record(collection, element);
+        };
+        ask(&shard, seek(&shard, b"list").expect("a large list"));
+        let collection = seek(&shard, b"large").expect("a large set");
+        ask(&shard, collection);
+
+        // It is gone when the steps are taken; later its number is another collection's.
+        assert!(shard.delete(DB, &key(b"large"), 0));
+        ask(&shard, collection);
+        push_many(&mut shard, b"other");
+        ask(&shard, collection);
+    }
+}

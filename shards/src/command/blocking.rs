@@ -1,0 +1,139 @@
+//! Commands that may wait for what they did not find: how the table says so, and how long a client is willing to.
+//!
+//! On a shard each of them answers at once, with nothing if there is nothing. Whoever runs it knows by [`Patience::ms`] whether that is
+//! the end of it, or the client would rather wait for one of its keys.
+
+use super::Call;
+use crate::number;
+use crate::storage::record::Kind;
+use crate::wire::Args;
+
+/// How a command waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Patience {
+    /// A key that holds something else, or nothing, is none to try again for.
+    pub kind: Kind,
+    /// Where a request says how long.
+    pub limit: Limit,
+    /// That a key is gone ends it too, with an error of its own.
+    pub minds_removal: bool,
+}
+
+/// Where a request says how long it may wait. Zero is for ever.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Limit {
+    /// Seconds, which may be a fraction, at this argument; negative ones are counted from the end.
+    Seconds(i8),
+    /// Whole milliseconds behind `BLOCK`, an option of `XREAD` and `XREADGROUP`. Without it a request does not wait.
+    Block,
+}
+
+impl Patience {
+    /// For how many milliseconds a request may wait, zero for ever; `None` if it does not want to. Of a request that is refused
+    /// this means nothing.
+    pub fn ms(&self, args: Args<'_>) -> Option<u64> {
+        match self.limit {
+            Limit::Seconds(index) => {
+                let index = if index < 0 { args.len() - usize::from(index.unsigned_abs()) } else { index as usize };
+                seconds(args.get(index)).ok()
+            }
+            Limit::Block => {
+                let mut at = 1;
+                while at < args.len() {
+                    // Groups and consumers may be called like options.
+                    at += match args.get(at).to_ascii_lowercase().as_slice() {
+                        b"block" if at + 1 < args.len() => return milliseconds(args.get(at + 1)).ok(),
+                        b"streams" => return None,
+                        b"group" => 3,
+                        b"count" | b"claim" => 2,
+                        _ => 1,
+                    };
+                }
+                None
+            }
+        }
+    }
+}
+
+/// As many milliseconds as a text of seconds says, a part of one being a whole one.
+fn seconds(text: &[u8]) -> Result<u64, &'static str> {
+    let seconds = number::parse_f64(text).ok_or("ERR timeout is not a float or out of range")?;
+    let ms = (seconds * 1000.0).ceil();
+    if ms >= MS_MAX as f64 {
+        return Err("ERR timeout is out of range");
+    }
+    if ms < 0.0 { Err("ERR timeout is negative") } else { Ok(ms as u64) }
+}
+
+/// As many milliseconds as a text says.
+pub fn milliseconds(text: &[u8]) -> Result<u64, &'static str> {
+    let ms = number::parse_i64(text).ok_or("ERR timeout is not an integer or out of range")?;
+    match u64::try_from(ms) {
+        Ok(ms) if ms >= MS_MAX => Err("ERR timeout is out of range"),
+        Ok(ms) => Ok(ms),
+        Err(_) => Err("ERR timeout is negative"),
+    }
+}
+
+/// Longer than that nobody waits: the moment would not fit the clocks of clients. It is some two hundred million years.
+const MS_MAX: u64 = i64::MAX as u64 - (1 << 42);
+
+impl Call<'_, '_> {
+    /// Whether the argument at `index` says in seconds how long to wait; answers the error if it does not.
+    pub(super) fn has_seconds_at(&mut self, index: usize) -> bool {
+        let seconds = seconds(self.args.get(index));
+        if let Err(why) = seconds {
+            self.reply.error(why);
+        }
+        seconds.is_ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::Span;
+
+    #[test]
+    fn times_are_read_as_redis_reads_them() {
+        for (text, expected) in [
+            ("0", Ok(0)),
+            ("0.0001", Ok(1)),
+            ("1.5", Ok(1500)),
+            ("-0.0001", Ok(0)),
+            ("-1", Err("ERR timeout is negative")),
+            ("-inf", Err("ERR timeout is negative")),
+            ("inf", Err("ERR timeout is out of range")),
+            ("1e17", Err("ERR timeout is out of range")),
+            ("nan", Err("ERR timeout is not a float or out of range")),
+            ("", Err("ERR timeout is not a float or out of range")),
+            ("1 ", Err("ERR timeout is not a float or out of range")),
+        ] {
+            assert_eq!(seconds(text.as_bytes()), expected, "{text}");
+        }
+        assert_eq!(milliseconds(b"1500"), Ok(1500));
+        assert_eq!(milliseconds(b"1.5"), Err("ERR timeout is not an integer or out of range"));
+        assert_eq!(milliseconds(b"-1"), Err("ERR timeout is negative"));
+        assert_eq!(milliseconds(b"9223372036854775807"), Err("ERR timeout is out of range"));
+    }
+
+    #[test]
+    fn a_request_says_how_long_it_waits() {
+        let check = |limit, line: &str, expected| {
+            let (mut bytes, mut spans) = (Vec::new(), Vec::new());
+            for word in line.split(' ') {
+                spans.push(Span { start: bytes.len() as u32, len: word.len() as u32 });
+                bytes.extend_from_slice(word.as_bytes());
+            }
+            let patience = Patience { kind: Kind::List, limit, minds_removal: false };
+            assert_eq!(patience.ms(Args::new(&bytes, &spans)), expected, "{line}");
+        };
+        check(Limit::Seconds(-1), "blpop a b 0.2", Some(200));
+        check(Limit::Seconds(1), "blmpop 3 1 a left", Some(3000));
+        check(Limit::Block, "xread count 2 block 7 streams a 0", Some(7));
+        check(Limit::Block, "xread count 2 streams block block 0 0", None);
+        check(Limit::Block, "xread block", None);
+        check(Limit::Block, "xreadgroup group block streams count 2 block 7 streams a >", Some(7));
+        check(Limit::Block, "xreadgroup group block 7 streams a >", None);
+    }
+}

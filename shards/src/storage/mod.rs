@@ -1,0 +1,6 @@
+//! In-memory storage: the arena, the allocator on top of it, records and the hash table.
+
+pub(crate) mod arena;
+pub(crate) mod heap;
+pub(crate) mod record;
+pub(crate) mod table;

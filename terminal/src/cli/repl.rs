@@ -1,0 +1,132 @@
+//! A conversation with a server: a line editor, and what its lines ask for.
+
+use super::catalog::Catalog;
+use super::completion::Assistant;
+use super::history::{History, LINES_MAX};
+use super::line::{Line, Request};
+use super::session::is_endless;
+use super::{Client, unusable};
+use crate::Trouble;
+use crate::format::micros;
+use rustyline::error::ReadlineError;
+use rustyline::history::MemHistory;
+use rustyline::{CompletionType, Config, Editor};
+use shards::wire::Value;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+const HELP: &str = "Type a command; Tab completes it, its options and keys.
+  GET k | jq .name       gives the reply to a shell's command
+  \\watch 1s GET k        asks again and again, until Ctrl-C
+  \\timing                tells how long each command took, or no more
+  help GET               says what a command does
+  \\q, quit, Ctrl-D       leaves; Ctrl-C ends only what runs";
+
+/// Everything that lasts from line to line.
+pub(super) struct Conversation {
+    client: Client,
+    editor: Editor<Assistant, MemHistory>,
+    history: History,
+    catalog: Rc<Catalog>,
+    tells_time: bool,
+}
+
+impl Conversation {
+    pub(super) fn begin(client: Client) -> Result<Conversation, Trouble> {
+        signal_hook::flag::register(signal_hook::consts::SIGINT, client.patience.interrupted.clone())
+            .map_err(Trouble::step("cannot watch for Ctrl-C"))?;
+        let catalog = Rc::new(catalog(&client));
+        let config = Config::builder().completion_type(CompletionType::List).max_history_size(LINES_MAX).map_err(unusable)?.build();
+        let memory = MemHistory::with_config(&config);
+        let mut editor = Editor::with_history(config, memory).map_err(unusable)?;
+        editor.set_helper(Some(Assistant { session: client.session.clone(), catalog: catalog.clone() }));
+        let history = History::of_user();
+        for line in history.load() {
+            editor.add_history_entry(line).map_err(unusable)?;
+        }
+        eprintln!("connected to {}; `help` tells what can be typed", client.session.borrow().place());
+        Ok(Conversation { client, editor, history, catalog, tells_time: false })
+    }
+
+    /// Until Ctrl-D. Trouble with one line is told, and the next may be typed.
+    pub(super) fn hold(mut self) -> Result<u8, Trouble> {
+        while let Some(typed) = self.next_line()? {
+            let done = match Line::parse(&typed) {
+                Ok(Line::Quit) => break,
+                Ok(line) => self.obey(line),
+                Err(wrong) => Err(Trouble::Usage(wrong)),
+            };
+            match done {
+                Ok(()) => {}
+                Err(Trouble::Unread) => break,
+                Err(Trouble::Interrupted) => eprintln!(),
+                Err(trouble) => eprintln!("{trouble}"),
+            }
+        }
+        Ok(0)
+    }
+
+    /// `None` when there are no more.
+    fn next_line(&mut self) -> Result<Option<String>, Trouble> {
+        let typed = loop {
+            let prompt = self.client.session.borrow().prompt();
+            self.client.patience.interrupted.store(false, Ordering::SeqCst);
+            match self.editor.readline(&prompt) {
+                Ok(typed) => break typed.trim().to_owned(),
+                Err(ReadlineError::Interrupted) => {}
+                Err(ReadlineError::Eof) => return Ok(None),
+                Err(error) => return Err(unusable(error)),
+            }
+        };
+        if !typed.is_empty() && self.history.add(&typed) {
+            self.editor.add_history_entry(&typed).map_err(unusable)?;
+        }
+        Ok(Some(typed))
+    }
+
+    fn obey(&mut self, line: Line) -> Result<(), Trouble> {
+        match line {
+            Line::Nothing | Line::Quit => {}
+            Line::Timing => {
+                self.tells_time = !self.tells_time;
+                eprintln!("timing is {}", if self.tells_time { "on" } else { "off" });
+            }
+            Line::Help(words) if words.is_empty() => eprintln!("{HELP}"),
+            Line::Help(words) => match self.catalog.help(&words) {
+                Some(help) => eprint!("{help}"),
+                None => eprintln!("the server tells of no command {}", words.join(" ")),
+            },
+            Line::Watch(every, request) => self.watch(every, &request)?,
+            Line::Request(request) => {
+                self.client.run(&request)?;
+                if self.tells_time {
+                    eprintln!("{}", micros(self.client.session.borrow().took.as_micros() as f64));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// The same request again and again, until Ctrl-C. What cannot be taken back is asked about once.
+    fn watch(&self, every: Duration, request: &Request) -> Result<(), Trouble> {
+        if is_endless(&request.words) {
+            return Err(Trouble::Usage(format!("{} goes on by itself", request.name().to_uppercase())));
+        }
+        if !self.client.may_run(&request.words)? {
+            return Ok(());
+        }
+        loop {
+            self.client.ask(request)?;
+            self.client.patience.wait(every)?;
+        }
+    }
+}
+
+/// What the server says about its commands. One that is too old, or a user without the right to ask, has no hints.
+fn catalog(client: &Client) -> Catalog {
+    let mut session = client.session.borrow_mut();
+    let docs = session.look(&["COMMAND", "DOCS"]).unwrap_or(Value::Null);
+    let table = session.look(&["COMMAND"]).unwrap_or(Value::Null);
+    Catalog::read(&docs, &table)
+}
