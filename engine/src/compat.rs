@@ -4,8 +4,8 @@
 
 pub mod access {
     pub use crate::auth::{
-        Access, Caller, Context, DEFAULT_USER, Defaults, JwtSettings, Lockout, LoginLimits, Origin, Password, Proven, Refusal, Refusals,
-        Roles, Token, User, Users, Verdict, Verifier,
+        Access, AclDenial as Refusal, AclLog as Refusals, Caller, Context, DEFAULT_USER, Defaults, JwtSettings, Lockout, LoginLimits,
+        Origin, Password, Roles, Token, User, Users, Verdict, VerifiedIdentity as Proven, Verifier,
     };
 }
 
@@ -22,7 +22,7 @@ pub mod banner {
 }
 
 pub mod board {
-    pub use crate::shared_state::Board;
+    pub use crate::shared_state::SharedState as Board;
 }
 
 pub mod connection {
@@ -30,15 +30,15 @@ pub mod connection {
 }
 
 pub mod core {
-    pub use crate::runtime::core::{Core, Halt, Stop};
+    pub use crate::runtime::core::{Core, FatalError as Halt, Stop};
 }
 
 pub mod directory {
-    pub use crate::persistence::data_dir::{Directory, KEPT, UNFINISHED, kept, replace, unfinished};
+    pub use crate::persistence::data_dir::{DataDir as Directory, KEPT, UNFINISHED, kept, replace, unfinished};
 }
 
 pub mod durability {
-    pub use crate::persistence::wal::policy::{Ladder, Level};
+    pub use crate::persistence::wal::policy::{DurabilityPolicy as Ladder, Level};
 }
 
 pub mod entry_clock {
@@ -46,41 +46,42 @@ pub mod entry_clock {
 }
 
 pub mod executor {
-    pub use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY, Streak, TOO_FEW_REPLICAS};
+    pub use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY, TOO_FEW_REPLICAS, TimingBatch as Streak};
 }
 
 pub mod follow {
-    pub use crate::psync::replica::{Following, Note, Remembered, Report, Stage};
+    pub use crate::psync::replica::{ReplicaControl as Following, Report, SavedState as Remembered, Stage, StateFile as Note};
 }
 
 pub mod gateway {
-    pub use crate::net::gateway_socket::{Door, FacePort, GatewayConfig};
+    pub use crate::net::gateway_socket::{GatewayConfig, GatewayPort as FacePort, GatewaySocket as Door};
 }
 
 pub mod heat {
-    pub use crate::telemetry::hotkeys::{BigKey, Heat, HotKey};
+    pub use crate::telemetry::hotkeys::{BigKey, HotKey, KeyStats as Heat};
 }
 
 pub mod hold {
     pub use crate::txn::locks::{
-        Busy, DbKey, Extent, Held, Hold, HoldOutcome, Holds, JointId, Look, Replacement, Request, Settle, Sight, Waiter, Work,
+        Busy, Commit as Settle, DbKey, KeyLocks as Holds, KeyView as Sight, LockOutcome as HoldOutcome, LockReply as Held,
+        LockRequest as Hold, LockScope as Extent, ReadKind as Look, Replacement, Request, TxnId as JointId, Waiter, Work,
     };
 }
 
 pub mod input {
-    pub use crate::net::read_buffer::Input;
+    pub use crate::net::read_buffer::ReadBuffer as Input;
 }
 
 pub mod journal {
-    pub use crate::persistence::wal::buffer::{DISK_FULL, FRAME_BYTES_TARGET, Journal, PartTag, Payload};
+    pub use crate::persistence::wal::buffer::{DISK_FULL, FRAME_BYTES_TARGET, PartTag, Payload, WalBuffer as Journal};
 }
 
 pub mod journey {
-    pub use crate::telemetry::request_trace::{Arrival, Departure, Fate, Noticed, Times, Trace, Tracer};
+    pub use crate::telemetry::request_trace::{Arrival, Departure, Times, Trace, TraceCompletion as Fate, TraceSample as Noticed, Tracer};
 }
 
 pub mod keys {
-    pub use crate::persistence::keyring::Keys;
+    pub use crate::persistence::keyring::Keyring as Keys;
 }
 
 pub mod lane {
@@ -88,19 +89,22 @@ pub mod lane {
 }
 
 pub mod latency {
-    pub use crate::telemetry::latency::{Event, LatencyMonitor, Moment, SAMPLES_MAX, Sample};
+    pub use crate::telemetry::latency::{Event, LatencyEventKind as Moment, LatencyMonitor, SAMPLES_MAX, Sample};
 }
 
 pub mod line {
-    pub use crate::persistence::wal::barrier::LineStep;
+    pub use crate::persistence::wal::barrier::BarrierStep as LineStep;
 }
 
 pub mod load {
-    pub use crate::persistence::recovery::{Birth, Damage, History, Loading, Loss, Missing, Needed, Refusal, cut_text, generation_of};
+    pub use crate::persistence::recovery::{
+        Damage, History, Loss, Missing, NodeIdentity as Birth, RecoveryError as Refusal, RecoveryState as Loading,
+        RequiredStream as Needed, cut_text, generation_of,
+    };
 }
 
 pub mod loan {
-    pub use crate::txn::shard_transfer::Lent;
+    pub use crate::txn::shard_transfer::TransferredShard as Lent;
 }
 
 pub mod log {
@@ -108,11 +112,11 @@ pub mod log {
 }
 
 pub mod logging {
-    pub use crate::telemetry::logging::{FORMAT_VARIABLE, LEVELS_VARIABLE, Levels, Manner, begin, switch};
+    pub use crate::telemetry::logging::{FORMAT_VARIABLE, LEVELS_VARIABLE, Levels, LogConfig as Manner, begin, switch};
 }
 
 pub mod machine {
-    pub use crate::runtime::server::{Failure, Machine};
+    pub use crate::runtime::server::{Server as Machine, ServerError as Failure};
 }
 
 pub mod metrics {
@@ -124,30 +128,33 @@ pub mod moment {
 }
 
 pub mod notices {
-    pub use crate::pubsub::keyspace_events::Notices;
+    pub use crate::pubsub::keyspace_events::KeyspaceEvents as Notices;
 }
 
 pub mod options {
     pub use crate::config::args::{
-        CpuList, FIXED, Fixed, IoChoice, Place, Said, ServerConfig, ServerOptions, Switch, Unusable, check_bytes, human_bytes, ranges,
-        read_given_keys,
+        ConfigError as Unusable, ConfigSources as Said, CpuList, FIXED, Fixed, IoChoice, ServerConfig, ServerOptions, Source as Place,
+        Switch, check_bytes, human_bytes, ranges, read_given_keys,
     };
 }
 
 pub mod outlook {
-    pub use crate::telemetry::capacity_forecast::{Outlook, watch};
+    pub use crate::telemetry::capacity_forecast::{CapacityForecast as Outlook, watch};
 }
 
 pub mod parcel {
-    pub use crate::mesh::message::{Ask, Item, PARCEL_BYTES_TARGET, PARCELS_IN_FLIGHT_MAX, Parcel, Ticket};
+    pub use crate::mesh::message::{
+        BATCH_BYTES_TARGET as PARCEL_BYTES_TARGET, BATCHES_IN_FLIGHT_MAX as PARCELS_IN_FLIGHT_MAX, ForwardedRequest as Ask,
+        MeshMessage as Item, MessageBatch as Parcel, ReplyHandle as Ticket,
+    };
 }
 
 pub mod peers {
-    pub use crate::mesh::channels::{Peers, Way};
+    pub use crate::mesh::channels::{Channel as Way, Mesh as Peers};
 }
 
 pub mod placement {
-    pub use crate::mesh::slot_map::{CORE_COUNT_MAX, CoreId, Placement};
+    pub use crate::mesh::slot_map::{CORE_COUNT_MAX, CoreId, SlotMap as Placement};
 }
 
 pub mod planted {
@@ -155,30 +162,36 @@ pub mod planted {
 }
 
 pub mod prefixes {
-    pub use crate::auth::audit::key_filter::Prefixes;
+    pub use crate::auth::audit::key_filter::KeyFilter as Prefixes;
 }
 
 pub mod remote {
-    pub use crate::psync::upstream::{Address, Answer, Meaning, Next, Password, Peer, Requests, Trouble, put_store};
+    pub use crate::psync::upstream::{
+        Address, Answer, CommandClass as Meaning, Next, Password, Peer, Requests, UpstreamError as Trouble, put_store,
+    };
 }
 
 pub mod replica {
-    pub use crate::psync::primary::{Chunk, Effects, Follower, Note, Piece, ReplicaId, Stage, Standing, SyncCounts, Wish};
+    pub use crate::psync::primary::{
+        Chunk, Effects, Piece, PrimaryStatus as Standing, PsyncMessage as Note, ReplicaId, ReplicaStatus as Follower, Stage, SyncCounts,
+        SyncRequest as Wish,
+    };
 }
 
 pub mod seal {
-    pub use crate::persistence::codec::{Compression, Unopened, Unseal};
+    pub use crate::persistence::codec::{Compression, DecodeError as Unopened, Decoder as Unseal};
 }
 
 pub mod settings {
     pub use crate::config::settings::{
-        Change, ClientClass, ClientShare, HIDDEN, Kind, LOG_SEGMENT_BYTES_MAX, LOG_SEGMENT_BYTES_MIN, Newest, Origin, OutputLimit,
-        SETTINGS, SaidPasswords, Secret, Setting, Settings, addresses, bind_word, bind_words, parse_bytes, read_keys,
+        Change, ClientClass, ClientShare, ConfiguredPasswords as SaidPasswords, HIDDEN, Kind, LOG_SEGMENT_BYTES_MAX, LOG_SEGMENT_BYTES_MIN,
+        LatestSettings as Newest, Origin, OutputLimit, SETTINGS, Secret, Setting, Settings, addresses, bind_word, bind_words, parse_bytes,
+        read_keys,
     };
 }
 
 pub mod slowlog {
-    pub use crate::telemetry::slowlog::{Kept, SlowRequest, Slowlog};
+    pub use crate::telemetry::slowlog::{SlowRequest, Slowlog, SlowlogRef as Kept};
 }
 
 pub mod snapshot {
@@ -186,12 +199,12 @@ pub mod snapshot {
 }
 
 pub mod succession {
-    pub use crate::net::hot_restart::{Guest, Succession, Word};
+    pub use crate::net::hot_restart::{HotRestart as Succession, RestartMessage as Word, TransferredClient as Guest};
 }
 
 pub mod survey {
     pub use crate::mesh::scatter_gather::{
-        ClientFilter, ClientKind, CoreStats, DbStats, Finding, LISTENED_MAX, LogStats, Population, Question,
+        ClientFilter, ClientKind, CoreStats, DbStats, LISTENED_MAX, LogStats, Population, ShardQuery as Question, ShardResponse as Finding,
     };
 }
 
@@ -200,7 +213,7 @@ pub mod tls {
 }
 
 pub mod tracking {
-    pub use crate::pubsub::tracking::{Cacher, Caching, Concern, KeysRead, Stale};
+    pub use crate::pubsub::tracking::{Concern, Invalidation as Stale, KeysRead, TrackingClient as Cacher, TrackingOptions as Caching};
 }
 
 pub mod transaction {
@@ -208,7 +221,7 @@ pub mod transaction {
 }
 
 pub mod turnstile {
-    pub use crate::persistence::scan_lock::{Turnstile, Walker};
+    pub use crate::persistence::scan_lock::{ScanLock as Turnstile, Scanner as Walker};
 }
 
 pub mod watch {
@@ -218,4 +231,14 @@ pub mod watch {
 /// Re-exported by [`crate::namespaces`].
 pub(crate) mod in_namespaces {
     pub use crate::namespaces::file as kept;
+}
+
+/// Re-exported by [`crate::pubsub`].
+pub(crate) mod in_pubsub {
+    pub use crate::pubsub::Subscriber as Ear;
+}
+
+/// Re-exported by [`crate::memory`].
+pub(crate) mod in_memory {
+    pub use crate::memory::MemoryUsage as Holdings;
 }

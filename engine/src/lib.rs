@@ -1,7 +1,7 @@
 //! The machine that turns: cores, lanes, the turn loop, and what holds a server together.
 //!
 //! A [`runtime::core::Core`] is everything one thread owns. It talks to the machine through `netio::Kernel` only, so that the same
-//! core runs on io_uring, on epoll and in the simulator; and to other cores through [`mesh::channels::Peers`] only.
+//! core runs on io_uring, on epoll and in the simulator; and to other cores through [`mesh::channels::Mesh`] only.
 
 pub mod auth;
 pub mod clock;

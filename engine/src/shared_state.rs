@@ -3,44 +3,44 @@
 
 use crate::auth::Access;
 use crate::auth::audit::Audit;
-use crate::config::settings::Newest;
+use crate::config::settings::LatestSettings;
 use crate::exec::blocking::Sockets;
-use crate::mesh::slot_map::{CoreId, Placement};
+use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::migration::Idle;
 use crate::namespaces::quota::Uses;
-use crate::net::hot_restart::Succession;
+use crate::net::hot_restart::HotRestart;
 use crate::persistence::archive::Archive;
-use crate::persistence::recovery::Loading;
+use crate::persistence::recovery::RecoveryState;
 use crate::persistence::snapshot::Snapshots;
-use crate::psync::replica::Following;
+use crate::psync::replica::ReplicaControl;
 use crate::pubsub::Interest;
-use crate::scripting::host::Shelf;
-use crate::telemetry::capacity_forecast::Outlook;
+use crate::scripting::host::ScriptCache;
+use crate::telemetry::capacity_forecast::CapacityForecast;
 use netio::{MonotonicNs, WallMs};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// What all cores see.
-pub struct Board {
-    lines: Box<[Line]>,
+pub struct SharedState {
+    lines: Box<[CoreCounters]>,
     draining: AtomicBool,
     stopping: AtomicBool,
     /// Recovery, of which nothing is left once the server serves.
-    pub loading: Loading,
+    pub loading: RecoveryState,
     /// Snapshots, and how far the one under way is.
     pub snapshots: Snapshots,
     /// The texts of all scripts.
-    pub scripts: Shelf,
+    pub scripts: ScriptCache,
     /// Whether the log is archived, and how far.
     pub archive: Archive,
     /// The newest settings.
-    pub settings: Newest,
+    pub settings: LatestSettings,
     /// Who did what, if that is kept.
     pub audit: Audit,
     /// Who read and wrote keys that are under review, if that is kept.
     pub accesses: Audit,
     /// When memory and the disk will be full.
-    pub outlook: Outlook,
+    pub outlook: CapacityForecast,
     /// Who may use the server.
     pub access: Access,
     /// Which cores somebody listens on, and to what.
@@ -50,13 +50,13 @@ pub struct Board {
     /// Connections that `MIGRATE` may use again.
     pub migrations: Idle,
     /// Which server this one follows.
-    pub following: Following,
+    pub following: ReplicaControl,
     /// What cores use of namespaces with limits.
     pub uses: Arc<Uses>,
     /// The next number in the slow log, of which every core has a part.
     pub(crate) slow_ids: Arc<AtomicU64>,
     /// Which process takes the place of which.
-    pub succession: Succession,
+    pub succession: HotRestart,
     failed: AtomicBool,
     /// Replicas were told the last.
     passed_on: AtomicBool,
@@ -75,7 +75,7 @@ pub struct Board {
 /// One core's words, alone on their cache lines.
 #[derive(Default)]
 #[repr(align(128))]
-struct Line {
+struct CoreCounters {
     clients: AtomicU64,
     monitors: AtomicU64,
     quiet: AtomicBool,
@@ -90,33 +90,33 @@ struct Line {
     replicas_following: AtomicU64,
 }
 
-impl Board {
+impl SharedState {
     /// For the cores of `placement`; `entropy` gives 64 bits of chance at a time.
-    pub fn new(placement: Placement, started_wall: WallMs, started: MonotonicNs, mut entropy: impl FnMut() -> u64) -> Board {
+    pub fn new(placement: SlotMap, started_wall: WallMs, started: MonotonicNs, mut entropy: impl FnMut() -> u64) -> SharedState {
         let mut name = || format!("{:016x}{:016x}{:08x}", entropy(), entropy(), entropy() as u32);
         let run_id = name();
         let node_ids = placement.cores().map(|_| name()).collect();
-        let lines = placement.cores().map(|_| Line::default()).collect();
-        Board {
+        let lines = placement.cores().map(|_| CoreCounters::default()).collect();
+        SharedState {
             lines,
             draining: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
-            loading: Loading::none(),
-            scripts: Shelf::default(),
+            loading: RecoveryState::none(),
+            scripts: ScriptCache::default(),
             snapshots: Snapshots::default(),
             archive: Archive::default(),
-            settings: Newest::default(),
+            settings: LatestSettings::default(),
             audit: Audit::default(),
             accesses: Audit::default(),
-            outlook: Outlook::default(),
+            outlook: CapacityForecast::default(),
             access: Access::default(),
             interest: Interest::new(placement.core_count()),
             waiting_sockets: Sockets::default(),
             migrations: Idle::default(),
-            following: Following::default(),
+            following: ReplicaControl::default(),
             uses: Arc::default(),
             slow_ids: Arc::default(),
-            succession: Succession::default(),
+            succession: HotRestart::default(),
             failed: AtomicBool::new(false),
             passed_on: AtomicBool::new(false),
             key_seed: entropy(),
@@ -266,7 +266,7 @@ impl Board {
 
     /// Which core has the largest client, as far as they say; none if nobody may be closed.
     pub fn core_of_largest_client(&self) -> Option<CoreId> {
-        let largest = |line: &Line| line.client_bytes_largest.load(Ordering::Relaxed);
+        let largest = |line: &CoreCounters| line.client_bytes_largest.load(Ordering::Relaxed);
         let found = (0..).zip(self.lines.iter().map(largest)).filter(|(_, bytes)| *bytes > 0);
         found.max_by_key(|(core, bytes)| (*bytes, std::cmp::Reverse(*core))).map(|(core, _)| CoreId(core))
     }
@@ -288,11 +288,11 @@ impl Board {
         line.changes_unsaved.store(changes_unsaved, Ordering::Relaxed);
     }
 
-    fn line(&self, core: CoreId) -> &Line {
+    fn line(&self, core: CoreId) -> &CoreCounters {
         &self.lines[usize::from(core.0)]
     }
 
-    fn sum(&self, field: impl Fn(&Line) -> &AtomicU64) -> u64 {
+    fn sum(&self, field: impl Fn(&CoreCounters) -> &AtomicU64) -> u64 {
         self.lines.iter().map(|line| field(line).load(Ordering::Relaxed)).sum()
     }
 }

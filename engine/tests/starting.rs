@@ -1,7 +1,7 @@
 //! How a server starts on the real machine, and what it leaves undone where it cannot.
 
 use engine::config::args::{ServerOptions, Switch};
-use engine::runtime::server::Machine;
+use engine::runtime::server::Server;
 use netio::{Epoll, Options};
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -45,7 +45,7 @@ fn nobody_is_answered_before_every_core_listens() {
             }
             answer
         });
-        let started = Machine::start(settings, |_| Epoll::open(Options::default(), None).map_err(|error| error.to_string()));
+        let started = Server::start(settings, |_| Epoll::open(Options::default(), None).map_err(|error| error.to_string()));
         ended.store(true, Ordering::Relaxed);
         (started.err().expect("a port is taken").to_string(), client.join().unwrap())
     });

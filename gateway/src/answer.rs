@@ -1,46 +1,46 @@
 //! What the cores answered, taken apart. An answer of another shape than was expected is trouble, never a panic.
 
-use crate::pool::Trouble;
+use crate::pool::PoolError;
 use shards::wire::Value;
 use std::collections::HashMap;
 
 /// A number.
-pub(crate) fn integer(value: Value) -> Result<i64, Trouble> {
+pub(crate) fn integer(value: Value) -> Result<i64, PoolError> {
     match value {
         Value::Integer(number) => Ok(number),
-        _ => Err(Trouble::Odd),
+        _ => Err(PoolError::Odd),
     }
 }
 
 /// Bytes; `None` where there is nothing.
-pub(crate) fn bytes(value: Value) -> Result<Option<Vec<u8>>, Trouble> {
+pub(crate) fn bytes(value: Value) -> Result<Option<Vec<u8>>, PoolError> {
     match value {
         Value::Bulk(bytes) => Ok(Some(bytes)),
         Value::Status(text) => Ok(Some(text.into_bytes())),
         Value::NullBulk | Value::Null => Ok(None),
-        _ => Err(Trouble::Odd),
+        _ => Err(PoolError::Odd),
     }
 }
 
 /// Text. What is not UTF-8 in it is replaced.
-pub(crate) fn text(value: Value) -> Result<String, Trouble> {
-    Ok(String::from_utf8_lossy(&bytes(value)?.ok_or(Trouble::Odd)?).into_owned())
+pub(crate) fn text(value: Value) -> Result<String, PoolError> {
+    Ok(String::from_utf8_lossy(&bytes(value)?.ok_or(PoolError::Odd)?).into_owned())
 }
 
 /// Several values.
-pub(crate) fn parts(value: Value) -> Result<Vec<Value>, Trouble> {
+pub(crate) fn parts(value: Value) -> Result<Vec<Value>, PoolError> {
     match value {
         Value::Array(parts) => Ok(parts),
-        _ => Err(Trouble::Odd),
+        _ => Err(PoolError::Odd),
     }
 }
 
 /// Names, each with its value behind it.
-pub(crate) fn pairs(value: Value) -> Result<Vec<(String, Value)>, Trouble> {
+pub(crate) fn pairs(value: Value) -> Result<Vec<(String, Value)>, PoolError> {
     let mut parts = parts(value)?.into_iter();
     let mut pairs = Vec::new();
     while let Some(name) = parts.next() {
-        pairs.push((text(name)?, parts.next().ok_or(Trouble::Odd)?));
+        pairs.push((text(name)?, parts.next().ok_or(PoolError::Odd)?));
     }
     Ok(pairs)
 }
@@ -94,7 +94,7 @@ mod tests {
     fn names_without_a_value_are_odd() {
         let word = |text: &str| Value::Bulk(text.as_bytes().to_vec());
         assert_eq!(pairs(Value::Array(vec![word("a"), Value::Integer(1)])), Ok(vec![("a".to_owned(), Value::Integer(1))]));
-        assert_eq!(pairs(Value::Array(vec![word("a")])), Err(Trouble::Odd));
-        assert_eq!((bytes(Value::NullBulk), text(Value::NullBulk)), (Ok(None), Err(Trouble::Odd)));
+        assert_eq!(pairs(Value::Array(vec![word("a")])), Err(PoolError::Odd));
+        assert_eq!((bytes(Value::NullBulk), text(Value::NullBulk)), (Ok(None), Err(PoolError::Odd)));
     }
 }

@@ -1,7 +1,7 @@
 //! Certificates: the gateway shows those that the cores show, and asks them for each connection whether there are newer ones.
 
 use crate::answer;
-use crate::pool::{Shards, Trouble};
+use crate::pool::{Pool, PoolError};
 use shards::wire::Value;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub type Certify = fn(&[(String, String)]) -> Result<Option<Tls>, String>;
 
 /// See the head of this file.
 pub(crate) struct Certificates {
-    shards: Shards,
+    shards: Pool,
     certify: Certify,
     known: Mutex<Known>,
 }
@@ -43,7 +43,7 @@ struct Known {
 }
 
 impl Certificates {
-    pub(crate) fn new(shards: Shards, certify: Certify) -> Certificates {
+    pub(crate) fn new(shards: Pool, certify: Certify) -> Certificates {
         Certificates { shards, certify, known: Mutex::default() }
     }
 
@@ -51,7 +51,7 @@ impl Certificates {
     pub(crate) async fn newest(&self) -> Option<Tls> {
         let mut known = self.known.lock().await;
         let asked = timeout(ASK_WITHIN, self.shards.ask_as_gateway(&["GATEWAY", "TLS", &known.reading])).await;
-        match asked.map_or(Err(Trouble::Late), |told| told.and_then(read)) {
+        match asked.map_or(Err(PoolError::Late), |told| told.and_then(read)) {
             Ok(None) => {}
             Ok(Some((reading, settings))) => match (self.certify)(&settings) {
                 Ok(tls) => *known = Known { reading, tls: tls.map(with_protocols) },
@@ -68,17 +68,17 @@ impl Certificates {
 type Reading = (String, Vec<(String, String)>);
 
 /// `None` if it is the one that is known.
-fn read(told: Value) -> Result<Option<Reading>, Trouble> {
+fn read(told: Value) -> Result<Option<Reading>, PoolError> {
     if matches!(told, Value::NullBulk | Value::NullArray | Value::Null) {
         return Ok(None);
     }
     let mut parts = answer::parts(told)?;
     if parts.is_empty() {
-        return Err(Trouble::Odd);
+        return Err(PoolError::Odd);
     }
     let reading = answer::text(parts.remove(0))?;
     let settings = answer::pairs(Value::Array(parts))?.into_iter().map(|(name, value)| Ok((name, answer::text(value)?)));
-    Ok(Some((reading, settings.collect::<Result<_, Trouble>>()?)))
+    Ok(Some((reading, settings.collect::<Result<_, PoolError>>()?)))
 }
 
 fn with_protocols(tls: Tls) -> Tls {

@@ -3,9 +3,12 @@
 #![allow(missing_docs)]
 
 pub mod plan {
-    pub use crate::config::{Collector, Listening, Plan};
+    pub use crate::config::{Collector, Config as Plan, Listening};
 }
 
 pub mod shards {
-    pub use crate::pool::{PATIENCE, Shards, Trouble};
+    pub use crate::pool::{Pool as Shards, PoolError as Trouble, TIMEOUT as PATIENCE};
 }
+
+pub use crate::config::Config as Plan;
+pub use crate::pool::{Pool as Shards, PoolError as Trouble};

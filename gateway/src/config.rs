@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 /// What to serve, and where the cores are.
 #[derive(Clone, Serialize, Deserialize)]
-pub struct Plan {
+pub struct Config {
     /// The socket that the cores listen on for this; its name begins with `@`, for it is in no file system.
     pub door: String,
     /// What opens it. Never shown.
@@ -35,7 +35,7 @@ pub struct Collector {
     pub server: Option<SocketAddr>,
 }
 
-impl fmt::Debug for Plan {
+impl fmt::Debug for Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "HTTP at {:?}, gRPC at {:?}, by way of {}", self.http, self.grpc, self.door)
     }

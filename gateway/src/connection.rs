@@ -1,7 +1,7 @@
 //! One connection to the cores: takes calls from the queue, sends them one after the other, and gives each its replies.
 
-use crate::config::Plan;
-use crate::pool::{Call, Trouble};
+use crate::config::Config;
+use crate::pool::{Call, PoolError};
 use shards::wire::{Extent, Value, put_request};
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -28,7 +28,7 @@ const KEPT_BYTES_MAX: usize = 1024 * 1024;
 const REPLY_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// Carries until the queue is closed, on one connection after another.
-pub(crate) async fn run(plan: Arc<Plan>, calls: flume::Receiver<Call>) {
+pub(crate) async fn run(plan: Arc<Config>, calls: flume::Receiver<Call>) {
     let mut unsent = None;
     loop {
         // A connection is made when there is something to carry.
@@ -46,14 +46,14 @@ pub(crate) async fn run(plan: Arc<Plan>, calls: flume::Receiver<Call>) {
             Ok(stream) => unsent = carry(stream, first, &calls).await,
             Err(error) => {
                 tracing::debug!(%error, "the cores cannot be reached");
-                let _ = first.answer.send(Err(Trouble::Away));
+                let _ = first.answer.send(Err(PoolError::Away));
                 tokio::time::sleep(PAUSE).await;
             }
         }
     }
 }
 
-async fn connect(plan: &Plan) -> io::Result<UnixStream> {
+async fn connect(plan: &Config) -> io::Result<UnixStream> {
     let name = plan.door.strip_prefix('@').unwrap_or(&plan.door);
     let stream = StdStream::connect_addr(&SocketAddr::from_abstract_name(name)?)?;
     stream.set_nonblocking(true)?;
@@ -117,15 +117,15 @@ async fn take_replies(from: &mut (impl AsyncReadExt + Unpin), mut under_way: mps
                 Err(error) => {
                     tracing::debug!(%error, "the connection to the cores broke");
                     under_way.close();
-                    let _ = call.answer.send(Err(Trouble::Lost));
+                    let _ = call.answer.send(Err(PoolError::Lost));
                     while let Some(lost) = under_way.recv().await {
-                        let _ = lost.answer.send(Err(Trouble::Lost));
+                        let _ = lost.answer.send(Err(PoolError::Lost));
                     }
                     return;
                 }
             }
         }
-        let _ = call.answer.send(if bytes > REPLY_BYTES_MAX { Err(Trouble::Large) } else { Ok(replies) });
+        let _ = call.answer.send(if bytes > REPLY_BYTES_MAX { Err(PoolError::Large) } else { Ok(replies) });
     }
 }
 

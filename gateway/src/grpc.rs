@@ -5,7 +5,7 @@ mod store;
 
 use crate::body_timeout::{Late, pace};
 use crate::caller::{Caller, Proof, Shown};
-use crate::pool::{PATIENCE, Shards, Trouble};
+use crate::pool::{Pool, PoolError, TIMEOUT};
 use crate::traces::parent_of;
 use axum::Router;
 use axum::extract::{ConnectInfo, State};
@@ -33,7 +33,7 @@ const REQUESTS_MAX: usize = 128;
 const REQUEST_WITHIN: Duration = Duration::from_secs(60);
 
 /// Everything that is served by gRPC.
-pub(crate) fn router(shards: Shards) -> Router {
+pub(crate) fn router(shards: Pool) -> Router {
     let describe = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(wire::FILES)
@@ -66,7 +66,7 @@ async fn keep(State(places): State<Arc<Semaphore>>, request: axum::extract::Requ
 
 /// Who asks, and until when.
 fn caller_of<T>(request: &Request<T>) -> Result<Caller, Status> {
-    let Some(ConnectInfo(origin)) = request.extensions().get::<ConnectInfo<SocketAddr>>() else { return Err(Trouble::Odd.into()) };
+    let Some(ConnectInfo(origin)) = request.extensions().get::<ConnectInfo<SocketAddr>>() else { return Err(PoolError::Odd.into()) };
     let said = |name| said(request.metadata(), name);
     let proof = match said("authorization")? {
         None => request.extensions().get::<Shown>().map_or(Proof::None, Shown::proof),
@@ -75,7 +75,7 @@ fn caller_of<T>(request: &Request<T>) -> Result<Caller, Status> {
     };
     let namespace = said("namespace")?.unwrap_or("0").to_owned();
     let patience = match said("grpc-timeout")? {
-        None => PATIENCE,
+        None => TIMEOUT,
         Some(word) => patience_of(word).ok_or_else(|| Status::invalid_argument("grpc-timeout: write up to 8 digits and a unit"))?,
     };
     let trace = said("traceparent").ok().flatten().and_then(parent_of);
@@ -101,10 +101,10 @@ fn patience_of(word: &str) -> Option<Duration> {
     })
 }
 
-impl From<Trouble> for Status {
-    fn from(trouble: Trouble) -> Status {
+impl From<PoolError> for Status {
+    fn from(trouble: PoolError) -> Status {
         let code = match &trouble {
-            Trouble::Refused(why) => match why.split(' ').next().unwrap_or_default() {
+            PoolError::Refused(why) => match why.split(' ').next().unwrap_or_default() {
                 "NOAUTH" | "WRONGPASS" => Code::Unauthenticated,
                 "NOPERM" | "DENIED" => Code::PermissionDenied,
                 "WRONGTYPE" | "READONLY" => Code::FailedPrecondition,
@@ -112,12 +112,12 @@ impl From<Trouble> for Status {
                 "LOADING" | "BUSY" | "MASTERDOWN" | "NOREPLICAS" | "TRYAGAIN" => Code::Unavailable,
                 _ => Code::InvalidArgument,
             },
-            Trouble::Busy | Trouble::Away => Code::Unavailable,
-            Trouble::Late => Code::DeadlineExceeded,
+            PoolError::Busy | PoolError::Away => Code::Unavailable,
+            PoolError::Late => Code::DeadlineExceeded,
             // It may have happened: whoever tries again must know that it may happen twice.
-            Trouble::Lost => Code::Unknown,
-            Trouble::Large => Code::ResourceExhausted,
-            Trouble::Odd => Code::Internal,
+            PoolError::Lost => Code::Unknown,
+            PoolError::Large => Code::ResourceExhausted,
+            PoolError::Odd => Code::Internal,
         };
         Status::new(code, trouble.to_string())
     }

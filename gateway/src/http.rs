@@ -22,7 +22,7 @@ mod status;
 mod users;
 
 use crate::backups::Backups;
-use crate::pool::Shards;
+use crate::pool::Pool;
 use axum::extract::DefaultBodyLimit;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode};
@@ -30,7 +30,7 @@ use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
-use error::Refusal;
+use error::ApiError;
 use limits::{BODY_BYTES_MAX, Keeper};
 use std::sync::Arc;
 use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouterExt};
@@ -40,7 +40,7 @@ use utoipa_axum::routes;
 const WORDS_BYTES_MAX: usize = 1024 * 1024;
 
 /// Everything that is served by HTTP.
-pub(crate) fn router(shards: Shards, backups: Arc<Backups>) -> Router {
+pub(crate) fn router(shards: Pool, backups: Arc<Backups>) -> Router {
     let (router, described) = described_routes().split_for_parts();
     let description = openapi::finish(described).to_json().expect("it is made of names and text");
     router
@@ -55,7 +55,7 @@ pub(crate) fn router(shards: Shards, backups: Arc<Backups>) -> Router {
 }
 
 /// What is in the description, because it is routed by it.
-fn described_routes() -> OpenApiRouter<Shards> {
+fn described_routes() -> OpenApiRouter<Pool> {
     OpenApiRouter::with_openapi(openapi::opening())
         .routes(routes!(health::live))
         .routes(routes!(health::ready))
@@ -81,8 +81,8 @@ fn described_routes() -> OpenApiRouter<Shards> {
         .routes(routes!(backups::verify))
 }
 
-async fn unknown() -> Refusal {
-    Refusal::new(StatusCode::NOT_FOUND, "no_such_route", "there is nothing at this address; GET / shows what there is")
+async fn unknown() -> ApiError {
+    ApiError::new(StatusCode::NOT_FOUND, "no_such_route", "there is nothing at this address; GET / shows what there is")
 }
 
 /// A method that an address does not know. What it knows is in `Allow`, which is all that `OPTIONS` asks for.
@@ -90,6 +90,6 @@ async fn not_for(method: Method) -> Response {
     if method == Method::OPTIONS {
         return StatusCode::NO_CONTENT.into_response();
     }
-    Refusal::new(StatusCode::METHOD_NOT_ALLOWED, "no_such_method", format!("{method} means nothing here; Allow names what does"))
+    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "no_such_method", format!("{method} means nothing here; Allow names what does"))
         .into_response()
 }

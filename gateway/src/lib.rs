@@ -28,8 +28,8 @@ pub use compat::*;
 
 pub use caller::{Caller, Proof};
 pub use certificates::{Certify, Tls};
-pub use config::{Collector, Listening, Plan};
-pub use pool::{Shards, Trouble};
+pub use config::{Collector, Config, Listening};
+pub use pool::{Pool, PoolError};
 
 use backups::Backups;
 use certificates::Certificates;
@@ -69,14 +69,14 @@ impl std::error::Error for Failure {}
 /// # Errors
 /// If it cannot begin to serve.
 pub fn run(
-    plan: Plan,
+    plan: Config,
     until_orphaned: impl FnOnce() + Send + 'static,
     certify: Certify,
     tell: impl FnOnce(&Listening),
 ) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::Runtime)?;
     runtime.block_on(async {
-        let shards = Shards::connect(&plan);
+        let shards = Pool::connect(&plan);
         if let Some(collector) = plan.collector.clone() {
             tokio::spawn(traces::export(shards.clone(), collector));
         }

@@ -2,7 +2,7 @@
 
 use crate::answer;
 use crate::caller::Caller;
-use crate::config::Plan;
+use crate::config::Config;
 use crate::connection;
 use shards::wire::{Value, put_request};
 use std::fmt;
@@ -18,11 +18,11 @@ const CALLS_WAITING_MAX: usize = 1024;
 const CARRIERS: usize = 8;
 
 /// How long a client waits where it has not said.
-pub const PATIENCE: Duration = Duration::from_secs(10);
+pub const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The cores, as the gateway's handlers see them. Cheap to clone.
 #[derive(Clone)]
-pub struct Shards {
+pub struct Pool {
     calls: flume::Sender<Call>,
     /// For the gateway's own questions, which must not wait behind clients': whoever looks whether the server lives would end one that is busy.
     own: flume::Sender<Call>,
@@ -34,12 +34,12 @@ pub struct Shards {
 pub(crate) struct Call {
     pub(crate) bytes: Vec<u8>,
     pub(crate) replies: usize,
-    pub(crate) answer: oneshot::Sender<Result<Vec<Value>, Trouble>>,
+    pub(crate) answer: oneshot::Sender<Result<Vec<Value>, PoolError>>,
 }
 
 /// Why there is no reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Trouble {
+pub enum PoolError {
     /// The cores refused it: an error of theirs, its code first.
     Refused(String),
     /// It never left: too many are waiting.
@@ -56,25 +56,25 @@ pub enum Trouble {
     Odd,
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for PoolError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Trouble::Refused(why) => why,
-            Trouble::Busy => "too many requests are waiting; nothing was done",
-            Trouble::Late => "no answer in time; it may have been done all the same",
-            Trouble::Lost => "the connection to the server broke; it may have been done all the same",
-            Trouble::Away => "the server cannot be reached; nothing was done",
-            Trouble::Large => "the answer is too large for the gateway; ask for less at once, or by RESP",
-            Trouble::Odd => "the gateway does not understand what it was answered",
+            PoolError::Refused(why) => why,
+            PoolError::Busy => "too many requests are waiting; nothing was done",
+            PoolError::Late => "no answer in time; it may have been done all the same",
+            PoolError::Lost => "the connection to the server broke; it may have been done all the same",
+            PoolError::Away => "the server cannot be reached; nothing was done",
+            PoolError::Large => "the answer is too large for the gateway; ask for less at once, or by RESP",
+            PoolError::Odd => "the gateway does not understand what it was answered",
         })
     }
 }
 
-impl std::error::Error for Trouble {}
+impl std::error::Error for PoolError {}
 
-impl Shards {
+impl Pool {
     /// Begins to carry requests. Must be called on the runtime.
-    pub fn connect(plan: &Plan) -> Shards {
+    pub fn connect(plan: &Config) -> Pool {
         let (calls, taken) = flume::bounded(CALLS_WAITING_MAX);
         let traces = plan.collector.is_some();
         let plan = Arc::new(plan.clone());
@@ -83,14 +83,14 @@ impl Shards {
         }
         let (own, taken) = flume::bounded(CALLS_WAITING_MAX);
         tokio::spawn(connection::run(plan, taken));
-        Shards { calls, own, traces }
+        Pool { calls, own, traces }
     }
 
     /// One request for a client. An error that the cores answer is trouble.
     ///
     /// # Errors
     /// If there is no reply, or it is an error.
-    pub async fn ask<W: AsRef<[u8]>>(&self, caller: &Caller, words: &[W]) -> Result<Value, Trouble> {
+    pub async fn ask<W: AsRef<[u8]>>(&self, caller: &Caller, words: &[W]) -> Result<Value, PoolError> {
         only(self.ask_all(caller, &[words]).await?)
     }
 
@@ -98,7 +98,7 @@ impl Shards {
     ///
     /// # Errors
     /// If there are none, because the client is not let in or the way to the cores fails.
-    pub async fn ask_all<W: AsRef<[u8]>, R: AsRef<[W]>>(&self, caller: &Caller, requests: &[R]) -> Result<Vec<Value>, Trouble> {
+    pub async fn ask_all<W: AsRef<[u8]>, R: AsRef<[W]>>(&self, caller: &Caller, requests: &[R]) -> Result<Vec<Value>, PoolError> {
         let mut bytes = Vec::new();
         caller.introduce(&mut bytes);
         let trace = caller.trace.as_ref().filter(|_| self.traces);
@@ -112,7 +112,7 @@ impl Shards {
         let replies = send(&self.calls, bytes, words + requests.len(), caller.until).await?;
         let mut replies = replies.into_iter();
         match replies.next() {
-            Some(Value::Error(why)) => Err(Trouble::Refused(why)),
+            Some(Value::Error(why)) => Err(PoolError::Refused(why)),
             _ => Ok(replies.skip(words - 1).collect()),
         }
     }
@@ -121,14 +121,14 @@ impl Shards {
     ///
     /// # Errors
     /// The same, and if nothing was run.
-    pub async fn ask_as_one(&self, caller: &Caller, mut requests: Vec<Vec<Vec<u8>>>) -> Result<Vec<Value>, Trouble> {
+    pub async fn ask_as_one(&self, caller: &Caller, mut requests: Vec<Vec<Vec<u8>>>) -> Result<Vec<Value>, PoolError> {
         requests.insert(0, vec![b"MULTI".to_vec()]);
         requests.push(vec![b"EXEC".to_vec()]);
         let mut ran = Value::Null;
         for reply in self.ask_all(caller, &requests).await? {
             // The first that was refused says why; the end only says that something was.
             match reply {
-                Value::Error(why) => return Err(Trouble::Refused(why)),
+                Value::Error(why) => return Err(PoolError::Refused(why)),
                 reply => ran = reply,
             }
         }
@@ -139,32 +139,32 @@ impl Shards {
     ///
     /// # Errors
     /// If there is no reply, or it is an error.
-    pub async fn ask_as_gateway(&self, words: &[&str]) -> Result<Value, Trouble> {
+    pub async fn ask_as_gateway(&self, words: &[&str]) -> Result<Value, PoolError> {
         let mut bytes = Vec::new();
         put_request(&mut bytes, &words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>());
-        only(send(&self.own, bytes, 1, Instant::now() + PATIENCE).await?)
+        only(send(&self.own, bytes, 1, Instant::now() + TIMEOUT).await?)
     }
 }
 
-async fn send(calls: &flume::Sender<Call>, bytes: Vec<u8>, replies: usize, until: Instant) -> Result<Vec<Value>, Trouble> {
+async fn send(calls: &flume::Sender<Call>, bytes: Vec<u8>, replies: usize, until: Instant) -> Result<Vec<Value>, PoolError> {
     let (answer, answered) = oneshot::channel();
     match timeout_at(until, calls.send_async(Call { bytes, replies, answer })).await {
         Ok(Ok(())) => {}
-        Ok(Err(_)) => return Err(Trouble::Away),
-        Err(_) => return Err(Trouble::Busy),
+        Ok(Err(_)) => return Err(PoolError::Away),
+        Err(_) => return Err(PoolError::Busy),
     }
     match timeout_at(until, answered).await {
         Ok(Ok(replies)) => replies,
-        Ok(Err(_)) => Err(Trouble::Lost),
-        Err(_) => Err(Trouble::Late),
+        Ok(Err(_)) => Err(PoolError::Lost),
+        Err(_) => Err(PoolError::Late),
     }
 }
 
 /// The reply to a single request.
-fn only(mut replies: Vec<Value>) -> Result<Value, Trouble> {
+fn only(mut replies: Vec<Value>) -> Result<Value, PoolError> {
     match replies.pop() {
-        Some(Value::Error(why)) => Err(Trouble::Refused(why)),
+        Some(Value::Error(why)) => Err(PoolError::Refused(why)),
         Some(reply) => Ok(reply),
-        None => Err(Trouble::Lost),
+        None => Err(PoolError::Lost),
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::answer;
 use crate::caller::Caller;
-use crate::pool::{Shards, Trouble};
+use crate::pool::{Pool, PoolError};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 
@@ -16,7 +16,7 @@ const STEPS_MAX: usize = 200;
 const REST_BYTES_MAX: usize = 4096;
 
 /// Which keys are wanted.
-pub(crate) struct Walk<'a> {
+pub(crate) struct KeyScan<'a> {
     /// How they begin.
     pub(crate) prefix: &'a [u8],
     /// Of which type, as `TYPE` says it.
@@ -61,13 +61,13 @@ impl Start {
     }
 }
 
-impl Shards {
+impl Pool {
     /// A page of keys. It has as many as are wanted, or ends where the keys do, or after much looking. Only keys too long for a cursor may
     /// make it a few more.
     ///
     /// # Errors
     /// If there is no reply, or it is an error.
-    pub(crate) async fn walk(&self, caller: &Caller, walk: &Walk<'_>, start: Start) -> Result<Page, Trouble> {
+    pub(crate) async fn walk(&self, caller: &Caller, walk: &KeyScan<'_>, start: Start) -> Result<Page, PoolError> {
         let Start { rest: mut keys, mut cursor } = start;
         let pattern = pattern_of(walk.prefix);
         let mut look_at = walk.keys_max.min(STEP_KEYS_MAX);
@@ -100,16 +100,16 @@ impl Shards {
         pattern: &[u8],
         at: u64,
         look_at: usize,
-    ) -> Result<(u64, Vec<Vec<u8>>), Trouble> {
+    ) -> Result<(u64, Vec<Vec<u8>>), PoolError> {
         let (at, look_at) = (at.to_string(), look_at.to_string());
         let mut words: Vec<&[u8]> = vec![b"SCAN", at.as_bytes(), b"MATCH", pattern, b"COUNT", look_at.as_bytes()];
         if let Some(kind) = kind {
             words.extend([b"TYPE", kind.as_bytes()]);
         }
         let mut parts = answer::parts(self.ask(caller, &words).await?)?.into_iter();
-        let (Some(next), Some(keys)) = (parts.next(), parts.next()) else { return Err(Trouble::Odd) };
-        let next = answer::text(next)?.parse().map_err(|_| Trouble::Odd)?;
-        let keys = answer::parts(keys)?.into_iter().map(|key| answer::bytes(key)?.ok_or(Trouble::Odd));
+        let (Some(next), Some(keys)) = (parts.next(), parts.next()) else { return Err(PoolError::Odd) };
+        let next = answer::text(next)?.parse().map_err(|_| PoolError::Odd)?;
+        let keys = answer::parts(keys)?.into_iter().map(|key| answer::bytes(key)?.ok_or(PoolError::Odd));
         Ok((next, keys.collect::<Result<_, _>>()?))
     }
 }

@@ -5,7 +5,7 @@
 
 use crate::answer::{integer, parts, text};
 use crate::config::Collector;
-use crate::pool::{Shards, Trouble};
+use crate::pool::{Pool, PoolError};
 use percent_encoding::percent_decode_str;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use serde_json::{Value as Json, json};
@@ -47,7 +47,7 @@ fn split(header: &str) -> Option<(&str, &str, &str)> {
 }
 
 /// Carries traces until the gateway ends.
-pub(crate) async fn export(shards: Shards, collector: Collector) {
+pub(crate) async fn export(shards: Pool, collector: Collector) {
     // Whoever links other users of it may have installed one.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let client = match reqwest::Client::builder().timeout(PATIENCE).default_headers(headers()).build() {
@@ -116,7 +116,7 @@ impl Writer {
         }]})
     }
 
-    fn spans(&self, told: Value) -> Result<Vec<Json>, Trouble> {
+    fn spans(&self, told: Value) -> Result<Vec<Json>, PoolError> {
         let mut spans = Vec::new();
         for trace in parts(told)? {
             self.put(parts(trace)?, &mut spans)?;
@@ -125,8 +125,8 @@ impl Writer {
     }
 
     /// A request, and below it the parts of its time that there were. They follow each other; the way back from another core is told with the way there.
-    fn put(&self, told: Vec<Value>, spans: &mut Vec<Json>) -> Result<(), Trouble> {
-        let Ok([parent, command, db, error, core, came, times @ ..]) = <[Value; 12]>::try_from(told) else { return Err(Trouble::Odd) };
+    fn put(&self, told: Vec<Value>, spans: &mut Vec<Json>) -> Result<(), PoolError> {
+        let Ok([parent, command, db, error, core, came, times @ ..]) = <[Value; 12]>::try_from(told) else { return Err(PoolError::Odd) };
         let (parent, error) = (text(parent)?, text(error)?);
         let (trace, above) = match split(&parent) {
             Some((trace, above, _)) => (trace.to_owned(), above.to_owned()),

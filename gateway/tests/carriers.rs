@@ -1,6 +1,6 @@
 //! The way to the cores, tried on a server that does what cores seldom do: breaks off, answers late, does not read, does not answer.
 
-use gateway::{Caller, Plan, Proof, Shards, Trouble};
+use gateway::{Caller, Config, Pool, PoolError, Proof};
 use shards::wire::Value;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener as StdListener};
@@ -25,14 +25,14 @@ struct Connection {
 
 impl Server {
     /// A server by this name, which no other test may have, and the way to it.
-    fn new(name: &str) -> (Server, Shards) {
+    fn new(name: &str) -> (Server, Pool) {
         let name = format!("corewheel-test-{name}-{}", std::process::id());
         let listener = StdListener::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
         listener.set_nonblocking(true).unwrap();
         let (door, secret) = (format!("@{name}"), "open".to_owned());
         let plan =
-            Plan { door, secret, http: Vec::new(), grpc: Vec::new(), only_tls: false, collector: None, backups: None, takes_over: false };
-        (Server { listener: UnixListener::from_std(listener).unwrap() }, Shards::connect(&plan))
+            Config { door, secret, http: Vec::new(), grpc: Vec::new(), only_tls: false, collector: None, backups: None, takes_over: false };
+        (Server { listener: UnixListener::from_std(listener).unwrap() }, Pool::connect(&plan))
     }
 
     /// The next connection, which has proven what it is.
@@ -87,7 +87,7 @@ fn patient() -> Caller {
 }
 
 /// What such a one is answered.
-async fn get(shards: Shards, key: &str) -> Result<Value, Trouble> {
+async fn get(shards: Pool, key: &str) -> Result<Value, PoolError> {
     shards.ask(&patient(), &["GET", key]).await
 }
 
@@ -96,7 +96,7 @@ fn hasty() -> Caller {
     caller(Instant::now())
 }
 
-fn said(word: &str) -> Result<Value, Trouble> {
+fn said(word: &str) -> Result<Value, PoolError> {
     Ok(Value::Status(word.to_owned()))
 }
 
@@ -108,7 +108,7 @@ async fn a_broken_connection_loses_what_was_under_way_and_nothing_after() {
     connection.request().await;
     connection.request().await;
     drop(connection);
-    assert_eq!(asking.await.unwrap(), Err(Trouble::Lost));
+    assert_eq!(asking.await.unwrap(), Err(PoolError::Lost));
     let (answered, ()) = tokio::join!(get(shards.clone(), "b"), async { server.accept().await.echo().await });
     assert_eq!(answered, said("b"));
 }
@@ -158,12 +158,12 @@ async fn a_full_queue_refuses_and_loses_nobody_who_waits() {
     // Nobody is let in yet: each connection holds a request, and the queue fills.
     let mut refused = shards.ask(&hasty(), &["GET", "b"]).await;
     for _ in 0..QUEUE {
-        if refused == Err(Trouble::Busy) {
+        if refused == Err(PoolError::Busy) {
             break;
         }
         refused = shards.ask(&hasty(), &["GET", "b"]).await;
     }
-    assert_eq!(refused, Err(Trouble::Busy));
+    assert_eq!(refused, Err(PoolError::Busy));
     tokio::spawn(async move {
         loop {
             let mut connection = server.accept().await;
@@ -185,7 +185,7 @@ async fn nobody_waits_longer_than_they_said() {
     let (server, shards) = Server::new("silent");
     let begun = Instant::now();
     let (answered, _connection) = tokio::join!(get(shards.clone(), "a"), server.accept());
-    assert_eq!(answered, Err(Trouble::Late));
+    assert_eq!(answered, Err(PoolError::Late));
     assert_eq!(begun.elapsed().as_secs(), 3600);
 }
 
@@ -198,5 +198,5 @@ async fn who_is_not_let_in_has_done_nothing() {
         connection.reply("-ERR no").await;
     };
     let (answered, ()) = tokio::join!(get(shards.clone(), "a"), refusing);
-    assert_eq!(answered, Err(Trouble::Away));
+    assert_eq!(answered, Err(PoolError::Away));
 }

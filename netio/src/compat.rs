@@ -7,5 +7,12 @@ pub mod heritage {
 }
 
 pub mod passage {
-    pub use crate::fd_passing::{MESSAGE_BYTES_MAX, Passage};
+    pub use crate::fd_passing::{FdChannel as Passage, MESSAGE_BYTES_MAX};
+}
+
+pub use crate::fd_passing::FdChannel as Passage;
+
+/// Re-exported by [`crate::sim`].
+pub(crate) mod in_sim {
+    pub use crate::sim::Rng as Chance;
 }

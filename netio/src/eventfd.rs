@@ -5,18 +5,18 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 
 /// See the module's head. Owned jointly by the core and everybody who may wake it.
 #[derive(Debug)]
-pub(crate) struct Bell(OwnedFd);
+pub(crate) struct EventFd(OwnedFd);
 
-impl Bell {
+impl EventFd {
     /// A silent bell. `flags` may ask for `EFD_NONBLOCK`.
-    pub(crate) fn new(flags: libc::c_int) -> io::Result<Bell> {
+    pub(crate) fn new(flags: libc::c_int) -> io::Result<EventFd> {
         // SAFETY: eventfd takes no pointers.
         let fd = unsafe { libc::eventfd(0, flags | libc::EFD_CLOEXEC) };
         if fd < 0 {
             return Err(io::Error::last_os_error());
         }
         // SAFETY: `fd` was just opened and belongs to nobody else.
-        Ok(Bell(unsafe { OwnedFd::from_raw_fd(fd) }))
+        Ok(EventFd(unsafe { OwnedFd::from_raw_fd(fd) }))
     }
 
     /// Rings. Safe in a signal handler: one `write`, and `errno` is left as it was.

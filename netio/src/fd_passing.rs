@@ -19,21 +19,21 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 /// One end. See the head of this file.
 #[derive(Debug)]
-pub struct Passage(OwnedFd);
+pub struct FdChannel(OwnedFd);
 
-impl Passage {
+impl FdChannel {
     /// Both ends.
-    pub fn open() -> io::Result<(Passage, Passage)> {
+    pub fn open() -> io::Result<(FdChannel, FdChannel)> {
         let (one, other) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
         for end in [&one, &other] {
             sockopt::set_socket_timeout(end, sockopt::Timeout::Send, Some(PATIENCE))?;
         }
-        Ok((Passage(one), Passage(other)))
+        Ok((FdChannel(one), FdChannel(other)))
     }
 
     /// The end that this process was given when it was started.
-    pub fn inherited(socket: OwnedFd) -> Passage {
-        Passage(socket)
+    pub fn inherited(socket: OwnedFd) -> FdChannel {
+        FdChannel(socket)
     }
 
     /// Says something, and passes on a copy of a socket. Blocks while the other end has much to read, for at most two seconds.
@@ -83,14 +83,14 @@ impl Passage {
     }
 }
 
-impl AsFd for Passage {
+impl AsFd for FdChannel {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.0.as_fd()
     }
 }
 
-impl From<Passage> for OwnedFd {
-    fn from(passage: Passage) -> OwnedFd {
+impl From<FdChannel> for OwnedFd {
+    fn from(passage: FdChannel) -> OwnedFd {
         passage.0
     }
 }
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn messages_arrive_whole_and_in_order_with_their_sockets() {
-        let (one, other) = Passage::open().unwrap();
+        let (one, other) = FdChannel::open().unwrap();
         let (mut ours, theirs) = UnixStream::pair().unwrap();
         one.say(b"take this", Some(theirs.as_fd())).unwrap();
         drop(theirs);

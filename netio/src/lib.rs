@@ -46,7 +46,7 @@ pub use choice::{Backend, Choice, Refused, choose};
 pub use clock::{MonotonicNs, Now, WallMs};
 pub use epoll::Epoll;
 pub use facts::{Facts, Feature};
-pub use fd_passing::Passage;
+pub use fd_passing::FdChannel;
 pub use file::{Aligned, FileDone, FileFailure, FileId, FileRequest, FileTraits};
 pub use files::disk_space;
 pub use kernel::{BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake};

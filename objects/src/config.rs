@@ -1,6 +1,6 @@
 //! From an address and the environment to a store that can be asked.
 
-use super::{Bucket, Inner, RETRY_FOR, Trouble};
+use super::{Bucket, Inner, RETRY_FOR, StoreError};
 use object_store::aws::AmazonS3Builder;
 use object_store::path::Path;
 use object_store::{BackoffConfig, ClientOptions, RetryConfig};
@@ -17,7 +17,7 @@ const RETRIES: usize = 8;
 const RETRY_FIRST: Duration = Duration::from_millis(300);
 const RETRY_LAST: Duration = Duration::from_secs(5);
 
-pub(super) fn open(address: &str) -> Result<Bucket, Trouble> {
+pub(super) fn open(address: &str) -> Result<Bucket, StoreError> {
     let (bucket, prefix) = parse(address)?;
     // Whoever came first has chosen; both choices are ring's.
     let _ = rustls::crypto::ring::default_provider().install_default();
@@ -32,15 +32,15 @@ pub(super) fn open(address: &str) -> Result<Bucket, Trouble> {
     let allow_http = allow_http.is_some_and(|value| matches!(value.to_ascii_lowercase().as_str(), "1" | "true" | "yes" | "on"));
     let options = ClientOptions::new().with_allow_http(allow_http).with_connect_timeout(CONNECT).with_read_timeout(SILENCE);
     let store = builder.with_client_options(options.with_timeout_disabled()).build();
-    let store = store.map_err(|error| Trouble::of("open", address, &bucket, &error))?;
+    let store = store.map_err(|error| StoreError::of("open", address, &bucket, &error))?;
     let runtime = Builder::new_multi_thread().worker_threads(1).thread_name("objects").enable_io().enable_time().build();
-    let runtime = runtime.map_err(|error| Trouble::new(format!("no thread for the store {address}: {error}")))?;
+    let runtime = runtime.map_err(|error| StoreError::new(format!("no thread for the store {address}: {error}")))?;
     Ok(Bucket { inner: Arc::new(Inner { store, bucket, prefix, runtime }) })
 }
 
 /// The bucket and the prefix.
-fn parse(address: &str) -> Result<(String, Path), Trouble> {
-    let wrong = || Trouble::new(format!("`{address}` is no address of a bucket: give s3://BUCKET or s3://BUCKET/PREFIX"));
+fn parse(address: &str) -> Result<(String, Path), StoreError> {
+    let wrong = || StoreError::new(format!("`{address}` is no address of a bucket: give s3://BUCKET or s3://BUCKET/PREFIX"));
     let rest = address.strip_prefix("s3://").ok_or_else(wrong)?;
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     let is_name = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_');

@@ -5,27 +5,27 @@ use std::fmt;
 
 /// What went wrong, and where. Never a key or a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trouble {
+pub struct StoreError {
     text: String,
 }
 
 /// What the environment holds that no message may show.
 const SECRETS: [&str; 2] = ["AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
 
-impl Trouble {
-    pub(crate) fn new(text: impl Into<String>) -> Trouble {
+impl StoreError {
+    pub(crate) fn new(text: impl Into<String>) -> StoreError {
         let mut text = text.into();
         for secret in SECRETS.iter().filter_map(|name| std::env::var(name).ok()).filter(|secret| !secret.is_empty()) {
             text = text.replace(&secret, "***");
         }
-        Trouble { text }
+        StoreError { text }
     }
 
     /// What came of asking a store to `what` the object at `place`.
-    pub(crate) fn of(what: &str, place: &str, bucket: &str, error: &object_store::Error) -> Trouble {
+    pub(crate) fn of(what: &str, place: &str, bucket: &str, error: &object_store::Error) -> StoreError {
         let text = chain(error);
         let said = answer(&text);
-        Trouble::new(match error {
+        StoreError::new(match error {
             _ if said.contains("NoSuchBucket") => format!("cannot {what} {place}: there is no bucket {bucket}; make it first"),
             object_store::Error::NotFound { .. } => format!("cannot {what} {place}: it is not there"),
             object_store::Error::PermissionDenied { .. } | object_store::Error::Unauthenticated { .. } => {
@@ -48,13 +48,13 @@ impl Trouble {
     }
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for StoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }
 }
 
-impl Error for Trouble {}
+impl Error for StoreError {}
 
 /// A store's own code and message, if it gave an answer; else all there is.
 fn answer(text: &str) -> String {
@@ -102,11 +102,11 @@ mod tests {
     fn a_stores_answer_is_told_in_its_own_words() {
         let text = "Server returned non-2xx status code: 403 Forbidden: <Error><Code>InvalidAccessKeyId</Code>\
                     <Message>no such key</Message><AWSAccessKeyId>AKIA</AWSAccessKeyId></Error>";
-        let told = Trouble::of("write", "s3://b/o", "b", &refused(text)).to_string();
+        let told = StoreError::of("write", "s3://b/o", "b", &refused(text)).to_string();
         assert!(told.ends_with("does not allow them this: InvalidAccessKeyId: no such key"), "{told}");
         let missing = object_store::Error::NotFound { path: "p".into(), source: "<Code>NoSuchBucket</Code>".into() };
-        assert!(Trouble::of("list", "s3://b", "b", &missing).to_string().contains("there is no bucket b; make it first"));
+        assert!(StoreError::of("list", "s3://b", "b", &missing).to_string().contains("there is no bucket b; make it first"));
         let absent = object_store::Error::NotFound { path: "p".into(), source: "<Code>NoSuchKey</Code>".into() };
-        assert_eq!(Trouble::of("read", "s3://b/o", "b", &absent).to_string(), "cannot read s3://b/o: it is not there");
+        assert_eq!(StoreError::of("read", "s3://b/o", "b", &absent).to_string(), "cannot read s3://b/o: it is not there");
     }
 }

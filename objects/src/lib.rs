@@ -6,12 +6,15 @@
 //!
 //! Costs one thread per [`Bucket`], which sleeps between requests.
 
+mod compat;
 mod config;
 mod error;
 mod lock;
 mod upload;
 
-pub use error::Trouble;
+#[doc(hidden)]
+pub use compat::*;
+pub use error::StoreError;
 pub use lock::Lease;
 
 use bytes::Bytes;
@@ -57,7 +60,7 @@ impl Bucket {
     ///
     /// # Errors
     /// If the address is none, or the environment contradicts itself.
-    pub fn open(address: &str) -> Result<Bucket, Trouble> {
+    pub fn open(address: &str) -> Result<Bucket, StoreError> {
         config::open(address)
     }
 
@@ -65,7 +68,7 @@ impl Bucket {
     ///
     /// # Errors
     /// If the store does not answer, refuses, or has no such bucket.
-    pub fn list(&self) -> Result<Vec<Object>, Trouble> {
+    pub fn list(&self) -> Result<Vec<Object>, StoreError> {
         let Inner { store, prefix, runtime, .. } = &*self.inner;
         let listed = runtime.block_on(store.list(Some(prefix)).try_collect::<Vec<_>>());
         let listed = listed.map_err(|error| self.trouble("list", "", &error))?;
@@ -84,7 +87,7 @@ impl Bucket {
     ///
     /// # Errors
     /// As [`Bucket::list`], and if there is no such object. While it is read, what the reader says is the same in words.
-    pub fn read(&self, name: &str) -> Result<impl Read + use<>, Trouble> {
+    pub fn read(&self, name: &str) -> Result<impl Read + use<>, StoreError> {
         let Inner { store, runtime, .. } = &*self.inner;
         let got = runtime.block_on(store.get(&self.path(name))).map_err(|error| self.trouble("read", name, &error))?;
         Ok(Download { bucket: self.clone(), name: name.to_owned(), chunks: got.into_stream(), chunk: Bytes::new() })
@@ -95,7 +98,7 @@ impl Bucket {
     ///
     /// # Errors
     /// What `fill` says; else as [`Bucket::list`].
-    pub fn write<T, E: From<Trouble>>(
+    pub fn write<T, E: From<StoreError>>(
         &self,
         name: &str,
         bytes_max: u64,
@@ -108,7 +111,7 @@ impl Bucket {
     ///
     /// # Errors
     /// As [`Bucket::list`].
-    pub fn delete(&self, name: &str) -> Result<(), Trouble> {
+    pub fn delete(&self, name: &str) -> Result<(), StoreError> {
         match self.inner.runtime.block_on(self.inner.store.delete(&self.path(name))) {
             Err(error) if !is_absent(&error) => Err(self.trouble("delete", name, &error)),
             _ => Ok(()),
@@ -120,7 +123,7 @@ impl Bucket {
     ///
     /// # Errors
     /// As [`Bucket::list`], and if another has it.
-    pub fn lock(&self, name: &str, waits: impl FnOnce()) -> Result<Lease, Trouble> {
+    pub fn lock(&self, name: &str, waits: impl FnOnce()) -> Result<Lease, StoreError> {
         Lease::take(self, name, waits)
     }
 
@@ -129,9 +132,9 @@ impl Bucket {
     }
 
     /// What a request came to, in words.
-    fn trouble(&self, what: &str, name: &str, error: &object_store::Error) -> Trouble {
+    fn trouble(&self, what: &str, name: &str, error: &object_store::Error) -> StoreError {
         let place = if name.is_empty() { self.to_string() } else { format!("{self}/{name}") };
-        Trouble::of(what, &place, &self.inner.bucket, error)
+        StoreError::of(what, &place, &self.inner.bucket, error)
     }
 }
 

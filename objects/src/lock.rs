@@ -7,7 +7,7 @@
 //! This needs a store that knows conditional writes (`If-None-Match`, `If-Match`). Where it does not the lock is none:
 //! [`Lease::is_exclusive`] says so.
 
-use super::{Bucket, Trouble, is_absent};
+use super::{Bucket, StoreError, is_absent};
 use object_store::{Error, GetResult, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, UpdateVersion};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::mpsc::{RecvTimeoutError, SyncSender, sync_channel};
@@ -38,7 +38,7 @@ struct Held {
 }
 
 impl Lease {
-    pub(super) fn take(bucket: &Bucket, name: &str, waits: impl FnOnce()) -> Result<Lease, Trouble> {
+    pub(super) fn take(bucket: &Bucket, name: &str, waits: impl FnOnce()) -> Result<Lease, StoreError> {
         let mut held = Held {
             bucket: bucket.clone(),
             name: name.to_owned(),
@@ -62,7 +62,7 @@ impl Lease {
             }
         };
         let thread = thread::Builder::new().name("lease".into()).spawn(renew);
-        let thread = thread.map_err(|error| Trouble::new(format!("no thread to keep {bucket}/{name}: {error}")))?;
+        let thread = thread.map_err(|error| StoreError::new(format!("no thread to keep {bucket}/{name}: {error}")))?;
         Ok(Lease { held, over: Some((over, thread)) })
     }
 
@@ -75,7 +75,7 @@ impl Lease {
     ///
     /// # Errors
     /// If another has it, because this one did not show for long that it lives, or if the store does not answer.
-    pub fn confirm(&self) -> Result<(), Trouble> {
+    pub fn confirm(&self) -> Result<(), StoreError> {
         self.held.renew()
     }
 }
@@ -110,14 +110,14 @@ impl Held {
     }
 
     /// Writes this one's name. An answer that was lost on its way is as good as one that came.
-    fn claim(&self, mode: PutMode) -> Result<Put, Trouble> {
+    fn claim(&self, mode: PutMode) -> Result<Put, StoreError> {
         match self.put(mode)? {
             Put::Taken if self.found()?.is_some_and(|found| self.is_ours(&found)) => Ok(Put::Done),
             put => Ok(put),
         }
     }
 
-    fn put(&self, mode: PutMode) -> Result<Put, Trouble> {
+    fn put(&self, mode: PutMode) -> Result<Put, StoreError> {
         let mut count = self.count.lock().unwrap_or_else(PoisonError::into_inner);
         *count += 1;
         let (inner, path) = (&self.bucket.inner, self.bucket.path(&self.name));
@@ -135,7 +135,7 @@ impl Held {
     }
 
     /// `None` if nobody has it.
-    fn found(&self) -> Result<Option<Found>, Trouble> {
+    fn found(&self) -> Result<Option<Found>, StoreError> {
         let inner = &self.bucket.inner;
         let got = inner.runtime.block_on(async {
             let got: GetResult = inner.store.get(&self.bucket.path(&self.name)).await?;
@@ -150,8 +150,8 @@ impl Held {
     }
 
     /// Watches another's lock until it is gone, has changed, or must be nobody's.
-    fn take_over(&self) -> Result<(), Trouble> {
-        let taken = || Trouble::new(format!("{}/{}: another is at work there", self.bucket, self.name));
+    fn take_over(&self) -> Result<(), StoreError> {
+        let taken = || StoreError::new(format!("{}/{}: another is at work there", self.bucket, self.name));
         let claim = |mode| if self.claim(mode)? == Put::Done { Ok(()) } else { Err(taken()) };
         let seen = self.found()?;
         let since = Instant::now();
@@ -169,8 +169,9 @@ impl Held {
     }
 
     /// Changes what the lock says, if it still is this one's.
-    fn renew(&self) -> Result<(), Trouble> {
-        let lost = || Trouble::new(format!("{}/{}: another has taken it over, because this one was not heard of", self.bucket, self.name));
+    fn renew(&self) -> Result<(), StoreError> {
+        let lost =
+            || StoreError::new(format!("{}/{}: another has taken it over, because this one was not heard of", self.bucket, self.name));
         match self.found()? {
             Some(found) if self.is_ours(&found) => {
                 // Where it changed between the two requests, the thread beside this one has renewed it.

@@ -1,6 +1,6 @@
 //! An object on its way to the store: in one piece if it is small, else in parts that become one with the last.
 
-use super::{Bucket, Trouble};
+use super::{Bucket, StoreError};
 use object_store::{MultipartUpload, ObjectStoreExt, PutPayload};
 use std::io::{self, Write};
 
@@ -10,7 +10,7 @@ const PART_BYTES_MIN: usize = 8 << 20;
 /// Stores take no more than ten thousand parts.
 const PARTS_MAX: u64 = 1000;
 
-pub(super) fn write<T, E: From<Trouble>>(
+pub(super) fn write<T, E: From<StoreError>>(
     bucket: &Bucket,
     name: &str,
     bytes_max: u64,
@@ -44,15 +44,15 @@ struct Upload<'a> {
     part: Vec<u8>,
     /// Once there is more than one.
     parts: Option<Box<dyn MultipartUpload>>,
-    failed: Option<Trouble>,
+    failed: Option<StoreError>,
 }
 
 impl Upload<'_> {
-    fn trouble(&self, error: &object_store::Error) -> Trouble {
+    fn trouble(&self, error: &object_store::Error) -> StoreError {
         self.bucket.trouble("write", self.name, error)
     }
 
-    fn send_part(&mut self) -> Result<(), Trouble> {
+    fn send_part(&mut self) -> Result<(), StoreError> {
         let inner = &self.bucket.inner;
         if self.parts.is_none() {
             let begun = inner.runtime.block_on(inner.store.put_multipart(&self.bucket.path(self.name)));
@@ -63,7 +63,7 @@ impl Upload<'_> {
         sent.map_err(|error| self.trouble(&error))
     }
 
-    fn finish(&mut self) -> Result<(), Trouble> {
+    fn finish(&mut self) -> Result<(), StoreError> {
         let inner = &self.bucket.inner;
         if self.parts.is_none() {
             let payload = PutPayload::from(std::mem::take(&mut self.part));

@@ -1,9 +1,9 @@
 //! The library `bit`: operations on the lowest 32 bits of numbers, with results from -2³¹ to 2³¹ - 1.
 
 use crate::lua::Lua;
-use crate::vm::Machine;
+use crate::vm::Vm;
 
-pub(crate) fn push_table(lua: Lua, _: &Machine) {
+pub(crate) fn push_table(lua: Lua, _: &Vm) {
     lua.push_table(0, 16);
     set(lua, "tobit", |lua| answer(lua, bits(lua, 1)));
     set(lua, "bnot", |lua| answer(lua, !bits(lua, 1)));

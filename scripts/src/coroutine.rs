@@ -20,7 +20,7 @@ use crate::lua::{GLOBALS, Kind, Lua, Outcome, Place, REGISTRY, upvalue};
 use crate::lua_to_resp::{self, Manner};
 use crate::number::NumberText;
 use crate::sandbox;
-use crate::vm::Machine;
+use crate::vm::Vm;
 
 /// Address space of a C stack; memory follows what is touched. The deepest that Lua lets a script go is 200 calls through C, and the
 /// widest frame there is `string.gsub`'s, with a buffer of 8 KiB: 2 MiB with all around it.
@@ -85,8 +85,8 @@ pub(crate) fn lend(words: &[&[u8]]) -> *const [&'static [u8]] {
 }
 
 /// See the head of this file.
-pub(crate) struct Seat {
-    machine: *const Machine,
+pub(crate) struct ScriptCoroutine {
+    machine: *const Vm,
     lua: Cell<Option<Lua>>,
     stack: UnsafeCell<Option<Coroutine<Signal, Pause, ()>>>,
     yielder: Cell<*const Yielder<Signal, Pause>>,
@@ -106,10 +106,10 @@ pub(crate) struct Seat {
     answer: UnsafeCell<Vec<u8>>,
 }
 
-impl Seat {
+impl ScriptCoroutine {
     /// A free seat, or `None` where there is no memory for one.
-    pub(crate) fn make(machine: &Machine) -> Option<SeatOwner> {
-        let seat = SeatOwner::new(Seat {
+    pub(crate) fn make(machine: &Vm) -> Option<CoroutineOwner> {
+        let seat = CoroutineOwner::new(ScriptCoroutine {
             machine,
             lua: Cell::new(None),
             stack: UnsafeCell::new(None),
@@ -128,7 +128,7 @@ impl Seat {
             answer: UnsafeCell::new(Vec::new()),
         });
         let stack = DefaultStack::new(STACK_BYTES).ok()?;
-        let address: *const Seat = &*seat;
+        let address: *const ScriptCoroutine = &*seat;
         let outcome = machine.lua().protect(&mut (&*seat, machine), |lua, (seat, machine)| seat.furnish(lua, machine));
         if outcome != Outcome::Done {
             machine.lua().set_top(0);
@@ -151,7 +151,7 @@ impl Seat {
     /// Makes the Lua side: a thread with the handler of errors and the function that runs a task, ready on its stack.
     ///
     /// All is made on the machine's own thread, which is protected here, and handed over.
-    fn furnish(&self, lua: Lua, machine: &Machine) {
+    fn furnish(&self, lua: Lua, machine: &Vm) {
         let thread = lua.push_thread();
         lua.push_copy(-1);
         lua.keep();
@@ -235,12 +235,12 @@ impl Seat {
     }
 
     /// The seat whose address the running function has as its first upvalue.
-    fn of_upvalue<'a>(lua: Lua) -> &'a Seat {
+    fn of_upvalue<'a>(lua: Lua) -> &'a ScriptCoroutine {
         // SAFETY: the functions that ask are made in `furnish` alone, with the address of a seat that outlives its Lua thread's use.
-        unsafe { &*lua.pointer::<Seat>(upvalue(1)) }
+        unsafe { &*lua.pointer::<ScriptCoroutine>(upvalue(1)) }
     }
 
-    fn machine(&self) -> &Machine {
+    fn machine(&self) -> &Vm {
         // SAFETY: a machine outlives its seats: it holds the free ones, and a run holds it beside its seat.
         unsafe { &*self.machine }
     }
@@ -363,25 +363,25 @@ impl Seat {
 }
 
 /// Holds a seat where it is. Not a box: the seat's own stack and Lua know its address, too, and a box says that nobody else does.
-pub(crate) struct SeatOwner(NonNull<Seat>);
+pub(crate) struct CoroutineOwner(NonNull<ScriptCoroutine>);
 
-impl SeatOwner {
-    fn new(seat: Seat) -> SeatOwner {
-        SeatOwner(NonNull::from(Box::leak(Box::new(seat))))
+impl CoroutineOwner {
+    fn new(seat: ScriptCoroutine) -> CoroutineOwner {
+        CoroutineOwner(NonNull::from(Box::leak(Box::new(seat))))
     }
 }
 
-impl std::ops::Deref for SeatOwner {
-    type Target = Seat;
+impl std::ops::Deref for CoroutineOwner {
+    type Target = ScriptCoroutine;
 
     #[inline]
-    fn deref(&self) -> &Seat {
+    fn deref(&self) -> &ScriptCoroutine {
         // SAFETY: it lives until `drop`, and only shared references to it are ever made.
         unsafe { self.0.as_ref() }
     }
 }
 
-impl Drop for SeatOwner {
+impl Drop for CoroutineOwner {
     fn drop(&mut self) {
         // SAFETY: the seat is free, so nothing runs on the stack, and it waits to be told.
         if let Some(stack) = unsafe { (*self.stack.get()).as_mut() } {
@@ -395,7 +395,7 @@ impl Drop for SeatOwner {
 
 /// Ends a script that has been killed, with the words that Redis has for it.
 pub(crate) fn raise_killed(lua: Lua) -> ! {
-    let loading = Machine::of(lua).seat().is_some_and(Seat::is_loading);
+    let loading = Vm::of(lua).seat().is_some_and(ScriptCoroutine::is_loading);
     lua.push_bytes(if loading { b"FUNCTION LOAD timeout" } else { b"Script killed by user with SCRIPT KILL..." });
     lua.raise()
 }
@@ -406,7 +406,7 @@ fn perform_task(lua: Lua) -> i32 {
     const GLOBALS: i32 = upvalue(field::UPVALUES_FREE + 1);
     const KEYS: i32 = upvalue(field::UPVALUES_FREE + 2);
     const ARGV: i32 = upvalue(field::UPVALUES_FREE + 3);
-    let seat = Seat::of_upvalue(lua);
+    let seat = ScriptCoroutine::of_upvalue(lua);
     let task = seat.task();
     // SAFETY: nothing has given the turn back yet, and whoever gave the task holds these meanwhile.
     let (keys, args) = unsafe { (&*task.keys, &*task.args) };
@@ -459,7 +459,7 @@ fn push_words(lua: Lua, words: &[&[u8]]) {
 
 /// Writes an error that no script caught as the reply, where Lua still knows where it happened.
 fn explain_error(lua: Lua) -> i32 {
-    let seat = Seat::of_upvalue(lua);
+    let seat = ScriptCoroutine::of_upvalue(lua);
     // An error of a function in C is told with the place that called it.
     let place = lua.place(1).filter(|place| !place.is_c).or_else(|| lua.place(2)).filter(|_| !seat.is_loading());
     if lua.kind(1) == Kind::Table {
@@ -479,7 +479,7 @@ fn explain_error(lua: Lua) -> i32 {
 
 /// Asks the host whether the script goes on.
 fn feel_pulse(lua: Lua) {
-    let machine = Machine::of(lua);
+    let machine = Vm::of(lua);
     machine.pace_collection(lua);
     let seat = machine.seat().expect("all of Lua's code runs in a seat");
     if seat.is_loading() {

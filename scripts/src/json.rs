@@ -5,7 +5,7 @@
 
 use crate::lua::{Kind, Lua, upvalue};
 use crate::number::NumberText;
-use crate::vm::Machine;
+use crate::vm::Vm;
 
 /// Tables within tables, as far as a seat's stack carries them, whatever a script allows itself.
 const DEPTH_MAX: i32 = 2_000;
@@ -53,7 +53,7 @@ impl JsonSettings {
 /// Functions hold the machine's address and the metatable that marks a table as an array, even an empty one.
 const ARRAY_MARK: i32 = upvalue(2);
 
-pub(crate) fn push_table(lua: Lua, machine: &Machine) {
+pub(crate) fn push_table(lua: Lua, machine: &Vm) {
     lua.push_table(0, 16);
     lua.push_table(0, 0);
     set(lua, machine, "encode", encode);
@@ -76,8 +76,8 @@ pub(crate) fn push_table(lua: Lua, machine: &Machine) {
 }
 
 /// Sets a field of the table below the mark on top.
-fn set<F: Fn(Lua) -> i32 + Copy + 'static>(lua: Lua, machine: &Machine, name: &str, function: F) {
-    lua.push_pointer::<Machine>(machine);
+fn set<F: Fn(Lua) -> i32 + Copy + 'static>(lua: Lua, machine: &Vm, name: &str, function: F) {
+    lua.push_pointer::<Vm>(machine);
     lua.push_copy(-2);
     lua.push_function(function, 2);
     lua.raw_set_field(-3, name);
@@ -90,7 +90,7 @@ fn change(lua: Lua, arguments_max: i32, change: impl FnOnce(&mut JsonSettings)) 
     if lua.top() > arguments_max {
         lua.refuse(arguments_max + 1, format_args!("found too many arguments"));
     }
-    let settings = Machine::of_upvalue(lua).json();
+    let settings = Vm::of_upvalue(lua).json();
     let mut changed = settings.get();
     change(&mut changed);
     settings.set(changed);
@@ -184,7 +184,7 @@ fn encode(lua: Lua) -> i32 {
     if lua.top() != 1 {
         lua.refuse(1, format_args!("expected 1 argument"));
     }
-    let machine = Machine::of_upvalue(lua);
+    let machine = Vm::of_upvalue(lua);
     let encoder = Encoder { lua, settings: machine.json().get(), bytes_max: machine.output_bytes_max() };
     let out = machine.scratch();
     encoder.write_value(0, out);
@@ -347,7 +347,7 @@ fn decode(lua: Lua) -> i32 {
     if lua.top() != 1 {
         lua.refuse(1, format_args!("expected 1 argument"));
     }
-    let machine = Machine::of_upvalue(lua);
+    let machine = Vm::of_upvalue(lua);
     let text = lua.check_bytes(1);
     if matches!(text, [0, _, ..] | [_, 0, ..]) {
         lua.fail(format_args!("JSON parser does not support UTF-16 or UTF-32"));

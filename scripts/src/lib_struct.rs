@@ -5,15 +5,15 @@
 //! that is skipped.
 
 use crate::lua::Lua;
-use crate::vm::Machine;
+use crate::vm::Vm;
 
 /// The widest whole number. What is beyond eight bytes holds zeros.
 const INTEGER_BYTES_MAX: usize = 32;
 const ALIGNMENT_DEFAULT: usize = 8;
 
-pub(crate) fn push_table(lua: Lua, machine: &Machine) {
+pub(crate) fn push_table(lua: Lua, machine: &Vm) {
     lua.push_table(0, 4);
-    lua.push_pointer::<Machine>(machine);
+    lua.push_pointer::<Vm>(machine);
     lua.push_function(pack, 1);
     lua.raw_set_field(-2, "pack");
     lua.push_function(unpack, 0);
@@ -98,7 +98,7 @@ fn pack(lua: Lua) -> i32 {
     let mut format = Format::of_argument(lua);
     // A value that is missing is told as nil, as ever.
     lua.push_nil();
-    let out = Machine::of_upvalue(lua).scratch();
+    let out = Vm::of_upvalue(lua).scratch();
     let mut argument = 1;
     while let Some((option, size, padding)) = format.next(lua, out.len()) {
         out.resize(out.len() + padding, 0);

@@ -3,7 +3,7 @@
 //! A table is an array if its keys are 1 to n, and a map otherwise; whole numbers are integers, others the narrowest float that holds them.
 
 use crate::lua::{Kind, Lua};
-use crate::vm::Machine;
+use crate::vm::Vm;
 
 /// Tables deeper than this are written as nil, so that one that contains itself has an end.
 const NESTING_MAX: usize = 16;
@@ -11,9 +11,9 @@ const NESTING_MAX: usize = 16;
 /// Arrays and maps within each other that are read, as far as a seat's stack carries them.
 const READ_NESTING_MAX: u32 = 2_000;
 
-pub(crate) fn push_table(lua: Lua, machine: &Machine) {
+pub(crate) fn push_table(lua: Lua, machine: &Vm) {
     lua.push_table(0, 8);
-    lua.push_pointer::<Machine>(machine);
+    lua.push_pointer::<Vm>(machine);
     lua.push_function(pack, 1);
     lua.raw_set_field(-2, "pack");
     for (name, value) in [
@@ -39,7 +39,7 @@ fn optional(lua: Lua, argument: i32) -> i64 {
 
 /// `cmsgpack.pack(value, …)`: all values, one behind the other.
 fn pack(lua: Lua) -> i32 {
-    let machine = Machine::of_upvalue(lua);
+    let machine = Vm::of_upvalue(lua);
     let count = lua.top();
     if count == 0 {
         lua.refuse(0, format_args!("MessagePack pack needs input."));

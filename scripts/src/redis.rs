@@ -2,14 +2,14 @@
 //!
 //! Its functions hold the machine's address as their first upvalue and the names of [`Field`] behind it.
 
-use crate::coroutine::Seat;
+use crate::coroutine::ScriptCoroutine;
 use crate::digest::digest_of;
 use crate::field::{self, Field};
 use crate::host::Level;
 use crate::lua::{Kind, Lua};
 use crate::register::register_function;
 use crate::resp_to_lua;
-use crate::vm::{Machine, Settings};
+use crate::vm::{Settings, Vm};
 
 /// Names and numbers of `redis.log`'s levels.
 const LEVELS: [(&str, Level); 4] =
@@ -19,7 +19,7 @@ const LEVELS: [(&str, Level); 4] =
 const REPLICATION: [(&str, u8); 5] = [("REPL_NONE", 0), ("REPL_AOF", 1), ("REPL_SLAVE", 2), ("REPL_REPLICA", 2), ("REPL_ALL", 3)];
 
 /// Pushes the table.
-pub(crate) fn push_table(lua: Lua, machine: &Machine, settings: &Settings) {
+pub(crate) fn push_table(lua: Lua, machine: &Vm, settings: &Settings) {
     lua.push_table(0, 32);
     push_constants(lua, settings);
     set(lua, machine, "call", |lua| command(lua, true));
@@ -38,7 +38,7 @@ pub(crate) fn push_table(lua: Lua, machine: &Machine, settings: &Settings) {
 }
 
 /// Pushes what a library has for it while it is loaded.
-pub(crate) fn push_loading_table(lua: Lua, machine: &Machine, settings: &Settings) {
+pub(crate) fn push_loading_table(lua: Lua, machine: &Vm, settings: &Settings) {
     lua.push_table(0, 16);
     push_constants(lua, settings);
     set(lua, machine, "log", log);
@@ -62,8 +62,8 @@ fn push_constants(lua: Lua, settings: &Settings) {
 }
 
 /// Sets a field of the table on top to a function with the upvalues that this file's functions need.
-fn set<F: Fn(Lua) -> i32 + Copy + 'static>(lua: Lua, machine: &Machine, name: &str, function: F) {
-    lua.push_pointer::<Machine>(machine);
+fn set<F: Fn(Lua) -> i32 + Copy + 'static>(lua: Lua, machine: &Vm, name: &str, function: F) {
+    lua.push_pointer::<Vm>(machine);
     let names = field::push_names(lua);
     lua.push_function(function, 1 + names);
     lua.raw_set_field(-2, name);
@@ -83,7 +83,7 @@ pub(crate) fn complain(lua: Lua, text: &str) -> ! {
 /// `redis.call`, which raises errors, and `redis.pcall`, which returns them.
 #[inline]
 fn command(lua: Lua, raises: bool) -> i32 {
-    let Some(seat) = Machine::of_upvalue(lua).seat() else {
+    let Some(seat) = Vm::of_upvalue(lua).seat() else {
         complain(lua, "redis.call/pcall can only be called inside a script invocation");
     };
     let words = match words(lua, seat) {
@@ -105,7 +105,7 @@ fn command(lua: Lua, raises: bool) -> i32 {
 
 /// The arguments of the running function as the words of a command. They are there as long as the arguments.
 #[inline]
-fn words(lua: Lua, seat: &Seat) -> Result<&[&[u8]], &'static str> {
+fn words(lua: Lua, seat: &ScriptCoroutine) -> Result<&[&[u8]], &'static str> {
     let count = lua.top();
     if count == 0 {
         return Err("Please specify at least one argument for this redis lib call");
@@ -123,7 +123,7 @@ fn words(lua: Lua, seat: &Seat) -> Result<&[&[u8]], &'static str> {
 
 /// `redis.acl_check_cmd(command, …)`
 fn check_permission(lua: Lua) -> i32 {
-    let Some(seat) = Machine::of_upvalue(lua).seat() else {
+    let Some(seat) = Vm::of_upvalue(lua).seat() else {
         complain(lua, "redis.acl_check_cmd can only be called inside a script invocation");
     };
     let words = match words(lua, seat) {
@@ -148,7 +148,7 @@ fn log(lua: Lua) -> i32 {
     let Some((_, level)) = LEVELS.into_iter().find(|(_, level)| *level as i64 == number) else {
         complain(lua, "Invalid log level.");
     };
-    let machine = Machine::of_upvalue(lua);
+    let machine = Vm::of_upvalue(lua);
     let text = machine.scratch();
     for argument in 2..=lua.top() {
         if let Some(part) = lua.bytes(argument) {
@@ -158,7 +158,7 @@ fn log(lua: Lua) -> i32 {
             text.extend_from_slice(part);
         }
     }
-    if let Some(host) = machine.seat().and_then(Seat::host) {
+    if let Some(host) = machine.seat().and_then(ScriptCoroutine::host) {
         host.log(level, text);
     }
     0
@@ -199,7 +199,7 @@ fn status_reply(lua: Lua) -> i32 {
 
 /// `redis.setresp(2 or 3)`
 fn set_resp(lua: Lua) -> i32 {
-    let Some(seat) = Machine::of_upvalue(lua).seat() else {
+    let Some(seat) = Vm::of_upvalue(lua).seat() else {
         complain(lua, "redis.setresp can only be called inside a script invocation");
     };
     if lua.top() != 1 {
@@ -215,7 +215,7 @@ fn set_resp(lua: Lua) -> i32 {
 
 /// `redis.set_repl(bits)`: looked at and let be. What a script did is logged and copied in any case, or it would not survive a restart.
 fn set_replication(lua: Lua) -> i32 {
-    if Machine::of_upvalue(lua).seat().is_none() {
+    if Vm::of_upvalue(lua).seat().is_none() {
         complain(lua, "redis.set_repl can only be called inside a script invocation");
     }
     if lua.top() != 1 {

@@ -1,18 +1,18 @@
 //! `redis.register_function`, the one thing that a library can do while it is loaded.
 
-use crate::coroutine::Seat;
+use crate::coroutine::ScriptCoroutine;
 use crate::library::{Registered, check_name};
 use crate::lua::{Kind, Lua};
 use crate::redis::complain;
 use crate::shebang::Flags;
-use crate::vm::Machine;
+use crate::vm::Vm;
 
 const NAMED_ONLY: &str =
     "calling redis.register_function with a single argument is only applicable to Lua table (representing named arguments).";
 
 /// `redis.register_function(name, function)` or `redis.register_function{function_name=…, callback=…, description=…, flags={…}}`
 pub(crate) fn register_function(lua: Lua) -> i32 {
-    let Some(seat) = Machine::of_upvalue(lua).seat().filter(|seat| seat.is_loading()) else {
+    let Some(seat) = Vm::of_upvalue(lua).seat().filter(|seat| seat.is_loading()) else {
         complain(lua, "redis.register_function can only be called on FUNCTION LOAD command");
     };
     match lua.top() {
@@ -106,7 +106,7 @@ fn read_flags(lua: Lua) -> Flags {
     flags
 }
 
-fn add(lua: Lua, seat: &Seat) -> i32 {
+fn add(lua: Lua, seat: &ScriptCoroutine) -> i32 {
     let flags = read_flags(lua);
     let name = lua.bytes(1).unwrap_or_default();
     if let Err(rule) = check_name(name) {

@@ -6,11 +6,11 @@
 use std::fmt;
 use std::rc::Rc;
 
-use crate::coroutine::{Pause, Seat, SeatOwner, Task};
+use crate::coroutine::{CoroutineOwner, Pause, ScriptCoroutine, Task};
 use crate::host::Host;
 use crate::library::{Function, Registered};
 use crate::script::Script;
-use crate::vm::Machine;
+use crate::vm::Vm;
 
 /// How far a script has come.
 #[derive(Debug)]
@@ -24,9 +24,9 @@ pub enum Step {
 
 /// A script that waits. Dropping it kills the script, which then can do nothing but end.
 pub struct Run {
-    machine: Rc<Machine>,
+    machine: Rc<Vm>,
     /// `None` once the script has ended.
-    place: Option<(SeatOwner, Hold)>,
+    place: Option<(CoroutineOwner, Hold)>,
 }
 
 impl Run {
@@ -46,7 +46,7 @@ impl Run {
         self.seat().kill();
     }
 
-    fn seat(&self) -> &Seat {
+    fn seat(&self) -> &ScriptCoroutine {
         &self.place.as_ref().expect("a run that waits has its seat").0
     }
 
@@ -87,7 +87,7 @@ pub(crate) enum Hold {
 
 impl Hold {
     #[inline]
-    fn release(self, machine: &Machine) {
+    fn release(self, machine: &Vm) {
         match self {
             Hold::Script { extra: Some(function), .. } => machine.forget(function),
             Hold::Script { script, extra: None } => script.0.busy.set(false),
@@ -98,7 +98,7 @@ impl Hold {
 
 /// Gives a task its first turn.
 #[inline]
-pub(crate) fn start(machine: &Rc<Machine>, task: Task, hold: Hold, host: &mut dyn Host, reply: &mut Vec<u8>) -> Step {
+pub(crate) fn start(machine: &Rc<Vm>, task: Task, hold: Hold, host: &mut dyn Host, reply: &mut Vec<u8>) -> Step {
     let Some(seat) = machine.seat_take() else {
         hold.release(machine);
         reply.extend_from_slice(b"-ERR not enough memory for another script\r\n");
@@ -116,7 +116,7 @@ pub(crate) fn start(machine: &Rc<Machine>, task: Task, hold: Hold, host: &mut dy
 }
 
 /// Runs a library to its end; answers what it has registered, and its error.
-pub(crate) fn load(machine: &Machine, task: Task, host: &mut dyn Host) -> (Vec<Registered>, Option<String>) {
+pub(crate) fn load(machine: &Vm, task: Task, host: &mut dyn Host) -> (Vec<Registered>, Option<String>) {
     let Some(seat) = machine.seat_take() else {
         return (Vec::new(), Some("not enough memory".to_string()));
     };

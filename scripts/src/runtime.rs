@@ -12,7 +12,7 @@ use crate::lua_to_resp;
 use crate::run::{self, Hold, Step};
 use crate::script::{Script, Scripts};
 use crate::shebang;
-use crate::vm::{Machine, Settings};
+use crate::vm::{Settings, Vm};
 
 /// What a script is called with.
 #[derive(Clone, Copy, Debug)]
@@ -27,7 +27,7 @@ pub struct Call<'a> {
 
 /// Everything that one core needs to run scripts. See the head of this crate for its use.
 pub struct Runtime {
-    machine: Rc<Machine>,
+    machine: Rc<Vm>,
     scripts: Scripts<FixedState>,
     libraries: Libraries,
 }
@@ -36,7 +36,7 @@ impl Runtime {
     /// An empty runtime. Takes about 100 KiB and 0.1 ms. `seed` varies an index and what scripts draw.
     pub fn new(settings: &Settings, seed: u64) -> Runtime {
         Runtime {
-            machine: Machine::new(settings, seed),
+            machine: Vm::new(settings, seed),
             scripts: Scripts::new(settings.scripts_max, FixedState::with_seed(seed)),
             libraries: Libraries::default(),
         }

@@ -6,10 +6,10 @@
 //!
 //! Also replaced is what could hold a core, or more than its share of memory, within a single call.
 
-use crate::coroutine::{self, Seat};
+use crate::coroutine::{self, ScriptCoroutine};
 use crate::host::Host;
 use crate::lua::{EVERY_RESULT, GLOBALS, Kind, Library, Lua, Outcome, REGISTRY, upvalue};
-use crate::vm::{Machine, Settings};
+use crate::vm::{Settings, Vm};
 use crate::{bits, json, lib_struct, msgpack, redis};
 
 /// At 1 in a metatable: its table stands for a shared one, which is at 2.
@@ -30,7 +30,7 @@ const BUILTINS: &[&str] =
 const PATTERN_PARTS_MAX: usize = 5_000;
 
 /// Pushes the table of a library.
-type PushTable = fn(Lua, &Machine);
+type PushTable = fn(Lua, &Vm);
 
 /// Libraries of ours, by the names that Redis gives them.
 const LIBRARIES: [(&str, PushTable); 4] =
@@ -39,7 +39,7 @@ const LIBRARIES: [(&str, PushTable); 4] =
 const MODIFIED: &[u8] = b"Attempt to modify a readonly table";
 
 /// Fills a new machine.
-pub(crate) fn install(lua: Lua, machine: &Machine, settings: &Settings) {
+pub(crate) fn install(lua: Lua, machine: &Vm, settings: &Settings) {
     for library in [Library::Base, Library::Table, Library::String, Library::Math] {
         lua.open_library(library);
     }
@@ -68,7 +68,7 @@ pub(crate) fn install(lua: Lua, machine: &Machine, settings: &Settings) {
 }
 
 /// Pushes a new environment, and the table of globals behind it.
-pub(crate) fn push_environment(lua: Lua, _machine: &Machine) {
+pub(crate) fn push_environment(lua: Lua, _machine: &Vm) {
     lua.push_table(0, 64);
     let globals = lua.top();
     lua.push_pointer(&raw const ORIGINALS);
@@ -101,7 +101,7 @@ pub(crate) fn push_environment(lua: Lua, _machine: &Machine) {
 }
 
 /// Makes the environment that all libraries have. What is behind it changes: see [`switch_library_globals`].
-fn install_library_environment(lua: Lua, machine: &Machine, settings: &Settings) {
+fn install_library_environment(lua: Lua, machine: &Vm, settings: &Settings) {
     push_environment(lua, machine);
     let globals = lua.top();
     lua.push_table(0, 2);
@@ -231,7 +231,7 @@ fn install_functions(lua: Lua, originals: i32) {
     set(lua, originals, "xpcall", protected_call_with_handler);
 }
 
-fn install_libraries(lua: Lua, originals: i32, machine: &Machine) {
+fn install_libraries(lua: Lua, originals: i32, machine: &Vm) {
     lua.raw_get_field(GLOBALS, "coroutine");
     wrap(lua, "resume", end_if_killed);
     push_fenced(lua);
@@ -259,7 +259,7 @@ fn install_libraries(lua: Lua, originals: i32, machine: &Machine) {
     for name in ["find", "gfind", "gmatch", "gsub", "match"] {
         wrap(lua, name, match_pattern);
     }
-    lua.push_pointer::<Machine>(machine);
+    lua.push_pointer::<Vm>(machine);
     lua.push_function(repeat, 1);
     lua.raw_set_field(-2, "rep");
     // Methods of strings come from the table itself, and scripts see a metatable that leads to the fence.
@@ -415,7 +415,7 @@ fn end_if_killed(lua: Lua) -> i32 {
 }
 
 fn is_killed(lua: Lua) -> bool {
-    Machine::of(lua).seat().is_some_and(Seat::is_killed)
+    Vm::of(lua).seat().is_some_and(ScriptCoroutine::is_killed)
 }
 
 fn raise_if_killed(lua: Lua) {
@@ -464,7 +464,7 @@ fn load(lua: Lua) -> i32 {
             }
         }
     }
-    let text = Machine::of(lua).scratch();
+    let text = Vm::of(lua).scratch();
     for number in 1..=count {
         lua.raw_get_at(3, number);
         text.extend_from_slice(lua.bytes(-1).unwrap_or_default());
@@ -495,7 +495,7 @@ fn match_pattern(lua: Lua) -> i32 {
 
 /// `string.rep`
 fn repeat(lua: Lua) -> i32 {
-    let machine = Machine::of_upvalue(lua);
+    let machine = Vm::of_upvalue(lua);
     let part = lua.check_bytes(1);
     let count = usize::try_from(lua.check_number(2) as i64).unwrap_or(0);
     let bytes = part.len().saturating_mul(count);
@@ -517,7 +517,7 @@ fn repeat(lua: Lua) -> i32 {
 
 /// `math.random`
 fn random(lua: Lua) -> i32 {
-    let machine = Machine::of(lua);
+    let machine = Vm::of(lua);
     if machine.seat().is_none() {
         lua.fail(format_args!("math.random can only be called inside a script invocation"));
     }
@@ -547,7 +547,7 @@ fn random(lua: Lua) -> i32 {
 
 /// `math.randomseed`
 fn random_seed(lua: Lua) -> i32 {
-    let machine = Machine::of(lua);
+    let machine = Vm::of(lua);
     if machine.seat().is_none() {
         lua.fail(format_args!("math.randomseed can only be called inside a script invocation"));
     }
@@ -557,7 +557,7 @@ fn random_seed(lua: Lua) -> i32 {
 
 /// `os.clock`
 fn clock(lua: Lua) -> i32 {
-    let seconds = Machine::of(lua).seat().and_then(|seat| seat.host()).map_or(0.0, Host::clock_seconds);
+    let seconds = Vm::of(lua).seat().and_then(|seat| seat.host()).map_or(0.0, Host::clock_seconds);
     lua.push_number(seconds);
     1
 }

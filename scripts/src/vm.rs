@@ -6,7 +6,7 @@ use std::cell::{Cell, RefCell, UnsafeCell};
 use std::ffi::c_void;
 use std::rc::Rc;
 
-use crate::coroutine::{Seat, SeatOwner};
+use crate::coroutine::{CoroutineOwner, ScriptCoroutine};
 use crate::json::JsonSettings;
 use crate::lua::{Lua, Outcome, REGISTRY, upvalue};
 use crate::memory::{self, Memory};
@@ -42,26 +42,26 @@ impl Default for Settings {
     }
 }
 
-pub(crate) struct Machine {
+pub(crate) struct Vm {
     lua: Lua,
     /// Lua holds its address, too.
     memory: Rc<Memory>,
-    seats_free: RefCell<Vec<SeatOwner>>,
+    seats_free: RefCell<Vec<CoroutineOwner>>,
     /// The seat that has the turn, or null.
-    seat: Cell<*const Seat>,
+    seat: Cell<*const ScriptCoroutine>,
     scratch: UnsafeCell<Vec<u8>>,
     frugal: Cell<bool>,
     /// All scripts draw from it.
     random: Cell<Random>,
 }
 
-impl Machine {
-    pub(crate) fn new(settings: &Settings, seed: u64) -> Rc<Machine> {
+impl Vm {
+    pub(crate) fn new(settings: &Settings, seed: u64) -> Rc<Vm> {
         let memory = Rc::new(Memory::new(settings.memory_bytes_max));
         let context: *const Memory = &*memory;
         // SAFETY: `allocate` asks for a live `Memory`, and this one goes after the machine is closed (`drop`).
         let lua = unsafe { Lua::open(memory::allocate, context.cast_mut().cast::<c_void>()) }.expect("memory for an empty machine");
-        let machine = Rc::new(Machine {
+        let machine = Rc::new(Vm {
             lua,
             memory,
             seats_free: RefCell::new(Vec::new()),
@@ -73,7 +73,7 @@ impl Machine {
         lua.set_pause(PAUSE_GENEROUS_PERCENT);
         let outcome = lua.protect(&mut (&*machine, settings), |lua, (machine, settings)| {
             lua.push_pointer(&raw const MACHINE);
-            lua.push_pointer::<Machine>(*machine);
+            lua.push_pointer::<Vm>(*machine);
             lua.raw_set(REGISTRY);
             sandbox::install(lua, machine, settings);
             // From here on the registry has the place where it notes free numbers, and forgetting needs no memory.
@@ -104,10 +104,10 @@ impl Machine {
     }
 
     /// The machine that a thread belongs to.
-    pub(crate) fn of<'a>(lua: Lua) -> &'a Machine {
+    pub(crate) fn of<'a>(lua: Lua) -> &'a Vm {
         lua.push_pointer(&raw const MACHINE);
         lua.raw_get(REGISTRY);
-        let machine = lua.pointer::<Machine>(-1);
+        let machine = lua.pointer::<Vm>(-1);
         lua.pop(1);
         // SAFETY: `new` put it there; the machine closes its threads before it goes.
         unsafe { &*machine }
@@ -115,14 +115,14 @@ impl Machine {
 
     /// The machine whose address the running function has as its first upvalue.
     #[inline]
-    pub(crate) fn of_upvalue<'a>(lua: Lua) -> &'a Machine {
+    pub(crate) fn of_upvalue<'a>(lua: Lua) -> &'a Vm {
         // SAFETY: the functions that ask are made in `sandbox` with that address; the machine closes its threads before it goes.
-        unsafe { &*lua.pointer::<Machine>(upvalue(1)) }
+        unsafe { &*lua.pointer::<Vm>(upvalue(1)) }
     }
 
     /// The seat whose script runs, if one does: libraries are loaded without.
     #[inline]
-    pub(crate) fn seat<'a>(&self) -> Option<&'a Seat> {
+    pub(crate) fn seat<'a>(&self) -> Option<&'a ScriptCoroutine> {
         // SAFETY: a seat has the turn only while `take_turn` holds it.
         unsafe { self.seat.get().as_ref() }
     }
@@ -132,7 +132,7 @@ impl Machine {
         self.seat().expect("all of Lua's code runs in a seat").json()
     }
 
-    pub(crate) fn enter(&self, seat: &Seat) {
+    pub(crate) fn enter(&self, seat: &ScriptCoroutine) {
         assert!(self.seat.get().is_null(), "a host runs no scripts while it serves one");
         self.seat.set(seat);
     }
@@ -142,13 +142,13 @@ impl Machine {
     }
 
     /// A free seat; `None` where there is no memory for another.
-    pub(crate) fn seat_take(&self) -> Option<SeatOwner> {
+    pub(crate) fn seat_take(&self) -> Option<CoroutineOwner> {
         let free = self.seats_free.borrow_mut().pop();
-        free.or_else(|| Seat::make(self))
+        free.or_else(|| ScriptCoroutine::make(self))
     }
 
     /// Takes a seat back whose script has ended.
-    pub(crate) fn seat_give(&self, seat: SeatOwner) {
+    pub(crate) fn seat_give(&self, seat: CoroutineOwner) {
         self.seats_free.borrow_mut().push(seat);
     }
 
@@ -209,7 +209,7 @@ impl Machine {
     }
 }
 
-impl Drop for Machine {
+impl Drop for Vm {
     fn drop(&mut self) {
         self.seats_free.get_mut().clear();
         // SAFETY: runs hold the machine, so all seats were free, and nothing else uses it.

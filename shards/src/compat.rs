@@ -5,26 +5,29 @@
 pub mod log {
     pub use crate::wal::{
         Blocks, Body, Cores, Entries, Entry, FRAME_HEADER_BYTES, FRAME_VOUCHED_BYTES, FoundPart, FrameFlags, FrameHeader, FrameKind,
-        FrameSpec, Generation, LogError, Lsn, MANIFEST_NAME, Manifest, NodeId, Opening, PARTITION_ALL, Part, PartMode, Plan,
-        SEGMENT_HEADER_BYTES, Scan, Section, SegmentHeader, SegmentKind, StreamId, Tail, TakeBlock, Words, appended, encode,
-        encode_command, end_group, entries, frame_at, frame_bytes, frame_header, gap, gap_filled, gap_of, opening_generation, opening_name,
-        read_block, retired_bytes, segment_name, segment_of, snapshot_file_core, snapshot_file_name, snapshot_id, snapshot_name,
+        FrameSpec, Generation, GenerationManifest as Opening, LogError, Lsn, MANIFEST_NAME, Manifest, NodeId, PARTITION_ALL, Part,
+        PartMode, Plan, SEGMENT_HEADER_BYTES, Scan, Section, SegmentHeader, SegmentKind, StreamId, Tail, TakeBlock, Words, appended,
+        encode, encode_command, end_group, entries, frame_at, frame_bytes, frame_header, gap, gap_filled, gap_of, opening_generation,
+        opening_name, read_block, retired_bytes, segment_name, segment_of, snapshot_file_core, snapshot_file_name, snapshot_id,
+        snapshot_name,
     };
 }
 
 pub mod retold {
-    pub use crate::propagation::{Retold, key_of};
+    pub use crate::propagation::{Propagation as Retold, key_of};
 }
 
 pub mod rights {
-    pub use crate::acl::{BadRule, Denial, Find, OrderedMap, Reach, Rights, SYNTAX, UNKNOWN_COMMAND, by_number};
+    pub use crate::acl::{BadRule, Denial, Find, OrderedMap, Permissions as Rights, Reach, SYNTAX, UNKNOWN_COMMAND, by_number};
 }
 
 pub mod touched {
-    pub use crate::modified_keys::{Fate, LookupCounts, Touch, Touched};
+    pub use crate::modified_keys::{Fate, LookupCounts, ModifiedKeys as Touched, Touch};
 }
 
 /// Re-exported by [`crate::command`].
 pub(crate) mod in_command {
     pub use crate::command::{blocking as patience, errors as texts, hash_expire as fields};
 }
+
+pub use crate::Prefaulter as Ground;

@@ -12,7 +12,7 @@ use crate::collection::LargeId;
 use crate::key::{Db, PartitionId};
 use crate::keyspace::Keyspace;
 use crate::modified_keys::Fate;
-use crate::rng::Chance;
+use crate::rng::Rng;
 use crate::scan::DRAWS_MAX;
 use crate::shard::Shard;
 use crate::storage::heap::{Handle, RECORD_BYTES_MIN};
@@ -167,7 +167,7 @@ impl Eviction {
 
     /// What a record remembers after one more use.
     #[inline]
-    pub(crate) fn access_used(self, access: u32, now: u64, lfu: Lfu, chance: &mut Chance) -> u32 {
+    pub(crate) fn access_used(self, access: u32, now: u64, lfu: Lfu, chance: &mut Rng) -> u32 {
         if !self.counts_uses() {
             return clock_s(now);
         }

@@ -47,5 +47,5 @@ pub use libraries::{LIBRARIES, LIBRARIES_AT, Libraries, LibraryStep};
 pub use quota::{Bound, Full};
 pub use shard::{Deadline, Found, Inspected, Kind, Shard, ShardConfig, Usage};
 pub use slot::Slot;
-pub use storage::arena::Ground;
+pub use storage::arena::Prefaulter;
 pub use storage::table::TableStats;

@@ -49,7 +49,7 @@ pub enum Touch<'a> {
 
 /// What was touched since it was last asked. Its memory is used again and again.
 #[derive(Debug, Default)]
-pub struct Touched {
+pub struct ModifiedKeys {
     /// What happened, and where the key ends in `keys`; it begins where the one before ends.
     marks: Vec<(Db, Option<Fate>, usize)>,
     keys: Vec<u8>,
@@ -69,7 +69,7 @@ pub struct LookupCounts {
     missed_noted: bool,
 }
 
-impl Touched {
+impl ModifiedKeys {
     /// Each thing that happened, in order.
     pub fn iter(&self) -> impl Iterator<Item = Touch<'_>> {
         self.iter_from(0)
@@ -103,7 +103,7 @@ impl Shard {
     pub fn note_touched(&mut self, noted: bool) {
         self.touches_noted = noted;
         if !noted {
-            self.touched = Touched::default();
+            self.touched = ModifiedKeys::default();
         }
     }
 
@@ -120,12 +120,12 @@ impl Shard {
     }
 
     /// Takes what was touched. To be given back when it has been looked at, see [`Shard::recycle_touched`].
-    pub fn take_touched(&mut self) -> Touched {
+    pub fn take_touched(&mut self) -> ModifiedKeys {
         std::mem::take(&mut self.touched)
     }
 
     /// Takes the memory back.
-    pub fn recycle_touched(&mut self, mut touched: Touched) {
+    pub fn recycle_touched(&mut self, mut touched: ModifiedKeys) {
         if self.touched.is_empty() && touched.keys.capacity() <= KEYS_BYTES_KEPT {
             touched.marks.clear();
             touched.keys.clear();

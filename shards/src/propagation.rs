@@ -9,7 +9,7 @@ use crate::shard::Shard;
 use crate::wire::{Args, Span};
 
 /// See the head of this file. Its memory is used again and again.
-pub struct Retold {
+pub struct Propagation {
     /// Somebody will ask.
     is_heard: bool,
     /// What [`Shard::changes`] was behind the command that this is about: it is about no other.
@@ -20,16 +20,16 @@ pub struct Retold {
     ends: Vec<usize>,
 }
 
-impl Default for Retold {
-    fn default() -> Retold {
-        Retold { is_heard: true, changes: 0, bytes: Vec::new(), spans: Vec::new(), ends: Vec::new() }
+impl Default for Propagation {
+    fn default() -> Propagation {
+        Propagation { is_heard: true, changes: 0, bytes: Vec::new(), spans: Vec::new(), ends: Vec::new() }
     }
 }
 
 /// Bytes that stay allocated between two commands.
 const BYTES_KEPT: usize = 64 * 1024;
 
-impl Retold {
+impl Propagation {
     /// The commands, in order. [`key_of`] tells the key of each.
     pub fn commands(&self) -> impl ExactSizeIterator<Item = Args<'_>> {
         let starts = std::iter::once(0).chain(self.ends.iter().copied());
@@ -44,7 +44,7 @@ pub fn key_of(args: Args<'_>) -> &[u8] {
     args.get(key.expect("what is retold has a key"))
 }
 
-impl Retold {
+impl Propagation {
     fn clear(&mut self) {
         self.bytes.clear();
         self.bytes.shrink_to(BYTES_KEPT);
@@ -94,7 +94,7 @@ impl Shard {
 
     /// What the command that has just changed something came to, if it said so.
     #[inline]
-    pub fn retold(&self) -> Option<&Retold> {
+    pub fn retold(&self) -> Option<&Propagation> {
         (self.retold.changes == self.changes()).then_some(&self.retold)
     }
 }

@@ -2,11 +2,11 @@
 
 /// A stream of 64-bit numbers from one seed (SplitMix64).
 #[derive(Clone, Debug)]
-pub(crate) struct Chance(u64);
+pub(crate) struct Rng(u64);
 
-impl Chance {
-    pub(crate) fn new(seed: u64) -> Chance {
-        Chance(seed)
+impl Rng {
+    pub(crate) fn new(seed: u64) -> Rng {
+        Rng(seed)
     }
 
     #[inline]
@@ -27,16 +27,16 @@ impl Chance {
 
 #[cfg(test)]
 mod tests {
-    use super::Chance;
+    use super::Rng;
 
     #[test]
     fn one_seed_gives_one_stream() {
-        let mut chance = Chance::new(7);
+        let mut chance = Rng::new(7);
         // The published first output of SplitMix64 for seed 7 pins the stream: replicas depend on it.
         let first: Vec<u64> = (0..3).map(|_| chance.next()).collect();
-        let mut again = Chance::new(7);
+        let mut again = Rng::new(7);
         assert_eq!(first, (0..3).map(|_| again.next()).collect::<Vec<_>>());
-        assert_eq!(Chance::new(0).next(), 0xE220_A839_7B1D_CDAF);
+        assert_eq!(Rng::new(0).next(), 0xE220_A839_7B1D_CDAF);
         assert!((0..1000).all(|_| chance.below(3) < 3));
     }
 }

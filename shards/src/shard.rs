@@ -10,14 +10,14 @@ use crate::evict::{self, Eviction, Lfu, Pool, Victims};
 use crate::key::{Db, Key, KeySeed, PartitionId};
 use crate::keyspace::{ENTRY_BYTES, Keyspace};
 use crate::libraries::Libraries;
-use crate::modified_keys::{Fate, Touched};
-use crate::propagation::Retold;
+use crate::modified_keys::{Fate, ModifiedKeys};
+use crate::propagation::Propagation;
 use crate::quota::Bounds;
 use crate::replay::Replaying;
-use crate::rng::Chance;
+use crate::rng::Rng;
 use crate::slot::Slot;
 use crate::snapshot::{NOT_WALKING, Walk};
-use crate::storage::arena::Ground;
+use crate::storage::arena::Prefaulter;
 use crate::storage::heap::{Handle, Heap, RECORD_BYTES_MAX};
 use crate::storage::record::{self, FIELD_ENDS_BYTES, FieldEnds, Record, Shape, Tag, earlier};
 use crate::storage::table::Place;
@@ -187,10 +187,10 @@ pub struct Shard {
     pub(crate) touches_noted: bool,
     pub(crate) made_noted: bool,
     pub(crate) missed_noted: bool,
-    pub(crate) touched: Touched,
+    pub(crate) touched: ModifiedKeys,
     pub(crate) replaying: Replaying,
-    pub(crate) retold: Retold,
-    pub(crate) chance: Chance,
+    pub(crate) retold: Propagation,
+    pub(crate) chance: Rng,
     pub(crate) eviction: Eviction,
     pub(crate) lfu: Lfu,
     /// See [`Shard::set_no_touch`].
@@ -233,10 +233,10 @@ impl Shard {
             touches_noted: false,
             made_noted: false,
             missed_noted: false,
-            touched: Touched::default(),
+            touched: ModifiedKeys::default(),
             replaying: Replaying::default(),
-            retold: Retold::default(),
-            chance: Chance::new(config.chance_seed),
+            retold: Propagation::default(),
+            chance: Rng::new(config.chance_seed),
             eviction: Eviction::default(),
             lfu: Lfu::default(),
             no_touch: false,
@@ -248,8 +248,8 @@ impl Shard {
         }
     }
 
-    /// The memory this shard will use next; see [`Ground::keep`].
-    pub fn ground(&self) -> Ground {
+    /// The memory this shard will use next; see [`Prefaulter::keep`].
+    pub fn ground(&self) -> Prefaulter {
         self.heap.ground()
     }
 

@@ -5,7 +5,7 @@
 
 use crate::history::State;
 use crate::streams;
-use netio::sim::Chance;
+use netio::sim::Rng;
 use shards::{Db, Shard};
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ const MANY: u64 = 400;
 const AGE_MAX: u64 = 400;
 
 /// What a client asks next of collections.
-pub(crate) fn draw(chance: &mut Chance, value_next: &mut u64) -> Vec<String> {
+pub(crate) fn draw(chance: &mut Rng, value_next: &mut u64) -> Vec<String> {
     if chance.one_in(4) {
         return streams::draw(chance, value_next);
     }
@@ -208,12 +208,12 @@ impl Map {
 #[cfg(test)]
 mod tests {
     use crate::{Recipe, World};
-    use netio::sim::Chance;
+    use netio::sim::Rng;
 
     /// What the map answers is what a server does that is not disturbed.
     #[test]
     fn the_map_answers_as_a_server_does() {
-        let (mut world, mut chance, mut state, mut value_next) = (World::new(Recipe::new(1, 2)), Chance::new(1), super::State::new(), 0);
+        let (mut world, mut chance, mut state, mut value_next) = (World::new(Recipe::new(1, 2)), Rng::new(1), super::State::new(), 0);
         let mut client = world.client();
         for _ in 0..2000 {
             let words = super::draw(&mut chance, &mut value_next);

@@ -11,13 +11,13 @@ use crate::plan::{End, Fault, Life, Plan, other_ladder};
 use crate::workload::{LONG_MS, draw, draw_where_keys_go, key};
 use crate::{Client, MAIN, Value, open_cores};
 use engine::config::settings::Settings;
-use engine::mesh::slot_map::Placement;
-use engine::persistence::keyring::Keys;
-use engine::persistence::recovery::Refusal;
+use engine::mesh::slot_map::SlotMap;
+use engine::persistence::keyring::Keyring;
+use engine::persistence::recovery::RecoveryError;
 use engine::persistence::wal::policy::Level;
 use engine::runtime::core::Core;
 use netio::Options;
-use netio::sim::{Chance, DiskOptions, Sim, SimDisk, SimNet, SimOptions};
+use netio::sim::{DiskOptions, Rng, Sim, SimDisk, SimNet, SimOptions};
 use shards::shard::{Cursor, Kind};
 use shards::{Db, Slot};
 use std::collections::{BTreeMap, VecDeque};
@@ -98,7 +98,7 @@ pub struct CrashWorld {
     /// Whether the server has a directory.
     keeps: bool,
     plan: Plan,
-    chance: Chance,
+    chance: Rng,
     model: Model,
     clock: Clock,
     settings: Settings,
@@ -242,7 +242,7 @@ impl CrashWorld {
     }
 
     fn new(plan: Plan, keeps: bool) -> CrashWorld {
-        let mut chance = Chance::new(plan.seed ^ 0xC4A5_0002);
+        let mut chance = Rng::new(plan.seed ^ 0xC4A5_0002);
         let network = SimOptions { delay_ns: 1_000..=50_000, ..SimOptions::default() };
         let net = SimNet::new(chance.bits(), network);
         let disk = SimDisk::new(chance.bits(), plan.fault.options());
@@ -258,7 +258,7 @@ impl CrashWorld {
             let durability = ("durability".to_owned(), plan.ladder.to_string());
             settings = settings.changed(&[durability]).expect("a ladder as it is shown");
         }
-        let core_of = |key: &str, cores| Placement::new(cores).core_of(Slot::of(key.as_bytes())).0;
+        let core_of = |key: &str, cores| SlotMap::new(cores).core_of(Slot::of(key.as_bytes())).0;
         let now = net.now();
         let clock = Clock { min: (now.monotonic.0, now.wall.0), max: (now.monotonic.0, now.wall.0) };
         let mut model = Model::new(plan.ladder.clone(), usize::from(plan.clients), core_of);
@@ -359,7 +359,7 @@ impl CrashWorld {
         if self.keeps && self.plan.encrypted {
             // One more with every start: the newest encrypts, all are needed.
             self.keys_text += &format!("{0} {0:064x}\n", self.keys_text.lines().count() + 1);
-            self.settings.keys = Keys::parse(&self.keys_text).expect("numbered keys");
+            self.settings.keys = Keyring::parse(&self.keys_text).expect("numbered keys");
         }
         // The fewest buffers that do: opening them is most of what a start costs here.
         let options = Options { receive_buffers: 64, ..Options::default() };
@@ -411,7 +411,7 @@ impl CrashWorld {
             core.turn(wait).map_err(|error| Stopped::Failed(error.to_string()))?;
             self.report.turns += 1;
             match core.refusal() {
-                Some(damage @ Refusal::Damaged(_)) => return Err(Stopped::Damaged(damage.to_string())),
+                Some(damage @ RecoveryError::Damaged(_)) => return Err(Stopped::Damaged(damage.to_string())),
                 Some(refusal) => return Err(Stopped::Failed(refusal.to_string())),
                 None => {}
             }
@@ -432,7 +432,7 @@ impl CrashWorld {
     /// Everything that is visible.
     fn look(&self) -> Result<BTreeMap<Place, Seen>, Stopped> {
         let mut seen = BTreeMap::new();
-        let placement = Placement::new(self.cores.len() as u16);
+        let placement = SlotMap::new(self.cores.len() as u16);
         let mut misplaced = None;
         for (core, id) in self.cores.iter().zip(placement.cores()) {
             let shard = core.shard();

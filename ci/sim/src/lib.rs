@@ -14,11 +14,11 @@ mod workload;
 pub use shards::wire::Value;
 
 use engine::config::settings::{LOG_SEGMENT_BYTES_MIN, Settings};
-use engine::mesh::channels::Peers;
-use engine::mesh::slot_map::Placement;
+use engine::mesh::channels::Mesh;
+use engine::mesh::slot_map::SlotMap;
 use engine::runtime::core::Core;
-use engine::shared_state::Board;
-use netio::sim::{Chance, ClientId, ClientView, Sim, SimNet, SimOptions};
+use engine::shared_state::SharedState;
+use netio::sim::{ClientId, ClientView, Rng, Sim, SimNet, SimOptions};
 use netio::{Kernel, Listen, Options};
 use shards::wire::{put_request, split_words};
 use std::net::SocketAddr;
@@ -206,7 +206,7 @@ impl World {
 
 /// The cores of one server, listening for everybody.
 fn open_cores(net: &SimNet, cores: u16, mut settings: Settings, options: Options, seed: u64) -> Vec<Core<Sim>> {
-    let placement = Placement::new(cores);
+    let placement = SlotMap::new(cores);
     let main: SocketAddr = MAIN.parse().expect("an address");
     settings.listens = vec![Listen::Tcp(main)];
     settings.port = main.port();
@@ -214,14 +214,14 @@ fn open_cores(net: &SimNet, cores: u16, mut settings: Settings, options: Options
     settings.cpus = (0..usize::from(cores)).collect();
     let settings = Arc::new(settings);
     let now = net.now();
-    let mut chance = Chance::new(seed);
-    let shared = Arc::new(Board::new(placement, now.wall, now.monotonic, || chance.bits()));
+    let mut chance = Rng::new(seed);
+    let shared = Arc::new(SharedState::new(placement, now.wall, now.monotonic, || chance.bits()));
     let kernels: Vec<Sim> = placement.cores().map(|_| net.kernel(options.clone())).collect();
     let wakers: Vec<_> = kernels.iter().map(Kernel::waker).collect();
     placement
         .cores()
         .zip(kernels)
-        .zip(Peers::all(placement))
+        .zip(Mesh::all(placement))
         .map(|((id, kernel), mut peers)| {
             peers.set_wakers(&wakers);
             let mut core = Core::new(id, placement, kernel, settings.clone(), shared.clone(), peers);

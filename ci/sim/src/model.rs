@@ -8,7 +8,7 @@
 mod effect;
 
 use effect::{effect, timed_ms};
-use engine::persistence::wal::policy::{Ladder, Level};
+use engine::persistence::wal::policy::{DurabilityPolicy, Level};
 use shards::Db;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -145,10 +145,10 @@ const WRITTEN_NS: u64 = 15_000_000;
 /// All clients and their keys.
 pub struct Model {
     /// What a server promises when it starts, and by now.
-    first_ladder: Ladder,
-    ladder: Ladder,
+    first_ladder: DurabilityPolicy,
+    ladder: DurabilityPolicy,
     /// What an operator has asked for, and when.
-    next_ladder: Option<(Ladder, Moment)>,
+    next_ladder: Option<(DurabilityPolicy, Moment)>,
     /// Something else was promised in this life.
     has_changed: bool,
     /// Namespaces that were not logged at the start, and are now, with all that was there before.
@@ -185,7 +185,7 @@ struct Left<'a> {
 
 impl Model {
     /// Clients without keys, on a server with such a ladder. `core_of` says where a key lives among so many cores.
-    pub fn new(ladder: Ladder, authors: usize, core_of: fn(&str, u16) -> u16) -> Model {
+    pub fn new(ladder: DurabilityPolicy, authors: usize, core_of: fn(&str, u16) -> u16) -> Model {
         let author = || Author {
             base: BTreeMap::new(),
             hidden: Hidden::new(),
@@ -223,12 +223,12 @@ impl Model {
     }
 
     /// What is promised now.
-    pub fn ladder(&self) -> &Ladder {
+    pub fn ladder(&self) -> &DurabilityPolicy {
         &self.ladder
     }
 
     /// An operator asks for another promise. Until that is answered nobody knows which one holds where.
-    pub fn ask_ladder(&mut self, next: Ladder, asked: Moment) {
+    pub fn ask_ladder(&mut self, next: DurabilityPolicy, asked: Moment) {
         for deed in self.authors.iter_mut().flat_map(|author| &mut author.deeds) {
             let is_safe = deed.returned.is_some() && deed.level == Level::Batch;
             if !is_safe && deed.level != next.level(Db(deed.db)) {

@@ -1,8 +1,8 @@
 //! What a seed decides about a world that crashes: the machine, the promise, the lives and their ends.
 
 use crate::model::DBS_EACH;
-use engine::persistence::wal::policy::{Ladder, Level};
-use netio::sim::{Chance, DiskOptions};
+use engine::persistence::wal::policy::{DurabilityPolicy, Level};
+use netio::sim::{DiskOptions, Rng};
 use shards::Db;
 use std::fmt;
 
@@ -12,7 +12,7 @@ pub struct Plan {
     /// Decides the rest.
     pub seed: u64,
     /// What the server promises to keep.
-    pub ladder: Ladder,
+    pub ladder: DurabilityPolicy,
     /// How many clients write; each has [`DBS_EACH`] databases to itself.
     pub clients: u16,
     /// Commands a client may have open at once.
@@ -119,7 +119,7 @@ impl Plan {
 
     /// The same on a disk with this fault, if one is named.
     pub fn on(seed: u64, crashes: usize, named: Option<Fault>) -> Plan {
-        let mut chance = Chance::new(seed ^ 0xC4A5_0001);
+        let mut chance = Rng::new(seed ^ 0xC4A5_0001);
         let clients = 1 + chance.below(3) as u16;
         let fault = match chance.below(16) {
             0 | 1 => Fault::Slow,
@@ -166,25 +166,25 @@ impl Plan {
 }
 
 /// Mostly the promise that most people rely on.
-fn ladder(chance: &mut Chance, clients: u16, may_forget: bool) -> Ladder {
+fn ladder(chance: &mut Rng, clients: u16, may_forget: bool) -> DurabilityPolicy {
     let default = level(chance);
     if level(chance) == Level::Batch {
-        return Ladder::of(default);
+        return DurabilityPolicy::of(default);
     }
     // Each client has a level for itself. Somebody's writes are logged, or there would be nothing to see.
-    let forgets = |chance: &mut Chance, client: u16| may_forget && client > 0 && chance.one_in(4);
+    let forgets = |chance: &mut Rng, client: u16| may_forget && client > 0 && chance.one_in(4);
     of_clients(default, (0..clients).map(|client| if forgets(chance, client) { Level::None } else { level(chance) }))
 }
 
 /// What an operator may make of a ladder while the server runs. A namespace that was logged `at_start` stays logged; another may
 /// be, and cease to be.
-pub(crate) fn other_ladder(chance: &mut Chance, at_start: &Ladder, clients: u16) -> Ladder {
+pub(crate) fn other_ladder(chance: &mut Rng, at_start: &DurabilityPolicy, clients: u16) -> DurabilityPolicy {
     let mut other = |at_start: Level| if at_start == Level::None && chance.one_in(2) { at_start } else { level(chance) };
     let default = other(at_start.default_level());
     of_clients(default, (0..clients).map(|client| other(at_start.level(Db(client * DBS_EACH)))))
 }
 
-fn level(chance: &mut Chance) -> Level {
+fn level(chance: &mut Rng) -> Level {
     match chance.below(8) {
         0 => Level::Every { n: 1 + chance.below(8) as u32 },
         1 | 2 => Level::Periodic { ms: 5 + chance.below(100) as u32 },
@@ -192,13 +192,13 @@ fn level(chance: &mut Chance) -> Level {
     }
 }
 
-fn of_clients(default: Level, own: impl Iterator<Item = Level>) -> Ladder {
+fn of_clients(default: Level, own: impl Iterator<Item = Level>) -> DurabilityPolicy {
     let own = (0..).zip(own);
     let own = own.flat_map(|(client, level): (u16, Level)| (0..DBS_EACH).map(move |db| format!(" {}={level}", client * DBS_EACH + db)));
     format!("{default}{}", own.collect::<String>()).parse().expect("a ladder as it is shown")
 }
 
-fn life(chance: &mut Chance, fault: Fault) -> Life {
+fn life(chance: &mut Rng, fault: Fault) -> Life {
     let mut jump = |one_in: u64| match chance.below(one_in) {
         0 => -(chance.below(JUMP_MS_MAX) as i64),
         1 => chance.below(JUMP_MS_MAX) as i64,

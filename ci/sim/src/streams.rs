@@ -4,7 +4,7 @@
 //! is pending, `p:GROUP:ID:CONSUMER:COUNT`, all in order. Of identifiers the first number is enough.
 
 use crate::history::State;
-use netio::sim::Chance;
+use netio::sim::Rng;
 use shards::EntryId;
 use shards::rdb::decode;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +15,7 @@ const AGE_MAX: u64 = 60;
 const LONG_BYTES: u64 = 40_000;
 
 /// What a client asks next of streams.
-pub(crate) fn draw(chance: &mut Chance, value_next: &mut u64) -> Vec<String> {
+pub(crate) fn draw(chance: &mut Rng, value_next: &mut u64) -> Vec<String> {
     let known = value_next.saturating_sub(chance.below(AGE_MAX)).max(1);
     let key = format!("stream{}", u8::from(chance.one_in(5)));
     let (group, consumer, count) = (chance.below(2), chance.below(3), chance.below(12));

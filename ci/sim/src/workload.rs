@@ -1,6 +1,6 @@
 //! What clients ask of a server that crashes.
 
-use netio::sim::Chance;
+use netio::sim::Rng;
 
 /// Keys a client has in each of its databases; the first of them have a time to live now and then.
 const KEYS: u64 = 6;
@@ -10,17 +10,17 @@ pub(crate) const LONG_MS: u64 = 100 * 3_600_000;
 const SHORT_MS_MAX: u64 = 40;
 
 /// A key, not one of the first so many.
-pub(crate) fn key(chance: &mut Chance, from: u64) -> String {
+pub(crate) fn key(chance: &mut Rng, from: u64) -> String {
     format!("k{}", from + chance.below(KEYS - from))
 }
 
 /// What a client asks next where keys go to make room: nothing whose effect depends on what is there.
-pub(crate) fn draw_where_keys_go(chance: &mut Chance, value_next: &mut u64) -> Vec<String> {
-    let mut value = |chance: &mut Chance| {
+pub(crate) fn draw_where_keys_go(chance: &mut Rng, value_next: &mut u64) -> Vec<String> {
+    let mut value = |chance: &mut Rng| {
         *value_next += 1;
         format!("v{value_next}{}", "x".repeat(chance.below(6_000) as usize))
     };
-    let plain = |chance: &mut Chance| key(chance, KEYS_TIMED);
+    let plain = |chance: &mut Rng| key(chance, KEYS_TIMED);
     match chance.below(10) {
         0..4 => vec!["SET".to_owned(), plain(chance), value(chance)],
         4 => vec!["SET".to_owned(), key(chance, 0), value(chance), "PX".to_owned(), LONG_MS.to_string()],
@@ -34,17 +34,17 @@ pub(crate) fn draw_where_keys_go(chance: &mut Chance, value_next: &mut u64) -> V
 }
 
 /// What a client asks next. Keys with a time to live are written and read alone: whether they are still there is not known.
-pub(crate) fn draw(chance: &mut Chance, db: u16, alone: bool, value_next: &mut u64, stays: impl Fn(&str) -> bool) -> Vec<String> {
-    let mut value = |chance: &mut Chance| {
+pub(crate) fn draw(chance: &mut Rng, db: u16, alone: bool, value_next: &mut u64, stays: impl Fn(&str) -> bool) -> Vec<String> {
+    let mut value = |chance: &mut Rng| {
         *value_next += 1;
         // Now and then one that fills sectors.
         let more = if chance.one_in(12) { chance.below(3_000) as usize } else { 0 };
         format!("v{value_next}{}", "x".repeat(more))
     };
-    let plain = |chance: &mut Chance| key(chance, KEYS_TIMED);
-    let timed = |chance: &mut Chance| format!("k{}", chance.below(KEYS_TIMED));
-    let ms = |chance: &mut Chance| if chance.one_in(2) { LONG_MS } else { 1 + chance.below(SHORT_MS_MAX) }.to_string();
-    let keys = |chance: &mut Chance| -> Vec<String> { (0..1 + chance.below(3)).map(|_| key(chance, KEYS_TIMED)).collect() };
+    let plain = |chance: &mut Rng| key(chance, KEYS_TIMED);
+    let timed = |chance: &mut Rng| format!("k{}", chance.below(KEYS_TIMED));
+    let ms = |chance: &mut Rng| if chance.one_in(2) { LONG_MS } else { 1 + chance.below(SHORT_MS_MAX) }.to_string();
+    let keys = |chance: &mut Rng| -> Vec<String> { (0..1 + chance.below(3)).map(|_| key(chance, KEYS_TIMED)).collect() };
     let word = |text: &str| text.to_owned();
     let (name, words): (&str, Vec<String>) = match chance.below(22) {
         0..4 => ("SET", vec![plain(chance), value(chance)]),

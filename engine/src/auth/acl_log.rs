@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 /// One refusal, or several alike.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct AclDenial {
     /// `command`, `key`, `channel` or `auth`.
     pub reason: &'static str,
     /// Where the command stood.
@@ -43,9 +43,9 @@ impl Context {
 
 /// A refusal as it is kept.
 #[derive(Clone, Debug)]
-pub struct Kept {
+pub struct AclLogEntry {
     /// What the newest of them was.
-    pub refusal: Refusal,
+    pub refusal: AclDenial,
     /// How many there were.
     pub count: u64,
     /// Counts all that were kept since the start.
@@ -56,8 +56,8 @@ pub struct Kept {
 
 /// The newest refusals, newest first.
 #[derive(Debug, Default)]
-pub struct Refusals {
-    kept: VecDeque<Kept>,
+pub struct AclLog {
+    kept: VecDeque<AclLogEntry>,
     id_next: u64,
 }
 
@@ -68,21 +68,21 @@ const ALIKE_AMONG: usize = 10;
 /// Bytes of a key or a name that are kept: what is refused is chosen by whoever is refused.
 const OBJECT_BYTES_MAX: usize = 1024;
 
-impl Refusals {
+impl AclLog {
     /// Keeps one, and at most `count_max` in all.
-    pub fn note(&mut self, mut refusal: Refusal, count_max: usize) {
+    pub fn note(&mut self, mut refusal: AclDenial, count_max: usize) {
         refusal.object.truncate(OBJECT_BYTES_MAX);
         refusal.user.truncate(OBJECT_BYTES_MAX);
-        let is_alike = |kept: &Kept| {
+        let is_alike = |kept: &AclLogEntry| {
             let known = &kept.refusal;
             (known.reason, known.context, &known.object, &known.user) == (refusal.reason, refusal.context, &refusal.object, &refusal.user)
                 && refusal.last_ms.abs_diff(known.last_ms) <= ALIKE_MS_MAX
         };
         match self.kept.iter().take(ALIKE_AMONG).position(is_alike).and_then(|place| self.kept.remove(place)) {
-            Some(alike) => self.kept.push_front(Kept { refusal, count: alike.count + 1, ..alike }),
+            Some(alike) => self.kept.push_front(AclLogEntry { refusal, count: alike.count + 1, ..alike }),
             None => {
                 let first_ms = refusal.last_ms;
-                self.kept.push_front(Kept { refusal, count: 1, id: self.id_next, first_ms });
+                self.kept.push_front(AclLogEntry { refusal, count: 1, id: self.id_next, first_ms });
                 self.id_next += 1;
             }
         }
@@ -90,7 +90,7 @@ impl Refusals {
     }
 
     /// The newest, at most so many.
-    pub fn newest(&self, count_max: usize) -> impl ExactSizeIterator<Item = &Kept> {
+    pub fn newest(&self, count_max: usize) -> impl ExactSizeIterator<Item = &AclLogEntry> {
         self.kept.iter().take(count_max)
     }
 
@@ -104,14 +104,14 @@ impl Refusals {
 mod tests {
     use super::*;
 
-    fn refusal(object: &str, last_ms: u64) -> Refusal {
+    fn refusal(object: &str, last_ms: u64) -> AclDenial {
         let (object, user) = (object.into(), b"me".to_vec());
-        Refusal { reason: "key", context: Context::TopLevel, object, user, client: String::new(), last_ms }
+        AclDenial { reason: "key", context: Context::TopLevel, object, user, client: String::new(), last_ms }
     }
 
     #[test]
     fn alike_refusals_count_as_one_and_the_oldest_go() {
-        let mut refusals = Refusals::default();
+        let mut refusals = AclLog::default();
         for (object, ms) in [("a", 1), ("b", 2), ("a", 3), ("c", 4), ("a", 70_000)] {
             refusals.note(refusal(object, ms), 3);
         }

@@ -42,7 +42,7 @@ impl Origin {
 }
 
 /// A place, and the user whom somebody there tries to be; or anybody.
-type Who = (Origin, Option<Box<[u8]>>);
+type LockoutKey = (Origin, Option<Box<[u8]>>);
 
 #[derive(Clone, Copy, Debug)]
 struct Failures {
@@ -53,8 +53,8 @@ struct Failures {
 /// Failures by who had them. What it keeps is bounded: of very many the oldest are forgotten, half of them at a time.
 #[derive(Debug, Default)]
 pub struct Lockout {
-    newer: HashMap<Who, Failures>,
-    older: HashMap<Who, Failures>,
+    newer: HashMap<LockoutKey, Failures>,
+    older: HashMap<LockoutKey, Failures>,
 }
 
 impl Lockout {
@@ -63,7 +63,7 @@ impl Lockout {
         if limits.failures_max == 0 || (self.newer.is_empty() && self.older.is_empty()) {
             return None;
         }
-        let left = |who: &Who, count_max: u32| {
+        let left = |who: &LockoutKey, count_max: u32| {
             let failures = self.failures(who, limits, now_ms).filter(|failures| failures.count >= count_max)?;
             Some((failures.last_ms + u64::from(limits.lockout_s) * 1000).saturating_sub(now_ms).div_ceil(1000))
         };
@@ -99,7 +99,7 @@ impl Lockout {
     }
 
     /// Those that still count.
-    fn failures(&self, who: &Who, limits: LoginLimits, now_ms: u64) -> Option<Failures> {
+    fn failures(&self, who: &LockoutKey, limits: LoginLimits, now_ms: u64) -> Option<Failures> {
         let known = self.newer.get(who).or_else(|| self.older.get(who))?;
         Some(*known).filter(|failures| now_ms < failures.last_ms + u64::from(limits.lockout_s) * 1000)
     }

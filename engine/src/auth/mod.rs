@@ -15,7 +15,7 @@ mod user;
 mod users;
 mod verifier;
 
-pub use acl_log::{Context, Refusal, Refusals};
+pub use acl_log::{AclDenial, AclLog, Context};
 pub use jwt::JwtSettings;
 pub use lockout::{Lockout, LoginLimits, Origin};
 pub use password::Password;
@@ -24,7 +24,7 @@ pub use token::Token;
 pub(crate) use token::read as read_token;
 pub use user::{Defaults, User};
 pub use users::Users;
-pub use verifier::{Proven, Verdict, Verifier};
+pub use verifier::{Verdict, VerifiedIdentity, Verifier};
 
 use crate::config::settings::Settings;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -45,7 +45,7 @@ pub struct Caller {
 #[derive(Default)]
 pub struct Access {
     users: OnceLock<Mutex<Arc<Users>>>,
-    refusals: Mutex<Refusals>,
+    refusals: Mutex<AclLog>,
     lockout: Mutex<Lockout>,
     /// Who looks at passwords and tokens that take long.
     pub verifier: Verifier,
@@ -71,7 +71,7 @@ impl Access {
     }
 
     /// What users were refused, and failed logins.
-    pub fn refusals(&self) -> MutexGuard<'_, Refusals> {
+    pub fn refusals(&self) -> MutexGuard<'_, AclLog> {
         // A core that failed while it held the lock has ended the server; until then what it left is as good as any.
         self.refusals.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -17,12 +17,12 @@ pub enum Password {
     /// The SHA-256 of it.
     Sha256([u8; 32]),
     /// Salted, and slow to compute.
-    Argon2id(Slow),
+    Argon2id(Argon2Hash),
 }
 
 /// What argon2id made of a password, and what it needs to do so again.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Slow {
+pub struct Argon2Hash {
     memory_kib: u32,
     passes: u32,
     lanes: u32,
@@ -50,7 +50,7 @@ impl Password {
     pub fn argon2id(word: &[u8]) -> Password {
         let mut salt = vec![0; SALT_BYTES];
         SystemRandom::new().fill(&mut salt).expect("the kernel has chance to give");
-        let mut slow = Slow { memory_kib: 19 * 1024, passes: 2, lanes: 1, salt, hash: vec![0; HASH_BYTES] };
+        let mut slow = Argon2Hash { memory_kib: 19 * 1024, passes: 2, lanes: 1, salt, hash: vec![0; HASH_BYTES] };
         slow.hash = slow.compute(word);
         Password::Argon2id(slow)
     }
@@ -58,7 +58,7 @@ impl Password {
     /// What stands behind a `#` in a rule: 64 hexadecimal digits in lower case, or `$argon2id$v=19$m=…,t=…,p=…$salt$hash`.
     pub fn parse(text: &[u8]) -> Option<Password> {
         if text.starts_with(b"$") {
-            return Slow::parse(std::str::from_utf8(text).ok()?).map(Password::Argon2id);
+            return Argon2Hash::parse(std::str::from_utf8(text).ok()?).map(Password::Argon2id);
         }
         let digit = |byte: u8| match byte {
             b'0'..=b'9' => Some(byte - b'0'),
@@ -79,7 +79,7 @@ impl Password {
     pub fn text(&self) -> String {
         match self {
             Password::Sha256(hash) => hash.iter().map(|byte| format!("{byte:02x}")).collect(),
-            Password::Argon2id(Slow { memory_kib, passes, lanes, salt, hash }) => {
+            Password::Argon2id(Argon2Hash { memory_kib, passes, lanes, salt, hash }) => {
                 let (salt, hash) = (STANDARD_NO_PAD.encode(salt), STANDARD_NO_PAD.encode(hash));
                 format!("$argon2id$v=19$m={memory_kib},t={passes},p={lanes}${salt}${hash}")
             }
@@ -107,7 +107,7 @@ fn are_same(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && one.iter().zip(other).fold(0, |difference, (one, other)| difference | (one ^ other)) == 0
 }
 
-impl Slow {
+impl Argon2Hash {
     fn compute(&self, word: &[u8]) -> Vec<u8> {
         let params =
             Params::new(self.memory_kib, self.passes, self.lanes, Some(self.hash.len())).expect("they were checked when they came");
@@ -117,7 +117,7 @@ impl Slow {
         hash
     }
 
-    fn parse(text: &str) -> Option<Slow> {
+    fn parse(text: &str) -> Option<Argon2Hash> {
         let ["", "argon2id", "v=19", costs, salt, hash] = text.split('$').collect::<Vec<_>>()[..] else { return None };
         let [memory, passes, lanes] = costs.split(',').collect::<Vec<_>>()[..] else { return None };
         let cost = |text: &str, name: &str, max: u32| text.strip_prefix(name)?.parse().ok().filter(|cost| (1..=max).contains(cost));
@@ -126,7 +126,7 @@ impl Slow {
         let (salt, hash) = (STANDARD_NO_PAD.decode(salt).ok()?, STANDARD_NO_PAD.decode(hash).ok()?);
         let is_sound = (8..=64).contains(&salt.len()) && (16..=64).contains(&hash.len());
         let is_possible = Params::new(memory_kib, passes, lanes, Some(hash.len())).is_ok();
-        (is_sound && is_possible).then_some(Slow { memory_kib, passes, lanes, salt, hash })
+        (is_sound && is_possible).then_some(Argon2Hash { memory_kib, passes, lanes, salt, hash })
     }
 }
 

@@ -2,8 +2,8 @@
 //! them at once, as in Valkey 9.2. Four are there from the start.
 
 use super::Defaults;
-use super::user::{Wrong, joined};
-use shards::acl::{BadRule, Rights, SYNTAX};
+use super::user::{RuleError, joined};
+use shards::acl::{BadRule, Permissions, SYNTAX};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
@@ -31,13 +31,13 @@ const BUILT_IN: &[(&str, &str)] = &[
 ];
 
 /// A name, and what it allows.
-type Role = (Box<[u8]>, Arc<Rights>);
+type Role = (Box<[u8]>, Arc<Permissions>);
 
 const NO_SUCH_ROLE: BadRule = "The role does not exist";
 
 /// All roles by name.
 #[derive(Clone, Debug)]
-pub struct Roles(BTreeMap<Box<[u8]>, Arc<Rights>>);
+pub struct Roles(BTreeMap<Box<[u8]>, Arc<Permissions>>);
 
 impl Default for Roles {
     fn default() -> Roles {
@@ -45,16 +45,16 @@ impl Default for Roles {
     }
 }
 
-fn built_in(name: &[u8]) -> Option<Rights> {
+fn built_in(name: &[u8]) -> Option<Permissions> {
     let (_, rules) = BUILT_IN.iter().find(|(known, _)| known.as_bytes() == name)?;
-    let mut rights = Rights::none(false);
+    let mut rights = Permissions::none(false);
     rules.split_ascii_whitespace().for_each(|rule| rights.apply(rule.as_bytes(), false).expect("the tests have tried them"));
     Some(rights)
 }
 
 impl Roles {
     /// What a role may do.
-    pub fn get(&self, name: &[u8]) -> Option<&Arc<Rights>> {
+    pub fn get(&self, name: &[u8]) -> Option<&Arc<Permissions>> {
         self.0.get(name)
     }
 
@@ -91,14 +91,14 @@ impl Roles {
     ///
     /// # Errors
     /// The first rule that is wrong.
-    pub(super) fn set(&mut self, name: &[u8], rules: &[&[u8]], defaults: Defaults, anew: bool) -> Result<(), Wrong> {
+    pub(super) fn set(&mut self, name: &[u8], rules: &[&[u8]], defaults: Defaults, anew: bool) -> Result<(), RuleError> {
         let known = self.get(name).filter(|_| !anew);
-        let mut rights = known.map_or_else(|| Rights::none(defaults.all_channels), |rights| Rights::clone(rights));
+        let mut rights = known.map_or_else(|| Permissions::none(defaults.all_channels), |rights| Permissions::clone(rights));
         for rule in joined(rules)? {
             // The others make a role into a user, or are about more than its rights.
             let is_wrong = rule.eq_ignore_ascii_case(b"reset");
             if let Err(why) = if is_wrong { Err(SYNTAX) } else { rights.apply(&rule, defaults.all_channels) } {
-                return Err(Wrong::Rule(rule, why));
+                return Err(RuleError::Rule(rule, why));
             }
         }
         self.0.insert(name.into(), Arc::new(rights));

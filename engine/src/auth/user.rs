@@ -1,7 +1,7 @@
 //! One user: whether and with what it may log in, and what it may do then.
 
 use super::{Password, Roles, Token};
-use shards::acl::{BadRule, OrderedMap, Rights};
+use shards::acl::{BadRule, OrderedMap, Permissions};
 use std::mem;
 use std::ops::Bound;
 
@@ -26,12 +26,12 @@ pub struct User {
     /// And any of these, for as long as they hold. By their names.
     pub tokens: OrderedMap<Box<[u8]>, Token>,
     /// What it may do.
-    pub rights: Rights,
+    pub rights: Permissions,
 }
 
 /// What is wrong with a line of rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Wrong {
+pub enum RuleError {
     /// This rule begins a parenthesis that does not end.
     Open(Vec<u8>),
     /// This rule is none. It may hold a password.
@@ -58,7 +58,7 @@ impl User {
             skips_sanitizing: false,
             passwords: OrderedMap::default(),
             tokens: OrderedMap::default(),
-            rights: Rights::none(defaults.all_channels),
+            rights: Permissions::none(defaults.all_channels),
         }
     }
 
@@ -71,11 +71,11 @@ impl User {
     ///
     /// # Errors
     /// The first that is wrong.
-    pub fn apply_all(&mut self, rules: &[&[u8]], defaults: Defaults, roles: &Roles) -> Result<(), Wrong> {
+    pub fn apply_all(&mut self, rules: &[&[u8]], defaults: Defaults, roles: &Roles) -> Result<(), RuleError> {
         let mut next = self.clone();
         for rule in joined(rules)? {
             if let Err(why) = next.apply(&rule, defaults, roles) {
-                return Err(Wrong::Rule(rule, why));
+                return Err(RuleError::Rule(rule, why));
             }
         }
         *self = next;
@@ -178,7 +178,7 @@ impl User {
 }
 
 /// Rules with those in parentheses put together, which may have come in pieces.
-pub(super) fn joined(rules: &[&[u8]]) -> Result<Vec<Vec<u8>>, Wrong> {
+pub(super) fn joined(rules: &[&[u8]]) -> Result<Vec<Vec<u8>>, RuleError> {
     let mut all: Vec<Vec<u8>> = Vec::new();
     let mut open: Option<(usize, Vec<u8>)> = None;
     for (index, rule) in rules.iter().enumerate() {
@@ -197,6 +197,6 @@ pub(super) fn joined(rules: &[&[u8]]) -> Result<Vec<Vec<u8>>, Wrong> {
     }
     match open {
         None => Ok(all),
-        Some((from, _)) => Err(Wrong::Open(rules[from].to_vec())),
+        Some((from, _)) => Err(RuleError::Open(rules[from].to_vec())),
     }
 }

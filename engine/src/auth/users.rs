@@ -2,10 +2,10 @@
 
 use super::roles::why_no_name;
 use super::token::TokenHash;
-use super::user::Wrong;
-use super::{DEFAULT_USER, Defaults, Password, Proven, Roles, Token, User, read_token};
+use super::user::RuleError;
+use super::{DEFAULT_USER, Defaults, Password, Roles, Token, User, VerifiedIdentity, read_token};
 use crate::config::settings::Settings;
-use shards::acl::{Rights, UNKNOWN_COMMAND};
+use shards::acl::{Permissions, UNKNOWN_COMMAND};
 use std::collections::{BTreeMap, HashSet};
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -27,7 +27,7 @@ impl Users {
     /// Only the default user: with the password that the operator set, or open to everybody.
     pub fn new(settings: &Settings) -> Users {
         let mut user = User::new(DEFAULT_USER, 0, Defaults::default());
-        (user.is_on, user.needs_no_password, user.rights) = (true, true, Rights::all());
+        (user.is_on, user.needs_no_password, user.rights) = (true, true, Permissions::all());
         let mut users = Users { by_name: BTreeMap::new(), roles: Roles::default(), owners: BTreeMap::new(), births: 1 };
         users.by_name.insert(DEFAULT_USER.into(), Arc::new(user));
         if let Some(password) = &settings.password {
@@ -71,11 +71,11 @@ impl Users {
     }
 
     /// Who has an API token, for as long as it holds.
-    pub fn by_token(&self, word: &[u8], now_s: u64) -> Option<Proven> {
+    pub fn by_token(&self, word: &[u8], now_s: u64) -> Option<VerifiedIdentity> {
         let hash = read_token(word)?;
         let user = self.get(self.owners.get(&hash)?)?;
         let (_, token) = user.tokens.iter().find(|(_, token)| token.is(&hash, now_s))?;
-        Some(Proven { user: user.name.clone(), until_s: token.until_s })
+        Some(VerifiedIdentity { user: user.name.clone(), until_s: token.until_s })
     }
 
     /// To be called after a change, so that tokens are found.
@@ -233,14 +233,14 @@ impl Users {
                 Ok(()) => {
                     users.by_name.insert(name.into(), Arc::new(user));
                 }
-                Err(Wrong::Open(_)) => {
+                Err(RuleError::Open(_)) => {
                     errors.extend_from_slice(format!("{place}: Unmatched parenthesis in selector definition. ").as_bytes())
                 }
-                Err(Wrong::Rule(rule, why)) if why == UNKNOWN_COMMAND => {
+                Err(RuleError::Rule(rule, why)) if why == UNKNOWN_COMMAND => {
                     let told = [place.as_bytes(), b": Error in applying operation '", &rule, b"': ", why.as_bytes(), b". "];
                     errors.extend_from_slice(&told.concat());
                 }
-                Err(Wrong::Rule(_, why)) => errors.extend_from_slice(format!("{place}: {why}. ").as_bytes()),
+                Err(RuleError::Rule(_, why)) => errors.extend_from_slice(format!("{place}: {why}. ").as_bytes()),
             }
         }
         if !errors.is_empty() {
@@ -266,9 +266,9 @@ impl Users {
             return Err([b"Duplicate role '", *name, b"'"].concat());
         }
         self.roles.set(name, rules, defaults, true).map_err(|wrong| match wrong {
-            Wrong::Open(_) => b"Unmatched parenthesis in selector definition".to_vec(),
+            RuleError::Open(_) => b"Unmatched parenthesis in selector definition".to_vec(),
             // The rule may be a password that stands in the wrong place.
-            Wrong::Rule(_, why) => [b"Error in role declaration: ", why.as_bytes()].concat(),
+            RuleError::Rule(_, why) => [b"Error in role declaration: ", why.as_bytes()].concat(),
         })
     }
 
@@ -296,10 +296,12 @@ impl Users {
 }
 
 /// What `ACL SETUSER` and `SETROLE` are answered.
-fn complaint(command: &str, wrong: &Wrong) -> Vec<u8> {
+fn complaint(command: &str, wrong: &RuleError) -> Vec<u8> {
     match wrong {
-        Wrong::Open(rule) => [b"Unmatched parenthesis in acl selector starting at '", rule.as_slice(), b"'."].concat(),
-        Wrong::Rule(rule, why) => [b"Error in ACL ", command.as_bytes(), b" modifier '", rule.as_slice(), b"': ", why.as_bytes()].concat(),
+        RuleError::Open(rule) => [b"Unmatched parenthesis in acl selector starting at '", rule.as_slice(), b"'."].concat(),
+        RuleError::Rule(rule, why) => {
+            [b"Error in ACL ", command.as_bytes(), b" modifier '", rule.as_slice(), b"': ", why.as_bytes()].concat()
+        }
     }
 }
 

@@ -18,7 +18,7 @@ const RIGHT_MAX: usize = 10_000;
 
 /// Whom somebody has proven to be.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Proven {
+pub struct VerifiedIdentity {
     /// The user's name.
     pub user: Box<[u8]>,
     /// Until when that holds, in seconds since 1970; `None` for as long as they like.
@@ -26,35 +26,35 @@ pub struct Proven {
 }
 
 /// The answer to a question, once there is one; `None` in it if nothing is proven.
-pub type Verdict = Arc<OnceLock<Option<Proven>>>;
+pub type Verdict = Arc<OnceLock<Option<VerifiedIdentity>>>;
 
 /// What was asked, under this process' key.
 type Mark = [u8; 32];
 
-struct Question {
+struct VerifyRequest {
     word: Zeroizing<Vec<u8>>,
-    by: By,
+    by: Credential,
     mark: Mark,
     verdict: Verdict,
 }
 
 /// What a word is held against.
-enum By {
+enum Credential {
     /// Passwords, and whose they are. Nobody's if they stand for those of a user who does not exist, or has others: nothing is right then.
     Passwords(Vec<Password>, Option<Box<[u8]>>),
     /// The keys of an issuer, at this time.
     Trust(Arc<Trust>, u64),
 }
 
-impl By {
-    fn judge(&self, word: &[u8]) -> Option<Proven> {
+impl Credential {
+    fn judge(&self, word: &[u8]) -> Option<VerifiedIdentity> {
         match self {
-            By::Passwords(passwords, user) => {
+            Credential::Passwords(passwords, user) => {
                 // All of them, whichever is right.
                 let is_right = passwords.iter().fold(false, |is_right, password| is_right | password.is_of(word));
-                user.clone().filter(|_| is_right).map(|user| Proven { user, until_s: None })
+                user.clone().filter(|_| is_right).map(|user| VerifiedIdentity { user, until_s: None })
             }
-            By::Trust(trust, now_s) => trust.prove(word, *now_s),
+            Credential::Trust(trust, now_s) => trust.prove(word, *now_s),
         }
     }
 }
@@ -63,13 +63,13 @@ impl By {
 #[derive(Default)]
 pub struct Verifier {
     key: OnceLock<Key>,
-    right: Arc<Mutex<HashMap<Mark, Proven>>>,
-    questions: OnceLock<mpsc::Sender<Question>>,
+    right: Arc<Mutex<HashMap<Mark, VerifiedIdentity>>>,
+    questions: OnceLock<mpsc::Sender<VerifyRequest>>,
 }
 
 impl Verifier {
     /// Whom this password was found to prove before.
-    pub fn recall_password(&self, user: &User, word: &[u8]) -> Option<Proven> {
+    pub fn recall_password(&self, user: &User, word: &[u8]) -> Option<VerifiedIdentity> {
         lock(&self.right).get(&self.mark_of_password(user, word)).cloned()
     }
 
@@ -79,26 +79,26 @@ impl Verifier {
         let user = user.filter(|user| user.has_slow_password());
         let whose = user.unwrap_or(decoy);
         self.ask(
-            By::Passwords(whose.passwords.keys().cloned().collect(), user.map(|user| user.name.clone())),
+            Credential::Passwords(whose.passwords.keys().cloned().collect(), user.map(|user| user.name.clone())),
             self.mark_of_password(whose, word),
             word,
         )
     }
 
     /// Whom this signed token was found to prove before, if it still holds.
-    pub fn recall_token(&self, trust: &Trust, word: &[u8], now_s: u64) -> Option<Proven> {
+    pub fn recall_token(&self, trust: &Trust, word: &[u8], now_s: u64) -> Option<VerifiedIdentity> {
         let known = lock(&self.right).get(&self.mark(&[&trust.epoch, word])).cloned();
         known.filter(|proven| proven.until_s.is_none_or(|until_s| now_s < until_s))
     }
 
     /// Asks whom a signed token proves somebody to be.
     pub fn ask_token(&self, trust: &Arc<Trust>, word: &[u8], now_s: u64) -> Verdict {
-        self.ask(By::Trust(trust.clone(), now_s), self.mark(&[&trust.epoch, word]), word)
+        self.ask(Credential::Trust(trust.clone(), now_s), self.mark(&[&trust.epoch, word]), word)
     }
 
-    fn ask(&self, by: By, mark: Mark, word: &[u8]) -> Verdict {
+    fn ask(&self, by: Credential, mark: Mark, word: &[u8]) -> Verdict {
         let verdict = Verdict::default();
-        let question = Question { word: Zeroizing::new(word.to_vec()), by, mark, verdict: verdict.clone() };
+        let question = VerifyRequest { word: Zeroizing::new(word.to_vec()), by, mark, verdict: verdict.clone() };
         self.questions.get_or_init(|| start(self.right.clone())).send(question).expect("the thread ends after its questions");
         verdict
     }
@@ -116,14 +116,14 @@ impl Verifier {
     }
 }
 
-fn lock(right: &Mutex<HashMap<Mark, Proven>>) -> MutexGuard<'_, HashMap<Mark, Proven>> {
+fn lock(right: &Mutex<HashMap<Mark, VerifiedIdentity>>) -> MutexGuard<'_, HashMap<Mark, VerifiedIdentity>> {
     right.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn start(right: Arc<Mutex<HashMap<Mark, Proven>>>) -> mpsc::Sender<Question> {
-    let (sender, questions) = mpsc::channel::<Question>();
+fn start(right: Arc<Mutex<HashMap<Mark, VerifiedIdentity>>>) -> mpsc::Sender<VerifyRequest> {
+    let (sender, questions) = mpsc::channel::<VerifyRequest>();
     let work = move || {
-        for Question { word, by, mark, verdict } in questions {
+        for VerifyRequest { word, by, mark, verdict } in questions {
             let proven = by.judge(&word);
             if let Some(proven) = &proven {
                 let mut right = lock(&right);

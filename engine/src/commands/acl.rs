@@ -1,11 +1,11 @@
 //! `ACL`: users, what they may do and what they were refused.
 
 use crate::auth::{Context, DEFAULT_USER, Token, Users};
-use crate::mesh::scatter_gather::Question;
+use crate::mesh::scatter_gather::ShardQuery;
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
 use netio::{ConnId, Kernel};
-use shards::acl::Rights;
+use shards::acl::Permissions;
 use shards::command::{COMMANDS_BY_NUMBER, Category, Resolved, errors, resolve};
 use shards::number;
 use shards::wire::{Args, Reply};
@@ -94,7 +94,7 @@ pub(super) fn deltoken<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Requ
     core.change_users(id, request, out, remove, |removed, reply| reply.integer(removed.into()));
 }
 
-fn write_rights(rights: &Rights, reply: &mut Reply<'_>) {
+fn write_rights(rights: &Permissions, reply: &mut Reply<'_>) {
     write_rules(&rights.root_rules(), reply);
     reply.bulk(b"selectors");
     let selectors = rights.selector_rules();
@@ -162,7 +162,7 @@ impl<K: Kernel> Core<K> {
         answer: fn(T, &mut Reply<'_>),
     ) {
         match self.shared.access.change(&self.executor.settings, change) {
-            Ok(made) => self.survey(id, Question::Users, Box::new(move |_, _, _, reply| answer(made, reply))),
+            Ok(made) => self.scatter(id, ShardQuery::Users, Box::new(move |_, _, _, reply| answer(made, reply))),
             Err(why) => Reply::new(out, request.proto).error_bytes(&[b"ERR ", why.as_slice()].concat()),
         }
     }

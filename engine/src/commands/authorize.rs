@@ -1,11 +1,11 @@
-//! Whose connection it is, and whether its requests may run: what asks [`shards::acl::Rights::check`] for every request of a
+//! Whose connection it is, and whether its requests may run: what asks [`shards::acl::Permissions::check`] for every request of a
 //! connection that is not allowed everything, and remembers what was refused.
 
 use crate::auth::audit::cut;
-use crate::auth::{Caller, Context, Proven, Refusal, User, Verdict, read_token};
-use crate::mesh::message::Ticket;
+use crate::auth::{AclDenial, Caller, Context, User, Verdict, VerifiedIdentity, read_token};
+use crate::mesh::message::ReplyHandle;
 use crate::net::connection::{Connection, Modes, Stalls};
-use crate::pubsub::Space;
+use crate::pubsub::ChannelKind;
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
 use netio::{ConnId, Kernel};
@@ -31,9 +31,9 @@ fn locked_out(wait_s: u64) -> String {
 /// Requests to log in whose password or token takes long to look at.
 #[derive(Default)]
 pub(crate) struct Logins {
-    waiting: Vec<(Ticket, Request, Verdict)>,
+    waiting: Vec<(ReplyHandle, Request, Verdict)>,
     /// What was found about the one that is served again.
-    found: Option<Option<Proven>>,
+    found: Option<Option<VerifiedIdentity>>,
 }
 
 impl Logins {
@@ -94,7 +94,7 @@ impl Connection {
             return true;
         }
         let Some(ear) = &self.ear else { return false };
-        let spaces = [(Space::Channel, false), (Space::Pattern, true), (Space::Shard, false)];
+        let spaces = [(ChannelKind::Channel, false), (ChannelKind::Pattern, true), (ChannelKind::Shard, false)];
         spaces.into_iter().any(|(space, is_pattern)| ear.names(space).iter().any(|name| !user.rights.may_listen(name, is_pattern)))
     }
 
@@ -121,7 +121,7 @@ impl<K: Kernel> Core<K> {
                 match self.recognise(name, word) {
                     Ok(found) => found,
                     Err(verdict) => {
-                        let ticket = Ticket { conn: id, sequence: self.connection(id)?.reserve_reply() };
+                        let ticket = ReplyHandle { conn: id, sequence: self.connection(id)?.reserve_reply() };
                         self.stall(id, Stalls::JOINT);
                         self.logins.waiting.push((ticket, request.clone(), verdict));
                         return None;
@@ -154,10 +154,10 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Whom a word proves somebody to be, as far as that is quick to tell; or who will tell.
-    fn recognise(&self, name: Option<&[u8]>, word: &[u8]) -> Result<Option<Proven>, Verdict> {
+    fn recognise(&self, name: Option<&[u8]>, word: &[u8]) -> Result<Option<VerifiedIdentity>, Verdict> {
         let (users, verifier, now_s) = (&self.users, &self.shared.access.verifier, self.now_ms() / 1000);
         if let Some(user) = name.and_then(|name| users.log_in(name, word)) {
-            return Ok(Some(Proven { user: user.name.clone(), until_s: None }));
+            return Ok(Some(VerifiedIdentity { user: user.name.clone(), until_s: None }));
         }
         if let Some(proven) = users.by_token(word, now_s) {
             return Ok(Some(proven));
@@ -177,7 +177,7 @@ impl<K: Kernel> Core<K> {
 
     fn tell_login(&mut self, id: ConnId, name: &[u8], result: &[u8]) {
         if self.shared.audit.is_on() {
-            self.tell_audit(id, vec!["login".to_owned(), cut(name)], result);
+            self.audit_event(id, vec!["login".to_owned(), cut(name)], result);
         }
     }
 
@@ -189,7 +189,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Serves those again whose passwords were compared.
-    pub(crate) fn end_logins(&mut self) {
+    pub(crate) fn poll_logins(&mut self) {
         if self.logins.is_empty() {
             return;
         }
@@ -206,7 +206,7 @@ impl<K: Kernel> Core<K> {
             let mut reply = Vec::new();
             serve(self, ticket.conn, &request, &mut reply);
             self.logins.found = None;
-            self.settle(ticket, &reply);
+            self.complete_reply(ticket, &reply);
             self.unstall(ticket.conn, Stalls::JOINT);
         }
     }
@@ -272,7 +272,7 @@ impl<K: Kernel> Core<K> {
         let denial = self.judge(&caller.user, request.command, args, request.db).err()?;
         let spec = COMMANDS_BY_NUMBER[usize::from(request.command)];
         self.count_refusal(denial.reason());
-        let refusal = Refusal {
+        let refusal = AclDenial {
             reason: denial.reason(),
             context: Context::Lua,
             object: denial.object(spec, args).to_vec(),
@@ -302,13 +302,13 @@ impl<K: Kernel> Core<K> {
         self.count_refusal(reason);
         let client = self.client_line(id).unwrap_or_default().trim_end().to_owned();
         let (object, user, last_ms) = (object.to_vec(), user.to_vec(), self.now_ms());
-        let refusal = Refusal { reason, context, object, user, client, last_ms };
+        let refusal = AclDenial { reason, context, object, user, client, last_ms };
         self.shared.access.refusals().note(refusal, self.executor.settings.refusals_max);
     }
 
     /// Takes the users as they are now: whoever's rights changed has the new ones from its next request on, and whoever's user is gone
     /// is closed, as is who listens to what it may not hear any more.
-    pub(crate) fn take_users(&mut self) {
+    pub(crate) fn refresh_users(&mut self) {
         let users = self.shared.access.users(&self.executor.settings);
         if Arc::ptr_eq(&users, &self.users) {
             return;

@@ -3,11 +3,11 @@
 use crate::auth::Users;
 use crate::commands::sum_of;
 use crate::commands::tracking::redirect_of;
-use crate::exec::blocking::{Ended, Ending};
-use crate::mesh::scatter_gather::{ClientFilter, ClientKind, Finding, Question};
+use crate::exec::blocking::{Ended, UnblockReason};
+use crate::mesh::scatter_gather::{ClientFilter, ClientKind, ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Modes, Stalls};
-use crate::pubsub::Space;
+use crate::pubsub::ChannelKind;
 use crate::runtime::core::{Core, Pause};
 use crate::txn::locks::Request;
 use crate::txn::multi::is_script;
@@ -126,13 +126,13 @@ pub(super) fn list<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request,
             return reply.error(errors::SYNTAX);
         }
     }
-    core.survey(
+    core.scatter(
         id,
-        Question::Clients(filter),
+        ShardQuery::Clients(filter),
         Box::new(|_, _, findings, reply| {
             let mut lines: Vec<(u64, String)> = Vec::new();
             for finding in findings {
-                if let Finding::Clients(some) = finding {
+                if let ShardResponse::Clients(some) = finding {
                     lines.extend(some);
                 }
             }
@@ -287,12 +287,12 @@ pub(super) fn pause<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request
     };
     let Ok(ms) = u64::try_from(ms) else { return reply.error("ERR timeout is negative") };
     let until_ns = core.now.monotonic.0.saturating_add(ms.saturating_mul(1_000_000));
-    core.survey(id, Question::Pause { until_ns, writes_only }, Box::new(|_, _, _, reply| reply.ok()));
+    core.scatter(id, ShardQuery::Pause { until_ns, writes_only }, Box::new(|_, _, _, reply| reply.ok()));
 }
 
 /// `CLIENT UNPAUSE`
 pub(super) fn unpause<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
-    core.survey(id, Question::Pause { until_ns: 0, writes_only: false }, Box::new(|_, _, _, reply| reply.ok()));
+    core.scatter(id, ShardQuery::Pause { until_ns: 0, writes_only: false }, Box::new(|_, _, _, reply| reply.ok()));
 }
 
 /// `CLIENT UNBLOCK client-id [TIMEOUT | ERROR]`
@@ -300,9 +300,9 @@ pub(super) fn unblock<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reque
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let ending = match args.len() {
-        3 => Ending::Timeout,
-        4 if args.get(3).eq_ignore_ascii_case(b"TIMEOUT") => Ending::Timeout,
-        4 if args.get(3).eq_ignore_ascii_case(b"ERROR") => Ending::Error,
+        3 => UnblockReason::Timeout,
+        4 if args.get(3).eq_ignore_ascii_case(b"TIMEOUT") => UnblockReason::Timeout,
+        4 if args.get(3).eq_ignore_ascii_case(b"ERROR") => UnblockReason::Error,
         4 => return reply.error("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR"),
         _ => return reply.error(errors::SYNTAX),
     };
@@ -310,16 +310,16 @@ pub(super) fn unblock<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reque
     let Ok(client_id @ 1..) = u64::try_from(client_id) else { return reply.integer(0) };
     // Every core gives its connections numbers of its own, see `Core::accept`.
     let home = CoreId(((client_id - 1) % u64::from(core.placement.core_count())) as u16);
-    let tell = |findings: &[Finding], reply: &mut Reply<'_>| reply.integer(sum_of(findings) as i64);
-    core.survey_cores(
+    let tell = |findings: &[ShardResponse], reply: &mut Reply<'_>| reply.integer(sum_of(findings) as i64);
+    core.scatter_to(
         id,
         &[home],
-        Question::Unblock(client_id, ending),
+        ShardQuery::Unblock(client_id, ending),
         Box::new(move |core, id, findings, reply| match findings[..] {
             // Its keys are on another core, which alone knows whether it still waits.
-            [Finding::Waits(at, ticket)] => {
-                let question = Question::EndWait { home, ticket, ending };
-                core.survey_cores(id, &[at], question, Box::new(move |_, _, findings, reply| tell(&findings, reply)));
+            [ShardResponse::Waits(at, ticket)] => {
+                let question = ShardQuery::EndWait { home, ticket, ending };
+                core.scatter_to(id, &[at], question, Box::new(move |_, _, findings, reply| tell(&findings, reply)));
             }
             _ => tell(&findings, reply),
         }),
@@ -337,11 +337,11 @@ pub(super) fn maint_notifications<K: Kernel>(_core: &mut Core<K>, _id: ConnId, r
 
 impl<K: Kernel> Core<K> {
     fn kill_clients(&mut self, id: ConnId, filter: ClientFilter, then: fn(u64, &mut Reply<'_>)) {
-        self.survey(
+        self.scatter(
             id,
-            Question::Kill(filter, self.now.monotonic),
+            ShardQuery::Kill(filter, self.now.monotonic),
             Box::new(move |_, _, findings, reply| {
-                let killed = findings.iter().map(|finding| if let Finding::Killed(count) = finding { *count } else { 0 }).sum();
+                let killed = findings.iter().map(|finding| if let ShardResponse::Killed(count) = finding { *count } else { 0 }).sum();
                 then(killed, reply);
             }),
         );
@@ -373,7 +373,7 @@ impl<K: Kernel> Core<K> {
             }
             if conn.stalls.has(Stalls::JOINT) || conn.stalls.has(Stalls::WAIT) {
                 conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
-                self.leave_wait(id, Ending::Gone);
+                self.leave_wait(id, UnblockReason::Gone);
             } else {
                 self.close(id);
             }
@@ -402,12 +402,12 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Ends the wait of one of this core's clients, or says where that is decided.
-    pub(super) fn unblock_client(&mut self, client_id: u64, ending: Ending) -> Finding {
+    pub(super) fn unblock_client(&mut self, client_id: u64, ending: UnblockReason) -> ShardResponse {
         let id = self.connections.iter().flatten().find(|conn| conn.client_id == client_id).map(|conn| conn.id);
         match id.map(|id| self.end_early(id, ending)) {
-            Some(Ended::AskedOf(at, ticket)) => Finding::Waits(at, ticket),
-            Some(Ended::Decided(ended)) => Finding::Count(u64::from(ended)),
-            None => Finding::Count(0),
+            Some(Ended::AskedOf(at, ticket)) => ShardResponse::Waits(at, ticket),
+            Some(Ended::Decided(ended)) => ShardResponse::Count(u64::from(ended)),
+            None => ShardResponse::Count(0),
         }
     }
 
@@ -458,9 +458,9 @@ impl<K: Kernel> Core<K> {
             seconds(conn.active),
             flags_text(conn),
             conn.db.0,
-            listens(Space::Channel),
-            listens(Space::Pattern),
-            listens(Space::Shard),
+            listens(ChannelKind::Channel),
+            listens(ChannelKind::Pattern),
+            listens(ChannelKind::Shard),
             // As Redis has it: what is not understood yet.
             conn.input.len().saturating_sub(understood),
             conn.input.capacity() - conn.input.len(),

@@ -7,7 +7,7 @@
 //! main port for a node would do without databases and without commands on keys of several cores, which work there.
 
 use crate::commands::NO_CLUSTER;
-use crate::mesh::scatter_gather::{Finding, Question};
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
 use crate::runtime::core::Core;
@@ -46,10 +46,10 @@ pub(super) fn cluster<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reque
         b"countkeysinslot" => match slot_at(args.get(2)) {
             Ok(slot) => {
                 let owner = core.placement.core_of(slot);
-                core.survey_cores(
+                core.scatter_to(
                     id,
                     &[owner],
-                    Question::CountInSlot(slot),
+                    ShardQuery::CountInSlot(slot),
                     Box::new(|_, _, findings, reply| reply.integer(super::sum_of(&findings) as i64)),
                 );
             }
@@ -155,12 +155,12 @@ impl<K: Kernel> Core<K> {
 
     fn ask_slot(&mut self, id: ConnId, slot: Slot, count_max: usize, then: fn(Vec<Vec<u8>>, &mut Reply<'_>)) {
         let owner = self.placement.core_of(slot);
-        self.survey_cores(
+        self.scatter_to(
             id,
             &[owner],
-            Question::KeysInSlot { slot, count_max },
+            ShardQuery::KeysInSlot { slot, count_max },
             Box::new(move |_, _, findings, reply| match findings.into_iter().next() {
-                Some(Finding::Keys(keys)) => then(keys, reply),
+                Some(ShardResponse::Keys(keys)) => then(keys, reply),
                 _ => unreachable!("the question is for keys"),
             }),
         );

@@ -1,9 +1,9 @@
 //! `CONFIG`: reading and changing settings, on all cores at once.
 
 use crate::auth::Users;
-use crate::commands::Then;
+use crate::commands::GatherCallback;
 use crate::config::settings::{HIDDEN, Settings};
-use crate::mesh::scatter_gather::{Finding, Question};
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::namespaces::file;
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
@@ -79,11 +79,11 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Lets settings hold on every core; `then` answers.
-    pub(crate) fn spread(&mut self, id: ConnId, next: Arc<Settings>, then: Then<K>) {
+    pub(crate) fn spread(&mut self, id: ConnId, next: Arc<Settings>, then: GatherCallback<K>) {
         if self.logs_newly(&next) {
             return self.begin_to_log(id, next, then);
         }
-        self.survey(id, Question::Settings(next), then);
+        self.scatter(id, ShardQuery::Settings(next), then);
     }
 
     /// Lets these settings hold if every core can listen where they say; nothing changes if one cannot.
@@ -91,15 +91,16 @@ impl<K: Kernel> Core<K> {
         let has_port = changes.iter().any(|(name, _)| name.eq_ignore_ascii_case("port"));
         let (name, failed) =
             if has_port { ("port", "Unable to listen on this port") } else { ("bind", "Failed to bind to specified addresses") };
-        let question = Question::OpenListeners(Arc::new(next));
-        let opened: Then<K> = Box::new(move |core, id, findings, reply| {
-            let Some(why) = findings.iter().find_map(|finding| if let Finding::Failed(why) = finding { Some(why) } else { None }) else {
+        let question = ShardQuery::OpenListeners(Arc::new(next));
+        let opened: GatherCallback<K> = Box::new(move |core, id, findings, reply| {
+            let Some(why) = findings.iter().find_map(|finding| if let ShardResponse::Failed(why) = finding { Some(why) } else { None })
+            else {
                 return core.adopt(id, &changes, reply);
             };
             let refusal = format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {failed}: {why}");
-            core.survey(id, Question::CloseListeners, Box::new(move |_, _, _, reply| reply.error(&refusal)));
+            core.scatter(id, ShardQuery::CloseListeners, Box::new(move |_, _, _, reply| reply.error(&refusal)));
         });
-        self.survey(id, question, opened);
+        self.scatter(id, question, opened);
     }
 
     /// `requirepass` is the default user's only password. Cores see it with the settings.
@@ -119,25 +120,25 @@ impl<K: Kernel> Core<K> {
 
     /// Logs from now on what was in memory only. That counts once a snapshot has what was there before, which is begun when every
     /// core logs, and nothing is on its way that was begun before. A crash until then leaves what it would have left before.
-    fn begin_to_log(&mut self, id: ConnId, next: Arc<Settings>, then: Then<K>) {
+    fn begin_to_log(&mut self, id: ConnId, next: Arc<Settings>, then: GatherCallback<K>) {
         self.shared.snapshots.need_base();
-        let all_log: Then<K> = Box::new(move |core, id, _, _| {
-            core.survey(
+        let all_log: GatherCallback<K> = Box::new(move |core, id, _, _| {
+            core.scatter(
                 id,
-                Question::Stats,
+                ShardQuery::Stats,
                 Box::new(move |core, id, findings, reply| {
                     core.shared.snapshots.want_base();
                     then(core, id, findings, reply);
                 }),
             );
         });
-        self.survey(id, Question::Settings(next), all_log);
+        self.scatter(id, ShardQuery::Settings(next), all_log);
     }
 }
 
 /// `CONFIG RESETSTAT`
 pub(super) fn resetstat<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
-    core.survey(id, Question::ResetStats, Box::new(|_, _, _, reply| reply.ok()));
+    core.scatter(id, ShardQuery::ResetStats, Box::new(|_, _, _, reply| reply.ok()));
 }
 
 /// `CONFIG REWRITE`: puts what differs from the defaults into the configuration file; what else the file says stays.

@@ -169,7 +169,7 @@ pub(super) fn reset<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request
         conn.catch_up();
     }
     core.unsubscribe_all(id);
-    core.stop_caching(id);
+    core.stop_tracking(id);
     core.forget_multi(id);
     if !core.enter_namespace(id, Db(0)) {
         return Reply::new(out, request.proto).error("ERR max number of clients reached for namespace 0");

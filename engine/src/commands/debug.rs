@@ -1,6 +1,6 @@
 //! `DEBUG`: for tests. Only who sits on this machine may use it, unless `enable-debug-command` says otherwise.
 
-use crate::mesh::scatter_gather::{Finding, Population, Question};
+use crate::mesh::scatter_gather::{Population, ShardQuery, ShardResponse};
 use crate::net::connection::Modes;
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
@@ -35,18 +35,18 @@ pub(super) fn debug<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request
     match (name.as_slice(), args.len()) {
         (b"sleep", 3) => match seconds_of(args.get(2)) {
             Some(time) => {
-                core.survey(id, Question::Sleep { ns: time.as_nanos() as u64 }, Box::new(|_, _, _, reply| reply.ok()));
+                core.scatter(id, ShardQuery::Sleep { ns: time.as_nanos() as u64 }, Box::new(|_, _, _, reply| reply.ok()));
             }
             None => reply.error(SLEEP_BOUNDS),
         },
         (b"object", 3 | 4) => core.debug_object(id, request),
         (b"set-active-expire", 3) => {
             let on = args.get(2) != b"0";
-            core.survey(id, Question::ActiveExpire(on), Box::new(|_, _, _, reply| reply.ok()));
+            core.scatter(id, ShardQuery::ActiveExpire(on), Box::new(|_, _, _, reply| reply.ok()));
         }
         (b"set-disable-deny-scripts", 3) => {
             let on = args.get(2) != b"0";
-            core.survey(id, Question::DebugInScripts(on), Box::new(|_, _, _, reply| reply.ok()));
+            core.scatter(id, ShardQuery::DebugInScripts(on), Box::new(|_, _, _, reply| reply.ok()));
         }
         (b"stringmatch-len", 4) => match number::parse_u64(args.get(2)) {
             Some(bytes) if bytes <= 1 << 24 => {
@@ -55,30 +55,34 @@ pub(super) fn debug<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request
             }
             _ => reply.error("ERR the length must be a number up to 16777216"),
         },
-        (b"digest", 2) => core.survey(
+        (b"digest", 2) => core.scatter(
             id,
-            Question::Digest,
+            ShardQuery::Digest,
             Box::new(|_, _, findings, reply| {
-                let digest = findings.iter().fold(0, |all, finding| all ^ if let Finding::Count(part) = finding { *part } else { 0 });
+                let digest = findings.iter().fold(0, |all, finding| all ^ if let ShardResponse::Count(part) = finding { *part } else { 0 });
                 reply.status(&format!("{digest:040x}"));
             }),
         ),
         (b"digest-value", _) => {
             let keys = args.iter_from(2).map(<[u8]>::to_vec).collect();
-            core.survey(id, Question::DigestValues(request.db, keys), Box::new(|_, _, findings, reply| answer_digests(&findings, reply)));
+            core.scatter(
+                id,
+                ShardQuery::DigestValues(request.db, keys),
+                Box::new(|_, _, findings, reply| answer_digests(&findings, reply)),
+            );
         }
-        (b"reload" | b"loadaof", _) => core.survey(
+        (b"reload" | b"loadaof", _) => core.scatter(
             id,
-            Question::Reload,
+            ShardQuery::Reload,
             Box::new(|_, _, findings, reply| {
-                match findings.iter().find_map(|finding| if let Finding::Failed(why) = finding { Some(why) } else { None }) {
+                match findings.iter().find_map(|finding| if let ShardResponse::Failed(why) = finding { Some(why) } else { None }) {
                     Some(why) => reply.error(why),
                     None => reply.ok(),
                 }
             }),
         ),
         (b"populate", 3..=5) => match Population::parse(request) {
-            Some(population) => core.survey(id, Question::Populate(Arc::new(population)), Box::new(|_, _, _, reply| reply.ok())),
+            Some(population) => core.scatter(id, ShardQuery::Populate(Arc::new(population)), Box::new(|_, _, _, reply| reply.ok())),
             None => reply.error("ERR value is out of range, must be positive"),
         },
         (b"protocol", 3) => protocol(&args.get(2).to_ascii_lowercase(), &mut reply),
@@ -121,8 +125,8 @@ pub(super) fn pfselftest<K: Kernel>(_core: &mut Core<K>, _id: ConnId, request: &
 }
 
 /// Each value's digest; every core has said those of its own keys, and zero for others.
-fn answer_digests(findings: &[Finding], reply: &mut Reply<'_>) {
-    let counts = || findings.iter().filter_map(|finding| if let Finding::Counts(counts) = finding { Some(counts) } else { None });
+fn answer_digests(findings: &[ShardResponse], reply: &mut Reply<'_>) {
+    let counts = || findings.iter().filter_map(|finding| if let ShardResponse::Counts(counts) = finding { Some(counts) } else { None });
     let len = counts().next().map_or(0, Vec::len);
     reply.array(len);
     for index in 0..len {
@@ -264,19 +268,19 @@ impl<K: Kernel> Core<K> {
         let slot = shards::Slot::of(request.args().get(2));
         let owner = self.placement.core_of(slot);
         let now = self.now_ms();
-        self.survey_cores(
+        self.scatter_to(
             id,
             &[owner],
-            Question::DebugObject(request.clone(), now),
+            ShardQuery::DebugObject(request.clone(), now),
             Box::new(|_, _, findings, reply| match findings.into_iter().next() {
-                Some(Finding::Reply { bytes, .. }) => reply.raw(&bytes),
+                Some(ShardResponse::Reply { bytes, .. }) => reply.raw(&bytes),
                 _ => unreachable!("the question is for a reply"),
             }),
         );
     }
 
     /// Runs `DEBUG OBJECT` on this core's shard.
-    pub(super) fn run_debug_object(&mut self, request: &Request, now: u64) -> Finding {
+    pub(super) fn run_debug_object(&mut self, request: &Request, now: u64) -> ShardResponse {
         debug_assert_eq!(COMMANDS_BY_NUMBER[usize::from(request.command)].full_name, "debug");
         let mut bytes = Vec::new();
         let args: Args<'_> = request.args();
@@ -284,6 +288,6 @@ impl<K: Kernel> Core<K> {
         let key = shard.key(args.get(2));
         let reply = Reply::new(&mut bytes, request.proto);
         object::debug_object(shard, &mut shards::command::Call { args, key, db: request.db, now, reply });
-        Finding::Reply { bytes, keys: 0 }
+        ShardResponse::Reply { bytes, keys: 0 }
     }
 }

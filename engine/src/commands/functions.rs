@@ -1,6 +1,6 @@
 //! `FUNCTION …`: libraries of functions, which every core has. `FCALL` runs like a script, see [`crate::scripting::host`].
 
-use crate::mesh::scatter_gather::{Finding, Question};
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::runtime::core::Core;
 use crate::scripting::functions::{Change, LIBRARIAN};
 use crate::txn::locks::Request;
@@ -16,12 +16,12 @@ pub(super) fn change<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reques
     if let Err(why) = Change::of(request) {
         return Reply::new(out, request.proto).error_bytes(&why);
     }
-    core.survey_cores(
+    core.scatter_to(
         id,
         &[LIBRARIAN],
-        Question::ChangeLibraries(request.clone()),
+        ShardQuery::ChangeLibraries(request.clone()),
         Box::new(|_, _, findings, reply| {
-            let Some(Finding::Reply { bytes, .. }) = findings.first() else { unreachable!("the question is for a reply") };
+            let Some(ShardResponse::Reply { bytes, .. }) = findings.first() else { unreachable!("the question is for a reply") };
             reply.raw(bytes);
         }),
     );
@@ -101,11 +101,11 @@ fn show(name: &[u8], library: &Library, with_code: bool, reply: &mut Reply<'_>) 
 
 /// `FUNCTION STATS`
 pub(super) fn stats<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
-    core.survey(id, Question::RunningScript, Box::new(|core, _, findings, reply| tell_stats(core, &findings, reply)));
+    core.scatter(id, ShardQuery::RunningScript, Box::new(|core, _, findings, reply| tell_stats(core, &findings, reply)));
 }
 
-fn tell_stats<K: Kernel>(core: &mut Core<K>, findings: &[Finding], reply: &mut Reply<'_>) {
-    let running = findings.iter().find_map(|finding| if let Finding::Running(running) = finding { running.as_deref() } else { None });
+fn tell_stats<K: Kernel>(core: &mut Core<K>, findings: &[ShardResponse], reply: &mut Reply<'_>) {
+    let running = findings.iter().find_map(|finding| if let ShardResponse::Running(running) = finding { running.as_deref() } else { None });
     reply.map(2);
     reply.bulk(b"running_script");
     match running {

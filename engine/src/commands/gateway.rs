@@ -3,7 +3,7 @@
 use crate::commands::authorize::PROTECTED;
 use crate::commands::{config, metrics, stats_of};
 use crate::config::settings::SETTINGS;
-use crate::mesh::scatter_gather::{Finding, Question};
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::net::connection::Modes;
 use crate::runtime::core::Core;
 use crate::telemetry::request_trace::Trace;
@@ -103,11 +103,11 @@ pub(super) fn tell_traces<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &R
     if !core.connection(id).is_some_and(|conn| conn.is_gateway()) {
         return Reply::new(out, request.proto).error(NOT_THE_GATEWAY);
     }
-    core.survey(
+    core.scatter(
         id,
-        Question::Traces,
+        ShardQuery::Traces,
         Box::new(|_, _, findings, reply| {
-            let found = findings.into_iter().flat_map(|finding| if let Finding::Traces(some) = finding { some } else { Vec::new() });
+            let found = findings.into_iter().flat_map(|finding| if let ShardResponse::Traces(some) = finding { some } else { Vec::new() });
             let all: Vec<Trace> = found.collect();
             reply.array(all.len());
             for trace in &all {
@@ -154,7 +154,7 @@ pub(super) fn back_up<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reque
     let what = request.args().get(2);
     if core.shared.audit.is_on() && what != b"list" {
         let answer = denial.as_ref().map_or(b"+OK".to_vec(), |why| [b"-", &why[..]].concat());
-        core.tell_audit(id, vec!["backup".to_owned(), String::from_utf8_lossy(what).into_owned()], &answer);
+        core.audit_event(id, vec!["backup".to_owned(), String::from_utf8_lossy(what).into_owned()], &answer);
     }
     match denial {
         Some(why) => reply.error_bytes(&why),
@@ -204,9 +204,9 @@ pub(super) fn tell_metrics<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &
     if !core.connection(id).is_some_and(|conn| conn.is_gateway()) {
         return Reply::new(out, request.proto).error(NOT_THE_GATEWAY);
     }
-    core.survey(
+    core.scatter(
         id,
-        Question::Stats,
+        ShardQuery::Stats,
         Box::new(|core, _, findings, reply| {
             let text = metrics::exposition(core, &stats_of(findings));
             reply.bulk(text.as_bytes());

@@ -1,6 +1,6 @@
 //! `HOTKEYS` and `BIGKEYS`: the keys of all cores that are asked for most, and those that take most memory.
 
-use crate::mesh::scatter_gather::{Finding, Question};
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::runtime::core::Core;
 use crate::telemetry::hotkeys::{BigKey, HotKey};
 use crate::txn::locks::Request;
@@ -16,11 +16,11 @@ const COUNT_MAX: usize = 1000;
 /// `HOTKEYS [COUNT count]`
 pub(super) fn hotkeys<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
     let Some(count_max) = count_of(request, out) else { return };
-    core.survey(
+    core.scatter(
         id,
-        Question::HotKeys { count_max },
+        ShardQuery::HotKeys { count_max },
         Box::new(move |_, _, findings, reply| {
-            let found = findings.into_iter().flat_map(|finding| if let Finding::HotKeys(some) = finding { some } else { Vec::new() });
+            let found = findings.into_iter().flat_map(|finding| if let ShardResponse::HotKeys(some) = finding { some } else { Vec::new() });
             let mut all: Vec<HotKey> = found.collect();
             all.sort_by(|a, b| (b.reads + b.writes).total_cmp(&(a.reads + a.writes)));
             all.truncate(count_max);
@@ -40,11 +40,11 @@ pub(super) fn hotkeys<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reque
 /// `BIGKEYS [COUNT count]`
 pub(super) fn bigkeys<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
     let Some(count_max) = count_of(request, out) else { return };
-    core.survey(
+    core.scatter(
         id,
-        Question::BigKeys { count_max },
+        ShardQuery::BigKeys { count_max },
         Box::new(move |_, _, findings, reply| {
-            let found = findings.into_iter().flat_map(|finding| if let Finding::BigKeys(some) = finding { some } else { Vec::new() });
+            let found = findings.into_iter().flat_map(|finding| if let ShardResponse::BigKeys(some) = finding { some } else { Vec::new() });
             let mut all: Vec<BigKey> = found.collect();
             all.sort_by_key(|big| std::cmp::Reverse(big.bytes));
             all.truncate(count_max);

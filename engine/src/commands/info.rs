@@ -8,8 +8,8 @@ use crate::commands::memory::Usage;
 use crate::commands::{REDIS_VERSION, merged_dbs, stats_of};
 use crate::config::settings::Origin;
 use crate::memory::{available_bytes, machine_bytes};
-use crate::mesh::scatter_gather::{CoreStats, DbStats, LogStats, Question};
-use crate::psync::primary::{Follower, Stage as FollowerStage, Standing, SyncCounts};
+use crate::mesh::scatter_gather::{CoreStats, DbStats, LogStats, ShardQuery};
+use crate::psync::primary::{PrimaryStatus, ReplicaStatus, Stage as FollowerStage, SyncCounts};
 use crate::psync::replica::{Report, Stage};
 use crate::runtime::core::Core;
 use crate::telemetry::metrics::Metrics;
@@ -46,9 +46,9 @@ const NOT_BY_DEFAULT: &[&str] = &["commandstats", "latencystats"];
 /// `INFO [section ...]`
 pub(super) fn info<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, _out: &mut Vec<u8>) {
     let wanted = wanted_sections(request.args().iter_from(1));
-    core.survey(
+    core.scatter(
         id,
-        Question::Stats,
+        ShardQuery::Stats,
         Box::new(move |core, id, findings, reply| {
             let view = View::new(core, id, stats_of(findings));
             let mut text = Vec::new();
@@ -407,7 +407,7 @@ impl View {
         );
     }
 
-    fn standing(&self) -> Option<&Standing> {
+    fn standing(&self) -> Option<&PrimaryStatus> {
         self.cores.iter().find_map(|core| core.replication.as_deref())
     }
 
@@ -424,7 +424,7 @@ impl View {
                 FollowerStage::Sending => "send_bulk",
                 FollowerStage::Online => "online",
             };
-            let Follower { address, port, acked, acked_at, .. } = follower;
+            let ReplicaStatus { address, port, acked, acked_at, .. } = follower;
             let lag = core.now.monotonic.since(*acked_at) / 1_000_000_000;
             let _ = write!(text, "slave{index}:ip={address},port={port},state={state},offset={acked},lag={lag}\r\n");
         }

@@ -2,8 +2,8 @@
 //! core after the other. They hold nothing. Those that write, such as `FLUSHALL`, hold every core, see [`crate::txn::coordinator`].
 
 use crate::exec::executor::Job;
-use crate::mesh::scatter_gather::{Finding, Question};
-use crate::mesh::slot_map::{CoreId, Placement};
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
 use netio::{ConnId, Kernel};
@@ -20,14 +20,14 @@ impl<K: Kernel> Core<K> {
             return self.ask_scan(id, request);
         }
         let proto = request.proto;
-        self.survey(
+        self.scatter(
             id,
-            Question::Run(request, self.now_ms()),
+            ShardQuery::Run(request, self.now_ms()),
             Box::new(move |core, _, findings, reply| {
                 let parts = findings
                     .into_iter()
                     .map(|finding| match finding {
-                        Finding::Reply { bytes, keys } => (bytes, keys),
+                        ShardResponse::Reply { bytes, keys } => (bytes, keys),
                         _ => unreachable!("the question is for a reply"),
                     })
                     .collect();
@@ -46,9 +46,9 @@ impl<K: Kernel> Core<K> {
     fn scan_on(&mut self, id: ConnId, request: Request, mut found: Found) {
         let placement = self.placement;
         let core = core_of_cursor(placement, number::parse_u64(request.args().get(1)).unwrap_or(0));
-        let question = Question::Run(request.clone(), self.now_ms());
-        let then = move |asking: &mut Core<K>, id: ConnId, findings: Vec<Finding>, reply: &mut Reply<'_>| {
-            let Some(Finding::Reply { bytes, .. }) = findings.into_iter().next() else { unreachable!("the question is for a reply") };
+        let question = ShardQuery::Run(request.clone(), self.now_ms());
+        let then = move |asking: &mut Core<K>, id: ConnId, findings: Vec<ShardResponse>, reply: &mut Reply<'_>| {
+            let Some(ShardResponse::Reply { bytes, .. }) = findings.into_iter().next() else { unreachable!("the question is for a reply") };
             let Some(elements) = bytes.strip_prefix(SCAN_ENDED).filter(|_| core.0 + 1 < placement.core_count()) else {
                 return found.tell_before(&bytes, reply);
             };
@@ -62,11 +62,11 @@ impl<K: Kernel> Core<K> {
             let next = Request { no_touch: request.no_touch, ..Request::of(request.command, request.db, request.proto, words) };
             asking.scan_on(id, next, found);
         };
-        self.survey_cores(id, &[core], question, Box::new(then));
+        self.scatter_to(id, &[core], question, Box::new(then));
     }
 
     /// Runs a request of every core on this one's shard.
-    pub(super) fn run_everywhere(&mut self, request: &Request, now: u64) -> Finding {
+    pub(super) fn run_everywhere(&mut self, request: &Request, now: u64) -> ShardResponse {
         let mut bytes = Vec::new();
         let key = self.executor.shard.key(b"");
         let job = Job {
@@ -80,7 +80,7 @@ impl<K: Kernel> Core<K> {
         };
         let Core { kernel, executor, .. } = self;
         executor.run(&job, &mut bytes, kernel.stamp_ns(), || kernel.stamp_ns());
-        Finding::Reply { bytes, keys: self.executor.shard.len(request.db) as u64 }
+        ShardResponse::Reply { bytes, keys: self.executor.shard.len(request.db) as u64 }
     }
 }
 
@@ -135,17 +135,17 @@ fn count_wanted(args: Args<'_>) -> usize {
 const PARTITION_SHIFT: u32 = 32;
 
 /// Whose turn it is in a `SCAN`.
-pub(crate) fn core_of_cursor(placement: Placement, cursor: u64) -> CoreId {
+pub(crate) fn core_of_cursor(placement: SlotMap, cursor: u64) -> CoreId {
     let partition = (cursor >> PARTITION_SHIFT).min(u64::from(shards::key::PARTITION_COUNT - 1));
     placement.core_of_partition(PartitionId(partition as u16))
 }
 
-fn cursor_of_core(placement: Placement, core: CoreId) -> u64 {
+fn cursor_of_core(placement: SlotMap, core: CoreId) -> u64 {
     u64::from(placement.partitions_of(core).start) << PARTITION_SHIFT
 }
 
 /// A core's reply to `SCAN`; where it has come to its end, with the cursor of the next core, if there is one.
-pub(crate) fn pass_cursor_on(placement: Placement, core: CoreId, bytes: &[u8], reply: &mut Reply<'_>) {
+pub(crate) fn pass_cursor_on(placement: SlotMap, core: CoreId, bytes: &[u8], reply: &mut Reply<'_>) {
     match bytes.strip_prefix(SCAN_ENDED) {
         Some(keys) if core.0 + 1 < placement.core_count() => {
             reply.array(2);
@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn a_cursor_names_the_core_it_belongs_to() {
         for core_count in [1, 2, 3, 7, 256] {
-            let placement = Placement::new(core_count);
+            let placement = SlotMap::new(core_count);
             assert_eq!(core_of_cursor(placement, 0), CoreId(0));
             for core in placement.cores() {
                 let first = cursor_of_core(placement, core);

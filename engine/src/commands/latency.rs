@@ -1,7 +1,7 @@
 //! `LATENCY`: slow moments and histograms of all cores.
 
 use crate::commands::{merged_metrics, sum_of};
-use crate::mesh::scatter_gather::{Finding, Question};
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::runtime::core::Core;
 use crate::telemetry::latency::Event;
 use crate::telemetry::metrics::CommandCount;
@@ -53,7 +53,7 @@ pub(super) fn graph<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request
 /// `LATENCY RESET [event ...]`: how many kinds of event were forgotten, over all cores.
 pub(super) fn reset<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, _out: &mut Vec<u8>) {
     let names = request.args().iter_from(2).map(|name| String::from_utf8_lossy(name).into_owned()).collect();
-    core.survey(id, Question::LatencyReset(names), Box::new(|_, _, findings, reply| reply.integer(sum_of(&findings) as i64)));
+    core.scatter(id, ShardQuery::LatencyReset(names), Box::new(|_, _, findings, reply| reply.integer(sum_of(&findings) as i64)));
 }
 
 /// `LATENCY DOCTOR`
@@ -105,9 +105,9 @@ pub(super) fn histogram<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Req
         let named = request.args().iter_from(2).filter_map(|name| find_full(&name.to_ascii_lowercase())).map(|(number, _)| number);
         named.flat_map(with_subcommands).collect()
     });
-    core.survey(
+    core.scatter(
         id,
-        Question::Stats,
+        ShardQuery::Stats,
         Box::new(move |_, _, findings, reply| {
             let metrics = merged_metrics(findings);
             let numbers: Vec<u16> = match wanted {
@@ -155,13 +155,13 @@ fn tell_histogram(count: &CommandCount, reply: &mut Reply<'_>) {
 }
 
 fn ask<K: Kernel>(core: &mut Core<K>, id: ConnId, then: impl FnOnce(Vec<Event>, &mut Reply<'_>) + Send + 'static) {
-    core.survey(
+    core.scatter(
         id,
-        Question::Latency,
+        ShardQuery::Latency,
         Box::new(move |_, _, findings, reply| {
             let mut merged: Vec<Event> = Vec::new();
             for finding in findings {
-                let Finding::Latency(events) = finding else { unreachable!("the question is for slow moments") };
+                let ShardResponse::Latency(events) = finding else { unreachable!("the question is for slow moments") };
                 for event in events {
                     match merged.iter_mut().find(|known| known.moment == event.moment) {
                         Some(known) => known.merge(&event),
@@ -229,7 +229,7 @@ fn short_age(seconds: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::telemetry::latency::{Moment, Sample};
+    use crate::telemetry::latency::{LatencyEventKind, Sample};
     use shards::wire::Proto;
 
     #[test]
@@ -248,8 +248,11 @@ mod tests {
 
     #[test]
     fn a_graph_has_a_column_for_each_second() {
-        let event =
-            Event { moment: Moment::Command, samples: [(100, 10), (160, 50)].map(|(at_s, ms)| Sample { at_s, ms }).into(), ms_max: 90 };
+        let event = Event {
+            moment: LatencyEventKind::Command,
+            samples: [(100, 10), (160, 50)].map(|(at_s, ms)| Sample { at_s, ms }).into(),
+            ms_max: 90,
+        };
         let text = drawing(&event, 170);
         assert!(text.starts_with("command - high 50 ms, low 10 ms (all time high 90 ms)\n"), "{text}");
         assert!(text.contains("\n_|\n"), "{text}");
@@ -260,7 +263,7 @@ mod tests {
     fn advice_names_what_was_slow() {
         assert!(advice(&[], 0).contains("latency-monitor-threshold"));
         assert!(advice(&[], 5).contains("5 ms"));
-        let event = Event { moment: Moment::ExpireCycle, samples: [Sample { at_s: 1, ms: 7 }].into(), ms_max: 7 };
+        let event = Event { moment: LatencyEventKind::ExpireCycle, samples: [Sample { at_s: 1, ms: 7 }].into(), ms_max: 7 };
         assert!(advice(&[event], 5).contains("random part"));
     }
 }

@@ -1,7 +1,7 @@
 //! `MEMORY`: where memory goes, and what to do about it. `MEMORY USAGE` is the shards'.
 
-use crate::memory::{Holdings, resident_bytes};
-use crate::mesh::scatter_gather::{CoreStats, DbStats, Question};
+use crate::memory::{MemoryUsage, resident_bytes};
+use crate::mesh::scatter_gather::{CoreStats, DbStats, ShardQuery};
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
 use netio::{ConnId, Kernel};
@@ -15,7 +15,7 @@ pub(super) struct Usage {
     /// All of that.
     pub(super) shard_bytes: u64,
     /// What cores hold beside them.
-    pub(super) held: Holdings,
+    pub(super) held: MemoryUsage,
     /// The largest input a client has waiting.
     pub(super) client_input_max: u64,
     /// The largest output a client has waiting.
@@ -32,7 +32,7 @@ impl Usage {
         let sum = |field: fn(&CoreStats) -> u64| cores.iter().map(field).sum();
         let max = |field: fn(&CoreStats) -> u64| cores.iter().map(field).max().unwrap_or(0);
         let mut memory = Memory::default();
-        let mut held = Holdings::default();
+        let mut held = MemoryUsage::default();
         for core in cores {
             held.merge(&core.held);
             memory.records += core.memory.records;
@@ -231,11 +231,11 @@ pub(super) fn malloc_stats<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: 
 
 /// `MEMORY PURGE`: the allocators give unused pages back by themselves; every core takes stock at once.
 pub(super) fn purge<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
-    core.survey(id, Question::Settings(core.executor.settings.clone()), Box::new(|_, _, _, reply| reply.ok()));
+    core.scatter(id, ShardQuery::Settings(core.executor.settings.clone()), Box::new(|_, _, _, reply| reply.ok()));
 }
 
 fn ask<K: Kernel>(core: &mut Core<K>, id: ConnId, then: impl FnOnce(&mut Core<K>, Vec<CoreStats>, &mut Reply<'_>) + Send + 'static) {
-    core.survey(id, Question::Stats, Box::new(move |core, _, findings, reply| then(core, super::stats_of(findings), reply)));
+    core.scatter(id, ShardQuery::Stats, Box::new(move |core, _, findings, reply| then(core, super::stats_of(findings), reply)));
 }
 
 #[cfg(test)]
@@ -248,7 +248,7 @@ mod tests {
         Usage {
             memory: Memory::default(),
             shard_bytes,
-            held: Holdings { connections: connection_bytes, ..Holdings::default() },
+            held: MemoryUsage { connections: connection_bytes, ..MemoryUsage::default() },
             client_input_max: 0,
             client_output_max: 0,
             keys: 1,

@@ -8,7 +8,7 @@ use crate::commands::memory::Usage;
 use crate::commands::merged_dbs;
 use crate::mesh::scatter_gather::{CoreStats, DbStats, LogStats};
 use crate::namespaces::Namespace;
-use crate::psync::primary::Follower;
+use crate::psync::primary::ReplicaStatus;
 use crate::runtime::core::Core;
 use crate::telemetry::metrics::{Latency, Metrics};
 use netio::Kernel;
@@ -347,7 +347,7 @@ fn tell_replication<K: Kernel>(core: &Core<K>, cores: &[CoreStats], out: &mut Ex
     let Some(standing) = cores.iter().find_map(|stats| stats.replication.as_deref()) else { return };
     out.gauge("corewheel_replicas", "Servers that follow this one.", standing.followers.len());
     out.counter("corewheel_replication_offset_bytes_total", "Bytes said to replicas.", standing.offset);
-    let lag = |follower: &Follower| seconds(core.now.monotonic.since(follower.acked_at));
+    let lag = |follower: &ReplicaStatus| seconds(core.now.monotonic.since(follower.acked_at));
     let lags = standing.followers.iter().map(|follower| (format!("{}:{}", follower.address, follower.port), lag(follower)));
     out.each("corewheel_replica_lag_seconds", Kind::Gauge, "Since a replica last said how far it is.", "replica", lags);
 }

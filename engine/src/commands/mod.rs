@@ -1,6 +1,6 @@
 //! Commands the engine answers itself: about connections, settings, counts and the other cores.
 //!
-//! A file per noun. Each handler is a [`Serve`]; what needs every core's word is a [`Survey`].
+//! A file per noun. Each handler is a [`CommandHandler`]; what needs every core's word is a [`Gather`].
 
 mod acl;
 mod authorize;
@@ -39,14 +39,14 @@ pub(crate) use multi::watched_of;
 pub(crate) use redaction::audited;
 pub(crate) use server::tell_time;
 
-use crate::mesh::channels::Way;
-use crate::mesh::message::{Item, Ticket};
-use crate::mesh::scatter_gather::{CoreStats, DbStats, Finding, Question};
+use crate::mesh::channels::Channel;
+use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::scatter_gather::{CoreStats, DbStats, ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Stalls;
 use crate::runtime::core::Core;
 use crate::telemetry::metrics::Metrics;
-use crate::telemetry::request_trace::{Noticed, Times};
+use crate::telemetry::request_trace::{Times, TraceSample};
 use crate::txn::locks::Request;
 use crate::txn::shard_transfer::BUSY;
 use netio::{ConnId, Kernel, MonotonicNs};
@@ -62,34 +62,34 @@ const NO_CLUSTER: &str = "ERR This instance has cluster support disabled";
 /// Answers one command of one connection.
 ///
 /// Writes exactly one reply to the last argument; or none, if it began a survey, which will.
-pub(crate) type Serve<K> = fn(&mut Core<K>, ConnId, &Request, &mut Vec<u8>);
+pub(crate) type CommandHandler<K> = fn(&mut Core<K>, ConnId, &Request, &mut Vec<u8>);
 
 /// A question that was put to every core, at the core that asked.
-pub(crate) struct Survey<K: Kernel> {
+pub(crate) struct Gather<K: Kernel> {
     waiting: usize,
-    findings: Vec<Finding>,
+    findings: Vec<ShardResponse>,
     /// None if the reply was given without waiting any longer.
-    then: Option<Then<K>>,
+    then: Option<GatherCallback<K>>,
     /// When, and with what reply, that happens.
     patience: Option<(MonotonicNs, Vec<u8>)>,
 }
 
 /// The connection of a script that is answered.
-const NOBODY: ConnId = ConnId { index: u32::MAX, generation: 0 };
+const NO_CONNECTION: ConnId = ConnId { index: u32::MAX, generation: 0 };
 
 /// A moment that never comes.
 pub(crate) const NEVER: MonotonicNs = MonotonicNs(u64::MAX);
 
 /// Makes one reply out of all cores' findings, which come in no particular order; or none, if it began another survey, which will.
-pub(crate) type Then<K> = Box<dyn FnOnce(&mut Core<K>, ConnId, Vec<Finding>, &mut Reply<'_>) + Send>;
+pub(crate) type GatherCallback<K> = Box<dyn FnOnce(&mut Core<K>, ConnId, Vec<ShardResponse>, &mut Reply<'_>) + Send>;
 
 /// The handlers by command number.
-pub(crate) fn table<K: Kernel>() -> Vec<Option<Serve<K>>> {
+pub(crate) fn table<K: Kernel>() -> Vec<Option<CommandHandler<K>>> {
     COMMANDS_BY_NUMBER.iter().map(|command| serve_of(command.full_name)).collect()
 }
 
 /// The handler of a command the engine answers, by full name.
-fn serve_of<K: Kernel>(name: &str) -> Option<Serve<K>> {
+fn serve_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
     Some(match name {
         "acl|addtoken" => acl::addtoken,
         "acl|cat" => acl::cat,
@@ -254,7 +254,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn serve_script(&mut self, request: &Request, reply: &mut Vec<u8>) {
         let serve = self.serves[usize::from(request.command)].expect("the tests prove that every command of the engine has a handler");
         self.script_reply = Some((request.proto, Vec::new()));
-        serve(self, NOBODY, request, reply);
+        serve(self, NO_CONNECTION, request, reply);
         if let Some((_, told)) = self.script_reply.take() {
             reply.extend_from_slice(&told);
         }
@@ -273,60 +273,60 @@ impl<K: Kernel> Core<K> {
             (slow.client_addr, slow.client_name) = (addr, name);
         }
         let (times, ended_ns) = (Times { apply_ns: ns, ..Times::default() }, self.kernel.stamp_ns());
-        let noticed = Noticed { slow: Some(kept), command: request.command, db: request.db, times, ended_ns, ..Noticed::default() };
+        let noticed = TraceSample { slow: Some(kept), command: request.command, db: request.db, times, ended_ns, ..TraceSample::default() };
         self.executor.noticed = Some(Box::new(noticed));
     }
 
     /// Puts a question to every core, this one included; `then` makes the connection's reply when all have answered.
     /// The connection runs nothing else until then.
-    pub(crate) fn survey(&mut self, id: ConnId, question: Question, then: Then<K>) {
+    pub(crate) fn scatter(&mut self, id: ConnId, question: ShardQuery, then: GatherCallback<K>) {
         let cores: Vec<CoreId> = self.placement.cores().collect();
-        self.survey_cores(id, &cores, question, then);
+        self.scatter_to(id, &cores, question, then);
     }
 
     /// Puts a question to some cores.
-    pub(crate) fn survey_cores(&mut self, id: ConnId, cores: &[CoreId], question: Question, then: Then<K>) {
+    pub(crate) fn scatter_to(&mut self, id: ConnId, cores: &[CoreId], question: ShardQuery, then: GatherCallback<K>) {
         if let Some((proto, mut told)) = self.script_reply.take() {
-            let finding = self.answer_question(&question);
+            let finding = self.answer_query(&question);
             then(self, id, vec![finding], &mut Reply::new(&mut told, proto));
             self.script_reply = Some((proto, told));
             return;
         }
         let Some(conn) = self.connection(id) else { return };
-        let ticket = Ticket { conn: id, sequence: conn.reserve_reply() };
+        let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
         self.stall(id, Stalls::JOINT);
-        self.surveys.insert(ticket, Survey { waiting: cores.len(), findings: Vec::new(), then: Some(then), patience: None });
+        self.surveys.insert(ticket, Gather { waiting: cores.len(), findings: Vec::new(), then: Some(then), patience: None });
         let mut own = false;
         for core in cores {
             if *core == self.id {
                 own = true;
             } else {
-                self.peers.put(*core, Way::Ask, Item::Question(ticket, Box::new(question.clone())));
+                self.peers.put(*core, Channel::Ask, MeshMessage::Question(ticket, Box::new(question.clone())));
             }
         }
         if own {
-            self.take_question(self.id, ticket, &question);
+            self.on_query(self.id, ticket, &question);
         }
     }
 
     /// The connection's survey is answered with `reply` at `until`, should it not have come to its end; or before, if nobody is
     /// left to hear it.
-    pub(crate) fn limit_survey(&mut self, id: ConnId, until: MonotonicNs, reply: Vec<u8>) {
-        if let Some(survey) = self.survey_of(id).and_then(|ticket| self.surveys.get_mut(&ticket)) {
+    pub(crate) fn set_gather_timeout(&mut self, id: ConnId, until: MonotonicNs, reply: Vec<u8>) {
+        if let Some(survey) = self.gather_of(id).and_then(|ticket| self.surveys.get_mut(&ticket)) {
             survey.patience = Some((until, reply));
             self.patience_next = self.patience_next.min(until);
         }
     }
 
     /// Lets the connection wait for what cannot come: it is answered with `reply` at `until`, and runs nothing else before.
-    pub(crate) fn wait_in_vain(&mut self, id: ConnId, until: MonotonicNs, reply: Vec<u8>) {
-        self.survey_cores(id, &[], Question::Sync, Box::new(|_, _, _, _| unreachable!("nobody was asked")));
-        self.limit_survey(id, until, reply);
+    pub(crate) fn wait_for_timeout(&mut self, id: ConnId, until: MonotonicNs, reply: Vec<u8>) {
+        self.scatter_to(id, &[], ShardQuery::Sync, Box::new(|_, _, _, _| unreachable!("nobody was asked")));
+        self.set_gather_timeout(id, until, reply);
     }
 
     /// The connection's survey, if it is still under way, and will not come to its end by itself: from now on the answer is `reply`
     /// when the time is over, or at once.
-    pub(crate) fn answer_in_vain(&mut self, ticket: Ticket, reply: Vec<u8>, at_once: bool) {
+    pub(crate) fn set_timeout_reply(&mut self, ticket: ReplyHandle, reply: Vec<u8>, at_once: bool) {
         let Some(survey) = self.surveys.get_mut(&ticket).filter(|survey| survey.patience.is_some()) else { return };
         if let Some((until, last)) = &mut survey.patience {
             *last = reply;
@@ -338,20 +338,20 @@ impl<K: Kernel> Core<K> {
     }
 
     /// The survey of this connection that has not been answered; the last one, where a transaction began several.
-    pub(crate) fn survey_of(&self, id: ConnId) -> Option<Ticket> {
+    pub(crate) fn gather_of(&self, id: ConnId) -> Option<ReplyHandle> {
         let waiting = self.surveys.iter().filter(|(ticket, survey)| ticket.conn == id && survey.then.is_some());
         waiting.map(|(ticket, _)| *ticket).max_by_key(|ticket| ticket.sequence)
     }
 
     /// Lets a connection go on, unless it has another survey under way.
-    pub(crate) fn end_survey_stall(&mut self, id: ConnId) {
-        if self.survey_of(id).is_none() {
+    pub(crate) fn end_gather_stall(&mut self, id: ConnId) {
+        if self.gather_of(id).is_none() {
             self.unstall(id, Stalls::JOINT);
         }
     }
 
     /// Answers those who have waited long enough, who are about to be closed, or who do not listen any more.
-    pub(crate) fn end_patience(&mut self) {
+    pub(crate) fn expire_gathers(&mut self) {
         let now = if self.is_draining() { NEVER } else { self.now.monotonic };
         let waiting = self.surveys.iter().filter_map(|(ticket, survey)| Some((*ticket, survey.patience.as_ref()?.0)));
         let (ended, lasting): (Vec<_>, Vec<_>) = waiting.partition(|(ticket, until)| *until <= now || !self.listens(ticket.conn));
@@ -363,8 +363,8 @@ impl<K: Kernel> Core<K> {
             if survey.waiting == 0 {
                 self.surveys.remove(&ticket);
             }
-            self.settle(ticket, &reply);
-            self.end_survey_stall(ticket.conn);
+            self.complete_reply(ticket, &reply);
+            self.end_gather_stall(ticket.conn);
         }
     }
 
@@ -374,19 +374,19 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Another core's answer, or this one's own.
-    pub(crate) fn take_finding(&mut self, ticket: Ticket, finding: Finding) {
+    pub(crate) fn on_response(&mut self, ticket: ReplyHandle, finding: ShardResponse) {
         let survey = self.surveys.get_mut(&ticket).expect("a survey ends with its last finding");
         survey.findings.push(finding);
         survey.waiting -= 1;
         if survey.waiting > 0 {
             return;
         }
-        let Survey { findings, then, .. } = self.surveys.remove(&ticket).expect("just seen");
+        let Gather { findings, then, .. } = self.surveys.remove(&ticket).expect("just seen");
         let Some(then) = then else { return };
         let Some(conn) = self.connection(ticket.conn) else { return self.send_unwatch(multi::watched_of(findings)) };
         let proto = conn.proto;
         let mut reply = Vec::new();
-        if findings.iter().any(|finding| matches!(finding, Finding::Busy)) {
+        if findings.iter().any(|finding| matches!(finding, ShardResponse::Busy)) {
             self.send_unwatch(multi::watched_of(findings));
             reply.extend_from_slice(BUSY);
         } else {
@@ -395,19 +395,19 @@ impl<K: Kernel> Core<K> {
         if reply.first() == Some(&b'-') {
             self.executor.metrics.count_error(&reply);
         }
-        self.settle(ticket, &reply);
+        self.complete_reply(ticket, &reply);
         if !reply.is_empty() {
-            self.end_survey_stall(ticket.conn);
+            self.end_gather_stall(ticket.conn);
         }
     }
 }
 
 /// The statistics of all cores, in their order.
-fn stats_of(findings: Vec<Finding>) -> Vec<CoreStats> {
+fn stats_of(findings: Vec<ShardResponse>) -> Vec<CoreStats> {
     let mut cores: Vec<CoreStats> = findings
         .into_iter()
         .map(|finding| match finding {
-            Finding::Stats(stats) => *stats,
+            ShardResponse::Stats(stats) => *stats,
             _ => unreachable!("the question is for statistics"),
         })
         .collect();
@@ -416,7 +416,7 @@ fn stats_of(findings: Vec<Finding>) -> Vec<CoreStats> {
 }
 
 /// What all cores have counted, together.
-fn merged_metrics(findings: Vec<Finding>) -> Metrics {
+fn merged_metrics(findings: Vec<ShardResponse>) -> Metrics {
     let mut metrics = Metrics::default();
     stats_of(findings).iter().for_each(|stats| metrics.merge(&stats.metrics));
     metrics
@@ -432,8 +432,8 @@ fn merged_dbs(cores: &[CoreStats]) -> Vec<DbStats> {
 }
 
 /// The sum of the cores' numbers.
-fn sum_of(findings: &[Finding]) -> u64 {
-    findings.iter().map(|finding| if let Finding::Count(count) = finding { *count } else { 0 }).sum()
+fn sum_of(findings: &[ShardResponse]) -> u64 {
+    findings.iter().map(|finding| if let ShardResponse::Count(count) = finding { *count } else { 0 }).sum()
 }
 
 #[cfg(test)]

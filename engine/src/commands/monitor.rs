@@ -4,9 +4,9 @@
 //! more, or a lane is full, lines are left out and counted. A watcher that does not read is closed by its output limit.
 
 use crate::commands::redaction;
-use crate::mesh::channels::Way;
-use crate::mesh::message::Item;
-use crate::mesh::scatter_gather::Question;
+use crate::mesh::channels::Channel;
+use crate::mesh::message::MeshMessage;
+use crate::mesh::scatter_gather::ShardQuery;
 use crate::net::connection::Modes;
 use crate::pubsub::Message;
 use crate::runtime::core::Core;
@@ -30,13 +30,13 @@ pub(super) fn monitor<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Requ
         core.shared.publish_monitors(core.id, core.monitors.len());
     }
     let then = |core: &mut Core<K>, id: ConnId, _, reply: &mut Reply<'_>| {
-        core.send_feed();
+        core.flush_monitor_feed();
         if let Some(conn) = core.connection(id) {
             conn.modes.set(Modes::MONITOR, true);
         }
         reply.ok();
     };
-    core.survey(id, Question::Monitored, Box::new(then));
+    core.scatter(id, ShardQuery::Monitored, Box::new(then));
 }
 
 impl<K: Kernel> Core<K> {
@@ -88,7 +88,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Hands what this turn has shown to the cores where somebody watches.
-    pub(crate) fn send_feed(&mut self) {
+    pub(crate) fn flush_monitor_feed(&mut self) {
         if self.feed.is_empty() {
             return;
         }
@@ -100,14 +100,14 @@ impl<K: Kernel> Core<K> {
             if self.peers.is_congested(core) {
                 self.monitor_lines_dropped += feed.split(|byte| *byte == b'\n').count() as u64 - 1;
             } else {
-                self.peers.put(core, Way::Ask, Item::Feed(feed.clone()));
+                self.peers.put(core, Channel::Ask, MeshMessage::Feed(feed.clone()));
             }
         }
-        self.take_feed(&feed);
+        self.on_monitor_feed(&feed);
     }
 
     /// Gives lines to this core's watchers.
-    pub(crate) fn take_feed(&mut self, feed: &[u8]) {
+    pub(crate) fn on_monitor_feed(&mut self, feed: &[u8]) {
         let message_bytes = self.pubsub.message_bytes.clone();
         for id in self.monitors.clone() {
             // Who has not been answered yet would take the first line for the answer.

@@ -4,14 +4,14 @@
 //! that a transaction protects; they are answered one after the other when the others have run, each at its place.
 
 use crate::exec::executor::OUT_OF_MEMORY;
-use crate::mesh::channels::Way;
-use crate::mesh::message::{Item, Ticket};
-use crate::mesh::scatter_gather::{Finding, Question};
+use crate::mesh::channels::Channel;
+use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Modes, Stalls};
 use crate::runtime::core::Core;
 use crate::txn::locks::{DbKey, Request};
-use crate::txn::multi::{Outcome, Ran, Replies, Teller, Transaction, is_script};
+use crate::txn::multi::{Outcome, Ran, Replies, ReplyTarget, Transaction, is_script};
 use crate::txn::watch::Watched;
 use netio::{ConnId, Kernel};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler};
@@ -33,14 +33,14 @@ pub struct Multi {
     db: Db,
     watched: Vec<Watched>,
     /// What was sent to be run.
-    under_way: Option<UnderWay>,
+    under_way: Option<RunningExec>,
     /// What is left of an `EXEC`, one of whose commands waits for its answer.
     rest: Option<Rest>,
 }
 
 /// What was sent to be run, and how its client is to be answered.
 #[derive(Debug)]
-pub(super) struct UnderWay {
+pub(super) struct RunningExec {
     transaction: Transaction,
     /// Of `EXEC`, commands in order: those that run on a shard are in the transaction. None for a command that is one by itself.
     steps: Option<Vec<Step>>,
@@ -67,10 +67,10 @@ struct Rest {
     until: Lsn,
 }
 
-impl UnderWay {
+impl RunningExec {
     /// One command that is a transaction by itself.
-    pub(super) fn alone(transaction: Transaction) -> UnderWay {
-        UnderWay { transaction, steps: None }
+    pub(super) fn alone(transaction: Transaction) -> RunningExec {
+        RunningExec { transaction, steps: None }
     }
 }
 
@@ -168,10 +168,10 @@ pub(super) fn watch<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request
         core.note_watched(id, watched);
         return reply.ok();
     }
-    core.survey_cores(
+    core.scatter_to(
         id,
         &cores,
-        Question::Watch(keys),
+        ShardQuery::Watch(keys),
         Box::new(|core, id, findings, reply| {
             core.note_watched(id, watched_of(findings));
             reply.ok();
@@ -212,13 +212,13 @@ pub(super) fn exec<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request,
     }
     let node = core.sees_cluster(id).then_some(core.id);
     let transaction = Transaction { caller: core.caller(id), requests: requests.into(), watched: watched.into(), node };
-    let under_way = UnderWay { transaction, steps: Some(steps) };
+    let under_way = RunningExec { transaction, steps: Some(steps) };
     core.begin_transaction(id, under_way, out);
 }
 
 impl<K: Kernel> Core<K> {
     /// Runs a transaction of a connection and answers into `out`, or sends it where it can run.
-    pub(super) fn begin_transaction(&mut self, id: ConnId, under_way: UnderWay, out: &mut Vec<u8>) {
+    pub(super) fn begin_transaction(&mut self, id: ConnId, under_way: RunningExec, out: &mut Vec<u8>) {
         self.script_shelf.has_read = false;
         let ran = self.run_if_own(&under_way.transaction);
         let requests = &under_way.transaction.requests;
@@ -236,19 +236,19 @@ impl<K: Kernel> Core<K> {
             return self.tell_outcome(id, under_way, outcome, until, Some(out));
         }
         let Some(conn) = self.connection(id) else { return };
-        let ticket = Ticket { conn: id, sequence: conn.reserve_reply() };
+        let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
         let transaction = under_way.transaction.clone();
         conn.multi.get_or_insert_default().under_way = Some(under_way);
         self.stall(id, Stalls::JOINT);
         match ran {
-            Some(Ran::Partly(suspended)) => self.keep_suspended(*suspended, Teller::Home(self.id, ticket)),
+            Some(Ran::Partly(suspended)) => self.keep_suspended(*suspended, ReplyTarget::Home(self.id, ticket)),
             _ => self.send_transaction(ticket, transaction),
         }
     }
 
     /// Runs a command that finds out only while it runs which keys it needs: a transaction by itself, on all shards.
     pub(crate) fn begin_far_reaching(&mut self, id: ConnId, request: Request, out: &mut Vec<u8>) {
-        self.begin_transaction(id, UnderWay::alone(Transaction { requests: [request].into(), ..Transaction::default() }), out);
+        self.begin_transaction(id, RunningExec::alone(Transaction { requests: [request].into(), ..Transaction::default() }), out);
     }
 
     /// Queues a command if its connection is in a transaction, and says so. Whether it was queued, or refused to be.
@@ -340,7 +340,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// What came of a transaction that had to go elsewhere.
-    pub(crate) fn take_outcome(&mut self, ticket: Ticket, outcome: Outcome) {
+    pub(crate) fn on_outcome(&mut self, ticket: ReplyHandle, outcome: Outcome) {
         let id = ticket.conn;
         let Some(multi) = self.connection(id).and_then(|conn| conn.multi.as_mut()) else { return };
         if matches!(outcome, Outcome::Busy | Outcome::Roams) {
@@ -348,19 +348,19 @@ impl<K: Kernel> Core<K> {
             if matches!(outcome, Outcome::Roams) {
                 self.script_shelf.note_roamer(&transaction.requests[0]);
             }
-            return self.send_joint_transaction(ticket, transaction);
+            return self.send_cross_shard_multi(ticket, transaction);
         }
         let under_way = multi.under_way.take().expect("it was sent");
         if under_way.steps.is_none() {
             // What it watches stays. Its place among the replies knows whether its client wants to be told.
-            self.settle(ticket, outcome.words_alone());
+            self.complete_reply(ticket, outcome.words_alone());
             self.end_answer(id);
             return self.unstall(id, Stalls::JOINT);
         }
         self.connection(id).expect("just seen").multi = None;
-        self.end_exec_trail(id, &outcome);
+        self.finish_exec_audit(id, &outcome);
         // What it owes is settled by its first words; the others stand behind them.
-        self.settle(ticket, b"");
+        self.complete_reply(ticket, b"");
         self.tell_outcome(id, under_way, outcome, Lsn(0), None);
         self.end_answer(id);
         self.dirty.push(id);
@@ -370,8 +370,8 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Answers `EXEC`: into `out`, where nothing stands between, else behind what the connection is owed.
-    fn tell_outcome(&mut self, id: ConnId, under_way: UnderWay, outcome: Outcome, until: Lsn, out: Option<&mut Vec<u8>>) {
-        let UnderWay { transaction, steps } = under_way;
+    fn tell_outcome(&mut self, id: ConnId, under_way: RunningExec, outcome: Outcome, until: Lsn, out: Option<&mut Vec<u8>>) {
+        let RunningExec { transaction, steps } = under_way;
         self.send_unwatch(transaction.watched.to_vec());
         let Some(proto) = self.connection(id).map(|conn| conn.proto) else { return };
         let Some(steps) = steps else { return self.tell(id, outcome.words_alone(), until, out) };
@@ -381,7 +381,7 @@ impl<K: Kernel> Core<K> {
         let has_run = matches!(outcome, Outcome::Done(_));
         let is_whole = !has_run || steps.iter().all(|step| matches!(step, Step::Shard));
         if !is_whole {
-            self.end_exec_trail(id, &outcome);
+            self.finish_exec_audit(id, &outcome);
         }
         match outcome {
             Outcome::Changed => reply.null_array(),
@@ -437,7 +437,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Goes on with an `EXEC`, one of whose commands has been answered. Whether its connection has to wait again.
-    pub(crate) fn go_on_with_exec(&mut self, id: ConnId) -> bool {
+    pub(crate) fn resume_exec(&mut self, id: ConnId) -> bool {
         let Some(conn) = self.connection(id) else { return false };
         let Some(rest) = conn.multi.as_mut().and_then(|multi| multi.rest.take()) else { return false };
         conn.multi = None;
@@ -491,7 +491,7 @@ impl<K: Kernel> Core<K> {
         let now = self.now_ms();
         let Core { watches, executor, .. } = self;
         let watched = keys.iter().map(|key| watches.watch(&executor.shard, key.clone(), now)).collect();
-        self.attend();
+        self.update_key_hooks();
         watched
     }
 
@@ -505,7 +505,7 @@ impl<K: Kernel> Core<K> {
     /// These keys of this core are watched by one client less. Holds that kept them as they were end.
     pub(crate) fn leave_watched(&mut self, watched: &[Watched]) {
         watched.iter().for_each(|watched| self.watches.leave(watched));
-        self.attend();
+        self.update_key_hooks();
         watched.iter().filter_map(|watched| watched.hold).for_each(|hold| self.wake_waiters(hold));
     }
 
@@ -518,7 +518,7 @@ impl<K: Kernel> Core<K> {
             let core = owner(last);
             let from = watched.partition_point(|watched| owner(watched) < core);
             let its = watched.split_off(from);
-            self.put(core, Way::Ask, Item::Unwatch(its));
+            self.send_message(core, Channel::Ask, MeshMessage::Unwatch(its));
         }
     }
 }
@@ -534,10 +534,10 @@ fn impatient(request: Request) -> Request {
 }
 
 /// What cores know of keys that they were asked to watch.
-pub(crate) fn watched_of(findings: Vec<Finding>) -> Vec<Watched> {
-    let watched_in = |finding: Finding| match finding {
-        Finding::Watched(watched) => watched,
-        Finding::Packed(packed, _) => packed.into_iter().map(|packed| packed.watched).collect(),
+pub(crate) fn watched_of(findings: Vec<ShardResponse>) -> Vec<Watched> {
+    let watched_in = |finding: ShardResponse| match finding {
+        ShardResponse::Watched(watched) => watched,
+        ShardResponse::Packed(packed, _) => packed.into_iter().map(|packed| packed.watched).collect(),
         _ => Vec::new(),
     };
     findings.into_iter().flat_map(watched_in).collect()

@@ -1,8 +1,8 @@
 //! `NAMESPACE`: databases with a name, limits and rules for how long their keys live. See [`crate::namespaces`].
 
-use crate::commands::{Then, merged_dbs, stats_of};
+use crate::commands::{GatherCallback, merged_dbs, stats_of};
 use crate::config::settings::Settings;
-use crate::mesh::scatter_gather::{DbStats, Finding, Question};
+use crate::mesh::scatter_gather::{DbStats, ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::namespaces::sweep::Erased;
 use crate::namespaces::{FIELDS, Namespace, Namespaces, file};
@@ -35,7 +35,7 @@ pub(super) fn create<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reques
         return reply.error("ERR a namespace needs a name");
     }
     // Which are free is known when every core has said what it holds.
-    let then: Then<K> = Box::new(move |core, id, findings, reply| {
+    let then: GatherCallback<K> = Box::new(move |core, id, findings, reply| {
         let held = merged_dbs(&stats_of(findings));
         let mut chosen = Db(0);
         let change = |namespaces: &mut Namespaces| {
@@ -55,7 +55,7 @@ pub(super) fn create<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reques
             Err(why) => reply.error(&format!("ERR {why}")),
         }
     });
-    core.survey(id, Question::Stats, then);
+    core.scatter(id, ShardQuery::Stats, then);
 }
 
 /// `NAMESPACE CONFIG namespace setting value [setting value ...]`: all or none, and on every core before the answer.
@@ -82,9 +82,9 @@ pub(super) fn remove<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reques
     };
     match core.change_namespaces(change) {
         Ok(next) => {
-            let emptied: Then<K> = Box::new(move |core, id, _, _| {
+            let emptied: GatherCallback<K> = Box::new(move |core, id, _, _| {
                 let (flush, _) = find(b"flushdb").expect("there is such a command");
-                core.begin_joint(id, Request::of(flush, db, proto, std::iter::once(&b"FLUSHDB"[..])));
+                core.begin_cross_shard(id, Request::of(flush, db, proto, std::iter::once(&b"FLUSHDB"[..])));
             });
             core.spread(id, next, emptied);
         }
@@ -95,16 +95,16 @@ pub(super) fn remove<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reques
 /// `NAMESPACE INFO namespace`
 pub(super) fn info<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
     let Some(db) = meant(core, request.args(), &mut Reply::new(out, request.proto)) else { return };
-    let then: Then<K> = Box::new(move |core, _, findings, reply| {
+    let then: GatherCallback<K> = Box::new(move |core, _, findings, reply| {
         let held = merged_dbs(&stats_of(findings));
         describe(&core.executor.settings.namespaces, db, &held[usize::from(db.0)], reply);
     });
-    core.survey(id, Question::Stats, then);
+    core.scatter(id, ShardQuery::Stats, then);
 }
 
 /// `NAMESPACE LIST`
 pub(super) fn list<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
-    let then: Then<K> = Box::new(|core, _, findings, reply| {
+    let then: GatherCallback<K> = Box::new(|core, _, findings, reply| {
         let held = merged_dbs(&stats_of(findings));
         let namespaces = &core.executor.settings.namespaces;
         let is_told = |(db, stats): &(Db, &DbStats)| stats.keys > 0 || namespaces.get(*db).is_some();
@@ -112,7 +112,7 @@ pub(super) fn list<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request
         reply.array(told.len());
         told.into_iter().for_each(|(db, stats)| describe(namespaces, db, stats, reply));
     });
-    core.survey(id, Question::Stats, then);
+    core.scatter(id, ShardQuery::Stats, then);
 }
 
 /// What is said of a namespace, and what it uses.
@@ -171,12 +171,12 @@ pub(super) fn erase<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request
 
 fn go_on<K: Kernel>(core: &mut Core<K>, id: ConnId, errand: Errand) {
     let cores: Vec<CoreId> = errand.places.iter().map(|(core, _)| *core).collect();
-    let question = Question::Erase { db: errand.db, prefix: errand.prefix.clone(), places: errand.places.as_slice().into() };
-    let then: Then<K> = Box::new(move |core, id, findings, reply| {
+    let question = ShardQuery::Erase { db: errand.db, prefix: errand.prefix.clone(), places: errand.places.as_slice().into() };
+    let then: GatherCallback<K> = Box::new(move |core, id, findings, reply| {
         let mut errand = errand;
         errand.places.clear();
         findings.iter().for_each(|finding| {
-            if let Finding::Erased(erased) = finding {
+            if let ShardResponse::Erased(erased) = finding {
                 errand.take(erased)
             }
         });
@@ -185,7 +185,7 @@ fn go_on<K: Kernel>(core: &mut Core<K>, id: ConnId, errand: Errand) {
         }
         if errand.places.is_empty() { errand.report(&core.executor.settings, reply) } else { go_on(core, id, errand) }
     });
-    core.survey_cores(id, &cores, question, then);
+    core.scatter_to(id, &cores, question, then);
 }
 
 impl Errand {

@@ -1,6 +1,6 @@
 //! `SAVE`, `BGSAVE`, `BGREWRITEAOF` and `LASTSAVE`: snapshots, by Redis' names.
 
-use crate::mesh::message::Ticket;
+use crate::mesh::message::ReplyHandle;
 use crate::net::connection::Stalls;
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
@@ -15,7 +15,7 @@ const NO_DIRECTORY: &str = "ERR nothing can be saved: this server keeps its data
 pub(super) fn save<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
     let Some(number) = begin(core, request, false, out) else { return };
     let Some(conn) = core.connection(id) else { return };
-    let ticket = Ticket { conn: id, sequence: conn.reserve_reply() };
+    let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
     core.stall(id, Stalls::JOINT);
     core.wait_for_snapshot(ticket, number);
 }

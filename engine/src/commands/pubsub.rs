@@ -1,10 +1,10 @@
 //! `SUBSCRIBE`, `PUBLISH`, `PUBSUB` and their kin. How messages travel is in [`crate::pubsub`].
 
-use crate::mesh::message::Ticket;
-use crate::mesh::scatter_gather::{Finding, LISTENED_MAX, Question};
+use crate::mesh::message::ReplyHandle;
+use crate::mesh::scatter_gather::{LISTENED_MAX, ShardQuery, ShardResponse};
 use crate::net::connection::Stalls;
-use crate::persistence::wal::commit_wait::Parked;
-use crate::pubsub::{Publication, Space};
+use crate::persistence::wal::commit_wait::CommitWaiter;
+use crate::pubsub::{ChannelKind, Publication};
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
 use netio::{ConnId, Kernel};
@@ -49,12 +49,12 @@ pub(super) fn unsubscribe<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &R
     }
 }
 
-fn word_and_space(request: &Request) -> (&'static str, Space) {
+fn word_and_space(request: &Request) -> (&'static str, ChannelKind) {
     let word = COMMANDS_BY_NUMBER[usize::from(request.command)].name;
     let space = match word {
-        "psubscribe" | "punsubscribe" => Space::Pattern,
-        "ssubscribe" | "sunsubscribe" => Space::Shard,
-        _ => Space::Channel,
+        "psubscribe" | "punsubscribe" => ChannelKind::Pattern,
+        "ssubscribe" | "sunsubscribe" => ChannelKind::Shard,
+        _ => ChannelKind::Channel,
     };
     (word, space)
 }
@@ -81,13 +81,13 @@ pub(super) fn publish<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reque
         let until = core.executor.take_depends();
         if until > Lsn(0) {
             let Some(conn) = core.connection(id) else { return };
-            let ticket = Ticket { conn: id, sequence: conn.reserve_count() };
-            return core.parking.park(until, Parked::Publication(Some(ticket), publication));
+            let ticket = ReplyHandle { conn: id, sequence: conn.reserve_count() };
+            return core.parking.park(until, CommitWaiter::Publication(Some(ticket), publication));
         }
     }
-    if core.is_heard_elsewhere(is_shard, channel) {
+    if core.has_remote_subscribers(is_shard, channel) {
         let Some(conn) = core.connection(id) else { return };
-        let ticket = Ticket { conn: id, sequence: conn.reserve_count() };
+        let ticket = ReplyHandle { conn: id, sequence: conn.reserve_count() };
         core.publish(publication, Some(ticket));
     } else {
         let heard = core.publish(publication, None);
@@ -108,9 +108,9 @@ pub(super) fn channels<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Requ
     }
     let pattern = (args.len() == 3).then(|| args.get(2).to_vec());
     let space = asked_space(request);
-    core.survey(
+    core.scatter(
         id,
-        Question::Listened { space, pattern },
+        ShardQuery::Listened { space, pattern },
         Box::new(|_, _, findings, reply| {
             let names = distinct(findings);
             reply.array(names.len());
@@ -121,9 +121,9 @@ pub(super) fn channels<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Requ
 
 /// `PUBSUB NUMPAT`
 pub(super) fn numpat<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
-    core.survey(
+    core.scatter(
         id,
-        Question::Listened { space: Space::Pattern, pattern: None },
+        ShardQuery::Listened { space: ChannelKind::Pattern, pattern: None },
         Box::new(|_, _, findings, reply| reply.integer(distinct(findings).len() as i64)),
     );
 }
@@ -131,13 +131,13 @@ pub(super) fn numpat<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Reque
 /// `PUBSUB NUMSUB [channel ...]`, `PUBSUB SHARDNUMSUB [channel ...]`
 pub(super) fn numsub<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, _out: &mut Vec<u8>) {
     let names: Vec<Vec<u8>> = request.args().iter_from(2).map(<[u8]>::to_vec).collect();
-    core.survey(
+    core.scatter(
         id,
-        Question::Listeners { space: asked_space(request), names: names.clone() },
+        ShardQuery::Listeners { space: asked_space(request), names: names.clone() },
         Box::new(move |_, _, findings, reply| {
             reply.array(2 * names.len());
             for (index, name) in names.iter().enumerate() {
-                let count = findings.iter().map(|finding| if let Finding::Counts(counts) = finding { counts[index] } else { 0 });
+                let count = findings.iter().map(|finding| if let ShardResponse::Counts(counts) = finding { counts[index] } else { 0 });
                 reply.bulk(name);
                 reply.integer(count.sum::<u64>() as i64);
             }
@@ -145,25 +145,25 @@ pub(super) fn numsub<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reques
     );
 }
 
-fn asked_space(request: &Request) -> Space {
+fn asked_space(request: &Request) -> ChannelKind {
     let name = COMMANDS_BY_NUMBER[usize::from(request.command)].name;
-    if name.starts_with("shard") { Space::Shard } else { Space::Channel }
+    if name.starts_with("shard") { ChannelKind::Shard } else { ChannelKind::Channel }
 }
 
 /// Names that any core has found, in order: a client may listen to the same on several.
-fn distinct(findings: Vec<Finding>) -> BTreeSet<Vec<u8>> {
-    findings.into_iter().flat_map(|finding| if let Finding::Keys(names) = finding { names } else { Vec::new() }).collect()
+fn distinct(findings: Vec<ShardResponse>) -> BTreeSet<Vec<u8>> {
+    findings.into_iter().flat_map(|finding| if let ShardResponse::Keys(names) = finding { names } else { Vec::new() }).collect()
 }
 
 impl<K: Kernel> Core<K> {
     /// What somebody on this core listens to, of what matches.
-    pub(super) fn names_listened(&self, space: Space, pattern: Option<&[u8]>) -> Vec<Vec<u8>> {
+    pub(super) fn names_listened(&self, space: ChannelKind, pattern: Option<&[u8]>) -> Vec<Vec<u8>> {
         let matches = |name: &[u8]| pattern.is_none_or(|pattern| shards::glob::matches(pattern, name));
         self.pubsub.audience.names(space).filter(|name| matches(name)).map(|name| name.to_vec()).collect()
     }
 
     /// Hashes of what somebody on this core listens to, if there are not too many, and how many there are.
-    pub(super) fn hashes_listened(&self, space: Space) -> (Vec<u32>, u64) {
+    pub(super) fn hashes_listened(&self, space: ChannelKind) -> (Vec<u32>, u64) {
         let names = || self.pubsub.audience.names(space);
         let count = names().count();
         let hashes = if count > LISTENED_MAX { Vec::new() } else { names().map(|name| self.executor.shard.key(name).hash).collect() };
@@ -171,7 +171,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// How many on this core listen to each of these names.
-    pub(super) fn count_listeners(&self, space: Space, names: &[Vec<u8>]) -> Vec<u64> {
+    pub(super) fn count_listeners(&self, space: ChannelKind, names: &[Vec<u8>]) -> Vec<u64> {
         names.iter().map(|name| self.pubsub.audience.of(space, name).map_or(0, |listeners| listeners.len() as u64)).collect()
     }
 }

@@ -1,6 +1,6 @@
 //! What is shown of a request to whoever watches: everything but secrets, and of long arguments their beginning.
 
-use shards::acl::Rights;
+use shards::acl::Permissions;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::wire::Args;
 use std::borrow::Cow;
@@ -41,7 +41,7 @@ pub(crate) fn audited<'a>(command: u16, args: Args<'a>) -> Vec<Cow<'a, [u8]>> {
 fn is_plain_rule(rule: &[u8]) -> bool {
     const WORDS: [&[u8]; 6] = [b"on", b"off", b"nopass", b"resetpass", b"reset", b"resetroles"];
     let is_word = WORDS.iter().any(|word| rule.eq_ignore_ascii_case(word)) || rule.starts_with(b"role=");
-    is_word || Rights::none(false).apply(rule, false).is_ok()
+    is_word || Permissions::none(false).apply(rule, false).is_ok()
 }
 
 fn is_secret(name: &str, args: Args<'_>, index: usize) -> bool {

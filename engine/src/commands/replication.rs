@@ -4,12 +4,12 @@
 use crate::commands::NEVER;
 use crate::commands::server::timeout_of;
 use crate::config::settings::Origin;
-use crate::mesh::message::Ticket;
-use crate::mesh::scatter_gather::{Finding, Question};
+use crate::mesh::message::ReplyHandle;
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Stalls;
-use crate::psync::primary::{Follower, Introduction, ReplicaId, Stage, Standing, Wish};
-use crate::psync::replica::Following;
+use crate::psync::primary::{Handshake, PrimaryStatus, ReplicaId, ReplicaStatus, Stage, SyncRequest};
+use crate::psync::replica::ReplicaControl;
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
 use netio::{ConnId, Kernel};
@@ -105,9 +105,9 @@ fn admit<K: Kernel>(core: &mut Core<K>, id: ConnId, known: Option<(String, u64)>
     if !conn.pending.is_empty() {
         return reply.error("ERR replies to earlier commands are still due: wait for them before SYNC or PSYNC");
     }
-    let introduction = Introduction { is_plain, ..introduction };
+    let introduction = Handshake { is_plain, ..introduction };
     let peer = core.kernel.peer_addr(id).map_or_else(String::new, |addr| addr.ip().to_canonical().to_string());
-    let wish = Wish {
+    let wish = SyncRequest {
         id: ReplicaId { home: core.id, conn: id },
         address: introduction.address.clone().unwrap_or(peer),
         port: introduction.port,
@@ -129,9 +129,9 @@ pub(super) fn replicaof<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Req
         if settings.origin.is_none() {
             return reply.ok();
         }
-        let release = Following::release(&core.shared);
+        let release = ReplicaControl::release(&core.shared);
         let Some(conn) = core.connection(id) else { return };
-        let ticket = Ticket { conn: id, sequence: conn.reserve_reply() };
+        let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
         core.stall(id, Stalls::JOINT);
         return core.promotions.push((ticket, release));
     }
@@ -161,12 +161,12 @@ pub(super) fn failover<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Requ
         Ok(takeover) => takeover,
         Err(why) => return Reply::new(out, request.proto).error(why),
     };
-    core.survey_cores(
+    core.scatter_to(
         id,
         &[CoreId(0)],
-        Question::Standing,
+        ShardQuery::Standing,
         Box::new(move |_, _, findings, reply| {
-            let Some(Finding::Standing(Some(standing))) = findings.into_iter().next() else { unreachable!("core 0 knows") };
+            let Some(ShardResponse::Standing(Some(standing))) = findings.into_iter().next() else { unreachable!("core 0 knows") };
             reply.error(takeover.refusal(&standing.followers));
         }),
     );
@@ -209,7 +209,7 @@ impl Takeover {
         if aborts { Err("ERR No failover in progress.") } else { Ok(takeover) }
     }
 
-    fn refusal(&self, followers: &[Follower]) -> &'static str {
+    fn refusal(&self, followers: &[ReplicaStatus]) -> &'static str {
         if followers.is_empty() {
             return "ERR FAILOVER requires connected replicas.";
         }
@@ -248,8 +248,8 @@ pub(super) fn wait<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request,
     Reply::new(&mut none, request.proto).integer(0);
     // Who wants none is told how many there are, as soon as that is known.
     let until = if replicas <= 0 { NEVER } else { timeout_of(core, timeout) };
-    core.wait_in_vain(id, until, none);
-    if let Some(ticket) = core.survey_of(id) {
+    core.wait_for_timeout(id, until, none);
+    if let Some(ticket) = core.gather_of(id) {
         core.wait_for_replicas(ticket, replicas.max(0) as u64);
     }
 }
@@ -265,17 +265,17 @@ pub(super) fn role<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request,
         reply.bulk(report.stage.name().as_bytes());
         return reply.integer(if report.id.is_empty() { -1 } else { report.offset as i64 });
     }
-    core.survey_cores(
+    core.scatter_to(
         id,
         &[CoreId(0)],
-        Question::Standing,
+        ShardQuery::Standing,
         Box::new(|_, _, findings, reply| {
-            let Some(Finding::Standing(Some(standing))) = findings.into_iter().next() else { unreachable!("core 0 knows") };
-            let Standing { offset, followers, .. } = *standing;
+            let Some(ShardResponse::Standing(Some(standing))) = findings.into_iter().next() else { unreachable!("core 0 knows") };
+            let PrimaryStatus { offset, followers, .. } = *standing;
             reply.array(3);
             reply.bulk(b"master");
             reply.integer(offset as i64);
-            let online: Vec<&Follower> = followers.iter().filter(|follower| follower.stage == Stage::Online).collect();
+            let online: Vec<&ReplicaStatus> = followers.iter().filter(|follower| follower.stage == Stage::Online).collect();
             reply.array(online.len());
             for follower in online {
                 reply.array(3);

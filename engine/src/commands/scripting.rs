@@ -1,8 +1,8 @@
 //! `EVAL`, `EVALSHA` and `SCRIPT …`: what is asked before a script runs. How it runs is told in [`crate::scripting::host`].
 
 use super::functions::refusal;
-use super::multi::UnderWay;
-use crate::mesh::scatter_gather::{Finding, Question};
+use super::multi::RunningExec;
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
 use crate::txn::multi::Transaction;
@@ -45,7 +45,7 @@ pub(super) fn eval<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request,
         return reply.error(&why);
     }
     let flags = core.script_flags(request);
-    if let Some(why) = core.refusal_of_script(flags) {
+    if let Some(why) = core.script_error(flags) {
         return reply.raw(why);
     }
     let node = core.sees_cluster(id).then_some(core.id);
@@ -60,7 +60,7 @@ pub(super) fn eval<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request,
         }
     }
     let transaction = Transaction { caller: core.caller(id), requests: [request.clone()].into(), node, ..Transaction::default() };
-    core.begin_transaction(id, UnderWay::alone(transaction), out);
+    core.begin_transaction(id, RunningExec::alone(transaction), out);
 }
 
 /// `SCRIPT LOAD script`
@@ -108,8 +108,8 @@ pub(super) fn kill<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request
 }
 
 /// Answers what came of killing scripts, or functions, on all cores.
-fn say_killed(findings: &[Finding], functions: bool, reply: &mut Reply<'_>) {
-    let said = |wanted: Killed| findings.iter().any(|finding| matches!(finding, Finding::Killing(killed) if *killed == wanted));
+fn say_killed(findings: &[ShardResponse], functions: bool, reply: &mut Reply<'_>) {
+    let said = |wanted: Killed| findings.iter().any(|finding| matches!(finding, ShardResponse::Killing(killed) if *killed == wanted));
     match () {
         () if said(Killed::Yes) => reply.ok(),
         () if said(Killed::HasWritten) => reply.error(
@@ -142,7 +142,11 @@ pub enum Killed {
 impl<K: Kernel> Core<K> {
     /// Ends what takes long on any core, and answers what came of it.
     pub(super) fn kill_running(&mut self, id: ConnId, functions: bool) {
-        self.survey(id, Question::KillScript { functions }, Box::new(move |_, _, findings, reply| say_killed(&findings, functions, reply)));
+        self.scatter(
+            id,
+            ShardQuery::KillScript { functions },
+            Box::new(move |_, _, findings, reply| say_killed(&findings, functions, reply)),
+        );
     }
 
     /// Ends the scripts that take long here, or the functions, as far as that is possible.

@@ -3,9 +3,9 @@
 //! This server is asked as if it were one, and names itself at the address that the client dialled. It watches nobody, holds no votes and
 //! changes nothing: who is to take over is decided elsewhere.
 
-use crate::mesh::scatter_gather::{Finding, Question};
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
-use crate::psync::primary::{Follower, Stage, Standing};
+use crate::psync::primary::{PrimaryStatus, ReplicaStatus, Stage};
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
 use netio::{ConnId, Kernel};
@@ -72,14 +72,14 @@ impl<K: Kernel> Core<K> {
         let (address, own) = (self.leader_address(id), self.dialled_address(id));
         let is_led = self.executor.settings.origin.is_some();
         let (name, run_id) = (self.executor.settings.sentinel_master_name.clone(), self.shared.run_id.clone());
-        self.survey_cores(
+        self.scatter_to(
             id,
             &[CoreId(0)],
-            Question::Standing,
+            ShardQuery::Standing,
             Box::new(move |_, _, findings, reply| {
-                let Some(Finding::Standing(Some(standing))) = findings.into_iter().next() else { unreachable!("core 0 knows") };
-                let Standing { followers, .. } = *standing;
-                let online: Vec<&Follower> = followers.iter().filter(|follower| follower.stage == Stage::Online).collect();
+                let Some(ShardResponse::Standing(Some(standing))) = findings.into_iter().next() else { unreachable!("core 0 knows") };
+                let PrimaryStatus { followers, .. } = *standing;
+                let online: Vec<&ReplicaStatus> = followers.iter().filter(|follower| follower.stage == Stage::Online).collect();
                 let mut replicas: Vec<Facts> = Vec::new();
                 if is_led {
                     replicas.push(replica_facts((&own.0, own.1), 0, &address));

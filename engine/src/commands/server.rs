@@ -2,10 +2,10 @@
 
 use crate::commands::{NEVER, stats_of};
 use crate::exec::executor::Executor;
-use crate::mesh::scatter_gather::{CoreStats, DbStats, Finding, Question};
+use crate::mesh::scatter_gather::{CoreStats, DbStats, ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Stalls;
-use crate::pubsub::Space;
+use crate::pubsub::ChannelKind;
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
 use netio::{ConnId, Kernel, MonotonicNs, Now};
@@ -65,22 +65,22 @@ pub(super) fn waitaof<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reque
     match (local, replicas) {
         (0, ..=0) if !logs => tell_synced(false, &mut reply),
         // Nothing to wait for; how it stands is told all the same.
-        (0, ..=0) => core.survey(
+        (0, ..=0) => core.scatter(
             id,
-            Question::Stats,
+            ShardQuery::Stats,
             Box::new(|_, _, findings, reply| {
                 tell_synced(stats_of(findings).iter().filter_map(|core| core.log).all(|log| log.synced_lsn >= log.lsn), reply);
             }),
         ),
-        (0, _) => core.wait_in_vain(id, until, synced_reply(false, proto)),
+        (0, _) => core.wait_for_timeout(id, until, synced_reply(false, proto)),
         (_, ..=0) => {
-            core.survey(id, Question::Sync, Box::new(|_, _, _, reply| tell_synced(true, reply)));
-            core.limit_survey(id, until, synced_reply(false, proto));
+            core.scatter(id, ShardQuery::Sync, Box::new(|_, _, _, reply| tell_synced(true, reply)));
+            core.set_gather_timeout(id, until, synced_reply(false, proto));
         }
         (_, _) => {
             // Answered when the timeout is over; whether everything is durable by then is found out meanwhile.
-            core.survey(id, Question::Sync, Box::new(move |core, id, _, _| core.wait_in_vain(id, until, synced_reply(true, proto))));
-            core.limit_survey(id, until, synced_reply(false, proto));
+            core.scatter(id, ShardQuery::Sync, Box::new(move |core, id, _, _| core.wait_for_timeout(id, until, synced_reply(true, proto))));
+            core.set_gather_timeout(id, until, synced_reply(false, proto));
         }
     }
 }
@@ -144,42 +144,42 @@ pub(super) fn lolwut<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Reque
 
 impl<K: Kernel> Core<K> {
     /// This core's answer to a question put to all.
-    pub(crate) fn answer_question(&mut self, question: &Question) -> Finding {
+    pub(crate) fn answer_query(&mut self, question: &ShardQuery) -> ShardResponse {
         match question {
-            Question::Run(request, now) => return self.run_everywhere(request, *now),
-            Question::Stats => return Finding::Stats(Box::new(self.stats())),
-            Question::ResetStats => {
+            ShardQuery::Run(request, now) => return self.run_everywhere(request, *now),
+            ShardQuery::Stats => return ShardResponse::Stats(Box::new(self.stats())),
+            ShardQuery::ResetStats => {
                 self.executor.metrics.reset();
                 self.executor.quotas.reset_counts();
                 self.executor.shard.reset_counts();
             }
-            Question::Clients(filter) => return Finding::Clients(self.client_lines(filter)),
-            Question::Kill(filter, connected_by) => return Finding::Killed(self.close_clients(filter, *connected_by)),
-            Question::Unblock(client_id, ending) => return self.unblock_client(*client_id, *ending),
-            Question::EndWait { home, ticket, ending } => {
-                return Finding::Count(u64::from(self.end_wait_of(*home, *ticket, *ending)));
+            ShardQuery::Clients(filter) => return ShardResponse::Clients(self.client_lines(filter)),
+            ShardQuery::Kill(filter, connected_by) => return ShardResponse::Killed(self.close_clients(filter, *connected_by)),
+            ShardQuery::Unblock(client_id, ending) => return self.unblock_client(*client_id, *ending),
+            ShardQuery::EndWait { home, ticket, ending } => {
+                return ShardResponse::Count(u64::from(self.end_wait_of(*home, *ticket, *ending)));
             }
-            Question::Slowlog { count_max } => {
-                return Finding::Slowlog(self.executor.slowlog.requests().take(*count_max).cloned().collect());
+            ShardQuery::Slowlog { count_max } => {
+                return ShardResponse::Slowlog(self.executor.slowlog.requests().take(*count_max).cloned().collect());
             }
-            Question::HotKeys { count_max } => return Finding::HotKeys(self.executor.heat.hottest(*count_max)),
-            Question::BigKeys { count_max } => {
+            ShardQuery::HotKeys { count_max } => return ShardResponse::HotKeys(self.executor.heat.hottest(*count_max)),
+            ShardQuery::BigKeys { count_max } => {
                 let Executor { heat, shard, .. } = &self.executor;
-                return Finding::BigKeys(heat.biggest(shard, self.now.wall.0, *count_max));
+                return ShardResponse::BigKeys(heat.biggest(shard, self.now.wall.0, *count_max));
             }
-            Question::Traces => return Finding::Traces(self.journeys.take_finished()),
-            Question::SlowlogLen => return Finding::Count(self.executor.slowlog.requests().len() as u64),
-            Question::SlowlogReset => self.executor.slowlog.clear(),
-            Question::Latency => return Finding::Latency(self.executor.latency.events().to_vec()),
-            Question::LatencyReset(names) => return Finding::Count(self.executor.latency.reset(names) as u64),
-            Question::Sync => self.depend_on_all(),
-            Question::OpenListeners(settings) => {
+            ShardQuery::Traces => return ShardResponse::Traces(self.journeys.take_finished()),
+            ShardQuery::SlowlogLen => return ShardResponse::Count(self.executor.slowlog.requests().len() as u64),
+            ShardQuery::SlowlogReset => self.executor.slowlog.clear(),
+            ShardQuery::Latency => return ShardResponse::Latency(self.executor.latency.events().to_vec()),
+            ShardQuery::LatencyReset(names) => return ShardResponse::Count(self.executor.latency.reset(names) as u64),
+            ShardQuery::Sync => self.depend_on_all(),
+            ShardQuery::OpenListeners(settings) => {
                 if let Err(error) = self.open_listeners(settings) {
-                    return Finding::Failed(error.to_string());
+                    return ShardResponse::Failed(error.to_string());
                 }
             }
-            Question::CloseListeners => self.close_listeners_left(),
-            Question::Settings(told) => {
+            ShardQuery::CloseListeners => self.close_listeners_left(),
+            ShardQuery::Settings(told) => {
                 // Somebody may have changed them again since that was said.
                 let settings = self.shared.settings.get(told);
                 // Whoever asks for more safety is told that it holds when it holds for what was there before, too.
@@ -187,68 +187,68 @@ impl<K: Kernel> Core<K> {
                     self.depend_on_all();
                 }
                 self.apply_settings(settings);
-                self.follow_listeners();
-                self.weigh_all();
+                self.sync_listeners();
+                self.account_all_clients();
             }
-            Question::Users => self.take_users(),
-            Question::Pause { until_ns, writes_only } => self.pause_clients(*until_ns, *writes_only),
-            Question::Monitored => {
+            ShardQuery::Users => self.refresh_users(),
+            ShardQuery::Pause { until_ns, writes_only } => self.pause_clients(*until_ns, *writes_only),
+            ShardQuery::Monitored => {
                 self.monitored = true;
-                self.send_feed();
+                self.flush_monitor_feed();
             }
-            Question::CountInSlot(slot) => {
+            ShardQuery::CountInSlot(slot) => {
                 let now = self.now_ms();
-                return Finding::Count(self.executor.shard.count_in_slot(*slot, now) as u64);
+                return ShardResponse::Count(self.executor.shard.count_in_slot(*slot, now) as u64);
             }
-            Question::Pin(request) => {
+            ShardQuery::Pin(request) => {
                 let pinned = self.pin(request);
-                return Finding::Pinned(self.id, pinned.args().iter_from(0).map(<[u8]>::to_vec).collect());
+                return ShardResponse::Pinned(self.id, pinned.args().iter_from(0).map(<[u8]>::to_vec).collect());
             }
-            Question::ChangeLibraries(request) => return self.change_libraries(request),
-            Question::Pack { keys, holds } => return self.pack(keys, *holds),
-            Question::LetGo(watched) => return self.remove_unchanged(watched),
-            Question::KillScript { functions } => return Finding::Killing(self.kill_scripts(*functions)),
-            Question::RunningScript => return Finding::Running(self.running_script().map(Box::new)),
-            Question::Watch(keys) => {
+            ShardQuery::ChangeLibraries(request) => return self.change_libraries(request),
+            ShardQuery::Pack { keys, holds } => return self.pack(keys, *holds),
+            ShardQuery::LetGo(watched) => return self.remove_unchanged(watched),
+            ShardQuery::KillScript { functions } => return ShardResponse::Killing(self.kill_scripts(*functions)),
+            ShardQuery::RunningScript => return ShardResponse::Running(self.running_script().map(Box::new)),
+            ShardQuery::Watch(keys) => {
                 let (placement, id) = (self.placement, self.id);
                 let mine = keys.iter().filter(|(_, key)| placement.core_of(Slot::of(key)) == id).cloned();
-                return Finding::Watched(self.watch_own(&mine.collect::<Vec<_>>()));
+                return ShardResponse::Watched(self.watch_own(&mine.collect::<Vec<_>>()));
             }
-            Question::Digest => return Finding::Count(self.digest()),
-            Question::DigestValues(db, keys) => {
+            ShardQuery::Digest => return ShardResponse::Count(self.digest()),
+            ShardQuery::DigestValues(db, keys) => {
                 let now = self.now_ms();
                 let shard = &self.executor.shard;
-                return Finding::Counts(keys.iter().map(|key| shard.digest_of_value(*db, &shard.key(key), now)).collect());
+                return ShardResponse::Counts(keys.iter().map(|key| shard.digest_of_value(*db, &shard.key(key), now)).collect());
             }
-            Question::Reload => {
+            ShardQuery::Reload => {
                 let now = self.now_ms();
                 if let Err(error) = self.executor.shard.reload(now) {
-                    return Finding::Failed(error.text().to_owned());
+                    return ShardResponse::Failed(error.text().to_owned());
                 }
             }
-            Question::Populate(population) => {
+            ShardQuery::Populate(population) => {
                 self.populate(population);
                 self.depend_on_all();
             }
-            Question::Standing => return Finding::Standing(self.replication.standing().map(Box::new)),
-            Question::Erase { db, prefix, places } => {
+            ShardQuery::Standing => return ShardResponse::Standing(self.replication.standing().map(Box::new)),
+            ShardQuery::Erase { db, prefix, places } => {
                 let (_, from) = places.iter().find(|(core, _)| *core == self.id).expect("who is asked has a place");
-                return Finding::Erased(Box::new(self.erase_some(*db, prefix, *from)));
+                return ShardResponse::Erased(Box::new(self.erase_some(*db, prefix, *from)));
             }
-            Question::KeysInSlot { slot, count_max } => return Finding::Keys(self.keys_in_slot(*slot, *count_max)),
-            Question::Sleep { ns } => std::thread::sleep(Duration::from_nanos(*ns)),
-            Question::ActiveExpire(on) => self.active_expire = *on,
-            Question::DebugInScripts(on) => self.scripts_may_debug = *on,
-            Question::DebugObject(request, now) => return self.run_debug_object(request, *now),
-            Question::FindClient(client_id) => {
+            ShardQuery::KeysInSlot { slot, count_max } => return ShardResponse::Keys(self.keys_in_slot(*slot, *count_max)),
+            ShardQuery::Sleep { ns } => std::thread::sleep(Duration::from_nanos(*ns)),
+            ShardQuery::ActiveExpire(on) => self.active_expire = *on,
+            ShardQuery::DebugInScripts(on) => self.scripts_may_debug = *on,
+            ShardQuery::DebugObject(request, now) => return self.run_debug_object(request, *now),
+            ShardQuery::FindClient(client_id) => {
                 let found = self.connections.iter().flatten().find(|conn| conn.client_id == *client_id);
-                return Finding::Client(found.map(|conn| conn.id));
+                return ShardResponse::Client(found.map(|conn| conn.id));
             }
-            Question::Listen(cacher, prefixes) => self.take_listen(*cacher, prefixes),
-            Question::Listened { space, pattern } => return Finding::Keys(self.names_listened(*space, pattern.as_deref())),
-            Question::Listeners { space, names } => return Finding::Counts(self.count_listeners(*space, names)),
+            ShardQuery::Listen(cacher, prefixes) => self.on_broadcast_prefixes(*cacher, prefixes),
+            ShardQuery::Listened { space, pattern } => return ShardResponse::Keys(self.names_listened(*space, pattern.as_deref())),
+            ShardQuery::Listeners { space, names } => return ShardResponse::Counts(self.count_listeners(*space, names)),
         }
-        Finding::Done
+        ShardResponse::Done
     }
 
     /// What this core has counted and holds.
@@ -282,7 +282,7 @@ impl<K: Kernel> Core<K> {
             cluster_clients: conns().filter(|conn| conn.modes.has(crate::net::connection::Modes::CLUSTER_PORT)).count() as u64,
             monitors: self.monitors.len() as u64,
             listeners: conns().filter(|conn| conn.modes.has(crate::net::connection::Modes::LISTENER)).count() as u64,
-            listened: [Space::Channel, Space::Pattern, Space::Shard].map(|space| self.hashes_listened(space)),
+            listened: [ChannelKind::Channel, ChannelKind::Pattern, ChannelKind::Shard].map(|space| self.hashes_listened(space)),
             trackers: conns().filter(|conn| conn.modes.has(crate::net::connection::Modes::CACHES)).count() as u64,
             copies: (self.copies.counts().0 as u64, self.copies.counts().1 as u64),
             prefixes: self.copies.prefix_count() as u64,
@@ -293,7 +293,7 @@ impl<K: Kernel> Core<K> {
             waiting: self.executor.holds.waiters() as u64,
             memory: shard.memory(),
             removed_large: shard.removed_large_now() as u64,
-            held: self.holdings(),
+            held: self.memory_usage(),
             client_input_max: conns().map(|conn| conn.input.capacity() as u64).max().unwrap_or(0),
             client_output_max: conns().map(|conn| conn.output.capacity() as u64).max().unwrap_or(0),
             monitor_lines_dropped: self.monitor_lines_dropped,

@@ -1,6 +1,6 @@
 //! `SLOWLOG`: the slow requests of all cores, the newest first.
 
-use crate::mesh::scatter_gather::{Finding, Question};
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::runtime::core::Core;
 use crate::telemetry::request_trace::Times;
 use crate::telemetry::slowlog::SlowRequest;
@@ -40,13 +40,13 @@ fn list<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut 
     };
     // Every core keeps as many as are shown of all, because the newest may all be of one.
     let count_max = count_max.min(core.executor.settings.slowlog_entries_max);
-    core.survey(
+    core.scatter(
         id,
-        Question::Slowlog { count_max },
+        ShardQuery::Slowlog { count_max },
         Box::new(move |_, _, findings, reply| {
             let mut all: Vec<SlowRequest> = Vec::new();
             for finding in findings {
-                if let Finding::Slowlog(some) = finding {
+                if let ShardResponse::Slowlog(some) = finding {
                     all.extend(some);
                 }
             }
@@ -90,14 +90,14 @@ fn tell_times(slow: &SlowRequest, reply: &mut Reply<'_>) {
 /// `SLOWLOG LEN`
 pub(super) fn len<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
     let entries_max = core.executor.settings.slowlog_entries_max as u64;
-    core.survey(
+    core.scatter(
         id,
-        Question::SlowlogLen,
+        ShardQuery::SlowlogLen,
         Box::new(move |_, _, findings, reply| reply.integer(super::sum_of(&findings).min(entries_max) as i64)),
     );
 }
 
 /// `SLOWLOG RESET`
 pub(super) fn reset<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
-    core.survey(id, Question::SlowlogReset, Box::new(|_, _, _, reply| reply.ok()));
+    core.scatter(id, ShardQuery::SlowlogReset, Box::new(|_, _, _, reply| reply.ok()));
 }

@@ -1,8 +1,8 @@
 //! `CLIENT TRACKING`, `CACHING`, `TRACKINGINFO`, `GETREDIR`: how a client wants to hear of keys it has copies of.
 
-use crate::mesh::scatter_gather::{Finding, Question};
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
-use crate::pubsub::tracking::{Cacher, Caching};
+use crate::pubsub::tracking::{TrackingClient, TrackingOptions};
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
 use netio::{ConnId, Kernel};
@@ -16,7 +16,7 @@ pub(super) fn tracking<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Requ
     let mut reply = Reply::new(out, request.proto);
     let Some((wish, redirect)) = parse(args, &mut reply) else { return };
     if args.get(2).eq_ignore_ascii_case(b"off") {
-        core.stop_caching(id);
+        core.stop_tracking(id);
         return reply.ok();
     }
     if !args.get(2).eq_ignore_ascii_case(b"on") {
@@ -28,14 +28,14 @@ pub(super) fn tracking<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Requ
         return reply.error(NO_CLIENT);
     };
     let owner = CoreId((number % u64::from(core.placement.core_count())) as u16);
-    core.survey_cores(
+    core.scatter_to(
         id,
         &[owner],
-        Question::FindClient(number + 1),
+        ShardQuery::FindClient(number + 1),
         Box::new(move |core, id, findings, reply| match findings.into_iter().next() {
-            Some(Finding::Client(Some(conn))) => {
+            Some(ShardResponse::Client(Some(conn))) => {
                 let mut wish = wish;
-                wish.redirect = Some((number + 1, Cacher { core: owner, conn }));
+                wish.redirect = Some((number + 1, TrackingClient { core: owner, conn }));
                 begin(core, id, wish, reply);
             }
             _ => reply.error(NO_CLIENT),
@@ -46,8 +46,8 @@ pub(super) fn tracking<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Requ
 const NO_CLIENT: &str = "ERR The client ID you want redirect to does not exist";
 
 /// What is wished for, and to whom it is to be told; answers the error if that cannot be said so.
-fn parse(args: Args<'_>, reply: &mut Reply<'_>) -> Option<(Caching, Option<i64>)> {
-    let (mut wish, mut redirect) = (Caching::default(), None);
+fn parse(args: Args<'_>, reply: &mut Reply<'_>) -> Option<(TrackingOptions, Option<i64>)> {
+    let (mut wish, mut redirect) = (TrackingOptions::default(), None);
     let mut index = 3;
     while index < args.len() {
         let has_more = index + 1 < args.len();
@@ -83,13 +83,13 @@ fn parse(args: Args<'_>, reply: &mut Reply<'_>) -> Option<(Caching, Option<i64>)
 }
 
 /// Begins or changes a client's tracking, if that can be. Answers now, or when every core knows.
-fn begin<K: Kernel>(core: &mut Core<K>, id: ConnId, mut wish: Caching, reply: &mut Reply<'_>) {
+fn begin<K: Kernel>(core: &mut Core<K>, id: ConnId, mut wish: TrackingOptions, reply: &mut Reply<'_>) {
     let Some(conn) = core.connection(id) else { return };
     if let Err(text) = check(&wish, conn.caching.as_deref()) {
         return reply.error_bytes(&text);
     }
     if !wish.is_broadcast {
-        core.start_caching(id, wish);
+        core.start_tracking(id, wish);
         return reply.ok();
     }
     if wish.prefixes.is_empty() && conn.caching.is_none() {
@@ -99,13 +99,13 @@ fn begin<K: Kernel>(core: &mut Core<K>, id: ConnId, mut wish: Caching, reply: &m
     wish.prefixes.extend(known);
     wish.prefixes.sort_unstable();
     let prefixes = wish.prefixes.clone();
-    core.start_caching(id, wish);
-    let cacher = Cacher { core: core.id, conn: id };
-    core.survey(id, Question::Listen(cacher, prefixes), Box::new(|_, _, _, reply| reply.ok()));
+    core.start_tracking(id, wish);
+    let cacher = TrackingClient { core: core.id, conn: id };
+    core.scatter(id, ShardQuery::Listen(cacher, prefixes), Box::new(|_, _, _, reply| reply.ok()));
 }
 
 /// What is wrong with a wish, given what holds now.
-fn check(wish: &Caching, now: Option<&Caching>) -> Result<(), Vec<u8>> {
+fn check(wish: &TrackingOptions, now: Option<&TrackingOptions>) -> Result<(), Vec<u8>> {
     let text = |text: &str| Err(text.as_bytes().to_vec());
     if !wish.is_broadcast && !wish.prefixes.is_empty() {
         return text("ERR PREFIX option requires BCAST mode to be enabled");
@@ -202,6 +202,6 @@ pub(super) fn getredir<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Requ
 }
 
 /// The number of whoever is told instead: 0 for nobody, -1 if nothing is tracked.
-pub(super) fn redirect_of(caching: Option<&Caching>) -> i64 {
+pub(super) fn redirect_of(caching: Option<&TrackingOptions>) -> i64 {
     caching.map_or(-1, |caching| caching.redirect.map_or(0, |(client_id, _)| client_id as i64))
 }

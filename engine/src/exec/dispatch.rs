@@ -3,16 +3,16 @@
 use crate::exec::blocking::may_wait;
 use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY, TOO_FEW_REPLICAS, first_word_of_error};
 use crate::exec::pipeline::{Route, first_key, held_key};
-use crate::mesh::channels::Way;
-use crate::mesh::message::{Ask, Item, Parcel, Ticket};
-use crate::mesh::scatter_gather::{Finding, Question};
+use crate::mesh::channels::Channel;
+use crate::mesh::message::{ForwardedRequest, MeshMessage, MessageBatch, ReplyHandle};
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Modes, Stalls};
-use crate::persistence::wal::FindingBehindParts;
-use crate::persistence::wal::commit_wait::Parked;
-use crate::pubsub::tracking::{Cacher, keys_read};
+use crate::persistence::wal::DeferredResponse;
+use crate::persistence::wal::commit_wait::CommitWaiter;
+use crate::pubsub::tracking::{TrackingClient, keys_read};
 use crate::runtime::core::Core;
-use crate::telemetry::request_trace::{Departure, Noticed, Times};
+use crate::telemetry::request_trace::{Departure, Times, TraceSample};
 use crate::txn::locks::{Request, Waiter};
 use crate::txn::multi::reaches_far;
 use crate::txn::shard_transfer::BUSY;
@@ -61,7 +61,7 @@ impl<K: Kernel> Core<K> {
         }
         let span = self.begin_span(id, command);
         self.executor.noticed = None;
-        let is_told = route != Route::Unresolved && self.begin_trail(id, &request);
+        let is_told = route != Route::Unresolved && self.begin_audit(id, &request);
         let skip_before = self.connection(id).is_some_and(|conn| conn.modes.has(Modes::REPLY_SKIP));
         let mut reply = Vec::new();
         let mut until = Lsn(0);
@@ -93,12 +93,12 @@ impl<K: Kernel> Core<K> {
                 Route::Own => until = self.run_own_request(id, request, hash, slot, &mut reply),
                 Route::Hop(to) => {
                     if span.is_some() {
-                        self.peers.put(to, Way::Ask, Item::Notice);
+                        self.peers.put(to, Channel::Ask, MeshMessage::Notice);
                     }
-                    self.hop(id, to, request, hash, slot);
+                    self.forward(id, to, request, hash, slot);
                 }
                 Route::Joint if reaches_far(&request) => self.begin_far_reaching(id, request, &mut reply),
-                Route::Joint => self.begin_joint(id, request),
+                Route::Joint => self.begin_cross_shard(id, request),
                 Route::Wait(to) => self.begin_wait(id, to, request, hash, slot),
                 Route::Everywhere => self.ask_everywhere(id, request),
                 Route::Engine => {
@@ -111,7 +111,7 @@ impl<K: Kernel> Core<K> {
         // It may have run elsewhere, or not at all.
         self.executor.notices_next = false;
         if is_told {
-            self.follow_trail(id, command, &reply);
+            self.continue_audit(id, command, &reply);
         }
         let Some(conn) = self.connection(id) else { return };
         // Answers to subscriptions are messages themselves.
@@ -141,14 +141,14 @@ impl<K: Kernel> Core<K> {
         }
         self.end_answer(id);
         if self.executor.noticed.is_some() || span.is_some() {
-            self.follow_request(id, command, until, span.as_ref(), &reply);
+            self.trace_request(id, command, until, span.as_ref(), &reply);
         }
         if self.executor.shard.has_touched() {
             // What this client is told of it stands behind what it was answered.
             if let Some(conn) = self.connection(id) {
                 conn.output.append(output);
             }
-            self.take_touched_by(self.id, id);
+            self.run_key_hooks_for(self.id, id);
         }
         self.remember_late();
     }
@@ -166,13 +166,13 @@ impl<K: Kernel> Core<K> {
 
     /// Follows what has been run, or begun, for a client: its reply is the newest of those that it has not been sent.
     #[cold]
-    fn follow_request(&mut self, id: ConnId, command: u16, until: Lsn, span: Option<&Span>, reply: &[u8]) {
+    fn trace_request(&mut self, id: ConnId, command: u16, until: Lsn, span: Option<&Span>, reply: &[u8]) {
         let Core { connections, kernel, executor, journeys, arrival, .. } = self;
         let Some(conn) = connections[id.index as usize].as_deref().filter(|conn| conn.id == id) else { return };
         let noticed = executor.noticed.take();
         // What has no reply here may have been answered already, or its client does not want to hear of it.
         let is_away = reply.is_empty() && conn.newest_reply().is_some_and(|sequence| conn.owes(sequence));
-        let mut follow = |parent: &str, noticed: Noticed| {
+        let mut follow = |parent: &str, noticed: TraceSample| {
             if is_away { journeys.send_off(conn, parent, noticed) } else { journeys.follow(conn, until, parent, noticed) }
         };
         let Some(Span { parent, began_ns }) = span else {
@@ -189,9 +189,9 @@ impl<K: Kernel> Core<K> {
             let ended_ns = kernel.stamp_ns();
             let apply_ns = if is_away { 0 } else { ended_ns.saturating_sub(*began_ns) };
             let (error, times) = (first_word_of_error(reply), Times { apply_ns, ..Times::default() });
-            Box::new(Noticed { command, db: conn.db, error, times, ended_ns, ..Noticed::default() })
+            Box::new(TraceSample { command, db: conn.db, error, times, ended_ns, ..TraceSample::default() })
         });
-        follow(parent, Noticed { is_traced: true, ..noticed.arrived(*arrival) });
+        follow(parent, TraceSample { is_traced: true, ..noticed.arrived(*arrival) });
     }
 
     /// Whether a replica says anything but how far it is: an answer would stand in the middle of its stream.
@@ -218,7 +218,7 @@ impl<K: Kernel> Core<K> {
             return reply.error_bytes(&why);
         }
         if !self.connection(id).is_some_and(|conn| conn.modes.has(Modes::SOURCE))
-            && let Some(why) = self.refusal_of_follower(id, request)
+            && let Some(why) = self.replica_error(id, request)
         {
             return reply.error(why);
         }
@@ -290,7 +290,7 @@ impl<K: Kernel> Core<K> {
         if let Some(held) = held_key(request.command, request.args(), request.db, &self.executor.holds) {
             let (db, key): (Db, Box<[u8]>) = (request.db, held.into());
             let Some(conn) = self.connection(id) else { return Lsn(0) };
-            let ticket = Ticket { conn: id, sequence: conn.reserve_reply() };
+            let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
             if is_tracked {
                 self.mark_tracked(self.id, ticket);
             }
@@ -300,7 +300,7 @@ impl<K: Kernel> Core<K> {
         }
         let until = self.execute(&request, hash, slot, reply);
         if is_tracked {
-            self.remember_keys(Cacher { core: self.id, conn: id }, &keys_read(&request));
+            self.remember_keys(TrackingClient { core: self.id, conn: id }, &keys_read(&request));
         }
         until
     }
@@ -322,21 +322,21 @@ impl<K: Kernel> Core<K> {
         executor.take_depends()
     }
 
-    fn hop(&mut self, id: ConnId, to: CoreId, request: Request, hash: u32, slot: Slot) {
+    fn forward(&mut self, id: ConnId, to: CoreId, request: Request, hash: u32, slot: Slot) {
         let Some(conn) = self.connection(id) else { return };
-        let ticket = Ticket { conn: id, sequence: conn.reserve_reply() };
-        self.ask(ticket, to, request, hash, slot);
+        let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
+        self.send_request(ticket, to, request, hash, slot);
     }
 
     /// Sends a request to another core, whose answer takes a place that was reserved.
-    pub(crate) fn ask(&mut self, ticket: Ticket, to: CoreId, request: Request, hash: u32, slot: Slot) {
+    pub(crate) fn send_request(&mut self, ticket: ReplyHandle, to: CoreId, request: Request, hash: u32, slot: Slot) {
         self.executor.metrics.hops += 1;
         if self.is_tracked(ticket.conn, &request) {
             // In front of it on the same lane.
             self.mark_tracked(to, ticket);
         }
         let Request { command, db, proto, no_touch, bytes, spans } = request;
-        self.peers.outbox(to, Way::Ask).put_request(&bytes, &spans, |request, spans| Ask {
+        self.peers.outbox(to, Channel::Ask).put_request(&bytes, &spans, |request, spans| ForwardedRequest {
             ticket,
             command,
             proto,
@@ -350,14 +350,14 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Takes what other cores answered.
-    pub(crate) fn take_answers(&mut self) {
+    pub(crate) fn poll_responses(&mut self) {
         while let Some((from, mut parcel)) = self.peers.next_answers() {
             let mut items = parcel.take_items();
             for item in items.drain(..) {
                 match item {
                     // Most are.
-                    Item::Answer { ticket, reply } => self.settle(ticket, parcel.bytes(&reply)),
-                    other => self.take_item(from, other, None),
+                    MeshMessage::Answer { ticket, reply } => self.complete_reply(ticket, parcel.bytes(&reply)),
+                    other => self.on_message(from, other, None),
                 }
             }
             self.peers.recycle(parcel, items);
@@ -365,7 +365,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Takes what other cores ask, as long as they can be answered.
-    pub(crate) fn take_asks(&mut self) {
+    pub(crate) fn poll_requests(&mut self) {
         // What a line waits for must go on, or what waits for the line never would.
         while !self.waits_for_disk() || self.lines.is_paused() {
             let Some((from, mut parcel)) = self.peers.next_asks() else { return };
@@ -375,65 +375,65 @@ impl<K: Kernel> Core<K> {
                 self.executor.metrics.lane.record(self.kernel.stamp_ns().saturating_sub(sent_ns));
             }
             // Another core may have seen the end of recovery earlier; what it asks for is there.
-            self.load();
+            self.poll_recovery();
             let mut items = parcel.take_items();
             for item in &items {
-                if let Item::Ask(ask) = item {
+                if let MeshMessage::Ask(ask) = item {
                     self.executor.shard.prefetch_bucket(ask.db, ask.slot, ask.hash);
                 }
             }
             for item in &items {
-                if let Item::Ask(ask) = item {
+                if let MeshMessage::Ask(ask) = item {
                     self.executor.shard.prefetch_record(ask.db, ask.slot, ask.hash);
                 }
             }
             for item in items.drain(..) {
-                self.take_item(from, item, Some(&parcel));
+                self.on_message(from, item, Some(&parcel));
             }
             self.peers.recycle(parcel, items);
         }
     }
 
     /// Puts a message for a core, which may be this one.
-    pub(crate) fn put(&mut self, to: CoreId, way: Way, item: Item) {
-        if to == self.id { self.take_item(to, item, None) } else { self.peers.put(to, way, item) }
+    pub(crate) fn send_message(&mut self, to: CoreId, way: Channel, item: MeshMessage) {
+        if to == self.id { self.on_message(to, item, None) } else { self.peers.put(to, way, item) }
     }
 
-    fn take_item(&mut self, from: CoreId, item: Item, parcel: Option<&Parcel>) {
+    fn on_message(&mut self, from: CoreId, item: MeshMessage, parcel: Option<&MessageBatch>) {
         match item {
-            Item::Ask(ask) => self.take_ask(from, ask, parcel.expect("requests travel in parcels")),
-            Item::Answer { ticket, reply } => self.settle(ticket, parcel.expect("replies travel in parcels").bytes(&reply)),
-            Item::Notice => self.executor.notice_next(),
-            Item::Noticed(ticket, noticed) => self.take_noticed(ticket, *noticed),
-            Item::Fate(fate) => self.executor.slowlog.complete(*fate),
-            Item::Hold(hold) => self.take_hold(*hold),
-            Item::Held(held) => self.take_held(*held),
-            Item::Settle(settle) => self.take_settle(*settle),
-            Item::Settled { joint, reply, late } => self.take_settled(joint, from, reply, late),
-            Item::Release(joint) => self.take_release(joint),
-            Item::Transaction(ticket, transaction) => self.take_transaction(from, ticket, &transaction),
-            Item::Outcome(ticket, outcome) => self.take_outcome(ticket, *outcome),
-            Item::Unwatch(watched) => self.leave_watched(&watched),
-            Item::Line(step) => self.take_line(step),
-            Item::Wait(step) => self.take_wait_step(from, step),
-            Item::Question(ticket, question) => self.take_question(from, ticket, &question),
-            Item::Finding(ticket, finding) => self.take_finding(ticket, *finding),
-            Item::Feed(lines) => self.take_feed(&lines),
-            Item::Replica(note) => self.take_note(from, *note),
-            Item::Publication(ticket, publication) => self.take_publication(from, ticket, &publication),
-            Item::Heard(ticket, heard) => self.take_heard(ticket, heard),
-            Item::Tracked(ticket) => self.take_tracked(from, ticket),
-            Item::Cached(cacher, keys) => self.remember_keys(cacher, &keys),
-            Item::Listen(cacher, prefixes) => self.take_listen(cacher, &prefixes),
-            Item::Stale(conn, keys, concern) => self.take_stale(conn, keys, concern),
-            Item::Redirected(conn, cacher, keys) => self.take_redirected(conn, cacher, keys),
-            Item::RedirectLost(conn) => self.take_redirect_lost(conn),
-            Item::Emptied => self.tell_emptied(),
-            Item::Relieve => self.relieve(),
+            MeshMessage::Ask(ask) => self.on_request(from, ask, parcel.expect("requests travel in parcels")),
+            MeshMessage::Answer { ticket, reply } => self.complete_reply(ticket, parcel.expect("replies travel in parcels").bytes(&reply)),
+            MeshMessage::Notice => self.executor.notice_next(),
+            MeshMessage::Noticed(ticket, noticed) => self.on_trace_sample(ticket, *noticed),
+            MeshMessage::Fate(fate) => self.executor.slowlog.complete(*fate),
+            MeshMessage::Hold(hold) => self.on_lock_request(*hold),
+            MeshMessage::Held(held) => self.on_lock_reply(*held),
+            MeshMessage::Settle(settle) => self.on_commit(*settle),
+            MeshMessage::Settled { joint, reply, late } => self.on_committed(joint, from, reply, late),
+            MeshMessage::Release(joint) => self.on_release(joint),
+            MeshMessage::Transaction(ticket, transaction) => self.on_transaction(from, ticket, &transaction),
+            MeshMessage::Outcome(ticket, outcome) => self.on_outcome(ticket, *outcome),
+            MeshMessage::Unwatch(watched) => self.leave_watched(&watched),
+            MeshMessage::Line(step) => self.on_barrier_step(step),
+            MeshMessage::Wait(step) => self.on_wait_step(from, step),
+            MeshMessage::Question(ticket, question) => self.on_query(from, ticket, &question),
+            MeshMessage::Finding(ticket, finding) => self.on_response(ticket, *finding),
+            MeshMessage::Feed(lines) => self.on_monitor_feed(&lines),
+            MeshMessage::Replica(note) => self.on_psync(from, *note),
+            MeshMessage::Publication(ticket, publication) => self.on_publication(from, ticket, &publication),
+            MeshMessage::Heard(ticket, heard) => self.on_receiver_count(ticket, heard),
+            MeshMessage::Tracked(ticket) => self.take_tracked(from, ticket),
+            MeshMessage::Cached(cacher, keys) => self.remember_keys(cacher, &keys),
+            MeshMessage::Listen(cacher, prefixes) => self.on_broadcast_prefixes(cacher, &prefixes),
+            MeshMessage::Stale(conn, keys, concern) => self.on_invalidation(conn, keys, concern),
+            MeshMessage::Redirected(conn, cacher, keys) => self.take_redirected(conn, cacher, keys),
+            MeshMessage::RedirectLost(conn) => self.take_redirect_lost(conn),
+            MeshMessage::Emptied => self.invalidate_all(),
+            MeshMessage::Relieve => self.evict_clients(),
         }
     }
 
-    fn take_ask(&mut self, from: CoreId, ask: Ask, parcel: &Parcel) {
+    fn on_request(&mut self, from: CoreId, ask: ForwardedRequest, parcel: &MessageBatch) {
         let args = parcel.args(&ask);
         // One that has to wait is not to leave it to the next.
         let is_traced = std::mem::take(&mut self.executor.notices_next);
@@ -452,7 +452,7 @@ impl<K: Kernel> Core<K> {
         if may_wait(COMMANDS_BY_NUMBER[usize::from(ask.command)], args) {
             let request = Request { no_touch: ask.no_touch, ..Request::of(ask.command, ask.db, ask.proto, args.iter_from(0)) };
             self.attempt(from, ask.ticket, request, ask.hash, ask.slot);
-            return self.take_touched();
+            return self.run_key_hooks();
         }
         let key = first_key(ask.command, args, ask.hash, ask.slot);
         let job = Job { command: ask.command, args, key, db: ask.db, proto: ask.proto, now: self.now.wall.0, no_touch: ask.no_touch };
@@ -464,14 +464,14 @@ impl<K: Kernel> Core<K> {
             let mut reply = Vec::new();
             executor.run(&job, &mut reply, kernel.stamp_ns(), || kernel.stamp_ns());
             match executor.take_depends() {
-                Lsn(0) => peers.outbox(from, Way::Answer).put_answer(ask.ticket, |out| out.extend_from_slice(&reply)),
+                Lsn(0) => peers.outbox(from, Channel::Answer).put_answer(ask.ticket, |out| out.extend_from_slice(&reply)),
                 until => {
                     is_syncing = true;
-                    parking.park(until, Parked::Answer(from, ask.ticket, reply));
+                    parking.park(until, CommitWaiter::Answer(from, ask.ticket, reply));
                 }
             }
         } else {
-            peers.outbox(from, Way::Answer).put_answer(ask.ticket, |out| {
+            peers.outbox(from, Channel::Answer).put_answer(ask.ticket, |out| {
                 executor.run(&job, out, kernel.stamp_ns(), || kernel.stamp_ns());
             });
         }
@@ -480,47 +480,47 @@ impl<K: Kernel> Core<K> {
                 Some(departure) => noticed.hopped(departure),
                 None => *noticed,
             };
-            let noticed = Noticed { is_syncing, ..noticed };
-            peers.put(from, Way::Answer, Item::Noticed(ask.ticket, Box::new(noticed)));
+            let noticed = TraceSample { is_syncing, ..noticed };
+            peers.put(from, Channel::Answer, MeshMessage::Noticed(ask.ticket, Box::new(noticed)));
         }
         self.end_tracked(from, ask.ticket, || {
             keys_of(COMMANDS_BY_NUMBER[usize::from(ask.command)], args).map(|index| args.get(index).into()).collect()
         });
-        self.take_touched_by(from, ask.ticket.conn);
+        self.run_key_hooks_for(from, ask.ticket.conn);
     }
 
     /// Answers a question that every core is asked, when what it tells of is durable.
-    pub(crate) fn take_question(&mut self, from: CoreId, ticket: Ticket, question: &Question) {
-        if !self.lending.is_at_hand() && !matches!(question, Question::KillScript { .. } | Question::RunningScript) {
+    pub(crate) fn on_query(&mut self, from: CoreId, ticket: ReplyHandle, question: &ShardQuery) {
+        if !self.lending.is_at_hand() && !matches!(question, ShardQuery::KillScript { .. } | ShardQuery::RunningScript) {
             if self.lending.is_busy() && question.only_looks() {
-                return self.tell_finding(from, ticket, Box::new(Finding::Busy), Lsn(0));
+                return self.send_response(from, ticket, Box::new(ShardResponse::Busy), Lsn(0));
             }
             return self.lending.ask_later(from, ticket, question.clone());
         }
-        let finding = Box::new(self.answer_question(question));
+        let finding = Box::new(self.answer_query(question));
         let until = self.executor.take_depends();
         // No hold stands in the way of who looks at all keys.
-        let sees_parts = matches!(question, Question::Run(..)) && self.executor.journal.ladder().parks_reads();
+        let sees_parts = matches!(question, ShardQuery::Run(..)) && self.executor.journal.ladder().parks_reads();
         if sees_parts && !self.open_parts.is_empty() {
             let parts = self.open_parts.keys().copied().collect();
-            return self.findings_behind_parts.push(FindingBehindParts { parts, from, ticket, finding, until });
+            return self.findings_behind_parts.push(DeferredResponse { parts, from, ticket, finding, until });
         }
-        self.tell_finding(from, ticket, finding, until);
+        self.send_response(from, ticket, finding, until);
     }
 
     /// Ends a command's hold, and goes on with those who waited for it.
-    pub(crate) fn wake_waiters(&mut self, joint: crate::txn::locks::JointId) {
+    pub(crate) fn wake_waiters(&mut self, joint: crate::txn::locks::TxnId) {
         let waiters = self.executor.holds.release(joint);
         self.run_waiters(waiters);
     }
 
     /// Goes on with those who waited for a hold, and grants the core to who wants it whole once nobody holds a key.
     pub(crate) fn run_waiters(&mut self, waiters: VecDeque<Waiter>) {
-        self.take_touched();
-        self.resume_chances();
+        self.run_key_hooks();
+        self.resume_blocked();
         for waiter in waiters {
             match waiter {
-                Waiter::Hold(hold) => self.take_hold(*hold),
+                Waiter::Hold(hold) => self.on_lock_request(*hold),
                 Waiter::Own(ticket, hash, slot, request) => {
                     if let Some(held) = held_key(request.command, request.args(), request.db, &self.executor.holds) {
                         let held: Box<[u8]> = held.into();
@@ -529,17 +529,17 @@ impl<K: Kernel> Core<K> {
                     }
                     if may_wait(COMMANDS_BY_NUMBER[usize::from(request.command)], request.args()) {
                         self.attempt(self.id, ticket, request, hash, slot);
-                        self.take_touched();
+                        self.run_key_hooks();
                         continue;
                     }
                     let mut reply = Vec::new();
                     match self.execute(&request, hash, slot, &mut reply) {
-                        Lsn(0) => self.settle(ticket, &reply),
-                        until => self.parking.park(until, Parked::Reply(ticket, reply)),
+                        Lsn(0) => self.complete_reply(ticket, &reply),
+                        until => self.parking.park(until, CommitWaiter::Reply(ticket, reply)),
                     }
                     self.end_tracked(self.id, ticket, || keys_read(&request));
                     self.unstall(ticket.conn, Stalls::JOINT);
-                    self.take_touched_by(self.id, ticket.conn);
+                    self.run_key_hooks_for(self.id, ticket.conn);
                 }
                 Waiter::Ask(from, ask, request) => {
                     self.executor.holds.asked_again(from, ask.ticket.conn);
@@ -551,16 +551,16 @@ impl<K: Kernel> Core<K> {
                     }
                     if may_wait(COMMANDS_BY_NUMBER[usize::from(request.command)], request.args()) {
                         self.attempt(from, ask.ticket, request, ask.hash, ask.slot);
-                        self.take_touched();
+                        self.run_key_hooks();
                         continue;
                     }
                     let mut reply = Vec::new();
                     match self.execute(&request, ask.hash, ask.slot, &mut reply) {
-                        Lsn(0) => self.peers.outbox(from, Way::Answer).put_answer(ask.ticket, |out| out.extend_from_slice(&reply)),
-                        until => self.parking.park(until, Parked::Answer(from, ask.ticket, reply)),
+                        Lsn(0) => self.peers.outbox(from, Channel::Answer).put_answer(ask.ticket, |out| out.extend_from_slice(&reply)),
+                        until => self.parking.park(until, CommitWaiter::Answer(from, ask.ticket, reply)),
                     }
                     self.end_tracked(from, ask.ticket, || keys_read(&request));
-                    self.take_touched_by(from, ask.ticket.conn);
+                    self.run_key_hooks_for(from, ask.ticket.conn);
                 }
             }
         }
@@ -570,9 +570,9 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Gives a connection a reply it was owed.
-    pub(crate) fn settle(&mut self, ticket: Ticket, reply: &[u8]) {
+    pub(crate) fn complete_reply(&mut self, ticket: ReplyHandle, reply: &[u8]) {
         if !self.trail.is_empty() {
-            self.end_trail(ticket, reply);
+            self.finish_audit(ticket, reply);
         }
         if !self.journeys.is_empty() {
             self.journeys.answered(ticket, reply, self.kernel.stamp_ns());
@@ -588,7 +588,7 @@ impl<K: Kernel> Core<K> {
             self.dirty.push(ticket.conn);
         }
         if waits {
-            self.end_vigil(ticket);
+            self.end_blocked(ticket);
         }
     }
 

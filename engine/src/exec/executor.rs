@@ -5,17 +5,17 @@
 use crate::config::settings::Settings;
 use crate::exec::blocking::is_nothing;
 use crate::namespaces::quota::Quotas;
-use crate::persistence::scan_lock::Turnstile;
-use crate::persistence::wal::buffer::Journal;
+use crate::persistence::scan_lock::ScanLock;
+use crate::persistence::wal::buffer::WalBuffer;
 use crate::persistence::wal::policy::Level;
 use crate::psync::primary::Effects;
-use crate::pubsub::keyspace_events::Notices;
-use crate::telemetry::hotkeys::Heat;
-use crate::telemetry::latency::{LatencyMonitor, Moment};
+use crate::pubsub::keyspace_events::KeyspaceEvents;
+use crate::telemetry::hotkeys::KeyStats;
+use crate::telemetry::latency::{LatencyEventKind, LatencyMonitor};
 use crate::telemetry::metrics::Metrics;
-use crate::telemetry::request_trace::{Noticed, Times, Tracer};
-use crate::telemetry::slowlog::{Kept, Slowlog};
-use crate::txn::locks::{DbKey, Holds};
+use crate::telemetry::request_trace::{Times, TraceSample, Tracer};
+use crate::telemetry::slowlog::{Slowlog, SlowlogRef};
+use crate::txn::locks::{DbKey, KeyLocks};
 use shards::command::{COMMANDS_BY_NUMBER, Call, Command, Flags, Handler, keys_of};
 use shards::wal::Lsn;
 use shards::wire::{Args, Proto, Reply};
@@ -27,21 +27,21 @@ pub struct Executor {
     /// The data.
     pub shard: Shard,
     /// What the log is to say.
-    pub journal: Journal,
+    pub journal: WalBuffer,
     /// What replicas are to be told.
     pub effects: Effects,
     /// Who walks the shard.
-    pub turnstile: Turnstile,
+    pub turnstile: ScanLock,
     /// Up to where the log must be durable before the last reply may leave; zero if it may. See [`Executor::take_depends`].
     pub depends: Lsn,
     /// Keys held for commands on several cores.
-    pub holds: Holds,
+    pub holds: KeyLocks,
     /// Room was found for what runs now before other cores began their parts of it: it must happen here too.
     pub granted: bool,
     /// What runs now waits if there is nothing for it: then it has not ended, and is counted later.
     pub may_wait: bool,
     /// Whether it is timed by itself.
-    pub streak: Streak,
+    pub streak: TimingBatch,
     /// Counts.
     pub metrics: Metrics,
     /// Requests that took long.
@@ -49,11 +49,11 @@ pub struct Executor {
     /// Slow moments.
     pub latency: LatencyMonitor,
     /// Which keys are hot, and which are large.
-    pub heat: Heat,
+    pub heat: KeyStats,
     /// Which requests are traced.
     pub tracer: Tracer,
     /// The last request that is to be followed. Whoever runs requests for clients clears it before and takes it after.
-    pub noticed: Option<Box<Noticed>>,
+    pub noticed: Option<Box<TraceSample>>,
     /// The next request is traced.
     pub notices_next: bool,
     /// Somebody wants to know where the time of requests went. If not, no clock is read for it.
@@ -61,7 +61,7 @@ pub struct Executor {
     /// From how many nanoseconds on a request interests one of the two.
     pub slow_ns: u64,
     /// What is to be told of keys.
-    pub notices: Notices,
+    pub notices: KeyspaceEvents,
     /// What the operator set.
     pub settings: Arc<Settings>,
     /// This core's part of what namespaces may use.
@@ -71,7 +71,7 @@ pub struct Executor {
 /// Quick requests that are alike, follow each other on a connection and are timed together, each as long as the mean: reading the clock is a tenth of
 /// what such a request costs.
 #[derive(Default)]
-pub struct Streak {
+pub struct TimingBatch {
     /// What counts as slow is so long that nobody misses which one of a few quick requests it was.
     may_be: bool,
     /// What runs now is followed by another that it is timed with.
@@ -193,7 +193,7 @@ impl Executor {
         if self.is_slow(ns) {
             slow = self.note_slow(job.command, job.args, ns, job.now);
             if evicted {
-                self.latency.note(Moment::EvictionCycle, ns, job.now);
+                self.latency.note(LatencyEventKind::EvictionCycle, ns, job.now);
             }
         }
         let mut is_traced = false;
@@ -204,7 +204,7 @@ impl Executor {
         if slow.is_some() || is_traced {
             let error = first_word_of_error(reply);
             let times = Times { apply_ns: ns, ..Times::default() };
-            let noticed = Noticed { slow, is_traced, command: job.command, db: job.db, error, times, ended_ns, is_syncing: false };
+            let noticed = TraceSample { slow, is_traced, command: job.command, db: job.db, error, times, ended_ns, is_syncing: false };
             self.noticed = Some(Box::new(noticed));
         }
     }
@@ -358,9 +358,9 @@ impl Executor {
 
     /// Remembers a request that took long. Where it is in the slow log, if it came there.
     #[cold]
-    pub fn note_slow(&mut self, command: u16, args: Args<'_>, ns: u64, now: u64) -> Option<Kept> {
+    pub fn note_slow(&mut self, command: u16, args: Args<'_>, ns: u64, now: u64) -> Option<SlowlogRef> {
         let flags = COMMANDS_BY_NUMBER[usize::from(command)].flags;
-        self.latency.note(if flags.has(Flags::FAST) { Moment::FastCommand } else { Moment::Command }, ns, now);
+        self.latency.note(if flags.has(Flags::FAST) { LatencyEventKind::FastCommand } else { LatencyEventKind::Command }, ns, now);
         let is_kept = self.slowlog.is_slow(ns) && !flags.has(Flags::SKIP_SLOWLOG);
         is_kept.then(|| self.slowlog.note(args, ns, now))
     }

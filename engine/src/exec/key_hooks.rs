@@ -1,17 +1,17 @@
 //! Who must hear of a changed key before the next command runs on its core.
 //!
-//! The shard tells what a command touched (see `shards::modified_keys`) while at least one onlooker is there; [`Core::take_touched`] hands it
+//! The shard tells what a command touched (see `shards::modified_keys`) while at least one onlooker is there; [`Core::run_key_hooks`] hands it
 //! on, in order. It is called behind every command that ran here, whoever sent it, and behind everything that lets keys go by themselves.
 
 use crate::mesh::slot_map::CoreId;
-use crate::pubsub::tracking::Cacher;
+use crate::pubsub::tracking::TrackingClient;
 use crate::runtime::core::Core;
 use netio::{ConnId, Kernel};
 use shards::events::Classes;
 
 impl<K: Kernel> Core<K> {
     /// An onlooker came or went. While there is none a command pays for one branch.
-    pub(crate) fn attend(&mut self) {
+    pub(crate) fn update_key_hooks(&mut self) {
         if !self.lending.is_out() {
             let classes = self.executor.notices.classes();
             let tells = classes.tells();
@@ -22,23 +22,23 @@ impl<K: Kernel> Core<K> {
 
     /// Hands on what was touched since the last time. Those who hear of it may touch more.
     #[inline]
-    pub(crate) fn take_touched(&mut self) {
+    pub(crate) fn run_key_hooks(&mut self) {
         if self.executor.shard.has_touched() {
-            self.tell_onlookers();
+            self.notify_key_observers();
         }
     }
 
     /// The same where it is known whose command it was.
     #[inline]
-    pub(crate) fn take_touched_by(&mut self, core: CoreId, conn: ConnId) {
+    pub(crate) fn run_key_hooks_for(&mut self, core: CoreId, conn: ConnId) {
         if self.executor.shard.has_touched() {
-            self.author = Some(Cacher { core, conn });
-            self.tell_onlookers();
+            self.author = Some(TrackingClient { core, conn });
+            self.notify_key_observers();
         }
     }
 
     #[cold]
-    fn tell_onlookers(&mut self) {
+    fn notify_key_observers(&mut self) {
         let now = self.now_ms();
         let author = self.author.take();
         while self.executor.shard.has_touched() {
@@ -52,10 +52,10 @@ impl<K: Kernel> Core<K> {
                 self.watches.note(&self.executor.shard, touch, now);
                 self.blocked.note(touch);
             }
-            self.tell_copies(&touched, author);
+            self.invalidate_key(&touched, author);
             self.executor.shard.recycle_touched(touched);
-            self.publish_notices(notices);
-            self.give_chances();
+            self.publish_keyspace_events(notices);
+            self.serve_blocked();
         }
     }
 }

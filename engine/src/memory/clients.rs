@@ -4,8 +4,8 @@
 //! Each core closes its own clients; on the board each says how much its clients hold and how much the largest of them does, so that cores
 //! agree on who goes first.
 
-use crate::mesh::channels::Way;
-use crate::mesh::message::Item;
+use crate::mesh::channels::Channel;
+use crate::mesh::message::MeshMessage;
 use crate::net::connection::Modes;
 use crate::runtime::core::Core;
 use netio::{ConnId, Kernel};
@@ -31,14 +31,14 @@ impl ClientMemory {
 impl<K: Kernel> Core<K> {
     /// Looks at what a client holds, which may be gone.
     #[inline]
-    pub(crate) fn weigh(&mut self, id: ConnId) {
+    pub(crate) fn account_client(&mut self, id: ConnId) {
         if self.executor.settings.client_bytes_max() > 0 {
-            self.weigh_now(id);
+            self.account_client_now(id);
         }
     }
 
     #[inline(never)]
-    fn weigh_now(&mut self, id: ConnId) {
+    fn account_client_now(&mut self, id: ConnId) {
         let bytes = self.connection(id).filter(|conn| !conn.modes.has(Modes::UNWEIGHED)).map_or(0, |conn| conn.weight_bytes());
         self.client_memory.set(id.index as usize, bytes);
         self.shared.publish_client_bytes(self.id, self.client_memory.sum);
@@ -46,16 +46,16 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Takes a new limit: everybody is weighed, and nobody if there is none.
-    pub(crate) fn weigh_all(&mut self) {
+    pub(crate) fn account_all_clients(&mut self) {
         self.client_memory = ClientMemory::default();
         self.shared.publish_client_bytes(self.id, 0);
         let all: Vec<ConnId> = self.connections.iter().flatten().map(|conn| conn.id).collect();
-        all.into_iter().for_each(|id| self.weigh(id));
-        self.relieve();
+        all.into_iter().for_each(|id| self.account_client(id));
+        self.evict_clients();
     }
 
     /// Closes clients of this core while all clients hold too much and the largest is here; asks the core that has it, if it is not.
-    pub(crate) fn relieve(&mut self) {
+    pub(crate) fn evict_clients(&mut self) {
         let bytes_max = self.executor.settings.client_bytes_max();
         while bytes_max > 0 && self.shared.client_bytes() > bytes_max {
             let may_go =
@@ -68,7 +68,7 @@ impl<K: Kernel> Core<K> {
                     self.executor.metrics.closed_for_memory += 1;
                     self.close(id);
                 }
-                (Some(core), _) if core != self.id => return self.peers.put(core, Way::Ask, Item::Relieve),
+                (Some(core), _) if core != self.id => return self.peers.put(core, Channel::Ask, MeshMessage::Relieve),
                 _ => return,
             }
         }

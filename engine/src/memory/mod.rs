@@ -3,6 +3,8 @@
 pub(crate) mod clients;
 pub(crate) mod prefault;
 
+#[doc(hidden)]
+pub use crate::compat::in_memory::*;
 use crate::net::connection::Modes;
 use crate::runtime::core::Core;
 use netio::{Kernel, MonotonicNs};
@@ -94,7 +96,7 @@ const SHARE_NS: u64 = 1_000_000;
 
 /// What a core holds beside its shard, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Holdings {
+pub struct MemoryUsage {
     /// Connections and their buffers, but none of replicas.
     pub connections: u64,
     /// Rings and receive buffers.
@@ -109,14 +111,14 @@ pub struct Holdings {
     pub replicas: u64,
 }
 
-impl Holdings {
+impl MemoryUsage {
     /// What counts under `maxmemory`.
     pub(crate) fn limited(&self) -> u64 {
         self.connections + self.kernel + self.lanes + self.log + self.backlog
     }
 
     /// Adds another core's.
-    pub(crate) fn merge(&mut self, other: &Holdings) {
+    pub(crate) fn merge(&mut self, other: &MemoryUsage) {
         self.connections += other.connections;
         self.kernel += other.kernel;
         self.lanes += other.lanes;
@@ -128,7 +130,7 @@ impl Holdings {
 
 /// One core's part of `maxmemory`.
 #[derive(Debug, Default)]
-pub(crate) struct Share {
+pub(crate) struct MemoryBudget {
     /// What this core holds beside its shard, as of the last round.
     overhead_bytes: usize,
     taken: MonotonicNs,
@@ -137,17 +139,17 @@ pub(crate) struct Share {
 impl<K: Kernel> Core<K> {
     /// Tells the others how much memory this core holds, and takes its part of what is left.
     pub(crate) fn share_memory(&mut self) {
-        self.share.overhead_bytes = self.holdings().limited() as usize;
+        self.share.overhead_bytes = self.memory_usage().limited() as usize;
         self.take_share();
     }
 
     /// What this core holds beside its shard.
-    pub(crate) fn holdings(&self) -> Holdings {
+    pub(crate) fn memory_usage(&self) -> MemoryUsage {
         let (mut connections, mut replicas) = (self.connections.capacity() * size_of::<usize>(), self.replication.waiting_bytes());
         for conn in self.connections.iter().flatten() {
             *if conn.modes.has(Modes::REPLICA) { &mut replicas } else { &mut connections } += conn.memory_bytes();
         }
-        Holdings {
+        MemoryUsage {
             connections: (connections + self.pubsub.memory_bytes()) as u64,
             kernel: self.kernel_bytes() as u64,
             lanes: self.peers.memory_bytes() as u64,
@@ -165,7 +167,7 @@ impl<K: Kernel> Core<K> {
 
     /// Before keys go because there is no room: somebody may have given some back since the last round.
     #[inline]
-    pub(crate) fn look_for_room(&mut self) {
+    pub(crate) fn check_memory(&mut self) {
         if self.executor.shard.is_over_budget() && self.now.monotonic.since(self.share.taken) >= SHARE_NS {
             self.take_share();
         }

@@ -1,15 +1,15 @@
-//! The thread that prepares memory for all shards, out of the cores' way; see [`shards::Ground`].
+//! The thread that prepares memory for all shards, out of the cores' way; see [`shards::Prefaulter`].
 
-use shards::Ground;
+use shards::Prefaulter;
 use std::io;
 use std::thread;
 
 /// Starts it. It ends with the last shard, so nobody waits for it.
-pub(crate) fn start(grounds: Vec<Ground>, cores: Vec<usize>) -> io::Result<()> {
+pub(crate) fn start(grounds: Vec<Prefaulter>, cores: Vec<usize>) -> io::Result<()> {
     thread::Builder::new().name("ground".to_owned()).spawn(move || keep(&grounds, &cores)).map(drop)
 }
 
-fn keep(grounds: &[Ground], cores: &[usize]) {
+fn keep(grounds: &[Prefaulter], cores: &[usize]) {
     if let Err(error) = keep_apart(cores) {
         tracing::warn!(%error, "cannot keep a thread out of the cores' way; memory is not prepared ahead of need");
         return;
@@ -18,7 +18,7 @@ fn keep(grounds: &[Ground], cores: &[usize]) {
         let keeper = thread::current();
         ground.on_need(move || keeper.unpark());
     }
-    while !grounds.iter().all(Ground::is_over) {
+    while !grounds.iter().all(Prefaulter::is_over) {
         // One step each in turn, so that no shard waits for another's second.
         let worked = grounds.iter().fold(false, |worked, ground| worked | ground.prepare_next());
         if !worked {

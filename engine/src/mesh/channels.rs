@@ -1,7 +1,7 @@
 //! The other cores of this process: lanes to and from them, and who must be woken.
 
-use crate::mesh::message::{Item, PARCELS_IN_FLIGHT_MAX, Parcel};
-use crate::mesh::slot_map::{CoreId, Placement};
+use crate::mesh::message::{BATCHES_IN_FLIGHT_MAX, MeshMessage, MessageBatch};
+use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::mesh::spsc::{Receiver, Sender, lane};
 use crate::telemetry::request_trace::{Arrival, Departure};
 use netio::{Kernel, Wake};
@@ -13,7 +13,7 @@ const SPARE_MAX: usize = 64;
 
 /// Which of the two kinds of lanes; see [`crate::mesh::message`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum Channel {
     /// Work for the other core.
     Ask,
     /// The end of work it gave us.
@@ -21,12 +21,12 @@ pub enum Way {
 }
 
 /// One core's view of the others.
-pub struct Peers<W: Wake> {
+pub struct Mesh<W: Wake> {
     me: CoreId,
     links: Vec<Link<W>>,
     sleeping: Arc<[Sleeping]>,
     asleep: bool,
-    spare: Vec<Parcel>,
+    spare: Vec<MessageBatch>,
 }
 
 /// Whether a core may be waiting in its kernel. Written by that core, read by those who send to it.
@@ -37,30 +37,30 @@ struct Link<W: Wake> {
     core: CoreId,
     /// Set once every kernel exists.
     waker: Option<W>,
-    asks_out: Sender<Parcel>,
-    asks_in: Receiver<Parcel>,
-    answers_out: Sender<Parcel>,
-    answers_in: Receiver<Parcel>,
+    asks_out: Sender<MessageBatch>,
+    asks_in: Receiver<MessageBatch>,
+    answers_out: Sender<MessageBatch>,
+    answers_in: Receiver<MessageBatch>,
     /// Being filled in this turn.
-    asks: Parcel,
-    answers: Parcel,
+    asks: MessageBatch,
+    answers: MessageBatch,
     wake: bool,
 }
 
-impl<W: Wake> Peers<W> {
+impl<W: Wake> Mesh<W> {
     /// The views of all cores, in their order.
-    pub fn all(placement: Placement) -> Vec<Peers<W>> {
+    pub fn all(placement: SlotMap) -> Vec<Mesh<W>> {
         let sleeping: Arc<[Sleeping]> = placement.cores().map(|_| Sleeping(AtomicBool::new(false))).collect();
-        let mut views: Vec<Peers<W>> = placement
+        let mut views: Vec<Mesh<W>> = placement
             .cores()
-            .map(|me| Peers { me, links: Vec::new(), sleeping: sleeping.clone(), asleep: false, spare: Vec::new() })
+            .map(|me| Mesh { me, links: Vec::new(), sleeping: sleeping.clone(), asleep: false, spare: Vec::new() })
             .collect();
         for a in 0..views.len() {
             for b in a + 1..views.len() {
-                let (asks_ab, asks_ab_in) = lane(PARCELS_IN_FLIGHT_MAX);
-                let (asks_ba, asks_ba_in) = lane(PARCELS_IN_FLIGHT_MAX);
-                let (answers_ab, answers_ab_in) = lane(PARCELS_IN_FLIGHT_MAX);
-                let (answers_ba, answers_ba_in) = lane(PARCELS_IN_FLIGHT_MAX);
+                let (asks_ab, asks_ab_in) = lane(BATCHES_IN_FLIGHT_MAX);
+                let (asks_ba, asks_ba_in) = lane(BATCHES_IN_FLIGHT_MAX);
+                let (answers_ab, answers_ab_in) = lane(BATCHES_IN_FLIGHT_MAX);
+                let (answers_ba, answers_ba_in) = lane(BATCHES_IN_FLIGHT_MAX);
                 let link = |core: usize, asks_out, asks_in, answers_out, answers_in| Link {
                     core: CoreId(core as u16),
                     waker: None,
@@ -68,8 +68,8 @@ impl<W: Wake> Peers<W> {
                     asks_in,
                     answers_out,
                     answers_in,
-                    asks: Parcel::default(),
-                    answers: Parcel::default(),
+                    asks: MessageBatch::default(),
+                    answers: MessageBatch::default(),
                     wake: false,
                 };
                 views[a].links.push(link(b, asks_ab, asks_ba_in, answers_ab, answers_ba_in));
@@ -99,16 +99,16 @@ impl<W: Wake> Peers<W> {
     /// # Panics
     /// If `core` is this one.
     #[inline]
-    pub fn outbox(&mut self, core: CoreId, way: Way) -> &mut Parcel {
+    pub fn outbox(&mut self, core: CoreId, way: Channel) -> &mut MessageBatch {
         let link = self.link(core);
         match way {
-            Way::Ask => &mut link.asks,
-            Way::Answer => &mut link.answers,
+            Channel::Ask => &mut link.asks,
+            Channel::Answer => &mut link.answers,
         }
     }
 
     /// Puts one message for `core`.
-    pub fn put(&mut self, core: CoreId, way: Way, item: Item) {
+    pub fn put(&mut self, core: CoreId, way: Channel, item: MeshMessage) {
         self.outbox(core, way).put(item);
     }
 
@@ -130,22 +130,22 @@ impl<W: Wake> Peers<W> {
     }
 
     /// The next parcel of answers, and who sent it.
-    pub fn next_answers(&mut self) -> Option<(CoreId, Parcel)> {
+    pub fn next_answers(&mut self) -> Option<(CoreId, MessageBatch)> {
         self.links.iter_mut().find_map(|link| Some((link.core, link.answers_in.receive()?)))
     }
 
     /// The next parcel of requests, and who sent it; only from cores that can take the answers.
-    pub fn next_asks(&mut self) -> Option<(CoreId, Parcel)> {
+    pub fn next_asks(&mut self) -> Option<(CoreId, MessageBatch)> {
         self.links.iter_mut().find_map(|link| {
             if link.answers.is_heavy() {
-                link.publish(Way::Answer, &mut self.spare);
+                link.publish(Channel::Answer, &mut self.spare);
             }
             if link.answers.is_heavy() { None } else { Some((link.core, link.asks_in.receive()?)) }
         })
     }
 
     /// Takes a parcel back for reuse.
-    pub fn recycle(&mut self, parcel: Parcel, items: Vec<Item>) {
+    pub fn recycle(&mut self, parcel: MessageBatch, items: Vec<MeshMessage>) {
         if self.spare.len() < SPARE_MAX {
             self.spare.push(parcel.recycle(items));
         }
@@ -160,8 +160,8 @@ impl<W: Wake> Peers<W> {
             self.links.iter_mut().for_each(|link| link.asks.departure = departure);
         }
         for link in &mut self.links {
-            sent |= link.publish(Way::Answer, &mut self.spare);
-            sent |= link.publish(Way::Ask, &mut self.spare);
+            sent |= link.publish(Channel::Answer, &mut self.spare);
+            sent |= link.publish(Channel::Ask, &mut self.spare);
         }
         if !sent {
             return;
@@ -208,7 +208,7 @@ impl<W: Wake> Peers<W> {
     /// Bytes of parcels being filled or kept.
     pub fn memory_bytes(&self) -> usize {
         self.links.iter().map(|link| link.asks.memory_bytes() + link.answers.memory_bytes()).sum::<usize>()
-            + self.spare.iter().map(Parcel::memory_bytes).sum::<usize>()
+            + self.spare.iter().map(MessageBatch::memory_bytes).sum::<usize>()
     }
 
     fn link(&mut self, core: CoreId) -> &mut Link<W> {
@@ -220,10 +220,10 @@ impl<W: Wake> Peers<W> {
 
 impl<W: Wake> Link<W> {
     /// Sends the parcel being filled, if there is one and the lane has room. Whether it was sent.
-    fn publish(&mut self, way: Way, spare: &mut Vec<Parcel>) -> bool {
+    fn publish(&mut self, way: Channel, spare: &mut Vec<MessageBatch>) -> bool {
         let (parcel, lane) = match way {
-            Way::Ask => (&mut self.asks, &mut self.asks_out),
-            Way::Answer => (&mut self.answers, &mut self.answers_out),
+            Channel::Ask => (&mut self.asks, &mut self.asks_out),
+            Channel::Answer => (&mut self.answers, &mut self.answers_out),
         };
         if parcel.is_empty() || lane.is_full() {
             return false;

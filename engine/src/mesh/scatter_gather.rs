@@ -2,16 +2,16 @@
 
 use crate::commands::scripting::Killed;
 use crate::config::settings::Settings;
-use crate::exec::blocking::{BlockedStats, Ending};
-use crate::memory::Holdings;
-use crate::mesh::message::Ticket;
+use crate::exec::blocking::{BlockedStats, UnblockReason};
+use crate::memory::MemoryUsage;
+use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
 use crate::migration::Packed;
 use crate::namespaces::sweep::Erased;
 use crate::persistence::wal::LogCounts;
-use crate::psync::primary::Standing;
-use crate::pubsub::Space;
-use crate::pubsub::tracking::Cacher;
+use crate::psync::primary::PrimaryStatus;
+use crate::pubsub::ChannelKind;
+use crate::pubsub::tracking::TrackingClient;
 use crate::telemetry::hotkeys::{BigKey, HotKey};
 use crate::telemetry::latency::Event;
 use crate::telemetry::metrics::Metrics;
@@ -26,7 +26,7 @@ use std::sync::Arc;
 
 /// What a core is asked.
 #[derive(Clone, Debug)]
-pub enum Question {
+pub enum ShardQuery {
     /// Run this request, which has no key, on the shard.
     Run(crate::txn::locks::Request, u64),
     /// What have you counted?
@@ -62,15 +62,15 @@ pub enum Question {
     /// Close those of your clients that match and were connected by that moment: one that was closed may be back on another core.
     Kill(ClientFilter, MonotonicNs),
     /// End the wait of your client of this number, or say where it waits.
-    Unblock(u64, Ending),
+    Unblock(u64, UnblockReason),
     /// End the wait of a client for your keys.
     EndWait {
         /// Whose client it is.
         home: CoreId,
         /// Which reply it waits for.
-        ticket: Ticket,
+        ticket: ReplyHandle,
         /// Why.
-        ending: Ending,
+        ending: UnblockReason,
     },
     /// Your newest slow requests.
     Slowlog {
@@ -147,7 +147,7 @@ pub enum Question {
     /// What do your clients listen to, of what matches?
     Listened {
         /// Channels, patterns or shard channels.
-        space: Space,
+        space: ChannelKind,
         /// Everything, if there is none.
         pattern: Option<Vec<u8>>,
     },
@@ -163,32 +163,32 @@ pub enum Question {
         places: Arc<[(CoreId, Cursor)]>,
     },
     /// From now on this client wants to hear of all keys that begin in one of these ways.
-    Listen(Cacher, Vec<Box<[u8]>>),
+    Listen(TrackingClient, Vec<Box<[u8]>>),
     /// How many of your clients listen to each of these?
     Listeners {
         /// See above.
-        space: Space,
+        space: ChannelKind,
         /// Exact names.
         names: Vec<Vec<u8>>,
     },
 }
 
-impl Question {
+impl ShardQuery {
     /// Whether nothing but the answer is lost if it is not answered.
     pub(crate) fn only_looks(&self) -> bool {
         matches!(
             self,
-            Question::Run(..)
-                | Question::Stats
-                | Question::Watch(_)
-                | Question::Pack { .. }
-                | Question::Pin(_)
-                | Question::Clients(_)
-                | Question::KeysInSlot { .. }
-                | Question::CountInSlot(_)
-                | Question::DebugObject(..)
-                | Question::Digest
-                | Question::DigestValues(..)
+            ShardQuery::Run(..)
+                | ShardQuery::Stats
+                | ShardQuery::Watch(_)
+                | ShardQuery::Pack { .. }
+                | ShardQuery::Pin(_)
+                | ShardQuery::Clients(_)
+                | ShardQuery::KeysInSlot { .. }
+                | ShardQuery::CountInSlot(_)
+                | ShardQuery::DebugObject(..)
+                | ShardQuery::Digest
+                | ShardQuery::DigestValues(..)
         )
     }
 }
@@ -253,7 +253,7 @@ impl ClientKind {
 
 /// What a core answers.
 #[derive(Clone, Debug)]
-pub enum Finding {
+pub enum ShardResponse {
     /// The request's reply.
     Reply {
         /// In the asking connection's dialect.
@@ -266,7 +266,7 @@ pub enum Finding {
     /// Lines of `CLIENT LIST`, by client id.
     Clients(Vec<(u64, String)>),
     /// A client waits for keys of that core.
-    Waits(CoreId, Ticket),
+    Waits(CoreId, ReplyHandle),
     /// How many were closed.
     Killed(u64),
     /// Slow requests, the newest first.
@@ -285,7 +285,7 @@ pub enum Finding {
     Pinned(CoreId, Vec<Vec<u8>>),
     /// The command of a script that takes long, and for how many milliseconds it has run.
     Running(Option<Box<(crate::txn::locks::Request, u64)>>),
-    /// What came of [`Question::KillScript`].
+    /// What came of [`ShardQuery::KillScript`].
     Killing(Killed),
     /// Packed keys, and keys that somebody holds.
     Packed(Vec<Packed>, Vec<DbKey>),
@@ -304,7 +304,7 @@ pub enum Finding {
     /// It failed, and why.
     Failed(String),
     /// How replication stands, if this core knows.
-    Standing(Option<Box<Standing>>),
+    Standing(Option<Box<PrimaryStatus>>),
     /// A script has the shard that would have to be looked at, and takes long.
     Busy,
     /// Done.
@@ -395,7 +395,7 @@ pub struct CoreStats {
     /// Large values that are being taken apart.
     pub removed_large: u64,
     /// What it holds beside its shard.
-    pub held: Holdings,
+    pub held: MemoryUsage,
     /// The largest input buffer and the largest output buffer of a client.
     pub client_input_max: u64,
     /// See above.
@@ -405,7 +405,7 @@ pub struct CoreStats {
     /// What was logged; none without a directory.
     pub log: Option<LogStats>,
     /// How replication stands, if this core knows.
-    pub replication: Option<Box<Standing>>,
+    pub replication: Option<Box<PrimaryStatus>>,
     /// Changes of the shard that no snapshot shows.
     pub changes_unsaved: u64,
     /// By how many milliseconds the entry clock is ahead of the machine's.

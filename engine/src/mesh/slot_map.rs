@@ -14,18 +14,18 @@ pub const CORE_COUNT_MAX: u16 = PARTITION_COUNT;
 
 /// Divides the partitions over the cores in contiguous, almost equal ranges.
 #[derive(Clone, Copy, Debug)]
-pub struct Placement {
+pub struct SlotMap {
     core_count: u16,
 }
 
-impl Placement {
+impl SlotMap {
     /// For this many cores.
     ///
     /// # Panics
     /// If there is no core, or more than [`CORE_COUNT_MAX`]: the configuration checks it.
-    pub fn new(core_count: u16) -> Placement {
+    pub fn new(core_count: u16) -> SlotMap {
         assert!((1..=CORE_COUNT_MAX).contains(&core_count));
-        Placement { core_count }
+        SlotMap { core_count }
     }
 
     /// How many cores there are.
@@ -72,7 +72,7 @@ mod tests {
     #[test]
     fn every_slot_has_the_one_core_whose_range_holds_it() {
         for core_count in 1..=CORE_COUNT_MAX {
-            let placement = Placement::new(core_count);
+            let placement = SlotMap::new(core_count);
             let mut next = 0;
             for core in placement.cores() {
                 let slots = placement.slots_of(core);

@@ -17,20 +17,20 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 pub fn lane<T: Send>(capacity: usize) -> (Sender<T>, Receiver<T>) {
     assert!(capacity.is_power_of_two());
     let slots = (0..capacity).map(|_| UnsafeCell::new(MaybeUninit::uninit())).collect();
-    let ring = Arc::new(Ring { slots, head: Line(AtomicUsize::new(0)), tail: Line(AtomicUsize::new(0)) });
+    let ring = Arc::new(Ring { slots, head: CachePadded(AtomicUsize::new(0)), tail: CachePadded(AtomicUsize::new(0)) });
     (Sender { ring: ring.clone(), tail: 0, head_seen: 0 }, Receiver { ring, head: 0, tail_seen: 0 })
 }
 
 /// Keeps an index alone on its cache line (two lines: the prefetcher fetches pairs).
 #[repr(align(128))]
-struct Line(AtomicUsize);
+struct CachePadded(AtomicUsize);
 
 struct Ring<T> {
     slots: Box<[UnsafeCell<MaybeUninit<T>>]>,
     /// Next element to take. Written by the receiver only. Counts up for ever; its low bits are the position.
-    head: Line,
+    head: CachePadded,
     /// Next element to put. Written by the sender only.
-    tail: Line,
+    tail: CachePadded,
 }
 
 // SAFETY: a slot is touched by the sender only while it lies outside head..tail and by the receiver only while inside;

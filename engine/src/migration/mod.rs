@@ -10,12 +10,12 @@ mod sender;
 
 use crate::commands::watched_of;
 use crate::exec::pipeline::held_key;
-use crate::mesh::message::Ticket;
-use crate::mesh::scatter_gather::{Finding, Question};
+use crate::mesh::message::ReplyHandle;
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Stalls;
 use crate::runtime::core::Core;
-use crate::txn::locks::{DbKey, Extent, JointId, Request};
+use crate::txn::locks::{DbKey, LockScope, Request, TxnId};
 use crate::txn::watch::Watched;
 use netio::{ConnId, Kernel};
 use sender::{Outcome, send};
@@ -73,8 +73,8 @@ pub struct Packed {
 }
 
 /// Keys of a client of this core that are on their way, or will be looked at again.
-pub(crate) struct Departure {
-    ticket: Ticket,
+pub(crate) struct Migration {
+    ticket: ReplyHandle,
     plan: Plan,
     /// Those that are still to be sent.
     left: Vec<DbKey>,
@@ -101,10 +101,10 @@ impl<K: Kernel> Core<K> {
     /// Asks the owners of keys for what is to be sent.
     fn pack_for(&mut self, id: ConnId, plan: Plan, keys: Vec<DbKey>) {
         let owners = self.owners_of(keys.iter());
-        self.survey_cores(
+        self.scatter_to(
             id,
             &owners,
-            Question::Pack { keys, holds: !plan.sent.is_empty() },
+            ShardQuery::Pack { keys, holds: !plan.sent.is_empty() },
             Box::new(move |core, id, findings, reply| {
                 let (mut packed, mut held) = (Vec::new(), Vec::new());
                 if let Some(why) = failure_in(&findings) {
@@ -112,7 +112,7 @@ impl<K: Kernel> Core<K> {
                     return core.send_unwatch(watched_of(findings));
                 }
                 for finding in findings {
-                    let Finding::Packed(some, others) = finding else { unreachable!("the question is for packed keys") };
+                    let ShardResponse::Packed(some, others) = finding else { unreachable!("the question is for packed keys") };
                     packed.extend(some);
                     held.extend(others);
                 }
@@ -124,28 +124,28 @@ impl<K: Kernel> Core<K> {
     /// Sends what was packed; others are looked at again afterwards.
     fn depart(&mut self, id: ConnId, plan: Plan, packed: Vec<Packed>, left: Vec<DbKey>) {
         let Some(conn) = self.connection(id) else { return self.send_unwatch(packed.into_iter().map(|packed| packed.watched).collect()) };
-        let ticket = Ticket { conn: id, sequence: conn.reserve_reply() };
+        let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
         self.stall(id, Stalls::JOINT);
         let watched: Vec<Watched> = packed.iter().map(|packed| packed.watched.clone()).collect();
         let sending = (!packed.is_empty()).then(|| {
             let requests = requests_of(&packed, |key| plan.replaces || plan.sent.contains(key));
             Sending { watched, outcome: send(self.shared.clone(), plan.target.clone(), requests, packed.len()) }
         });
-        self.departures.push(Departure { ticket, plan, left, sending });
+        self.departures.push(Migration { ticket, plan, left, sending });
     }
 
     /// Goes on with those whose keys have arrived, or will not.
-    pub(crate) fn end_departures(&mut self) {
+    pub(crate) fn poll_migrations(&mut self) {
         for departure in std::mem::take(&mut self.departures) {
-            let Departure { ticket, mut plan, mut left, sending } = departure;
+            let Migration { ticket, mut plan, mut left, sending } = departure;
             let id = ticket.conn;
             let Some(Sending { watched, outcome }) = sending else {
                 self.pack_for(id, plan, left);
-                self.settle(ticket, b"");
+                self.complete_reply(ticket, b"");
                 continue;
             };
             let Some(outcome) = outcome.get() else {
-                self.departures.push(Departure { ticket, plan, left, sending: Some(Sending { watched, outcome }) });
+                self.departures.push(Migration { ticket, plan, left, sending: Some(Sending { watched, outcome }) });
                 continue;
             };
             let mut answer = Vec::new();
@@ -180,26 +180,27 @@ impl<K: Kernel> Core<K> {
                 if answer.is_empty() {
                     plan.answer(&mut Reply::new(&mut answer, Proto::Resp2));
                 }
-                self.settle(ticket, &answer);
-                self.end_survey_stall(id);
+                self.complete_reply(ticket, &answer);
+                self.end_gather_stall(id);
                 continue;
             }
-            self.settle(ticket, b"");
+            self.complete_reply(ticket, b"");
         }
     }
 
     /// Has keys removed that have arrived, unless they were changed meanwhile.
     fn release(&mut self, id: ConnId, plan: Plan, arrived: Vec<Watched>, left: Vec<DbKey>) {
         let owners = self.owners_of(arrived.iter().map(|watched| &watched.key));
-        self.survey_cores(
+        self.scatter_to(
             id,
             &owners,
-            Question::LetGo(arrived),
+            ShardQuery::LetGo(arrived),
             Box::new(move |core, id, findings, reply| {
                 if let Some(why) = failure_in(&findings) {
                     return reply.error(&format!("ERR keys that were sent are on both servers now, they cannot be removed here: {why}"));
                 }
-                let stayed = findings.into_iter().flat_map(|finding| if let Finding::Stayed(keys) = finding { keys } else { Vec::new() });
+                let stayed =
+                    findings.into_iter().flat_map(|finding| if let ShardResponse::Stayed(keys) = finding { keys } else { Vec::new() });
                 let left: Vec<DbKey> = left.into_iter().chain(stayed).collect();
                 if left.is_empty() {
                     plan.answer(reply);
@@ -218,7 +219,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Packs those keys that are this core's, and watches them. What somebody holds is told apart: it may be half done.
-    pub(crate) fn pack(&mut self, keys: &[DbKey], holds: bool) -> Finding {
+    pub(crate) fn pack(&mut self, keys: &[DbKey], holds: bool) -> ShardResponse {
         let now = self.now_ms();
         let (dump, _) = find(b"dump").expect("there is such a command");
         let (mut packed, mut held, mut until) = (Vec::new(), Vec::new(), Lsn(0));
@@ -237,7 +238,7 @@ impl<K: Kernel> Core<K> {
                 // Too long to be carried. It must not look like one that is not there.
                 let why = text_of(why);
                 self.leave_watched(&packed.into_iter().map(|packed: Packed| packed.watched).collect::<Vec<_>>());
-                return Finding::Failed(why);
+                return ShardResponse::Failed(why);
             }
             let Some(payload) = bulk_of(&reply) else { continue };
             let deadline = executor.shard.peek(*db, &executor.shard.key(key), now).and_then(|found| found.deadline);
@@ -251,21 +252,21 @@ impl<K: Kernel> Core<K> {
             packed.push(Packed { watched, payload: payload.to_vec(), ttl_ms });
         }
         self.executor.depends = until;
-        self.attend();
-        Finding::Packed(packed, held)
+        self.update_key_hooks();
+        ShardResponse::Packed(packed, held)
     }
 
     /// Holds one key of this core until it is watched no longer. `false` if somebody wants the whole core first.
     fn hold_packed(&mut self, watched: &mut Watched) -> bool {
-        let hold = JointId { core: self.id, number: self.joint_next };
+        let hold = TxnId { core: self.id, number: self.joint_next };
         self.joint_next += 1;
-        let is_held = self.executor.holds.hold(hold, &Extent::Keys(vec![watched.key.clone()])).is_ok();
+        let is_held = self.executor.holds.hold(hold, &LockScope::Keys(vec![watched.key.clone()])).is_ok();
         watched.hold = is_held.then_some(hold);
         is_held
     }
 
     /// Removes those keys that are this core's and still as they were, and those that were held. The others.
-    pub(crate) fn remove_unchanged(&mut self, watched: &[Watched]) -> Finding {
+    pub(crate) fn remove_unchanged(&mut self, watched: &[Watched]) -> ShardResponse {
         let now = self.now_ms();
         let (del, _) = find(b"del").expect("there is such a command");
         let is_mine = |watched: &&Watched| self.placement.core_of(Slot::of(&watched.key.1)) == self.id;
@@ -273,7 +274,7 @@ impl<K: Kernel> Core<K> {
         let (mut stayed, mut refusal, mut until) = (Vec::new(), None, Lsn(0));
         for watched in &mine {
             // What this has removed before is seen by now.
-            self.take_touched();
+            self.run_key_hooks();
             let (db, key) = &watched.key;
             let request = Request::of(del, *db, Proto::Resp2, [&b"DEL"[..], key].into_iter());
             let is_held = || held_key(del, request.args(), *db, &self.executor.holds).is_some();
@@ -290,16 +291,16 @@ impl<K: Kernel> Core<K> {
                 }
             }
         }
-        self.take_touched();
+        self.run_key_hooks();
         self.leave_watched(&mine);
         self.executor.depends = until;
-        refusal.map_or(Finding::Stayed(stayed), Finding::Failed)
+        refusal.map_or(ShardResponse::Stayed(stayed), ShardResponse::Failed)
     }
 }
 
 /// What a core could not do, if one could not.
-fn failure_in(findings: &[Finding]) -> Option<&str> {
-    findings.iter().find_map(|finding| if let Finding::Failed(why) = finding { Some(&**why) } else { None })
+fn failure_in(findings: &[ShardResponse]) -> Option<&str> {
+    findings.iter().find_map(|finding| if let ShardResponse::Failed(why) = finding { Some(&**why) } else { None })
 }
 
 /// The words of an error reply.

@@ -1,7 +1,7 @@
 //! The thread that talks to the server that keys go to.
 
 use super::pool::Idle;
-use crate::shared_state::Board;
+use crate::shared_state::SharedState;
 use shards::number::Digits;
 use shards::wire::put_request;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -35,7 +35,7 @@ impl std::fmt::Debug for Target {
 pub(super) type Outcome = Result<Vec<Option<String>>, &'static str>;
 
 /// Sends requests for so many keys on a thread of its own.
-pub(super) fn send(board: Arc<Board>, target: Arc<Target>, requests: Vec<u8>, keys: usize) -> Arc<OnceLock<Outcome>> {
+pub(super) fn send(board: Arc<SharedState>, target: Arc<Target>, requests: Vec<u8>, keys: usize) -> Arc<OnceLock<Outcome>> {
     let outcome = Arc::new(OnceLock::new());
     let told = outcome.clone();
     let work = move || drop(told.set(talk(&board.migrations, &target, &requests, keys)));

@@ -35,7 +35,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Lets connections go on whose namespace may run more.
-    pub(crate) fn call_metered(&mut self) {
+    pub(crate) fn resume_throttled(&mut self) {
         if self.executor.quotas.due().is_some_and(|due| due <= self.now.monotonic) {
             let called = self.executor.quotas.call(self.now.monotonic);
             called.into_iter().for_each(|id| self.unstall(id, Stalls::RATE));

@@ -2,7 +2,7 @@
 
 use super::Namespaces;
 use crate::config::settings::Settings;
-use crate::persistence::data_dir::{Directory, replace};
+use crate::persistence::data_dir::{DataDir, replace};
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -12,7 +12,7 @@ use std::path::Path;
 /// # Errors
 /// If it cannot be read, or says something else. The text names the file.
 pub fn load(dir: &Path) -> Result<Option<Namespaces>, String> {
-    let path = Directory::new(dir).namespaces();
+    let path = DataDir::new(dir).namespaces();
     let failed = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
     match fs::read_to_string(&path) {
         Ok(text) => text.parse().map(Some).map_err(|why: String| failed(&why)),
@@ -37,7 +37,7 @@ pub(crate) fn keep(now: &Settings, next: &Settings) -> Result<(), String> {
 /// # Errors
 /// If they cannot be written. Then the directory keeps what it kept.
 fn save(dir: &Path, namespaces: &Namespaces) -> Result<(), String> {
-    let path = Directory::new(dir).namespaces();
+    let path = DataDir::new(dir).namespaces();
     let lines: String = namespaces.iter().map(|namespace| format!("{namespace}\n")).collect();
     replace(&path, lines.as_bytes()).map_err(|error| format!("{}: {error}", path.display()))
 }

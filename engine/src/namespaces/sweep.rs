@@ -29,7 +29,7 @@ pub struct Erased {
 
 /// How far the walk is that retention makes for ever.
 #[derive(Debug, Default)]
-pub(crate) struct Retaining {
+pub(crate) struct RetentionScan {
     db: Db,
     next: Cursor,
 }
@@ -56,7 +56,7 @@ impl<K: Kernel> Core<K> {
             erased.keys[Kind::ALL.iter().position(|other| *other == kind).expect("every kind is one of all")] += 1;
             self.executor.run_amid(db, &[b"DEL", &key], now);
             until = until.max(self.executor.take_depends());
-            self.take_touched();
+            self.run_key_hooks();
         }
         self.executor.depends = until;
         erased
@@ -71,7 +71,7 @@ impl<K: Kernel> Core<K> {
         }
         let Some(namespace) = rules(self.retaining.db).or_else(|| rules(Db(0))) else { return };
         if namespace.db != self.retaining.db {
-            self.retaining = Retaining { db: namespace.db, next: Cursor::default() };
+            self.retaining = RetentionScan { db: namespace.db, next: Cursor::default() };
         }
         let (now, db) = (self.now_ms(), namespace.db);
         let mut found = Vec::new();
@@ -80,12 +80,12 @@ impl<K: Kernel> Core<K> {
             let deadline = namespace.deadline_of(record.key, Before::Lasting, record.deadline, true, now);
             found.extend(deadline.map(|deadline| (record.key.to_vec(), deadline)));
         });
-        self.retaining = if next == Cursor::default() { Retaining { db: Db(db.0 + 1), next } } else { Retaining { db, next } };
+        self.retaining = if next == Cursor::default() { RetentionScan { db: Db(db.0 + 1), next } } else { RetentionScan { db, next } };
         for (key, deadline) in found {
             if !self.executor.holds.is_held(db, &key) {
                 self.executor.give_deadline(db, &key, deadline, now);
                 self.executor.take_depends();
-                self.take_touched();
+                self.run_key_hooks();
             }
         }
     }

@@ -3,10 +3,10 @@
 use crate::auth::User;
 use crate::commands::multi::Multi;
 use crate::config::settings::{ClientClass, OutputLimit, Settings};
-use crate::net::read_buffer::Input;
+use crate::net::read_buffer::ReadBuffer;
 use crate::net::tls::Session;
-use crate::pubsub::tracking::Caching;
-use crate::pubsub::{Ear, Message};
+use crate::pubsub::tracking::TrackingOptions;
+use crate::pubsub::{Message, Subscriber};
 use netio::{ConnId, ListenerId, MonotonicNs};
 use shards::Db;
 use shards::wal::Lsn;
@@ -46,7 +46,7 @@ pub struct Connection {
     pub last_command: Option<u16>,
 
     /// Bytes received and not yet run: the beginning of a request, or all of a stalled client's.
-    pub input: Input,
+    pub input: ReadBuffer,
     /// Bytes of input without which the request at its start cannot be whole; less than that is never too much.
     pub input_bytes_wanted: usize,
     /// Its first bytes are in the batch; what comes now goes behind them.
@@ -82,9 +82,9 @@ pub struct Connection {
     /// Commands run, bytes in and out; shown by `CLIENT LIST`.
     pub totals: Totals,
     /// What it listens to and has heard; none for most.
-    pub ear: Option<Box<Ear>>,
+    pub ear: Option<Box<Subscriber>>,
     /// How it wants to hear of keys that it has copies of.
-    pub caching: Option<Box<Caching>>,
+    pub caching: Option<Box<TrackingOptions>>,
 }
 
 /// What a client called itself.
@@ -333,7 +333,7 @@ impl Connection {
             since: now,
             active: now,
             last_command: None,
-            input: Input::default(),
+            input: ReadBuffer::default(),
             input_bytes_wanted: 0,
             queued: false,
             partial: None,

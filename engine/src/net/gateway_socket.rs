@@ -31,29 +31,29 @@ pub struct GatewayConfig {
 
 /// Where one of its faces listens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FacePort {
+pub enum GatewayPort {
     /// Nowhere.
     Off,
     /// On this port, at the server's addresses.
     At(u16),
 }
 
-impl std::fmt::Display for FacePort {
+impl std::fmt::Display for GatewayPort {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            FacePort::Off => f.write_str("off"),
-            FacePort::At(port) => port.fmt(f),
+            GatewayPort::Off => f.write_str("off"),
+            GatewayPort::At(port) => port.fmt(f),
         }
     }
 }
 
-impl std::str::FromStr for FacePort {
+impl std::str::FromStr for GatewayPort {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<FacePort, String> {
+    fn from_str(text: &str) -> Result<GatewayPort, String> {
         match text {
-            "off" | "no" => Ok(FacePort::Off),
-            _ => text.parse().map(FacePort::At).map_err(|_| format!("'{text}': write a port below 65536, or off")),
+            "off" | "no" => Ok(GatewayPort::Off),
+            _ => text.parse().map(GatewayPort::At).map_err(|_| format!("'{text}': write a port below 65536, or off")),
         }
     }
 }
@@ -63,23 +63,23 @@ const SECRET_BYTES: usize = 32;
 
 /// Where the gateway comes in, and what it has to know.
 #[derive(Clone)]
-pub struct Door {
+pub struct GatewaySocket {
     /// The socket, in no file system: see [`netio::Listen::Unix`].
     pub socket: PathBuf,
     secret: Arc<Zeroizing<String>>,
 }
 
-impl Door {
+impl GatewaySocket {
     /// A door that nobody else can know.
     ///
     /// # Panics
     /// If the system has no random numbers.
-    pub fn new() -> Door {
+    pub fn new() -> GatewaySocket {
         let mut bytes = Zeroizing::new([0; SECRET_BYTES + 8]);
         SystemRandom::new().fill(&mut *bytes).expect("the system gives random numbers");
         let text = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
         let (name, secret) = bytes.split_at(8);
-        Door { socket: format!("@corewheel-{}", text(name)).into(), secret: Arc::new(Zeroizing::new(text(secret))) }
+        GatewaySocket { socket: format!("@corewheel-{}", text(name)).into(), secret: Arc::new(Zeroizing::new(text(secret))) }
     }
 
     /// The secret, to be handed to the gateway and nobody else.
@@ -94,13 +94,13 @@ impl Door {
     }
 }
 
-impl Default for Door {
-    fn default() -> Door {
-        Door::new()
+impl Default for GatewaySocket {
+    fn default() -> GatewaySocket {
+        GatewaySocket::new()
     }
 }
 
-impl std::fmt::Debug for Door {
+impl std::fmt::Debug for GatewaySocket {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{}", self.socket.display())
     }
@@ -158,7 +158,7 @@ mod tests {
 
     #[test]
     fn a_door_opens_to_its_own_secret() {
-        let (one, other) = (Door::new(), Door::new());
+        let (one, other) = (GatewaySocket::new(), GatewaySocket::new());
         assert!(one.opens_to(one.secret().as_bytes()) && !one.opens_to(other.secret().as_bytes()));
         assert!(!one.opens_to(b"") && one.socket != other.socket);
         assert!(!format!("{one:?}").contains(one.secret()), "it may be shown");

@@ -12,8 +12,8 @@ use crate::net::connection::{Connection, Modes, Names};
 use crate::psync::replica::Stage;
 use crate::psync::upstream::Peer;
 use crate::runtime::core::Core;
-use crate::shared_state::Board;
-use netio::{ConnId, Kernel, Passage, inherited_listeners};
+use crate::shared_state::SharedState;
+use netio::{ConnId, FdChannel, Kernel, inherited_listeners};
 use serde::{Deserialize, Serialize};
 use shards::Db;
 use shards::wire::Proto;
@@ -30,7 +30,7 @@ const LOOK: Duration = Duration::from_millis(2);
 
 /// On the board: what the threads beside the cores and the cores tell each other of it.
 #[derive(Debug, Default)]
-pub struct Succession {
+pub struct HotRestart {
     /// Nobody is let in yet.
     is_aside: AtomicBool,
     /// Cores that are not on their way in any more, of a server that took another's place.
@@ -38,16 +38,16 @@ pub struct Succession {
     /// Connections of this process itself, for core 0.
     callers: Mutex<Vec<UnixStream>>,
     /// Clients of the server before this one.
-    guests: Mutex<Vec<(Guest, OwnedFd)>>,
+    guests: Mutex<Vec<(TransferredClient, OwnedFd)>>,
     /// Where this server's clients go when it ends.
-    heir: OnceLock<Passage>,
+    heir: OnceLock<FdChannel>,
     /// Bytes of the stream to replicas when it had ended.
     said: AtomicU64,
 }
 
 /// What the two processes say to each other, the old one first.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Word {
+pub enum RestartMessage {
     /// The new one has been started, says who did it.
     Launched {
         /// Its process.
@@ -65,7 +65,7 @@ pub enum Word {
     /// The new one has what it needs, and the old one can end.
     Ready,
     /// With a client that was answered.
-    Guest(Guest),
+    Guest(TransferredClient),
     /// A script that clients may ask for by its digest.
     Script {
         /// Its text.
@@ -85,12 +85,12 @@ pub enum Word {
     },
 }
 
-impl Word {
+impl RestartMessage {
     /// Says it, with a copy of a socket.
     ///
     /// # Errors
-    /// Those of [`Passage::say`].
-    pub fn say(&self, passage: &Passage, socket: Option<BorrowedFd<'_>>) -> io::Result<()> {
+    /// Those of [`FdChannel::say`].
+    pub fn say(&self, passage: &FdChannel, socket: Option<BorrowedFd<'_>>) -> io::Result<()> {
         passage.say(&serde_json::to_vec(self)?, socket)
     }
 
@@ -98,7 +98,7 @@ impl Word {
     ///
     /// # Errors
     /// If it is none.
-    pub fn hear(passage: &Passage) -> io::Result<Option<(Word, Option<OwnedFd>)>> {
+    pub fn hear(passage: &FdChannel) -> io::Result<Option<(RestartMessage, Option<OwnedFd>)>> {
         let Some((words, socket)) = passage.hear()? else { return Ok(None) };
         Ok(Some((serde_json::from_slice(&words)?, socket)))
     }
@@ -106,7 +106,7 @@ impl Word {
 
 /// A client that is passed on, in a few words.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Guest {
+pub struct TransferredClient {
     core: u16,
     db: u16,
     resp3: bool,
@@ -120,8 +120,8 @@ pub struct Guest {
     readonly: bool,
 }
 
-impl Succession {
-    /// Lets nobody in until [`Succession::let_in`].
+impl HotRestart {
+    /// Lets nobody in until [`HotRestart::let_in`].
     pub(crate) fn stand_aside(&self) {
         self.is_aside.store(true, Ordering::Release);
     }
@@ -137,18 +137,18 @@ impl Succession {
     }
 
     /// A client of the server before this one.
-    pub fn welcome(&self, guest: Guest, socket: OwnedFd) {
+    pub fn welcome(&self, guest: TransferredClient, socket: OwnedFd) {
         lock(&self.guests).push((guest, socket));
     }
 
     /// From now on clients of a server that ends are passed on. Once.
-    pub fn pass_on_to(&self, heir: Passage) {
+    pub fn pass_on_to(&self, heir: FdChannel) {
         let known = self.heir.set(heir);
         assert!(known.is_ok(), "a server has one heir");
     }
 
     /// Who takes this server's place, if somebody does.
-    pub fn heir(&self) -> Option<&Passage> {
+    pub fn heir(&self) -> Option<&FdChannel> {
         self.heir.get()
     }
 
@@ -169,7 +169,7 @@ impl Succession {
     }
 }
 
-impl Board {
+impl SharedState {
     /// Follows the server before this one over this connection to it, and waits until all of its keys are here.
     ///
     /// # Errors
@@ -205,7 +205,7 @@ impl Board {
 
 /// Whether a core lets clients in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Entrance {
+pub(crate) enum AcceptState {
     #[default]
     Open,
     /// Only through the gateway's door.
@@ -216,17 +216,17 @@ pub(crate) enum Entrance {
 
 impl<K: Kernel> Core<K> {
     /// The part of a server that takes another's place, ten times a second.
-    pub(crate) fn settle_in(&mut self) {
+    pub(crate) fn poll_hot_restart(&mut self) {
         match self.entrance {
-            Entrance::Open => {}
-            Entrance::Aside if self.shared.succession.is_aside.load(Ordering::Acquire) => {}
-            Entrance::Aside => {
-                self.entrance = Entrance::Opened;
-                self.follow_listeners();
-                self.take_guests();
+            AcceptState::Open => {}
+            AcceptState::Aside if self.shared.succession.is_aside.load(Ordering::Acquire) => {}
+            AcceptState::Aside => {
+                self.entrance = AcceptState::Opened;
+                self.sync_listeners();
+                self.adopt_clients();
             }
-            Entrance::Opened => {
-                self.entrance = Entrance::Open;
+            AcceptState::Opened => {
+                self.entrance = AcceptState::Open;
                 if self.id == CoreId(0) {
                     self.take_sockets_left();
                 }
@@ -244,9 +244,9 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    fn take_guests(&mut self) {
+    fn adopt_clients(&mut self) {
         let shared = self.shared.clone();
-        let is_mine = |(guest, _): &mut (Guest, OwnedFd)| guest.core % self.placement.core_count() == self.id.0;
+        let is_mine = |(guest, _): &mut (TransferredClient, OwnedFd)| guest.core % self.placement.core_count() == self.id.0;
         let guests: Vec<_> = lock(&shared.succession.guests).extract_if(.., is_mine).collect();
         for (guest, socket) in guests {
             // Whoever is not known any more has to say who it is, on a connection of its own.
@@ -279,13 +279,13 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Passes on every client that was answered, if there is somebody to take them. Whether some will be ready after a turn.
-    pub(crate) fn pass_on_clients(&mut self) -> bool {
+    pub(crate) fn transfer_clients(&mut self) -> bool {
         let shared = self.shared.clone();
         let Some(heir) = shared.succession.heir() else { return false };
         let mut is_any_left = false;
-        let mut guests: Vec<(ConnId, Guest)> = Vec::new();
+        let mut guests: Vec<(ConnId, TransferredClient)> = Vec::new();
         for conn in self.connections.iter().flatten().filter(|conn| conn.is_plain()) {
-            match self.guest(conn) {
+            match self.transferable_client(conn) {
                 Some(guest) => guests.push((conn.id, guest)),
                 // It was about to be passed on when more came from it.
                 None if !conn.paused => {
@@ -300,7 +300,7 @@ impl<K: Kernel> Core<K> {
                 is_any_left = true;
                 continue;
             };
-            if let Err(error) = Word::Guest(guest).say(heir, Some(socket.as_fd())) {
+            if let Err(error) = RestartMessage::Guest(guest).say(heir, Some(socket.as_fd())) {
                 tracing::warn!(%error, "a client cannot be passed on, and is closed");
             }
             // The kernel has forgotten it.
@@ -310,7 +310,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// What there is to say of a client that has been answered.
-    fn guest(&self, conn: &Connection) -> Option<Guest> {
+    fn transferable_client(&self, conn: &Connection) -> Option<TransferredClient> {
         let is_busy = conn.sending || conn.queued || conn.ended || conn.stalls.any();
         if is_busy || !(conn.input.is_empty() && conn.output.is_empty() && conn.pending.is_empty()) {
             return None;
@@ -318,7 +318,7 @@ impl<K: Kernel> Core<K> {
         let user = conn.user.as_ref()?;
         let has_said_so = conn.authenticated && !(Arc::ptr_eq(user, self.users.default_user()) && user.is_open());
         let names = conn.names.as_deref().cloned().unwrap_or_default();
-        Some(Guest {
+        Some(TransferredClient {
             core: self.id.0,
             db: conn.db.0,
             resp3: conn.proto == Proto::Resp3,
@@ -344,9 +344,9 @@ impl Connection {
     }
 }
 
-impl Guest {
+impl TransferredClient {
     fn describe(self, conn: &mut Connection) {
-        let Guest { db, resp3, name, lib_name, lib_version, unix, cluster_port, readonly, .. } = self;
+        let TransferredClient { db, resp3, name, lib_name, lib_version, unix, cluster_port, readonly, .. } = self;
         conn.db = Db(db);
         conn.proto = if resp3 { Proto::Resp3 } else { Proto::Resp2 };
         if [&name, &lib_name, &lib_version].iter().any(|text| !text.is_empty()) {

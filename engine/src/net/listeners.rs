@@ -5,7 +5,7 @@
 
 use crate::config::settings::Settings;
 use crate::net::connection::Modes;
-use crate::net::hot_restart::Entrance;
+use crate::net::hot_restart::AcceptState;
 use crate::runtime::core::{Core, Stop};
 use netio::{Kernel, Listen, ListenError, ListenerId};
 
@@ -50,7 +50,7 @@ impl<K: Kernel> Core<K> {
 
     /// Listens where the settings in force say, and nowhere else. What is new among them is open already, unless somebody else moved the
     /// server at the same time.
-    pub(crate) fn follow_listeners(&mut self) {
+    pub(crate) fn sync_listeners(&mut self) {
         let settings = self.executor.settings.clone();
         if let Err(error) = self.open_listeners(&settings) {
             // Better to listen where nobody asked for than nowhere.
@@ -91,7 +91,7 @@ impl<K: Kernel> Core<K> {
         });
         let sealed = settings.tls_addresses().map(|addr| (Listen::Tcp(addr), mode(Modes::TLS, true)));
         let door = settings.door.iter().map(|door| (Listen::Unix { path: door.socket.clone(), mode: None }, mode(Modes::DOOR, true)));
-        if self.entrance == Entrance::Aside {
+        if self.entrance == AcceptState::Aside {
             return door.collect();
         }
         shared.chain(own).chain(sealed).chain(door).collect()

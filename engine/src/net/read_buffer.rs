@@ -2,7 +2,7 @@
 
 /// A queue of bytes in one piece.
 #[derive(Debug, Default)]
-pub struct Input {
+pub struct ReadBuffer {
     bytes: Vec<u8>,
     /// Where what is left begins.
     from: usize,
@@ -10,10 +10,10 @@ pub struct Input {
     pub came_ns: u64,
 }
 
-impl Input {
+impl ReadBuffer {
     /// Bytes that were put together elsewhere.
-    pub fn of(bytes: Vec<u8>) -> Input {
-        Input { bytes, from: 0, came_ns: 0 }
+    pub fn of(bytes: Vec<u8>) -> ReadBuffer {
+        ReadBuffer { bytes, from: 0, came_ns: 0 }
     }
 
     /// What is left.
@@ -83,7 +83,7 @@ impl Input {
         self.from += count;
         assert!(self.from <= self.bytes.len());
         if self.is_empty() {
-            *self = Input::default();
+            *self = ReadBuffer::default();
         }
     }
 }
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn what_is_consumed_is_gone_and_the_rest_is_whole() {
-        let mut input = Input::default();
+        let mut input = ReadBuffer::default();
         let (mut given, mut taken) = (0_u32, 0_u32);
         for round in 0..1000_u32 {
             for _ in 0..round % 7 {
@@ -112,7 +112,7 @@ mod tests {
 
     #[test]
     fn an_allocation_is_at_most_twice_what_was_left_in_it() {
-        let mut input = Input::default();
+        let mut input = ReadBuffer::default();
         let mut most = 0;
         for round in 0..10_000_usize {
             input.extend(&[7; 100]);
@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn a_long_request_takes_its_own_length() {
         const WANTED: usize = 1_100_000;
-        let mut input = Input::default();
+        let mut input = ReadBuffer::default();
         while input.len() < WANTED {
             let more = (WANTED - input.len()).min(16_384);
             input.grow_towards(WANTED, more);
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn an_empty_input_owns_nothing() {
-        let mut input = Input::of(vec![1; 100]);
+        let mut input = ReadBuffer::of(vec![1; 100]);
         input.consume(60);
         assert_eq!(input.len(), 40);
         input.consume(40);

@@ -5,9 +5,9 @@
 
 use crate::commands::PROTECTED;
 use crate::config::settings::ClientClass;
-use crate::exec::blocking::Ending;
+use crate::exec::blocking::UnblockReason;
 use crate::net::connection::{AHEAD_BYTES_MAX, Connection, Modes, Stalls};
-use crate::net::read_buffer::Input;
+use crate::net::read_buffer::ReadBuffer;
 use crate::net::tls::Opened;
 use crate::runtime::core::{Core, Stop};
 use netio::{BufferId, ConnId, Event, Kernel, ListenerId};
@@ -33,7 +33,7 @@ const OUTPUT_BYTES_KEPT: usize = 64 * 1024;
 
 impl<K: Kernel> Core<K> {
     /// Takes what the machine has to tell.
-    pub(crate) fn take_events(&mut self, events: &mut Vec<Event>) {
+    pub(crate) fn on_io_events(&mut self, events: &mut Vec<Event>) {
         for event in events.drain(..) {
             match event {
                 Event::Accepted { listener, conn } => self.accept(listener, conn),
@@ -41,7 +41,7 @@ impl<K: Kernel> Core<K> {
                 Event::Ended { conn, error } => self.end(conn, error.is_some()),
                 Event::SentRest { conn, bytes, result } => self.sent_rest(conn, bytes, result.is_ok()),
                 Event::Woken => {}
-                Event::File { token, outcome } => self.take_file(token, outcome),
+                Event::File { token, outcome } => self.on_file_done(token, outcome),
             }
         }
     }
@@ -55,10 +55,10 @@ impl<K: Kernel> Core<K> {
         // Whoever came at the last moment goes to the process that takes over.
         let is_over = self.stop != Stop::Running && self.shared.succession.heir().is_none();
         if is_over || is_full {
-            return self.turn_away(id, modes, b"-ERR max number of clients reached\r\n");
+            return self.reject_connection(id, modes, b"-ERR max number of clients reached\r\n");
         }
         if self.is_shut_to(id) {
-            return self.turn_away(id, modes, PROTECTED);
+            return self.reject_connection(id, modes, PROTECTED);
         }
         // The cores' own ports take whoever speaks TLS, and whoever does not for as long as the main port does.
         let settings = &self.executor.settings;
@@ -66,11 +66,11 @@ impl<K: Kernel> Core<K> {
         let may_be_plain = is_own_port && settings.has_plain_port();
         let tls = if is_sealed || is_own_port { settings.tls.accept(may_be_plain) } else { None };
         if tls.is_none() && (is_sealed || (is_own_port && !may_be_plain)) {
-            return self.turn_away(id, modes, b"");
+            return self.reject_connection(id, modes, b"");
         }
         let mut conn = Connection::new(id, self.client_id_next, listener, self.now.monotonic);
         if !modes.has(Modes::DOOR) && !self.executor.quotas.enter(conn.db) {
-            return self.turn_away(id, modes, NAMESPACE_FULL);
+            return self.reject_connection(id, modes, NAMESPACE_FULL);
         }
         conn.tls = tls.map(Box::new);
         self.client_id_next += u64::from(self.placement.core_count());
@@ -105,7 +105,7 @@ impl<K: Kernel> Core<K> {
         self.shared.publish_clients(self.id, self.connection_count);
     }
 
-    fn turn_away(&mut self, id: ConnId, modes: Modes, why: &[u8]) {
+    fn reject_connection(&mut self, id: ConnId, modes: Modes, why: &[u8]) {
         self.executor.metrics.connections_rejected += 1;
         // Who speaks TLS could not read it.
         if !modes.has(Modes::TLS) {
@@ -128,7 +128,7 @@ impl<K: Kernel> Core<K> {
         self.executor.metrics.bytes_in += bytes.len() as u64;
         self.executor.metrics.reads_total += 1;
         if conn.is_sealed(bytes) {
-            self.receive_sealed(id, buffer);
+            self.receive_tls(id, buffer);
         } else if conn.modes.has(Modes::CLOSE_AFTER_REPLY) {
             self.kernel.release(buffer);
         } else if conn.input.is_empty() && !conn.queued && !conn.stalls.any() {
@@ -144,7 +144,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Takes what a TLS client has sent: first out of its seal, then as from anybody.
-    fn receive_sealed(&mut self, id: ConnId, buffer: BufferId) {
+    fn receive_tls(&mut self, id: ConnId, buffer: BufferId) {
         let mut plain = std::mem::take(&mut self.opened);
         let Core { connections, kernel, dirty, users, .. } = self;
         let conn = connections[id.index as usize].as_deref_mut().expect("whoever receives is there");
@@ -173,13 +173,17 @@ impl<K: Kernel> Core<K> {
         plain.shrink_to(OUTPUT_BYTES_KEPT);
         self.opened = plain;
         if let Some(name) = known.filter(|_| self.shared.audit.is_on()) {
-            self.tell_audit(id, vec!["login".to_owned(), String::from_utf8_lossy(&name).into_owned(), "by certificate".to_owned()], b"+OK");
+            self.audit_event(
+                id,
+                vec!["login".to_owned(), String::from_utf8_lossy(&name).into_owned(), "by certificate".to_owned()],
+                b"+OK",
+            );
         }
         match opened {
             Opened::Broken => {
                 // It is told why, in as far as the protocol has words for it, unless it has not even taken what came before.
                 if self.connection(id).is_some_and(|conn| !conn.sending) {
-                    self.flush_sealed(id, &mut Vec::new());
+                    self.flush_tls(id, &mut Vec::new());
                 }
                 self.close(id);
             }
@@ -195,7 +199,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// [`Core::flush`] for TLS clients: everything in one piece, sealed.
-    fn flush_sealed(&mut self, id: ConnId, more: &mut Vec<u8>) {
+    fn flush_tls(&mut self, id: ConnId, more: &mut Vec<u8>) {
         let Core { connections, kernel, executor, .. } = self;
         let Some(conn) = connections.get_mut(id.index as usize).and_then(|slot| slot.as_deref_mut()).filter(|conn| conn.id == id) else {
             return more.clear();
@@ -242,7 +246,7 @@ impl<K: Kernel> Core<K> {
         if piled {
             self.kernel.pause_receive(id);
         }
-        self.weigh(id);
+        self.account_client(id);
     }
 
     fn end(&mut self, id: ConnId, failed: bool) {
@@ -253,7 +257,7 @@ impl<K: Kernel> Core<K> {
         let Some(conn) = self.connection(id) else { return };
         conn.ended = true;
         let has_runs = conn.queued;
-        self.leave_wait(id, Ending::Gone);
+        self.leave_wait(id, UnblockReason::Gone);
         // What it sent before is still answered; the runs of this turn come first.
         self.dirty.push(id);
         if !has_runs {
@@ -295,7 +299,7 @@ impl<K: Kernel> Core<K> {
             let Some(conn) = self.connection(id) else { continue };
             if conn.modes.has(Modes::CLOSE_AFTER_REPLY) {
                 // It came before that was decided. A client that went away while it waited would take its answer for the one it never got.
-                conn.input = Input::default();
+                conn.input = ReadBuffer::default();
             }
             if !conn.input.is_empty() {
                 let input = std::mem::take(&mut conn.input);
@@ -337,7 +341,7 @@ impl<K: Kernel> Core<K> {
 
     /// Ends one reason; runs the connection's requests if it was the last.
     pub(crate) fn unstall(&mut self, id: ConnId, reason: Stalls) {
-        if reason == Stalls::JOINT && self.go_on_with_exec(id) {
+        if reason == Stalls::JOINT && self.resume_exec(id) {
             return;
         }
         let Some(conn) = self.connection(id) else { return };
@@ -359,9 +363,9 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn flush(&mut self, id: ConnId, more: &mut Vec<u8>) {
         self.send_output(id, more);
         if !self.journeys.is_empty() {
-            self.end_journeys(id);
+            self.finish_traces(id);
         }
-        self.weigh(id);
+        self.account_client(id);
     }
 
     fn send_output(&mut self, id: ConnId, more: &mut Vec<u8>) {
@@ -386,7 +390,7 @@ impl<K: Kernel> Core<K> {
             return;
         }
         if conn.tls.is_some() {
-            return self.flush_sealed(id, more);
+            return self.flush_tls(id, more);
         }
         let own = !conn.output.is_empty();
         let bytes: &mut Vec<u8> = if own { &mut conn.output } else { more };
@@ -416,7 +420,7 @@ impl<K: Kernel> Core<K> {
             }
         }
         if conn.may_be_told() {
-            self.flush_told(id);
+            self.flush_subscriber(id);
         }
         if self.connection(id).is_some_and(|conn| !conn.sending && conn.stalls.has(Stalls::OUTPUT)) {
             self.unstall(id, Stalls::OUTPUT);
@@ -455,9 +459,9 @@ impl<K: Kernel> Core<K> {
         if self.connection(id).is_none() {
             return;
         }
-        self.leave_trail(id);
+        self.abandon_audit(id);
         self.unsubscribe_all(id);
-        self.stop_caching(id);
+        self.stop_tracking(id);
         if !self.journeys.is_empty() {
             self.journeys.forget(id);
         }
@@ -477,9 +481,9 @@ impl<K: Kernel> Core<K> {
         }
         self.connection_count -= 1;
         self.shared.publish_clients(self.id, self.connection_count);
-        self.weigh(id);
+        self.account_client(id);
         // Before its socket may be another's.
-        self.forget_vigil(id, true);
+        self.forget_blocked(id, true);
         self.kernel.close(id);
         if let Some(position) = self.monitors.iter().position(|monitor| *monitor == id) {
             self.monitors.swap_remove(position);

@@ -1,7 +1,7 @@
 //! Continuous archiving, as the server sees it: whether what its log no longer needs is left for somebody who carries it away, and how
 //! far that one is. The carrying itself is the program's, on a thread of its own: no core waits for it.
 
-use crate::config::args::Unusable;
+use crate::config::args::ConfigError;
 use crate::config::settings::parse_bytes;
 use clap::Args;
 use std::path::PathBuf;
@@ -50,15 +50,16 @@ impl ArchiveOptions {
     ///
     /// # Errors
     /// If there is nothing to archive, or a flag stands alone.
-    pub fn into_config(self, dir: Option<PathBuf>) -> Result<Option<ArchiveConfig>, Unusable> {
+    pub fn into_config(self, dir: Option<PathBuf>) -> Result<Option<ArchiveConfig>, ConfigError> {
         let ArchiveOptions { store, every_s, kept_bytes } = self;
         let Some(store) = store else {
             let alone = every_s.is_some() || kept_bytes.is_some();
-            return if alone { Err(Unusable("--archive-every-s and --archive-kept-bytes need --archive".into())) } else { Ok(None) };
+            return if alone { Err(ConfigError("--archive-every-s and --archive-kept-bytes need --archive".into())) } else { Ok(None) };
         };
-        let dir = dir.ok_or_else(|| Unusable("--archive: there is no log that could be archived; start the server with --dir".into()))?;
+        let dir =
+            dir.ok_or_else(|| ConfigError("--archive: there is no log that could be archived; start the server with --dir".into()))?;
         let kept_bytes_max = kept_bytes.map_or(Ok(KEPT_BYTES_MAX), |text| parse_bytes(&text));
-        let kept_bytes_max = kept_bytes_max.map_err(|why| Unusable(format!("--archive-kept-bytes: {why}")))?;
+        let kept_bytes_max = kept_bytes_max.map_err(|why| ConfigError(format!("--archive-kept-bytes: {why}")))?;
         Ok(Some(ArchiveConfig { dir, store, every: Duration::from_secs(every_s.unwrap_or(EVERY_S).into()), kept_bytes_max }))
     }
 }

@@ -1,13 +1,13 @@
 //! How a frame's payload is stored, between what a core has to say and the frame around it.
 //!
 //! Raw bytes are compressed if that saves room, then encrypted if the file has a key; the frame's checksum is taken of what comes
-//! out, so that files can be checked by whoever has no key. [`Seal`] does this for one file, [`Unseal`] undoes it.
+//! out, so that files can be checked by whoever has no key. [`Encoder`] does this for one file, [`Decoder`] undoes it.
 //!
 //! Encryption is AES-256-GCM (NIST SP 800-38D). Its nonce is the file's prefix, drawn by chance, and the frame's offset: a key
 //! belongs to one file, and no offset of a file is sealed twice. The frame's header goes in as associated data: a payload opens
 //! behind its own header only. Frames without a payload are stored as they are.
 
-use crate::persistence::keyring::Keys;
+use crate::persistence::keyring::Keyring;
 use lz4_flex::block::{CompressTable, compress_into_with_table, decompress_into, get_maximum_output_size};
 use ring::aead::{Aad, LessSafeKey, NONCE_LEN, Nonce};
 use shards::wal::{FrameFlags, FrameHeader, FrameSpec, LogError, SegmentHeader, frame_bytes};
@@ -62,15 +62,15 @@ impl fmt::Display for Compression {
 }
 
 /// What one file is encrypted with.
-struct Lock {
+struct Cipher {
     key: LessSafeKey,
     number: u32,
     nonce_prefix: u32,
 }
 
-impl Lock {
-    fn of(header: &SegmentHeader, key: LessSafeKey) -> Lock {
-        Lock { key, number: header.key_number, nonce_prefix: header.nonce_prefix }
+impl Cipher {
+    fn of(header: &SegmentHeader, key: LessSafeKey) -> Cipher {
+        Cipher { key, number: header.key_number, nonce_prefix: header.nonce_prefix }
     }
 
     fn nonce(&self, at: u64) -> Nonce {
@@ -134,8 +134,8 @@ fn hold(buffer: &mut Vec<u8>, bytes: usize) {
 }
 
 /// Seals the frames of one file.
-pub(crate) struct Seal {
-    lock: Option<Lock>,
+pub(crate) struct Encoder {
+    lock: Option<Cipher>,
     compressor: Compressor,
     align_bytes: u32,
     /// No frame before this may be sealed any more.
@@ -143,14 +143,14 @@ pub(crate) struct Seal {
     stored: Vec<u8>,
 }
 
-impl Seal {
+impl Encoder {
     /// For a new file with this header. `None` if the key it names is not there.
-    pub(crate) fn of(header: &SegmentHeader, keys: &Keys) -> Option<Seal> {
+    pub(crate) fn of(header: &SegmentHeader, keys: &Keyring) -> Option<Encoder> {
         let lock = match header.key_number {
             0 => None,
-            _ => Some(Lock::of(header, keys.of_file(header)?)),
+            _ => Some(Cipher::of(header, keys.of_file(header)?)),
         };
-        Some(Seal { lock, compressor: Compressor::None, align_bytes: header.align_bytes, at_min: 0, stored: Vec::new() })
+        Some(Encoder { lock, compressor: Compressor::None, align_bytes: header.align_bytes, at_min: 0, stored: Vec::new() })
     }
 
     /// What is stored for `raw`, and says so in `spec`, which says everything else already. No longer than `raw` by more than
@@ -171,7 +171,7 @@ impl Seal {
         let whole = frame_bytes(self.bytes_max(raw.len()), self.align_bytes);
         let compressed = self.compressor.compress(raw, &mut self.stored);
         let compressed = compressed.filter(|(bytes, _)| frame_bytes(self.bytes_max(*bytes), self.align_bytes) < whole);
-        let Seal { lock, align_bytes, at_min, stored, .. } = self;
+        let Encoder { lock, align_bytes, at_min, stored, .. } = self;
         if let Some((_, how)) = compressed {
             spec.flags = spec.flags.with(how);
         }
@@ -206,51 +206,51 @@ impl Seal {
 
 /// Why a payload whose checksum held could not be opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Unopened {
+pub enum DecodeError {
     /// The key of this number is not the one it was sealed with.
     WrongKey(u32),
-    /// It is not what [`Seal`] makes.
+    /// It is not what [`Encoder`] makes.
     Damaged(LogError),
 }
 
-impl Unopened {
+impl DecodeError {
     /// The same where it makes no difference which.
     pub(crate) fn into_error(self) -> LogError {
         match self {
-            Unopened::Damaged(error) => error,
-            Unopened::WrongKey(number) => LogError { place: 0, why: format!("key {number} is not the one it was written with").into() },
+            DecodeError::Damaged(error) => error,
+            DecodeError::WrongKey(number) => LogError { place: 0, why: format!("key {number} is not the one it was written with").into() },
         }
     }
 }
 
 /// Opens the frames of one file.
-pub struct Unseal {
-    lock: Option<Lock>,
+pub struct Decoder {
+    lock: Option<Cipher>,
     zstd: Option<Box<zstd::bulk::Decompressor<'static>>>,
     opened: Vec<u8>,
     raw: Vec<u8>,
 }
 
-impl Unseal {
+impl Decoder {
     /// For a file with this header. `None` if the key it names is not there.
-    pub fn of(header: &SegmentHeader, keys: &Keys) -> Option<Unseal> {
+    pub fn of(header: &SegmentHeader, keys: &Keyring) -> Option<Decoder> {
         let lock = match header.key_number {
             0 => None,
-            _ => Some(Lock::of(header, keys.of_file(header)?)),
+            _ => Some(Cipher::of(header, keys.of_file(header)?)),
         };
-        Some(Unseal { lock, zstd: None, opened: Vec::new(), raw: Vec::new() })
+        Some(Decoder { lock, zstd: None, opened: Vec::new(), raw: Vec::new() })
     }
 
     /// The payload as it was before it was sealed.
     ///
     /// # Errors
     /// If this is not the key, or not the frame.
-    pub fn open<'a>(&'a mut self, header: &FrameHeader, stored: &'a [u8]) -> Result<&'a [u8], Unopened> {
-        let damaged = |why: &'static str| Err(Unopened::Damaged(LogError { place: header.at, why: why.into() }));
+    pub fn open<'a>(&'a mut self, header: &FrameHeader, stored: &'a [u8]) -> Result<&'a [u8], DecodeError> {
+        let damaged = |why: &'static str| Err(DecodeError::Damaged(LogError { place: header.at, why: why.into() }));
         if stored.is_empty() && header.flags.is_plain() {
             return Ok(stored);
         }
-        let Unseal { lock, zstd, opened, raw } = self;
+        let Decoder { lock, zstd, opened, raw } = self;
         for buffer in [&mut *opened, &mut *raw] {
             if buffer.capacity() > BUFFER_BYTES_KEPT {
                 *buffer = Vec::new();
@@ -267,7 +267,7 @@ impl Unseal {
                 opened.copy_from_slice(stored);
                 match lock.key.open_in_place(lock.nonce(header.at), Aad::from(header.vouched()), opened) {
                     Ok(opened) => &*opened,
-                    Err(_) => return Err(Unopened::WrongKey(lock.number)),
+                    Err(_) => return Err(DecodeError::WrongKey(lock.number)),
                 }
             }
         };

@@ -17,14 +17,14 @@ pub const KEPT: &str = ".kept";
 
 /// A server's directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Directory {
+pub struct DataDir {
     root: PathBuf,
 }
 
-impl Directory {
+impl DataDir {
     /// The directory `--dir` names.
-    pub fn new(root: impl Into<PathBuf>) -> Directory {
-        Directory { root: root.into() }
+    pub fn new(root: impl Into<PathBuf>) -> DataDir {
+        DataDir { root: root.into() }
     }
 
     /// Itself.
@@ -129,8 +129,8 @@ mod tests {
 
     #[test]
     fn a_directory_knows_where_its_own_name_is() {
-        assert_eq!(Directory::new("data").parent(), Path::new("."));
-        assert_eq!(Directory::new("/var/lib/data").parent(), Path::new("/var/lib"));
-        assert_eq!(unfinished(&Directory::new("/d").manifest(3)), Path::new("/d/snap/00000003/manifest.tmp"));
+        assert_eq!(DataDir::new("data").parent(), Path::new("."));
+        assert_eq!(DataDir::new("/var/lib/data").parent(), Path::new("/var/lib"));
+        assert_eq!(unfinished(&DataDir::new("/d").manifest(3)), Path::new("/d/snap/00000003/manifest.tmp"));
     }
 }

@@ -4,7 +4,7 @@
 //! read older ones, each of which names its key's number. So a key is retired by adding the next. No file is encrypted with such
 //! a key itself: every file has a key of its own, derived from it and from the file's header.
 //!
-//! Nothing here can be printed: neither [`Keys`] nor an error about them shows more than numbers.
+//! Nothing here can be printed: neither [`Keyring`] nor an error about them shows more than numbers.
 
 use ring::aead::{AES_256_GCM, LessSafeKey, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Salt};
@@ -18,14 +18,14 @@ const KEY_BYTES: usize = 32;
 
 /// Keys by number. Wiped from memory with the last of them.
 #[derive(Clone, Default)]
-pub struct Keys(Arc<BTreeMap<u32, Zeroizing<[u8; KEY_BYTES]>>>);
+pub struct Keyring(Arc<BTreeMap<u32, Zeroizing<[u8; KEY_BYTES]>>>);
 
-impl Keys {
+impl Keyring {
     /// Reads lines of a number from 1 on and 64 hexadecimal digits. Empty lines and those that begin with `#` are passed over.
     ///
     /// # Errors
     /// Says which line is wrong and how, never what stands in it.
-    pub fn parse(text: &str) -> Result<Keys, String> {
+    pub fn parse(text: &str) -> Result<Keyring, String> {
         let mut keys = BTreeMap::new();
         for (index, line) in text.lines().enumerate() {
             let line = line.trim();
@@ -49,7 +49,7 @@ impl Keys {
         if keys.is_empty() {
             return Err("there is no key: write a line with a number, a space and 64 hexadecimal digits".into());
         }
-        Ok(Keys(Arc::new(keys)))
+        Ok(Keyring(Arc::new(keys)))
     }
 
     /// These instead of `before`, while the server runs.
@@ -57,7 +57,7 @@ impl Keys {
     /// # Errors
     /// If a number now names another key, which would make what was written since unreadable, or if new files would go back to
     /// an older one.
-    pub fn follow(self, before: &Keys) -> Result<Keys, String> {
+    pub fn follow(self, before: &Keyring) -> Result<Keyring, String> {
         for (number, key) in self.0.iter() {
             if before.0.get(number).is_some_and(|known| known != key) {
                 return Err(format!("key {number} is another one than before: give a new key a new number"));
@@ -100,7 +100,7 @@ impl Keys {
     }
 }
 
-impl fmt::Debug for Keys {
+impl fmt::Debug for Keyring {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "({}, hidden)", self.said())
     }
@@ -128,11 +128,11 @@ mod tests {
 
     #[test]
     fn lines_are_read_and_the_highest_number_writes() {
-        let keys = Keys::parse(&format!("# made in spring\n\n7 {A}\r\n  3   {B}  \n")).unwrap();
+        let keys = Keyring::parse(&format!("# made in spring\n\n7 {A}\r\n  3   {B}  \n")).unwrap();
         assert_eq!((keys.newest(), keys.said().as_str()), (Some(7), "the keys given are 3 and 7"));
         assert_eq!(keys.0[&7][..4], [0, 1, 2, 3]);
         assert_eq!(keys.0[&3][0], 0xf0);
-        assert_eq!((Keys::default().newest(), Keys::default().said().as_str()), (None, "no key was given"));
+        assert_eq!((Keyring::default().newest(), Keyring::default().said().as_str()), (None, "no key was given"));
     }
 
     #[test]
@@ -149,27 +149,27 @@ mod tests {
             (format!("1 {}g", &A[1..]), "line 1: a key is 64"),
             (format!("1 {A}\n1 {A}"), "line 2: there is a key 1 already"),
         ] {
-            let error = Keys::parse(&text).expect_err(&text);
+            let error = Keyring::parse(&text).expect_err(&text);
             assert!(error.starts_with(why) && !error.contains(&A[2..10]), "{error}");
         }
     }
 
     #[test]
     fn a_number_names_one_key_for_ever() {
-        let before = Keys::parse(&format!("1 {A}")).unwrap();
-        let more = Keys::parse(&format!("1 {A}\n2 {B}")).unwrap();
-        let later = Keys::parse(&format!("2 {B}")).unwrap();
+        let before = Keyring::parse(&format!("1 {A}")).unwrap();
+        let more = Keyring::parse(&format!("1 {A}\n2 {B}")).unwrap();
+        let later = Keyring::parse(&format!("2 {B}")).unwrap();
         assert_eq!(more.clone().follow(&before).unwrap().newest(), Some(2));
         assert_eq!(later.follow(&more).unwrap().newest(), Some(2), "the old one may go");
-        assert_eq!(before.clone().follow(&Keys::default()).unwrap().newest(), Some(1));
-        let other = Keys::parse(&format!("1 {B}\n2 {B}")).unwrap();
+        assert_eq!(before.clone().follow(&Keyring::default()).unwrap().newest(), Some(1));
+        let other = Keyring::parse(&format!("1 {B}\n2 {B}")).unwrap();
         assert!(other.follow(&before).unwrap_err().starts_with("key 1 is another one than before"));
         assert!(before.follow(&more).unwrap_err().starts_with("key 2, with which files are being written"));
     }
 
     #[test]
     fn nothing_prints_a_key() {
-        let keys = Keys::parse(&format!("12 {A}")).unwrap();
+        let keys = Keyring::parse(&format!("12 {A}")).unwrap();
         assert_eq!(format!("{keys:?}"), "(the only key given is 12, hidden)");
     }
 }

@@ -2,7 +2,7 @@
 
 /// Who walks shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Walker {
+pub enum Scanner {
     /// A snapshot on its way into a file.
     Snapshot,
     /// Keys on their way to a replica.
@@ -11,14 +11,14 @@ pub enum Walker {
 
 /// The one walk that a core's shard may have under way.
 #[derive(Debug, Default)]
-pub struct Turnstile {
-    inside: Option<Walker>,
-    waiting: Option<Walker>,
+pub struct ScanLock {
+    inside: Option<Scanner>,
+    waiting: Option<Scanner>,
 }
 
-impl Turnstile {
+impl ScanLock {
     /// Whether `who` may walk the next partition now; if not, it is the next to be let in, and asks again.
-    pub fn enter(&mut self, who: Walker) -> bool {
+    pub fn enter(&mut self, who: Scanner) -> bool {
         let is_free = self.inside.is_none() && self.waiting.is_none_or(|waiting| waiting == who);
         if is_free {
             (self.inside, self.waiting) = (Some(who), None);
@@ -29,7 +29,7 @@ impl Turnstile {
     }
 
     /// `who` has walked its partition, or does not want to any more.
-    pub fn leave(&mut self, who: Walker) {
+    pub fn leave(&mut self, who: Scanner) {
         self.inside = self.inside.filter(|inside| *inside != who);
         self.waiting = self.waiting.filter(|waiting| *waiting != who);
     }
@@ -41,17 +41,17 @@ mod tests {
 
     #[test]
     fn two_walkers_take_turns_and_one_that_gives_up_is_in_nobodys_way() {
-        let mut turnstile = Turnstile::default();
-        assert!(turnstile.enter(Walker::Snapshot));
-        assert!(!turnstile.enter(Walker::Replica));
-        turnstile.leave(Walker::Snapshot);
-        assert!(!turnstile.enter(Walker::Snapshot), "the other one is next");
-        assert!(turnstile.enter(Walker::Replica));
-        turnstile.leave(Walker::Replica);
-        assert!(turnstile.enter(Walker::Snapshot));
-        assert!(!turnstile.enter(Walker::Replica));
-        turnstile.leave(Walker::Replica);
-        turnstile.leave(Walker::Snapshot);
-        assert!(turnstile.enter(Walker::Snapshot), "nobody waits any more");
+        let mut turnstile = ScanLock::default();
+        assert!(turnstile.enter(Scanner::Snapshot));
+        assert!(!turnstile.enter(Scanner::Replica));
+        turnstile.leave(Scanner::Snapshot);
+        assert!(!turnstile.enter(Scanner::Snapshot), "the other one is next");
+        assert!(turnstile.enter(Scanner::Replica));
+        turnstile.leave(Scanner::Replica);
+        assert!(turnstile.enter(Scanner::Snapshot));
+        assert!(!turnstile.enter(Scanner::Replica));
+        turnstile.leave(Scanner::Replica);
+        turnstile.leave(Scanner::Snapshot);
+        assert!(turnstile.enter(Scanner::Snapshot), "nobody waits any more");
     }
 }

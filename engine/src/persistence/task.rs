@@ -41,7 +41,7 @@ pub(crate) enum Rest {
 
 /// The end of a task that its own code holds.
 #[derive(Clone)]
-pub(crate) struct Desk(Rc<RefCell<State>>);
+pub(crate) struct TaskContext(Rc<RefCell<State>>);
 
 struct State {
     /// Asked for and not yet with the kernel.
@@ -56,7 +56,7 @@ struct State {
 
 /// A sequence of steps under way.
 pub(crate) struct Task<T> {
-    desk: Desk,
+    desk: TaskContext,
     future: Pin<Box<dyn Future<Output = T>>>,
     /// Whose the answers are.
     owner: FileOwner,
@@ -64,9 +64,9 @@ pub(crate) struct Task<T> {
 
 impl<T> Task<T> {
     /// A task that has not begun, and whose file requests it makes.
-    pub(crate) fn new<F: Future<Output = T> + 'static>(owner: FileOwner, steps: impl FnOnce(Desk) -> F) -> Task<T> {
+    pub(crate) fn new<F: Future<Output = T> + 'static>(owner: FileOwner, steps: impl FnOnce(TaskContext) -> F) -> Task<T> {
         let state = State { requests: Vec::new(), answers: HashMap::new(), number_next: 0, act: None, rest: Rest::Turn, now_ms: 0 };
-        let desk = Desk(Rc::new(RefCell::new(state)));
+        let desk = TaskContext(Rc::new(RefCell::new(state)));
         Task { future: Box::pin(steps(desk.clone())), desk, owner }
     }
 
@@ -117,7 +117,7 @@ impl<T> Task<T> {
     }
 }
 
-impl Desk {
+impl TaskContext {
     /// The entry clock of this turn: milliseconds since 1970.
     pub(crate) fn now_ms(&self) -> u64 {
         self.0.borrow().now_ms
@@ -238,7 +238,7 @@ impl Desk {
 
 /// A file request under way.
 pub(crate) struct Answer {
-    desk: Desk,
+    desk: TaskContext,
     number: u64,
 }
 
@@ -260,7 +260,7 @@ impl Drop for Answer {
 
 /// An open file of a task. Closed when it is dropped.
 pub(crate) struct Open {
-    desk: Desk,
+    desk: TaskContext,
     pub(crate) file: FileId,
     pub(crate) traits: FileTraits,
 }
@@ -274,20 +274,20 @@ impl Drop for Open {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mesh::channels::Peers;
-    use crate::mesh::slot_map::{CoreId, Placement};
+    use crate::mesh::channels::Mesh;
+    use crate::mesh::slot_map::{CoreId, SlotMap};
     use crate::runtime::core::Core;
-    use crate::shared_state::Board;
+    use crate::shared_state::SharedState;
     use netio::{Event, Options, SimNet, SimOptions, Wait};
     use std::sync::Arc;
 
     /// Runs a task on a simulated disk until it has come to its end.
-    fn run<T, F: Future<Output = T> + 'static>(steps: impl FnOnce(Desk) -> F) -> (T, usize) {
+    fn run<T, F: Future<Output = T> + 'static>(steps: impl FnOnce(TaskContext) -> F) -> (T, usize) {
         let net = SimNet::new(1, SimOptions::default());
         let now = net.now();
-        let placement = Placement::new(1);
-        let board = Arc::new(Board::new(placement, now.wall, now.monotonic, || 1));
-        let peers = Peers::all(placement).pop().expect("one core");
+        let placement = SlotMap::new(1);
+        let board = Arc::new(SharedState::new(placement, now.wall, now.monotonic, || 1));
+        let peers = Mesh::all(placement).pop().expect("one core");
         let core = Core::new(CoreId(0), placement, net.kernel(Options::default()), Arc::default(), board, peers);
         let Core { mut kernel, mut executor, .. } = core;
         let mut task = Task::new(FileOwner::Load, steps);

@@ -16,20 +16,20 @@ use shards::wire::Args;
 
 /// What is to be told of keys.
 #[derive(Debug, Default)]
-pub struct Notices {
+pub struct KeyspaceEvents {
     classes: Classes,
-    named: Vec<Notice>,
+    named: Vec<KeyspaceEvent>,
 }
 
 /// One event.
 #[derive(Clone, Debug)]
-pub(crate) struct Notice {
+pub(crate) struct KeyspaceEvent {
     name: &'static str,
     db: Db,
     key: Box<[u8]>,
 }
 
-impl Notices {
+impl KeyspaceEvents {
     /// From now on these classes are told.
     pub(crate) fn set_classes(&mut self, classes: Classes) {
         self.classes = classes;
@@ -47,7 +47,7 @@ impl Notices {
     }
 
     /// Takes what was named.
-    pub(crate) fn take(&mut self) -> Vec<Notice> {
+    pub(crate) fn take(&mut self) -> Vec<KeyspaceEvent> {
         std::mem::take(&mut self.named)
     }
 }
@@ -57,10 +57,10 @@ impl Executor {
     #[inline(never)]
     pub(crate) fn name_events(&mut self, by: Option<(&Command, Args<'_>)>) {
         let Executor { shard, notices, .. } = self;
-        let Notices { classes, named } = notices;
+        let KeyspaceEvents { classes, named } = notices;
         name_touches(by, shard.touched_lately(), |event| {
             if classes.has(event.class) {
-                named.push(Notice { name: event.name, db: event.db, key: event.key.into() });
+                named.push(KeyspaceEvent { name: event.name, db: event.db, key: event.key.into() });
             }
         });
     }
@@ -68,11 +68,11 @@ impl Executor {
 
 impl<K: Kernel> Core<K> {
     /// Publishes what was named, when it may be told.
-    pub(crate) fn publish_notices(&mut self, notices: Vec<Notice>) {
-        for Notice { name, db, key } in notices {
+    pub(crate) fn publish_keyspace_events(&mut self, notices: Vec<KeyspaceEvent>) {
+        for KeyspaceEvent { name, db, key } in notices {
             let classes = self.executor.notices.classes();
             // Keys of other cores are durable by now.
-            let until = if self.executor.journal.is_on() { self.told_until(&[(db, key.clone())]) } else { Lsn(0) };
+            let until = if self.executor.journal.is_on() { self.reply_lsn(&[(db, key.clone())]) } else { Lsn(0) };
             if classes.has(Classes::BY_KEY) {
                 let channel = [format!("__keyspace@{}__:", db.0).as_bytes(), &key].concat();
                 self.publish_when_safe(until, &channel, name.as_bytes());
@@ -84,9 +84,9 @@ impl<K: Kernel> Core<K> {
     }
 
     fn publish_when_safe(&mut self, until: Lsn, channel: &[u8], message: &[u8]) {
-        if !self.is_heard(channel) {
+        if !self.has_subscribers(channel) {
             return;
         }
-        self.publish_behind(until, Publication::new(false, channel, message));
+        self.publish_after(until, Publication::new(false, channel, message));
     }
 }

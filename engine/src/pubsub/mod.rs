@@ -18,16 +18,18 @@ mod subscriptions;
 pub mod tracking;
 
 pub use interest::Interest;
-pub use subscriber::Ear;
 pub(crate) use subscriber::Message;
-pub(crate) use subscriptions::{Audience, Name, Space};
+pub use subscriber::Subscriber;
+pub(crate) use subscriptions::{ChannelKind, Name, Subscriptions};
 
+#[doc(hidden)]
+pub use crate::compat::in_pubsub::*;
 use crate::config::settings::ClientClass;
-use crate::mesh::channels::Way;
-use crate::mesh::message::{Item, Ticket};
+use crate::mesh::channels::Channel;
+use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Modes};
-use crate::persistence::wal::commit_wait::Parked;
+use crate::persistence::wal::commit_wait::CommitWaiter;
 use crate::runtime::core::Core;
 use netio::{ConnId, Kernel, Sent};
 use shards::wal::Lsn;
@@ -49,11 +51,11 @@ const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// One core's part of it.
 #[derive(Default)]
 pub(crate) struct Pubsub {
-    pub(crate) audience: Audience,
+    pub(crate) audience: Subscriptions,
     /// Clients that have been told something and not been sent it.
     listeners: VecDeque<ConnId>,
     /// Publishers that wait to know how many have heard them on other cores.
-    tallies: HashMap<Ticket, Tally>,
+    tallies: HashMap<ReplyHandle, ReceiverCount>,
     /// Bytes of messages that somebody has still to be sent.
     pub(crate) message_bytes: Arc<AtomicUsize>,
     told_in_turn: usize,
@@ -63,7 +65,7 @@ pub(crate) struct Pubsub {
     pub(crate) dropped: u64,
 }
 
-struct Tally {
+struct ReceiverCount {
     waiting: usize,
     heard: u64,
 }
@@ -91,21 +93,21 @@ impl Publication {
         &self.bytes[self.channel_bytes..]
     }
 
-    fn space(&self) -> Space {
-        if self.is_shard { Space::Shard } else { Space::Channel }
+    fn space(&self) -> ChannelKind {
+        if self.is_shard { ChannelKind::Shard } else { ChannelKind::Channel }
     }
 }
 
 /// One message in the dialects of those who hear it, each written when it is first needed.
-struct Wording<'a> {
+struct EncodedMessage<'a> {
     words: &'a [&'a [u8]],
     total: &'a Arc<AtomicUsize>,
     made: [Option<Arc<Message>>; 2],
 }
 
-impl<'a> Wording<'a> {
-    fn new(words: &'a [&'a [u8]], total: &'a Arc<AtomicUsize>) -> Wording<'a> {
-        Wording { words, total, made: [None, None] }
+impl<'a> EncodedMessage<'a> {
+    fn new(words: &'a [&'a [u8]], total: &'a Arc<AtomicUsize>) -> EncodedMessage<'a> {
+        EncodedMessage { words, total, made: [None, None] }
     }
 
     fn in_dialect(&mut self, proto: Proto) -> &Arc<Message> {
@@ -150,43 +152,43 @@ impl<K: Kernel> Core<K> {
     /// answered how many that were, as soon as it is known; without, the caller answers, or nobody, and learns of this core's only.
     ///
     /// This is the one way to publish, whoever does it: a client, a transaction, a script, or the server about its keys.
-    pub(crate) fn publish(&mut self, publication: Publication, ticket: Option<Ticket>) -> u64 {
+    pub(crate) fn publish(&mut self, publication: Publication, ticket: Option<ReplyHandle>) -> u64 {
         let key = self.executor.shard.key(publication.channel());
         let bucket = subscriptions::bucket_of(publication.space(), &key);
-        let heard = self.tell_listeners(&publication);
+        let heard = self.deliver_locally(&publication);
         let Core { shared, peers, pubsub, id, .. } = self;
         let (bytes, patterned) = (publication.bytes.len(), !publication.is_shard);
         let (mut publication, mut travelling, mut cores) = (Some(publication), None, 0);
         for core in shared.interest.cores(*id, bucket, patterned) {
-            if ticket.is_none() && peers.outbox(core, Way::Ask).weight_bytes() > WAITING_BYTES_MAX {
+            if ticket.is_none() && peers.outbox(core, Channel::Ask).weight_bytes() > WAITING_BYTES_MAX {
                 pubsub.dropped += 1;
                 continue;
             }
             let publication = travelling.get_or_insert_with(|| Arc::new(publication.take().expect("taken once")));
-            peers.outbox(core, Way::Ask).put_heavy(Item::Publication(ticket, publication.clone()), bytes);
+            peers.outbox(core, Channel::Ask).put_heavy(MeshMessage::Publication(ticket, publication.clone()), bytes);
             cores += 1;
         }
         if let Some(ticket) = ticket {
             if cores == 0 {
                 self.answer_count(ticket, heard);
             } else {
-                self.pubsub.tallies.insert(ticket, Tally { waiting: cores, heard });
+                self.pubsub.tallies.insert(ticket, ReceiverCount { waiting: cores, heard });
             }
         }
         heard
     }
 
     /// [`Core::publish`] for who does not wait for it, when the log is durable up to `until`.
-    pub(crate) fn publish_behind(&mut self, until: Lsn, publication: Publication) {
+    pub(crate) fn publish_after(&mut self, until: Lsn, publication: Publication) {
         if until > self.executor.journal.safe() {
-            self.parking.park(until, Parked::Publication(None, publication));
+            self.parking.park(until, CommitWaiter::Publication(None, publication));
         } else {
             self.publish(publication, None);
         }
     }
 
     /// How many subscriptions on this core a message would reach.
-    pub(crate) fn count_audience(&self, publication: &Publication) -> u64 {
+    pub(crate) fn count_subscribers(&self, publication: &Publication) -> u64 {
         let audience = &self.pubsub.audience;
         let exact = audience.of(publication.space(), publication.channel()).map_or(0, BTreeSet::len);
         let matching: usize =
@@ -195,13 +197,13 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Whether anybody may hear what is said on this ordinary channel.
-    pub(crate) fn is_heard(&self, channel: &[u8]) -> bool {
-        self.pubsub.audience.hears(channel) || self.is_heard_elsewhere(false, channel)
+    pub(crate) fn has_subscribers(&self, channel: &[u8]) -> bool {
+        self.pubsub.audience.hears(channel) || self.has_remote_subscribers(false, channel)
     }
 
     /// Whether other cores may have to be asked how many have heard a message to this channel.
-    pub(crate) fn is_heard_elsewhere(&self, is_shard: bool, channel: &[u8]) -> bool {
-        let space = if is_shard { Space::Shard } else { Space::Channel };
+    pub(crate) fn has_remote_subscribers(&self, is_shard: bool, channel: &[u8]) -> bool {
+        let space = if is_shard { ChannelKind::Shard } else { ChannelKind::Channel };
         let bucket = subscriptions::bucket_of(space, &self.executor.shard.key(channel));
         self.shared.interest.cores(self.id, bucket, !is_shard).next().is_some()
     }
@@ -212,15 +214,15 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Another core's publication.
-    pub(crate) fn take_publication(&mut self, from: CoreId, ticket: Option<Ticket>, publication: &Publication) {
-        let heard = self.tell_listeners(publication);
+    pub(crate) fn on_publication(&mut self, from: CoreId, ticket: Option<ReplyHandle>, publication: &Publication) {
+        let heard = self.deliver_locally(publication);
         if let Some(ticket) = ticket {
-            self.peers.put(from, Way::Answer, Item::Heard(ticket, heard));
+            self.peers.put(from, Channel::Answer, MeshMessage::Heard(ticket, heard));
         }
     }
 
     /// How many have heard a publication on another core.
-    pub(crate) fn take_heard(&mut self, ticket: Ticket, heard: u64) {
+    pub(crate) fn on_receiver_count(&mut self, ticket: ReplyHandle, heard: u64) {
         let tally = self.pubsub.tallies.get_mut(&ticket).expect("a tally ends with its last core");
         tally.heard += heard;
         tally.waiting -= 1;
@@ -231,14 +233,14 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    fn answer_count(&mut self, ticket: Ticket, heard: u64) {
+    fn answer_count(&mut self, ticket: ReplyHandle, heard: u64) {
         let mut reply = Vec::new();
         Reply::new(&mut reply, Proto::Resp2).integer(heard as i64);
-        self.settle(ticket, &reply);
+        self.complete_reply(ticket, &reply);
     }
 
     /// Tells a publication to this core's listeners, and counts their subscriptions.
-    fn tell_listeners(&mut self, publication: &Publication) -> u64 {
+    fn deliver_locally(&mut self, publication: &Publication) -> u64 {
         if self.pubsub.audience.is_empty() {
             return 0;
         }
@@ -249,7 +251,7 @@ impl<K: Kernel> Core<K> {
         let total = pubsub.message_bytes.clone();
         let (mut heard, mut over) = (0, Vec::new());
         let mut tell = |listeners: &BTreeSet<ConnId>, words: &[&[u8]]| {
-            let mut wording = Wording::new(words, &total);
+            let mut wording = EncodedMessage::new(words, &total);
             for id in listeners {
                 let conn = connections[id.index as usize].as_deref_mut().expect("who goes stops listening");
                 let message = wording.in_dialect(conn.proto);
@@ -281,7 +283,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Sends some of the listeners what they have heard.
-    pub(crate) fn send_told(&mut self) {
+    pub(crate) fn flush_subscribers(&mut self) {
         self.pubsub.told_in_turn = 0;
         for _ in 0..LISTENERS_PER_TURN {
             let Some(id) = self.pubsub.listeners.pop_front() else { return };
@@ -294,7 +296,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Sends a client what it has heard, as far as its socket takes it. Its replies have left.
-    pub(crate) fn flush_told(&mut self, id: ConnId) {
+    pub(crate) fn flush_subscriber(&mut self, id: ConnId) {
         let mut room = std::mem::take(&mut self.pubsub.room);
         while let Some(conn) = self.connection(id)
             && let Some(burst) = conn.ear.as_deref_mut().and_then(|ear| ear.next_burst(&mut room))
@@ -321,7 +323,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Lets a client listen, if it does not already. The count for the answer.
-    pub(crate) fn subscribe(&mut self, id: ConnId, space: Space, name: &[u8]) -> usize {
+    pub(crate) fn subscribe(&mut self, id: ConnId, space: ChannelKind, name: &[u8]) -> usize {
         let Core { connections, pubsub, shared, executor, id: me, .. } = self;
         let conn = connections[id.index as usize].as_deref_mut().expect("whoever asks is there");
         let ear = conn.ear.get_or_insert_default();
@@ -335,7 +337,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Lets a client listen no longer, if it does. The count for the answer.
-    pub(crate) fn unsubscribe(&mut self, id: ConnId, space: Space, name: &[u8]) -> usize {
+    pub(crate) fn unsubscribe(&mut self, id: ConnId, space: ChannelKind, name: &[u8]) -> usize {
         let Core { connections, pubsub, shared, executor, id: me, .. } = self;
         let conn = connections[id.index as usize].as_deref_mut().expect("whoever asks is there");
         let Some(ear) = conn.ear.as_deref_mut() else { return 0 };
@@ -351,7 +353,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn unsubscribe_all(&mut self, id: ConnId) {
         let Some(ear) = self.connection(id).and_then(|conn| conn.ear.take()) else { return };
         let Core { pubsub, shared, executor, id: me, .. } = self;
-        for space in [Space::Channel, Space::Pattern, Space::Shard] {
+        for space in [ChannelKind::Channel, ChannelKind::Pattern, ChannelKind::Shard] {
             for name in ear.names(space) {
                 pubsub.audience.leave(space, &executor.shard.key(name), id, &shared.interest, *me);
             }

@@ -3,7 +3,7 @@
 //! A message lies in memory once for all who hear it; a client that is slow holds no copy, only its place in line. Before a client's next
 //! requests are run, what it has heard is put into its output, so that answers and messages leave in the order in which they came to be.
 
-use super::subscriptions::{Name, Space};
+use super::subscriptions::{ChannelKind, Name};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -38,7 +38,7 @@ impl Drop for Message {
 
 /// One client's subscriptions and what it waits to be sent.
 #[derive(Default)]
-pub struct Ear {
+pub struct Subscriber {
     channels: BTreeSet<Name>,
     patterns: BTreeSet<Name>,
     shards: BTreeSet<Name>,
@@ -48,32 +48,32 @@ pub struct Ear {
     pub(crate) is_queued: bool,
 }
 
-impl Ear {
+impl Subscriber {
     /// What it listens to.
-    pub(crate) fn names(&self, space: Space) -> &BTreeSet<Name> {
+    pub(crate) fn names(&self, space: ChannelKind) -> &BTreeSet<Name> {
         match space {
-            Space::Channel => &self.channels,
-            Space::Pattern => &self.patterns,
-            Space::Shard => &self.shards,
+            ChannelKind::Channel => &self.channels,
+            ChannelKind::Pattern => &self.patterns,
+            ChannelKind::Shard => &self.shards,
         }
     }
 
-    pub(super) fn names_mut(&mut self, space: Space) -> &mut BTreeSet<Name> {
+    pub(super) fn names_mut(&mut self, space: ChannelKind) -> &mut BTreeSet<Name> {
         match space {
-            Space::Channel => &mut self.channels,
-            Space::Pattern => &mut self.patterns,
-            Space::Shard => &mut self.shards,
+            ChannelKind::Channel => &mut self.channels,
+            ChannelKind::Pattern => &mut self.patterns,
+            ChannelKind::Shard => &mut self.shards,
         }
     }
 
     /// The number in the answers to its subscriptions: shard channels are counted on their own.
-    pub(crate) fn count(&self, space: Space) -> usize {
-        if space == Space::Shard { self.shards.len() } else { self.channels.len() + self.patterns.len() }
+    pub(crate) fn count(&self, space: ChannelKind) -> usize {
+        if space == ChannelKind::Shard { self.shards.len() } else { self.channels.len() + self.patterns.len() }
     }
 
     /// Whether it listens to anything.
     pub(crate) fn listens(&self) -> bool {
-        self.count(Space::Channel) + self.count(Space::Shard) > 0
+        self.count(ChannelKind::Channel) + self.count(ChannelKind::Shard) > 0
     }
 
     /// Puts a message in line.
@@ -89,8 +89,8 @@ impl Ear {
 
     /// Bytes of the line itself and of what it listens to; messages and names are counted by the core.
     pub(crate) fn memory_bytes(&self) -> usize {
-        let names = self.count(Space::Channel) + self.count(Space::Shard);
-        size_of::<Ear>() + (self.told.capacity() + 2 * names) * size_of::<Name>()
+        let names = self.count(ChannelKind::Channel) + self.count(ChannelKind::Shard);
+        size_of::<Subscriber>() + (self.told.capacity() + 2 * names) * size_of::<Name>()
     }
 
     /// The next bytes to be sent, put together in `room` unless they are one message's; `None` if there are none.
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn what_was_told_is_sent_once_in_order_and_then_forgotten() {
         let total = Arc::new(AtomicUsize::new(0));
-        let mut ear = Ear::default();
+        let mut ear = Subscriber::default();
         let sizes = [1, 10, BURST_BYTES, 3, BURST_BYTES + 1, BURST_BYTES / 2, BURST_BYTES / 2 - 1, 2, 7];
         let mut expected = Vec::new();
         for (mark, size) in (0..).zip(sizes) {

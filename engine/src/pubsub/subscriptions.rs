@@ -15,7 +15,7 @@ pub(crate) type Name = Arc<[u8]>;
 
 /// What a subscription is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Space {
+pub enum ChannelKind {
     /// One channel.
     Channel,
     /// Every channel whose name matches.
@@ -26,7 +26,7 @@ pub enum Space {
 
 /// All subscriptions of one core's clients.
 #[derive(Default)]
-pub(crate) struct Audience {
+pub(crate) struct Subscriptions {
     channels: HashMap<Name, BTreeSet<ConnId>>,
     shards: HashMap<Name, BTreeSet<ConnId>>,
     patterns: BTreeMap<Name, BTreeSet<ConnId>>,
@@ -34,10 +34,10 @@ pub(crate) struct Audience {
     buckets: Vec<u32>,
 }
 
-impl Audience {
+impl Subscriptions {
     /// `conn` listens to `key` from now on. The name, to be remembered with the connection.
-    pub(crate) fn join(&mut self, space: Space, key: &Key<'_>, conn: ConnId, interest: &Interest, me: CoreId) -> Name {
-        if space == Space::Pattern {
+    pub(crate) fn join(&mut self, space: ChannelKind, key: &Key<'_>, conn: ConnId, interest: &Interest, me: CoreId) -> Name {
+        if space == ChannelKind::Pattern {
             if self.patterns.is_empty() {
                 interest.listen_to_patterns(me, true);
             }
@@ -45,7 +45,7 @@ impl Audience {
             self.patterns.entry(name.clone()).or_default().insert(conn);
             return name;
         }
-        let names = if space == Space::Shard { &mut self.shards } else { &mut self.channels };
+        let names = if space == ChannelKind::Shard { &mut self.shards } else { &mut self.channels };
         if let Some((name, _)) = names.get_key_value(key.bytes) {
             let name = name.clone();
             names.get_mut(key.bytes).expect("just seen").insert(conn);
@@ -65,8 +65,8 @@ impl Audience {
     }
 
     /// `conn` listens to `key` no longer, which it did.
-    pub(crate) fn leave(&mut self, space: Space, key: &Key<'_>, conn: ConnId, interest: &Interest, me: CoreId) {
-        if space == Space::Pattern {
+    pub(crate) fn leave(&mut self, space: ChannelKind, key: &Key<'_>, conn: ConnId, interest: &Interest, me: CoreId) {
+        if space == ChannelKind::Pattern {
             let listeners = self.patterns.get_mut(key.bytes).expect("it listened to this");
             listeners.remove(&conn);
             if listeners.is_empty() {
@@ -77,7 +77,7 @@ impl Audience {
             }
             return;
         }
-        let names = if space == Space::Shard { &mut self.shards } else { &mut self.channels };
+        let names = if space == ChannelKind::Shard { &mut self.shards } else { &mut self.channels };
         let listeners = names.get_mut(key.bytes).expect("it listened to this");
         listeners.remove(&conn);
         if !listeners.is_empty() {
@@ -102,11 +102,11 @@ impl Audience {
     }
 
     /// Who listens to exactly this name.
-    pub(crate) fn of(&self, space: Space, name: &[u8]) -> Option<&BTreeSet<ConnId>> {
+    pub(crate) fn of(&self, space: ChannelKind, name: &[u8]) -> Option<&BTreeSet<ConnId>> {
         match space {
-            Space::Channel => self.channels.get(name),
-            Space::Pattern => self.patterns.get(name),
-            Space::Shard => self.shards.get(name),
+            ChannelKind::Channel => self.channels.get(name),
+            ChannelKind::Pattern => self.patterns.get(name),
+            ChannelKind::Shard => self.shards.get(name),
         }
     }
 
@@ -116,18 +116,18 @@ impl Audience {
     }
 
     /// Names that somebody listens to, in no order.
-    pub(crate) fn names(&self, space: Space) -> Box<dyn Iterator<Item = &Name> + '_> {
+    pub(crate) fn names(&self, space: ChannelKind) -> Box<dyn Iterator<Item = &Name> + '_> {
         match space {
-            Space::Channel => Box::new(self.channels.keys()),
-            Space::Pattern => Box::new(self.patterns.keys()),
-            Space::Shard => Box::new(self.shards.keys()),
+            ChannelKind::Channel => Box::new(self.channels.keys()),
+            ChannelKind::Pattern => Box::new(self.patterns.keys()),
+            ChannelKind::Shard => Box::new(self.shards.keys()),
         }
     }
 }
 
 /// The bucket of a channel. A shard channel is another one than a channel of the same name.
-pub(super) fn bucket_of(space: Space, key: &Key<'_>) -> usize {
-    key.hash.wrapping_add(u32::from(space == Space::Shard)) as usize % BUCKET_COUNT
+pub(super) fn bucket_of(space: ChannelKind, key: &Key<'_>) -> usize {
+    key.hash.wrapping_add(u32::from(space == ChannelKind::Shard)) as usize % BUCKET_COUNT
 }
 
 #[cfg(test)]
@@ -140,12 +140,12 @@ mod tests {
         let (interest, me, other) = (Interest::new(2), CoreId(1), CoreId(0));
         let seed = KeySeed::new(7);
         let conn = |index| ConnId { index, generation: 0 };
-        let mut audience = Audience::default();
-        for space in [Space::Channel, Space::Shard, Space::Pattern] {
+        let mut audience = Subscriptions::default();
+        for space in [ChannelKind::Channel, ChannelKind::Shard, ChannelKind::Pattern] {
             let keys: Vec<Vec<u8>> = (0..100_u32).map(|number| number.to_le_bytes().to_vec()).collect();
             let heard = |key: &[u8]| {
                 let key = Key::new(key, &seed);
-                interest.cores(other, bucket_of(space, &key), space != Space::Shard).next() == Some(me)
+                interest.cores(other, bucket_of(space, &key), space != ChannelKind::Shard).next() == Some(me)
             };
             for key in &keys {
                 for index in 0..3 {

@@ -3,7 +3,7 @@
 use crate::config::args::{human_bytes, ranges};
 use crate::config::settings::Settings;
 use crate::persistence::wal::policy::Level;
-use crate::runtime::server::Machine;
+use crate::runtime::server::Server;
 use std::fmt::Write;
 use std::net::SocketAddr;
 
@@ -24,8 +24,8 @@ fn durability(settings: &Settings) -> String {
 }
 
 /// The banner of a running server whose gateway speaks HTTP and gRPC at these addresses.
-pub fn banner(machine: &Machine, http: &[SocketAddr], grpc: &[SocketAddr]) -> String {
-    let Machine { facts, settings, .. } = machine;
+pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> String {
+    let Server { facts, settings, .. } = machine;
     let mut text = String::new();
     let mut line = |name: &str, value: String| {
         let _ = writeln!(text, "  {name:<11} {value}");

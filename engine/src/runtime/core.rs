@@ -1,56 +1,56 @@
 //! One core: everything its thread owns, and the turn that drives it.
 
 use crate::auth::Users;
-use crate::auth::audit::events::Begun;
+use crate::auth::audit::events::PendingEvent;
 use crate::clock::entry::EntryClock;
-use crate::commands::{Logins, NEVER, Serve, Survey};
+use crate::commands::{CommandHandler, Gather, Logins, NEVER};
 use crate::config::settings::Settings;
-use crate::exec::blocking::{Blocked, Ending};
-use crate::exec::executor::{Executor, Streak};
+use crate::exec::blocking::{Blocked, UnblockReason};
+use crate::exec::executor::{Executor, TimingBatch};
 use crate::exec::pipeline::Batch;
-use crate::memory::Share;
+use crate::memory::MemoryBudget;
 use crate::memory::clients::ClientMemory;
-use crate::mesh::channels::Peers;
-use crate::mesh::message::Ticket;
-use crate::mesh::slot_map::{CoreId, Placement};
-use crate::migration::Departure;
+use crate::mesh::channels::Mesh;
+use crate::mesh::message::ReplyHandle;
+use crate::mesh::slot_map::{CoreId, SlotMap};
+use crate::migration::Migration;
 use crate::namespaces::quota::Quotas;
-use crate::namespaces::sweep::Retaining;
+use crate::namespaces::sweep::RetentionScan;
 use crate::net::connection::{Connection, Modes, Stalls};
-use crate::net::hot_restart::Entrance;
+use crate::net::hot_restart::AcceptState;
 use crate::net::listeners::Listener;
-use crate::persistence::recovery::Load;
-use crate::persistence::scan_lock::Turnstile;
-use crate::persistence::snapshot::Saving;
-use crate::persistence::wal::barrier::Lines;
-use crate::persistence::wal::buffer::Journal;
-use crate::persistence::wal::commit_wait::Parking;
-use crate::persistence::wal::{FindingBehindParts, Writer};
+use crate::persistence::recovery::Recovery;
+use crate::persistence::scan_lock::ScanLock;
+use crate::persistence::snapshot::Snapshotter;
+use crate::persistence::wal::barrier::Barriers;
+use crate::persistence::wal::buffer::WalBuffer;
+use crate::persistence::wal::commit_wait::CommitQueue;
+use crate::persistence::wal::{DeferredResponse, Writer};
 use crate::psync::primary::{Effects, Replication};
 use crate::psync::replica::Release;
 use crate::pubsub::Pubsub;
-use crate::pubsub::keyspace_events::Notices;
-use crate::pubsub::tracking::{Cacher, Copies};
-pub use crate::runtime::fatal::Halt;
-use crate::scripting::functions::Librarian;
-use crate::scripting::host::ScriptShelf;
-use crate::shared_state::Board;
-use crate::telemetry::hotkeys::Heat;
-use crate::telemetry::latency::{LatencyMonitor, Moment};
+use crate::pubsub::keyspace_events::KeyspaceEvents;
+use crate::pubsub::tracking::{TrackingClient, TrackingTable};
+pub use crate::runtime::fatal::FatalError;
+use crate::scripting::functions::FunctionRegistry;
+use crate::scripting::host::LocalScripts;
+use crate::shared_state::SharedState;
+use crate::telemetry::hotkeys::KeyStats;
+use crate::telemetry::latency::{LatencyEventKind, LatencyMonitor};
 use crate::telemetry::logging;
 use crate::telemetry::metrics::Metrics;
-use crate::telemetry::request_trace::{Arrival, Journeys, Tracer};
+use crate::telemetry::request_trace::{ActiveTraces, Arrival, Tracer};
 use crate::telemetry::slowlog::Slowlog;
-use crate::txn::coordinator::Joint;
-use crate::txn::locks::{Holds, JointId};
+use crate::txn::coordinator::CrossShardOp;
+use crate::txn::locks::{KeyLocks, TxnId};
 use crate::txn::multi::Suspended;
-use crate::txn::scratch_shard::Scratch;
-use crate::txn::shard_transfer::Lending;
+use crate::txn::scratch_shard::ScratchShard;
+use crate::txn::shard_transfer::ShardTransfer;
 use crate::txn::watch::Watches;
 use netio::{ConnId, Event, Kernel, MonotonicNs, Now, Wait};
 use shards::wal::Lsn;
 use shards::wire::Proto;
-use shards::{Ground, KeySeed, Lfu, Shard, ShardConfig};
+use shards::{KeySeed, Lfu, Prefaulter, Shard, ShardConfig};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -59,29 +59,29 @@ use std::time::Duration;
 const WHEEL_BUDGET: usize = 1024;
 
 /// How often a core looks whether a thread has compared a password or sent keys away, while somebody waits for it.
-const THREAD_LOOK_NS: u64 = 1_000_000;
+const THREAD_POLL_NS: u64 = 1_000_000;
 
 /// How often a core looks after what has no event of its own: rates, idle clients, the memory budget.
-const ROUND_NS: u64 = 100_000_000;
+const PERIODIC_TICK_NS: u64 = 100_000_000;
 
 /// One core. Lives on its own thread, or, in the simulator, with all others on one.
 pub struct Core<K: Kernel> {
     pub(crate) id: CoreId,
-    pub(crate) placement: Placement,
+    pub(crate) placement: SlotMap,
     pub(crate) kernel: K,
     pub(crate) executor: Executor,
-    pub(crate) shared: Arc<Board>,
-    pub(crate) peers: Peers<K::Waker>,
-    pub(crate) serves: Vec<Option<Serve<K>>>,
+    pub(crate) shared: Arc<SharedState>,
+    pub(crate) peers: Mesh<K::Waker>,
+    pub(crate) serves: Vec<Option<CommandHandler<K>>>,
 
     /// Logins that wait for their passwords to be compared.
     pub(crate) logins: Logins,
     /// What the audit log is to be told when it is known what came of it.
-    pub(crate) trail: Vec<Begun>,
+    pub(crate) trail: Vec<PendingEvent>,
     /// Keys of clients of this core that are on their way to other servers.
-    pub(crate) departures: Vec<Departure>,
+    pub(crate) departures: Vec<Migration>,
     /// Clients that have said `REPLICAOF NO ONE`, until nothing of the followed server can come any more.
-    pub(crate) promotions: Vec<(Ticket, Release)>,
+    pub(crate) promotions: Vec<(ReplyHandle, Release)>,
     /// Who may log in, and as what.
     pub(crate) users: Arc<Users>,
     pub(crate) connections: Vec<Option<Box<Connection>>>,
@@ -89,9 +89,9 @@ pub struct Core<K: Kernel> {
     pub(crate) client_id_next: u64,
     /// What clients hold, where there is a limit for all of them together.
     pub(crate) client_memory: ClientMemory,
-    pub(crate) share: Share,
+    pub(crate) share: MemoryBudget,
     pub(crate) listeners: Vec<Listener>,
-    pub(crate) entrance: Entrance,
+    pub(crate) entrance: AcceptState,
     /// Connections whose stall ended: run what they sent meanwhile.
     pub(crate) ready: Vec<ConnId>,
     /// Connections with replies to send.
@@ -108,9 +108,9 @@ pub struct Core<K: Kernel> {
     /// Who listens here, and what they have still to be sent.
     pub(crate) pubsub: Pubsub,
     /// Who keeps copies of keys that are here.
-    pub(crate) copies: Copies,
+    pub(crate) copies: TrackingTable,
     /// Whose command touched the keys that are about to be told of.
-    pub(crate) author: Option<Cacher>,
+    pub(crate) author: Option<TrackingClient>,
     /// Keys are removed when their time comes, not only hidden; `DEBUG SET-ACTIVE-EXPIRE` turns it off.
     pub(crate) active_expire: bool,
     /// `DEBUG SET-DISABLE-DENY-SCRIPTS`, for tests of what scripts make of replies.
@@ -124,39 +124,39 @@ pub struct Core<K: Kernel> {
     /// Keys of this core that clients watch.
     pub(crate) watches: Watches,
     /// Scripts, as far as this core has met them.
-    pub(crate) script_shelf: ScriptShelf,
+    pub(crate) script_shelf: LocalScripts,
     /// Who changes the libraries of functions, on the core that does.
-    pub(crate) librarian: Librarian,
+    pub(crate) librarian: FunctionRegistry,
     /// Transactions whose script takes long.
     pub(crate) suspended: Vec<Suspended>,
     /// What this core keeps while its shard is lent.
-    pub(crate) lending: Lending,
-    pub(crate) joints: HashMap<u64, Joint>,
+    pub(crate) lending: ShardTransfer,
+    pub(crate) joints: HashMap<u64, CrossShardOp>,
     pub(crate) joint_next: u64,
-    pub(crate) surveys: HashMap<Ticket, Survey<K>>,
+    pub(crate) surveys: HashMap<ReplyHandle, Gather<K>>,
     /// When the first of those who wait for a survey will have waited long enough.
     pub(crate) patience_next: MonotonicNs,
     /// Parts of commands over several cores that this core has logged, while others may not have: each with its last entry.
-    pub(crate) open_parts: HashMap<JointId, Lsn>,
+    pub(crate) open_parts: HashMap<TxnId, Lsn>,
     /// Answers that have seen such parts.
-    pub(crate) findings_behind_parts: Vec<FindingBehindParts>,
+    pub(crate) findings_behind_parts: Vec<DeferredResponse>,
     /// Who writes the log, if there is one.
     pub(crate) writer: Option<Writer>,
     /// What waits for the log.
-    pub(crate) parking: Parking,
+    pub(crate) parking: CommitQueue,
     /// Which lines no command over several cores crosses.
-    pub(crate) lines: Lines,
+    pub(crate) lines: Barriers,
     /// How many keys had expired when the log last said how late it was.
     pub(crate) expired_logged: u64,
     /// Why the log cannot go on.
     pub(crate) log_broken: Option<String>,
     /// Where commands on several cores' keys run.
-    pub(crate) scratch: Scratch,
+    pub(crate) scratch: ScratchShard,
 
     /// Recovery, while it is under way: nobody is served.
-    pub(crate) loading: Option<Load>,
+    pub(crate) loading: Option<Recovery>,
     /// This core's part in snapshots, where there is a directory.
-    pub(crate) saving: Option<Saving>,
+    pub(crate) saving: Option<Snapshotter>,
     /// This core's part in replicas.
     pub(crate) replication: Replication,
     /// What makes entries' clocks out of the machine's.
@@ -168,12 +168,12 @@ pub struct Core<K: Kernel> {
     /// When what is being run arrived.
     pub(crate) arrival: Arrival,
     /// Requests of clients of this core whose way is followed.
-    pub(crate) journeys: Journeys,
+    pub(crate) journeys: ActiveTraces,
     pub(crate) started: MonotonicNs,
     round_next: MonotonicNs,
     round_last: MonotonicNs,
     /// How far the walk is that retention makes.
-    pub(crate) retaining: Retaining,
+    pub(crate) retaining: RetentionScan,
     /// When what is known of hot keys fades next.
     cools_next: MonotonicNs,
     /// Where the sweep over connections goes on.
@@ -217,11 +217,11 @@ impl<K: Kernel> Core<K> {
     /// A core with an empty shard. It listens after [`Core::listen`].
     pub fn new(
         id: CoreId,
-        placement: Placement,
+        placement: SlotMap,
         mut kernel: K,
         settings: Arc<Settings>,
-        shared: Arc<Board>,
-        peers: Peers<K::Waker>,
+        shared: Arc<SharedState>,
+        peers: Mesh<K::Waker>,
     ) -> Core<K> {
         let config = ShardConfig { key_seed: KeySeed::new(shared.key_seed), chance_seed: kernel.entropy(), db_count: settings.db_count };
         let now = kernel.now();
@@ -233,24 +233,24 @@ impl<K: Kernel> Core<K> {
             kernel,
             executor: Executor {
                 shard: Shard::new(config),
-                journal: Journal::default(),
+                journal: WalBuffer::default(),
                 effects: Effects::default(),
-                turnstile: Turnstile::default(),
+                turnstile: ScanLock::default(),
                 depends: Lsn(0),
-                holds: Holds::default(),
+                holds: KeyLocks::default(),
                 granted: false,
                 may_wait: false,
-                streak: Streak::default(),
+                streak: TimingBatch::default(),
                 metrics: Metrics::default(),
                 slowlog: Slowlog::new(id, shared.slow_ids.clone()),
                 latency: LatencyMonitor::default(),
-                heat: Heat::default(),
+                heat: KeyStats::default(),
                 tracer: Tracer::default(),
                 noticed: None,
                 notices_next: false,
                 times_requests: false,
                 slow_ns: u64::MAX,
-                notices: Notices::default(),
+                notices: KeyspaceEvents::default(),
                 settings: settings.clone(),
                 quotas: Quotas::new(shared.uses.clone(), id, placement.core_count()),
             },
@@ -266,9 +266,9 @@ impl<K: Kernel> Core<K> {
             connection_count: 0,
             client_id_next: u64::from(id.0) + 1,
             client_memory: ClientMemory::default(),
-            share: Share::default(),
+            share: MemoryBudget::default(),
             listeners: Vec::new(),
-            entrance: if settings.stands_aside { Entrance::Aside } else { Entrance::Open },
+            entrance: if settings.stands_aside { AcceptState::Aside } else { AcceptState::Open },
             ready: Vec::new(),
             dirty: Vec::new(),
             lane_stalled: Vec::new(),
@@ -277,7 +277,7 @@ impl<K: Kernel> Core<K> {
             feed: Vec::new(),
             monitor_lines_dropped: 0,
             pubsub: Pubsub::default(),
-            copies: Copies::default(),
+            copies: TrackingTable::default(),
             author: None,
             active_expire: true,
             scripts_may_debug: false,
@@ -285,10 +285,10 @@ impl<K: Kernel> Core<K> {
             pause: None,
             blocked: Blocked::default(),
             watches: Watches::default(),
-            script_shelf: ScriptShelf::default(),
-            librarian: Librarian::default(),
+            script_shelf: LocalScripts::default(),
+            librarian: FunctionRegistry::default(),
             suspended: Vec::new(),
-            lending: Lending::default(),
+            lending: ShardTransfer::default(),
             joints: HashMap::new(),
             joint_next: 0,
             surveys: HashMap::new(),
@@ -296,11 +296,11 @@ impl<K: Kernel> Core<K> {
             open_parts: HashMap::new(),
             findings_behind_parts: Vec::new(),
             writer: None,
-            parking: Parking::default(),
-            lines: Lines::default(),
+            parking: CommitQueue::default(),
+            lines: Barriers::default(),
             expired_logged: 0,
             log_broken: None,
-            scratch: Scratch::default(),
+            scratch: ScratchShard::default(),
             loading: None,
             saving: None,
             replication: Replication::new(id, placement.core_count(), stream_id, now.monotonic, &settings),
@@ -308,11 +308,11 @@ impl<K: Kernel> Core<K> {
             now,
             turn_ns: 0,
             arrival: Arrival::default(),
-            journeys: Journeys::default(),
+            journeys: ActiveTraces::default(),
             started: now.monotonic,
             round_next: now.monotonic,
             round_last: now.monotonic,
-            retaining: Retaining::default(),
+            retaining: RetentionScan::default(),
             cools_next: now.monotonic,
             sweep_at: 0,
             connection_bytes: 0,
@@ -324,13 +324,13 @@ impl<K: Kernel> Core<K> {
             output: Vec::new(),
             opened: Vec::new(),
         };
-        core.begin_load(&settings);
+        core.begin_recovery(&settings);
         core.apply_settings(settings);
         core
     }
 
     /// The memory this core's shard will use next.
-    pub fn ground(&self) -> Ground {
+    pub fn ground(&self) -> Prefaulter {
         self.executor.shard.ground()
     }
 
@@ -360,7 +360,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Turns until told to stop.
-    pub fn run(&mut self) -> Result<(), Halt> {
+    pub fn run(&mut self) -> Result<(), FatalError> {
         while self.stop != Stop::Stopped {
             let wait = self.wait();
             self.turn(wait)?;
@@ -369,7 +369,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// One turn. Each stage drains a queue and fills the next; only the first may wait.
-    pub fn turn(&mut self, wait: Wait) -> Result<(), Halt> {
+    pub fn turn(&mut self, wait: Wait) -> Result<(), FatalError> {
         let mut events = std::mem::take(&mut self.events);
         self.kernel.turn(wait, &mut events)?;
         self.peers.awake();
@@ -380,48 +380,48 @@ impl<K: Kernel> Core<K> {
         self.turn_ns = self.kernel.stamp_ns();
         self.arrival = Arrival { came_ns: self.turn_ns, parse_ns: 0 };
 
-        self.take_events(&mut events); // completions -> runs of received bytes
+        self.on_io_events(&mut events); // completions -> runs of received bytes
         self.events = events;
-        self.load(); //                   files -> this shard, until there is nothing left to recover
+        self.poll_recovery(); //                   files -> this shard, until there is nothing left to recover
         if let Some(why) = self.log_broken.take() {
-            return Err(Halt::Log(why));
+            return Err(FatalError::Log(why));
         }
-        self.look_for_room();
-        self.take_answers(); //           other cores' answers -> replies in order
-        self.take_asks(); //              other cores' requests -> this shard -> answers
+        self.check_memory();
+        self.poll_responses(); //           other cores' answers -> replies in order
+        self.poll_requests(); //              other cores' requests -> this shard -> answers
         self.run_batch(); //              runs -> requests -> this shard, or a lane
         self.run_ready(); //              connections whose stall ended -> as above
-        self.go_on_with_scripts(); //     scripts that take long, a slice each
+        self.resume_scripts(); //     scripts that take long, a slice each
         self.retry_stalled();
-        self.call_metered();
+        self.resume_throttled();
         if self.now.monotonic >= self.blocked.due() {
-            self.watch_waits();
+            self.expire_waits();
         }
         if self.now.monotonic >= self.patience_next {
-            self.end_patience();
+            self.expire_gathers();
         }
-        self.end_logins(); //             passwords that were compared -> replies
-        self.end_departures(); //         keys that were sent away -> removed here
-        self.end_promotions(); //         a followed server that was let go of -> this one leads
-        self.send_feed(); //              what was shown -> those who watch
+        self.poll_logins(); //             passwords that were compared -> replies
+        self.poll_migrations(); //         keys that were sent away -> removed here
+        self.poll_promotions(); //         a followed server that was let go of -> this one leads
+        self.flush_monitor_feed(); //              what was shown -> those who watch
         if self.lending.is_out() {
             self.lending.fall_behind();
         } else {
             self.replicate(); //          what was changed -> replicas
-            self.snapshot(); //           this shard -> a file, a little at a time
+            self.poll_snapshot(); //           this shard -> a file, a little at a time
         }
-        self.pump_log(); //               what was logged -> one write
-        self.give_up_copies(); //         keys with copies that are too many -> those who have them
-        self.tell_news(); //              keys that have changed -> those who listen to all that begin like them
+        self.flush_wal(); //               what was logged -> one write
+        self.evict_tracked_keys(); //         keys with copies that are too many -> those who have them
+        self.broadcast_invalidations(); //              keys that have changed -> those who listen to all that begin like them
         self.flush_dirty(); //            replies -> one send per connection
-        self.send_told(); //              what was published -> some of those who listen
-        self.relieve(); //                those who hold too much are closed
+        self.flush_subscribers(); //              what was published -> some of those who listen
+        self.evict_clients(); //                those who hold too much are closed
         let arrival = self.executor.times_requests.then_some(Arrival { came_ns: self.turn_ns, ..self.arrival });
         self.peers.publish(&mut self.kernel, arrival); // a turn's messages -> one publish, one wake per core
         self.tick(); //                   what is due
         if worked {
             self.worked_at = self.now.monotonic;
-            self.count_turn();
+            self.count_iteration();
         }
         Ok(())
     }
@@ -432,7 +432,7 @@ impl<K: Kernel> Core<K> {
             || !self.dirty.is_empty()
             || self.pubsub.has_work()
             || self.copies.has_news()
-            || (self.lets_keys_go() && self.executor.metrics.wheel_backlog > 0)
+            || (self.may_expire_keys() && self.executor.metrics.wheel_backlog > 0)
             || self.peers.has_work()
             || self.has_replica_work()
             || !self.suspended.is_empty()
@@ -443,7 +443,7 @@ impl<K: Kernel> Core<K> {
         let mut until_ns = self.round_next.min(self.patience_next).min(self.blocked.due()).since(self.now.monotonic);
         if let Some(ns) = self.wait_loading_ns() {
             until_ns = until_ns.min(ns);
-        } else if self.lets_keys_go()
+        } else if self.may_expire_keys()
             && let Some(deadline) = self.executor.shard.next_deadline()
         {
             // One past the deadline's millisecond, else the turn would find nothing due and come back at once.
@@ -451,7 +451,7 @@ impl<K: Kernel> Core<K> {
             until_ns = until_ns.min(ms.saturating_mul(1_000_000).saturating_sub(u64::from(self.now.wall_us_part) * 1000));
         }
         if !self.logins.is_empty() || !self.departures.is_empty() || !self.promotions.is_empty() {
-            until_ns = until_ns.min(THREAD_LOOK_NS);
+            until_ns = until_ns.min(THREAD_POLL_NS);
         }
         if let Some(ns) = self.wait_saving_ns() {
             until_ns = until_ns.min(ns);
@@ -495,18 +495,18 @@ impl<K: Kernel> Core<K> {
     /// What every turn does with the shard, for turns that ended without it.
     pub(crate) fn use_shard(&mut self) {
         self.replicate();
-        self.snapshot();
-        if self.lets_keys_go() {
+        self.poll_snapshot();
+        if self.may_expire_keys() {
             self.expire();
         }
     }
 
     fn tick(&mut self) {
-        if self.lets_keys_go() {
+        if self.may_expire_keys() {
             self.expire();
         }
         if self.now.monotonic >= self.round_next {
-            self.round();
+            self.periodic_tick();
         }
         if let Stop::Draining(until) = self.stop {
             self.drain(until);
@@ -515,7 +515,7 @@ impl<K: Kernel> Core<K> {
 
     /// Whether keys go by themselves: not any more when the log is ending, else they would be back after the next start; nor in the moment
     /// in which a replica begins to listen, because a long hash would have to be said anew with every slice of its fields that goes.
-    fn lets_keys_go(&self) -> bool {
+    fn may_expire_keys(&self) -> bool {
         self.active_expire
             && self.pause.is_none()
             && !self.executor.effects.awaits_listener()
@@ -532,19 +532,19 @@ impl<K: Kernel> Core<K> {
         if watched {
             let ns = self.kernel.stamp_ns().saturating_sub(started_ns);
             let now = self.now_ms();
-            self.executor.latency.note(Moment::ExpireCycle, ns, now);
+            self.executor.latency.note(LatencyEventKind::ExpireCycle, ns, now);
         }
         let now = self.now_ms();
         self.executor.tell_removed(now);
         self.log_expiry();
-        self.take_touched();
+        self.run_key_hooks();
     }
 
     /// What has no event of its own, ten times a second.
-    fn round(&mut self) {
+    fn periodic_tick(&mut self) {
         let elapsed_ns = self.now.monotonic.since(self.round_last);
         self.round_last = self.now.monotonic;
-        self.round_next = MonotonicNs(self.now.monotonic.0 + ROUND_NS);
+        self.round_next = MonotonicNs(self.now.monotonic.0 + PERIODIC_TICK_NS);
         let metrics = &mut self.executor.metrics;
         metrics.rate.sample(metrics.commands_total, elapsed_ns);
         metrics.rate_in.sample(metrics.bytes_in, elapsed_ns);
@@ -554,17 +554,17 @@ impl<K: Kernel> Core<K> {
         self.let_ahead();
         self.sweep_connections();
         self.blocked.note_time();
-        self.log_round();
-        self.end_patience();
+        self.wal_tick();
+        self.expire_gathers();
         self.look_at_loan();
         if self.lending.is_at_hand() {
             self.share_memory();
             self.share_quotas(elapsed_ns);
-            self.heat_round();
-            self.snapshot_round();
-            self.replica_round();
+            self.key_stats_tick();
+            self.snapshot_tick();
+            self.replica_tick();
         }
-        if self.lets_keys_go() {
+        if self.may_expire_keys() {
             self.retain_some();
         }
         if let Some(pause) = self.pause
@@ -578,7 +578,7 @@ impl<K: Kernel> Core<K> {
             self.shared.migrations.let_go(self.now.monotonic);
         }
         if self.stop == Stop::Running {
-            self.settle_in();
+            self.poll_hot_restart();
             if self.shared.is_stopping() {
                 self.begin_stop();
             }
@@ -586,7 +586,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Looks a little further for keys that are large, and lets those cool that were hot.
-    fn heat_round(&mut self) {
+    fn key_stats_tick(&mut self) {
         let now = self.now_ms();
         let Executor { heat, shard, .. } = &mut self.executor;
         heat.stroll(shard, now);
@@ -615,13 +615,13 @@ impl<K: Kernel> Core<K> {
         self.apply_durability(&settings);
         self.replication.apply(&settings);
         self.executor.notices.set_classes(settings.notices);
-        self.attend();
+        self.update_key_hooks();
         self.follow(&settings);
         if self.id == CoreId(0) && self.executor.settings.logging != settings.logging {
             logging::switch(settings.logging.clone());
         }
         self.executor.settings = settings;
-        self.take_users();
+        self.refresh_users();
         self.share_memory();
         self.limit_namespaces();
     }
@@ -630,11 +630,11 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn begin_stop(&mut self) {
         self.kernel.stop_listening();
         self.stop = Stop::Draining(MonotonicNs(self.now.monotonic.0 + DRAIN_NS_MAX));
-        self.leave_all_waits(Ending::Gone);
+        self.leave_all_waits(UnblockReason::Gone);
     }
 
     fn drain(&mut self, until: MonotonicNs) {
-        let is_passing_on = self.pass_on_clients();
+        let is_passing_on = self.transfer_clients();
         let is_busy = |conn: &Connection| conn.sending || !conn.output.is_empty() || !conn.pending.is_empty();
         let is_client = |conn: &&Connection| !conn.modes.has(Modes::REPLICA);
         let conns = || self.connections.iter().flatten().map(|conn| &**conn);
@@ -655,7 +655,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    fn count_turn(&mut self) {
+    fn count_iteration(&mut self) {
         let ns = self.kernel.stamp_ns().saturating_sub(self.turn_ns);
         let metrics = &mut self.executor.metrics;
         metrics.turns += 1;

@@ -3,14 +3,14 @@
 use crate::config::settings::Settings;
 use crate::memory;
 use crate::memory::prefault;
-use crate::mesh::channels::Peers;
-use crate::mesh::slot_map::{CoreId, Placement};
-use crate::persistence::recovery::Refusal;
-use crate::psync::replica::{self, Note};
-use crate::runtime::core::{Core, Halt};
-use crate::shared_state::Board;
+use crate::mesh::channels::Mesh;
+use crate::mesh::slot_map::{CoreId, SlotMap};
+use crate::persistence::recovery::RecoveryError;
+use crate::psync::replica::{self, StateFile};
+use crate::runtime::core::{Core, FatalError};
+use crate::shared_state::SharedState;
 use netio::{Facts, Kernel, Listen};
-use shards::Ground;
+use shards::Prefaulter;
 use std::fmt;
 use std::io;
 use std::sync::Arc;
@@ -18,19 +18,19 @@ use std::sync::mpsc;
 use std::thread;
 
 /// A running server.
-pub struct Machine {
+pub struct Server {
     /// What all cores see.
-    pub shared: Arc<Board>,
+    pub shared: Arc<SharedState>,
     /// What the backend said of itself on the first core.
     pub facts: Facts,
     /// The settings it was started with, ports filled in.
     pub settings: Arc<Settings>,
-    threads: Vec<thread::JoinHandle<Result<(), Halt>>>,
+    threads: Vec<thread::JoinHandle<Result<(), FatalError>>>,
 }
 
 /// Why a server did not start, or stopped by itself.
 #[derive(Debug)]
-pub enum Failure {
+pub enum ServerError {
     /// A core could not open its ring or its epoll instance.
     Open(CoreId, String),
     /// An address could not be listened on.
@@ -42,64 +42,64 @@ pub enum Failure {
     /// The directory does not say whether its data is whole.
     Note(io::Error),
     /// A core stopped by itself while it ran.
-    Turn(CoreId, Halt),
+    Turn(CoreId, FatalError),
     /// A core's thread ended without a word.
     Lost(CoreId),
     /// The directory cannot be served as it is.
-    Refused(Refusal),
+    Refused(RecoveryError),
 }
 
-impl fmt::Display for Failure {
+impl fmt::Display for ServerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Failure::Open(core, why) => write!(f, "core {}: {why}", core.0),
-            Failure::Listen(error) => {
+            ServerError::Open(core, why) => write!(f, "core {}: {why}", core.0),
+            ServerError::Listen(error) => {
                 write!(f, "{error}")?;
                 if error.cause.kind() == io::ErrorKind::AddrInUse {
                     write!(f, "\n  Another server listens there. Choose another port with --port, or stop the other server.")?;
                 }
                 Ok(())
             }
-            Failure::ListenAsNode(core, error) => {
+            ServerError::ListenAsNode(core, error) => {
                 write!(f, "{error}\n  This would be the port of core {} alone. ", core.0)?;
                 write!(f, "Choose where the cores' own ports begin with --cluster-port-first, or do without them with --cluster-ports off.")
             }
-            Failure::Thread(error) => write!(f, "cannot start a thread: {error}"),
-            Failure::Note(error) => write!(f, "cannot read the file `following` in the directory: {error}"),
-            Failure::Turn(core, halt) => write!(f, "core {}: {halt}", core.0),
-            Failure::Lost(core) => write!(f, "core {}: its thread ended unexpectedly", core.0),
-            Failure::Refused(refusal) => write!(f, "{refusal}"),
+            ServerError::Thread(error) => write!(f, "cannot start a thread: {error}"),
+            ServerError::Note(error) => write!(f, "cannot read the file `following` in the directory: {error}"),
+            ServerError::Turn(core, halt) => write!(f, "core {}: {halt}", core.0),
+            ServerError::Lost(core) => write!(f, "core {}: its thread ended unexpectedly", core.0),
+            ServerError::Refused(refusal) => write!(f, "{refusal}"),
         }
     }
 }
 
-impl std::error::Error for Failure {}
+impl std::error::Error for ServerError {}
 
 /// What the starter tells a core's thread; one that gave up hangs up instead.
-enum Order<W> {
+enum WorkerCommand<W> {
     Listen(Vec<W>),
     Serve,
 }
 
 /// What a core's thread tells the starter.
-enum Word<W> {
+enum WorkerEvent<W> {
     Open(CoreId, W, Facts),
-    Listening(CoreId, Option<u16>, Ground),
-    Failed(Failure),
+    Listening(CoreId, Option<u16>, Prefaulter),
+    Failed(ServerError),
 }
 
-impl Machine {
+impl Server {
     /// Starts a server on kernels that `open` makes, each on its own core's thread.
-    pub fn start<K, F>(settings: Settings, open: F) -> Result<Machine, Failure>
+    pub fn start<K, F>(settings: Settings, open: F) -> Result<Server, ServerError>
     where
         K: Kernel + 'static,
         F: Fn(CoreId) -> Result<K, String> + Clone + Send + 'static,
     {
-        let placement = Placement::new(settings.cpus.len() as u16);
+        let placement = SlotMap::new(settings.cpus.len() as u16);
         let mut settings = settings;
-        let remembered = match settings.dir.as_deref().map(Note::load).transpose() {
+        let remembered = match settings.dir.as_deref().map(StateFile::load).transpose() {
             Ok(remembered) => remembered.flatten(),
-            Err(error) => return Err(Failure::Note(error)),
+            Err(error) => return Err(ServerError::Note(error)),
         };
         if let Some(note) = &remembered {
             settings.origin.get_or_insert_with(|| note.origin.clone());
@@ -109,7 +109,7 @@ impl Machine {
         }
         let settings = Arc::new(settings);
         let now = crate::clock::boot::now();
-        let shared = Arc::new(Board::new(placement, now.wall, now.monotonic, crate::clock::boot::entropy));
+        let shared = Arc::new(SharedState::new(placement, now.wall, now.monotonic, crate::clock::boot::entropy));
         if settings.stands_aside {
             shared.succession.stand_aside();
         }
@@ -118,7 +118,7 @@ impl Machine {
         let (words, heard) = mpsc::channel();
         let mut gates = Vec::new();
         let mut threads = Vec::new();
-        for (core, peers) in placement.cores().zip(Peers::<K::Waker>::all(placement)) {
+        for (core, peers) in placement.cores().zip(Mesh::<K::Waker>::all(placement)) {
             let (gate, orders) = mpsc::channel();
             gates.push(gate);
             let words = words.clone();
@@ -126,7 +126,7 @@ impl Machine {
             let thread = thread::Builder::new()
                 .name(format!("core-{}", core.0))
                 .spawn(move || run_core(core, placement, settings, shared, peers, open, &words, &orders))
-                .map_err(Failure::Thread)?;
+                .map_err(ServerError::Thread)?;
             threads.push(thread);
         }
         drop(words);
@@ -134,14 +134,14 @@ impl Machine {
         let mut facts = None;
         for _ in placement.cores() {
             match heard.recv() {
-                Ok(Word::Open(core, waker, told)) => {
+                Ok(WorkerEvent::Open(core, waker, told)) => {
                     wakers[usize::from(core.0)] = Some(waker);
                     if core.0 == 0 {
                         facts = Some(told);
                     }
                 }
-                Ok(Word::Failed(failure)) => return Err(failure),
-                Ok(Word::Listening(..)) | Err(_) => return Err(Failure::Lost(CoreId(0))),
+                Ok(WorkerEvent::Failed(failure)) => return Err(failure),
+                Ok(WorkerEvent::Listening(..)) | Err(_) => return Err(ServerError::Lost(CoreId(0))),
             }
         }
         let wakers: Vec<K::Waker> = wakers.into_iter().flatten().collect();
@@ -149,45 +149,45 @@ impl Machine {
         let mut grounds = Vec::new();
         // One after the other: the first core finds out whether another process has the port.
         for gate in &gates {
-            let _ = gate.send(Order::Listen(wakers.clone()));
+            let _ = gate.send(WorkerCommand::Listen(wakers.clone()));
             match heard.recv() {
-                Ok(Word::Listening(core, bound, ground)) => {
+                Ok(WorkerEvent::Listening(core, bound, ground)) => {
                     grounds.push(ground);
                     if core.0 == 0 {
                         port = bound.unwrap_or(port);
                     }
                 }
-                Ok(Word::Failed(failure)) => return Err(failure),
-                Ok(Word::Open(..)) | Err(_) => return Err(Failure::Lost(CoreId(0))),
+                Ok(WorkerEvent::Failed(failure)) => return Err(failure),
+                Ok(WorkerEvent::Open(..)) | Err(_) => return Err(ServerError::Lost(CoreId(0))),
             }
         }
-        prefault::start(grounds, settings.cpus.clone()).map_err(Failure::Thread)?;
+        prefault::start(grounds, settings.cpus.clone()).map_err(ServerError::Thread)?;
         // Nobody is answered by a server that may not come to be.
         for gate in &gates {
-            let _ = gate.send(Order::Serve);
+            let _ = gate.send(WorkerCommand::Serve);
         }
         let settings = Arc::new(Settings { port, ..(*settings).clone() });
-        replica::start(&shared, port, settings.dir.clone()).map_err(Failure::Thread)?;
-        Ok(Machine { shared, facts: facts.expect("core 0 opened"), settings, threads })
+        replica::start(&shared, port, settings.dir.clone()).map_err(ServerError::Thread)?;
+        Ok(Server { shared, facts: facts.expect("core 0 opened"), settings, threads })
     }
 
     /// Waits until every core has stopped. The first failure, if any.
-    pub fn join(self) -> Result<(), Failure> {
+    pub fn join(self) -> Result<(), ServerError> {
         let mut failure = None;
         for (index, thread) in self.threads.into_iter().enumerate() {
             let core = CoreId(index as u16);
             match thread.join() {
                 Ok(Ok(())) => {}
                 Ok(Err(halt)) => {
-                    failure.get_or_insert(Failure::Turn(core, halt));
+                    failure.get_or_insert(ServerError::Turn(core, halt));
                 }
                 Err(_) => {
                     self.shared.fail();
-                    failure.get_or_insert(Failure::Lost(core));
+                    failure.get_or_insert(ServerError::Lost(core));
                 }
             }
         }
-        let refused = self.shared.loading.refusal().map(Failure::Refused);
+        let refused = self.shared.loading.refusal().map(ServerError::Refused);
         refused.or(failure).map_or(Ok(()), Err)
     }
 }
@@ -195,40 +195,40 @@ impl Machine {
 #[expect(clippy::too_many_arguments, reason = "everything a thread is born with")]
 fn run_core<K: Kernel>(
     id: CoreId,
-    placement: Placement,
+    placement: SlotMap,
     settings: Arc<Settings>,
-    shared: Arc<Board>,
-    mut peers: Peers<K::Waker>,
+    shared: Arc<SharedState>,
+    mut peers: Mesh<K::Waker>,
     open: impl Fn(CoreId) -> Result<K, String>,
-    words: &mpsc::Sender<Word<K::Waker>>,
-    orders: &mpsc::Receiver<Order<K::Waker>>,
-) -> Result<(), Halt> {
+    words: &mpsc::Sender<WorkerEvent<K::Waker>>,
+    orders: &mpsc::Receiver<WorkerCommand<K::Waker>>,
+) -> Result<(), FatalError> {
     pin(settings.cpus[usize::from(id.0)]);
     // The ring is opened on the thread that will use it: only that thread may.
     let kernel = match open(id) {
         Ok(kernel) => kernel,
         Err(why) => {
-            let _ = words.send(Word::Failed(Failure::Open(id, why)));
+            let _ = words.send(WorkerEvent::Failed(ServerError::Open(id, why)));
             return Ok(());
         }
     };
-    let _ = words.send(Word::Open(id, kernel.waker(), kernel.facts().clone()));
-    let Ok(Order::Listen(wakers)) = orders.recv() else { return Ok(()) };
+    let _ = words.send(WorkerEvent::Open(id, kernel.waker(), kernel.facts().clone()));
+    let Ok(WorkerCommand::Listen(wakers)) = orders.recv() else { return Ok(()) };
     peers.set_wakers(&wakers);
     let own_port = settings.cluster_port_first.map(|first| first + id.0);
     let mut core = Core::new(id, placement, kernel, settings, shared, peers);
     match core.listen() {
         Ok(()) => {
-            let _ = words.send(Word::Listening(id, core.main_port(), core.ground()));
+            let _ = words.send(WorkerEvent::Listening(id, core.main_port(), core.ground()));
         }
         Err(error) => {
             let is_own = matches!(&error.at, Listen::Tcp(addr) if Some(addr.port()) == own_port);
-            let failure = if is_own { Failure::ListenAsNode(id, error) } else { Failure::Listen(error) };
-            let _ = words.send(Word::Failed(failure));
+            let failure = if is_own { ServerError::ListenAsNode(id, error) } else { ServerError::Listen(error) };
+            let _ = words.send(WorkerEvent::Failed(failure));
             return Ok(());
         }
     }
-    let Ok(Order::Serve) = orders.recv() else { return Ok(()) };
+    let Ok(WorkerCommand::Serve) = orders.recv() else { return Ok(()) };
     let ended = core.run();
     if let Err(halt) = &ended {
         // A core that failed serves nobody; the others must not pretend that all is well.

@@ -5,10 +5,10 @@
 //! each core takes the libraries that it runs. So nobody sees or calls a function that could be gone after a crash.
 
 use crate::exec::executor::OUT_OF_MEMORY;
-use crate::mesh::scatter_gather::Finding;
+use crate::mesh::scatter_gather::ShardResponse;
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::wal::buffer::{COMMAND_BYTES_MAX, TOO_LARGE};
-use crate::persistence::wal::commit_wait::Parked;
+use crate::persistence::wal::commit_wait::CommitWaiter;
 use crate::runtime::core::Core;
 use crate::scripting::host::Listener;
 use crate::txn::locks::Request;
@@ -30,7 +30,7 @@ pub(crate) type Sources = Vec<Arc<[u8]>>;
 
 /// What one core needs to change them.
 #[derive(Default)]
-pub(crate) struct Librarian {
+pub(crate) struct FunctionRegistry {
     /// Made with the first library. It has what the shard has.
     runtime: Option<Runtime>,
     /// Counts the changes.
@@ -124,7 +124,7 @@ impl Change<'_> {
 
 impl<K: Kernel> Core<K> {
     /// Changes the libraries as a client of any core has asked. Its answer waits for the log.
-    pub(crate) fn change_libraries(&mut self, request: &Request) -> Finding {
+    pub(crate) fn change_libraries(&mut self, request: &Request) -> ShardResponse {
         assert_eq!(self.id, LIBRARIAN, "one core keeps them");
         let mut bytes = Vec::new();
         let mut reply = Reply::new(&mut bytes, request.proto);
@@ -132,7 +132,7 @@ impl<K: Kernel> Core<K> {
         let alone = Transaction { requests: [request.clone()].into(), ..Transaction::default() };
         if let Some(why) = self.executor.refusal_of_all(&alone, now) {
             reply.raw(why);
-            return Finding::Reply { bytes, keys: 0 };
+            return ShardResponse::Reply { bytes, keys: 0 };
         }
         let change = Change::of(request).expect("whoever asks has looked");
         // Every core has them, the one that keeps them twice more.
@@ -141,7 +141,7 @@ impl<K: Kernel> Core<K> {
         let bytes_max = self.executor.settings.memory_bytes_max / MEMORY_PART;
         if change.new_bytes() > 0 && bytes_max > 0 && sources_bytes as u64 * copies > bytes_max {
             reply.raw(OUT_OF_MEMORY);
-            return Finding::Reply { bytes, keys: 0 };
+            return ShardResponse::Reply { bytes, keys: 0 };
         }
         let mut runtime = self.librarian.runtime.take().unwrap_or_else(|| self.new_runtime());
         let changed = change.apply(&mut runtime);
@@ -157,7 +157,7 @@ impl<K: Kernel> Core<K> {
         // Also an error tells of what is there.
         let journal = &self.executor.journal;
         self.executor.depends = journal.park_until(journal.ladder().strongest(), self.librarian.newest);
-        Finding::Reply { bytes, keys: 0 }
+        ShardResponse::Reply { bytes, keys: 0 }
     }
 
     /// Makes shard, log, replicas and shelf have what the runtime has after a request.
@@ -197,7 +197,7 @@ impl<K: Kernel> Core<K> {
         let (edition, sources) = (self.librarian.edition, shard.libraries().iter().map(|(_, code)| code.clone()).collect());
         match journal.park_until(journal.ladder().strongest(), self.librarian.newest) {
             Lsn(0) => self.shared.scripts.put_libraries(edition, sources),
-            until => self.parking.park(until, Parked::Libraries(edition, sources)),
+            until => self.parking.park(until, CommitWaiter::Libraries(edition, sources)),
         }
     }
 

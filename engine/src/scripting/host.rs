@@ -16,7 +16,7 @@ use crate::runtime::core::Core;
 use crate::scripting::functions::Sources;
 use crate::txn::locks::Request;
 use crate::txn::multi::{Image, Pause, Progress, reaches_far, seen_of};
-use crate::txn::shard_transfer::Lent;
+use crate::txn::shard_transfer::TransferredShard;
 use netio::Kernel;
 use scripts::{Answer, Call, Digest, Function, Host, Level, Library, Pulse, Restore, Runtime, Script, Step};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Resolved, Spread, errors, keys_of, resolve};
@@ -45,7 +45,7 @@ const REQUEST_BYTES_KEPT: usize = 64 * 1024;
 
 /// The texts of all scripts, for all cores. A core takes the lock when it meets a script for the first time.
 #[derive(Debug, Default)]
-pub struct Shelf {
+pub struct ScriptCache {
     texts: Mutex<Texts>,
     /// How often it was emptied.
     flushes: AtomicU64,
@@ -62,7 +62,7 @@ struct Texts {
     passing: std::collections::VecDeque<Digest>,
 }
 
-impl Shelf {
+impl ScriptCache {
     /// Puts a script there; `stays` if nothing but `SCRIPT FLUSH` is to remove it.
     pub(crate) fn put(&self, digest: Digest, text: &[u8], stays: bool) {
         let mut texts = self.texts.lock().expect("nobody panics with it");
@@ -128,7 +128,7 @@ impl Shelf {
 
 /// One core's scripts.
 #[derive(Default)]
-pub(crate) struct ScriptShelf {
+pub(crate) struct LocalScripts {
     /// Made with the first script.
     runtime: Option<Runtime>,
     /// How often the common shelf had been emptied when this core last looked.
@@ -145,9 +145,9 @@ pub(crate) struct ScriptShelf {
     pub(crate) has_read: bool,
 }
 
-impl ScriptShelf {
+impl LocalScripts {
     /// Forgets all scripts, if the common shelf was emptied since this core last looked.
-    fn heed_flushes(&mut self, runtime: &mut Runtime, shelf: &Shelf) {
+    fn heed_flushes(&mut self, runtime: &mut Runtime, shelf: &ScriptCache) {
         let flushes = shelf.flushes.load(Ordering::Acquire);
         if self.flushes != flushes {
             self.flushes = flushes;
@@ -156,7 +156,7 @@ impl ScriptShelf {
     }
 
     /// Makes a core's libraries be these.
-    fn take_edition(&mut self, runtime: &mut Runtime, shelf: &Shelf, libraries: &[Arc<[u8]>]) {
+    fn take_edition(&mut self, runtime: &mut Runtime, shelf: &ScriptCache, libraries: &[Arc<[u8]>]) {
         let edition = shelf.edition.load(Ordering::Acquire);
         if self.edition != edition {
             let codes: Vec<&[u8]> = libraries.iter().map(|code| &code[..]).collect();
@@ -199,7 +199,7 @@ fn digest_of_request(request: &Request) -> Digest {
 
 /// What a script has done so far.
 #[derive(Debug, Default)]
-pub(crate) struct Footing {
+pub(crate) struct ScriptScope {
     /// The database that its commands work on, if a script is under way.
     db: Option<Db>,
     /// What it says of itself.
@@ -286,7 +286,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Why a script that says what it needs cannot begin.
-    pub(crate) fn refusal_of_script(&mut self, flags: scripts::Flags) -> Option<&'static [u8]> {
+    pub(crate) fn script_error(&mut self, flags: scripts::Flags) -> Option<&'static [u8]> {
         if !flags.declared || flags.no_writes {
             return None;
         }
@@ -389,12 +389,12 @@ impl<K: Kernel> Core<K> {
             return Pause::Suspended;
         }
         // The next script of the same transaction is another one.
-        let Footing { db, is_killed, has_written, flags, error, .. } = &mut progress.footing;
+        let ScriptScope { db, is_killed, has_written, flags, error, .. } = &mut progress.footing;
         (*db, *is_killed, *has_written, *flags) = (None, false, false, scripts::Flags::default());
         let error = std::mem::take(error);
         self.script_shelf.error_is_counted = !error.is_empty() && reply[reply_from..].starts_with(error.trim_ascii_end());
         for publication in std::mem::take(&mut progress.footing.said) {
-            self.publish_behind(progress.until, publication);
+            self.publish_after(progress.until, publication);
         }
         replies.end();
         Pause::Done
@@ -454,10 +454,10 @@ struct ScriptHost<'a, K: Kernel> {
     /// Whose rights the script has; none if it may do everything.
     caller: Option<&'a Caller>,
     /// The shards at hand; none if it is this core's own, in its place.
-    loans: &'a mut Vec<(CoreId, Box<Lent>)>,
+    loans: &'a mut Vec<(CoreId, Box<TransferredShard>)>,
     /// See [`crate::txn::multi::Transaction::node`].
     node: Option<CoreId>,
-    footing: &'a mut Footing,
+    footing: &'a mut ScriptScope,
     now: u64,
     until: &'a mut Lsn,
     proto_is_3: bool,
@@ -489,7 +489,7 @@ impl<K: Kernel> Host for ScriptHost<'_, K> {
         };
         // What has to run again elsewhere is told there.
         if self.core.shared.audit.is_on() && matches!(answer, Answer::Done) && is_told(request.command) {
-            self.core.tell_of_script(self.caller, &request, &reply[from..]);
+            self.core.audit_script_call(self.caller, &request, &reply[from..]);
         }
         self.core.script_shelf.request = Some(request).filter(|request| request.bytes.capacity() <= REQUEST_BYTES_KEPT);
         answer
@@ -545,7 +545,7 @@ impl<K: Kernel> ScriptHost<'_, K> {
         if flags.has(Flags::WRITE) && self.core.is_read_only() {
             return Err(READ_ONLY.into());
         }
-        if let Some(veil) = self.core.veil().filter(|veil| veil.hides(command)) {
+        if let Some(veil) = self.core.read_restriction().filter(|veil| veil.hides(command)) {
             return Err(veil.text().into());
         }
         // What has begun to write comes to its end.
@@ -629,7 +629,7 @@ impl<K: Kernel> ScriptHost<'_, K> {
         if count == 1 || self.loans.len() == count {
             return true;
         }
-        let Footing { image, .. } = self.footing;
+        let ScriptScope { image, .. } = self.footing;
         match self.loans.first_mut() {
             None => image.keep(&self.core.executor, request, self.now),
             Some((_, lent)) => lent.with(&mut self.core.executor, |executor| image.keep(executor, request, self.now)),
@@ -659,7 +659,7 @@ impl<K: Kernel> ScriptHost<'_, K> {
             "publish" | "spublish" => {
                 // A script waits for nobody: it learns who listens on this core.
                 let publication = Publication::new(name == "spublish", args.get(1), args.get(2));
-                reply.integer(self.core.count_audience(&publication) as i64);
+                reply.integer(self.core.count_subscribers(&publication) as i64);
                 self.footing.said.push(publication);
             }
             _ if tells_of_server(name) => self.core.serve_script(request, out),

@@ -3,7 +3,7 @@
 //! A thread of its own looks now and then, because a core must not wait for a disk that does not answer. Whoever asks reads what it found.
 
 use crate::config::settings::Settings;
-use crate::shared_state::Board;
+use crate::shared_state::SharedState;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,13 +20,13 @@ const FULL_IN_S_MAX: f64 = 90.0 * 86_400.0;
 
 /// What was found, on the board. Growth in bytes a second, which may be negative.
 #[derive(Debug, Default)]
-pub struct Outlook {
+pub struct CapacityForecast {
     memory_growth: AtomicU64,
     disk_growth: AtomicU64,
     disk_free_bytes: AtomicU64,
 }
 
-impl Outlook {
+impl CapacityForecast {
     /// Seconds until `room_bytes` more of memory are used; `None` if that is not to be expected.
     pub fn memory_full_in_s(&self, room_bytes: u64) -> Option<u64> {
         full_in_s(f64::from_bits(self.memory_growth.load(Ordering::Relaxed)), room_bytes)
@@ -52,7 +52,7 @@ fn full_in_s(growth: f64, room_bytes: u64) -> Option<u64> {
 ///
 /// # Errors
 /// If there is no thread.
-pub fn watch(board: Arc<Board>, settings: &Settings) -> std::io::Result<()> {
+pub fn watch(board: Arc<SharedState>, settings: &Settings) -> std::io::Result<()> {
     let dir = settings.dir.clone();
     std::thread::Builder::new().name("outlook".to_owned()).spawn(move || {
         let (mut memory, mut disk, began) = (Trend::default(), Trend::default(), Instant::now());

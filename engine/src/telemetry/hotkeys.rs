@@ -20,7 +20,7 @@ const REQUEST_BYTES: usize = 4096;
 const KEPT: f32 = 0.875;
 /// Counts that are forgotten.
 const COLD: f32 = 1.0;
-/// Keys that are passed in one [`Heat::stroll`]: ten thousand a second.
+/// Keys that are passed in one [`KeyStats::stroll`]: ten thousand a second.
 const KEYS_PER_STROLL: usize = 1024;
 
 /// A key that is asked for often.
@@ -51,7 +51,7 @@ pub struct BigKey {
 
 /// What a core has seen of its keys.
 #[derive(Debug, Default)]
-pub struct Heat {
+pub struct KeyStats {
     /// How much may pass before the next look.
     left: u32,
     /// One request in so many is looked at; 0 for none.
@@ -110,12 +110,12 @@ impl Judged {
     }
 }
 
-impl Heat {
+impl KeyStats {
     /// Looks at one request in `sample` from now on, or at more if one in `traced` is to be traced; 0 for none.
     pub fn configure(&mut self, sample: u32, traced: u32) {
         let (every, remembers) = ([sample, traced].into_iter().filter(|every| *every > 0).min().unwrap_or(0), sample > 0);
         if (every, remembers) != (self.every, self.remembers) {
-            *self = Heat { every, remembers, ..Heat::default() };
+            *self = KeyStats { every, remembers, ..KeyStats::default() };
         }
         self.draw();
     }
@@ -313,13 +313,13 @@ mod tests {
     use shards::{KeySeed, ShardConfig};
 
     struct Bench {
-        heat: Heat,
+        heat: KeyStats,
         shard: Shard,
     }
 
     impl Bench {
         fn new(every: u32) -> Bench {
-            let mut heat = Heat::default();
+            let mut heat = KeyStats::default();
             heat.configure(every, 0);
             Bench { heat, shard: Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 2 }) }
         }

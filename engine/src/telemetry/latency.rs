@@ -9,7 +9,7 @@ pub const SAMPLES_MAX: usize = 160;
 
 /// What was slow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Moment {
+pub enum LatencyEventKind {
     /// A command that may take time.
     Command,
     /// A command of constant or logarithmic cost.
@@ -20,14 +20,14 @@ pub enum Moment {
     EvictionCycle,
 }
 
-impl Moment {
+impl LatencyEventKind {
     /// As `LATENCY` names it.
     pub fn name(self) -> &'static str {
         match self {
-            Moment::Command => "command",
-            Moment::FastCommand => "fast-command",
-            Moment::ExpireCycle => "expire-cycle",
-            Moment::EvictionCycle => "eviction-cycle",
+            LatencyEventKind::Command => "command",
+            LatencyEventKind::FastCommand => "fast-command",
+            LatencyEventKind::ExpireCycle => "expire-cycle",
+            LatencyEventKind::EvictionCycle => "eviction-cycle",
         }
     }
 }
@@ -45,7 +45,7 @@ pub struct Sample {
 #[derive(Clone, Debug)]
 pub struct Event {
     /// What was slow.
-    pub moment: Moment,
+    pub moment: LatencyEventKind,
     /// The newest last.
     pub samples: VecDeque<Sample>,
     /// The worst ever.
@@ -94,7 +94,7 @@ impl LatencyMonitor {
 
     /// Keeps a moment if it was slow.
     #[cold]
-    pub fn note(&mut self, moment: Moment, ns: u64, at_ms: u64) {
+    pub fn note(&mut self, moment: LatencyEventKind, ns: u64, at_ms: u64) {
         if ns < self.threshold_ns {
             return;
         }
@@ -136,18 +136,18 @@ mod tests {
     #[test]
     fn the_worst_of_a_second_is_kept_and_seconds_are_bounded() {
         let mut monitor = LatencyMonitor::default();
-        monitor.note(Moment::Command, u64::MAX - 1, 0);
+        monitor.note(LatencyEventKind::Command, u64::MAX - 1, 0);
         assert!(monitor.events().is_empty(), "off until configured");
         monitor.configure(10);
-        monitor.note(Moment::Command, 9_999_999, 0);
+        monitor.note(LatencyEventKind::Command, 9_999_999, 0);
         assert!(monitor.events().is_empty());
         for (ms, at_ms) in [(10, 1_000), (30, 1_500), (20, 1_999), (12, 2_000)] {
-            monitor.note(Moment::Command, ms * 1_000_000, at_ms);
+            monitor.note(LatencyEventKind::Command, ms * 1_000_000, at_ms);
         }
         let samples: Vec<Sample> = monitor.events()[0].samples.iter().copied().collect();
         assert_eq!(samples, [Sample { at_s: 1, ms: 30 }, Sample { at_s: 2, ms: 12 }]);
         for second in 0..1000 {
-            monitor.note(Moment::ExpireCycle, 10_000_000, second * 1000);
+            monitor.note(LatencyEventKind::ExpireCycle, 10_000_000, second * 1000);
         }
         assert_eq!(monitor.events()[1].samples.len(), SAMPLES_MAX);
         assert_eq!(monitor.reset(&["expire-cycle".into(), "none".into()]), 1);
@@ -157,7 +157,7 @@ mod tests {
     #[test]
     fn cores_are_merged_second_by_second() {
         let event = |samples: &[(u64, u64)]| Event {
-            moment: Moment::Command,
+            moment: LatencyEventKind::Command,
             samples: samples.iter().map(|(at_s, ms)| Sample { at_s: *at_s, ms: *ms }).collect(),
             ms_max: samples.iter().map(|(_, ms)| *ms).max().unwrap_or(0),
         };

@@ -24,42 +24,42 @@ const ALWAYS: &str = "object_store=error,";
 
 static SWITCH: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 static IS_JSON: AtomicBool = AtomicBool::new(false);
-static NOW: Mutex<Option<Manner>> = Mutex::new(None);
+static NOW: Mutex<Option<LogConfig>> = Mutex::new(None);
 
 /// From which level on a process logs, and whether in JSON. Written in a line, so that another process can be told.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Manner {
+pub struct LogConfig {
     /// See [`Levels`].
     pub levels: Levels,
     /// Else it is text.
     pub is_json: bool,
 }
 
-impl Manner {
+impl LogConfig {
     /// What the environment says.
-    pub fn of_environment() -> Manner {
+    pub fn of_environment() -> LogConfig {
         let levels = std::env::var(LEVELS_VARIABLE).ok().and_then(|text| text.parse().ok()).unwrap_or_default();
-        Manner { levels, is_json: std::env::var(FORMAT_VARIABLE).is_ok_and(|format| format.eq_ignore_ascii_case("json")) }
+        LogConfig { levels, is_json: std::env::var(FORMAT_VARIABLE).is_ok_and(|format| format.eq_ignore_ascii_case("json")) }
     }
 
     /// How this process logs now.
-    pub fn now() -> Manner {
-        NOW.lock().expect("nobody panics with it").clone().unwrap_or_else(Manner::of_environment)
+    pub fn now() -> LogConfig {
+        NOW.lock().expect("nobody panics with it").clone().unwrap_or_else(LogConfig::of_environment)
     }
 }
 
-impl fmt::Display for Manner {
+impl fmt::Display for LogConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", if self.is_json { "json" } else { "text" }, self.levels)
     }
 }
 
-impl FromStr for Manner {
+impl FromStr for LogConfig {
     type Err = String;
 
-    fn from_str(text: &str) -> Result<Manner, String> {
+    fn from_str(text: &str) -> Result<LogConfig, String> {
         let (format, levels) = text.trim_end().split_once(' ').ok_or("a format and levels are missing")?;
-        Ok(Manner { levels: levels.parse()?, is_json: format == "json" })
+        Ok(LogConfig { levels: levels.parse()?, is_json: format == "json" })
     }
 }
 
@@ -110,7 +110,7 @@ impl fmt::Display for Levels {
 
 /// Begins to log. Once a process.
 pub fn begin() {
-    let manner = Manner::of_environment();
+    let manner = LogConfig::of_environment();
     let (targets, switch) = reload::Layer::new(targets(&manner.levels));
     let _ = SWITCH.set(switch);
     IS_JSON.store(manner.is_json, Ordering::Relaxed);
@@ -121,7 +121,7 @@ pub fn begin() {
 }
 
 /// Goes on like this.
-pub fn switch(manner: Manner) {
+pub fn switch(manner: LogConfig) {
     IS_JSON.store(manner.is_json, Ordering::Relaxed);
     if let Some(switch) = SWITCH.get() {
         // It fails when nobody logs any more.
@@ -164,7 +164,7 @@ mod tests {
         assert_eq!((levels.to_string().as_str(), levels.redis_word()), ("info,engine::psync::replica=debug", "notice"));
         assert!(targets(&levels).would_enable("engine::psync::replica::link", &tracing::Level::DEBUG));
         assert!(!targets(&levels).would_enable("engine::runtime::core", &tracing::Level::DEBUG));
-        let manner = Manner { levels, is_json: true };
+        let manner = LogConfig { levels, is_json: true };
         assert_eq!(format!("{manner}\n").parse(), Ok(manner));
         for wrong in ["", "loud", "info,", "=debug", "engine=loud", "engine"] {
             assert!(wrong.parse::<Levels>().is_err(), "{wrong}");

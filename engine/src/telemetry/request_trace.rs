@@ -4,12 +4,12 @@
 //! another core that ran it sends what it knows behind the answer. All others cost one look at whether there is anything to follow.
 
 use crate::exec::executor::first_word_of_error;
-use crate::mesh::channels::Way;
-use crate::mesh::message::{Item, Ticket};
+use crate::mesh::channels::Channel;
+use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Connection;
 use crate::runtime::core::Core;
-use crate::telemetry::slowlog::Kept;
+use crate::telemetry::slowlog::SlowlogRef;
 use netio::{ConnId, Kernel};
 use shards::Db;
 use shards::wal::Lsn;
@@ -71,9 +71,9 @@ pub struct Departure {
 
 /// A request that is to be followed, as the core knows it that ran it.
 #[derive(Clone, Debug, Default)]
-pub struct Noticed {
+pub struct TraceSample {
     /// Where it is in the slow log.
-    pub slow: Option<Kept>,
+    pub slow: Option<SlowlogRef>,
     /// It is to be told as a trace.
     pub is_traced: bool,
     /// The command's number.
@@ -90,9 +90,9 @@ pub struct Noticed {
     pub is_syncing: bool,
 }
 
-impl Noticed {
+impl TraceSample {
     /// Fills in what came before it ran.
-    pub(crate) fn arrived(mut self, arrival: Arrival) -> Noticed {
+    pub(crate) fn arrived(mut self, arrival: Arrival) -> TraceSample {
         let waited_ns = self.ended_ns.saturating_sub(self.times.apply_ns).saturating_sub(arrival.came_ns);
         self.times.parse_ns = arrival.parse_ns.min(waited_ns);
         self.times.queue_ns = waited_ns - self.times.parse_ns;
@@ -100,7 +100,7 @@ impl Noticed {
     }
 
     /// The same where it came by a lane.
-    pub(crate) fn hopped(mut self, departure: Departure) -> Noticed {
+    pub(crate) fn hopped(mut self, departure: Departure) -> TraceSample {
         let Departure { arrival, sent_ns } = departure;
         self.times.hop_ns = self.ended_ns.saturating_sub(self.times.apply_ns).saturating_sub(sent_ns);
         self.times.parse_ns = arrival.parse_ns;
@@ -134,11 +134,11 @@ impl Tracer {
 pub struct Trace {
     /// Who asked, in the words of W3C's `traceparent`; empty if this is where it begins.
     pub parent: Box<str>,
-    /// See [`Noticed`].
+    /// See [`TraceSample`].
     pub command: u16,
-    /// See [`Noticed`].
+    /// See [`TraceSample`].
     pub db: Db,
-    /// See [`Noticed`].
+    /// See [`TraceSample`].
     pub error: Option<Box<str>>,
     /// The core whose client it was.
     pub core: CoreId,
@@ -150,7 +150,7 @@ pub struct Trace {
 
 /// What is written into a slow log when it is known.
 #[derive(Clone, Debug)]
-pub struct Fate {
+pub struct TraceCompletion {
     /// The request's number there.
     pub slow: u64,
     /// Where its time went.
@@ -161,7 +161,7 @@ pub struct Fate {
     pub client_name: String,
 }
 
-struct Journey {
+struct ActiveTrace {
     conn: ConnId,
     /// Its reply's number, if it was queued behind others.
     place: Option<u32>,
@@ -169,7 +169,7 @@ struct Journey {
     /// Since when.
     since_ns: u64,
     parent: Box<str>,
-    noticed: Noticed,
+    noticed: TraceSample,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -184,12 +184,12 @@ enum Stage {
 
 /// The requests that a core follows.
 #[derive(Default)]
-pub(crate) struct Journeys {
-    under_way: Vec<Journey>,
+pub(crate) struct ActiveTraces {
+    under_way: Vec<ActiveTrace>,
     finished: Vec<Trace>,
 }
 
-impl Journeys {
+impl ActiveTraces {
     /// Whether there is nobody to follow.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
@@ -197,33 +197,33 @@ impl Journeys {
     }
 
     /// Follows the newest reply of a connection: to a request that this core has run and whose log is to be durable up to `until`.
-    pub(crate) fn follow(&mut self, conn: &Connection, until: Lsn, parent: &str, noticed: Noticed) {
+    pub(crate) fn follow(&mut self, conn: &Connection, until: Lsn, parent: &str, noticed: TraceSample) {
         let stage = if until == Lsn(0) { Stage::Sending } else { Stage::Syncing(until) };
         self.put(conn.id, conn.newest_reply(), stage, parent, noticed);
     }
 
     /// The same for a request that is with other cores.
-    pub(crate) fn send_off(&mut self, conn: &Connection, parent: &str, noticed: Noticed) {
+    pub(crate) fn send_off(&mut self, conn: &Connection, parent: &str, noticed: TraceSample) {
         self.put(conn.id, conn.newest_reply(), Stage::Away, parent, noticed);
     }
 
-    fn put(&mut self, conn: ConnId, place: Option<u32>, stage: Stage, parent: &str, noticed: Noticed) {
+    fn put(&mut self, conn: ConnId, place: Option<u32>, stage: Stage, parent: &str, noticed: TraceSample) {
         if self.under_way.len() < UNDER_WAY_MAX {
-            self.under_way.push(Journey { conn, place, stage, since_ns: noticed.ended_ns, parent: parent.into(), noticed });
+            self.under_way.push(ActiveTrace { conn, place, stage, since_ns: noticed.ended_ns, parent: parent.into(), noticed });
         }
     }
 
     /// Another core tells of a request that it has run. Its answer came before this, or waits there for the log.
-    fn hear(&mut self, conn: &Connection, sequence: u32, noticed: Noticed, now_ns: u64) {
-        let is_it = |journey: &Journey| journey.conn == conn.id && journey.place == Some(sequence);
+    fn hear(&mut self, conn: &Connection, sequence: u32, noticed: TraceSample, now_ns: u64) {
+        let is_it = |journey: &ActiveTrace| journey.conn == conn.id && journey.place == Some(sequence);
         if !self.under_way.iter().any(is_it) {
-            self.put(conn.id, Some(sequence), Stage::Away, "", Noticed::default());
+            self.put(conn.id, Some(sequence), Stage::Away, "", TraceSample::default());
         }
         let Some(journey) = self.under_way.iter_mut().find(|journey| is_it(journey)) else { return };
         let answered_ns = if journey.stage == Stage::Sending { journey.since_ns } else { now_ns };
         // What was measured here while it was away is less exact.
         (journey.stage, journey.since_ns) = (Stage::Away, noticed.ended_ns);
-        journey.noticed = Noticed { is_traced: noticed.is_traced || journey.noticed.is_traced, ..noticed };
+        journey.noticed = TraceSample { is_traced: noticed.is_traced || journey.noticed.is_traced, ..noticed };
         if !conn.owes(sequence) {
             journey.come_home(answered_ns);
         }
@@ -231,8 +231,8 @@ impl Journeys {
 
     /// What other cores have a part in is answered.
     #[cold]
-    pub(crate) fn answered(&mut self, ticket: Ticket, reply: &[u8], now_ns: u64) {
-        let is_it = |journey: &&mut Journey| journey.conn == ticket.conn && journey.place == Some(ticket.sequence);
+    pub(crate) fn answered(&mut self, ticket: ReplyHandle, reply: &[u8], now_ns: u64) {
+        let is_it = |journey: &&mut ActiveTrace| journey.conn == ticket.conn && journey.place == Some(ticket.sequence);
         for journey in self.under_way.iter_mut().filter(is_it) {
             journey.noticed.error = first_word_of_error(reply);
             journey.come_home(now_ns);
@@ -251,9 +251,9 @@ impl Journeys {
     }
 
     /// Everything has been sent to a connection that was ready. Whose reply was among it.
-    fn sent(&mut self, conn: &Connection, now_ns: u64) -> Vec<Journey> {
+    fn sent(&mut self, conn: &Connection, now_ns: u64) -> Vec<ActiveTrace> {
         let has_left = |place: u32| conn.sequence_front.wrapping_sub(place) as i32 > 0;
-        let is_there = |journey: &Journey| {
+        let is_there = |journey: &ActiveTrace| {
             let has_left = match journey.stage {
                 Stage::Away => false,
                 // Only what the log has may leave.
@@ -262,8 +262,8 @@ impl Journeys {
             };
             journey.conn == conn.id && has_left
         };
-        let mut there: Vec<Journey> = self.under_way.extract_if(.., |journey| is_there(journey)).collect();
-        for Journey { stage, since_ns, noticed: Noticed { times, .. }, .. } in &mut there {
+        let mut there: Vec<ActiveTrace> = self.under_way.extract_if(.., |journey| is_there(journey)).collect();
+        for ActiveTrace { stage, since_ns, noticed: TraceSample { times, .. }, .. } in &mut there {
             *(if *stage == Stage::Sending { &mut times.send_ns } else { &mut times.sync_ns }) = now_ns.saturating_sub(*since_ns);
         }
         there
@@ -281,11 +281,11 @@ impl Journeys {
     }
 }
 
-impl Journey {
+impl ActiveTrace {
     /// It was on its way, or waited for another core's log.
     fn come_home(&mut self, now_ns: u64) {
         if self.stage == Stage::Away {
-            let Noticed { times, is_syncing, .. } = &mut self.noticed;
+            let TraceSample { times, is_syncing, .. } = &mut self.noticed;
             *(if *is_syncing { &mut times.sync_ns } else { &mut times.hop_ns }) += now_ns.saturating_sub(self.since_ns);
             (self.stage, self.since_ns) = (Stage::Sending, now_ns);
         }
@@ -294,7 +294,7 @@ impl Journey {
 
 impl<K: Kernel> Core<K> {
     /// A request of a client of this core was noticed by the core that ran it.
-    pub(crate) fn take_noticed(&mut self, ticket: Ticket, noticed: Noticed) {
+    pub(crate) fn on_trace_sample(&mut self, ticket: ReplyHandle, noticed: TraceSample) {
         let now_ns = self.kernel.stamp_ns();
         let conn = self.connections.get(ticket.conn.index as usize).and_then(|slot| slot.as_deref()).filter(|conn| conn.id == ticket.conn);
         if let Some(conn) = conn {
@@ -304,7 +304,7 @@ impl<K: Kernel> Core<K> {
 
     /// Ends the journeys of replies that a connection's socket has taken.
     #[cold]
-    pub(crate) fn end_journeys(&mut self, id: ConnId) {
+    pub(crate) fn finish_traces(&mut self, id: ConnId) {
         if !self.journeys.under_way.iter().any(|journey| journey.conn == id) {
             return;
         }
@@ -321,10 +321,10 @@ impl<K: Kernel> Core<K> {
         }
         let (client_addr, client_name) = (self.peer_text(conn), conn.names.as_ref().map_or_else(String::new, |names| names.name.clone()));
         let now_unix_ns = (self.now.wall.0 * 1000 + u64::from(self.now.wall_us_part)) * 1000 + now_ns.saturating_sub(self.turn_ns);
-        for Journey { parent, noticed: Noticed { slow, is_traced, command, db, error, times, .. }, .. } in ended {
+        for ActiveTrace { parent, noticed: TraceSample { slow, is_traced, command, db, error, times, .. }, .. } in ended {
             if let Some(slow) = slow {
-                let fate = Fate { slow: slow.id, times, client_addr: client_addr.clone(), client_name: client_name.clone() };
-                self.put(slow.core, Way::Answer, Item::Fate(Box::new(fate)));
+                let fate = TraceCompletion { slow: slow.id, times, client_addr: client_addr.clone(), client_name: client_name.clone() };
+                self.send_message(slow.core, Channel::Answer, MeshMessage::Fate(Box::new(fate)));
             }
             if is_traced && self.journeys.finished.len() < FINISHED_MAX {
                 let came_unix_ns = now_unix_ns.saturating_sub(times.total_ns());
@@ -344,24 +344,24 @@ mod tests {
     }
 
     /// Began at 1000 and ran for 10.
-    fn ran() -> Noticed {
-        Noticed {
-            slow: Some(Kept { core: CoreId(0), id: 1 }),
+    fn ran() -> TraceSample {
+        TraceSample {
+            slow: Some(SlowlogRef { core: CoreId(0), id: 1 }),
             times: Times { apply_ns: 10, ..Times::default() },
             ended_ns: 1010,
-            ..Noticed::default()
+            ..TraceSample::default()
         }
     }
 
     const ARRIVAL: Arrival = Arrival { came_ns: 900, parse_ns: 30 };
 
-    fn ended(journeys: &mut Journeys, conn: &Connection, now_ns: u64) -> Vec<[u64; 6]> {
+    fn ended(journeys: &mut ActiveTraces, conn: &Connection, now_ns: u64) -> Vec<[u64; 6]> {
         journeys.sent(conn, now_ns).iter().map(|journey| journey.noticed.times.parts()).collect()
     }
 
     #[test]
     fn a_reply_waits_for_the_log_and_for_those_before_it() {
-        let (mut conn, mut journeys) = (connection(), Journeys::default());
+        let (mut conn, mut journeys) = (connection(), ActiveTraces::default());
         journeys.follow(&conn, Lsn(0), "", ran().arrived(ARRIVAL));
         let first = conn.reserve_reply();
         conn.queue_reply(Lsn(7), b"x", Lsn(0));
@@ -380,10 +380,10 @@ mod tests {
     fn the_way_to_another_core_and_back_is_told_apart_from_its_log() {
         let departure = Departure { arrival: ARRIVAL, sent_ns: 950 };
         for is_syncing in [false, true] {
-            let (mut conn, mut journeys) = (connection(), Journeys::default());
+            let (mut conn, mut journeys) = (connection(), ActiveTraces::default());
             let sequence = conn.reserve_reply();
-            let ticket = Ticket { conn: conn.id, sequence };
-            let noticed = Noticed { is_syncing, ..ran().hopped(departure) };
+            let ticket = ReplyHandle { conn: conn.id, sequence };
+            let noticed = TraceSample { is_syncing, ..ran().hopped(departure) };
             if is_syncing {
                 journeys.hear(&conn, sequence, noticed, 1100);
                 journeys.answered(ticket, b"x", 1200);
@@ -399,7 +399,7 @@ mod tests {
 
     #[test]
     fn what_is_followed_is_bounded_and_goes_with_its_client() {
-        let (conn, mut journeys) = (connection(), Journeys::default());
+        let (conn, mut journeys) = (connection(), ActiveTraces::default());
         (0..2 * UNDER_WAY_MAX).for_each(|_| journeys.follow(&conn, Lsn(1), "", ran()));
         assert_eq!(journeys.under_way.len(), UNDER_WAY_MAX);
         journeys.forget(conn.id);

@@ -1,7 +1,7 @@
 //! The last requests that took long, for `SLOWLOG`. Bounded in entries and in bytes per entry.
 
 use crate::mesh::slot_map::CoreId;
-use crate::telemetry::request_trace::{Fate, Times};
+use crate::telemetry::request_trace::{Times, TraceCompletion};
 use shards::wire::Args;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub struct SlowRequest {
 
 /// Where a slow request is kept, for whoever learns more about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Kept {
+pub struct SlowlogRef {
     /// Whose log it is in.
     pub core: CoreId,
     /// Its number there.
@@ -76,9 +76,9 @@ impl Slowlog {
 
     /// Keeps a request, and gives it a number.
     #[cold]
-    pub fn note(&mut self, args: Args<'_>, ns: u64, at_ms: u64) -> Kept {
+    pub fn note(&mut self, args: Args<'_>, ns: u64, at_ms: u64) -> SlowlogRef {
         let id = self.id_next.fetch_add(1, Ordering::Relaxed);
-        let at = Kept { core: self.core, id };
+        let at = SlowlogRef { core: self.core, id };
         if self.entries_max == 0 {
             return at;
         }
@@ -94,7 +94,7 @@ impl Slowlog {
     }
 
     /// Adds what has become of a request, if it is still kept.
-    pub fn complete(&mut self, fate: Fate) {
+    pub fn complete(&mut self, fate: TraceCompletion) {
         if let Some(slow) = self.requests.iter_mut().find(|slow| slow.id == fate.slow) {
             (slow.times, slow.client_addr, slow.client_name) = (fate.times, fate.client_addr, fate.client_name);
         }

@@ -9,16 +9,16 @@
 //! already, its second step claims the core first: no further hold is given, requests go on, and it is granted when the last key
 //! is let go. So it is not starved, and whoever it waits for waits for higher cores only.
 //!
-//! A core never waits for anything else while it holds, and a hold always ends with one [`Settle`]. Where the work is logged as
+//! A core never waits for anything else while it holds, and a hold always ends with one [`Commit`]. Where the work is logged as
 //! parts on several cores, keys stay held after it until every part is durable, and a release ends the hold: a crash that leaves
 //! only some of the parts takes all of them back, and nobody may have seen one.
 
-use crate::mesh::message::{Ask, Ticket};
+use crate::mesh::message::{ForwardedRequest, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::wal::buffer::PartTag;
 use crate::pubsub::tracking::KeysRead;
 use crate::txn::multi::Transaction;
-use crate::txn::shard_transfer::Lent;
+use crate::txn::shard_transfer::TransferredShard;
 use netio::ConnId;
 use shards::Db;
 use shards::wire::{Proto, Span};
@@ -27,7 +27,7 @@ use std::collections::{HashMap, VecDeque};
 
 /// One command on several cores: who coordinates it, and its number there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct JointId {
+pub struct TxnId {
     /// The core where the command arrived.
     pub core: CoreId,
     /// Counted by that core.
@@ -36,11 +36,11 @@ pub struct JointId {
 
 /// Asks a core to hold keys.
 #[derive(Clone, Debug)]
-pub struct Hold {
+pub struct LockRequest {
     /// For whom.
-    pub joint: JointId,
+    pub joint: TxnId,
     /// What to hold.
-    pub extent: Extent,
+    pub extent: LockScope,
     /// Wait until they are free, or refuse at once.
     pub wait: bool,
     /// Make room for a write first, refuse if there is none.
@@ -52,33 +52,33 @@ pub struct Hold {
     /// Wait even for a script that takes long: its client waits for keys, and would wait for as long as it takes.
     pub patient: bool,
     /// What to answer with the grant.
-    pub look: Look,
+    pub look: ReadKind,
     /// The entry's clock, the same on every core of one command.
     pub now: u64,
 }
 
 /// What is held of a core.
 #[derive(Clone, Debug)]
-pub enum Extent {
+pub enum LockScope {
     /// These keys, without repeats.
     Keys(Vec<DbKey>),
     /// Every key of every database, those that are not there included.
     Whole,
 }
 
-impl Extent {
+impl LockScope {
     /// The keys; none if everything is meant.
     pub fn keys(&self) -> &[DbKey] {
         match self {
-            Extent::Keys(keys) => keys,
-            Extent::Whole => &[],
+            LockScope::Keys(keys) => keys,
+            LockScope::Whole => &[],
         }
     }
 }
 
 /// What a grant brings along.
 #[derive(Clone, Debug)]
-pub enum Look {
+pub enum ReadKind {
     /// Nothing.
     Nothing,
     /// The reply to this request, which only reads.
@@ -125,22 +125,22 @@ impl Request {
     }
 }
 
-/// What became of a [`Hold`].
+/// What became of a [`LockRequest`].
 #[derive(Debug)]
-pub struct Held {
+pub struct LockReply {
     /// For whom.
-    pub joint: JointId,
+    pub joint: TxnId,
     /// Who answers.
     pub core: CoreId,
     /// The answer.
-    pub outcome: HoldOutcome,
+    pub outcome: LockOutcome,
 }
 
-/// The answer to a [`Hold`].
+/// The answer to a [`LockRequest`].
 #[derive(Debug)]
-pub enum HoldOutcome {
+pub enum LockOutcome {
     /// The keys are held; with what was asked for.
-    Granted(Sight),
+    Granted(KeyView),
     /// A key is held by somebody else, and waiting was not wanted. Nothing is held.
     Busy,
     /// There is no room for a write. Nothing is held.
@@ -155,9 +155,9 @@ pub enum HoldOutcome {
     InScript,
 }
 
-/// What [`Look`] saw.
+/// What [`ReadKind`] saw.
 #[derive(Debug)]
-pub enum Sight {
+pub enum KeyView {
     /// Nothing was asked for.
     Nothing,
     /// A reply.
@@ -167,14 +167,14 @@ pub enum Sight {
     /// Whether each key is there.
     Presence(Vec<bool>),
     /// The core's shard.
-    Loan(Box<Lent>),
+    Loan(Box<TransferredShard>),
 }
 
 /// Ends a hold.
 #[derive(Debug)]
-pub struct Settle {
+pub struct Commit {
     /// Whose.
-    pub joint: JointId,
+    pub joint: TxnId,
     /// What to do before letting go.
     pub work: Work,
     /// How many cores have a part of it.
@@ -184,7 +184,7 @@ pub struct Settle {
     /// The entry's clock.
     pub now: u64,
     /// The core's shard, if it was lent.
-    pub loan: Option<Box<Lent>>,
+    pub loan: Option<Box<TransferredShard>>,
     /// Keys of this core of which a client keeps copies, as they are now.
     pub read: Option<KeysRead>,
 }
@@ -219,20 +219,20 @@ pub enum Work {
 /// Who waits for a key, or for all.
 pub enum Waiter {
     /// A request of one of this core's own connections.
-    Own(Ticket, u32, shards::Slot, Request),
+    Own(ReplyHandle, u32, shards::Slot, Request),
     /// A request of another core's connection.
-    Ask(CoreId, Ask, Request),
+    Ask(CoreId, ForwardedRequest, Request),
     /// A hold of another command.
-    Hold(Box<Hold>),
+    Hold(Box<LockRequest>),
 }
 
 /// What is held of one core.
 #[derive(Default)]
-pub struct Holds {
+pub struct KeyLocks {
     keys: HashMap<DbKey, Queue>,
     /// The command that holds the core whole, or will.
     whole: Option<Whole>,
-    joints: HashMap<JointId, Vec<DbKey>>,
+    joints: HashMap<TxnId, Vec<DbKey>>,
     waiters: usize,
     /// Connections of other cores whose request waits: how many do, and for which key. Their later requests wait behind it, or a
     /// request on several keys would be overtaken by one on those that nobody holds.
@@ -240,15 +240,15 @@ pub struct Holds {
 }
 
 struct Queue {
-    owner: JointId,
+    owner: TxnId,
     waiting: VecDeque<Waiter>,
 }
 
 struct Whole {
-    owner: JointId,
+    owner: TxnId,
     waiting: VecDeque<Waiter>,
     /// Not granted before the last key is let go.
-    draining: Option<Box<Hold>>,
+    draining: Option<Box<LockRequest>>,
 }
 
 /// In whose way a hold is.
@@ -262,7 +262,7 @@ pub enum Busy {
     Keys,
 }
 
-impl Holds {
+impl KeyLocks {
     /// Whether nothing is held; the one question of the fast path.
     #[inline]
     pub fn is_empty(&self) -> bool {
@@ -286,17 +286,17 @@ impl Holds {
     }
 
     /// Holds everything of an extent, or nothing: then it says what is in the way.
-    pub fn hold(&mut self, joint: JointId, extent: &Extent) -> Result<(), Busy> {
+    pub fn hold(&mut self, joint: TxnId, extent: &LockScope) -> Result<(), Busy> {
         if self.whole.is_some() {
             return Err(Busy::Whole);
         }
         let keys = match extent {
-            Extent::Whole if !self.keys.is_empty() => return Err(Busy::Keys),
-            Extent::Whole => {
+            LockScope::Whole if !self.keys.is_empty() => return Err(Busy::Keys),
+            LockScope::Whole => {
                 self.whole = Some(Whole { owner: joint, waiting: VecDeque::new(), draining: None });
                 return Ok(());
             }
-            Extent::Keys(keys) => keys,
+            LockScope::Keys(keys) => keys,
         };
         if let Some(busy) = keys.iter().find(|key| self.keys.contains_key(*key)) {
             return Err(Busy::Key(busy.clone()));
@@ -310,7 +310,7 @@ impl Holds {
     }
 
     /// Queues a hold behind what is in its way; for one that wants the core whole, claims it.
-    pub fn wait_to_hold(&mut self, busy: &Busy, hold: Hold) {
+    pub fn wait_to_hold(&mut self, busy: &Busy, hold: LockRequest) {
         match busy {
             Busy::Key((db, key)) => self.wait(*db, key, Waiter::Hold(Box::new(hold))),
             Busy::Whole => {
@@ -350,14 +350,14 @@ impl Holds {
     }
 
     /// Queues a request of another core behind a held key.
-    pub fn wait_to_answer(&mut self, from: CoreId, ask: Ask, db: Db, key: &[u8], request: Request) {
+    pub fn wait_to_answer(&mut self, from: CoreId, ask: ForwardedRequest, db: Db, key: &[u8], request: Request) {
         let waiting = self.asking.entry((from, ask.ticket.conn)).or_insert_with(|| (0, (db, key.into())));
         *waiting = (waiting.0 + 1, (db, key.into()));
         self.wait(db, key, Waiter::Ask(from, ask, request));
     }
 
     /// Whether the request that owes this reply waits here, of a connection of another core or of this one.
-    pub fn has_request(&self, from: Option<CoreId>, ticket: Ticket) -> bool {
+    pub fn has_request(&self, from: Option<CoreId>, ticket: ReplyHandle) -> bool {
         let queues = self.keys.values().map(|queue| &queue.waiting).chain(self.whole.as_ref().map(|whole| &whole.waiting));
         queues.flatten().any(|waiter| match waiter {
             Waiter::Own(own, ..) => from.is_none() && *own == ticket,
@@ -375,7 +375,7 @@ impl Holds {
     ///
     /// # Panics
     /// If the core is not held whole by this command.
-    pub fn narrow(&mut self, joint: JointId, keys: Vec<DbKey>) -> VecDeque<Waiter> {
+    pub fn narrow(&mut self, joint: TxnId, keys: Vec<DbKey>) -> VecDeque<Waiter> {
         let whole = self.whole.take().filter(|whole| whole.owner == joint && whole.draining.is_none()).expect("it is held whole");
         self.waiters -= whole.waiting.len();
         for key in &keys {
@@ -405,7 +405,7 @@ impl Holds {
     }
 
     /// Lets go of everything a command holds. Returns who waited for it; those who waited for the same in order.
-    pub fn release(&mut self, joint: JointId) -> VecDeque<Waiter> {
+    pub fn release(&mut self, joint: TxnId) -> VecDeque<Waiter> {
         let mut released = VecDeque::new();
         if let Some(whole) = self.whole.take_if(|whole| whole.owner == joint && whole.draining.is_none()) {
             released = whole.waiting;
@@ -420,7 +420,7 @@ impl Holds {
     }
 
     /// The hold that claimed the core whole and now has it, because the last key was let go.
-    pub fn drained(&mut self) -> Option<Hold> {
+    pub fn drained(&mut self) -> Option<LockRequest> {
         if !self.keys.is_empty() {
             return None;
         }
@@ -434,16 +434,16 @@ impl Holds {
 mod tests {
     use super::*;
 
-    fn joint(number: u64) -> JointId {
-        JointId { core: CoreId(0), number }
+    fn joint(number: u64) -> TxnId {
+        TxnId { core: CoreId(0), number }
     }
 
-    fn keys(names: &[&str]) -> Extent {
-        Extent::Keys(names.iter().map(|name| (Db(0), name.as_bytes().into())).collect())
+    fn keys(names: &[&str]) -> LockScope {
+        LockScope::Keys(names.iter().map(|name| (Db(0), name.as_bytes().into())).collect())
     }
 
-    fn hold(number: u64, extent: Extent) -> Hold {
-        Hold {
+    fn hold(number: u64, extent: LockScope) -> LockRequest {
+        LockRequest {
             joint: joint(number),
             extent,
             wait: true,
@@ -451,7 +451,7 @@ mod tests {
             adds: false,
             write: false,
             patient: false,
-            look: Look::Nothing,
+            look: ReadKind::Nothing,
             now: 0,
         }
     }
@@ -462,7 +462,7 @@ mod tests {
 
     #[test]
     fn all_keys_are_held_or_none() {
-        let mut holds = Holds::default();
+        let mut holds = KeyLocks::default();
         holds.hold(joint(1), &keys(&["a", "b"])).expect("free");
         assert_eq!(holds.hold(joint(2), &keys(&["c", "b"])), Err(Busy::Key((Db(0), b"b".as_slice().into()))));
         assert!(!holds.is_held(Db(0), b"c"));
@@ -474,7 +474,7 @@ mod tests {
 
     #[test]
     fn those_who_waited_come_back_in_order() {
-        let mut holds = Holds::default();
+        let mut holds = KeyLocks::default();
         holds.hold(joint(1), &keys(&["a"])).expect("free");
         for number in 2..5 {
             holds.wait(Db(0), b"a", Waiter::Hold(Box::new(hold(number, keys(&["a"])))));
@@ -486,13 +486,13 @@ mod tests {
 
     #[test]
     fn a_whole_core_is_narrowed_to_the_keys_that_were_written() {
-        let mut holds = Holds::default();
-        holds.hold(joint(1), &Extent::Whole).expect("free");
+        let mut holds = KeyLocks::default();
+        holds.hold(joint(1), &LockScope::Whole).expect("free");
         for (number, extent) in [(2, keys(&["a"])), (3, keys(&["b"]))] {
             let busy = holds.hold(joint(number), &extent).expect_err("held whole");
             holds.wait_to_hold(&busy, hold(number, extent));
         }
-        let Extent::Keys(written) = keys(&["a"]) else { unreachable!() };
+        let LockScope::Keys(written) = keys(&["a"]) else { unreachable!() };
         assert_eq!(numbers(&holds.narrow(joint(1), written)), [2, 3]);
         assert!(holds.is_held(Db(0), b"a") && !holds.is_held(Db(0), b"b") && holds.waiters() == 0);
         assert!(holds.release(joint(1)).is_empty() && holds.is_empty());
@@ -500,14 +500,14 @@ mod tests {
 
     #[test]
     fn a_core_is_held_whole_when_its_last_key_is_let_go() {
-        let mut holds = Holds::default();
+        let mut holds = KeyLocks::default();
         holds.hold(joint(1), &keys(&["a"])).expect("free");
         holds.hold(joint(2), &keys(&["b"])).expect("free");
-        let busy = holds.hold(joint(3), &Extent::Whole).expect_err("keys are held");
+        let busy = holds.hold(joint(3), &LockScope::Whole).expect_err("keys are held");
         assert_eq!(busy, Busy::Keys);
-        holds.wait_to_hold(&busy, hold(3, Extent::Whole));
+        holds.wait_to_hold(&busy, hold(3, LockScope::Whole));
         assert!(!holds.is_held(Db(0), b"c"), "requests go on");
-        for (number, extent) in [(4, keys(&["c"])), (5, Extent::Whole)] {
+        for (number, extent) in [(4, keys(&["c"])), (5, LockScope::Whole)] {
             let busy = holds.hold(joint(number), &extent).expect_err("claimed: no further hold is given");
             assert_eq!(busy, Busy::Whole);
             holds.wait_to_hold(&busy, hold(number, extent));

@@ -15,9 +15,9 @@ use std::collections::HashMap;
 
 /// Made when it is first needed, kept between uses. Empty then.
 #[derive(Default)]
-pub(crate) struct Scratch(Option<Shard>);
+pub(crate) struct ScratchShard(Option<Shard>);
 
-impl Scratch {
+impl ScratchShard {
     /// Runs a request on these records, all of its keys. Its reply, and what it wrote, be it the same as before: who watches a key is told of that
     /// as on one core. A record that was only read is another too, because it remembers when: that is nobody's news.
     pub(crate) fn run<K: Kernel>(

@@ -9,15 +9,15 @@
 
 use crate::commands::keyspace::{core_of_cursor, join_everywhere, pass_cursor_on};
 use crate::exec::executor::Executor;
-use crate::mesh::channels::Way;
-use crate::mesh::message::Ticket;
-use crate::mesh::scatter_gather::{Finding, Question};
+use crate::mesh::channels::Channel;
+use crate::mesh::message::ReplyHandle;
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Stalls;
-use crate::persistence::wal::buffer::Journal;
-use crate::psync::primary::{Effects, Note};
+use crate::persistence::wal::buffer::WalBuffer;
+use crate::psync::primary::{Effects, PsyncMessage};
 use crate::runtime::core::Core;
-use crate::txn::locks::{DbKey, HoldOutcome, JointId, Replacement, Request, Waiter};
+use crate::txn::locks::{DbKey, LockOutcome, Replacement, Request, TxnId, Waiter};
 use crate::txn::multi::reaches_far;
 use crate::txn::split::{Portion, join};
 use netio::{Kernel, MonotonicNs};
@@ -35,10 +35,10 @@ pub(crate) const BUSY_WITH_FUNCTION: &[u8] =
     b"-BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE.\r\n";
 
 /// A shard on its way, and what it must bring back.
-pub struct Lent {
+pub struct TransferredShard {
     shard: Shard,
     /// What the owner's log is to say.
-    transcript: Journal,
+    transcript: WalBuffer,
     /// What replicas are to be told of this shard.
     effects: Effects,
     /// A group was left in the middle: what it has done is there, and in no log.
@@ -47,13 +47,13 @@ pub struct Lent {
     has_moved: bool,
 }
 
-impl fmt::Debug for Lent {
+impl fmt::Debug for TransferredShard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Lent").finish_non_exhaustive()
     }
 }
 
-impl Lent {
+impl TransferredShard {
     /// Whether the owner's log has something to say.
     pub(crate) fn was_changed(&self) -> bool {
         !self.transcript.is_blank()
@@ -64,7 +64,7 @@ impl Lent {
         self.transcript.clock_ms()
     }
 
-    /// What happens to it until [`Lent::end_group`] is one for replicas. Its log has no other way.
+    /// What happens to it until [`TransferredShard::end_group`] is one for replicas. Its log has no other way.
     pub(crate) fn begin_group(&mut self) {
         self.effects.begin_group();
     }
@@ -101,7 +101,7 @@ impl Lent {
 
 /// What a core keeps while its shard is away.
 #[derive(Default)]
-pub(crate) struct Lending {
+pub(crate) struct ShardTransfer {
     is_out: bool,
     /// Since when.
     since: MonotonicNs,
@@ -112,14 +112,14 @@ pub(crate) struct Lending {
     /// What stands in the shard's place: empty, and only good for hashing keys.
     stand_in: Option<Shard>,
     /// Questions that only the shard can answer.
-    questions: Vec<(CoreId, Ticket, Question)>,
+    questions: Vec<(CoreId, ReplyHandle, ShardQuery)>,
     /// What was said about replicas.
-    notes: Vec<(CoreId, Note)>,
+    notes: Vec<(CoreId, PsyncMessage)>,
     /// A turn has ended in which the shard was not there for what every turn does with it.
     is_behind: bool,
 }
 
-impl Lending {
+impl ShardTransfer {
     /// Whether the shard is away.
     #[inline]
     pub(crate) fn is_out(&self) -> bool {
@@ -139,7 +139,7 @@ impl Lending {
     }
 
     /// A question waits until the shard is back.
-    pub(crate) fn ask_later(&mut self, from: CoreId, ticket: Ticket, question: Question) {
+    pub(crate) fn ask_later(&mut self, from: CoreId, ticket: ReplyHandle, question: ShardQuery) {
         self.questions.push((from, ticket, question));
     }
 
@@ -149,31 +149,31 @@ impl Lending {
     }
 
     /// A note about replicas waits until then.
-    pub(crate) fn note_later(&mut self, from: CoreId, note: Note) {
+    pub(crate) fn note_later(&mut self, from: CoreId, note: PsyncMessage) {
         self.notes.push((from, note));
     }
 }
 
 impl<K: Kernel> Core<K> {
     /// Gives this core's shard away. It is held whole.
-    pub(crate) fn lend(&mut self) -> Box<Lent> {
+    pub(crate) fn lend(&mut self) -> Box<TransferredShard> {
         let transcript = self.executor.journal.transcript();
         self.lend_with(transcript)
     }
 
     /// The same in the middle of a group, which goes with it.
-    pub(crate) fn lend_in_group(&mut self) -> Box<Lent> {
+    pub(crate) fn lend_in_group(&mut self) -> Box<TransferredShard> {
         let transcript = self.executor.journal.set_group_apart();
         self.lend_with(transcript)
     }
 
-    fn lend_with(&mut self, transcript: Journal) -> Box<Lent> {
+    fn lend_with(&mut self, transcript: WalBuffer) -> Box<TransferredShard> {
         let config =
             ShardConfig { key_seed: KeySeed::new(self.shared.key_seed), chance_seed: 0, db_count: self.executor.settings.db_count };
         let stand_in = self.lending.stand_in.take().unwrap_or_else(|| Shard::new(config));
         assert!(!std::mem::replace(&mut self.lending.is_out, true), "who holds a core whole is alone");
         self.lending.since = self.now.monotonic;
-        Box::new(Lent {
+        Box::new(TransferredShard {
             shard: std::mem::replace(&mut self.executor.shard, stand_in),
             transcript,
             effects: std::mem::take(&mut self.executor.effects),
@@ -183,20 +183,20 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Takes it back, with what was done to it. The keys that were written; `None` if it was all of them.
-    pub(crate) fn take_back(&mut self, lent: Lent) -> Option<Vec<DbKey>> {
+    pub(crate) fn take_back(&mut self, lent: TransferredShard) -> Option<Vec<DbKey>> {
         let transcript = self.take_shard_back(lent);
         self.executor.journal.take_in(&self.executor.shard, transcript)
     }
 
     /// Takes it back from a group that will not have happened: what would have been said of it is only returned, and the keys that had to
     /// go in it.
-    pub(crate) fn take_back_unsaid(&mut self, mut lent: Lent) -> (Journal, Vec<DbKey>) {
+    pub(crate) fn take_back_unsaid(&mut self, mut lent: TransferredShard) -> (WalBuffer, Vec<DbKey>) {
         let gone = lent.effects.forget_group();
         (self.take_shard_back(lent), gone)
     }
 
-    fn take_shard_back(&mut self, lent: Lent) -> Journal {
-        let Lent { shard, transcript, effects, is_spoiled, has_moved } = lent;
+    fn take_shard_back(&mut self, lent: TransferredShard) -> WalBuffer {
+        let TransferredShard { shard, transcript, effects, is_spoiled, has_moved } = lent;
         assert!(std::mem::take(&mut self.lending.is_out), "it was lent once");
         self.lending.is_busy = false;
         self.lending.stand_in = Some(std::mem::replace(&mut self.executor.shard, shard));
@@ -208,7 +208,7 @@ impl<K: Kernel> Core<K> {
         if has_moved {
             self.executor.quotas.note_moved(&self.executor.shard, |_| true);
         }
-        self.attend();
+        self.update_key_hooks();
         transcript
     }
 
@@ -227,29 +227,29 @@ impl<K: Kernel> Core<K> {
             std::mem::take(&mut self.lending.questions).into_iter().partition(|(_, _, question)| question.only_looks());
         self.lending.questions = waiting;
         for (from, ticket, _) in refused {
-            self.tell_finding(from, ticket, Box::new(Finding::Busy), Lsn(0));
+            self.send_response(from, ticket, Box::new(ShardResponse::Busy), Lsn(0));
         }
         for waiter in self.executor.holds.take_impatient() {
             match waiter {
                 Waiter::Own(ticket, ..) => {
                     // It has read nothing that its client could keep.
                     self.copies.take_mark(self.id, ticket);
-                    self.settle(ticket, BUSY);
+                    self.complete_reply(ticket, BUSY);
                     self.unstall(ticket.conn, Stalls::JOINT);
                 }
                 Waiter::Ask(from, ask, _) => {
                     self.executor.holds.asked_again(from, ask.ticket.conn);
                     self.answer_busy(from, ask.ticket);
                 }
-                Waiter::Hold(hold) => self.answer_hold(hold.joint, HoldOutcome::InScript, Lsn(0)),
+                Waiter::Hold(hold) => self.answer_hold(hold.joint, LockOutcome::InScript, Lsn(0)),
             }
         }
     }
 
     /// Answers a request of another core that nothing can be done for it.
-    pub(crate) fn answer_busy(&mut self, from: CoreId, ticket: Ticket) {
+    pub(crate) fn answer_busy(&mut self, from: CoreId, ticket: ReplyHandle) {
         self.copies.take_mark(from, ticket);
-        self.peers.outbox(from, Way::Answer).put_answer(ticket, |out| out.extend_from_slice(BUSY));
+        self.peers.outbox(from, Channel::Answer).put_answer(ticket, |out| out.extend_from_slice(BUSY));
     }
 
     /// Goes on with what came while the shard was away. Before the next one may borrow it: else, where somebody always waits for it, this
@@ -259,21 +259,28 @@ impl<K: Kernel> Core<K> {
             self.use_shard();
         }
         for (from, note) in std::mem::take(&mut self.lending.notes) {
-            self.take_note(from, note);
+            self.on_psync(from, note);
         }
         for (from, ticket, question) in std::mem::take(&mut self.lending.questions) {
-            self.take_question(from, ticket, &question);
+            self.on_query(from, ticket, &question);
         }
     }
 
     /// Runs one request on the shards that have its keys. `granted` if it was seen before that there is room for what it writes.
-    pub(crate) fn run_on_lent(&mut self, request: &Request, loans: &mut [(CoreId, Box<Lent>)], now: u64, granted: bool, out: &mut Vec<u8>) {
+    pub(crate) fn run_on_lent(
+        &mut self,
+        request: &Request,
+        loans: &mut [(CoreId, Box<TransferredShard>)],
+        now: u64,
+        granted: bool,
+        out: &mut Vec<u8>,
+    ) {
         self.executor.granted = granted;
         self.run_on_loans(request, loans, now, out);
         self.executor.granted = false;
     }
 
-    fn run_on_loans(&mut self, request: &Request, loans: &mut [(CoreId, Box<Lent>)], now: u64, out: &mut Vec<u8>) {
+    fn run_on_loans(&mut self, request: &Request, loans: &mut [(CoreId, Box<TransferredShard>)], now: u64, out: &mut Vec<u8>) {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         if command.spread == Spread::Everywhere {
             return self.run_on_all(request, loans, now, out);
@@ -331,7 +338,7 @@ impl<K: Kernel> Core<K> {
         &mut self,
         request: &Request,
         portions: &[Portion],
-        loans: &mut [(CoreId, Box<Lent>)],
+        loans: &mut [(CoreId, Box<TransferredShard>)],
         now: u64,
     ) -> Option<&'static [u8]> {
         let placement = self.placement;
@@ -343,7 +350,13 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Records that a request reads beside those that it names.
-    fn records_reached(&self, request: &Request, portions: &[Portion], loans: &mut [(CoreId, Box<Lent>)], now: u64) -> Vec<Replacement> {
+    fn records_reached(
+        &self,
+        request: &Request,
+        portions: &[Portion],
+        loans: &mut [(CoreId, Box<TransferredShard>)],
+        now: u64,
+    ) -> Vec<Replacement> {
         let args = request.args();
         let source = self.placement.core_of(Slot::of(args.get(1)));
         let mut keys = sort::keys_by_pattern(&lent_by(loans, source).shard, args, request.db, now);
@@ -357,7 +370,7 @@ impl<K: Kernel> Core<K> {
         keys.into_iter().filter_map(&mut record_of).collect()
     }
 
-    fn run_on_one(&mut self, request: &Request, lent: &mut Lent, now: u64, out: &mut Vec<u8>) {
+    fn run_on_one(&mut self, request: &Request, lent: &mut TransferredShard, now: u64, out: &mut Vec<u8>) {
         let Core { executor, kernel, .. } = self;
         lent.swap(executor);
         executor.run_request(request, now, out, kernel.stamp_ns(), || kernel.stamp_ns());
@@ -367,9 +380,9 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Runs a command on everything, which is lent.
-    fn run_on_all(&mut self, request: &Request, loans: &mut [(CoreId, Box<Lent>)], now: u64, out: &mut Vec<u8>) {
+    fn run_on_all(&mut self, request: &Request, loans: &mut [(CoreId, Box<TransferredShard>)], now: u64, out: &mut Vec<u8>) {
         let name = COMMANDS_BY_NUMBER[usize::from(request.command)].full_name;
-        let (joint, count) = (JointId { core: self.id, number: self.joint_next }, loans.len());
+        let (joint, count) = (TxnId { core: self.id, number: self.joint_next }, loans.len());
         self.joint_next += 1;
         let core_count = usize::from(self.placement.core_count());
         if let [(_, lent)] = loans
@@ -403,6 +416,6 @@ impl<K: Kernel> Core<K> {
     }
 }
 
-fn lent_by(loans: &mut [(CoreId, Box<Lent>)], owner: CoreId) -> &mut Lent {
+fn lent_by(loans: &mut [(CoreId, Box<TransferredShard>)], owner: CoreId) -> &mut TransferredShard {
     &mut loans.iter_mut().find(|(core, _)| *core == owner).expect("every core of the transaction has lent its shard").1
 }

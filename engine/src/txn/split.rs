@@ -1,6 +1,6 @@
 //! A command whose keys live on several cores, cut up: which keys are whose, what each core is asked, and one reply out of theirs.
 
-use crate::mesh::slot_map::{CoreId, Placement};
+use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::txn::locks::{DbKey, Request};
 use shards::command::{COMMANDS_BY_NUMBER, Command, Keys, Spread, keys_of};
 use shards::wire::{Proto, Reply};
@@ -25,7 +25,7 @@ impl Portion {
     }
 
     /// The portions of a command on keys, by core.
-    pub(crate) fn all(request: &Request, placement: Placement, db_count: u16) -> Vec<Portion> {
+    pub(crate) fn all(request: &Request, placement: SlotMap, db_count: u16) -> Vec<Portion> {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         let mut portions: Vec<Portion> = Vec::new();
         for (position, (db, key)) in keys_with_db(command, request, db_count).into_iter().enumerate() {

@@ -3,7 +3,7 @@
 //! The core that owns a key counts who watches it and remembers when it was last touched. A client keeps what it was told of each, and
 //! sends that along with its transaction, to be compared where and when the transaction runs.
 
-use crate::txn::locks::{DbKey, JointId};
+use crate::txn::locks::{DbKey, TxnId};
 use shards::Shard;
 use shards::modified_keys::{Fate, Touch};
 use std::collections::HashMap;
@@ -33,7 +33,7 @@ pub struct Watched {
     touched: u64,
     existed: bool,
     /// The hold that keeps it as it is for as long as it is watched.
-    pub(crate) hold: Option<JointId>,
+    pub(crate) hold: Option<TxnId>,
 }
 
 impl Watches {

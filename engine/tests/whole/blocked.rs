@@ -1,6 +1,6 @@
 //! Clients that wait for a key, whichever cores it, they and those who push are on.
 
-use netio::sim::Chance;
+use netio::sim::Rng;
 use simulation::{Client, Recipe, Value, World, check};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -344,7 +344,7 @@ fn nothing_is_lost_and_nothing_is_taken_twice() {
     for seed in 0..40 {
         let cores = 1 + seed as u16 % 4;
         let mut world = World::new(Recipe::new(seed, cores));
-        let mut chance = Chance::new(seed);
+        let mut chance = Rng::new(seed);
         let mut takers: Vec<(Client, i64)> = (0..8).map(|_| (world.client(), 0)).collect();
         for (client, id) in &mut takers {
             *id = world.ask(client, "CLIENT ID").integer();
@@ -359,7 +359,7 @@ fn nothing_is_lost_and_nothing_is_taken_twice() {
             }
         };
         for _ in 0..400 {
-            let key = |chance: &mut Chance| format!("k{}", chance.below(KEYS));
+            let key = |chance: &mut Rng| format!("k{}", chance.below(KEYS));
             match chance.below(10) {
                 0..4 => {
                     let elements: Vec<String> = (0..1 + chance.below(3)).map(|nth| format!("e{}", pushed + nth)).collect();

@@ -1,6 +1,6 @@
 //! The log and its ladder on a simulated disk: who is told what when, and what is there after the power was gone.
 
-use engine::runtime::core::Halt;
+use engine::runtime::core::FatalError;
 use netio::SimDisk;
 use netio::sim::DiskOptions;
 use simulation::{Client, Recipe, World};
@@ -331,7 +331,7 @@ fn a_failed_sync_stops_the_core_and_releases_nothing() {
             world.net.advance_to_next_event();
         }
     };
-    let Halt::Log(why) = halt else { panic!("{halt}") };
+    let FatalError::Log(why) = halt else { panic!("{halt}") };
     assert!(why.contains("sync") && why.contains("/data/log/"), "{why}");
     client.pump();
     assert!(client.take_reply().is_none(), "what failed is not acknowledged");

@@ -2,7 +2,7 @@
 
 use crate::durable::{self, DISK, SLOW, answered_within, disk, lose_power};
 use crate::scripts::ask;
-use netio::sim::Chance;
+use netio::sim::Rng;
 use simulation::{Client, World};
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ fn what_was_acknowledged_survives_the_power_on_any_number_of_cores() {
         let cores = 1 + seed as u16 % 4;
         let mut world = durable::world(seed, cores, ["batch", "batch 3=none", "every:1", "none 1=batch"][seed as usize / 4 % 4]);
         let mut clients: Vec<Client> = (0..5).map(|_| world.client()).collect();
-        let mut chance = Chance::new(seed);
+        let mut chance = Rng::new(seed);
         let mut round = |world: &mut World| {
             for number in 0..30 {
                 let client = &mut clients[chance.below(5) as usize];

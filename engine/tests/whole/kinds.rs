@@ -1,8 +1,8 @@
 //! Replicas of another kind, and keys that change their kind: nobody is told to do to a string what was done to a hash.
 
 use crate::replicas::{Hashes, Replica, assert_same};
-use engine::mesh::slot_map::Placement;
-use netio::sim::Chance;
+use engine::mesh::slot_map::SlotMap;
+use netio::sim::Rng;
 use shards::{PartitionId, Slot};
 use simulation::{Client, Recipe, World};
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 #[test]
 fn a_field_that_expires_when_a_replica_begins_to_listen_is_taken_from_no_other_kind() {
-    let placement = Placement::new(3);
+    let placement = SlotMap::new(3);
     for seed in 1..=3 {
         let mut world = World::new(Recipe::new(seed, 3));
         let mut writer = world.client();
@@ -50,8 +50,8 @@ fn a_field_that_expires_when_a_replica_begins_to_listen_is_taken_from_no_other_k
 type Strings = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// One command on a few keys that are strings, short hashes and long ones in turn.
-fn command(chance: &mut Chance, round: u64) -> String {
-    let key = |chance: &mut Chance| format!("k:{}", chance.below(12));
+fn command(chance: &mut Rng, round: u64) -> String {
+    let key = |chance: &mut Rng| format!("k:{}", chance.below(12));
     let (a, b) = (key(chance), key(chance));
     let (field, soon) = (chance.below(30), 1 + chance.below(60));
     // A field that is longer than a packed hash takes, so that the hash is a long one.
@@ -105,7 +105,7 @@ fn leave_little_room(world: &mut World) {
 fn a_replica_that_comes_while_keys_change_their_kind_refuses_nothing_and_holds_what_the_server_holds() {
     let mut evicted = 0;
     for seed in 1..=40 {
-        let mut chance = Chance::new(seed);
+        let mut chance = Rng::new(seed);
         let mut world = World::new(Recipe::new(seed, [1, 3, 2, 5][(seed % 4) as usize]).set("maxmemory-policy", "allkeys-random"));
         let mut writers: Vec<Client> = (0..4).map(|_| world.client()).collect();
         let mut round = 0;

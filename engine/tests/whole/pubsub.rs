@@ -1,6 +1,6 @@
 //! Publish and subscribe: what is told, to whom, in which order, on how many cores.
 
-use netio::sim::Chance;
+use netio::sim::Rng;
 use simulation::{Client, Recipe, Value, World, check};
 use std::time::Duration;
 
@@ -113,7 +113,7 @@ fn a_listener_may_do_little_in_resp2_and_everything_in_resp3() {
 fn every_listener_hears_every_publisher_in_order() {
     for (seed, cores) in [(1, 1), (2, 2), (3, 3), (4, 5)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let mut chance = Chance::new(seed);
+        let mut chance = Rng::new(seed);
         let mut listeners: Vec<Client> = (0..12).map(|_| world.client()).collect();
         for (index, listener) in listeners.iter_mut().enumerate() {
             let line = if index % 3 == 0 { "PSUBSCRIBE ch:*" } else { "SUBSCRIBE ch:0 ch:1 ch:2" };

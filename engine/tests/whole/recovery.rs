@@ -1,8 +1,8 @@
 //! Recovery from logs written by hand: what counts, what does not, and what makes a start impossible.
 
-use engine::mesh::slot_map::Placement;
-use engine::persistence::data_dir::Directory;
-use engine::persistence::recovery::{Damage, Loss, Refusal};
+use engine::mesh::slot_map::SlotMap;
+use engine::persistence::data_dir::DataDir;
+use engine::persistence::recovery::{Damage, Loss, RecoveryError};
 use netio::sim::DiskOptions;
 use netio::{Aligned, Event, FileDone, FileFailure, FileRequest, Kernel, Options, Sim, Wait};
 use shards::key::PartitionId;
@@ -88,7 +88,7 @@ impl Disk {
     /// Writes the openings of generations 1 to `newest`, none of which decided anything.
     fn open_generations(&mut self, newest: u64) {
         for generation in 1..=newest {
-            let opening = shards::wal::Opening {
+            let opening = shards::wal::GenerationManifest {
                 node: NODE,
                 generation: Generation(generation),
                 core_count: 1,
@@ -101,7 +101,7 @@ impl Disk {
     }
 
     /// Waits until the server serves, or refuses.
-    fn start(&mut self) -> Option<Refusal> {
+    fn start(&mut self) -> Option<RecoveryError> {
         for _ in 0..10_000 {
             if let Some(refusal) = self.world.cores[0].refusal() {
                 return Some(refusal);
@@ -129,14 +129,14 @@ impl Disk {
     #[track_caller]
     fn damage(&mut self) -> Damage {
         match self.start() {
-            Some(Refusal::Damaged(damage)) => damage,
+            Some(RecoveryError::Damaged(damage)) => damage,
             other => panic!("started, or something else: {other:?}"),
         }
     }
 }
 
-fn directory() -> Directory {
-    Directory::new(DIR)
+fn directory() -> DataDir {
+    DataDir::new(DIR)
 }
 
 fn stream(generation: u64, core: u16) -> StreamId {
@@ -170,7 +170,7 @@ struct Log {
 impl Log {
     /// The first segment of a stream.
     fn new(generation: u64, core: u16, core_count: u16) -> Log {
-        let placement = Placement::new(core_count);
+        let placement = SlotMap::new(core_count);
         let header =
             header(SegmentKind::Log, stream(generation, core), core_count, placement.partitions_of(engine::mesh::slot_map::CoreId(core)));
         Log { bytes: header.to_bytes().to_vec(), header, next: 1, synced: 0 }
@@ -242,7 +242,7 @@ fn encode_words(command: &str, clock_ms: u64, part: Option<Part<'_>>, payload: &
 
 /// A key that core `core` of `cores` owns.
 fn key_of(core: u16, cores: u16) -> String {
-    let placement = Placement::new(cores);
+    let placement = SlotMap::new(cores);
     (0..)
         .map(|number| format!("key:{number}"))
         .find(|key| placement.core_of(Slot::of(key.as_bytes())).0 == core)
@@ -405,7 +405,7 @@ fn of_two_ends_that_were_decided_the_earlier_counts() {
     log.frame(&["SET a 1"]).frame(&["SET a 2"]);
     disk.put(&log);
     for (generation, end) in [(2, 3), (3, 2)] {
-        let opening = shards::wal::Opening {
+        let opening = shards::wal::GenerationManifest {
             node: NODE,
             generation: Generation(generation),
             core_count: 1,
@@ -566,7 +566,7 @@ fn files_that_belong_elsewhere_are_refused() {
 fn a_directory_is_served_by_one_process() {
     let mut disk = Disk::new(Recipe::new(14, 2));
     disk.ask(FileRequest::Lock { path: directory().lock() });
-    assert_eq!(disk.start(), Some(Refusal::InUse(DIR.into())));
+    assert_eq!(disk.start(), Some(RecoveryError::InUse(DIR.into())));
 }
 
 #[test]

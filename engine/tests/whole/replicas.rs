@@ -1,6 +1,6 @@
 //! Replicas of another kind: what they are given and told makes them hold what the server holds.
 
-use netio::sim::Chance;
+use netio::sim::Rng;
 use shards::rdb::{Entry, Item, Reader, Value, decode_functions};
 use shards::shard::Kind;
 use shards::wire::{Limits, Parsed, parse};
@@ -301,8 +301,8 @@ pub(crate) fn assert_same(world: &mut World, replica: &Replica) {
 }
 
 /// One command of a client that does anything.
-fn command(chance: &mut Chance, round: u64, with_swaps: bool) -> String {
-    let key = |chance: &mut Chance| format!("k:{}", chance.below(60));
+fn command(chance: &mut Rng, round: u64, with_swaps: bool) -> String {
+    let key = |chance: &mut Rng| format!("k:{}", chance.below(60));
     let (a, b) = (key(chance), key(chance));
     match chance.below(if with_swaps { 28 } else { 27 }) {
         0 => format!("SET {a} {round}"),
@@ -356,7 +356,7 @@ fn fill(world: &mut World, client: &mut Client) {
 #[test]
 fn a_replica_that_comes_while_anything_is_written_holds_what_the_server_holds() {
     for seed in 1..=24 {
-        let mut chance = Chance::new(seed);
+        let mut chance = Rng::new(seed);
         let cores = [1, 3, 2, 5][(seed % 4) as usize];
         let recipe = Recipe::new(seed, cores);
         let mut world = World::new(if seed % 3 == 0 { recipe.with_directory("/data") } else { recipe });
@@ -393,7 +393,7 @@ fn a_replica_that_comes_while_anything_is_written_holds_what_the_server_holds() 
 #[test]
 fn a_replica_that_comes_while_functions_change_has_them_all() {
     for seed in 1..=40 {
-        let mut chance = Chance::new(seed);
+        let mut chance = Rng::new(seed);
         let mut world = World::new(Recipe::new(seed, 1 + seed as u16 % 3));
         world.pass(Duration::from_millis(20));
         let (mut writer, mut client) = (world.client(), world.client());

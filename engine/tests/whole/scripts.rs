@@ -1,7 +1,7 @@
 //! Scripts: on one core's keys, on those of several, with keys that they do not declare.
 
 use crate::durable;
-use netio::sim::Chance;
+use netio::sim::Rng;
 use simulation::{Client, Recipe, World};
 use std::time::Duration;
 
@@ -178,7 +178,7 @@ fn scripts_are_never_seen_half_done() {
     const SUM: &str = "local sum = 0 for _, key in ipairs({'a', 'b', 'c', 'd', 'e'}) do sum = sum + redis.call('GET', key) end return sum";
     for (seed, cores) in [(41, 1), (42, 2), (43, 3), (44, 5)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let mut chance = Chance::new(seed);
+        let mut chance = Rng::new(seed);
         let mut clients: Vec<(Client, Vec<bool>)> = (0..6).map(|_| (world.client(), Vec::new())).collect();
         assert_eq!(ask(&mut world, &mut clients[0].0, &["MSET", "a", "100", "b", "100", "c", "100", "d", "100", "e", "100"]), "+OK");
         for _ in 0..40 {

@@ -1,8 +1,8 @@
 //! What lies on the disk when the log is compressed and encrypted, who can read it again, and where keys never show.
 
 use engine::persistence::codec::Compression;
-use engine::persistence::keyring::Keys;
-use engine::persistence::recovery::Refusal;
+use engine::persistence::keyring::Keyring;
+use engine::persistence::recovery::RecoveryError;
 use netio::sim::DiskOptions;
 use shards::wal::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, SegmentHeader};
 use simulation::{Client, Recipe, World};
@@ -16,12 +16,12 @@ const KEY_2: &str = "c1a70b9d3e5f81726354a5b6c7d8e9fa0b1c2d3e4f5061728394a5b6c7d
 /// A value that is long enough to be found, and that compresses.
 const VALUE: &str = "a-value-that-nobody-else-may-read";
 
-fn keys(lines: &[(u32, &str)]) -> Keys {
+fn keys(lines: &[(u32, &str)]) -> Keyring {
     let text: Vec<String> = lines.iter().map(|(number, key)| format!("{number} {key}")).collect();
-    Keys::parse(&text.join("\n")).expect("good lines")
+    Keyring::parse(&text.join("\n")).expect("good lines")
 }
 
-fn world(seed: u64, cores: u16, compression: Compression, keys: Keys) -> World {
+fn world(seed: u64, cores: u16, compression: Compression, keys: Keyring) -> World {
     let mut recipe = Recipe::new(seed, cores).with_directory("/data");
     (recipe.settings.log_compression, recipe.settings.keys) = (compression, keys);
     let mut world = World::new(recipe);
@@ -30,7 +30,7 @@ fn world(seed: u64, cores: u16, compression: Compression, keys: Keys) -> World {
 }
 
 /// Waits until the server serves, or refuses.
-fn start(world: &mut World) -> Option<Refusal> {
+fn start(world: &mut World) -> Option<RecoveryError> {
     for _ in 0..20_000 {
         if let Some(refusal) = world.cores[0].refusal() {
             return Some(refusal);
@@ -47,7 +47,7 @@ fn start(world: &mut World) -> Option<Refusal> {
 }
 
 /// Kills the server; it starts again on so many cores, with these keys.
-fn restart(world: &mut World, cores: u16, keys: &Keys) -> Option<Refusal> {
+fn restart(world: &mut World, cores: u16, keys: &Keyring) -> Option<RecoveryError> {
     world.cores.clear();
     world.net.disk(0).lose_power();
     world.settings_mut().keys = keys.clone();
@@ -110,7 +110,7 @@ fn what_is_sealed_survives_the_power_and_shows_nothing() {
         (5, Compression::Lz4, true),
         (6, Compression::Zstd, true),
     ] {
-        let given = if key { keys(&[(1, KEY_1)]) } else { Keys::default() };
+        let given = if key { keys(&[(1, KEY_1)]) } else { Keyring::default() };
         let mut world = world(seed, 2, compression, given.clone());
         let mut client = world.client();
         write(&mut world, &mut client, "k", 600);
@@ -136,7 +136,7 @@ fn what_is_sealed_survives_the_power_and_shows_nothing() {
 #[test]
 fn keys_rotate_over_restarts_and_wrong_ones_are_named() {
     let (one, both, two) = (keys(&[(1, KEY_1)]), keys(&[(1, KEY_1), (2, KEY_2)]), keys(&[(2, KEY_2)]));
-    let mut world = world(7, 2, Compression::Lz4, Keys::default());
+    let mut world = world(7, 2, Compression::Lz4, Keyring::default());
     let mut client = world.client();
     write(&mut world, &mut client, "plain", 50);
     assert_eq!(restart(&mut world, 2, &one), None, "what is not encrypted is read as it is");
@@ -150,7 +150,7 @@ fn keys_rotate_over_restarts_and_wrong_ones_are_named() {
     numbers.dedup();
     assert_eq!(numbers, [0, 1, 2]);
     for (given, why) in [
-        (Keys::default(), "encrypted with key 1, and no key was given"),
+        (Keyring::default(), "encrypted with key 1, and no key was given"),
         (two, "encrypted with key 1, and the only key given is 2"),
         (keys(&[(1, KEY_1)]), "encrypted with key 2, and the only key given is 1"),
         (keys(&[(1, KEY_2), (2, KEY_2)]), "key 1 is not the one it was encrypted with"),
@@ -158,7 +158,7 @@ fn keys_rotate_over_restarts_and_wrong_ones_are_named() {
     ] {
         let refusal = restart(&mut world, 2, &given).expect("a key is missing or wrong");
         let said = refusal.to_string();
-        assert!(matches!(refusal, Refusal::Key { .. }) && said.contains(why) && said.contains("/data/log/g"), "{said}");
+        assert!(matches!(refusal, RecoveryError::Key { .. }) && said.contains(why) && said.contains("/data/log/g"), "{said}");
         assert!(!said.contains(&KEY_1[..8]) && !said.contains(&KEY_2[..8]));
     }
     assert_eq!(restart(&mut world, 3, &both), None, "a refusal has changed nothing");
@@ -192,7 +192,7 @@ fn snapshots_are_sealed_as_the_log_is() {
             [(one, "encrypted with key 2, and the only key given is 1"), (keys(&[(1, KEY_1), (2, KEY_1)]), "key 2 is not the one")]
         {
             let refusal = restart(&mut world, 2, &given).expect("a key is missing or wrong");
-            assert!(matches!(refusal, Refusal::Key { .. }) && refusal.to_string().contains(why), "{refusal}");
+            assert!(matches!(refusal, RecoveryError::Key { .. }) && refusal.to_string().contains(why), "{refusal}");
         }
         assert_eq!(restart(&mut world, 1, &both), None);
         check(&mut world, "one", 300);

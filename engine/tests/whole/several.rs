@@ -1,6 +1,6 @@
 //! Several cores, several clients: replies in order, and commands on many keys that nobody sees half done.
 
-use netio::sim::Chance;
+use netio::sim::Rng;
 use simulation::{Client, Recipe, World};
 use std::time::Duration;
 
@@ -29,7 +29,7 @@ const QUESTIONS: &[(&str, &str)] = &[
 fn replies_leave_in_the_order_of_their_requests() {
     for (seed, cores) in [(1, 1), (2, 2), (3, 3), (4, 3), (5, 5), (6, 1)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let mut chance = Chance::new(seed);
+        let mut chance = Rng::new(seed);
         let mut clients: Vec<(Client, Vec<String>)> = (0..4).map(|_| (world.client(), Vec::new())).collect();
         for (index, (client, expected)) in clients.iter_mut().enumerate() {
             for number in 0..300 {
@@ -102,7 +102,7 @@ fn requests_that_begin_alike_are_answered_as_one_by_one() {
         "COPY text text# REPLACE",
     ];
     for (seed, cores) in [(21, 1), (22, 1), (23, 3), (24, 3)] {
-        let mut chance = Chance::new(seed);
+        let mut chance = Rng::new(seed);
         let mut lines = Vec::new();
         while lines.len() < 2000 {
             let form = FORMS[chance.below(FORMS.len() as u64) as usize];
@@ -168,7 +168,7 @@ fn commands_on_many_keys_are_never_seen_half_done() {
     const KEYS: [&str; 7] = ["a", "b", "c", "d", "e", "f", "g"];
     for (seed, cores) in [(11, 2), (12, 3), (13, 3), (14, 7), (15, 5)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let mut chance = Chance::new(seed);
+        let mut chance = Rng::new(seed);
         let mut clients: Vec<(Client, Vec<Wish>)> = (0..8).map(|_| (world.client(), Vec::new())).collect();
         for round in 0..60 {
             for (index, (client, wishes)) in clients.iter_mut().enumerate() {
@@ -271,7 +271,7 @@ fn the_same_seed_is_the_same_server() {
     let history = |seed| {
         let mut world = World::new(Recipe::new(seed, 3));
         let mut clients: Vec<Client> = (0..5).map(|_| world.client()).collect();
-        let mut chance = Chance::new(seed);
+        let mut chance = Rng::new(seed);
         for _ in 0..200 {
             let client = &mut clients[chance.below(5) as usize];
             let key = chance.below(50);

@@ -1,8 +1,8 @@
 //! Snapshots on a simulated disk: what they show, what they make superfluous, and what happens when one cannot be made or read.
 
-use engine::persistence::recovery::Refusal;
+use engine::persistence::recovery::RecoveryError;
 use netio::SimDisk;
-use netio::sim::Chance;
+use netio::sim::Rng;
 use shards::wal::{segment_of, snapshot_id};
 use simulation::{Client, Recipe, World};
 use std::path::PathBuf;
@@ -113,7 +113,7 @@ fn what_was_saved_is_there_on_any_number_of_cores_and_the_log_is_short() {
 #[test]
 fn commands_go_on_while_a_snapshot_is_made_and_none_is_lost_or_done_twice() {
     for seed in 1..=8 {
-        let mut chance = Chance::new(seed);
+        let mut chance = Rng::new(seed);
         let cores = 1 + (seed % 4) as u16;
         let mut world = world(recipe(seed, cores).set("durability", if seed % 3 == 0 { "periodic:50" } else { "batch" }));
         let mut client = world.client();
@@ -160,7 +160,7 @@ fn commands_go_on_while_a_snapshot_is_made_and_none_is_lost_or_done_twice() {
 #[test]
 fn long_collections_are_saved_while_they_change_and_loaded_on_any_number_of_cores() {
     for seed in 1..=4 {
-        let mut chance = Chance::new(seed);
+        let mut chance = Rng::new(seed);
         let cores = 1 + (seed % 3) as u16;
         let mut world = world(recipe(seed, cores));
         let mut client = world.client();
@@ -265,7 +265,7 @@ fn a_snapshot_that_cannot_be_read_is_passed_over_for_the_one_before() {
                 world.net.advance_to_next_event();
             }
         };
-        let Refusal::Damaged(damage) = refusal else { panic!("{refusal:?}") };
+        let RecoveryError::Damaged(damage) = refusal else { panic!("{refusal:?}") };
         assert!(damage.file.starts_with("/data/snap"), "{damage:?}");
     }
 }

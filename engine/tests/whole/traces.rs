@@ -1,7 +1,7 @@
 //! What is traced of requests, through lanes and the log: each once, as a part of its caller's trace, with its own error and nobody else's.
 
 use crate::durable::SLOW;
-use engine::net::gateway_socket::Door;
+use engine::net::gateway_socket::GatewaySocket;
 use simulation::{Client, Recipe, Value, World};
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ type Told = (String, String, String);
 
 fn recipe(seed: u64, cores: u16) -> Recipe {
     let mut recipe = Recipe::new(seed, cores);
-    recipe.settings.door = Some(Door::new());
+    recipe.settings.door = Some(GatewaySocket::new());
     recipe
 }
 

@@ -1,6 +1,6 @@
 //! Clients that keep copies of keys: whoever's copy is out of date hears of it, and never before it has the copy.
 
-use netio::sim::Chance;
+use netio::sim::Rng;
 use simulation::{Client, Recipe, Value, World, check};
 use std::collections::HashMap;
 
@@ -201,7 +201,7 @@ fn another_connection_may_be_told_instead() {
 fn no_copy_stays_wrong() {
     for (seed, cores) in (1..=12).zip([1, 2, 3, 5].into_iter().cycle()) {
         let mut world = World::new(Recipe::new(seed, cores).set("tracking-table-max-keys", "12"));
-        let mut chance = Chance::new(seed);
+        let mut chance = Rng::new(seed);
         let mut clients: Vec<(Client, HashMap<String, String>)> = (0..5).map(|_| (world.client(), HashMap::new())).collect();
         for (client, _) in &mut clients {
             world.ask(client, "HELLO 3");

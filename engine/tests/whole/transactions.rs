@@ -1,7 +1,7 @@
 //! `MULTI`, `EXEC`, `WATCH`: on one core's keys, on another's, on those of several, whole or not at all.
 
 use crate::durable;
-use netio::sim::Chance;
+use netio::sim::Rng;
 use simulation::{Client, Recipe, World};
 use std::time::Duration;
 
@@ -238,7 +238,7 @@ fn transactions_are_never_seen_half_done() {
     const KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
     for (seed, cores) in [(31, 1), (32, 2), (33, 3), (34, 4), (35, 7)] {
         let mut world = World::new(Recipe::new(seed, cores));
-        let mut chance = Chance::new(seed);
+        let mut chance = Rng::new(seed);
         let mut clients: Vec<(Client, Vec<bool>)> = (0..8).map(|_| (world.client(), Vec::new())).collect();
         for round in 0..50 {
             for (index, (client, replies)) in clients.iter_mut().enumerate() {
@@ -291,7 +291,7 @@ fn a_transaction_survives_the_power_whole_or_not_at_all() {
         let durability = ["batch", "periodic:20", "every:3", "batch"][seed as usize / 4 % 4];
         let mut world = durable::world(seed, cores, durability);
         let mut client = world.client();
-        let mut chance = Chance::new(seed);
+        let mut chance = Rng::new(seed);
         let mut told = 0;
         for number in 1..=30 {
             client.send("MULTI");

@@ -1,7 +1,7 @@
 //! `grpc.health.v1.Health`: the truth of `GET /readyz` for those who ask by gRPC.
 
 use super::store::wire::kv_store_server::SERVICE_NAME;
-use crate::pool::Shards;
+use crate::pool::Pool;
 use shards::wire::Value;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -15,9 +15,9 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Whether clients are served.
-pub(super) struct Wellbeing(pub(super) Shards);
+pub(super) struct Wellbeing(pub(super) Pool);
 
-async fn look(shards: &Shards) -> HealthCheckResponse {
+async fn look(shards: &Pool) -> HealthCheckResponse {
     let is_well = matches!(shards.ask_as_gateway(&["GATEWAY", "STATE"]).await, Ok(Value::Status(state)) if state == "OK");
     let status = if is_well { ServingStatus::Serving } else { ServingStatus::NotServing };
     HealthCheckResponse { status: status as i32 }

@@ -3,8 +3,8 @@
 use super::caller_of;
 use crate::answer;
 use crate::caller::Caller;
-use crate::pool::Shards;
-use crate::scan::{Walk, start_of};
+use crate::pool::Pool;
+use crate::scan::{KeyScan, start_of};
 use shards::wire::Value;
 use tonic::{Request, Response, Status};
 use wire::kv_store_server::KvStore;
@@ -31,7 +31,7 @@ const PAGE_KEYS: usize = 1000;
 const LIST_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// The keys, by way of the cores.
-pub(super) struct Store(pub(super) Shards);
+pub(super) struct Store(pub(super) Pool);
 
 #[tonic::async_trait]
 impl KvStore for Store {
@@ -67,7 +67,7 @@ impl KvStore for Store {
         let mut bytes = 0;
         while pairs.len() < limit {
             let start = start_of(&next_page_token).ok_or_else(|| Status::invalid_argument("page_token: no answer has named this one"))?;
-            let walk = Walk { prefix: prefix.as_bytes(), kind: Some("string"), keys_max: PAGE_KEYS.min(limit - pairs.len()) };
+            let walk = KeyScan { prefix: prefix.as_bytes(), kind: Some("string"), keys_max: PAGE_KEYS.min(limit - pairs.len()) };
             let page = self.0.walk(&caller, &walk, start).await?;
             let some = self.with_values(&caller, page.keys).await?;
             bytes += some.iter().map(|pair| pair.key.len() + pair.value.len()).sum::<usize>();
@@ -163,7 +163,7 @@ fn set_words(SetRequest { key, value, ttl_seconds }: SetRequest) -> Result<Vec<V
 
 fn refused(reply: &Value) -> Result<(), Status> {
     match reply {
-        Value::Error(why) => Err(crate::Trouble::Refused(why.clone()).into()),
+        Value::Error(why) => Err(crate::PoolError::Refused(why.clone()).into()),
         _ => Ok(()),
     }
 }

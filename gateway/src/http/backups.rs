@@ -1,10 +1,10 @@
 //! `/v1/backups`: what is in the store that the operator has named, and the way to put more into it. For those who may make snapshots.
 
-use super::error::Refusal;
+use super::error::ApiError;
 use super::input::Name;
 use crate::backups::{Backup, Backups, Trouble};
 use crate::caller::Caller;
-use crate::pool::Shards;
+use crate::pool::Pool;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -28,18 +28,18 @@ pub(super) struct Stored {
     backups: Vec<Backup>,
 }
 
-impl From<Trouble> for Refusal {
-    fn from(trouble: Trouble) -> Refusal {
+impl From<Trouble> for ApiError {
+    fn from(trouble: Trouble) -> ApiError {
         match trouble {
-            Trouble::NoStore => Refusal::new(
+            Trouble::NoStore => ApiError::new(
                 StatusCode::CONFLICT,
                 "no_store",
                 "this server has no store for backups: its operator names one with --backup-to",
             ),
             Trouble::UnderWay => {
-                Refusal::new(StatusCode::CONFLICT, "under_way", "a backup is being made or verified; try again when it is done")
+                ApiError::new(StatusCode::CONFLICT, "under_way", "a backup is being made or verified; try again when it is done")
             }
-            Trouble::Failed(why) => Refusal::new(StatusCode::BAD_GATEWAY, "backup_failed", why),
+            Trouble::Failed(why) => ApiError::new(StatusCode::BAD_GATEWAY, "backup_failed", why),
         }
     }
 }
@@ -47,10 +47,10 @@ impl From<Trouble> for Refusal {
 /// All backups in the store.
 #[utoipa::path(get, path = "/v1/backups", tag = "operators", responses((status = 200, description = "So.", body = Stored)))]
 pub(super) async fn list(
-    State(shards): State<Shards>,
+    State(shards): State<Pool>,
     Extension(all): Extension<Arc<Backups>>,
     caller: Caller,
-) -> Result<Json<Stored>, Refusal> {
+) -> Result<Json<Stored>, ApiError> {
     shards.ask(&caller, &["GATEWAY", "BACKUP", "list"]).await?;
     let (backups, unreadable) = all.list().await?;
     Ok(Json(Stored { is_under_way: all.is_under_way(), failure: all.failure(), unreadable, backups }))
@@ -65,10 +65,10 @@ pub(super) async fn list(
     )
 )]
 pub(super) async fn create(
-    State(shards): State<Shards>,
+    State(shards): State<Pool>,
     Extension(all): Extension<Arc<Backups>>,
     caller: Caller,
-) -> Result<Response, Refusal> {
+) -> Result<Response, ApiError> {
     shards.ask(&caller, &["GATEWAY", "BACKUP", "create"]).await?;
     Ok(done(StatusCode::CREATED, all.create().await?))
 }
@@ -82,16 +82,16 @@ pub(super) async fn create(
     )
 )]
 pub(super) async fn verify(
-    State(shards): State<Shards>,
+    State(shards): State<Pool>,
     Extension(all): Extension<Arc<Backups>>,
     caller: Caller,
     Name(name): Name,
-) -> Result<Response, Refusal> {
+) -> Result<Response, ApiError> {
     shards.ask(&caller, &["GATEWAY", "BACKUP", "verify"]).await?;
     let id = name.strip_suffix(b"/verify").unwrap_or(&name);
     // Only what the store itself has named becomes a word of a command.
     let (known, _) = all.list().await?;
-    let found = known.into_iter().find(|backup| backup.id.as_bytes() == id).ok_or_else(|| Refusal::not_found("backup"))?;
+    let found = known.into_iter().find(|backup| backup.id.as_bytes() == id).ok_or_else(|| ApiError::not_found("backup"))?;
     Ok(done(StatusCode::OK, all.verify(&found.id).await?))
 }
 

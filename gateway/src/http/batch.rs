@@ -2,12 +2,12 @@
 
 use super::counters::one;
 use super::datum::Datum;
-use super::error::{Problem, Refusal};
+use super::error::{ApiError, Problem};
 use super::input::{Scope, Sent};
 use super::keys::seconds;
 use crate::answer;
 use crate::caller::Caller;
-use crate::pool::{Shards, Trouble};
+use crate::pool::{Pool, PoolError};
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
@@ -79,7 +79,7 @@ enum Condition {
 }
 
 impl Operation {
-    fn into_request(self) -> Result<Vec<Vec<u8>>, Refusal> {
+    fn into_request(self) -> Result<Vec<Vec<u8>>, ApiError> {
         Ok(match self {
             Operation::Get { key } => vec![b"GET".to_vec(), key.into_bytes()?],
             Operation::Set { key, value, ttl, condition } => {
@@ -121,9 +121,9 @@ struct Outcome {
 
 impl Outcome {
     /// Of an operation that asked with this command.
-    fn of(command: &[u8], reply: Value) -> Result<Outcome, Trouble> {
+    fn of(command: &[u8], reply: Value) -> Result<Outcome, PoolError> {
         Ok(match reply {
-            Value::Error(why) => Outcome { error: Some(Refusal::from(Trouble::Refused(why)).into_problem()), ..Outcome::default() },
+            Value::Error(why) => Outcome { error: Some(ApiError::from(PoolError::Refused(why)).into_problem()), ..Outcome::default() },
             Value::Integer(sum) if command == b"INCRBY" => Outcome { done: true, sum: Some(sum), ..Outcome::default() },
             Value::Integer(removed) => Outcome { done: removed > 0, ..Outcome::default() },
             Value::Status(_) => Outcome { done: true, ..Outcome::default() },
@@ -142,9 +142,9 @@ impl Outcome {
     post, path = "/v1/batch", tag = "keys", params(Scope), request_body = Batch,
     responses((status = 200, description = "What came of each.", body = Outcomes))
 )]
-pub(super) async fn run(State(shards): State<Shards>, caller: Caller, Sent(batch): Sent<Batch>) -> Result<Json<Outcomes>, Refusal> {
+pub(super) async fn run(State(shards): State<Pool>, caller: Caller, Sent(batch): Sent<Batch>) -> Result<Json<Outcomes>, ApiError> {
     if !(1..=OPERATIONS_MAX).contains(&batch.operations.len()) {
-        return Err(Refusal::malformed(format!("operations: write 1 to {OPERATIONS_MAX}")));
+        return Err(ApiError::malformed(format!("operations: write 1 to {OPERATIONS_MAX}")));
     }
     let requests = batch.operations.into_iter().map(Operation::into_request).collect::<Result<Vec<_>, _>>()?;
     let commands: Vec<Vec<u8>> = requests.iter().map(|words| words[0].clone()).collect();

@@ -1,10 +1,10 @@
 //! `/v1/clients`: who is connected, and the way to end that.
 
-use super::error::Refusal;
+use super::error::ApiError;
 use super::input::{Asked, Name};
 use crate::answer::{self, Fields};
 use crate::caller::Caller;
-use crate::pool::Shards;
+use crate::pool::Pool;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -55,9 +55,9 @@ fn clients_default() -> usize {
     get, path = "/v1/clients", tag = "operators", params(Wanted),
     responses((status = 200, description = "All, or as many as were wanted.", body = Vec<Client>))
 )]
-pub(super) async fn list(State(shards): State<Shards>, caller: Caller, Asked(wanted): Asked<Wanted>) -> Result<Json<Vec<Client>>, Refusal> {
+pub(super) async fn list(State(shards): State<Pool>, caller: Caller, Asked(wanted): Asked<Wanted>) -> Result<Json<Vec<Client>>, ApiError> {
     if !(1..=CLIENTS_MAX).contains(&wanted.limit) {
-        return Err(Refusal::malformed(format!("limit: write a number from 1 to {CLIENTS_MAX}")));
+        return Err(ApiError::malformed(format!("limit: write a number from 1 to {CLIENTS_MAX}")));
     }
     let lines = answer::text(shards.ask(&caller, &["CLIENT", "LIST"]).await?)?;
     let clients = lines.lines().take(wanted.limit).map(|line| {
@@ -83,10 +83,10 @@ pub(super) async fn list(State(shards): State<Shards>, caller: Caller, Asked(wan
     delete, path = "/v1/clients/{id}", tag = "operators", params(("id" = u64, Path)),
     responses((status = 204, description = "It is closed."))
 )]
-pub(super) async fn remove(State(shards): State<Shards>, caller: Caller, Name(id): Name) -> Result<StatusCode, Refusal> {
+pub(super) async fn remove(State(shards): State<Pool>, caller: Caller, Name(id): Name) -> Result<StatusCode, ApiError> {
     let killed = shards.ask(&caller, &[&b"CLIENT"[..], b"KILL", b"ID", &id]).await?;
     match answer::integer(killed)? {
-        0 => Err(Refusal::not_found("client")),
+        0 => Err(ApiError::not_found("client")),
         _ => Ok(StatusCode::NO_CONTENT),
     }
 }

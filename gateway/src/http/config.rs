@@ -1,10 +1,10 @@
 //! `/v1/config`: settings, read and changed while the server runs. Those that are secrets are never told.
 
-use super::error::Refusal;
+use super::error::ApiError;
 use super::input::{Asked, Sent};
 use crate::answer;
 use crate::caller::Caller;
-use crate::pool::Shards;
+use crate::pool::Pool;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -32,12 +32,12 @@ fn every() -> String {
     responses((status = 200, description = "As `CONFIG GET` tells them.", body = BTreeMap<String, String>))
 )]
 pub(super) async fn read(
-    State(shards): State<Shards>,
+    State(shards): State<Pool>,
     caller: Caller,
     Asked(wanted): Asked<Wanted>,
-) -> Result<Json<BTreeMap<String, String>>, Refusal> {
+) -> Result<Json<BTreeMap<String, String>>, ApiError> {
     let pairs = answer::pairs(shards.ask(&caller, &["CONFIG", "GET", &wanted.name]).await?)?;
-    Ok(Json(pairs.into_iter().map(|(name, value)| Ok((name, answer::text(value)?))).collect::<Result<_, Refusal>>()?))
+    Ok(Json(pairs.into_iter().map(|(name, value)| Ok((name, answer::text(value)?))).collect::<Result<_, ApiError>>()?))
 }
 
 /// Changes settings: all of those named, or none.
@@ -46,10 +46,10 @@ pub(super) async fn read(
     responses((status = 204, description = "They hold on every core."))
 )]
 pub(super) async fn change(
-    State(shards): State<Shards>,
+    State(shards): State<Pool>,
     caller: Caller,
     Sent(changes): Sent<BTreeMap<String, String>>,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     if changes.is_empty() {
         return Ok(StatusCode::NO_CONTENT);
     }

@@ -1,10 +1,10 @@
 //! `/v1/counters`: numbers that many may add to at once.
 
-use super::error::Refusal;
+use super::error::ApiError;
 use super::input::{Asked, Name, Scope};
 use crate::answer;
 use crate::caller::Caller;
-use crate::pool::Shards;
+use crate::pool::Pool;
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
@@ -38,11 +38,11 @@ pub(super) struct Count {
     responses((status = 200, description = "The sum.", body = Count))
 )]
 pub(super) async fn add(
-    State(shards): State<Shards>,
+    State(shards): State<Pool>,
     caller: Caller,
     Name(key): Name,
     Asked(step): Asked<Step>,
-) -> Result<Json<Count>, Refusal> {
+) -> Result<Json<Count>, ApiError> {
     let sum = shards.ask(&caller, &[&b"INCRBY"[..], &key, step.by.to_string().as_bytes()]).await?;
     Ok(Json(Count { value: answer::integer(sum)? }))
 }

@@ -1,6 +1,6 @@
 //! Keys and values in JSON, which knows text only.
 
-use super::error::Refusal;
+use super::error::ApiError;
 use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
@@ -28,10 +28,10 @@ pub(super) enum Datum {
 }
 
 impl Datum {
-    pub(super) fn into_bytes(self) -> Result<Vec<u8>, Refusal> {
+    pub(super) fn into_bytes(self) -> Result<Vec<u8>, ApiError> {
         match self {
             Datum::Text(text) => Ok(text.into_bytes()),
-            Datum::Bytes { base64 } => LENIENT.decode(base64).map_err(|error| Refusal::malformed(format!("base64: {error}"))),
+            Datum::Bytes { base64 } => LENIENT.decode(base64).map_err(|error| ApiError::malformed(format!("base64: {error}"))),
         }
     }
 }

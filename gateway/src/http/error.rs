@@ -1,6 +1,6 @@
 //! Why a request was not done: a status that programs understand, and a sentence for people, as RFC 9457 has it.
 
-use crate::pool::Trouble;
+use crate::pool::PoolError;
 use axum::Json;
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
@@ -13,7 +13,7 @@ pub(super) const PROBLEM: &str = "application/problem+json";
 
 /// What is answered instead.
 #[derive(Debug)]
-pub struct Refusal {
+pub struct ApiError {
     status: StatusCode,
     code: String,
     detail: String,
@@ -32,25 +32,25 @@ pub(super) struct Problem {
     detail: String,
 }
 
-impl Refusal {
-    pub(super) fn new(status: StatusCode, code: &str, detail: impl Into<String>) -> Refusal {
-        Refusal { status, code: code.to_owned(), detail: detail.into() }
+impl ApiError {
+    pub(super) fn new(status: StatusCode, code: &str, detail: impl Into<String>) -> ApiError {
+        ApiError { status, code: code.to_owned(), detail: detail.into() }
     }
 
-    pub(super) fn malformed(detail: impl Into<String>) -> Refusal {
-        Refusal::new(StatusCode::BAD_REQUEST, "malformed", detail)
+    pub(super) fn malformed(detail: impl Into<String>) -> ApiError {
+        ApiError::new(StatusCode::BAD_REQUEST, "malformed", detail)
     }
 
-    pub(super) fn not_found(what: &str) -> Refusal {
-        Refusal::new(StatusCode::NOT_FOUND, "not_found", format!("there is no such {what}"))
+    pub(super) fn not_found(what: &str) -> ApiError {
+        ApiError::new(StatusCode::NOT_FOUND, "not_found", format!("there is no such {what}"))
     }
 
-    pub(super) fn internal() -> Refusal {
-        Trouble::Odd.into()
+    pub(super) fn internal() -> ApiError {
+        PoolError::Odd.into()
     }
 
     /// The same with another status, where the cores' error says less than the request.
-    pub(super) fn or(mut self, instead_of: StatusCode, status: StatusCode) -> Refusal {
+    pub(super) fn or(mut self, instead_of: StatusCode, status: StatusCode) -> ApiError {
         if self.status == instead_of {
             self.status = status;
         }
@@ -77,25 +77,25 @@ fn status_of(code: &str) -> StatusCode {
     }
 }
 
-impl From<Trouble> for Refusal {
-    fn from(trouble: Trouble) -> Refusal {
+impl From<PoolError> for ApiError {
+    fn from(trouble: PoolError) -> ApiError {
         let (status, code) = match &trouble {
-            Trouble::Refused(why) => {
+            PoolError::Refused(why) => {
                 let (code, text) = why.split_once(' ').unwrap_or((why, why));
-                return Refusal::new(status_of(code), &code.to_lowercase(), text);
+                return ApiError::new(status_of(code), &code.to_lowercase(), text);
             }
-            Trouble::Busy => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
-            Trouble::Away => (StatusCode::SERVICE_UNAVAILABLE, "away"),
-            Trouble::Late => (StatusCode::GATEWAY_TIMEOUT, "late"),
-            Trouble::Lost => (StatusCode::BAD_GATEWAY, "lost"),
-            Trouble::Large => (StatusCode::UNPROCESSABLE_ENTITY, "too_large"),
-            Trouble::Odd => (StatusCode::INTERNAL_SERVER_ERROR, "internal"),
+            PoolError::Busy => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
+            PoolError::Away => (StatusCode::SERVICE_UNAVAILABLE, "away"),
+            PoolError::Late => (StatusCode::GATEWAY_TIMEOUT, "late"),
+            PoolError::Lost => (StatusCode::BAD_GATEWAY, "lost"),
+            PoolError::Large => (StatusCode::UNPROCESSABLE_ENTITY, "too_large"),
+            PoolError::Odd => (StatusCode::INTERNAL_SERVER_ERROR, "internal"),
         };
-        Refusal::new(status, code, trouble.to_string())
+        ApiError::new(status, code, trouble.to_string())
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let status = self.status;
         let mut response = (status, Json(self.into_problem())).into_response();

@@ -1,11 +1,11 @@
 //! `/v1/hotkeys` and `/v1/bigkeys`: keys that are asked for often, and keys that take much memory.
 
 use super::datum::Datum;
-use super::error::Refusal;
+use super::error::ApiError;
 use super::input::Asked;
 use crate::answer;
 use crate::caller::Caller;
-use crate::pool::{Shards, Trouble};
+use crate::pool::{Pool, PoolError};
 use axum::Json;
 use axum::extract::State;
 use serde::{Deserialize, Serialize};
@@ -55,7 +55,7 @@ fn keys_default() -> usize {
     get, path = "/v1/hotkeys", tag = "operators", params(Wanted),
     responses((status = 200, description = "Who is asked for most comes first.", body = Vec<HotKey>))
 )]
-pub(super) async fn hot(State(shards): State<Shards>, caller: Caller, Asked(wanted): Asked<Wanted>) -> Result<Json<Vec<HotKey>>, Refusal> {
+pub(super) async fn hot(State(shards): State<Pool>, caller: Caller, Asked(wanted): Asked<Wanted>) -> Result<Json<Vec<HotKey>>, ApiError> {
     let read = |[key, db, reads, writes]: [Value; 4]| {
         Ok(HotKey {
             key: datum(key)?,
@@ -72,7 +72,7 @@ pub(super) async fn hot(State(shards): State<Shards>, caller: Caller, Asked(want
     get, path = "/v1/bigkeys", tag = "operators", params(Wanted),
     responses((status = 200, description = "The largest comes first.", body = Vec<BigKey>))
 )]
-pub(super) async fn big(State(shards): State<Shards>, caller: Caller, Asked(wanted): Asked<Wanted>) -> Result<Json<Vec<BigKey>>, Refusal> {
+pub(super) async fn big(State(shards): State<Pool>, caller: Caller, Asked(wanted): Asked<Wanted>) -> Result<Json<Vec<BigKey>>, ApiError> {
     let read = |[key, db, kind, bytes]: [Value; 4]| {
         Ok(BigKey { key: datum(key)?, namespace: answer::integer(db)?, kind: answer::text(kind)?, bytes: answer::integer(bytes)? })
     };
@@ -80,21 +80,21 @@ pub(super) async fn big(State(shards): State<Shards>, caller: Caller, Asked(want
 }
 
 async fn list<T>(
-    shards: &Shards,
+    shards: &Pool,
     caller: &Caller,
     command: &str,
     wanted: &Wanted,
-    read: impl Fn([Value; 4]) -> Result<T, Trouble>,
-) -> Result<Vec<T>, Refusal> {
+    read: impl Fn([Value; 4]) -> Result<T, PoolError>,
+) -> Result<Vec<T>, ApiError> {
     if !(1..=KEYS_MAX).contains(&wanted.limit) {
-        return Err(Refusal::malformed(format!("limit: write a number from 1 to {KEYS_MAX}")));
+        return Err(ApiError::malformed(format!("limit: write a number from 1 to {KEYS_MAX}")));
     }
     let found = answer::parts(shards.ask(caller, &[command, "COUNT", &wanted.limit.to_string()]).await?)?;
     let values = |told| answer::pairs(told).map(|pairs| pairs.into_iter().map(|(_, value)| value).collect::<Vec<_>>());
-    let each = found.into_iter().map(|told| read(values(told)?.try_into().map_err(|_| Trouble::Odd)?));
-    Ok(each.collect::<Result<_, Trouble>>()?)
+    let each = found.into_iter().map(|told| read(values(told)?.try_into().map_err(|_| PoolError::Odd)?));
+    Ok(each.collect::<Result<_, PoolError>>()?)
 }
 
-fn datum(value: Value) -> Result<Datum, Trouble> {
-    Ok(Datum::from(answer::bytes(value)?.ok_or(Trouble::Odd)?))
+fn datum(value: Value) -> Result<Datum, PoolError> {
+    Ok(Datum::from(answer::bytes(value)?.ok_or(PoolError::Odd)?))
 }

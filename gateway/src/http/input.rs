@@ -1,8 +1,8 @@
 //! What a request says: in its address, its headers and its body. What cannot be understood is refused in the one way.
 
-use super::error::Refusal;
+use super::error::ApiError;
 use crate::caller::{Caller, Proof, Shown};
-use crate::pool::PATIENCE;
+use crate::pool::TIMEOUT;
 use crate::traces::parent_of;
 use axum::body::Bytes;
 use axum::extract::{ConnectInfo, FromRequest, FromRequestParts, Query, Request};
@@ -31,15 +31,15 @@ fn first() -> String {
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Caller {
-    type Rejection = Refusal;
+    type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Caller, Refusal> {
-        let ConnectInfo(origin) = ConnectInfo::<SocketAddr>::from_request_parts(parts, state).await.map_err(|_| Refusal::internal())?;
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Caller, ApiError> {
+        let ConnectInfo(origin) = ConnectInfo::<SocketAddr>::from_request_parts(parts, state).await.map_err(|_| ApiError::internal())?;
         let Asked(Scope { namespace }) = Asked::from_request_parts(parts, state).await?;
         let proof = match parts.headers.get(AUTHORIZATION) {
             None => parts.extensions.get::<Shown>().map_or(Proof::None, Shown::proof),
             Some(value) => value.to_str().ok().and_then(Proof::read).ok_or_else(|| {
-                Refusal::new(
+                ApiError::new(
                     StatusCode::UNAUTHORIZED,
                     "malformed",
                     "Authorization: write Bearer and a token, or Basic and user:password in base64",
@@ -47,7 +47,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
             })?,
         };
         let trace = parts.headers.get("traceparent").and_then(|value| parent_of(value.to_str().ok()?));
-        Ok(Caller { origin, namespace, proof, trace, until: Instant::now() + PATIENCE })
+        Ok(Caller { origin, namespace, proof, trace, until: Instant::now() + TIMEOUT })
     }
 }
 
@@ -55,10 +55,10 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
 pub(super) struct Asked<T>(pub(super) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Asked<T> {
-    type Rejection = Refusal;
+    type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Asked<T>, Refusal> {
-        let Query(asked) = Query::try_from_uri(&parts.uri).map_err(|rejection| Refusal::malformed(rejection.body_text()))?;
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Asked<T>, ApiError> {
+        let Query(asked) = Query::try_from_uri(&parts.uri).map_err(|rejection| ApiError::malformed(rejection.body_text()))?;
         Ok(Asked(asked))
     }
 }
@@ -73,10 +73,10 @@ pub(super) fn asked_bytes(query: &str, name: &str) -> Option<Vec<u8>> {
 pub(super) struct Name(pub(super) Vec<u8>);
 
 impl<S: Send + Sync> FromRequestParts<S> for Name {
-    type Rejection = Refusal;
+    type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Name, Refusal> {
-        let name = parts.uri.path().splitn(4, '/').nth(3).ok_or_else(Refusal::internal)?;
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Name, ApiError> {
+        let name = parts.uri.path().splitn(4, '/').nth(3).ok_or_else(ApiError::internal)?;
         Ok(Name(percent_decode_str(name).collect()))
     }
 }
@@ -85,11 +85,11 @@ impl<S: Send + Sync> FromRequestParts<S> for Name {
 pub(super) struct Body(pub(super) Bytes);
 
 impl<S: Send + Sync> FromRequest<S> for Body {
-    type Rejection = Refusal;
+    type Rejection = ApiError;
 
-    async fn from_request(request: Request, state: &S) -> Result<Body, Refusal> {
+    async fn from_request(request: Request, state: &S) -> Result<Body, ApiError> {
         let bytes = Bytes::from_request(request, state).await;
-        bytes.map(Body).map_err(|rejection| Refusal::new(rejection.status(), "unreadable_body", rejection.body_text()))
+        bytes.map(Body).map_err(|rejection| ApiError::new(rejection.status(), "unreadable_body", rejection.body_text()))
     }
 }
 
@@ -97,15 +97,15 @@ impl<S: Send + Sync> FromRequest<S> for Body {
 pub(super) struct Sent<T>(pub(super) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Sent<T> {
-    type Rejection = Refusal;
+    type Rejection = ApiError;
 
-    async fn from_request(request: Request, state: &S) -> Result<Sent<T>, Refusal> {
+    async fn from_request(request: Request, state: &S) -> Result<Sent<T>, ApiError> {
         let kind = request.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
         if !kind.split(';').next().unwrap_or_default().trim().eq_ignore_ascii_case("application/json") {
-            return Err(Refusal::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "not_json", "send JSON, with Content-Type: application/json"));
+            return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "not_json", "send JSON, with Content-Type: application/json"));
         }
         let Body(bytes) = Body::from_request(request, state).await?;
-        serde_json::from_slice(&bytes).map(Sent).map_err(|error| Refusal::malformed(error.to_string()))
+        serde_json::from_slice(&bytes).map(Sent).map_err(|error| ApiError::malformed(error.to_string()))
     }
 }
 

@@ -1,12 +1,12 @@
 //! `/v1/keys`: values as they are, with conditions as HTTP has them, and names by prefix.
 
 use super::datum::Datum;
-use super::error::Refusal;
+use super::error::ApiError;
 use super::input::{Asked, Body, Name, Scope, asked_bytes};
 use crate::answer;
 use crate::caller::Caller;
-use crate::pool::Shards;
-use crate::scan::{Walk, start_of};
+use crate::pool::Pool;
+use crate::scan::{KeyScan, start_of};
 use axum::Json;
 use axum::extract::{RawQuery, State};
 use axum::http::header::{CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH};
@@ -34,8 +34,8 @@ const KEYS_DEFAULT: usize = 100;
         (status = 304, description = "The value is the one with that ETag."),
     )
 )]
-pub(super) async fn read(State(shards): State<Shards>, caller: Caller, Name(key): Name, headers: HeaderMap) -> Result<Response, Refusal> {
-    let value = answer::bytes(shards.ask(&caller, &[&b"GET"[..], &key]).await?)?.ok_or_else(|| Refusal::not_found("key"))?;
+pub(super) async fn read(State(shards): State<Pool>, caller: Caller, Name(key): Name, headers: HeaderMap) -> Result<Response, ApiError> {
+    let value = answer::bytes(shards.ask(&caller, &[&b"GET"[..], &key]).await?)?.ok_or_else(|| ApiError::not_found("key"))?;
     let tag = tag_of(&value);
     let known = headers.get(IF_NONE_MATCH).and_then(|tags| tags.to_str().ok()).unwrap_or_default();
     if known.split(',').any(|known| matches!(known.trim().trim_start_matches("W/"), known if known == "*" || known == tag)) {
@@ -57,10 +57,10 @@ pub(super) struct Terms {
 const TTL_SECONDS_MAX: u64 = 1_000_000_000;
 
 /// How long a key is to live, as the cores want it.
-pub(super) fn seconds(ttl: Option<u64>) -> Result<Option<String>, Refusal> {
+pub(super) fn seconds(ttl: Option<u64>) -> Result<Option<String>, ApiError> {
     match ttl {
         Some(seconds) if !(1..=TTL_SECONDS_MAX).contains(&seconds) => {
-            Err(Refusal::malformed(format!("ttl: write 1 to {TTL_SECONDS_MAX} seconds")))
+            Err(ApiError::malformed(format!("ttl: write 1 to {TTL_SECONDS_MAX} seconds")))
         }
         ttl => Ok(ttl.map(|seconds| seconds.to_string())),
     }
@@ -79,13 +79,13 @@ pub(super) fn seconds(ttl: Option<u64>) -> Result<Option<String>, Refusal> {
     responses((status = 204, description = "It has it.", headers(("ETag" = String, description = "That of the new value."))))
 )]
 pub(super) async fn write(
-    State(shards): State<Shards>,
+    State(shards): State<Pool>,
     caller: Caller,
     Name(key): Name,
     Asked(terms): Asked<Terms>,
     headers: HeaderMap,
     Body(value): Body,
-) -> Result<impl IntoResponse, Refusal> {
+) -> Result<impl IntoResponse, ApiError> {
     let ttl = seconds(terms.ttl)?;
     let condition = condition_of(&headers)?;
     let mut words: Vec<&[u8]> = vec![b"SET", &key, &value];
@@ -116,15 +116,15 @@ pub(super) async fn write(
     responses((status = 204, description = "It is gone."))
 )]
 pub(super) async fn remove(
-    State(shards): State<Shards>,
+    State(shards): State<Pool>,
     caller: Caller,
     Name(key): Name,
     headers: HeaderMap,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     let digest = match condition_of(&headers)? {
         Some(Condition::Is(digest)) => Some(digest),
         None | Some(Condition::Present) => None,
-        Some(_) => return Err(Refusal::malformed("If-None-Match: what is removed is there")),
+        Some(_) => return Err(ApiError::malformed("If-None-Match: what is removed is there")),
     };
     let removed = match &digest {
         Some(digest) => shards.ask(&caller, &[&b"DELEX"[..], &key, b"IFDEQ", digest.as_bytes()]).await?,
@@ -132,7 +132,7 @@ pub(super) async fn remove(
     };
     match answer::integer(removed)? {
         0 if digest.is_some() => Err(unmet()),
-        0 => Err(Refusal::not_found("key")),
+        0 => Err(ApiError::not_found("key")),
         _ => Ok(StatusCode::NO_CONTENT),
     }
 }
@@ -171,17 +171,17 @@ pub(super) struct Page {
     responses((status = 200, description = "Some of them.", body = Page))
 )]
 pub(super) async fn list(
-    State(shards): State<Shards>,
+    State(shards): State<Pool>,
     caller: Caller,
     Asked(wanted): Asked<Wanted>,
     RawQuery(query): RawQuery,
-) -> Result<Json<Page>, Refusal> {
+) -> Result<Json<Page>, ApiError> {
     if !(1..=KEYS_MAX).contains(&wanted.limit) {
-        return Err(Refusal::malformed(format!("limit: write a number from 1 to {KEYS_MAX}")));
+        return Err(ApiError::malformed(format!("limit: write a number from 1 to {KEYS_MAX}")));
     }
     let prefix = asked_bytes(query.as_deref().unwrap_or_default(), "prefix").unwrap_or_default();
-    let start = start_of(&wanted.cursor).ok_or_else(|| Refusal::malformed("cursor: this is none that a page has named"))?;
-    let page = shards.walk(&caller, &Walk { prefix: &prefix, kind: None, keys_max: wanted.limit }, start).await?;
+    let start = start_of(&wanted.cursor).ok_or_else(|| ApiError::malformed("cursor: this is none that a page has named"))?;
+    let page = shards.walk(&caller, &KeyScan { prefix: &prefix, kind: None, keys_max: wanted.limit }, start).await?;
     Ok(Json(Page { keys: page.keys.into_iter().map(Datum::from).collect(), cursor: page.next }))
 }
 
@@ -195,12 +195,12 @@ enum Condition {
     IsNot(String),
 }
 
-fn condition_of(headers: &HeaderMap) -> Result<Option<Condition>, Refusal> {
+fn condition_of(headers: &HeaderMap) -> Result<Option<Condition>, ApiError> {
     let tag = |name: HeaderName| headers.get(name).map(|tag| tag.to_str().unwrap_or_default().trim());
     let digest = |tag: &str| {
         let digest = tag.strip_prefix('"').and_then(|tag| tag.strip_suffix('"'));
         let digest = digest.filter(|digest| digest.len() == 16 && digest.bytes().all(|digit| digit.is_ascii_hexdigit()));
-        digest.map(str::to_owned).ok_or_else(|| Refusal::malformed("write one ETag as it was answered, with its quotes, or *"))
+        digest.map(str::to_owned).ok_or_else(|| ApiError::malformed("write one ETag as it was answered, with its quotes, or *"))
     };
     match (tag(IF_MATCH), tag(IF_NONE_MATCH)) {
         (None, None) => Ok(None),
@@ -208,12 +208,12 @@ fn condition_of(headers: &HeaderMap) -> Result<Option<Condition>, Refusal> {
         (None, Some("*")) => Ok(Some(Condition::Absent)),
         (Some(tag), None) => digest(tag).map(|digest| Some(Condition::Is(digest))),
         (None, Some(tag)) => digest(tag).map(|digest| Some(Condition::IsNot(digest))),
-        (Some(_), Some(_)) => Err(Refusal::malformed("If-Match and If-None-Match: one of the two must go")),
+        (Some(_), Some(_)) => Err(ApiError::malformed("If-Match and If-None-Match: one of the two must go")),
     }
 }
 
-fn unmet() -> Refusal {
-    Refusal::new(StatusCode::PRECONDITION_FAILED, "unmet", "the value is not what the condition asks for; nothing was done")
+fn unmet() -> ApiError {
+    ApiError::new(StatusCode::PRECONDITION_FAILED, "unmet", "the value is not what the condition asks for; nothing was done")
 }
 
 /// A value's ETag: the server's own digest of it (`DIGEST`), so that the server compares it.

@@ -1,9 +1,9 @@
 //! What requests may take: bytes, time, and orders from other people's pages.
 
-use super::error::Refusal;
+use super::error::ApiError;
 use crate::body_timeout::pace;
 use crate::caller::{Caller, Shown};
-use crate::pool::{Shards, Trouble};
+use crate::pool::{Pool, PoolError};
 use axum::body::HttpBody;
 use axum::extract::{ConnectInfo, FromRequestParts, Request, State};
 use axum::http::header::{AUTHORIZATION, CONTENT_LENGTH, HOST, ORIGIN};
@@ -38,16 +38,16 @@ const KIB: usize = 1024;
 pub(super) struct Keeper {
     /// Room for bodies, in KiB.
     room: Arc<Semaphore>,
-    shards: Shards,
+    shards: Pool,
 }
 
 impl Keeper {
-    pub(super) fn new(shards: Shards) -> Keeper {
+    pub(super) fn new(shards: Pool) -> Keeper {
         Keeper { room: Arc::new(Semaphore::new(BODIES_BYTES_MAX / KIB)), shards }
     }
 
     /// Lets a request go on if it is small, or the cores know who sends it. What is refused is read to its end, so that its sender hears why.
-    async fn admit(&self, request: Request, bytes: usize) -> Result<Request, Refusal> {
+    async fn admit(&self, request: Request, bytes: usize) -> Result<Request, ApiError> {
         if bytes <= STRANGER_BYTES_MAX {
             return Ok(request);
         }
@@ -56,7 +56,7 @@ impl Keeper {
             let caller = Caller::from_request_parts(&mut parts, &()).await?;
             // Whoever has not said who they are may ask nothing; what others may is not the question here.
             match self.shards.ask_all(&caller, &[["PING"]]).await?.pop() {
-                Some(Value::Error(why)) if why.starts_with("NOAUTH") => Err(Refusal::from(Trouble::Refused(why))),
+                Some(Value::Error(why)) if why.starts_with("NOAUTH") => Err(ApiError::from(PoolError::Refused(why))),
                 _ => Ok(()),
             }
         };
@@ -75,16 +75,17 @@ impl Keeper {
 pub(super) async fn keep(State(keeper): State<Keeper>, request: Request, next: Next) -> Response {
     if is_foreign(request.headers()) {
         let why = "the request comes from a page of another origin; a browser may only be told to ask by this server's own";
-        return Refusal::new(StatusCode::FORBIDDEN, "foreign_origin", why).into_response();
+        return ApiError::new(StatusCode::FORBIDDEN, "foreign_origin", why).into_response();
     }
     if is_misled(&request) {
         let why =
             "without a password this server is asked by an address or as localhost: a page could have given its own name to this machine";
-        return Refusal::new(StatusCode::FORBIDDEN, "foreign_name", why).into_response();
+        return ApiError::new(StatusCode::FORBIDDEN, "foreign_name", why).into_response();
     }
     let bytes = body_bytes(&request);
     if bytes > BODY_BYTES_MAX {
-        return Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", format!("a body may have {BODY_BYTES_MAX} bytes")).into_response();
+        return ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "too_large", format!("a body may have {BODY_BYTES_MAX} bytes"))
+            .into_response();
     }
     let (request, late) = pace(request);
     let served = timeout(REQUEST_WITHIN, async {
@@ -97,7 +98,7 @@ pub(super) async fn keep(State(keeper): State<Keeper>, request: Request, next: N
     });
     match served.await {
         Ok(response) if !late.is_so() => response,
-        _ => Refusal::new(StatusCode::REQUEST_TIMEOUT, "slow", "the request took too long to arrive").into_response(),
+        _ => ApiError::new(StatusCode::REQUEST_TIMEOUT, "slow", "the request took too long to arrive").into_response(),
     }
 }
 

@@ -1,10 +1,10 @@
 //! `/v1/namespaces`: databases with a name, limits and rules for their keys. `/v1/erasures`: what has to go because somebody asks for it.
 
-use super::error::Refusal;
+use super::error::ApiError;
 use super::input::{Name, Sent};
 use crate::answer;
 use crate::caller::Caller;
-use crate::pool::Shards;
+use crate::pool::Pool;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -40,7 +40,7 @@ pub(super) struct Namespace {
 }
 
 impl Namespace {
-    fn of(told: Value) -> Result<Namespace, Refusal> {
+    fn of(told: Value) -> Result<Namespace, ApiError> {
         let mut namespace = Namespace::default();
         for (name, value) in answer::pairs(told)? {
             let count = if let Value::Integer(count) = value { u64::try_from(count).unwrap_or(0) } else { 0 };
@@ -66,7 +66,7 @@ impl Namespace {
 
 /// Namespaces that have a name, limits or keys.
 #[utoipa::path(get, path = "/v1/namespaces", tag = "operators", responses((status = 200, description = "By number.", body = Vec<Namespace>)))]
-pub(super) async fn list(State(shards): State<Shards>, caller: Caller) -> Result<Json<Vec<Namespace>>, Refusal> {
+pub(super) async fn list(State(shards): State<Pool>, caller: Caller) -> Result<Json<Vec<Namespace>>, ApiError> {
     let told = answer::parts(shards.ask(&caller, &["NAMESPACE", "LIST"]).await?)?;
     Ok(Json(told.into_iter().map(Namespace::of).collect::<Result<_, _>>()?))
 }
@@ -90,10 +90,10 @@ pub(super) struct Wanted {
     responses((status = 201, description = "It can be selected by its name on every core.", body = Namespace))
 )]
 pub(super) async fn create(
-    State(shards): State<Shards>,
+    State(shards): State<Pool>,
     caller: Caller,
     Sent(wanted): Sent<Wanted>,
-) -> Result<(StatusCode, Json<Namespace>), Refusal> {
+) -> Result<(StatusCode, Json<Namespace>), ApiError> {
     let number = wanted.namespace.map(|number| number.to_string());
     let place = number.iter().flat_map(|number| ["DB", number]);
     let settings = wanted.settings.iter().flat_map(|(name, value)| [name.as_str(), value]);
@@ -108,7 +108,7 @@ pub(super) async fn create(
     get, path = "/v1/namespaces/{*namespace}", tag = "operators", params(("namespace" = String, Path)),
     responses((status = 200, description = "So.", body = Namespace))
 )]
-pub(super) async fn read(State(shards): State<Shards>, caller: Caller, Name(name): Name) -> Result<Json<Namespace>, Refusal> {
+pub(super) async fn read(State(shards): State<Pool>, caller: Caller, Name(name): Name) -> Result<Json<Namespace>, ApiError> {
     let told = shards.ask(&caller, &[&b"NAMESPACE"[..], b"INFO", &name]).await.map_err(missing)?;
     Ok(Json(Namespace::of(told)?))
 }
@@ -119,11 +119,11 @@ pub(super) async fn read(State(shards): State<Shards>, caller: Caller, Name(name
     request_body = BTreeMap<String, String>, responses((status = 204, description = "They hold on every core."))
 )]
 pub(super) async fn change(
-    State(shards): State<Shards>,
+    State(shards): State<Pool>,
     caller: Caller,
     Name(name): Name,
     Sent(changes): Sent<BTreeMap<String, String>>,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     if !changes.is_empty() {
         let changes = changes.iter().flat_map(|(setting, value)| [setting.as_bytes(), value.as_bytes()]);
         let words: Vec<&[u8]> = [&b"NAMESPACE"[..], b"CONFIG", &name].into_iter().chain(changes).collect();
@@ -137,14 +137,14 @@ pub(super) async fn change(
     delete, path = "/v1/namespaces/{*namespace}", tag = "operators", params(("namespace" = String, Path)),
     responses((status = 204, description = "Its number is an empty database without a name or limits."))
 )]
-pub(super) async fn remove(State(shards): State<Shards>, caller: Caller, Name(name): Name) -> Result<StatusCode, Refusal> {
+pub(super) async fn remove(State(shards): State<Pool>, caller: Caller, Name(name): Name) -> Result<StatusCode, ApiError> {
     shards.ask(&caller, &[&b"NAMESPACE"[..], b"DROP", &name]).await.map_err(missing)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
 /// A name that means none, if that is what was wrong.
-fn missing(trouble: crate::pool::Trouble) -> Refusal {
-    Refusal::from(trouble).or(StatusCode::BAD_REQUEST, StatusCode::NOT_FOUND)
+fn missing(trouble: crate::pool::PoolError) -> ApiError {
+    ApiError::from(trouble).or(StatusCode::BAD_REQUEST, StatusCode::NOT_FOUND)
 }
 
 /// Which keys are to go.
@@ -175,7 +175,7 @@ pub(super) struct Erased {
     post, path = "/v1/erasures", tag = "operators", params(super::input::Scope), request_body = Erasure,
     responses((status = 200, description = "They are gone, as durably as the namespace wants.", body = Erased))
 )]
-pub(super) async fn erase(State(shards): State<Shards>, caller: Caller, Sent(wanted): Sent<Erasure>) -> Result<Json<Erased>, Refusal> {
+pub(super) async fn erase(State(shards): State<Pool>, caller: Caller, Sent(wanted): Sent<Erasure>) -> Result<Json<Erased>, ApiError> {
     let told = shards.ask(&caller, &["NAMESPACE", "ERASE", &caller.namespace, &wanted.prefix]).await?;
     let mut erased = Erased::default();
     for (name, value) in answer::pairs(told)? {

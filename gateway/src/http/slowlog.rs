@@ -1,11 +1,11 @@
 //! `/v1/slowlog`: requests that took long.
 
 use super::datum::Datum;
-use super::error::Refusal;
+use super::error::ApiError;
 use super::input::Asked;
 use crate::answer;
 use crate::caller::Caller;
-use crate::pool::{Shards, Trouble};
+use crate::pool::{Pool, PoolError};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -75,18 +75,18 @@ fn requests_default() -> usize {
     get, path = "/v1/slowlog", tag = "operators", params(Wanted),
     responses((status = 200, description = "Some of them.", body = Vec<Slow>))
 )]
-pub(super) async fn list(State(shards): State<Shards>, caller: Caller, Asked(wanted): Asked<Wanted>) -> Result<Json<Vec<Slow>>, Refusal> {
+pub(super) async fn list(State(shards): State<Pool>, caller: Caller, Asked(wanted): Asked<Wanted>) -> Result<Json<Vec<Slow>>, ApiError> {
     if !(1..=REQUESTS_MAX).contains(&wanted.limit) {
-        return Err(Refusal::malformed(format!("limit: write a number from 1 to {REQUESTS_MAX}")));
+        return Err(ApiError::malformed(format!("limit: write a number from 1 to {REQUESTS_MAX}")));
     }
     let found = answer::parts(shards.ask(&caller, &["SLOWLOG", "TIMES", &wanted.limit.to_string()]).await?)?;
     Ok(Json(found.into_iter().map(slow_of).collect::<Result<_, _>>()?))
 }
 
-fn slow_of(told: Value) -> Result<Slow, Trouble> {
+fn slow_of(told: Value) -> Result<Slow, PoolError> {
     let mut fields: HashMap<String, Value> = answer::pairs(told)?.into_iter().collect();
-    let mut take = |name: &str| fields.remove(name).ok_or(Trouble::Odd);
-    let words = answer::parts(take("command")?)?.into_iter().map(|word| Ok(Datum::from(answer::bytes(word)?.ok_or(Trouble::Odd)?)));
+    let mut take = |name: &str| fields.remove(name).ok_or(PoolError::Odd);
+    let words = answer::parts(take("command")?)?.into_iter().map(|word| Ok(Datum::from(answer::bytes(word)?.ok_or(PoolError::Odd)?)));
     let mut us = |name: &str| answer::integer(take(name)?);
     let times = Times {
         total_us: us("total-us")?,
@@ -98,7 +98,7 @@ fn slow_of(told: Value) -> Result<Slow, Trouble> {
         send_us: us("send-us")?,
     };
     Ok(Slow {
-        words: words.collect::<Result<_, Trouble>>()?,
+        words: words.collect::<Result<_, PoolError>>()?,
         address: answer::text(take("client-address")?)?,
         name: answer::text(take("client-name")?)?,
         id: answer::integer(take("id")?)?,
@@ -110,7 +110,7 @@ fn slow_of(told: Value) -> Result<Slow, Trouble> {
 
 /// Forgets them.
 #[utoipa::path(delete, path = "/v1/slowlog", tag = "operators", responses((status = 204, description = "They are forgotten.")))]
-pub(super) async fn clear(State(shards): State<Shards>, caller: Caller) -> Result<StatusCode, Refusal> {
+pub(super) async fn clear(State(shards): State<Pool>, caller: Caller) -> Result<StatusCode, ApiError> {
     shards.ask(&caller, &["SLOWLOG", "RESET"]).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,9 +1,9 @@
 //! `/v1/snapshots`: when the last was made, and the way to make one.
 
-use super::error::Refusal;
+use super::error::ApiError;
 use crate::answer::{self, Fields};
 use crate::caller::Caller;
-use crate::pool::Shards;
+use crate::pool::Pool;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -25,7 +25,7 @@ pub(super) struct Snapshots {
 
 /// How it stands with snapshots.
 #[utoipa::path(get, path = "/v1/snapshots", tag = "operators", responses((status = 200, description = "So.", body = Snapshots)))]
-pub(super) async fn read(State(shards): State<Shards>, caller: Caller) -> Result<Json<Snapshots>, Refusal> {
+pub(super) async fn read(State(shards): State<Pool>, caller: Caller) -> Result<Json<Snapshots>, ApiError> {
     let text = answer::text(shards.ask(&caller, &["INFO", "persistence"]).await?)?;
     let info = Fields::of_info(&text);
     Ok(Json(Snapshots {
@@ -38,10 +38,10 @@ pub(super) async fn read(State(shards): State<Shards>, caller: Caller) -> Result
 
 /// Begins to make one. Nobody waits for it.
 #[utoipa::path(post, path = "/v1/snapshots", tag = "operators", responses((status = 202, description = "It is being made.")))]
-pub(super) async fn begin(State(shards): State<Shards>, caller: Caller) -> Result<StatusCode, Refusal> {
+pub(super) async fn begin(State(shards): State<Pool>, caller: Caller) -> Result<StatusCode, ApiError> {
     match shards.ask(&caller, &["BGSAVE"]).await {
         Ok(_) => Ok(StatusCode::ACCEPTED),
         // One is being made, or there is nowhere to put it: nothing is wrong with the request.
-        Err(trouble) => Err(Refusal::from(trouble).or(StatusCode::BAD_REQUEST, StatusCode::CONFLICT)),
+        Err(trouble) => Err(ApiError::from(trouble).or(StatusCode::BAD_REQUEST, StatusCode::CONFLICT)),
     }
 }

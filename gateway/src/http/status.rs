@@ -1,9 +1,9 @@
 //! `/v1/status`: how the server is, in what an operator looks at first. Everything else is in `/metrics`.
 
-use super::error::Refusal;
+use super::error::ApiError;
 use crate::answer::{self, Fields};
 use crate::caller::Caller;
-use crate::pool::Shards;
+use crate::pool::Pool;
 use axum::Json;
 use axum::extract::State;
 use serde::Serialize;
@@ -89,7 +89,7 @@ struct Core {
 
 /// How the server is.
 #[utoipa::path(get, path = "/v1/status", tag = "operators", responses((status = 200, description = "So.", body = Status)))]
-pub(super) async fn tell(State(shards): State<Shards>, caller: Caller) -> Result<Json<Status>, Refusal> {
+pub(super) async fn tell(State(shards): State<Pool>, caller: Caller) -> Result<Json<Status>, ApiError> {
     let text = answer::text(shards.ask(&caller, &["INFO"]).await?)?;
     let info = Fields::of_info(&text);
     let cores = info.numbered("core").into_iter().map(|(core, fields)| Core {

@@ -1,10 +1,10 @@
 //! `/v1/users`: who there is and what each may do. Passwords and what is kept of them are never told.
 
-use super::error::Refusal;
+use super::error::ApiError;
 use super::input::{Name, Sent};
 use crate::answer;
 use crate::caller::Caller;
-use crate::pool::Shards;
+use crate::pool::Pool;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
@@ -33,7 +33,7 @@ pub(super) struct User {
 
 /// Names of all users.
 #[utoipa::path(get, path = "/v1/users", tag = "operators", responses((status = 200, description = "In order.", body = Vec<String>)))]
-pub(super) async fn list(State(shards): State<Shards>, caller: Caller) -> Result<Json<Vec<String>>, Refusal> {
+pub(super) async fn list(State(shards): State<Pool>, caller: Caller) -> Result<Json<Vec<String>>, ApiError> {
     let names = answer::parts(shards.ask(&caller, &["ACL", "USERS"]).await?)?;
     Ok(Json(names.into_iter().map(answer::text).collect::<Result<_, _>>()?))
 }
@@ -43,10 +43,10 @@ pub(super) async fn list(State(shards): State<Shards>, caller: Caller) -> Result
     get, path = "/v1/users/{*name}", tag = "operators", params(("name" = String, Path)),
     responses((status = 200, description = "So.", body = User))
 )]
-pub(super) async fn read(State(shards): State<Shards>, caller: Caller, Name(name): Name) -> Result<Json<User>, Refusal> {
+pub(super) async fn read(State(shards): State<Pool>, caller: Caller, Name(name): Name) -> Result<Json<User>, ApiError> {
     let told = shards.ask(&caller, &[&b"ACL"[..], b"GETUSER", &name]).await?;
     if matches!(told, shards::wire::Value::NullBulk | shards::wire::Value::NullArray) {
-        return Err(Refusal::not_found("user"));
+        return Err(ApiError::not_found("user"));
     }
     let mut user = User { name: String::from_utf8_lossy(&name).into_owned(), ..User::default() };
     for (field, value) in answer::pairs(told)? {
@@ -80,7 +80,7 @@ pub(super) struct Rules {
     put, path = "/v1/users/{*name}", tag = "operators", params(("name" = String, Path)), request_body = Rules,
     responses((status = 204, description = "They hold on every core."))
 )]
-pub(super) async fn replace(shards: State<Shards>, caller: Caller, name: Name, Sent(rules): Sent<Rules>) -> Result<StatusCode, Refusal> {
+pub(super) async fn replace(shards: State<Pool>, caller: Caller, name: Name, Sent(rules): Sent<Rules>) -> Result<StatusCode, ApiError> {
     set(shards, caller, name, &["reset"], rules).await
 }
 
@@ -89,17 +89,17 @@ pub(super) async fn replace(shards: State<Shards>, caller: Caller, name: Name, S
     patch, path = "/v1/users/{*name}", tag = "operators", params(("name" = String, Path)), request_body = Rules,
     responses((status = 204, description = "They hold on every core."))
 )]
-pub(super) async fn change(shards: State<Shards>, caller: Caller, name: Name, Sent(rules): Sent<Rules>) -> Result<StatusCode, Refusal> {
+pub(super) async fn change(shards: State<Pool>, caller: Caller, name: Name, Sent(rules): Sent<Rules>) -> Result<StatusCode, ApiError> {
     set(shards, caller, name, &[], rules).await
 }
 
 async fn set(
-    State(shards): State<Shards>,
+    State(shards): State<Pool>,
     caller: Caller,
     Name(name): Name,
     first: &[&str],
     Rules { rules }: Rules,
-) -> Result<StatusCode, Refusal> {
+) -> Result<StatusCode, ApiError> {
     let rules = first.iter().copied().chain(rules.iter().map(String::as_str)).map(str::as_bytes);
     let words: Vec<&[u8]> = [&b"ACL"[..], b"SETUSER", &name].into_iter().chain(rules).collect();
     shards.ask(&caller, &words).await?;
@@ -111,9 +111,9 @@ async fn set(
     delete, path = "/v1/users/{*name}", tag = "operators", params(("name" = String, Path)),
     responses((status = 204, description = "It is gone."))
 )]
-pub(super) async fn remove(State(shards): State<Shards>, caller: Caller, Name(name): Name) -> Result<StatusCode, Refusal> {
+pub(super) async fn remove(State(shards): State<Pool>, caller: Caller, Name(name): Name) -> Result<StatusCode, ApiError> {
     match answer::integer(shards.ask(&caller, &[&b"ACL"[..], b"DELUSER", &name]).await?)? {
-        0 => Err(Refusal::not_found("user")),
+        0 => Err(ApiError::not_found("user")),
         _ => Ok(StatusCode::NO_CONTENT),
     }
 }

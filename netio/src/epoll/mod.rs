@@ -13,7 +13,7 @@
 use crate::address::{bound_address, peer_address};
 use crate::clock::{MonotonicNs, Now};
 use crate::entropy::machine_entropy;
-use crate::eventfd::Bell;
+use crate::eventfd::EventFd;
 use crate::facts::{Facts, Feature, machine_release};
 use crate::file::FileRequest;
 use crate::files::Files;
@@ -34,7 +34,7 @@ use std::time::Duration;
 /// One core's epoll instance.
 pub struct Epoll {
     epoll: OwnedFd,
-    bell: Arc<Bell>,
+    bell: Arc<EventFd>,
     options: Options,
     pool: Pool,
     conns: Slab<Conn>,
@@ -84,7 +84,7 @@ struct Accepting {
 
 /// Wakes a core that runs on [`Epoll`].
 #[derive(Clone, Debug)]
-pub struct EpollWaker(Arc<Bell>);
+pub struct EpollWaker(Arc<EventFd>);
 
 /// How long accepting pauses when the process or the machine has no descriptor left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -108,7 +108,7 @@ impl Epoll {
         }
         // SAFETY: `fd` was just opened and belongs to nobody else.
         let epoll = unsafe { OwnedFd::from_raw_fd(fd) };
-        let bell = Arc::new(Bell::new(libc::EFD_NONBLOCK)?);
+        let bell = Arc::new(EventFd::new(libc::EFD_NONBLOCK)?);
         control(&epoll, libc::EPOLL_CTL_ADD, bell.fd(), READ, BELL)?;
         let mut kernel = Epoll {
             pool: Pool::map(options.receive_buffers, options.receive_buffer_bytes)?,

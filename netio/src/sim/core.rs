@@ -2,7 +2,7 @@
 
 use super::disk::{Answer, Handle, Job, Performed};
 use super::net::{Net, Place, Wanted};
-use super::rng::Chance;
+use super::rng::Rng;
 use crate::clock::Now;
 use crate::facts::Facts;
 use crate::file::{FILE_REQUESTS_MAX, FileDone, FileFailure, FileId, FileRequest, answered_bytes};
@@ -26,7 +26,7 @@ pub struct Sim {
     core: usize,
     options: Options,
     bell: Arc<AtomicBool>,
-    chance: Chance,
+    chance: Rng,
     conns: Slab<Conn>,
     conns_count: usize,
     listeners: Vec<Option<Place>>,

@@ -22,8 +22,10 @@ mod net;
 mod rng;
 
 pub use self::core::{Sim, SimWaker};
+#[doc(hidden)]
+pub use crate::compat::in_sim::*;
 pub use disk::{DiskOptions, SimDisk};
-pub use rng::Chance;
+pub use rng::Rng;
 
 use crate::clock::Now;
 use crate::options::Options;

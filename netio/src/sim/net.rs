@@ -1,7 +1,7 @@
 //! The simulated world's state: time, the agenda, listeners, and links with two directions each.
 
 use super::disk::{DiskOptions, Job, Performed, SimDisk};
-use super::rng::{Chance, mixed};
+use super::rng::{Rng, mixed};
 use super::{ClientView, SimOptions};
 use crate::clock::{MonotonicNs, Now, WallMs};
 use crate::kernel::{ConnId, ListenerId};
@@ -19,7 +19,7 @@ pub(super) struct Net {
     seed: u64,
     now_ns: u64,
     pub(super) options: SimOptions,
-    chance: Chance,
+    chance: Rng,
     cores: Vec<Core>,
     listeners: BTreeMap<Place, Vec<Listening>>,
     links: Vec<Link>,
@@ -133,7 +133,7 @@ impl Net {
             now_ns: 1_000_000_000,
             seed,
             options,
-            chance: Chance::new(seed),
+            chance: Rng::new(seed),
             cores: Vec::new(),
             listeners: BTreeMap::new(),
             links: Vec::new(),
@@ -358,7 +358,7 @@ impl Net {
 
     // Cores.
 
-    pub(super) fn open_core(&mut self, process: u32) -> (usize, Arc<AtomicBool>, Chance) {
+    pub(super) fn open_core(&mut self, process: u32) -> (usize, Arc<AtomicBool>, Rng) {
         let bell = Arc::new(AtomicBool::new(false));
         self.cores.push(Core {
             process,

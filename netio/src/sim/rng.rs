@@ -4,19 +4,19 @@ use std::ops::RangeInclusive;
 
 /// SplitMix64. Small, quick, good enough to choose delays; not for secrets.
 #[derive(Clone, Debug)]
-pub struct Chance {
+pub struct Rng {
     state: u64,
 }
 
-impl Chance {
+impl Rng {
     /// The sequence that belongs to `seed`.
-    pub fn new(seed: u64) -> Chance {
-        Chance { state: seed }
+    pub fn new(seed: u64) -> Rng {
+        Rng { state: seed }
     }
 
     /// A sequence of its own, so that what one part of a simulation draws does not shift what another part gets.
-    pub fn fork(&mut self) -> Chance {
-        Chance { state: self.bits() }
+    pub fn fork(&mut self) -> Rng {
+        Rng { state: self.bits() }
     }
 
     /// Sixty-four bits.
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn a_seed_is_a_sequence() {
-        let mut chance = Chance::new(0);
+        let mut chance = Rng::new(0);
         // The published test vector of SplitMix64.
         assert_eq!(chance.bits(), 0xE220_A839_7B1D_CDAF);
         assert_eq!(chance.bits(), 0x6E78_9E6A_A1B9_65F4);

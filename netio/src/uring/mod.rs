@@ -27,7 +27,7 @@ use crate::address::{bound_address, peer_address};
 use crate::choice::Refused;
 use crate::clock::{MonotonicNs, Now};
 use crate::entropy::machine_entropy;
-use crate::eventfd::Bell;
+use crate::eventfd::EventFd;
 use crate::facts::{Facts, machine_release};
 use crate::file::FileRequest;
 use crate::files::Files;
@@ -127,7 +127,7 @@ struct Accepting {
 /// What wakers of one core hold.
 #[derive(Debug)]
 struct Shared {
-    bell: Bell,
+    bell: EventFd,
     /// The ring's descriptor, -1 once it is closed.
     ring_fd: AtomicI32,
 }
@@ -180,7 +180,7 @@ impl Uring {
         let mut ring = Ring::set_up(options.without).map_err(refused("set up a ring"))?;
         let buffers = Buffers::register(ring.inner(), options.receive_buffers, options.receive_buffer_bytes)
             .map_err(refused("register a provided-buffer ring"))?;
-        let bell = Bell::new(0).map_err(refused("open an eventfd"))?;
+        let bell = EventFd::new(0).map_err(refused("open an eventfd"))?;
         let shared = Arc::new(Shared { bell, ring_fd: AtomicI32::new(ring.fd()) });
         ring.traits.multishot_receive = false;
         let mut kernel = Uring {

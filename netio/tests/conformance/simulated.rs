@@ -1,7 +1,7 @@
 //! Worlds in the simulator, and what only the simulator promises.
 
 use crate::world::{Seen, World};
-use netio::sim::{Chance, ClientId, ClientView, Sim, SimNet, SimOptions};
+use netio::sim::{ClientId, ClientView, Rng, Sim, SimNet, SimOptions};
 use netio::{Event, Kernel, Listen, Options, Sent, Wait};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -69,7 +69,7 @@ fn history(seed: u64) -> (BTreeMap<ClientId, Vec<u8>>, u64) {
     for core in &mut cores {
         core.listen(&Listen::Tcp(at)).unwrap();
     }
-    let mut chance = Chance::new(!seed);
+    let mut chance = Rng::new(!seed);
     let mut got: BTreeMap<ClientId, Vec<u8>> = BTreeMap::new();
     let mut events = Vec::new();
     for step in 0..4_000u32 {
@@ -112,7 +112,7 @@ trait Word {
     fn entropy_word(&mut self) -> String;
 }
 
-impl Word for Chance {
+impl Word for Rng {
     fn entropy_word(&mut self) -> String {
         "x".repeat(self.below(3_000) as usize)
     }

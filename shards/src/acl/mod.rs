@@ -1,6 +1,6 @@
 //! What a user may do: which commands, on which keys, channels and databases, in the rules that `ACL SETUSER` takes.
 //!
-//! [`Rights::check`] is the one place that decides. Whoever is about to run a command for somebody asks it: a connection, a
+//! [`Permissions::check`] is the one place that decides. Whoever is about to run a command for somebody asks it: a connection, a
 //! transaction when a command is queued and again when it runs, a script for each call. It knows the command table and nothing of
 //! names, passwords or connections, and a request that was allowed once is allowed for as long as the rights are the same.
 
@@ -20,13 +20,13 @@ use std::sync::Arc;
 
 /// What a user may do. A request is allowed if any one selector allows all of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rights {
+pub struct Permissions {
     /// What rules outside of parentheses change.
     root: Selector,
     /// One for each rule in parentheses.
     others: Vec<Selector>,
     /// What comes on top, by names that others have too. These have no roles themselves.
-    roles: Vec<(Box<[u8]>, Arc<Rights>)>,
+    roles: Vec<(Box<[u8]>, Arc<Permissions>)>,
 }
 
 /// Why a request is refused.
@@ -56,15 +56,15 @@ const SETTINGS_OF_USERS: &[&str] = &["acl", "jwt-", "login-", "protected-mode", 
 /// Not a rule.
 pub const SYNTAX: BadRule = "Syntax error";
 
-impl Rights {
+impl Permissions {
     /// Those of a new user: none; or only, if that is the default, to listen and to publish everywhere.
-    pub fn none(all_channels: bool) -> Rights {
-        Rights { root: Selector::none(all_channels), others: Vec::new(), roles: Vec::new() }
+    pub fn none(all_channels: bool) -> Permissions {
+        Permissions { root: Selector::none(all_channels), others: Vec::new(), roles: Vec::new() }
     }
 
     /// Everything.
-    pub fn all() -> Rights {
-        Rights { root: Selector::all(), others: Vec::new(), roles: Vec::new() }
+    pub fn all() -> Permissions {
+        Permissions { root: Selector::all(), others: Vec::new(), roles: Vec::new() }
     }
 
     /// The names of roles whose rights come on top of its own.
@@ -73,7 +73,7 @@ impl Rights {
     }
 
     /// Has these roles from now on, and no others.
-    pub fn set_roles(&mut self, roles: Vec<(Box<[u8]>, Arc<Rights>)>) {
+    pub fn set_roles(&mut self, roles: Vec<(Box<[u8]>, Arc<Permissions>)>) {
         self.roles = roles;
     }
 
@@ -98,7 +98,7 @@ impl Rights {
         }
         match rule.to_ascii_lowercase().as_slice() {
             b"clearselectors" => self.others.clear(),
-            b"reset" => *self = Rights::none(all_channels),
+            b"reset" => *self = Permissions::none(all_channels),
             _ => self.root.apply(rule)?,
         }
         Ok(())

@@ -4,8 +4,8 @@ use super::*;
 use crate::command::{Category, Resolved, resolve};
 use crate::wire::{Limits, Parsed, Span, parse, split_words};
 
-fn rights(rules: &str) -> Rights {
-    let mut rights = Rights::none(false);
+fn rights(rules: &str) -> Permissions {
+    let mut rights = Permissions::none(false);
     for rule in split_rules(rules) {
         rights.apply(rule.as_bytes(), false).unwrap_or_else(|why| panic!("{rule}: {why}"));
     }
@@ -241,7 +241,7 @@ fn rights_of_a_role_come_on_top() {
     let check = |line: &str| with_request(line, |number, args| some.check(number, args, Db(0), &by_number).is_ok());
     assert!(check("get a") && check("set b 1") && check("del c") && !check("set a 1") && !check("get b"));
     assert_eq!(some.describe(), b"~a resetchannels -@all +get");
-    some.set_roles(vec![(b"admin"[..].into(), Arc::new(Rights::all()))]);
+    some.set_roles(vec![(b"admin"[..].into(), Arc::new(Permissions::all()))]);
     assert!(some.is_all());
 }
 
@@ -307,8 +307,8 @@ fn rules_that_are_told_make_the_same_rights() {
         assert_eq!(first, again, "{rules}");
     }
     assert_eq!(rights("~a &b +get (%W~c +set)").describe(), b"~a resetchannels &b -@all +get (%W~c resetchannels -@all +set)");
-    assert_eq!(Rights::all().describe(), b"~* &* +@all");
-    assert!(Rights::all().is_all() && rights("+@all ~* &* -get +get").is_all() && !rights("+@all ~* &* -get").is_all());
+    assert_eq!(Permissions::all().describe(), b"~* &* +@all");
+    assert!(Permissions::all().is_all() && rights("+@all ~* &* -get +get").is_all() && !rights("+@all ~* &* -get").is_all());
 }
 
 #[test]

@@ -9,7 +9,7 @@ use super::members::Members;
 use super::pack::{Pack, Packer, take_element};
 use super::{Large, LargeId, OpenLarge, View, WrongKind};
 use crate::key::{Db, Key};
-use crate::rng::Chance;
+use crate::rng::Rng;
 use crate::shard::Shard;
 use crate::storage::heap::{Handle, Heap};
 use crate::storage::record::{Kind, Tag};
@@ -118,7 +118,7 @@ impl<'a> Elements<'a> {
     }
 
     /// Some member, each as likely as the next, and its value. `None` if there are none.
-    pub(crate) fn pick(&self, chance: &mut Chance) -> Option<(&'a [u8], &'a [u8])> {
+    pub(crate) fn pick(&self, chance: &mut Rng) -> Option<(&'a [u8], &'a [u8])> {
         match self.form {
             Form::Large(members, heap) => members.pick(heap, || chance.next()),
             Form::Timed(timed) => timed.pick(chance).map(|field| (field.name, field.value)),
@@ -129,7 +129,7 @@ impl<'a> Elements<'a> {
     }
 
     /// Shows `count` different members picked by chance, or all if there are not so many.
-    pub(crate) fn sample(&self, count: usize, chance: &mut Chance, visit: &mut dyn FnMut(&'a [u8], &'a [u8])) {
+    pub(crate) fn sample(&self, count: usize, chance: &mut Rng, visit: &mut dyn FnMut(&'a [u8], &'a [u8])) {
         if self.is_large() && self.len() / DRAWN_SPARSELY >= count {
             let mut seen = BTreeSet::new();
             while seen.len() < count {
@@ -191,7 +191,7 @@ impl Sampling {
 
     /// Whether the next thing is one of them. Not to be asked more often than there are things.
     #[inline]
-    pub(crate) fn takes_next(&mut self, chance: &mut Chance) -> bool {
+    pub(crate) fn takes_next(&mut self, chance: &mut Rng) -> bool {
         let takes = self.wanted == self.left || chance.below(self.left) < self.wanted;
         self.left -= 1;
         self.wanted -= usize::from(takes);

@@ -10,7 +10,7 @@ use super::members::Members;
 use super::order::{Direction, Entry, Order};
 use super::pack::{Pack, Packer};
 use crate::key::KeySeed;
-use crate::rng::Chance;
+use crate::rng::Rng;
 use crate::storage::heap::{Handle, Heap};
 use crate::storage::record::{DEADLINE_BYTES, Deadline, FieldEnds, Kind, Record, put_field_deadline, take_field_deadline};
 
@@ -128,7 +128,7 @@ impl<'a> Timed<'a> {
     }
 
     /// Some field, each as likely as the next. `None` if there are none.
-    pub(crate) fn pick(&self, chance: &mut Chance) -> Option<Field<'a>> {
+    pub(crate) fn pick(&self, chance: &mut Rng) -> Option<Field<'a>> {
         let len = self.len();
         if len == 0 {
             return None;

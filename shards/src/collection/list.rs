@@ -15,7 +15,7 @@ pub(crate) use edit::EditedList;
 use super::{Large, View};
 use crate::storage::heap::Heap;
 use node::Node;
-use snapshot_cursor::Leaving;
+use snapshot_cursor::SnapshotCursor;
 use std::collections::{VecDeque, vec_deque};
 use std::ops::Range;
 
@@ -51,7 +51,7 @@ pub(crate) struct List {
     buffer_bytes: usize,
     /// The last number that a node was marked with.
     mark: u64,
-    leaving: Option<Box<Leaving>>,
+    leaving: Option<Box<SnapshotCursor>>,
 }
 
 impl List {

@@ -26,7 +26,7 @@ use crate::modified_keys::Fate;
 use crate::shard::Shard;
 use crate::storage::heap::Handle;
 use crate::storage::record::Kind;
-use snapshot_cursor::Leaving;
+use snapshot_cursor::SnapshotCursor;
 use std::collections::BTreeMap;
 
 /// See the head of this file.
@@ -41,7 +41,7 @@ pub(crate) struct Stream {
     added: u64,
     groups: BTreeMap<Box<[u8]>, Group>,
     group_bytes: usize,
-    leaving: Option<Box<Leaving>>,
+    leaving: Option<Box<SnapshotCursor>>,
 }
 
 impl Stream {

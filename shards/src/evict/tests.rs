@@ -37,7 +37,7 @@ impl Zipf {
         )
     }
 
-    fn draw(&self, chance: &mut Chance) -> usize {
+    fn draw(&self, chance: &mut Rng) -> usize {
         let point = (chance.next() >> 11) as f64 / (1u64 << 53) as f64 * self.0[self.0.len() - 1];
         self.0.partition_point(|sum| *sum < point)
     }
@@ -50,12 +50,12 @@ struct Redis {
     keys: Vec<usize>,
     access: BTreeMap<usize, (usize, u32)>,
     pool: Vec<(u64, usize)>,
-    chance: Chance,
+    chance: Rng,
 }
 
 impl Redis {
     fn new(eviction: Eviction, capacity: usize) -> Redis {
-        Redis { eviction, capacity, keys: Vec::new(), access: BTreeMap::new(), pool: Vec::new(), chance: Chance::new(5) }
+        Redis { eviction, capacity, keys: Vec::new(), access: BTreeMap::new(), pool: Vec::new(), chance: Rng::new(5) }
     }
 
     fn use_key(&mut self, key: usize, now: u64) -> bool {
@@ -101,7 +101,7 @@ fn hit_ratios(eviction: Eviction, requests: usize) -> (f64, f64) {
     const KEYS: usize = 20_000;
     let zipf = Zipf::new(KEYS);
     let mut ours = shard(9, eviction, 170_000);
-    let run = |chance: &mut Chance, hit: &mut dyn FnMut(usize, u64) -> bool| {
+    let run = |chance: &mut Rng, hit: &mut dyn FnMut(usize, u64) -> bool| {
         let mut hits = 0;
         for step in 0..requests {
             // Ranks are spread over the names, and the time between two requests is a millisecond.
@@ -111,7 +111,7 @@ fn hit_ratios(eviction: Eviction, requests: usize) -> (f64, f64) {
         }
         hits as f64 / (requests - requests / 2) as f64
     };
-    let our_ratio = run(&mut Chance::new(1), &mut |index, now| {
+    let our_ratio = run(&mut Rng::new(1), &mut |index, now| {
         let bytes = key_bytes(index);
         let key = ours.key(&bytes);
         if ours.read(Db(0), &key, now).is_some() {
@@ -125,7 +125,7 @@ fn hit_ratios(eviction: Eviction, requests: usize) -> (f64, f64) {
     assert!((KEYS / 12..KEYS / 8).contains(&capacity), "{capacity} keys fit");
     ours.check();
     let mut redis = Redis::new(eviction, capacity);
-    let redis_ratio = run(&mut Chance::new(1), &mut |index, now| redis.use_key(index, now));
+    let redis_ratio = run(&mut Rng::new(1), &mut |index, now| redis.use_key(index, now));
     (our_ratio, redis_ratio)
 }
 
@@ -249,7 +249,7 @@ fn one_seed_evicts_the_same_keys() {
 
 #[test]
 fn the_counter_grows_as_a_logarithm_and_fades() {
-    let (mut chance, lfu, policy) = (Chance::new(1), Lfu::default(), Eviction::AllKeysLfu);
+    let (mut chance, lfu, policy) = (Rng::new(1), Lfu::default(), Eviction::AllKeysLfu);
     let mut access = policy.access_new(START);
     let mut after = Vec::new();
     for uses in 1..=1_000_000 {

@@ -20,7 +20,7 @@ pub use blocks::{Blocks, TakeBlock};
 pub use entry::{Body, Cores, Entries, Entry, Part, PartMode, Words, appended, encode, encode_command, end_group, entries};
 pub use frame::{FRAME_VOUCHED_BYTES, FrameFlags, FrameHeader, FrameKind, FrameSpec, frame_at, frame_bytes, frame_header, read_block};
 pub use manifest::{Manifest, Section};
-pub use opening::Opening;
+pub use opening::GenerationManifest;
 pub use plan::{FoundPart, Plan, gap, gap_filled, gap_of};
 pub use scan::{Scan, Tail, retired_bytes};
 pub use segment::{

@@ -12,7 +12,7 @@ use rkyv::rancor;
 
 /// One generation's birth record. One file, see [`super::opening_name`].
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub struct Opening {
+pub struct GenerationManifest {
     /// Whose.
     pub node: NodeId,
     /// The generation that begins.
@@ -30,7 +30,7 @@ pub struct Opening {
 /// How decisions and tables of contents are aligned: written rarely, so as generously as any disk wants.
 pub(super) const ALIGN_BYTES: u32 = 4096;
 
-impl Opening {
+impl GenerationManifest {
     /// The whole file.
     pub fn to_bytes(&self) -> Vec<u8> {
         let stream = StreamId { generation: self.generation, core: 0 };
@@ -42,9 +42,9 @@ impl Opening {
     ///
     /// # Errors
     /// If it is not one, or not whole and right.
-    pub fn read(bytes: &[u8]) -> Result<Opening, LogError> {
+    pub fn read(bytes: &[u8]) -> Result<GenerationManifest, LogError> {
         let (header, archived) = from_file(SegmentKind::Opening, bytes)?;
-        let opening: Opening = rkyv::from_bytes::<Opening, rancor::Error>(archived).map_err(|_| not_readable())?;
+        let opening: GenerationManifest = rkyv::from_bytes::<GenerationManifest, rancor::Error>(archived).map_err(|_| not_readable())?;
         if opening.generation != header.stream.generation || opening.node != header.node {
             return Err(not_readable());
         }
@@ -100,13 +100,20 @@ pub(super) mod tests {
     use crate::wal::Lsn;
     use proptest::prelude::*;
 
-    fn opening(ends: Vec<(u64, u16, u64)>, dropped: Vec<(u64, u16, u16, u64)>) -> Opening {
+    fn opening(ends: Vec<(u64, u16, u64)>, dropped: Vec<(u64, u16, u16, u64)>) -> GenerationManifest {
         let stream = |generation, core| StreamId { generation: Generation(generation), core };
         let plan = Plan {
             ends: ends.into_iter().map(|(generation, core, lsn)| (stream(generation, core), Lsn(lsn))).collect(),
             dropped: dropped.into_iter().map(|(generation, core, origin, number)| (stream(generation, core), origin, number)).collect(),
         };
-        Opening { node: NodeId(*b"0123456789abcdef"), generation: Generation(9), core_count: 3, plan, clock_ms: 17, created_ms: 16 }
+        GenerationManifest {
+            node: NodeId(*b"0123456789abcdef"),
+            generation: Generation(9),
+            core_count: 3,
+            plan,
+            clock_ms: 17,
+            created_ms: 16,
+        }
     }
 
     /// Whatever is done to one bit, and wherever a file is cut, it is read as it was written or not at all.
@@ -133,14 +140,14 @@ pub(super) mod tests {
     #[test]
     fn no_fault_makes_another_decision() {
         let opening = opening(vec![(1, 0, 7), (1, 1, 9)], vec![(1, 0, 1, 4)]);
-        check_every_fault(&opening.to_bytes(), Opening::read);
+        check_every_fault(&opening.to_bytes(), GenerationManifest::read);
     }
 
     #[test]
     fn a_file_under_another_name_is_refused() {
         let stream = StreamId { generation: Generation(9), core: 0 };
         let file = to_file(SegmentKind::Manifest, NodeId([0; 16]), stream, 0, (1, 1, 1), b"");
-        assert!(Opening::read(&file).is_err());
+        assert!(GenerationManifest::read(&file).is_err());
     }
 
     proptest! {
@@ -150,7 +157,7 @@ pub(super) mod tests {
             let opening = opening(ends, dropped);
             let bytes = opening.to_bytes();
             prop_assert_eq!(bytes.len() % ALIGN_BYTES as usize, 0);
-            prop_assert_eq!(Opening::read(&bytes), Ok(opening));
+            prop_assert_eq!(GenerationManifest::read(&bytes), Ok(opening));
         }
     }
 }

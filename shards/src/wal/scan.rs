@@ -36,7 +36,7 @@ impl Tail {
         }
     }
 
-    /// The same for a stream whose end a later [`super::Opening`] has decided: all before `decided` must be there, and
+    /// The same for a stream whose end a later [`super::GenerationManifest`] has decided: all before `decided` must be there, and
     /// what follows means nothing any more.
     pub fn decided(self, decided: Lsn) -> Tail {
         let (Tail::Clean { end, segment, at }
@@ -53,7 +53,7 @@ impl Tail {
 
 /// Where the first byte lies that is no frame, and what is behind it.
 #[derive(Clone, Copy, Debug)]
-struct Trouble {
+struct ScanFault {
     segment: u64,
     at: u64,
     /// Bytes from `at` to the end of the last one that is not zero.
@@ -95,7 +95,7 @@ pub struct Scan {
     at: u64,
     /// The beginning of what may be a frame.
     kept: Vec<u8>,
-    trouble: Option<Trouble>,
+    trouble: Option<ScanFault>,
     /// Where the segment before this one ended.
     ended: Option<(u64, u64)>,
     /// Bytes that were no frames, before frames that followed without a gap.
@@ -185,7 +185,7 @@ impl Scan {
     pub fn finish(mut self, take: &mut dyn FnMut(&FrameHeader, &[u8])) -> Result<Tail, LogError> {
         self.end_segment(take)?;
         let cut = self.cut.filter(|_| !self.is_closed);
-        let Trouble { segment, at, bytes, .. } = *self.trouble();
+        let ScanFault { segment, at, bytes, .. } = *self.trouble();
         let end = self.end();
         Ok(if self.known >= end {
             Tail::Damaged { end, segment, at, known: self.known }
@@ -220,7 +220,7 @@ impl Scan {
     /// what is in it. See [`retired_bytes`].
     fn is_overfull(&self) -> bool {
         let was_made_with_room = self.room_bytes > 0;
-        let is_last_block = |trouble: &Trouble| {
+        let is_last_block = |trouble: &ScanFault| {
             let is_behind_room = trouble.segment == self.seq && trouble.at >= self.room_bytes && trouble.bytes == 0;
             is_behind_room && self.at == trouble.at + self.align_bytes as u64
         };
@@ -265,7 +265,7 @@ impl Scan {
                 && first > self.next
                 && let Some((segment, at)) = self.ended
             {
-                self.trouble.get_or_insert(Trouble { segment, at, bytes: 0, seen: 0 });
+                self.trouble.get_or_insert(ScanFault { segment, at, bytes: 0, seen: 0 });
             }
             let trouble = self.trouble();
             trouble.seen += bytes as u64;
@@ -296,8 +296,8 @@ impl Scan {
         }
     }
 
-    fn trouble(&mut self) -> &mut Trouble {
-        self.trouble.get_or_insert(Trouble { segment: self.seq, at: self.at, bytes: 0, seen: 0 })
+    fn trouble(&mut self) -> &mut ScanFault {
+        self.trouble.get_or_insert(ScanFault { segment: self.seq, at: self.at, bytes: 0, seen: 0 })
     }
 }
 

@@ -53,7 +53,7 @@ pub enum SegmentKind {
     Log,
     /// One core's share of a snapshot.
     Snapshot,
-    /// What a generation decided about those before it: [`super::Opening`].
+    /// What a generation decided about those before it: [`super::GenerationManifest`].
     Opening,
     /// What a snapshot consists of: [`super::Manifest`].
     Manifest,

@@ -23,7 +23,7 @@ const SCAN_COUNT: &str = "1000";
 const SCAN_TIME_MAX: Duration = Duration::from_millis(200);
 
 /// The editor's helper.
-pub(super) struct Assistant {
+pub(super) struct CommandCompleter {
     pub(super) session: Rc<RefCell<Session>>,
     pub(super) catalog: Rc<Catalog>,
 }
@@ -64,7 +64,7 @@ impl Typed {
     }
 }
 
-impl Assistant {
+impl CommandCompleter {
     fn candidates(&self, typed: &Typed) -> Vec<String> {
         let Typed { before, current, .. } = typed;
         let names = self.catalog.names(before, current);
@@ -133,10 +133,10 @@ fn word_of(key: &[u8]) -> String {
     }
 }
 
-impl Helper for Assistant {}
-impl Validator for Assistant {}
+impl Helper for CommandCompleter {}
+impl Validator for CommandCompleter {}
 
-impl Completer for Assistant {
+impl Completer for CommandCompleter {
     type Candidate = String;
 
     fn complete(&self, line: &str, pos: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<String>)> {
@@ -158,7 +158,7 @@ impl Hint for ArgumentHint {
     }
 }
 
-impl Hinter for Assistant {
+impl Hinter for CommandCompleter {
     type Hint = ArgumentHint;
 
     fn hint(&self, line: &str, pos: usize, _: &Context<'_>) -> Option<ArgumentHint> {
@@ -166,7 +166,7 @@ impl Hinter for Assistant {
     }
 }
 
-impl Highlighter for Assistant {
+impl Highlighter for CommandCompleter {
     /// Faint is no colour, and without it nobody could tell the hint from the line.
     fn highlight_hint<'h>(&self, hint: &'h str) -> Cow<'h, str> {
         Cow::Owned(format!("\x1b[2m{hint}\x1b[0m"))

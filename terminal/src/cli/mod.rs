@@ -25,7 +25,7 @@ use confirm::{Danger, danger};
 use line::Request;
 pub(crate) use password::ask_password;
 use printer::{Format, pipe, print};
-use repl::Conversation;
+use repl::Repl;
 use rustyline::error::ReadlineError;
 use rustyline::history::MemHistory;
 use rustyline::{Config, Editor};
@@ -79,7 +79,7 @@ pub fn run(options: CliOptions) -> ExitCode {
         if !command.is_empty() {
             client.run(&Request { words: command, pipe: None }).map(exit_code)
         } else if io::stdin().is_terminal() {
-            Conversation::begin(client)?.hold()
+            Repl::begin(client)?.hold()
         } else {
             client.read_commands()
         }

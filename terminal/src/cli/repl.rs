@@ -1,7 +1,7 @@
 //! A conversation with a server: a line editor, and what its lines ask for.
 
 use super::catalog::Catalog;
-use super::completion::Assistant;
+use super::completion::CommandCompleter;
 use super::history::{History, LINES_MAX};
 use super::line::{Line, Request};
 use super::session::is_endless;
@@ -24,29 +24,29 @@ const HELP: &str = "Type a command; Tab completes it, its options and keys.
   \\q, quit, Ctrl-D       leaves; Ctrl-C ends only what runs";
 
 /// Everything that lasts from line to line.
-pub(super) struct Conversation {
+pub(super) struct Repl {
     client: Client,
-    editor: Editor<Assistant, MemHistory>,
+    editor: Editor<CommandCompleter, MemHistory>,
     history: History,
     catalog: Rc<Catalog>,
     tells_time: bool,
 }
 
-impl Conversation {
-    pub(super) fn begin(client: Client) -> Result<Conversation, Trouble> {
+impl Repl {
+    pub(super) fn begin(client: Client) -> Result<Repl, Trouble> {
         signal_hook::flag::register(signal_hook::consts::SIGINT, client.patience.interrupted.clone())
             .map_err(Trouble::step("cannot watch for Ctrl-C"))?;
         let catalog = Rc::new(catalog(&client));
         let config = Config::builder().completion_type(CompletionType::List).max_history_size(LINES_MAX).map_err(unusable)?.build();
         let memory = MemHistory::with_config(&config);
         let mut editor = Editor::with_history(config, memory).map_err(unusable)?;
-        editor.set_helper(Some(Assistant { session: client.session.clone(), catalog: catalog.clone() }));
+        editor.set_helper(Some(CommandCompleter { session: client.session.clone(), catalog: catalog.clone() }));
         let history = History::of_user();
         for line in history.load() {
             editor.add_history_entry(line).map_err(unusable)?;
         }
         eprintln!("connected to {}; `help` tells what can be typed", client.session.borrow().place());
-        Ok(Conversation { client, editor, history, catalog, tells_time: false })
+        Ok(Repl { client, editor, history, catalog, tells_time: false })
     }
 
     /// Until Ctrl-D. Trouble with one line is told, and the next may be typed.

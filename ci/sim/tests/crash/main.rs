@@ -1,6 +1,6 @@
 //! Servers that crash, seed by seed. `COREWHEEL_SIM_SEED` is the first, `COREWHEEL_SIM_SEEDS` how many runs of ten crashes.
 
-use engine::persistence::wal::policy::{Ladder, Level};
+use engine::persistence::wal::policy::{DurabilityPolicy, Level};
 use simulation::crash::{CrashWorld, Report};
 use simulation::plan::{Fault, Plan};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -22,7 +22,7 @@ fn roomy(seed: u64, crashes: usize) -> Plan {
 
 /// The same where nothing may be lost.
 fn strict(seed: u64, crashes: usize) -> Plan {
-    Plan { ladder: Ladder::of(Level::Batch), ..roomy(seed, crashes) }
+    Plan { ladder: DurabilityPolicy::of(Level::Batch), ..roomy(seed, crashes) }
 }
 
 /// A server that keeps nothing must be found out, else whoever says that nothing is lost has not looked.

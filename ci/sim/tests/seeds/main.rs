@@ -1,6 +1,6 @@
 //! Random histories of a whole server, seed by seed. `COREWHEEL_SIM_SEED` is the first, `COREWHEEL_SIM_SEEDS` how many.
 
-use netio::sim::{Chance, SimOptions};
+use netio::sim::{Rng, SimOptions};
 use simulation::history::{Operation, apply, explain};
 use simulation::{Client, Recipe, World};
 
@@ -18,15 +18,14 @@ fn seeds() -> std::ops::Range<u64> {
     first..first + number("COREWHEEL_SIM_SEEDS", 8)
 }
 
-fn key(chance: &mut Chance) -> String {
+fn key(chance: &mut Rng) -> String {
     format!("k{}", chance.below(KEYS))
 }
 
 /// One command of the kinds that the model knows; many of them on keys of several cores.
-fn command(chance: &mut Chance, number: usize) -> Vec<String> {
-    let pairs =
-        |chance: &mut Chance| -> Vec<String> { (0..1 + chance.below(3)).flat_map(|_| [key(chance), format!("v{number}")]).collect() };
-    let keys = |chance: &mut Chance| -> Vec<String> { (0..1 + chance.below(4)).map(|_| key(chance)).collect() };
+fn command(chance: &mut Rng, number: usize) -> Vec<String> {
+    let pairs = |chance: &mut Rng| -> Vec<String> { (0..1 + chance.below(3)).flat_map(|_| [key(chance), format!("v{number}")]).collect() };
+    let keys = |chance: &mut Rng| -> Vec<String> { (0..1 + chance.below(4)).map(|_| key(chance)).collect() };
     let (name, words) = match chance.below(13) {
         0 | 1 => ("GET", vec![key(chance)]),
         2 => ("SET", vec![key(chance), format!("v{number}")]),
@@ -45,7 +44,7 @@ fn command(chance: &mut Chance, number: usize) -> Vec<String> {
 }
 
 /// Commands on keys of all cores and on everything there is, beside writes and reads of single keys that tell them apart.
-fn wide_command(chance: &mut Chance, number: usize) -> Vec<String> {
+fn wide_command(chance: &mut Rng, number: usize) -> Vec<String> {
     let all = || (0..KEYS).map(|number| format!("k{number}"));
     let (name, words): (&str, Vec<String>) = match chance.below(16) {
         0..4 => ("MSET", all().flat_map(|key| [key, format!("v{number}")]).collect()),
@@ -62,9 +61,9 @@ fn wide_command(chance: &mut Chance, number: usize) -> Vec<String> {
 }
 
 /// Transactions, scripts with and without declared keys, clients that wait for lists, and plain commands between them.
-fn mixed_command(chance: &mut Chance, number: usize) -> Vec<String> {
-    let list = |chance: &mut Chance| format!("l{}", chance.below(3));
-    let line = |chance: &mut Chance| match chance.below(9) {
+fn mixed_command(chance: &mut Rng, number: usize) -> Vec<String> {
+    let list = |chance: &mut Rng| format!("l{}", chance.below(3));
+    let line = |chance: &mut Rng| match chance.below(9) {
         0 | 1 => format!("GET {}", key(chance)),
         2 | 3 => format!("SET {} v{number}", key(chance)),
         4 => format!("MSET {} w{number} {} w{number}", key(chance), key(chance)),
@@ -142,9 +141,9 @@ fn histories_of_transactions_and_scripts_are_linearizable() {
     histories_are_linearizable(&near, mixed_command);
 }
 
-fn histories_are_linearizable(network: &SimOptions, command: impl Fn(&mut Chance, usize) -> Vec<String>) {
+fn histories_are_linearizable(network: &SimOptions, command: impl Fn(&mut Rng, usize) -> Vec<String>) {
     for seed in seeds() {
-        let mut chance = Chance::new(seed);
+        let mut chance = Rng::new(seed);
         let cores = 1 + chance.below(4) as u16;
         let mut world = World::new(Recipe { network: network.clone(), ..Recipe::new(seed, cores) });
         let mut clients: Vec<(Client, u16, Option<Asked>)> = (0..CLIENTS).map(|_| (world.client(), 0, None)).collect();
@@ -187,7 +186,7 @@ fn histories_are_linearizable(network: &SimOptions, command: impl Fn(&mut Chance
 #[test]
 fn a_pipeline_sees_its_own_effects_in_order() {
     for seed in seeds() {
-        let mut chance = Chance::new(seed ^ 0xF00D);
+        let mut chance = Rng::new(seed ^ 0xF00D);
         let cores = 1 + chance.below(5) as u16;
         let mut world = World::new(Recipe::new(seed, cores));
         let mut client = world.client();

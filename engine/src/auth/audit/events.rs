@@ -3,7 +3,7 @@
 use crate::auth::Caller;
 use crate::auth::audit::{WORDS_MAX, cut, is_told};
 use crate::commands::audited;
-use crate::mesh::message::Ticket;
+use crate::mesh::message::ReplyHandle;
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
 use crate::txn::multi::Outcome;
@@ -14,9 +14,9 @@ use shards::command::{COMMANDS_BY_NUMBER, keys_of};
 const EXEC: &str = "EXEC";
 
 /// Something that was begun, until it is known what came of it.
-pub(crate) struct Begun {
+pub(crate) struct PendingEvent {
     /// The place of its answer.
-    ticket: Ticket,
+    ticket: ReplyHandle,
     user: Vec<u8>,
     from: String,
     /// The database, if it is for the access log.
@@ -26,18 +26,18 @@ pub(crate) struct Begun {
 
 impl<K: Kernel> Core<K> {
     /// To be called before a request runs: remembers it if it is one that is told. Whether it is.
-    pub(crate) fn begin_trail(&mut self, id: ConnId, request: &Request) -> bool {
-        let what = if self.shared.audit.is_on() { self.words_told(id, request) } else { Vec::new() };
+    pub(crate) fn begin_audit(&mut self, id: ConnId, request: &Request) -> bool {
+        let what = if self.shared.audit.is_on() { self.audited_args(id, request) } else { Vec::new() };
         let of_keys = if self.shared.accesses.is_on() { self.keys_reviewed(request) } else { None };
         let entries = [(!what.is_empty()).then_some((None, what)), of_keys.map(|(db, what)| (Some(db), what))];
-        let begun: Vec<Begun> = entries.into_iter().flatten().filter_map(|(db, what)| self.begun(id, db, what)).collect();
+        let begun: Vec<PendingEvent> = entries.into_iter().flatten().filter_map(|(db, what)| self.begun(id, db, what)).collect();
         let is_told = !begun.is_empty();
         self.trail.extend(begun);
         is_told
     }
 
     /// To be called after it ran, with its answer. If there is none yet, somebody else will have it, or nobody.
-    pub(crate) fn follow_trail(&mut self, id: ConnId, command: u16, reply: &[u8]) {
+    pub(crate) fn continue_audit(&mut self, id: ConnId, command: u16, reply: &[u8]) {
         // What is answered later has a place in the order of answers by now; who ends the server is owed nothing.
         let is_last = COMMANDS_BY_NUMBER[usize::from(command)].full_name == "shutdown";
         let sequence_next = self.connection(id).map(|conn| conn.sequence_next());
@@ -48,7 +48,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// A connection is given an answer that it was owed.
-    pub(crate) fn end_trail(&mut self, ticket: Ticket, reply: &[u8]) {
+    pub(crate) fn finish_audit(&mut self, ticket: ReplyHandle, reply: &[u8]) {
         // A command of several steps reserves a new place in each, and says nothing in the one before.
         let newest = self.connection(ticket.conn).map(|conn| conn.sequence_next().wrapping_sub(1));
         match newest.filter(|newest| reply.is_empty() && *newest != ticket.sequence) {
@@ -61,13 +61,13 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Tells of those that are over, in the order in which they were begun.
-    fn tell_ended(&mut self, is_over: impl Fn(&Begun) -> bool, reply: &[u8]) {
-        let over: Vec<Begun> = self.trail.extract_if(.., |begun| is_over(begun)).collect();
+    fn tell_ended(&mut self, is_over: impl Fn(&PendingEvent) -> bool, reply: &[u8]) {
+        let over: Vec<PendingEvent> = self.trail.extract_if(.., |begun| is_over(begun)).collect();
         over.into_iter().for_each(|begun| self.end_told(begun, reply));
     }
 
     /// An `EXEC` has run, or not. Its answer comes in pieces, none of which says that.
-    pub(crate) fn end_exec_trail(&mut self, id: ConnId, outcome: &Outcome) {
+    pub(crate) fn finish_exec_audit(&mut self, id: ConnId, outcome: &Outcome) {
         let reply: &[u8] = match outcome {
             Outcome::Refused(why) => why,
             Outcome::Changed => b"-a key that was watched has changed",
@@ -77,13 +77,13 @@ impl<K: Kernel> Core<K> {
     }
 
     /// A connection is closed: nobody hears what came of what it began.
-    pub(crate) fn leave_trail(&mut self, id: ConnId) {
+    pub(crate) fn abandon_audit(&mut self, id: ConnId) {
         self.tell_ended(|begun| begun.ticket.conn == id, b"");
     }
 
     /// Tells what a connection did at once, and what came of it.
     #[cold]
-    pub(crate) fn tell_audit(&mut self, id: ConnId, what: Vec<String>, reply: &[u8]) {
+    pub(crate) fn audit_event(&mut self, id: ConnId, what: Vec<String>, reply: &[u8]) {
         if let Some(begun) = self.begun(id, None, what) {
             self.end_told(begun, reply);
         }
@@ -91,7 +91,7 @@ impl<K: Kernel> Core<K> {
 
     /// The same of a command that a script has run for somebody.
     #[cold]
-    pub(crate) fn tell_of_script(&mut self, caller: Option<&Caller>, request: &Request, reply: &[u8]) {
+    pub(crate) fn audit_script_call(&mut self, caller: Option<&Caller>, request: &Request, reply: &[u8]) {
         let user = caller.map_or_else(Vec::new, |caller| caller.user.name.to_vec());
         let from = caller.and_then(|caller| caller.client.split(' ').find_map(|field| field.strip_prefix("addr=")));
         let what = std::iter::once("script".to_owned()).chain(words(request)).collect();
@@ -109,7 +109,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// A request in words, if it is told; for `EXEC` the names of what it runs.
-    fn words_told(&mut self, id: ConnId, request: &Request) -> Vec<String> {
+    fn audited_args(&mut self, id: ConnId, request: &Request) -> Vec<String> {
         let name = COMMANDS_BY_NUMBER[usize::from(request.command)].full_name;
         // Whoever reads settings again looks at those there are first.
         let only_looks = name == "gateway|config" && request.args().get(2).eq_ignore_ascii_case(b"get");
@@ -125,16 +125,16 @@ impl<K: Kernel> Core<K> {
         if names.is_empty() { names } else { std::iter::once(EXEC.to_owned()).chain(names).collect() }
     }
 
-    fn begun(&mut self, id: ConnId, db: Option<u16>, what: Vec<String>) -> Option<Begun> {
+    fn begun(&mut self, id: ConnId, db: Option<u16>, what: Vec<String>) -> Option<PendingEvent> {
         let conn = self.connections.get(id.index as usize).and_then(|slot| slot.as_deref()).filter(|conn| conn.id == id)?;
-        let ticket = Ticket { conn: id, sequence: conn.sequence_next() };
+        let ticket = ReplyHandle { conn: id, sequence: conn.sequence_next() };
         // What this process does to itself is its operator's: a signal made it read its settings again.
         let is_own = conn.is_gateway() && conn.origin().is_none();
         let (user, from) = if is_own { (Vec::new(), "a signal".to_owned()) } else { (conn.user_name().to_vec(), self.peer_text(conn)) };
-        Some(Begun { ticket, user, from, db, what })
+        Some(PendingEvent { ticket, user, from, db, what })
     }
 
-    fn end_told(&self, Begun { user, from, db, what, .. }: Begun, reply: &[u8]) {
+    fn end_told(&self, PendingEvent { user, from, db, what, .. }: PendingEvent, reply: &[u8]) {
         let log = if db.is_some() { &self.shared.accesses } else { &self.shared.audit };
         log.tell(self.now.wall.0, &user, from, db, what, result(reply));
     }

@@ -6,19 +6,19 @@ use std::fmt;
 
 /// Some beginnings of names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Prefixes {
+pub struct KeyFilter {
     each: Vec<Box<[u8]>>,
     /// A bit for each byte that one of them begins with.
     firsts: [u64; 4],
 }
 
-impl Prefixes {
+impl KeyFilter {
     /// Those in a text, with spaces between.
-    pub fn of(text: &str) -> Prefixes {
+    pub fn of(text: &str) -> KeyFilter {
         let each: Vec<Box<[u8]>> = text.split_ascii_whitespace().map(|prefix| prefix.as_bytes().into()).collect();
         let mut firsts = [0; 4];
         each.iter().for_each(|prefix| firsts[usize::from(prefix[0] >> 6)] |= 1 << (prefix[0] & 63));
-        Prefixes { each, firsts }
+        KeyFilter { each, firsts }
     }
 
     /// Whether a name begins like one of them.
@@ -33,7 +33,7 @@ impl Prefixes {
     }
 }
 
-impl fmt::Display for Prefixes {
+impl fmt::Display for KeyFilter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let each: Vec<_> = self.each.iter().map(|prefix| String::from_utf8_lossy(prefix)).collect();
         f.write_str(&each.join(" "))
@@ -46,13 +46,13 @@ mod tests {
 
     #[test]
     fn names_are_told_apart_by_how_they_begin() {
-        let prefixes = Prefixes::of(" secret: é  s3");
+        let prefixes = KeyFilter::of(" secret: é  s3");
         assert_eq!(prefixes.to_string(), "secret: é s3");
         for (name, is_covered) in
             [("secret:1", true), ("secret:", true), ("secret", false), ("s3", true), ("s", false), ("éa", true), ("", false)]
         {
             assert_eq!(prefixes.cover(name.as_bytes()), is_covered, "{name}");
         }
-        assert!(!Prefixes::default().cover(b"secret:1"));
+        assert!(!KeyFilter::default().cover(b"secret:1"));
     }
 }

@@ -5,7 +5,7 @@
 
 mod cipher;
 
-use super::Proven;
+use super::VerifiedIdentity;
 use jsonwebtoken::jwk::{Jwk, JwkSet, KeyOperations, PublicKeyUse};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Header, Validation, decode, decode_header};
 use ring::rand::{SecureRandom, SystemRandom};
@@ -133,7 +133,7 @@ impl Key {
 
 impl Trust {
     /// Who the bearer is, and until when. Takes up to a tenth of a millisecond.
-    pub(super) fn prove(&self, token: &[u8], now_s: u64) -> Option<Proven> {
+    pub(super) fn prove(&self, token: &[u8], now_s: u64) -> Option<VerifiedIdentity> {
         cipher::install();
         let header = decode_header(token).ok()?;
         // Whatever must be understood is not.
@@ -158,7 +158,7 @@ impl Trust {
         let until_s = seconds("exp").ok()??.saturating_add(LEEWAY_S);
         let from_s = seconds("nbf").ok()?.unwrap_or(0).saturating_sub(LEEWAY_S);
         let user = claims.get(&self.user_claim)?.as_str().filter(|name| !name.is_empty())?;
-        (from_s..until_s).contains(&now_s).then(|| Proven { user: user.as_bytes().into(), until_s: Some(until_s) })
+        (from_s..until_s).contains(&now_s).then(|| VerifiedIdentity { user: user.as_bytes().into(), until_s: Some(until_s) })
     }
 }
 

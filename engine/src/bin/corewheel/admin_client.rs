@@ -1,6 +1,6 @@
 //! The program's own way into the server that it runs: through the gateway's door, with the secret that only this process has.
 
-use engine::net::gateway_socket::Door;
+use engine::net::gateway_socket::GatewaySocket;
 use shards::wire::{Extent, Value, put_request};
 use std::io::{self, Read, Write};
 use std::os::linux::net::SocketAddrExt;
@@ -11,19 +11,19 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// A connection on which anything may be asked.
-pub(crate) struct Own {
+pub(crate) struct AdminClient {
     stream: UnixStream,
     received: Vec<u8>,
 }
 
-impl Own {
+impl AdminClient {
     /// Opens the door.
-    pub(crate) fn connect(door: &Door) -> io::Result<Own> {
+    pub(crate) fn connect(door: &GatewaySocket) -> io::Result<AdminClient> {
         let name = door.socket.display().to_string();
         let address = SocketAddr::from_abstract_name(name.trim_start_matches('@'))?;
         let stream = UnixStream::connect_addr(&address)?;
         stream.set_read_timeout(Some(PATIENCE))?;
-        let mut own = Own { stream, received: Vec::new() };
+        let mut own = AdminClient { stream, received: Vec::new() };
         own.ask(&["GATEWAY", "OPEN", door.secret()])?;
         Ok(own)
     }

@@ -1,13 +1,13 @@
 //! Settings seen from outside a server: `corewheel config check|show|diff`, and what `SIGHUP` makes of a file that has changed.
 
-use crate::admin_client::Own;
+use crate::admin_client::AdminClient;
 use crate::tools::running_settings;
 use crate::{EXIT_FAILED, EXIT_USAGE, complain, print_out};
 use clap::{Arg, Args, Command, Subcommand};
-use engine::config::args::{FIXED, Said, ServerOptions};
-use engine::config::settings::{HIDDEN, Kind, SETTINGS, SaidPasswords, Settings};
+use engine::config::args::{ConfigSources, FIXED, ServerOptions};
+use engine::config::settings::{ConfiguredPasswords, HIDDEN, Kind, SETTINGS, Settings};
 use engine::namespaces::FIELDS;
-use engine::net::gateway_socket::Door;
+use engine::net::gateway_socket::GatewaySocket;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
@@ -95,7 +95,7 @@ fn describe(names: &[String]) -> ExitCode {
 }
 
 fn show(options: ServerOptions, changed: bool) -> ExitCode {
-    let said = Said::read(options.config.as_deref(), std::env::vars_os());
+    let said = ConfigSources::read(options.config.as_deref(), std::env::vars_os());
     let (said, settings) = match said.and_then(|said| Ok((said, options.into_config().map_err(|why| why.to_string())?.settings))) {
         Ok(read) => read,
         Err(why) => return complain(EXIT_USAGE, &why),
@@ -145,11 +145,11 @@ const BY_COMMAND: &[&str] = &["replicaof"];
 
 /// Reads again what `options` name, and changes what has changed of it on the running server: all of that, or nothing. What `CONFIG SET` changed
 /// and nobody says stays. A sentence for each setting. `known` are the passwords as they were read last.
-pub(crate) fn reload(options: &ServerOptions, door: &Door, known: &mut SaidPasswords) -> Result<Vec<String>, String> {
-    let said = Said::read(options.config.as_deref(), std::env::vars_os())?;
+pub(crate) fn reload(options: &ServerOptions, door: &GatewaySocket, known: &mut ConfiguredPasswords) -> Result<Vec<String>, String> {
+    let said = ConfigSources::read(options.config.as_deref(), std::env::vars_os())?;
     let mut next = options.clone().into_config().map_err(|why| why.to_string())?.settings;
     crate::fit_descriptors(&mut next);
-    let mut own = Own::connect(door).map_err(|error| error.to_string())?;
+    let mut own = AdminClient::connect(door).map_err(|error| error.to_string())?;
     let running = own.ask(&["GATEWAY", "CONFIG", "GET", "*"]).map_err(|error| error.to_string())?;
     let running: BTreeMap<String, String> = running.parts().chunks_exact(2).map(|pair| (pair[0].text(), pair[1].text())).collect();
     let mut has_read_files = false;

@@ -5,11 +5,11 @@
 
 use crate::{EXIT_FAILED, complain};
 use engine::config::settings::Settings;
-use engine::net::gateway_socket::{Door, GatewayConfig};
+use engine::net::gateway_socket::{GatewayConfig, GatewaySocket};
 use engine::net::tls::common_name;
-use engine::telemetry::logging::{self, FORMAT_VARIABLE, LEVELS_VARIABLE, Manner};
+use engine::telemetry::logging::{self, FORMAT_VARIABLE, LEVELS_VARIABLE, LogConfig};
 use gateway::backups::Source;
-use gateway::{Collector, Listening, Plan, Tls};
+use gateway::{Collector, Config, Listening, Tls};
 use netio::Listen;
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
@@ -29,31 +29,31 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 const END_WITHIN: Duration = Duration::from_secs(1);
 
 /// The keeper of that process.
-pub(crate) struct Beside {
+pub(crate) struct GatewayProcess {
     stop: Sender<()>,
     keeper: JoinHandle<()>,
 }
 
-impl Beside {
+impl GatewayProcess {
     /// Starts it. Where it listens, if it says so soon; if not, the log tells why. If it `takes_over`, the gateway of another server listens there
     /// as well for a moment.
     pub(crate) fn begin(
         config: &GatewayConfig,
-        door: &Door,
+        door: &GatewaySocket,
         settings: &Settings,
         takes_over: bool,
-    ) -> std::io::Result<(Beside, Option<Listening>)> {
+    ) -> std::io::Result<(GatewayProcess, Option<Listening>)> {
         let GatewayConfig { http, grpc, only_tls, otlp_endpoint, backup_to } = config.clone();
         let server = settings.listens.iter().find_map(|at| if let Listen::Tcp(address) = at { Some(*address) } else { None });
         let collector = otlp_endpoint.map(|endpoint| Collector { endpoint, server });
         let (door, secret) = (door.socket.display().to_string(), door.secret().to_owned());
         let backups = backup_to.zip(settings.dir.as_ref()).map(|(store, dir)| Source { dir: dir.display().to_string(), store });
-        let plan = Plan { door, secret, http, grpc, only_tls, collector, backups, takes_over };
+        let plan = Config { door, secret, http, grpc, only_tls, collector, backups, takes_over };
         let (stop, stopped) = channel();
         let (tell, told) = channel();
         let keeper = std::thread::Builder::new().name("gateway".to_owned()).spawn(move || keep(plan, &stopped, &tell))?;
         let listening = told.recv_timeout(FIRST_WORD_WITHIN).ok();
-        Ok((Beside { stop, keeper }, listening))
+        Ok((GatewayProcess { stop, keeper }, listening))
     }
 
     /// Ends it.
@@ -64,11 +64,11 @@ impl Beside {
 }
 
 /// Starts one process after another until told to stop.
-fn keep(mut plan: Plan, stopped: &Receiver<()>, tell: &Sender<Listening>) {
+fn keep(mut plan: Config, stopped: &Receiver<()>, tell: &Sender<Listening>) {
     let mut pause = PAUSE;
     loop {
         // It shares the standard error, and is to look the same there.
-        let manner = Manner::now();
+        let manner = LogConfig::now();
         match start(&plan, &manner) {
             Ok((mut child, mut pipe, Ok(listening))) => {
                 // Whoever comes back finds it where it was.
@@ -99,7 +99,7 @@ fn keep(mut plan: Plan, stopped: &Receiver<()>, tell: &Sender<Listening>) {
 
 type Started = (Child, ChildStdin, Result<Listening, String>);
 
-fn start(plan: &Plan, manner: &Manner) -> std::io::Result<Started> {
+fn start(plan: &Config, manner: &LogConfig) -> std::io::Result<Started> {
     // In a group of its own, so that whoever interrupts the server in a terminal does not end it first.
     let mut command = Command::new("/proc/self/exe");
     command.env(LEVELS_VARIABLE, manner.levels.to_string()).env(FORMAT_VARIABLE, if manner.is_json { "json" } else { "text" });
@@ -115,12 +115,12 @@ fn start(plan: &Plan, manner: &Manner) -> std::io::Result<Started> {
 
 /// Waits until the server stops, or the process ends by itself. Whether it was the first. Meanwhile it is told when the server begins to log in
 /// another `manner`.
-fn is_ended_by_stop(child: &mut Child, pipe: &mut ChildStdin, mut manner: Manner, stopped: &Receiver<()>) -> bool {
+fn is_ended_by_stop(child: &mut Child, pipe: &mut ChildStdin, mut manner: LogConfig, stopped: &Receiver<()>) -> bool {
     loop {
         if stopped.recv_timeout(PAUSE) != Err(RecvTimeoutError::Timeout) {
             return true;
         }
-        let now = Manner::now();
+        let now = LogConfig::now();
         if now != manner && writeln!(pipe, "{now}").is_ok() {
             manner = now;
         }
@@ -154,7 +154,7 @@ pub(crate) fn serve() -> ExitCode {
     let mut parent = BufReader::new(std::io::stdin());
     let mut word = String::new();
     let read = parent.read_line(&mut word).map_err(|error| error.to_string());
-    let plan = read.and_then(|_| serde_json::from_str::<Plan>(&word).map_err(|error| error.to_string()));
+    let plan = read.and_then(|_| serde_json::from_str::<Config>(&word).map_err(|error| error.to_string()));
     let plan = match plan {
         Ok(plan) => plan,
         Err(_) => return complain(EXIT_FAILED, &"a server starts its gateway itself: see corewheel server --http-port"),

@@ -8,15 +8,15 @@
 //! It is started so that it is no child of the old one but of the service manager: systemd kills a main process that is another's as soon as it is
 //! to stop, instead of waiting until it has ended by itself.
 
-use crate::gateway_process::Beside;
+use crate::gateway_process::GatewayProcess;
 use crate::{EXIT_FAILED, complain, sd_notify};
 use engine::config::args::ServerConfig;
 use engine::config::settings::{Origin, Settings};
 use engine::memory;
-use engine::net::hot_restart::{Guest, Word};
-use engine::runtime::server::Machine;
-use engine::shared_state::Board;
-use netio::{Listen, Passage, Process, inherited_listeners};
+use engine::net::hot_restart::{RestartMessage, TransferredClient};
+use engine::runtime::server::Server;
+use engine::shared_state::SharedState;
+use netio::{FdChannel, Listen, Process, inherited_listeners};
 use std::ffi::OsString;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -37,20 +37,20 @@ const LOADING_UNSAID_MAX: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_millis(5);
 
 /// Starts the program again and leaves it this server's place. If it cannot take it, says why, and nothing has changed.
-pub(crate) fn give(board: &Arc<Board>, settings: &Arc<Settings>) {
+pub(crate) fn give(board: &Arc<SharedState>, settings: &Arc<Settings>) {
     match try_to_give(board, &board.settings.get(settings)) {
         Ok(()) => tracing::info!("the new process is ready: it takes the clients, and this one ends"),
         Err(why) => tracing::error!("no other process takes over, and this one goes on: {why}"),
     }
 }
 
-fn try_to_give(board: &Arc<Board>, settings: &Settings) -> Result<(), String> {
+fn try_to_give(board: &Arc<SharedState>, settings: &Settings) -> Result<(), String> {
     may_give(board, settings)?;
     // Sockets that a core opened later would be nobody's.
     while settings.stands_aside && !board.succession.is_settled(settings.cpus.len()) && !board.is_stopping() {
         thread::sleep(LOOK);
     }
-    let (passage, theirs) = Passage::open().map_err(|error| format!("cannot open a socket: {error}"))?;
+    let (passage, theirs) = FdChannel::open().map_err(|error| format!("cannot open a socket: {error}"))?;
     let program = installed_program().map_err(|error| format!("cannot tell which program this is: {error}"))?;
     let (pid, heir) = start_apart(&program, &passage, theirs).map_err(|why| format!("cannot start {}: {why}", program.display()))?;
     tracing::info!("process {pid} of {} is to take over", program.display());
@@ -67,29 +67,29 @@ fn try_to_give(board: &Arc<Board>, settings: &Settings) -> Result<(), String> {
 }
 
 /// Starts the program by way of a process that ends at once, see [`launch`]. Its number, and the process unless it has ended by now.
-fn start_apart(program: &Path, passage: &Passage, theirs: Passage) -> Result<(u32, Option<Process>), String> {
+fn start_apart(program: &Path, passage: &FdChannel, theirs: FdChannel) -> Result<(u32, Option<Process>), String> {
     let arguments = std::env::args_os().skip(1).filter(|argument| argument != FLAG);
     let mut command = Command::new("/proc/self/exe");
     command.arg0("corewheel").arg("launch").arg(program).args(arguments).arg(FLAG).stdin(OwnedFd::from(theirs));
     let mut between = command.spawn().map_err(|error| error.to_string())?;
     // With it goes our copy of their end: only so does the silence tell that they are gone.
     drop(command);
-    let told = Word::hear(passage);
+    let told = RestartMessage::hear(passage);
     let _ = between.wait();
     match told {
-        Ok(Some((Word::Launched { pid }, _))) => Ok((pid, Process::find(pid).ok())),
-        Ok(Some((Word::NotLaunched { why }, _))) => Err(why),
+        Ok(Some((RestartMessage::Launched { pid }, _))) => Ok((pid, Process::find(pid).ok())),
+        Ok(Some((RestartMessage::NotLaunched { why }, _))) => Err(why),
         _ => Err("the process that was to start it has ended".to_owned()),
     }
 }
 
 /// What the process between the two does: `corewheel launch PROGRAM ARGUMENT...`. It ends at once, and the service manager adopts what it has started.
 pub(crate) fn launch(command: &[OsString]) -> ExitCode {
-    let passage = io::stdin().as_fd().try_clone_to_owned().map(Passage::inherited);
+    let passage = io::stdin().as_fd().try_clone_to_owned().map(FdChannel::inherited);
     let (Some((program, arguments)), Ok(passage)) = (command.split_first(), passage) else { return ExitCode::from(EXIT_FAILED) };
     let word = match Command::new(program).args(arguments).spawn() {
-        Ok(child) => Word::Launched { pid: child.id() },
-        Err(error) => Word::NotLaunched { why: error.to_string() },
+        Ok(child) => RestartMessage::Launched { pid: child.id() },
+        Err(error) => RestartMessage::NotLaunched { why: error.to_string() },
     };
     match word.say(&passage, None) {
         Ok(()) => ExitCode::SUCCESS,
@@ -97,24 +97,24 @@ pub(crate) fn launch(command: &[OsString]) -> ExitCode {
     }
 }
 
-fn prepare(board: &Board, settings: &Settings, passage: &Passage) -> Result<(), String> {
+fn prepare(board: &SharedState, settings: &Settings, passage: &FdChannel) -> Result<(), String> {
     let failed = |error: io::Error| format!("the new process does not listen: {error}");
     let door = settings.door.as_ref().map(|door| door.socket.as_path());
     for socket in inherited_listeners::listening(door).map_err(failed)? {
-        Word::Listener.say(passage, Some(socket.as_fd())).map_err(failed)?;
+        RestartMessage::Listener.say(passage, Some(socket.as_fd())).map_err(failed)?;
     }
     let keys = if settings.dir.is_none() { Some(board.succession.call().map_err(failed)?) } else { None };
-    Word::Begin.say(passage, keys.as_ref().map(AsFd::as_fd)).map_err(failed)?;
+    RestartMessage::Begin.say(passage, keys.as_ref().map(AsFd::as_fd)).map_err(failed)?;
     drop(keys);
-    match Word::hear(passage).map_err(failed)? {
-        Some((Word::Ready, _)) if board.is_leaving() => Err("this server was told to stop".to_owned()),
-        Some((Word::Ready, _)) => Ok(()),
+    match RestartMessage::hear(passage).map_err(failed)? {
+        Some((RestartMessage::Ready, _)) if board.is_leaving() => Err("this server was told to stop".to_owned()),
+        Some((RestartMessage::Ready, _)) => Ok(()),
         _ => Err("the new process has ended; it has said why".to_owned()),
     }
 }
 
 /// Whether another process could do what this one does.
-fn may_give(board: &Board, settings: &Settings) -> Result<(), String> {
+fn may_give(board: &SharedState, settings: &Settings) -> Result<(), String> {
     let is_any_port = |at: &Listen| matches!(at, Listen::Tcp(addr) if addr.port() == 0);
     if std::process::id() == 1 {
         return Err("this is the first process of its container, which ends with it; start a new container".to_owned());
@@ -148,17 +148,17 @@ fn installed_program() -> io::Result<PathBuf> {
 }
 
 /// The end of a server whose cores have ended, and whose place another process takes. The gateway ends when there is another.
-pub(crate) fn end(board: &Board, heir: &Passage, beside: Option<Beside>) -> ExitCode {
+pub(crate) fn end(board: &SharedState, heir: &FdChannel, beside: Option<GatewayProcess>) -> ExitCode {
     for (text, stays) in board.scripts.all() {
         // One that is too long, or no text, has to be said again, as after any restart.
-        let _ = Word::Script { text: String::from_utf8_lossy(&text).into_owned(), stays }.say(heir, None);
+        let _ = RestartMessage::Script { text: String::from_utf8_lossy(&text).into_owned(), stays }.say(heir, None);
     }
-    let told = Word::Ended { said: board.succession.said() }.say(heir, None).and_then(|()| Word::hear(heir));
+    let told = RestartMessage::Ended { said: board.succession.said() }.say(heir, None).and_then(|()| RestartMessage::hear(heir));
     if let Some(beside) = beside {
         beside.end();
     }
     match told {
-        Ok(Some((Word::Serving { pid }, _))) => {
+        Ok(Some((RestartMessage::Serving { pid }, _))) => {
             sd_notify::tell(&format!("MAINPID={pid}"));
             ExitCode::SUCCESS
         }
@@ -167,7 +167,7 @@ pub(crate) fn end(board: &Board, heir: &Passage, beside: Option<Beside>) -> Exit
 }
 
 /// Starts a server in the place of the one that started this process. It serves; its gateway is still to come, then the other can be dismissed.
-pub(crate) fn start(mut config: ServerConfig) -> Result<(Machine, Predecessor), String> {
+pub(crate) fn start(mut config: ServerConfig) -> Result<(Server, Predecessor), String> {
     // Each client that is passed on takes one.
     crate::fit_descriptors(&mut config.settings);
     let mut predecessor = Predecessor::meet(&mut config)?;
@@ -188,14 +188,14 @@ pub(crate) fn start(mut config: ServerConfig) -> Result<(Machine, Predecessor), 
 
 /// The server before this one, whose place this process takes.
 pub(crate) struct Predecessor {
-    passage: Passage,
+    passage: FdChannel,
     /// A connection to it that gives its keys, if they are in no directory.
     keys: Option<OwnedFd>,
 }
 
 /// What it leaves in the end.
 struct Legacy {
-    guests: Vec<(Guest, OwnedFd)>,
+    guests: Vec<(TransferredClient, OwnedFd)>,
     scripts: Vec<(String, bool)>,
     said: u64,
 }
@@ -204,11 +204,11 @@ impl Predecessor {
     /// Takes its listening sockets, and readies `config` for what comes. It goes on serving.
     fn meet(config: &mut ServerConfig) -> Result<Predecessor, String> {
         let socket = io::stdin().as_fd().try_clone_to_owned().map_err(|error| error.to_string())?;
-        let passage = Passage::inherited(socket);
+        let passage = FdChannel::inherited(socket);
         let keys = loop {
-            match Word::hear(&passage) {
-                Ok(Some((Word::Listener, Some(socket)))) => inherited_listeners::inherit(socket),
-                Ok(Some((Word::Begin, keys))) => break keys,
+            match RestartMessage::hear(&passage) {
+                Ok(Some((RestartMessage::Listener, Some(socket)))) => inherited_listeners::inherit(socket),
+                Ok(Some((RestartMessage::Begin, keys))) => break keys,
                 _ => return Err(format!("{FLAG} is for a server that starts another in its place: send it SIGUSR2")),
             }
         };
@@ -222,13 +222,13 @@ impl Predecessor {
     /// Lets it end, and takes its clients as it lets go of them.
     fn succeed(&self) -> Result<Legacy, String> {
         let gone = || "the server before this one has ended by itself".to_owned();
-        Word::Ready.say(&self.passage, None).map_err(|_| gone())?;
+        RestartMessage::Ready.say(&self.passage, None).map_err(|_| gone())?;
         let (mut guests, mut scripts) = (Vec::new(), Vec::new());
         loop {
-            match Word::hear(&self.passage).ok().flatten().ok_or_else(gone)? {
-                (Word::Guest(guest), Some(socket)) => guests.push((guest, socket)),
-                (Word::Script { text, stays }, _) => scripts.push((text, stays)),
-                (Word::Ended { said }, _) => return Ok(Legacy { guests, scripts, said }),
+            match RestartMessage::hear(&self.passage).ok().flatten().ok_or_else(gone)? {
+                (RestartMessage::Guest(guest), Some(socket)) => guests.push((guest, socket)),
+                (RestartMessage::Script { text, stays }, _) => scripts.push((text, stays)),
+                (RestartMessage::Ended { said }, _) => return Ok(Legacy { guests, scripts, said }),
                 _ => {}
             }
         }
@@ -236,15 +236,15 @@ impl Predecessor {
 
     /// Clients are served, or will be: it can go.
     pub(crate) fn dismiss(self) {
-        let _ = Word::Serving { pid: std::process::id() }.say(&self.passage, None);
+        let _ = RestartMessage::Serving { pid: std::process::id() }.say(&self.passage, None);
         // From here on the service manager takes this process for the main one.
-        while let Ok(Some(_)) = Word::hear(&self.passage) {}
+        while let Ok(Some(_)) = RestartMessage::hear(&self.passage) {}
     }
 }
 
 impl Legacy {
     /// Lets clients in, also those that were passed on: when the data is there, or when that takes long.
-    fn pass_to(self, board: &Arc<Board>) -> Result<(), String> {
+    fn pass_to(self, board: &Arc<SharedState>) -> Result<(), String> {
         self.scripts.iter().for_each(|(text, stays)| board.scripts.keep(text.as_bytes(), *stays));
         self.guests.into_iter().for_each(|(guest, socket)| board.succession.welcome(guest, socket));
         let board = board.clone();

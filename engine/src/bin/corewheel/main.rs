@@ -14,11 +14,11 @@ use engine::config::args::{IoChoice, ServerConfig, ServerOptions};
 use engine::config::settings::{Settings, addresses};
 use engine::mesh::slot_map::CoreId;
 use engine::runtime::banner::banner;
-use engine::runtime::server::{Failure, Machine};
-use engine::shared_state::Board;
+use engine::runtime::server::{Server, ServerError};
+use engine::shared_state::SharedState;
 use engine::telemetry::capacity_forecast;
 use engine::telemetry::logging;
-use gateway_process::Beside;
+use gateway_process::GatewayProcess;
 use netio::signals::{Signal, Signals};
 use netio::{Backend, Choice, Epoll, Options, Uring};
 use std::io::{ErrorKind, Write};
@@ -41,7 +41,7 @@ const EXIT_FAILED: u8 = 1;
 #[command(name = "corewheel", version, arg_required_else_help = true, after_help = EXAMPLES)]
 struct Program {
     #[command(subcommand)]
-    what: What,
+    what: Command,
 }
 
 const EXAMPLES: &str = "Examples:
@@ -59,7 +59,7 @@ const EXAMPLES: &str = "Examples:
   corewheel completions bash > /etc/bash_completion.d/corewheel";
 
 #[derive(Subcommand)]
-enum What {
+enum Command {
     /// Serve Redis clients until stopped.
     #[command(after_help = SERVER_EXAMPLES)]
     Server(Box<ServerOptions>),
@@ -136,37 +136,37 @@ fn main() -> ExitCode {
     let program = Program::parse();
     logging::begin();
     match program.what {
-        What::Server(options) => match options.clone().into_config() {
+        Command::Server(options) => match options.clone().into_config() {
             Ok(config) => serve(config, *options),
             Err(unusable) => complain(EXIT_USAGE, &unusable),
         },
-        What::Config(options) => config::run(options),
-        What::Demo(options) => demo::run(options),
-        What::Cli(options) => terminal::cli::run(*options),
-        What::Status(options) => terminal::status::run(*options),
-        What::Top(options) => terminal::top::run(*options),
-        What::Doctor(options) => terminal::doctor::run(*options),
-        What::Tune(options) => terminal::tune::run(options),
-        What::Bench(options) => loadgen::run(*options),
-        What::Import(options) => tools::import::run(*options),
-        What::Gateway => {
+        Command::Config(options) => config::run(options),
+        Command::Demo(options) => demo::run(options),
+        Command::Cli(options) => terminal::cli::run(*options),
+        Command::Status(options) => terminal::status::run(*options),
+        Command::Top(options) => terminal::top::run(*options),
+        Command::Doctor(options) => terminal::doctor::run(*options),
+        Command::Tune(options) => terminal::tune::run(options),
+        Command::Bench(options) => loadgen::run(*options),
+        Command::Import(options) => tools::import::run(*options),
+        Command::Gateway => {
             // It was started as /proc/self/exe, and `ps` and `top` would call it "exe".
             let _ = std::fs::write("/proc/self/comm", "corewheel-http");
             gateway_process::serve()
         }
-        What::Launch { command } => hot_restart::launch(&command),
-        What::Healthcheck(options) => healthcheck::run(&options),
-        What::Check(options) => tools::integrity::check(options),
-        What::Repair(options) => tools::integrity::repair(options),
-        What::Export(options) => tools::export::run(*options),
-        What::Backup(options) => tools::backup::run(options),
-        What::Restore(options) => tools::backup::restore::run(options),
-        What::Completions { shell } => {
+        Command::Launch { command } => hot_restart::launch(&command),
+        Command::Healthcheck(options) => healthcheck::run(&options),
+        Command::Check(options) => tools::integrity::check(options),
+        Command::Repair(options) => tools::integrity::repair(options),
+        Command::Export(options) => tools::export::run(*options),
+        Command::Backup(options) => tools::backup::run(options),
+        Command::Restore(options) => tools::backup::restore::run(options),
+        Command::Completions { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Program::command(), "corewheel", &mut script);
             print_out(&script, ExitCode::SUCCESS)
         }
-        What::Man { directory } => match clap_mangen::generate_to(Program::command(), &directory) {
+        Command::Man { directory } => match clap_mangen::generate_to(Program::command(), &directory) {
             Ok(()) => ExitCode::SUCCESS,
             Err(error) => complain(EXIT_FAILED, &format!("cannot write into {}: {error}", directory.display())),
         },
@@ -212,7 +212,7 @@ fn serve(config: ServerConfig, options: ServerOptions) -> ExitCode {
             return complain(EXIT_USAGE, &why);
         }
     };
-    let begin = |(config, door)| Beside::begin(config, door, &machine.settings, predecessor.is_some());
+    let begin = |(config, door)| GatewayProcess::begin(config, door, &machine.settings, predecessor.is_some());
     let beside = gateway.as_ref().zip(machine.settings.door.as_ref()).map(begin).transpose();
     let (beside, listening) = match beside {
         Ok(begun) => begun.unzip(),
@@ -250,7 +250,7 @@ fn serve(config: ServerConfig, options: ServerOptions) -> ExitCode {
 }
 
 /// Starts the server on the kernel interface asked for, or on the best there is.
-pub(crate) fn start(config: ServerConfig) -> Result<Machine, Failure> {
+pub(crate) fn start(config: ServerConfig) -> Result<Server, ServerError> {
     let ServerConfig { mut settings, io, may_lack_ports, .. } = config;
     fit_descriptors(&mut settings);
     if may_lack_ports {
@@ -261,10 +261,10 @@ pub(crate) fn start(config: ServerConfig) -> Result<Machine, Failure> {
         IoChoice::Uring => Choice::Uring,
         IoChoice::Epoll => Choice::Epoll,
     };
-    match netio::choose(choice).map_err(|refused| Failure::Open(CoreId(0), refused.to_string()))? {
-        Backend::Uring => Machine::start(settings, |_| Uring::open(Options::default()).map_err(|refused| refused.to_string())),
+    match netio::choose(choice).map_err(|refused| ServerError::Open(CoreId(0), refused.to_string()))? {
+        Backend::Uring => Server::start(settings, |_| Uring::open(Options::default()).map_err(|refused| refused.to_string())),
         Backend::Epoll { stepped_down } => {
-            Machine::start(settings, move |_| Epoll::open(Options::default(), stepped_down.clone()).map_err(|error| error.to_string()))
+            Server::start(settings, move |_| Epoll::open(Options::default(), stepped_down.clone()).map_err(|error| error.to_string()))
         }
     }
 }
@@ -313,7 +313,7 @@ fn fit_descriptors(settings: &mut Settings) {
 
 /// The first signal to stop asks the cores to, after `drain-delay-s`; the next ends that delay, or does not wait for them. `SIGHUP` takes what
 /// `options` name as it is now, `SIGUSR2` lets another process of the same options take over.
-pub(crate) fn heed_signals(machine: &Machine, signals: Signals, options: Option<ServerOptions>) {
+pub(crate) fn heed_signals(machine: &Server, signals: Signals, options: Option<ServerOptions>) {
     let (shared, settings, door) = (machine.shared.clone(), machine.settings.clone(), machine.settings.door.clone());
     let waiter = std::thread::Builder::new().name("signals".into());
     let spawned = waiter.spawn(move || {
@@ -353,7 +353,7 @@ pub(crate) fn heed_signals(machine: &Machine, signals: Signals, options: Option<
 }
 
 /// Stops the server after `delay_s`. Until then it serves, and says to load balancers that it will not for long.
-fn leave(signal: &'static str, shared: &Arc<Board>, delay_s: u32) {
+fn leave(signal: &'static str, shared: &Arc<SharedState>, delay_s: u32) {
     sd_notify::tell("STOPPING=1");
     if delay_s == 0 {
         return stop(signal, shared);
@@ -373,7 +373,7 @@ fn leave(signal: &'static str, shared: &Arc<Board>, delay_s: u32) {
     }
 }
 
-fn stop(why: &str, shared: &Board) {
+fn stop(why: &str, shared: &SharedState) {
     tracing::info!("{why}: taking no more clients, answering what is under way");
     shared.stop();
 }

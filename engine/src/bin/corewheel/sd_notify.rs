@@ -1,6 +1,6 @@
 //! What the service manager is told, if one listens: that the server serves, loads, or ends. See `sd_notify(3)`.
 
-use engine::shared_state::Board;
+use engine::shared_state::SharedState;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(crate) fn tell(what: &str) {
 }
 
 /// Says when clients are served. Ends by itself.
-pub(crate) fn tell_when_ready(board: Arc<Board>) {
+pub(crate) fn tell_when_ready(board: Arc<SharedState>) {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return;
     }

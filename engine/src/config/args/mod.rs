@@ -4,16 +4,16 @@ mod fixed;
 mod sources;
 
 pub use fixed::{FIXED, Fixed};
-pub use sources::{Place, Said};
+pub use sources::{ConfigSources, Source};
 
 use crate::auth::Users;
-use crate::config::settings::{SaidPasswords, Secret, Settings, addresses, bind_word, bind_words, parse_bytes, read_keys};
+use crate::config::settings::{ConfiguredPasswords, Secret, Settings, addresses, bind_word, bind_words, parse_bytes, read_keys};
 use crate::mesh::slot_map::CORE_COUNT_MAX;
 use crate::namespaces::file;
-use crate::net::gateway_socket::{Door, FacePort, GatewayConfig};
+use crate::net::gateway_socket::{GatewayConfig, GatewayPort, GatewaySocket};
 use crate::persistence::archive::{ArchiveConfig, ArchiveOptions};
-use crate::persistence::keyring::Keys;
-use crate::telemetry::logging::Manner;
+use crate::persistence::keyring::Keyring;
+use crate::telemetry::logging::LogConfig;
 use clap::{Args, ValueEnum};
 use netio::Listen;
 use std::ffi::OsString;
@@ -139,11 +139,11 @@ pub struct ServerOptions {
 
     /// Port for HTTP: health, metrics, keys and what operators ask; off for none. Default: the main port + 2000.
     #[arg(long, value_name = "PORT")]
-    pub http_port: Option<FacePort>,
+    pub http_port: Option<GatewayPort>,
 
     /// Port for gRPC: keys; off for none. Default: the main port + 3000.
     #[arg(long, value_name = "PORT")]
-    pub grpc_port: Option<FacePort>,
+    pub grpc_port: Option<GatewayPort>,
 
     /// Whether HTTP and gRPC are spoken without TLS too where there is a certificate. Default: on, unless clients have no port without it.
     #[arg(long, value_enum, value_name = "on|off")]
@@ -252,15 +252,15 @@ impl std::str::FromStr for CpuList {
 
 /// Why a configuration cannot be used. One sentence, with the place.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unusable(pub(crate) String);
+pub struct ConfigError(pub(crate) String);
 
-impl fmt::Display for Unusable {
+impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
     }
 }
 
-impl std::error::Error for Unusable {}
+impl std::error::Error for ConfigError {}
 
 /// A server as asked for: its settings, and how to talk to the kernel.
 #[derive(Clone, Debug)]
@@ -283,40 +283,40 @@ pub struct ServerConfig {
 
 impl ServerOptions {
     /// Reads the file, applies the flags, checks everything.
-    pub fn into_config(mut self) -> Result<ServerConfig, Unusable> {
-        let mut settings = Settings { dir: self.dir.clone(), logging: Manner::of_environment(), ..Settings::default() };
-        let said = Said::read(self.config.as_deref(), std::env::vars_os()).map_err(Unusable)?;
-        self.apply(&mut settings, &said).map_err(Unusable)?;
+    pub fn into_config(mut self) -> Result<ServerConfig, ConfigError> {
+        let mut settings = Settings { dir: self.dir.clone(), logging: LogConfig::of_environment(), ..Settings::default() };
+        let said = ConfigSources::read(self.config.as_deref(), std::env::vars_os()).map_err(ConfigError)?;
+        self.apply(&mut settings, &said).map_err(ConfigError)?;
         settings.config_file = self.config.clone().map(|path| fs::canonicalize(&path).unwrap_or(path));
         for set in &self.sets {
             let Some((name, value)) = set.split_once('=') else {
-                return Err(Unusable(format!("--set {set}: write NAME=VALUE")));
+                return Err(ConfigError(format!("--set {set}: write NAME=VALUE")));
             };
-            settings = change(&settings, name, value).map_err(|why| Unusable(format!("--set {set}: {why}")))?;
+            settings = change(&settings, name, value).map_err(|why| ConfigError(format!("--set {set}: {why}")))?;
         }
         for (name, value) in self.flags_of_settings() {
-            settings = change(&settings, name, &value).map_err(|why| Unusable(format!("--{name} {value}: {why}")))?;
+            settings = change(&settings, name, &value).map_err(|why| ConfigError(format!("--{name} {value}: {why}")))?;
         }
         if let Some(path) = &self.requirepass_file {
-            settings.password = Some(Secret::read(path).map_err(Unusable)?);
+            settings.password = Some(Secret::read(path).map_err(ConfigError)?);
         }
         if let Some(path) = &self.masterauth_file {
-            settings.origin_password = Some(Secret::read(path).map_err(Unusable)?);
+            settings.origin_password = Some(Secret::read(path).map_err(ConfigError)?);
         }
         self.admit(&mut settings)?;
         self.unlock(&mut settings, std::env::var_os(KEY_VARIABLE))?;
-        settings.tls.load().map_err(Unusable)?;
-        settings.jwt.load().map_err(Unusable)?;
+        settings.tls.load().map_err(ConfigError)?;
+        settings.jwt.load().map_err(ConfigError)?;
         let says_namespaces = said.get("namespaces").is_some() || self.sets.iter().any(|set| set.starts_with("namespaces="));
         if let Some(dir) = settings.dir.clone().filter(|_| !says_namespaces)
-            && let Some(kept) = file::load(&dir).map_err(Unusable)?
+            && let Some(kept) = file::load(&dir).map_err(ConfigError)?
         {
-            settings.set_namespaces(kept).map_err(Unusable)?;
+            settings.set_namespaces(kept).map_err(ConfigError)?;
         }
         self.place(&mut settings)?;
         let gateway = self.faces(&settings)?;
-        settings.door = Some(Door::new());
-        settings.said_passwords = SaidPasswords { own: settings.password.clone(), origin: settings.origin_password.clone() };
+        settings.door = Some(GatewaySocket::new());
+        settings.said_passwords = ConfiguredPasswords { own: settings.password.clone(), origin: settings.origin_password.clone() };
         settings.fixed = self.fixed();
         let may_lack_ports = self.cluster_ports.is_none() && self.cluster_port_first.is_none();
         let archive = self.archive.into_config(settings.dir.clone())?;
@@ -352,7 +352,7 @@ impl ServerOptions {
     }
 
     /// Takes what the file and the environment say and no flag has said.
-    fn apply(&mut self, settings: &mut Settings, said: &Said) -> Result<(), String> {
+    fn apply(&mut self, settings: &mut Settings, said: &ConfigSources) -> Result<(), String> {
         // First, because whether `durability` can be met depends on it.
         if let Some((dir, place)) = said.get("dir") {
             keep(&mut self.dir, dir.as_str().ok_or_else(|| format!("{place}: dir: write a path in quotes"))?.into());
@@ -361,7 +361,7 @@ impl ServerOptions {
         said.iter().try_for_each(|(name, value, place)| self.apply_one(settings, name, value, place))
     }
 
-    fn apply_one(&mut self, settings: &mut Settings, name: &str, value: &toml::Value, place: &Place) -> Result<(), String> {
+    fn apply_one(&mut self, settings: &mut Settings, name: &str, value: &toml::Value, place: &Source) -> Result<(), String> {
         let ruled = match name {
             "role" => Some(&mut self.role),
             "user" => Some(&mut self.user),
@@ -388,9 +388,9 @@ impl ServerOptions {
             _ => return Err(format!("{place}: {name}: write text, a number, true, false or a list")),
         };
         let failed = |why: &str| match place {
-            Place::File(path) => format!("{}: {name} = {text}: {why}", path.display()),
+            Source::File(path) => format!("{}: {name} = {text}: {why}", path.display()),
             // Whatever it is, it may be somebody's secret.
-            Place::Variable(variable) => format!("{variable}: {why}"),
+            Source::Variable(variable) => format!("{variable}: {why}"),
         };
         match name {
             "dir" => {}
@@ -418,7 +418,7 @@ impl ServerOptions {
             "cluster-ports" => keep(&mut self.cluster_ports, switch_of(&text).ok_or_else(|| failed("write on or off"))?),
             "bind" if self.bind.is_empty() => self.bind = bind_words(&text).map_err(|why| failed(&why))?,
             "bind" => {}
-            "requirepass" | "masterauth" if matches!(place, Place::File(_)) => {
+            "requirepass" | "masterauth" if matches!(place, Source::File(_)) => {
                 return Err(format!("{place}: {name}: a password does not belong into this file; name a file with {name}-file"));
             }
             _ => *settings = change(settings, name, &text).map_err(|why| failed(&why))?,
@@ -427,9 +427,9 @@ impl ServerOptions {
     }
 
     /// The users and roles there are from the start.
-    fn admit(&self, settings: &mut Settings) -> Result<(), Unusable> {
+    fn admit(&self, settings: &mut Settings) -> Result<(), ConfigError> {
         let none = Users::new(settings);
-        let told = |why: Vec<u8>| Unusable(String::from_utf8_lossy(&why).trim_end().to_owned());
+        let told = |why: Vec<u8>| ConfigError(String::from_utf8_lossy(&why).trim_end().to_owned());
         let users = match &self.aclfile {
             None if self.user.is_empty() && self.role.is_empty() => return Ok(()),
             None => {
@@ -441,7 +441,7 @@ impl ServerOptions {
                 none.parse(lines.iter().map(|(place, line)| (place.clone(), line.as_bytes())), settings).map_err(told)?
             }
             Some(_) if !self.user.is_empty() || !self.role.is_empty() => {
-                return Err(Unusable("users are given by themselves and in an aclfile: one of the two must go".into()));
+                return Err(ConfigError("users are given by themselves and in an aclfile: one of the two must go".into()));
             }
             Some(path) => none.read(path, settings).map_err(told)?,
         };
@@ -451,27 +451,27 @@ impl ServerOptions {
     }
 
     /// Reads the keys, from the file or from the environment.
-    fn unlock(&self, settings: &mut Settings, variable: Option<OsString>) -> Result<(), Unusable> {
+    fn unlock(&self, settings: &mut Settings, variable: Option<OsString>) -> Result<(), ConfigError> {
         match keys_of(self.encryption_key_file.as_deref(), variable)? {
             Some(keys) => settings.keys = keys,
             None => return Ok(()),
         }
         if settings.dir.is_none() {
-            return Err(Unusable("a key is given, and nothing is kept that it could encrypt; start the server with --dir".into()));
+            return Err(ConfigError("a key is given, and nothing is kept that it could encrypt; start the server with --dir".into()));
         }
         settings.encryption_key_file.clone_from(&self.encryption_key_file);
         Ok(())
     }
 
     /// Processors and addresses.
-    fn place(&self, settings: &mut Settings) -> Result<(), Unusable> {
+    fn place(&self, settings: &mut Settings) -> Result<(), ConfigError> {
         let allowed =
-            netio::placement::allowed_cpus().map_err(|error| Unusable(format!("cannot tell which processors may be used: {error}")))?;
+            netio::placement::allowed_cpus().map_err(|error| ConfigError(format!("cannot tell which processors may be used: {error}")))?;
         settings.cpus = match &self.cores {
             None => allowed.clone(),
             Some(CpuList(cpus)) => {
                 if let Some(cpu) = cpus.iter().find(|cpu| !allowed.contains(cpu)) {
-                    return Err(Unusable(format!(
+                    return Err(ConfigError(format!(
                         "--cores: processor {cpu} is not one of those this process may use ({})",
                         ranges(&allowed)
                     )));
@@ -497,10 +497,10 @@ impl ServerOptions {
         settings.tls.port = self.tls_port.filter(|port| *port != 0);
         if let Some(tls_port) = settings.tls.port {
             if !settings.tls.is_ready() {
-                return Err(Unusable("--tls-port needs --tls-cert-file and --tls-key-file".into()));
+                return Err(ConfigError("--tls-port needs --tls-cert-file and --tls-key-file".into()));
             }
             if tls_port == port {
-                return Err(Unusable(format!("--tls-port {tls_port} is the main port; for TLS alone say --port 0")));
+                return Err(ConfigError(format!("--tls-port {tls_port} is the main port; for TLS alone say --port 0")));
             }
             if port == 0 {
                 settings.listens.clear();
@@ -514,16 +514,18 @@ impl ServerOptions {
         let wanted = self.cluster_ports.map_or(cores > 1 && base != 0, |switch| switch == Switch::On);
         if wanted {
             let Some(first) = self.cluster_port_first.or_else(|| if base == 0 { None } else { base.checked_add(100) }) else {
-                return Err(Unusable("--cluster-ports on needs --cluster-port-first when --port is 0 or above 65435".into()));
+                return Err(ConfigError("--cluster-ports on needs --cluster-port-first when --port is 0 or above 65435".into()));
             };
             if first.checked_add(cores - 1).is_none() {
-                return Err(Unusable(format!("the ports of {cores} cores do not fit above {first}; choose a lower --cluster-port-first")));
+                return Err(ConfigError(format!(
+                    "the ports of {cores} cores do not fit above {first}; choose a lower --cluster-port-first"
+                )));
             }
             if (first..first + cores).contains(&port) {
-                return Err(Unusable(format!("the cores' ports {first} to {} include the main port {port}", first + cores - 1)));
+                return Err(ConfigError(format!("the cores' ports {first} to {} include the main port {port}", first + cores - 1)));
             }
             if settings.tls.port.is_some_and(|port| (first..first + cores).contains(&port)) {
-                return Err(Unusable(format!("the cores' ports {first} to {} include --tls-port; choose another", first + cores - 1)));
+                return Err(ConfigError(format!("the cores' ports {first} to {} include --tls-port; choose another", first + cores - 1)));
             }
             settings.cluster_port_first = Some(first);
         }
@@ -537,20 +539,20 @@ const GRPC_PORT_ABOVE: u16 = 3000;
 
 impl ServerOptions {
     /// What the gateway is to serve; `None` if nothing.
-    fn faces(&self, settings: &Settings) -> Result<Option<GatewayConfig>, Unusable> {
+    fn faces(&self, settings: &Settings) -> Result<Option<GatewayConfig>, ConfigError> {
         let base = settings.port_base();
-        let at = |wanted: Option<FacePort>, above: u16| {
-            let default = base.checked_add(above).filter(|_| base != 0).map_or(FacePort::Off, FacePort::At);
-            let FacePort::At(port) = wanted.unwrap_or(default) else { return Vec::new() };
+        let at = |wanted: Option<GatewayPort>, above: u16| {
+            let default = base.checked_add(above).filter(|_| base != 0).map_or(GatewayPort::Off, GatewayPort::At);
+            let GatewayPort::At(port) = wanted.unwrap_or(default) else { return Vec::new() };
             addresses(&settings.bind).into_iter().map(|ip| SocketAddr::new(ip, port)).collect()
         };
         let only_tls = self.http_plain.map_or(!settings.has_plain_port() && settings.tls.port.is_some(), |switch| switch == Switch::Off);
         if only_tls && !settings.tls.is_ready() {
-            return Err(Unusable("--http-plain off needs --tls-cert-file and --tls-key-file".into()));
+            return Err(ConfigError("--http-plain off needs --tls-cert-file and --tls-key-file".into()));
         }
         let otlp_endpoint = self.otlp_endpoint.clone().filter(|url| !url.is_empty());
         if self.backup_to.is_some() && settings.dir.is_none() {
-            return Err(Unusable("--backup-to: nothing is kept that could be copied; start the server with --dir".into()));
+            return Err(ConfigError("--backup-to: nothing is kept that could be copied; start the server with --dir".into()));
         }
         let backup_to = self.backup_to.clone();
         let (http, grpc) = (at(self.http_port, HTTP_PORT_ABOVE), at(self.grpc_port, GRPC_PORT_ABOVE));
@@ -634,21 +636,21 @@ pub fn ranges(cpus: &[usize]) -> String {
 ///
 /// # Errors
 /// If both are given, or what is given holds no keys.
-pub fn read_given_keys(file: Option<&Path>) -> Result<Keys, Unusable> {
+pub fn read_given_keys(file: Option<&Path>) -> Result<Keyring, ConfigError> {
     Ok(keys_of(file, std::env::var_os(KEY_VARIABLE))?.unwrap_or_default())
 }
 
-fn keys_of(file: Option<&Path>, variable: Option<OsString>) -> Result<Option<Keys>, Unusable> {
+fn keys_of(file: Option<&Path>, variable: Option<OsString>) -> Result<Option<Keyring>, ConfigError> {
     let variable = variable.map(|text| Zeroizing::new(text.into_encoded_bytes()));
     match (file, variable) {
         (None, None) => Ok(None),
         (Some(_), Some(_)) => {
-            Err(Unusable(format!("keys are given by --encryption-key-file and by {KEY_VARIABLE}: one of the two must go")))
+            Err(ConfigError(format!("keys are given by --encryption-key-file and by {KEY_VARIABLE}: one of the two must go")))
         }
-        (Some(path), None) => read_keys(path).map(Some).map_err(Unusable),
+        (Some(path), None) => read_keys(path).map(Some).map_err(ConfigError),
         (None, Some(text)) => {
-            let text = std::str::from_utf8(&text).map_err(|_| Unusable(format!("{KEY_VARIABLE}: not text")))?;
-            Keys::parse(text).map(Some).map_err(|why| Unusable(format!("{KEY_VARIABLE}: {why}")))
+            let text = std::str::from_utf8(&text).map_err(|_| ConfigError(format!("{KEY_VARIABLE}: not text")))?;
+            Keyring::parse(text).map(Some).map_err(|why| ConfigError(format!("{KEY_VARIABLE}: {why}")))
         }
     }
 }
@@ -677,7 +679,7 @@ mod tests {
     fn config(file: &str, options: ServerOptions) -> Result<(ServerOptions, Settings), String> {
         let mut settings = Settings::default();
         let mut options = options;
-        options.apply(&mut settings, &Said::of(Path::new("a.toml"), file)?)?;
+        options.apply(&mut settings, &ConfigSources::of(Path::new("a.toml"), file)?)?;
         Ok((options, settings))
     }
 

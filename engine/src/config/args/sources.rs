@@ -16,37 +16,37 @@ const NO_SETTINGS: &[&str] =
 
 /// Settings by name, in the words of `CONFIG`, each with its place.
 #[derive(Clone, Debug, Default)]
-pub struct Said(BTreeMap<String, (toml::Value, Place)>);
+pub struct ConfigSources(BTreeMap<String, (toml::Value, Source)>);
 
 /// Where something is said.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Source {
     /// In this file.
     File(PathBuf),
     /// By this variable.
     Variable(String),
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Place::File(path) => write!(f, "{}", path.display()),
-            Place::Variable(name) => f.write_str(name),
+            Source::File(path) => write!(f, "{}", path.display()),
+            Source::Variable(name) => f.write_str(name),
         }
     }
 }
 
-impl Said {
+impl ConfigSources {
     /// What a file and the environment say together.
     ///
     /// # Errors
     /// If the file cannot be read or understood.
-    pub fn read(file: Option<&Path>, environment: impl Iterator<Item = (OsString, OsString)>) -> Result<Said, String> {
+    pub fn read(file: Option<&Path>, environment: impl Iterator<Item = (OsString, OsString)>) -> Result<ConfigSources, String> {
         let mut said = match file {
-            None => Said::default(),
+            None => ConfigSources::default(),
             Some(path) => {
                 let text = fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-                Said::of(path, &text)?
+                ConfigSources::of(path, &text)?
             }
         };
         for (name, value) in environment {
@@ -56,25 +56,25 @@ impl Said {
                 continue;
             }
             let setting = setting.to_ascii_lowercase().replace('_', "-");
-            said.0.insert(setting, (toml::Value::String(value.to_owned()), Place::Variable(name.to_owned())));
+            said.0.insert(setting, (toml::Value::String(value.to_owned()), Source::Variable(name.to_owned())));
         }
         Ok(said)
     }
 
     /// What the text of a file says; its name tells the language.
-    pub(super) fn of(path: &Path, text: &str) -> Result<Said, String> {
+    pub(super) fn of(path: &Path, text: &str) -> Result<ConfigSources, String> {
         let table = parse(path, text).map_err(|why| format!("{}: {why}", path.display()))?;
-        let placed = |(name, value): (String, toml::Value)| (name.replace('_', "-"), (value, Place::File(path.to_owned())));
-        Ok(Said(table.into_iter().map(placed).collect()))
+        let placed = |(name, value): (String, toml::Value)| (name.replace('_', "-"), (value, Source::File(path.to_owned())));
+        Ok(ConfigSources(table.into_iter().map(placed).collect()))
     }
 
     /// Everything that is said, in the order of names.
-    pub fn iter(&self) -> impl Iterator<Item = (&str, &toml::Value, &Place)> {
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &toml::Value, &Source)> {
         self.0.iter().map(|(name, (value, place))| (name.as_str(), value, place))
     }
 
     /// What is said of one setting, and where, if under the name that it had once.
-    pub fn get(&self, name: &str) -> Option<(&toml::Value, &Place)> {
+    pub fn get(&self, name: &str) -> Option<(&toml::Value, &Source)> {
         self.iter().find(|(said, ..)| name_now(said) == name).map(|(_, value, place)| (value, place))
     }
 }
@@ -124,10 +124,10 @@ mod tests {
             ("COREWHEEL_TO_PASSWORD", "secret"),
             ("PATH", "/bin"),
         ];
-        let said = Said::read(None, variables.iter().map(|(name, value)| (name.into(), value.into()))).unwrap();
+        let said = ConfigSources::read(None, variables.iter().map(|(name, value)| (name.into(), value.into()))).unwrap();
         let all: Vec<String> = said.iter().map(|(name, value, place)| format!("{name}={value} by {place}")).collect();
         assert_eq!(all, ["maxmemory-policy=\"allkeys-lru\" by COREWHEEL_MAXMEMORY_POLICY"]);
-        let port = Said::read(None, [("COREWHEEL_PORT".into(), "7000".into())].into_iter()).unwrap();
+        let port = ConfigSources::read(None, [("COREWHEEL_PORT".into(), "7000".into())].into_iter()).unwrap();
         assert!(port.get("port").is_some());
     }
 }

@@ -12,7 +12,7 @@ const NOT_REWRITTEN: &[&str] = &["appendfsync", "appendonly", "masterauth", "req
 
 /// Passwords as they were said when the server started, by a file, the environment or a flag. A restart finds them there again.
 #[derive(Clone, Debug, Default)]
-pub struct SaidPasswords {
+pub struct ConfiguredPasswords {
     /// `requirepass`
     pub own: Option<Secret>,
     /// `masterauth`

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 /// See the head of this file. Empty until something is changed: then all cores still have those of the start.
 #[derive(Debug, Default)]
-pub struct Newest(Mutex<Option<Arc<Settings>>>);
+pub struct LatestSettings(Mutex<Option<Arc<Settings>>>);
 
-impl Newest {
+impl LatestSettings {
     /// The newest; `known` if nothing was changed yet.
     pub fn get(&self, known: &Arc<Settings>) -> Arc<Settings> {
         let Ok(same) = self.change(known, |now| Ok::<_, Infallible>(now.clone()));

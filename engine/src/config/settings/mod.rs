@@ -11,22 +11,22 @@ mod latest;
 mod persistence;
 mod table;
 
-use crate::auth::audit::key_filter::Prefixes;
+use crate::auth::audit::key_filter::KeyFilter;
 use crate::auth::{Defaults, JwtSettings, LoginLimits, Password, Users};
 use crate::namespaces::Namespaces;
-use crate::net::gateway_socket::Door;
+use crate::net::gateway_socket::GatewaySocket;
 use crate::net::tls::TlsSettings;
 use crate::persistence::codec::Compression;
-use crate::persistence::keyring::Keys;
-use crate::persistence::wal::policy::{Ladder, Level};
-use crate::telemetry::logging::Manner;
+use crate::persistence::keyring::Keyring;
+use crate::persistence::wal::policy::{DurabilityPolicy, Level};
+use crate::telemetry::logging::LogConfig;
 pub use bind::{addresses, bind_word, bind_words};
-pub use file::SaidPasswords;
+pub use file::ConfiguredPasswords;
 pub(crate) use inert::name_now;
 use inert::{INERT, OLD_NAMES};
 pub use kind::Kind;
 pub(crate) use kind::{ENDLESS, U32_MAX, put};
-pub use latest::Newest;
+pub use latest::LatestSettings;
 use netio::Listen;
 use shards::events::Classes;
 use shards::evict::Eviction;
@@ -66,7 +66,7 @@ pub struct Settings {
     /// How many logins may fail.
     pub login_limits: LoginLimits,
     /// Where this server's gateway comes in, if it has one. Fixed at start.
-    pub door: Option<Door>,
+    pub door: Option<GatewaySocket>,
     /// The configuration file that was read. Fixed at start.
     pub config_file: Option<PathBuf>,
     /// How many numbered databases there are. Fixed at start.
@@ -128,9 +128,9 @@ pub struct Settings {
     /// Which percentiles of them `INFO latencystats` tells.
     pub latency_percentiles: Vec<f64>,
     /// How the names of keys begin whose use is written into the access log, if there is one.
-    pub access_prefixes: Prefixes,
+    pub access_prefixes: KeyFilter,
     /// What the program says of itself, and how.
-    pub logging: Manner,
+    pub logging: LogConfig,
     /// Whether strangers from other machines are turned away while nobody needs a password.
     pub protected_mode: bool,
     /// What this server is called in the words of Sentinel.
@@ -146,7 +146,7 @@ pub struct Settings {
     /// Directory of the log and the snapshots; without one, nothing is kept. Fixed at start.
     pub dir: Option<PathBuf>,
     /// What of it a crash may take back, if said; see [`Settings::ladder`].
-    pub durability: Option<Ladder>,
+    pub durability: Option<DurabilityPolicy>,
     /// The level that `appendonly yes` takes it to from none.
     pub level_logged: Level,
     /// Bytes of one file of the log.
@@ -154,7 +154,7 @@ pub struct Settings {
     /// How frames of the log are compressed.
     pub log_compression: Compression,
     /// What new files are encrypted with, and what may have to be read.
-    pub keys: Keys,
+    pub keys: Keyring,
     /// Where the keys are read from. Fixed at start.
     pub encryption_key_file: Option<PathBuf>,
     /// Bytes of log after which a snapshot is made by itself; 0 for never.
@@ -200,7 +200,7 @@ pub struct Settings {
     /// Up to which size collections are packed in their records.
     pub pack_limits: PackLimits,
     /// The passwords as they were said at the start.
-    pub said_passwords: SaidPasswords,
+    pub said_passwords: ConfiguredPasswords,
     /// What else was said at the start, by the names of the flags; empty where nothing was. Kept for those who ask.
     pub fixed: BTreeMap<&'static str, String>,
     /// Values of parameters that tools set and read and that change nothing here.
@@ -394,8 +394,8 @@ impl Default for Settings {
             ],
             slowlog_slower_than_us: 10_000,
             slowlog_entries_max: 128,
-            access_prefixes: Prefixes::default(),
-            logging: Manner::default(),
+            access_prefixes: KeyFilter::default(),
+            logging: LogConfig::default(),
             heat_sample: 256,
             trace_sample: 0,
             busy_ms: 1000,
@@ -412,7 +412,7 @@ impl Default for Settings {
             level_logged: Level::Batch,
             log_segment_bytes: 64 * MIB as u64,
             log_compression: Compression::None,
-            keys: Keys::default(),
+            keys: Keyring::default(),
             encryption_key_file: None,
             snapshot_log_bytes: 1024 * MIB as u64,
             snapshot_interval_s: 3600,
@@ -436,7 +436,7 @@ impl Default for Settings {
             notices: Classes::default(),
             tracked_keys_max: 1_000_000,
             pack_limits: PackLimits::default(),
-            said_passwords: SaidPasswords::default(),
+            said_passwords: ConfiguredPasswords::default(),
             fixed: BTreeMap::new(),
             inert: INERT.iter().map(|inert| (inert.0, inert.1.to_owned())).collect(),
         }
@@ -516,7 +516,7 @@ const KEY_FILE_BYTES_MAX: u64 = 64 * 1024;
 ///
 /// # Errors
 /// Says what is wrong and in which line, never what stands there.
-pub fn read_keys(path: &Path) -> Result<Keys, String> {
+pub fn read_keys(path: &Path) -> Result<Keyring, String> {
     // All of the room at once, so that no outgrown copy is left anywhere.
     let mut text = Zeroizing::new(String::with_capacity(2 * KEY_FILE_BYTES_MAX as usize));
     let read = fs::File::open(path).and_then(|file| file.take(KEY_FILE_BYTES_MAX + 1).read_to_string(&mut text));
@@ -524,7 +524,7 @@ pub fn read_keys(path: &Path) -> Result<Keys, String> {
     if text.len() as u64 > KEY_FILE_BYTES_MAX {
         return Err(format!("{} is longer than {KEY_FILE_BYTES_MAX} bytes: it is no file of keys", path.display()));
     }
-    Keys::parse(&text).map_err(|why| format!("{}: {why}", path.display()))
+    Keyring::parse(&text).map_err(|why| format!("{}: {why}", path.display()))
 }
 
 impl Settings {
@@ -583,13 +583,13 @@ impl Settings {
     }
 
     /// The setting `durability`: what was said, or `batch` as soon as there is a directory.
-    pub fn ladder_said(&self) -> Ladder {
-        let default = || Ladder::of(if self.dir.is_some() { Level::Batch } else { Level::None });
+    pub fn ladder_said(&self) -> DurabilityPolicy {
+        let default = || DurabilityPolicy::of(if self.dir.is_some() { Level::Batch } else { Level::None });
         self.durability.clone().unwrap_or_else(default)
     }
 
     /// What of the data a crash may take back: what that setting says, and what was said of single namespaces.
-    pub fn ladder(&self) -> Ladder {
+    pub fn ladder(&self) -> DurabilityPolicy {
         let mut ladder = self.ladder_said();
         for namespace in self.namespaces.iter() {
             if let Some(level) = namespace.durability {

@@ -3,7 +3,7 @@
 
 use super::Settings;
 use crate::namespaces::Namespace;
-use crate::persistence::wal::policy::{Ladder, Level};
+use crate::persistence::wal::policy::{DurabilityPolicy, Level};
 
 pub(super) fn set_save(settings: &mut Settings, text: &str) -> Result<(), String> {
     let numbers: Option<Vec<u32>> = text.split_ascii_whitespace().map(|word| word.parse().ok()).collect();
@@ -21,7 +21,7 @@ pub(super) fn set_save(settings: &mut Settings, text: &str) -> Result<(), String
     Ok(())
 }
 
-pub(super) fn set_ladder(settings: &mut Settings, ladder: Ladder) -> Result<(), String> {
+pub(super) fn set_ladder(settings: &mut Settings, ladder: DurabilityPolicy) -> Result<(), String> {
     if settings.dir.is_none() && ladder.logs() {
         return Err("nothing can be kept without a directory; start the server with --dir".into());
     }
@@ -38,8 +38,8 @@ pub(super) fn set_ladder(settings: &mut Settings, ladder: Ladder) -> Result<(), 
 
 pub(super) fn set_appendonly(settings: &mut Settings, text: &str) -> Result<(), String> {
     match (text == "yes", settings.ladder().logs()) {
-        (true, false) => set_ladder(settings, Ladder::of(settings.level_logged)),
-        (false, true) => set_ladder(settings, Ladder::of(Level::None)),
+        (true, false) => set_ladder(settings, DurabilityPolicy::of(settings.level_logged)),
+        (false, true) => set_ladder(settings, DurabilityPolicy::of(Level::None)),
         _ => Ok(()),
     }
 }
@@ -61,7 +61,7 @@ pub(super) fn set_appendfsync(settings: &mut Settings, word: &str) -> Result<(),
     };
     // Where nothing is logged, nothing begins to be: that is `appendonly`.
     if settings.ladder().logs() && appendfsync_of(settings.ladder().default_level()) != word {
-        set_ladder(settings, Ladder::of(level))?;
+        set_ladder(settings, DurabilityPolicy::of(level))?;
     }
     settings.level_logged = level;
     Ok(())

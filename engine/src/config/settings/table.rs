@@ -6,7 +6,7 @@ use super::{
     ClientClass, HIDDEN, Kind, LOG_SEGMENT_BYTES_MAX, LOG_SEGMENT_BYTES_MIN, Origin, OutputLimit, Secret, Setting, Settings, bind_words,
     number, parse_bytes, read_keys,
 };
-use crate::auth::audit::key_filter::Prefixes;
+use crate::auth::audit::key_filter::KeyFilter;
 use crate::net::tls::ClientCertificates;
 use netio::Listen;
 use shards::events::Classes;
@@ -22,7 +22,7 @@ pub static SETTINGS: &[Setting] = &[
         summary: "How the names of keys begin whose use --access-log records, with spaces between.",
         kind: Text("beginnings of names, with spaces between"),
         get: |s| s.access_prefixes.to_string(),
-        set: Some(|s, text| keep(&mut s.access_prefixes, Prefixes::of(text))),
+        set: Some(|s, text| keep(&mut s.access_prefixes, KeyFilter::of(text))),
     },
     Setting {
         name: "acl-password-hash",

@@ -24,15 +24,15 @@ mod waitlist;
 
 use crate::commands::NEVER;
 use crate::exec::pipeline::held_key;
-use crate::mesh::channels::Way;
-use crate::mesh::message::{Item, Ticket};
+use crate::mesh::channels::Channel;
+use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
-use crate::persistence::wal::commit_wait::Parked;
+use crate::persistence::wal::commit_wait::CommitWaiter;
 use crate::runtime::core::Core;
 use crate::txn::locks::{DbKey, Request};
 use crate::txn::split::drop_repeats;
+use clients::BlockedClient;
 pub(crate) use clients::Ended;
-use clients::Vigil;
 use netio::{ConnId, Kernel, MonotonicNs};
 use shards::command::blocking::Patience;
 use shards::command::streams;
@@ -57,9 +57,9 @@ pub(crate) struct Blocked {
     /// Chances given in this turn.
     chances: usize,
     /// Clients that are to leave although their request has not been run: it stands behind a hold.
-    leaving: Vec<(Client, Ending)>,
+    leaving: Vec<(Client, UnblockReason)>,
     /// This core's connections that wait.
-    vigils: HashMap<ConnId, Vigil>,
+    vigils: HashMap<ConnId, BlockedClient>,
     /// Of those that this core conducts: when they have lasted long enough.
     due: BTreeSet<(MonotonicNs, ConnId)>,
 }
@@ -123,19 +123,19 @@ pub struct BlockedStats {
 #[derive(Clone, Debug)]
 pub enum WaitStep {
     /// To a core with some of its keys: a client waits for these.
-    Join(Box<Joining>),
+    Join(Box<WaitRegistration>),
     /// To a core that made an offer: there was nothing for the client, and it waits on.
-    Pass(Ticket),
+    Pass(ReplyHandle),
     /// To a core where a client waits: it does not any more. Where that core has all of its keys, it gives the last answer.
-    Leave(Ticket, Ending),
+    Leave(ReplyHandle, UnblockReason),
     /// To the client's home core: one of its keys has changed.
-    Offer(Ticket),
+    Offer(ReplyHandle),
 }
 
 /// A client that waits for keys of several cores, as one of them sees it.
 #[derive(Clone, Debug)]
-pub struct Joining {
-    ticket: Ticket,
+pub struct WaitRegistration {
+    ticket: ReplyHandle,
     db: Db,
     keys: Vec<Box<[u8]>>,
     patience: Patience,
@@ -144,7 +144,7 @@ pub struct Joining {
 
 /// Why a wait is over although there was nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ending {
+pub enum UnblockReason {
     /// The time is over, or somebody else said so.
     Timeout,
     /// Somebody else ended it with an error.
@@ -155,15 +155,15 @@ pub enum Ending {
     Follows,
 }
 
-impl Ending {
+impl UnblockReason {
     fn reply(self, proto: Proto) -> Vec<u8> {
         let mut out = Vec::new();
         let mut reply = Reply::new(&mut out, proto);
         match self {
-            Ending::Timeout => reply.null_array(),
-            Ending::Error => reply.error("UNBLOCKED client unblocked via CLIENT UNBLOCK"),
-            Ending::Gone => {}
-            Ending::Follows => {
+            UnblockReason::Timeout => reply.null_array(),
+            UnblockReason::Error => reply.error("UNBLOCKED client unblocked via CLIENT UNBLOCK"),
+            UnblockReason::Gone => {}
+            UnblockReason::Follows => {
                 reply.error("UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)");
             }
         }
@@ -197,7 +197,7 @@ fn moment_after(now: MonotonicNs, ms: u64) -> Option<MonotonicNs> {
 
 impl<K: Kernel> Core<K> {
     /// Runs a request that may wait and whose keys are all here, or lets it wait for a key that is held.
-    fn take_wait(&mut self, ticket: Ticket, request: Request, hash: u32, slot: Slot) {
+    fn take_wait(&mut self, ticket: ReplyHandle, request: Request, hash: u32, slot: Slot) {
         if let Some(held) = held_key(request.command, request.args(), request.db, &self.executor.holds) {
             let (db, held): (Db, Box<[u8]>) = (request.db, held.into());
             return self.executor.holds.wait(db, &held, crate::txn::locks::Waiter::Own(ticket, hash, slot, request));
@@ -207,7 +207,7 @@ impl<K: Kernel> Core<K> {
 
     /// Runs a request that may wait, of a connection of core `home`; all of its keys are here and not held. Answers it, or lets its
     /// client wait.
-    pub(crate) fn attempt(&mut self, home: CoreId, ticket: Ticket, request: Request, hash: u32, slot: Slot) {
+    pub(crate) fn attempt(&mut self, home: CoreId, ticket: ReplyHandle, request: Request, hash: u32, slot: Slot) {
         let client = Client { home, ticket };
         if let Some(position) = self.blocked.leaving.iter().position(|(leaving, _)| *leaving == client) {
             let (_, ending) = self.blocked.leaving.swap_remove(position);
@@ -228,7 +228,7 @@ impl<K: Kernel> Core<K> {
         let until = moment_after(self.now.monotonic, ms);
         let (db, is_restless) = (request.db, streams::claims(request.args()));
         self.blocked.list.join(Waiter { client, db, keys, patience, stake: Stake::Whole(request, hash, slot), is_restless, until });
-        self.attend();
+        self.update_key_hooks();
     }
 
     /// Runs a request. Its reply, and up to where the log must be durable before it may leave; `None` if there is nothing for it.
@@ -250,10 +250,10 @@ impl<K: Kernel> Core<K> {
     fn answer(&mut self, client: Client, reply: &[u8], until: Lsn) {
         let Client { home, ticket } = client;
         match (home == self.id, until) {
-            (true, Lsn(0)) => self.settle(ticket, reply),
-            (true, _) => self.parking.park(until, Parked::Reply(ticket, reply.to_vec())),
-            (false, Lsn(0)) => self.peers.outbox(home, Way::Answer).put_answer(ticket, |out| out.extend_from_slice(reply)),
-            (false, _) => self.parking.park(until, Parked::Answer(home, ticket, reply.to_vec())),
+            (true, Lsn(0)) => self.complete_reply(ticket, reply),
+            (true, _) => self.parking.park(until, CommitWaiter::Reply(ticket, reply.to_vec())),
+            (false, Lsn(0)) => self.peers.outbox(home, Channel::Answer).put_answer(ticket, |out| out.extend_from_slice(reply)),
+            (false, _) => self.parking.park(until, CommitWaiter::Answer(home, ticket, reply.to_vec())),
         }
     }
 
@@ -265,22 +265,22 @@ impl<K: Kernel> Core<K> {
         if home == self.id || may_be_copy {
             self.answer(client, &reply, until);
         } else if until > Lsn(0) {
-            self.parking.park(until, Parked::Served(home, ticket, reply));
+            self.parking.park(until, CommitWaiter::Served(home, ticket, reply));
         } else {
-            self.peers.outbox(home, Way::Ask).put_answer(ticket, |out| out.extend_from_slice(&reply));
+            self.peers.outbox(home, Channel::Ask).put_answer(ticket, |out| out.extend_from_slice(&reply));
         }
     }
 
     /// Gives those a chance who wait for keys that have changed.
     #[inline]
-    pub(crate) fn give_chances(&mut self) {
+    pub(crate) fn serve_blocked(&mut self) {
         if self.blocked.list.has_ready() {
-            self.give_all_chances();
+            self.serve_all_blocked();
         }
     }
 
     #[cold]
-    fn give_all_chances(&mut self) {
+    fn serve_all_blocked(&mut self) {
         while let Some((db, key)) = self.blocked.list.next_ready() {
             loop {
                 if self.blocked.chances >= CHANCES_PER_TURN_MAX {
@@ -300,7 +300,7 @@ impl<K: Kernel> Core<K> {
                         break self.blocked.list.postpone((db, key));
                     }
                     self.blocked.list.offer(client, &key);
-                    self.put(client.home, Way::Answer, Item::Wait(WaitStep::Offer(client.ticket)));
+                    self.send_message(client.home, Channel::Answer, MeshMessage::Wait(WaitStep::Offer(client.ticket)));
                     continue;
                 };
                 if held_key(request.command, request.args(), db, &self.executor.holds).is_some() {
@@ -309,7 +309,7 @@ impl<K: Kernel> Core<K> {
                 self.blocked.chances += 1;
                 let (request, hash, slot) = (request.clone(), *hash, *slot);
                 if client.home != self.id && self.shared.waiting_sockets.has_left(client) {
-                    self.end_wait(client, Ending::Gone);
+                    self.end_wait(client, UnblockReason::Gone);
                     continue;
                 }
                 // As in Redis, which looks for its keys only when it comes.
@@ -325,34 +325,34 @@ impl<K: Kernel> Core<K> {
                 }
             }
         }
-        self.attend();
+        self.update_key_hooks();
     }
 
     /// A command has let go of its keys: those whose chance had to wait for that have it now.
-    pub(crate) fn resume_chances(&mut self) {
+    pub(crate) fn resume_blocked(&mut self) {
         self.blocked.list.resume_held();
-        self.give_chances();
-        self.take_touched();
+        self.serve_blocked();
+        self.run_key_hooks();
     }
 
     /// Goes on where the last turn had to stop, and ends the waits that have lasted long enough.
-    pub(crate) fn watch_waits(&mut self) {
-        self.give_chances();
-        self.take_touched();
+    pub(crate) fn expire_waits(&mut self) {
+        self.serve_blocked();
+        self.run_key_hooks();
         while let Some(client) = self.blocked.list.overdue(self.now.monotonic) {
-            self.end_wait(client, Ending::Timeout);
+            self.end_wait(client, UnblockReason::Timeout);
         }
         self.end_overdue_searches();
     }
 
     /// What another core says, or this one itself.
-    pub(crate) fn take_wait_step(&mut self, from: CoreId, step: WaitStep) {
+    pub(crate) fn on_wait_step(&mut self, from: CoreId, step: WaitStep) {
         match step {
             WaitStep::Join(joining) => {
-                let Joining { ticket, db, keys, patience, is_restless } = *joining;
+                let WaitRegistration { ticket, db, keys, patience, is_restless } = *joining;
                 let client = Client { home: from, ticket };
                 self.blocked.list.join(Waiter { client, db, keys, patience, stake: Stake::Part, is_restless, until: None });
-                self.attend();
+                self.update_key_hooks();
             }
             WaitStep::Pass(ticket) => self.blocked.list.pass(Client { home: from, ticket }),
             WaitStep::Leave(ticket, ending) => {
@@ -360,18 +360,18 @@ impl<K: Kernel> Core<K> {
             }
             WaitStep::Offer(ticket) => return self.take_offer(from, ticket),
         }
-        self.give_chances();
-        self.take_touched();
+        self.serve_blocked();
+        self.run_key_hooks();
     }
 
     /// Ends a wait at this core. Whether there was one: if not, the client has been served.
-    pub(crate) fn end_wait_of(&mut self, home: CoreId, ticket: Ticket, ending: Ending) -> bool {
+    pub(crate) fn end_wait_of(&mut self, home: CoreId, ticket: ReplyHandle, ending: UnblockReason) -> bool {
         let ended = self.end_wait(Client { home, ticket }, ending);
-        self.give_chances();
+        self.serve_blocked();
         ended
     }
 
-    fn end_wait(&mut self, client: Client, ending: Ending) -> bool {
+    fn end_wait(&mut self, client: Client, ending: UnblockReason) -> bool {
         let Some(waiter) = self.blocked.list.leave(client) else {
             let from = (client.home != self.id).then_some(client.home);
             let is_held_up = self.executor.holds.has_request(from, client.ticket);
@@ -380,7 +380,7 @@ impl<K: Kernel> Core<K> {
             }
             return is_held_up;
         };
-        self.attend();
+        self.update_key_hooks();
         if let Stake::Whole(request, ..) = &waiter.stake {
             let reply = ending.reply(request.proto);
             let metrics = &mut self.executor.metrics;
@@ -388,7 +388,7 @@ impl<K: Kernel> Core<K> {
             metrics.count_failure(request.command, &reply);
             // That there was nothing tells of whoever took the last of it.
             let keys: Vec<DbKey> = waiter.keys.iter().map(|key| (waiter.db, key.clone())).collect();
-            let until = if self.executor.journal.is_on() { self.told_until(&keys) } else { Lsn(0) };
+            let until = if self.executor.journal.is_on() { self.reply_lsn(&keys) } else { Lsn(0) };
             self.answer(client, &reply, until);
         }
         true

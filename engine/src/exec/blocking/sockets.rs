@@ -4,7 +4,7 @@
 //! be lost, although whoever put it there did so after the client had closed its connection. So who gives looks at the socket first.
 
 use super::waitlist::Client;
-use crate::mesh::message::Ticket;
+use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
 use netio::ConnId;
 use std::collections::HashMap;
@@ -31,7 +31,7 @@ impl Sockets {
     }
 
     /// Whether a client that waits has ended its connection. A system call, with the lock held: so the socket is not another's yet.
-    pub(super) fn has_left(&self, Client { home, ticket: Ticket { conn, .. } }: Client) -> bool {
+    pub(super) fn has_left(&self, Client { home, ticket: ReplyHandle { conn, .. } }: Client) -> bool {
         self.lock().get(&(home, conn)).is_some_and(|socket| netio::has_ended(*socket))
     }
 }

@@ -7,7 +7,7 @@
 //! The list knows no shard and no connection: [`super`] does what it says. Its size is bounded by the number of connections, of
 //! which each waits once.
 
-use crate::mesh::message::Ticket;
+use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
 use crate::txn::locks::{DbKey, Request};
 use netio::MonotonicNs;
@@ -22,7 +22,7 @@ pub(crate) struct Client {
     /// Whose connection it is.
     pub(crate) home: CoreId,
     /// Where the reply belongs.
-    pub(crate) ticket: Ticket,
+    pub(crate) ticket: ReplyHandle,
 }
 
 /// One client, and what is to be done when it has its turn.
@@ -299,7 +299,7 @@ mod tests {
     use shards::command::blocking::Limit;
 
     fn client(number: u32) -> Client {
-        Client { home: CoreId(0), ticket: Ticket { conn: ConnId { index: number, generation: 0 }, sequence: 0 } }
+        Client { home: CoreId(0), ticket: ReplyHandle { conn: ConnId { index: number, generation: 0 }, sequence: 0 } }
     }
 
     fn waiter(number: u32, keys: &[&str], kind: Kind, until: Option<u64>) -> Waiter {

@@ -5,17 +5,17 @@
 //! of waiting in line, and what was asked for is still there when its turn comes.
 
 use crate::auth::audit::is_told;
-use crate::auth::audit::key_filter::Prefixes;
+use crate::auth::audit::key_filter::KeyFilter;
 use crate::exec::executor::Job;
-use crate::mesh::channels::Way;
-use crate::mesh::message::{Ask, Ticket};
+use crate::mesh::channels::Channel;
+use crate::mesh::message::{ForwardedRequest, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Modes, OUTPUT_BURST_BYTES, Stalls};
-use crate::net::read_buffer::Input;
+use crate::net::read_buffer::ReadBuffer;
 use crate::runtime::core::Core;
 use crate::txn::locks::{Request, Waiter};
 use netio::{BufferId, ConnId, Kernel};
-use prefetch::{Ahead, SoughtKey};
+use prefetch::{PrefetchedKey, Prefetcher};
 use router::{Beginning, Router};
 use shards::acl::by_number;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, keys_of};
@@ -40,10 +40,10 @@ const TIMED_TOGETHER_MAX: usize = 8;
 #[derive(Default)]
 pub(crate) struct Batch {
     runs: Vec<Run>,
-    requests: Vec<Parsee>,
+    requests: Vec<ParsedRequest>,
     spans: Vec<Span>,
     /// What they will look for.
-    ahead: Ahead,
+    ahead: Prefetcher,
     /// Whose bytes these are.
     tenants: Tenants,
 }
@@ -67,11 +67,11 @@ struct Run {
 
 enum Source {
     Buffer(BufferId),
-    Input(Input),
+    Input(ReadBuffer),
 }
 
 /// One parsed request.
-struct Parsee {
+struct ParsedRequest {
     /// Its first byte in the run.
     start: usize,
     end: usize,
@@ -140,7 +140,7 @@ impl Batch {
     }
 
     /// A connection's own input is to be run.
-    pub(crate) fn take_input(&mut self, conn: ConnId, db: Db, input: Input) {
+    pub(crate) fn take_input(&mut self, conn: ConnId, db: Db, input: ReadBuffer) {
         self.tenants.note(db);
         self.runs.push(Run::new(conn, input.came_ns, Source::Input(input)));
     }
@@ -148,8 +148,10 @@ impl Batch {
     /// Parses everything taken.
     pub(crate) fn parse<K: Kernel>(&mut self, core: &mut Core<K>) {
         for index in 0..self.runs.len() {
-            let mut run =
-                std::mem::replace(&mut self.runs[index], Run::new(ConnId { index: 0, generation: 0 }, 0, Source::Input(Input::default())));
+            let mut run = std::mem::replace(
+                &mut self.runs[index],
+                Run::new(ConnId { index: 0, generation: 0 }, 0, Source::Input(ReadBuffer::default())),
+            );
             self.parse_run(core, &mut run);
             self.runs[index] = run;
         }
@@ -185,18 +187,18 @@ impl Batch {
         if let Source::Buffer(buffer) = run.source
             && let Some((bytes, requests)) = Run::inline_requests(kernel.bytes(buffer), &limits, requests_max)
         {
-            let mut rest = Input::of(kernel.bytes(buffer)[bytes..].to_vec());
+            let mut rest = ReadBuffer::of(kernel.bytes(buffer)[bytes..].to_vec());
             rest.extend(conn.input.as_slice());
             conn.input = rest;
             kernel.release(buffer);
-            run.source = Source::Input(Input::of(requests));
+            run.source = Source::Input(ReadBuffer::of(requests));
         } else if partial.is_none()
             && let Source::Input(input) = &mut run.source
             && let Some((bytes, requests)) = Run::inline_requests(input.as_slice(), &limits, requests_max)
         {
             input.consume(bytes);
             conn.input = std::mem::take(input);
-            run.source = Source::Input(Input::of(requests));
+            run.source = Source::Input(ReadBuffer::of(requests));
         }
         let bytes: &[u8] = match &run.source {
             Source::Buffer(buffer) => kernel.bytes(*buffer),
@@ -226,7 +228,7 @@ impl Batch {
                     partial = None;
                     // Filled in where it stays: moved, it would be read back while it is still on its way to the cache.
                     let place = self.requests.len();
-                    self.requests.push(Parsee::new(at, length, spans_from..self.spans.len(), conn.db));
+                    self.requests.push(ParsedRequest::new(at, length, spans_from..self.spans.len(), conn.db));
                     let parsee = self.requests.last_mut().expect("just pushed");
                     let (request, spans) = (&bytes[at..at + length], &self.spans[spans_from..]);
                     router.route(request, spans, &executor.shard, parsee);
@@ -281,7 +283,7 @@ impl Batch {
         let last = self.requests.last().expect("its beginning was noted");
         let spans_from = self.spans.len();
         let known = last.spans.start;
-        let parsee = Parsee { start: at, spans: spans_from..spans_from, begins_streak: false, ..*last };
+        let parsee = ParsedRequest { start: at, spans: spans_from..spans_from, begins_streak: false, ..*last };
         for index in known..known + Beginning::ARGS {
             self.spans.push(self.spans[index]);
         }
@@ -297,7 +299,7 @@ impl Batch {
         }
         let place = self.requests.len();
         self.requests[place - 1].begins_streak = beginning.is_quick && !place.is_multiple_of(TIMED_TOGETHER_MAX);
-        self.requests.push(Parsee { end: at + length, spans, ..parsee });
+        self.requests.push(ParsedRequest { end: at + length, spans, ..parsee });
         Some(length)
     }
 
@@ -339,7 +341,7 @@ impl Batch {
                     if let Some(conn) = core.connection(id) {
                         conn.output.append(&mut output);
                     }
-                    core.take_touched_by(core.id, id);
+                    core.run_key_hooks_for(core.id, id);
                     if let Some(conn) = core.connection(id) {
                         conn.catch_up();
                     }
@@ -353,7 +355,7 @@ impl Batch {
                 }
                 Pause::Engine => {
                     let request = self.request(core, &run, next);
-                    let Parsee { route, hash, slot, .. } = self.requests[next];
+                    let ParsedRequest { route, hash, slot, .. } = self.requests[next];
                     if (route == Route::Engine && core.waits_for_pause(id, &request)) || core.waits_for_load(id, &request) {
                         core.stall(id, Stalls::PAUSE);
                         break;
@@ -403,7 +405,7 @@ impl Batch {
                 conn.partial = run.partial.take();
             }
             let mut rest = match &mut run.source {
-                Source::Buffer(buffer) => Input::of(kernel.bytes(*buffer)[from..].to_vec()),
+                Source::Buffer(buffer) => ReadBuffer::of(kernel.bytes(*buffer)[from..].to_vec()),
                 Source::Input(input) => {
                     input.consume(from);
                     std::mem::take(input)
@@ -439,7 +441,7 @@ impl Batch {
         let now = core.now.wall.0;
         // Somebody has to look at every request: those who watch, or whoever says that nothing is served yet.
         let mut observed = core.monitored || core.loading.is_some() || core.lending.is_busy() || core.lacks_replicas();
-        let (mut is_read_only, is_veiled) = (core.is_read_only(), core.veil().is_some());
+        let (mut is_read_only, is_veiled) = (core.is_read_only(), core.read_restriction().is_some());
         let is_audited = core.shared.audit.is_on();
         let reviews = core.shared.accesses.is_on();
         let Core { connections, kernel, executor, peers, pause, parking, journeys, arrival, .. } = core;
@@ -496,7 +498,7 @@ impl Batch {
                     if !executor.holds.is_empty()
                         && let Some(held) = held_key(request.command, args, conn.db, &executor.holds)
                     {
-                        let ticket = Ticket { conn: conn.id, sequence: conn.reserve_reply() };
+                        let ticket = ReplyHandle { conn: conn.id, sequence: conn.reserve_reply() };
                         let own = Request {
                             command: request.command,
                             db: conn.db,
@@ -532,8 +534,8 @@ impl Batch {
                 }
                 Route::Hop(to) => {
                     executor.metrics.hops += 1;
-                    let ticket = Ticket { conn: conn.id, sequence: conn.reserve_reply() };
-                    peers.outbox(to, Way::Ask).put_request(&bytes[request.start..request.end], spans, |at, spans| Ask {
+                    let ticket = ReplyHandle { conn: conn.id, sequence: conn.reserve_reply() };
+                    peers.outbox(to, Channel::Ask).put_request(&bytes[request.start..request.end], spans, |at, spans| ForwardedRequest {
                         ticket,
                         command: request.command,
                         proto: conn.proto,
@@ -590,21 +592,21 @@ impl Batch {
     }
 }
 
-impl Parsee {
+impl ParsedRequest {
     fn writes(&self) -> bool {
         COMMANDS_BY_NUMBER[usize::from(self.command)].flags.has(Flags::WRITE)
     }
 
     /// Whether any of its keys begins like that.
     #[inline(never)]
-    fn touches(&self, args: Args<'_>, prefixes: &Prefixes) -> bool {
+    fn touches(&self, args: Args<'_>, prefixes: &KeyFilter) -> bool {
         keys_of(COMMANDS_BY_NUMBER[usize::from(self.command)], args).any(|index| prefixes.cover(args.get(index)))
     }
 
     /// A request of `length` bytes from `start` on, not yet looked at.
     #[inline]
-    fn new(start: usize, length: usize, spans: Range<usize>, db: Db) -> Parsee {
-        Parsee {
+    fn new(start: usize, length: usize, spans: Range<usize>, db: Db) -> ParsedRequest {
+        ParsedRequest {
             start,
             end: start + length,
             spans,
@@ -621,8 +623,8 @@ impl Parsee {
 
     /// Where its key is to be looked for; `request` is its place in the turn.
     #[inline]
-    fn sought_key(&self, request: usize) -> SoughtKey {
-        SoughtKey { request, db: self.db, slot: self.slot, hash: self.hash }
+    fn sought_key(&self, request: usize) -> PrefetchedKey {
+        PrefetchedKey { request, db: self.db, slot: self.slot, hash: self.hash }
     }
 }
 
@@ -687,7 +689,7 @@ impl Connection {
 }
 
 /// The first key of a request that somebody holds; an empty one if it has none and is about all that somebody holds.
-pub(crate) fn held_key<'a>(command: u16, args: Args<'a>, db: Db, holds: &crate::txn::locks::Holds) -> Option<&'a [u8]> {
+pub(crate) fn held_key<'a>(command: u16, args: Args<'a>, db: Db, holds: &crate::txn::locks::KeyLocks) -> Option<&'a [u8]> {
     if holds.is_held_whole() {
         return Some(keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args).next().map_or(b"", |index| args.get(index)));
     }

@@ -21,9 +21,9 @@ const _: () =
 
 /// What the requests of a turn will look for on this core, in their order.
 #[derive(Default)]
-pub(super) struct Ahead {
-    keys: Vec<SoughtKey>,
-    elements: Vec<SoughtElement>,
+pub(super) struct Prefetcher {
+    keys: Vec<PrefetchedKey>,
+    elements: Vec<PrefetchedElement>,
     /// For how many of each every step has been taken.
     taken: Cell<Taken>,
     /// The request before which there is nothing to ask for.
@@ -40,39 +40,39 @@ struct Taken {
 
 /// Where a key's record is found. The place of its request says when.
 #[derive(Clone, Copy)]
-pub(super) struct SoughtKey {
+pub(super) struct PrefetchedKey {
     pub(super) request: usize,
     pub(super) db: Db,
     pub(super) slot: Slot,
     pub(super) hash: u32,
 }
 
-impl SoughtKey {
+impl PrefetchedKey {
     /// Whether two requests have the same key, as far as one can tell here.
     #[inline]
-    fn is_same(self, other: SoughtKey) -> bool {
+    fn is_same(self, other: PrefetchedKey) -> bool {
         (self.hash, self.slot, self.db) == (other.hash, other.slot, other.db)
     }
 }
 
-struct SoughtElement {
-    key: SoughtKey,
+struct PrefetchedElement {
+    key: PrefetchedKey,
     hash: u32,
     /// Known from the first step on.
     collection: Cell<Option<SoughtIn>>,
 }
 
-impl Ahead {
+impl Prefetcher {
     /// A request will look for a key.
     #[inline]
-    pub(super) fn seek(&mut self, key: SoughtKey) {
+    pub(super) fn seek(&mut self, key: PrefetchedKey) {
         self.keys.push(key);
     }
 
     /// A request will look for an element with this hash in the collection of a key.
     #[inline]
-    pub(super) fn seek_element(&mut self, key: SoughtKey, hash: u32) {
-        self.elements.push(SoughtElement { key, hash, collection: Cell::new(None) });
+    pub(super) fn seek_element(&mut self, key: PrefetchedKey, hash: u32) {
+        self.elements.push(PrefetchedElement { key, hash, collection: Cell::new(None) });
     }
 
     /// Request `next` runs now: asks for what those behind it will need.
@@ -142,8 +142,8 @@ mod tests {
     #[test]
     fn every_step_is_taken_once_and_in_time() {
         let shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 1 });
-        let key = |request: usize| SoughtKey { request, db: Db(0), slot: Slot(0), hash: request as u32 };
-        let mut ahead = Ahead::default();
+        let key = |request: usize| PrefetchedKey { request, db: Db(0), slot: Slot(0), hash: request as u32 };
+        let mut ahead = Prefetcher::default();
         for turn in 0..2 {
             // Requests without keys lie between, and the last ones have none.
             (0..200).filter(|request| request % 3 != 0).for_each(|request| ahead.seek(key(request)));

@@ -1,15 +1,15 @@
 //! Where each request of one connection goes.
 
-use super::{Parsee, Route};
+use super::{ParsedRequest, Route};
 use crate::exec::blocking::may_wait;
-use crate::mesh::slot_map::{CoreId, Placement};
+use crate::mesh::slot_map::{CoreId, SlotMap};
 use shards::command::{COMMANDS, COMMANDS_BY_NUMBER, Command, Flags, Handler, Keys, Resolved, Spread, keys_of, resolve, sort};
 use shards::wire::{Args, Span};
 use shards::{Key, Shard, Slot};
 
 /// What decides where requests of one connection go.
 pub(super) struct Router<'a> {
-    placement: Placement,
+    placement: SlotMap,
     me: CoreId,
     /// The connection came through this core's own port.
     moved: bool,
@@ -43,7 +43,7 @@ impl Beginning<'_> {
 
 impl<'a> Router<'a> {
     /// For a connection of core `me`; `moved` says that it came through that core's own port.
-    pub(super) fn new(placement: Placement, me: CoreId, moved: bool) -> Router<'a> {
+    pub(super) fn new(placement: SlotMap, me: CoreId, moved: bool) -> Router<'a> {
         Router { placement, me, moved, last: None, last_key: None, repeats_key: false, beginning: None }
     }
 
@@ -79,7 +79,7 @@ impl<'a> Router<'a> {
 
     /// Sends away what the engine runs for others' slots, such as subscriptions to shard channels, where a core is a node of its own.
     #[cold]
-    fn route_by_slot<'k>(&self, mut names: impl Iterator<Item = &'k [u8]>, parsee: &mut Parsee) {
+    fn route_by_slot<'k>(&self, mut names: impl Iterator<Item = &'k [u8]>, parsee: &mut ParsedRequest) {
         let Some(first) = names.next() else { return };
         parsee.slot = Slot::of(first);
         if names.any(|name| Slot::of(name) != parsee.slot) {
@@ -121,7 +121,7 @@ impl<'a> Router<'a> {
 
     /// Finds out where a request goes.
     #[inline]
-    pub(super) fn route(&mut self, request: &'a [u8], spans: &[Span], shard: &Shard, parsee: &mut Parsee) {
+    pub(super) fn route(&mut self, request: &'a [u8], spans: &[Span], shard: &Shard, parsee: &mut ParsedRequest) {
         self.beginning = None;
         let args = Args::new(request, spans);
         let argument = |index: usize| &request[spans[index].start as usize..][..spans[index].len as usize];

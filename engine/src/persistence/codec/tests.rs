@@ -8,8 +8,8 @@ use shards::wal::{
 
 const ALIGN_BYTES: u32 = 512;
 
-fn keys() -> Keys {
-    Keys::parse(&format!("1 {}\n2 {}", "0f".repeat(32), "a5".repeat(32))).expect("two keys")
+fn keys() -> Keyring {
+    Keyring::parse(&format!("1 {}\n2 {}", "0f".repeat(32), "a5".repeat(32))).expect("two keys")
 }
 
 fn file(key_number: u32) -> SegmentHeader {
@@ -43,7 +43,7 @@ fn spec(at: u64, raw: &[u8]) -> FrameSpec {
 
 /// A whole frame at the beginning of a file's frames, sealed.
 fn framed(header: &SegmentHeader, compression: Compression, raw: &[u8]) -> Vec<u8> {
-    let mut seal = Seal::of(header, &keys()).expect("the key is there");
+    let mut seal = Encoder::of(header, &keys()).expect("the key is there");
     let mut spec = spec(SEGMENT_HEADER_BYTES as u64, raw);
     let stored = seal.seal(compression, &mut spec, raw);
     assert!(stored.len() <= raw.len() + SEAL_BYTES_MAX);
@@ -78,8 +78,8 @@ proptest! {
     #[test]
     fn what_was_sealed_is_opened_again(raws in prop::collection::vec((payload(), compression()), 1..5), key_number in 0u32..3) {
         let header = file(key_number);
-        let mut seal = Seal::of(&header, &keys()).expect("the key is there");
-        let mut unseal = Unseal::of(&header, &keys()).expect("the key is there");
+        let mut seal = Encoder::of(&header, &keys()).expect("the key is there");
+        let mut unseal = Decoder::of(&header, &keys()).expect("the key is there");
         let mut at = SEGMENT_HEADER_BYTES as u64;
         let mut bytes = Vec::new();
         for (lsn, (raw, compression)) in (1..).zip(&raws) {
@@ -110,7 +110,7 @@ proptest! {
         make_checksum_hold(&header, &mut frame);
         // What is not even taken for a frame, or is one that says it lies elsewhere, comes to nothing; the rest does not open.
         if let Some((found, stored)) = found(&header, &frame) {
-            let mut unseal = Unseal::of(&header, &keys()).expect("the key is there");
+            let mut unseal = Decoder::of(&header, &keys()).expect("the key is there");
             prop_assert!(unseal.open(&found, &stored).is_err());
         }
     }
@@ -126,7 +126,7 @@ proptest! {
         frame[at] = byte;
         make_checksum_hold(&header, &mut frame);
         let (mut found, stored) = found(&header, &frame).expect("the checksum holds");
-        let mut unseal = Unseal::of(&header, &keys()).expect("no key is needed");
+        let mut unseal = Decoder::of(&header, &keys()).expect("no key is needed");
         if let Ok(opened) = unseal.open(&found, &stored) {
             prop_assert_eq!(opened.len(), found.raw_bytes as usize);
         }
@@ -146,7 +146,7 @@ fn every_flip_of_one_frame_is_refused() {
             frame[at] ^= 1 << bit;
             make_checksum_hold(&header, &mut frame);
             if let Some((found, stored)) = found(&header, &frame) {
-                let opened = Unseal::of(&header, &keys()).expect("the key is there").open(&found, &stored).map(<[u8]>::to_vec);
+                let opened = Decoder::of(&header, &keys()).expect("the key is there").open(&found, &stored).map(<[u8]>::to_vec);
                 assert!(opened.is_err(), "byte {at} bit {bit}");
             }
         }
@@ -181,7 +181,7 @@ fn compression_happens_where_it_saves_room() {
 #[test]
 fn frames_of_one_file_under_one_key_have_different_nonces() {
     let header = file(1);
-    let lock = Lock::of(&header, keys().of_file(&header).expect("the key is there"));
+    let lock = Cipher::of(&header, keys().of_file(&header).expect("the key is there"));
     let nonces = [4096, 4608, 1 << 40].map(|at| *lock.nonce(at).as_ref());
     assert_eq!(nonces[0], [4, 3, 2, 1, 0, 16, 0, 0, 0, 0, 0, 0]);
     assert!(nonces[0] != nonces[1] && nonces[1] != nonces[2]);
@@ -190,7 +190,7 @@ fn frames_of_one_file_under_one_key_have_different_nonces() {
 #[test]
 #[should_panic(expected = "sealed twice")]
 fn one_place_is_never_sealed_twice() {
-    let mut seal = Seal::of(&file(1), &keys()).expect("the key is there");
+    let mut seal = Encoder::of(&file(1), &keys()).expect("the key is there");
     seal.seal(Compression::None, &mut spec(8192, b"one"), b"one");
     seal.seal(Compression::None, &mut spec(8192, b"two"), b"two");
 }
@@ -209,7 +209,7 @@ fn files_have_keys_of_their_own() {
     ] {
         assert_ne!(framed(&other, Compression::None, raw)[FRAME_HEADER_BYTES..], one[FRAME_HEADER_BYTES..]);
         let (found, stored) = found(&file(1), &one).expect("a frame");
-        assert!(Unseal::of(&other, &keys()).expect("the key is there").open(&found, &stored).is_err());
+        assert!(Decoder::of(&other, &keys()).expect("the key is there").open(&found, &stored).is_err());
     }
     assert!(!one.windows(8).any(|bytes| raw.windows(8).any(|plain| plain == bytes)), "nothing of it is to be seen");
 }
@@ -218,14 +218,14 @@ fn files_have_keys_of_their_own() {
 fn a_wrong_key_a_missing_key_and_damage_are_told_apart() {
     let header = file(1);
     let (found, stored) = found(&header, &framed(&header, Compression::Lz4, &[b'x'; 2000])).expect("a frame");
-    let other = Keys::parse(&format!("1 {}", "11".repeat(32))).expect("a key");
-    assert_eq!(Unseal::of(&header, &other).expect("a key 1").open(&found, &stored), Err(Unopened::WrongKey(1)));
-    assert!(Unseal::of(&header, &Keys::default()).is_none() && Seal::of(&header, &Keys::default()).is_none());
+    let other = Keyring::parse(&format!("1 {}", "11".repeat(32))).expect("a key");
+    assert_eq!(Decoder::of(&header, &other).expect("a key 1").open(&found, &stored), Err(DecodeError::WrongKey(1)));
+    assert!(Decoder::of(&header, &Keyring::default()).is_none() && Encoder::of(&header, &Keyring::default()).is_none());
     // A frame that is not encrypted in a file that is: somebody put it there.
     let plain = FrameHeader { flags: FrameFlags::ENTRIES, key_number: 0, ..found };
     for (file, frame) in [(file(1), plain), (file(0), found), (file(2), found)] {
-        let opened = Unseal::of(&file, &keys()).expect("the key is there").open(&frame, &stored).map(<[u8]>::to_vec);
-        assert!(matches!(opened, Err(Unopened::Damaged(_))), "{opened:?}");
+        let opened = Decoder::of(&file, &keys()).expect("the key is there").open(&frame, &stored).map(<[u8]>::to_vec);
+        assert!(matches!(opened, Err(DecodeError::Damaged(_))), "{opened:?}");
     }
 }
 

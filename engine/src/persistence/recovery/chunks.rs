@@ -1,6 +1,6 @@
 //! A file from front to back, with the next chunks on their way while one is looked at.
 
-use crate::persistence::task::{Answer, Desk, Open};
+use crate::persistence::task::{Answer, Open, TaskContext};
 use netio::file::FILE_ALIGN_BYTES;
 use netio::{Aligned, FileDone, FileFailure, FileRequest};
 use std::collections::VecDeque;
@@ -14,7 +14,7 @@ const AHEAD: usize = 2;
 
 /// The chunks of a file, in order.
 pub(crate) struct Chunks {
-    desk: Desk,
+    desk: TaskContext,
     open: Open,
     /// Offset of the next chunk to be asked for.
     next_at: u64,
@@ -24,7 +24,7 @@ pub(crate) struct Chunks {
 
 impl Chunks {
     /// Begins to read at `from`, a multiple of 4096. Recovery reads the log through the page cache, because it does so twice.
-    pub(crate) async fn open(desk: &Desk, path: &Path, from: u64, direct: bool) -> Result<Chunks, FileFailure> {
+    pub(crate) async fn open(desk: &TaskContext, path: &Path, from: u64, direct: bool) -> Result<Chunks, FileFailure> {
         let open = desk.open(path, direct).await?;
         let mut chunks = Chunks { desk: desk.clone(), open, next_at: from, under_way: VecDeque::new(), spare: Vec::new() };
         chunks.ask();
@@ -72,7 +72,7 @@ impl Chunks {
 }
 
 /// The first bytes of a file: as many as asked for, or as there are.
-pub(crate) async fn read_front(desk: &Desk, path: &Path, bytes: usize) -> Result<Aligned, FileFailure> {
+pub(crate) async fn read_front(desk: &TaskContext, path: &Path, bytes: usize) -> Result<Aligned, FileFailure> {
     let open = desk.open(path, false).await?;
     let mut buffer = Aligned::with_capacity(bytes);
     buffer.resize(buffer.capacity());
@@ -83,7 +83,7 @@ pub(crate) async fn read_front(desk: &Desk, path: &Path, bytes: usize) -> Result
 }
 
 /// A small file, whole.
-pub(crate) async fn read_whole(desk: &Desk, path: &Path) -> Result<Vec<u8>, FileFailure> {
+pub(crate) async fn read_whole(desk: &TaskContext, path: &Path) -> Result<Vec<u8>, FileFailure> {
     let mut chunks = Chunks::open(desk, path, 0, false).await?;
     let mut whole = Vec::new();
     while let Some(chunk) = chunks.next().await? {

@@ -2,11 +2,11 @@
 //!
 //! Each core writes what it has found out and waits until the others have; nobody reads it once the server serves.
 
-use super::Birth;
-use super::error::Refusal;
-use super::inventory::Home;
-use super::log_scan::Surveyed;
-use crate::mesh::slot_map::{CoreId, Placement};
+use super::NodeIdentity;
+use super::error::RecoveryError;
+use super::inventory::Inventory;
+use super::log_scan::ScanResult;
+use crate::mesh::slot_map::{CoreId, SlotMap};
 use shards::Db;
 use shards::wal::{Entry, Lsn, PARTITION_ALL, StreamId};
 use std::collections::{HashMap, HashSet};
@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 /// Recovery, on the board of all cores.
-pub struct Loading {
+pub struct RecoveryState {
     /// Requests are answered with `LOADING` until this is set.
     served: AtomicBool,
     bytes_total: AtomicU64,
@@ -22,30 +22,30 @@ pub struct Loading {
     entries_done: AtomicU64,
     keys: AtomicU64,
     log_bytes: AtomicU64,
-    meeting: Mutex<Meeting>,
+    meeting: Mutex<Coordination>,
 }
 
 /// What the cores tell each other.
 #[derive(Default)]
-struct Meeting {
-    home: Option<Arc<Home>>,
+struct Coordination {
+    home: Option<Arc<Inventory>>,
     /// By attempt: one for each snapshot that is tried.
     rounds: Vec<Round>,
-    birth: Option<Birth>,
+    birth: Option<NodeIdentity>,
     ready: HashSet<CoreId>,
-    refusal: Option<Refusal>,
+    refusal: Option<RecoveryError>,
 }
 
 /// One attempt, with one snapshot or with none.
 #[derive(Default)]
 struct Round {
-    surveyed: Vec<Surveyed>,
+    surveyed: Vec<ScanResult>,
     /// Cores that have looked at their streams.
     surveys_done: u16,
     decision: Option<Arc<Decision>>,
     /// Cores that have put their share of the snapshot in place, or found why it cannot be.
     placed: u16,
-    spoiled: Option<Refusal>,
+    spoiled: Option<RecoveryError>,
     /// Cores that have applied their share, and the latest clock they met.
     applied: u16,
     clock_ms: u64,
@@ -54,7 +54,7 @@ struct Round {
 /// What is read, and how far.
 pub(crate) struct Decision {
     /// In the order in which they are applied.
-    pub(crate) streams: Vec<Surveyed>,
+    pub(crate) streams: Vec<ScanResult>,
     /// The first entry of each that is not applied.
     pub(crate) ends: HashMap<StreamId, Lsn>,
     /// Shares of commands that not every core has: stream, beginning core, number.
@@ -72,10 +72,10 @@ impl Decision {
     }
 }
 
-impl Loading {
+impl RecoveryState {
     /// For a server that has nothing to load.
-    pub(crate) fn none() -> Loading {
-        Loading {
+    pub(crate) fn none() -> RecoveryState {
+        RecoveryState {
             served: AtomicBool::new(true),
             bytes_total: AtomicU64::new(0),
             bytes_done: AtomicU64::new(0),
@@ -117,16 +117,16 @@ impl Loading {
     }
 
     /// Why the directory cannot be served, if it cannot.
-    pub fn refusal(&self) -> Option<Refusal> {
+    pub fn refusal(&self) -> Option<RecoveryError> {
         self.meeting().refusal.clone()
     }
 
-    fn meeting(&self) -> MutexGuard<'_, Meeting> {
+    fn meeting(&self) -> MutexGuard<'_, Coordination> {
         self.meeting.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
     /// Ends recovery on all cores. The first reason counts.
-    pub(crate) fn refuse(&self, why: Refusal) {
+    pub(crate) fn refuse(&self, why: RecoveryError) {
         self.meeting().refusal.get_or_insert(why);
     }
 
@@ -148,18 +148,18 @@ impl Loading {
         meeting.refusal.is_none() && meeting.home.as_ref().is_none_or(|home| home.is_new())
     }
 
-    pub(crate) fn tell_home(&self, home: Home) {
+    pub(crate) fn tell_home(&self, home: Inventory) {
         self.meeting().home = Some(Arc::new(home));
     }
 
     /// What core 0 found in the directory.
-    pub(crate) fn home(&self) -> Option<Result<Arc<Home>, Refused>> {
+    pub(crate) fn home(&self) -> Option<Result<Arc<Inventory>, Refused>> {
         let meeting = self.meeting();
         said(&meeting, meeting.home.clone())
     }
 
     /// One core has looked at its streams.
-    pub(crate) fn tell_surveyed(&self, attempt: usize, surveyed: Vec<Surveyed>) {
+    pub(crate) fn tell_surveyed(&self, attempt: usize, surveyed: Vec<ScanResult>) {
         let mut meeting = self.meeting();
         let round = meeting.round(attempt);
         round.surveyed.extend(surveyed);
@@ -167,7 +167,7 @@ impl Loading {
     }
 
     /// All cores' streams, once all have looked; for the one core that decides.
-    pub(crate) fn take_surveyed(&self, attempt: usize, placement: Placement) -> Option<Result<Vec<Surveyed>, Refused>> {
+    pub(crate) fn take_surveyed(&self, attempt: usize, placement: SlotMap) -> Option<Result<Vec<ScanResult>, Refused>> {
         let mut meeting = self.meeting();
         let round = meeting.round(attempt);
         let all = (round.surveys_done == placement.core_count()).then(|| std::mem::take(&mut round.surveyed));
@@ -185,7 +185,7 @@ impl Loading {
     }
 
     /// One core has put its share of the snapshot in place, or found why it cannot be.
-    pub(crate) fn tell_placed(&self, attempt: usize, spoiled: Option<Refusal>) {
+    pub(crate) fn tell_placed(&self, attempt: usize, spoiled: Option<RecoveryError>) {
         let mut meeting = self.meeting();
         let round = meeting.round(attempt);
         round.placed += 1;
@@ -193,7 +193,7 @@ impl Loading {
     }
 
     /// Why the snapshot cannot be used, if it cannot, once all cores have tried.
-    pub(crate) fn placed(&self, attempt: usize, placement: Placement) -> Option<Result<Option<Refusal>, Refused>> {
+    pub(crate) fn placed(&self, attempt: usize, placement: SlotMap) -> Option<Result<Option<RecoveryError>, Refused>> {
         let mut meeting = self.meeting();
         let round = meeting.round(attempt);
         let spoiled = (round.placed == placement.core_count()).then(|| round.spoiled.clone());
@@ -209,7 +209,7 @@ impl Loading {
     }
 
     /// The latest clock that any core met, once all have applied.
-    pub(crate) fn applied(&self, attempt: usize, placement: Placement) -> Option<Result<u64, Refused>> {
+    pub(crate) fn applied(&self, attempt: usize, placement: SlotMap) -> Option<Result<u64, Refused>> {
         let mut meeting = self.meeting();
         let round = meeting.round(attempt);
         let clock_ms = (round.applied == placement.core_count()).then_some(round.clock_ms);
@@ -217,17 +217,17 @@ impl Loading {
     }
 
     /// The new generation has begun: it is durable that it has.
-    pub(crate) fn tell_birth(&self, birth: Birth) {
+    pub(crate) fn tell_birth(&self, birth: NodeIdentity) {
         self.meeting().birth = Some(birth);
     }
 
-    pub(crate) fn birth(&self) -> Option<Result<Birth, Refused>> {
+    pub(crate) fn birth(&self) -> Option<Result<NodeIdentity, Refused>> {
         let meeting = self.meeting();
         said(&meeting, meeting.birth.clone())
     }
 
     /// One core has its data, so many keys, and its log. With the last one, all serve.
-    pub(crate) fn tell_ready(&self, core: CoreId, keys: u64, placement: Placement) {
+    pub(crate) fn tell_ready(&self, core: CoreId, keys: u64, placement: SlotMap) {
         self.keys.fetch_add(keys, Ordering::Relaxed);
         let mut meeting = self.meeting();
         meeting.ready.insert(core);
@@ -241,11 +241,11 @@ impl Loading {
 #[derive(Debug)]
 pub(crate) struct Refused;
 
-fn said<T>(meeting: &Meeting, what: Option<T>) -> Option<Result<T, Refused>> {
+fn said<T>(meeting: &Coordination, what: Option<T>) -> Option<Result<T, Refused>> {
     if meeting.refusal.is_some() { Some(Err(Refused)) } else { what.map(Ok) }
 }
 
-impl Meeting {
+impl Coordination {
     fn round(&mut self, attempt: usize) -> &mut Round {
         if self.rounds.len() <= attempt {
             self.rounds.resize_with(attempt + 1, Round::default);

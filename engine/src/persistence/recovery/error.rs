@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 /// Why recovery ended without serving. Nothing that was there has been changed, but for unfinished files.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum RecoveryError {
     /// Another process serves this directory.
     InUse(PathBuf),
     /// The machine did not do what it was asked.
@@ -50,41 +50,41 @@ pub struct Loss {
     pub known: Lsn,
 }
 
-impl Refusal {
+impl RecoveryError {
     /// A file of a directory that cannot be understood.
-    pub(crate) fn damaged(directory: &Path, file: PathBuf, at: u64, why: impl Into<String>) -> Refusal {
-        Refusal::Damaged(Damage { file, at, why: why.into(), directory: directory.to_owned(), loss: None })
+    pub(crate) fn damaged(directory: &Path, file: PathBuf, at: u64, why: impl Into<String>) -> RecoveryError {
+        RecoveryError::Damaged(Damage { file, at, why: why.into(), directory: directory.to_owned(), loss: None })
     }
 
     /// Entries that were safe are not there.
-    pub(crate) fn lost(directory: &Path, file: PathBuf, at: u64, why: impl Into<String>, loss: Loss) -> Refusal {
-        Refusal::Damaged(Damage { file, at, why: why.into(), directory: directory.to_owned(), loss: Some(loss) })
+    pub(crate) fn lost(directory: &Path, file: PathBuf, at: u64, why: impl Into<String>, loss: Loss) -> RecoveryError {
+        RecoveryError::Damaged(Damage { file, at, why: why.into(), directory: directory.to_owned(), loss: Some(loss) })
     }
 
     /// A lock that could not be had.
-    pub(crate) fn locking(directory: &Path, failure: FileFailure) -> Refusal {
-        if failure.cause.kind() == io::ErrorKind::WouldBlock { Refusal::InUse(directory.to_owned()) } else { failure.into() }
+    pub(crate) fn locking(directory: &Path, failure: FileFailure) -> RecoveryError {
+        if failure.cause.kind() == io::ErrorKind::WouldBlock { RecoveryError::InUse(directory.to_owned()) } else { failure.into() }
     }
 }
 
-impl From<FileFailure> for Refusal {
-    fn from(failure: FileFailure) -> Refusal {
-        Refusal::Machine(failure.to_string())
+impl From<FileFailure> for RecoveryError {
+    fn from(failure: FileFailure) -> RecoveryError {
+        RecoveryError::Machine(failure.to_string())
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for RecoveryError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Refusal::InUse(path) => write!(f, "another process serves {}; stop it, or choose another --dir", path.display()),
-            Refusal::Machine(text) => f.write_str(text),
-            Refusal::Key { file, why } => write!(
+            RecoveryError::InUse(path) => write!(f, "another process serves {}; stop it, or choose another --dir", path.display()),
+            RecoveryError::Machine(text) => f.write_str(text),
+            RecoveryError::Key { file, why } => write!(
                 f,
                 "{} cannot be read: {why}\n  Nothing was changed and nothing is served. Give the keys it was written with in \
                  --encryption-key-file or COREWHEEL_ENCRYPTION_KEY.",
                 file.display()
             ),
-            Refusal::Damaged(Damage { file, at, why, directory, loss }) => {
+            RecoveryError::Damaged(Damage { file, at, why, directory, loss }) => {
                 write!(f, "{} is damaged at byte {at}: {why}", file.display())?;
                 if let Some(Loss { stream, from, known }) = loss {
                     let count = (known.0 + 1).saturating_sub(from.0);
@@ -104,7 +104,7 @@ impl fmt::Display for Refusal {
     }
 }
 
-impl std::error::Error for Refusal {}
+impl std::error::Error for RecoveryError {}
 
 #[cfg(test)]
 mod tests {
@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn what_would_be_lost_is_said_with_its_place() {
         let loss = Loss { stream: StreamId { generation: Generation(2), core: 1 }, from: Lsn(17), known: Lsn(41) };
-        let refusal = Refusal::lost(Path::new("/data"), PathBuf::from("/data/log/x.log"), 8192, "the checksum does not hold", loss);
+        let refusal = RecoveryError::lost(Path::new("/data"), PathBuf::from("/data/log/x.log"), 8192, "the checksum does not hold", loss);
         let text = refusal.to_string();
         for words in
             ["/data/log/x.log is damaged at byte 8192", "Entries 17 to 41 of generation 2 core 1", "at least 25", "Keep a copy of /data"]

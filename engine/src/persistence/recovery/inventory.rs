@@ -1,22 +1,22 @@
 //! What is in the directory: whose it is, which snapshots and streams there are, and which of them have to be read.
 
 use super::chunks::{read_front, read_whole};
-use super::error::{Loss, Refusal};
-use super::plan::{History, Missing, Needed};
-use crate::persistence::data_dir::{Directory, UNFINISHED};
-use crate::persistence::task::Desk;
+use super::error::{Loss, RecoveryError};
+use super::plan::{History, Missing, RequiredStream};
+use crate::persistence::data_dir::{DataDir, UNFINISHED};
+use crate::persistence::task::TaskContext;
 use netio::file::Listed;
 use netio::{FileFailure, FileRequest};
 use shards::key::PARTITION_COUNT;
 use shards::wal::{
-    Generation, Lsn, MANIFEST_NAME, Manifest, NodeId, Opening, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId,
+    Generation, GenerationManifest, Lsn, MANIFEST_NAME, Manifest, NodeId, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId,
     opening_generation, segment_of, snapshot_file_core, snapshot_id,
 };
 use std::io;
 use std::path::Path;
 
 /// What core 0 found.
-pub(crate) struct Home {
+pub(crate) struct Inventory {
     /// Whose directory it is.
     pub(crate) node: NodeId,
     /// The generation that begins with this start.
@@ -26,19 +26,21 @@ pub(crate) struct Home {
     /// The number after the largest of any snapshot, usable or not.
     pub(crate) snapshot_next: u64,
     /// A snapshot that cannot be used, and why.
-    unusable: Option<Refusal>,
+    unusable: Option<RecoveryError>,
     /// Snapshots without a manifest: never finished, or robbed of it. Deleted when nothing turned out to need them.
     pub(crate) unfinished: Vec<u64>,
     /// What the names and openings tell.
     pub(crate) history: History,
 }
 
-impl Home {
+impl Inventory {
     /// Locks and reads the directory, makes what is missing, deletes what was never finished. `chance` becomes its name if it has none.
-    pub(crate) async fn find(desk: &Desk, directory: &Directory, chance: [u8; 16], now_ms: u64) -> Result<Home, Refusal> {
+    pub(crate) async fn find(desk: &TaskContext, directory: &DataDir, chance: [u8; 16], now_ms: u64) -> Result<Inventory, RecoveryError> {
         desk.make_directory(directory.root()).await?;
         sync_parent(desk, directory).await?;
-        desk.ask(FileRequest::Lock { path: directory.lock() }).await.map_err(|failure| Refusal::locking(directory.root(), failure))?;
+        desk.ask(FileRequest::Lock { path: directory.lock() })
+            .await
+            .map_err(|failure| RecoveryError::locking(directory.root(), failure))?;
         for path in [directory.log(), directory.snapshots()] {
             desk.make_directory(&path).await?;
         }
@@ -50,7 +52,7 @@ impl Home {
         }
         let is_new = log.is_empty() && snapshots.is_empty();
         let node = find_node(desk, directory, chance, now_ms, is_new).await?;
-        let mut home = Home {
+        let mut home = Inventory {
             node,
             generation: Generation(1),
             snapshots: Vec::new(),
@@ -79,7 +81,7 @@ impl Home {
         streams.is_empty() && openings.is_empty() && self.snapshots.is_empty() && self.unfinished.is_empty() && self.unusable.is_none()
     }
 
-    async fn find_snapshots(&mut self, desk: &Desk, directory: &Directory, listed: Vec<Listed>) -> Result<(), Refusal> {
+    async fn find_snapshots(&mut self, desk: &TaskContext, directory: &DataDir, listed: Vec<Listed>) -> Result<(), RecoveryError> {
         let mut ids: Vec<u64> = listed.iter().filter(|entry| entry.is_directory).filter_map(|entry| snapshot_id(&entry.name)).collect();
         ids.sort_unstable();
         for id in ids.into_iter().rev() {
@@ -91,7 +93,7 @@ impl Home {
             }
             match read_manifest(desk, directory, self.node, id, &files).await {
                 Ok(manifest) => self.snapshots.push(manifest),
-                Err(refusal @ Refusal::Damaged(_)) => {
+                Err(refusal @ RecoveryError::Damaged(_)) => {
                     tracing::warn!("snapshot {id} cannot be used: {refusal}");
                     self.unusable.get_or_insert(refusal);
                 }
@@ -103,15 +105,20 @@ impl Home {
 
     /// The streams that have to be read with the snapshot `base`, in the order in which they are applied. `spoiled` says why a
     /// newer snapshot is not used, if one is not.
-    pub(crate) fn needed(&self, directory: &Directory, base: Option<&Manifest>, spoiled: Option<Refusal>) -> Result<Vec<Needed>, Refusal> {
+    pub(crate) fn needed(
+        &self,
+        directory: &DataDir,
+        base: Option<&Manifest>,
+        spoiled: Option<RecoveryError>,
+    ) -> Result<Vec<RequiredStream>, RecoveryError> {
         // Where a snapshot cannot be used, what it stood for is missed; whoever is told of a missing file would look in vain.
         let robbed = |id: &u64| {
             let why = "the file is missing, and log that the snapshot may have stood for is needed";
-            Refusal::damaged(directory.root(), directory.manifest(*id), 0, why)
+            RecoveryError::damaged(directory.root(), directory.manifest(*id), 0, why)
         };
         let cause = spoiled.or_else(|| self.unusable.clone()).or_else(|| self.unfinished.first().map(robbed));
-        let missing = |needed: Result<Needed, Missing>| match needed {
-            Ok(Needed { id, missing: Some(seq), from, decided, .. }) => {
+        let missing = |needed: Result<RequiredStream, Missing>| match needed {
+            Ok(RequiredStream { id, missing: Some(seq), from, decided, .. }) => {
                 Err(refuse_missing(directory, Missing::Segment { id, seq, all: false, from, decided }))
             }
             Ok(needed) => Ok(needed),
@@ -138,23 +145,25 @@ impl Home {
 }
 
 /// Why a directory without a file that it had is not served.
-pub(super) fn refuse_missing(directory: &Directory, missing: Missing) -> Refusal {
+pub(super) fn refuse_missing(directory: &DataDir, missing: Missing) -> RecoveryError {
     let (id, seq, from, decided) = match missing {
         Missing::Opening(generation) => {
             let why = format!("the file is missing, and generation {} cannot be understood without it", generation.0);
-            return Refusal::damaged(directory.root(), directory.opening(generation), 0, why);
+            return RecoveryError::damaged(directory.root(), directory.opening(generation), 0, why);
         }
         Missing::Segment { id, seq, from, decided, .. } => (id, seq, from, decided),
     };
     let file = directory.segment(id, seq);
     match decided.filter(|end| *end > from) {
-        Some(end) => Refusal::lost(directory.root(), file, 0, "the file is missing", Loss { stream: id, from, known: Lsn(end.0 - 1) }),
-        None => Refusal::damaged(directory.root(), file, 0, "the file is missing"),
+        Some(end) => {
+            RecoveryError::lost(directory.root(), file, 0, "the file is missing", Loss { stream: id, from, known: Lsn(end.0 - 1) })
+        }
+        None => RecoveryError::damaged(directory.root(), file, 0, "the file is missing"),
     }
 }
 
 /// Makes the directory's own name durable.
-async fn sync_parent(desk: &Desk, directory: &Directory) -> Result<(), Refusal> {
+async fn sync_parent(desk: &TaskContext, directory: &DataDir) -> Result<(), RecoveryError> {
     match desk.sync_directory(directory.parent()).await {
         // Whoever may not read the parent has not made the directory either.
         Err(failure) if failure.cause.kind() == io::ErrorKind::PermissionDenied => Ok(()),
@@ -163,7 +172,7 @@ async fn sync_parent(desk: &Desk, directory: &Directory) -> Result<(), Refusal> 
 }
 
 /// What a directory holds, after deleting what was never finished.
-async fn list_finished(desk: &Desk, path: &Path) -> Result<Vec<Listed>, Refusal> {
+async fn list_finished(desk: &TaskContext, path: &Path) -> Result<Vec<Listed>, RecoveryError> {
     let (unfinished, finished): (Vec<Listed>, Vec<Listed>) =
         desk.list(path).await?.into_iter().partition(|entry| !entry.is_directory && entry.name.ends_with(UNFINISHED));
     for entry in unfinished {
@@ -173,7 +182,7 @@ async fn list_finished(desk: &Desk, path: &Path) -> Result<Vec<Listed>, Refusal>
 }
 
 /// Deletes a snapshot that is none, or is to be none: its manifest is gone. What is not ours stays, and its directory with it.
-pub(crate) async fn delete_snapshot(desk: &Desk, directory: &Directory, id: u64) -> Result<(), FileFailure> {
+pub(crate) async fn delete_snapshot(desk: &TaskContext, directory: &DataDir, id: u64) -> Result<(), FileFailure> {
     let folder = directory.snapshot(id);
     let files = desk.list(&folder).await?;
     let is_ours = |name: &str| name.ends_with(UNFINISHED) || snapshot_file_core(name).is_some();
@@ -186,13 +195,13 @@ pub(crate) async fn delete_snapshot(desk: &Desk, directory: &Directory, id: u64)
     Ok(())
 }
 
-async fn find_node(desk: &Desk, directory: &Directory, chance: [u8; 16], now_ms: u64, is_new: bool) -> Result<NodeId, Refusal> {
+async fn find_node(desk: &TaskContext, directory: &DataDir, chance: [u8; 16], now_ms: u64, is_new: bool) -> Result<NodeId, RecoveryError> {
     let there = list_finished(desk, directory.root()).await?;
     if there.iter().any(|entry| entry.name == "node") {
         return read_node(desk, directory).await;
     }
     if !is_new {
-        return Err(Refusal::damaged(directory.root(), directory.node(), 0, "the file is missing, though there are others"));
+        return Err(RecoveryError::damaged(directory.root(), directory.node(), 0, "the file is missing, though there are others"));
     }
     let header = SegmentHeader {
         kind: SegmentKind::Node,
@@ -211,40 +220,53 @@ async fn find_node(desk: &Desk, directory: &Directory, chance: [u8; 16], now_ms:
     Ok(NodeId(chance))
 }
 
-async fn read_node(desk: &Desk, directory: &Directory) -> Result<NodeId, Refusal> {
+async fn read_node(desk: &TaskContext, directory: &DataDir) -> Result<NodeId, RecoveryError> {
     let path = directory.node();
     let bytes = read_front(desk, &path, SEGMENT_HEADER_BYTES).await?;
     match SegmentHeader::read(&bytes) {
         Ok((header, _)) if header.kind == SegmentKind::Node => Ok(header.node),
-        Ok(_) => Err(Refusal::damaged(directory.root(), path, 10, "it is another kind of file")),
-        Err(error) => Err(Refusal::damaged(directory.root(), path, error.place, error.why)),
+        Ok(_) => Err(RecoveryError::damaged(directory.root(), path, 10, "it is another kind of file")),
+        Err(error) => Err(RecoveryError::damaged(directory.root(), path, error.place, error.why)),
     }
 }
 
-async fn read_opening(desk: &Desk, directory: &Directory, node: NodeId, generation: Generation) -> Result<Opening, Refusal> {
+async fn read_opening(
+    desk: &TaskContext,
+    directory: &DataDir,
+    node: NodeId,
+    generation: Generation,
+) -> Result<GenerationManifest, RecoveryError> {
     let path = directory.opening(generation);
     let bytes = read_whole(desk, &path).await?;
-    match Opening::read(&bytes) {
-        Ok(opening) if opening.node != node => Err(Refusal::damaged(directory.root(), path, 24, "it belongs to another directory")),
+    match GenerationManifest::read(&bytes) {
+        Ok(opening) if opening.node != node => Err(RecoveryError::damaged(directory.root(), path, 24, "it belongs to another directory")),
         Ok(opening) if opening.generation != generation => {
-            Err(Refusal::damaged(directory.root(), path, 56, "it is that of another generation"))
+            Err(RecoveryError::damaged(directory.root(), path, 56, "it is that of another generation"))
         }
         Ok(opening) => Ok(opening),
-        Err(error) => Err(Refusal::damaged(directory.root(), path, error.place, error.why)),
+        Err(error) => Err(RecoveryError::damaged(directory.root(), path, error.place, error.why)),
     }
 }
 
 /// A manifest that holds, of a snapshot whose files are as long as it says.
-async fn read_manifest(desk: &Desk, directory: &Directory, node: NodeId, id: u64, files: &[Listed]) -> Result<Manifest, Refusal> {
+async fn read_manifest(
+    desk: &TaskContext,
+    directory: &DataDir,
+    node: NodeId,
+    id: u64,
+    files: &[Listed],
+) -> Result<Manifest, RecoveryError> {
     let path = directory.manifest(id);
     let bytes = read_whole(desk, &path).await?;
     let manifest = match Manifest::read(&bytes) {
         Ok(manifest) if manifest.node != node => {
-            return Err(Refusal::damaged(directory.root(), path, 24, "it belongs to another directory"));
+            return Err(RecoveryError::damaged(directory.root(), path, 24, "it belongs to another directory"));
         }
-        Ok(manifest) if manifest.id != id => return Err(Refusal::damaged(directory.root(), path, 40, "it is that of another snapshot")),
+        Ok(manifest) if manifest.id != id => {
+            return Err(RecoveryError::damaged(directory.root(), path, 40, "it is that of another snapshot"));
+        }
         Ok(manifest) => manifest,
-        Err(error) => return Err(Refusal::damaged(directory.root(), path, error.place, error.why)),
+        Err(error) => return Err(RecoveryError::damaged(directory.root(), path, error.place, error.why)),
     };
     for (core, bytes) in &manifest.files {
         let file = directory.snapshot_file(id, *core);
@@ -253,15 +275,15 @@ async fn read_manifest(desk: &Desk, directory: &Directory, node: NodeId, id: u64
             Some(length) if length == *bytes => {}
             Some(length) => {
                 let why = format!("it has {length} bytes instead of {bytes}");
-                return Err(Refusal::damaged(directory.root(), file, length.min(*bytes), why));
+                return Err(RecoveryError::damaged(directory.root(), file, length.min(*bytes), why));
             }
-            None => return Err(Refusal::damaged(directory.root(), file, 0, "the file is missing")),
+            None => return Err(RecoveryError::damaged(directory.root(), file, 0, "the file is missing")),
         }
     }
     let mut partitions: Vec<u16> = manifest.sections.iter().map(|section| section.partition).collect();
     partitions.sort_unstable();
     if !partitions.into_iter().eq(0..PARTITION_COUNT) {
-        return Err(Refusal::damaged(directory.root(), path, 0, "it does not name every partition once"));
+        return Err(RecoveryError::damaged(directory.root(), path, 0, "it does not name every partition once"));
     }
     Ok(manifest)
 }

@@ -1,13 +1,13 @@
 //! The first reading of a stream: every checksum, where it ends, and the shares it holds of commands over several cores.
 
 use super::chunks::{Chunks, read_front};
-use super::error::{Loss, Refusal};
-use super::plan::Needed;
+use super::error::{Loss, RecoveryError};
+use super::plan::RequiredStream;
 use crate::fault_injection::{Bug, planted};
-use crate::persistence::codec::{Unopened, Unseal};
-use crate::persistence::data_dir::Directory;
-use crate::persistence::keyring::Keys;
-use crate::persistence::task::{Desk, Open};
+use crate::persistence::codec::{DecodeError, Decoder};
+use crate::persistence::data_dir::DataDir;
+use crate::persistence::keyring::Keyring;
+use crate::persistence::task::{Open, TaskContext};
 use netio::{Aligned, FileRequest};
 use shards::wal::{
     FRAME_HEADER_BYTES, FoundPart, FrameHeader, FrameKind, LogError, Lsn, NodeId, SEGMENT_HEADER_BYTES, Scan, SegmentHeader, SegmentKind,
@@ -17,7 +17,7 @@ use std::ops::Range;
 
 /// What a stream is.
 #[derive(Clone, Debug)]
-pub(crate) struct Surveyed {
+pub(crate) struct ScanResult {
     pub(crate) id: StreamId,
     /// The partitions its core owned.
     pub(crate) partitions: Range<u16>,
@@ -39,7 +39,7 @@ pub(crate) struct Surveyed {
     pub(crate) bytes: u64,
 }
 
-impl Surveyed {
+impl ScanResult {
     /// Whether any of these partitions is in it.
     pub(crate) fn meets(&self, partitions: &Range<u16>) -> bool {
         self.partitions.start < partitions.end && partitions.start < self.partitions.end
@@ -58,10 +58,10 @@ pub(crate) struct Torn {
 /// Who reads, and where.
 #[derive(Clone)]
 pub(crate) struct Reader {
-    pub(crate) desk: Desk,
-    pub(crate) directory: Directory,
+    pub(crate) desk: TaskContext,
+    pub(crate) directory: DataDir,
     pub(crate) node: NodeId,
-    pub(crate) keys: Keys,
+    pub(crate) keys: Keyring,
 }
 
 /// One segment as it is being read.
@@ -72,17 +72,17 @@ pub(crate) struct Reading {
     pub(crate) header: SegmentHeader,
     pub(crate) seed: u32,
     /// Opens its frames, until somebody takes it.
-    pub(crate) unseal: Option<Unseal>,
+    pub(crate) unseal: Option<Decoder>,
 }
 
 impl Reader {
     /// Opens a segment and reads its header.
-    pub(crate) async fn open(&self, id: StreamId, seq: u64) -> Result<Reading, Refusal> {
+    pub(crate) async fn open(&self, id: StreamId, seq: u64) -> Result<Reading, RecoveryError> {
         let path = self.directory.segment(id, seq);
         let mut chunks = Chunks::open(&self.desk, &path, 0, false).await?;
         let first = chunks.next().await?;
         let bytes = first.as_deref().unwrap_or_default();
-        let refused = |at: u64, why: &str| Err(Refusal::damaged(self.directory.root(), path.clone(), at, why));
+        let refused = |at: u64, why: &str| Err(RecoveryError::damaged(self.directory.root(), path.clone(), at, why));
         match SegmentHeader::read(bytes) {
             Ok((header, _)) if header.node != self.node => refused(24, "it belongs to another directory"),
             Ok((header, _)) if (header.kind, header.stream, header.seq) != (SegmentKind::Log, id, seq) => {
@@ -90,9 +90,9 @@ impl Reader {
             }
             Ok((header, seed)) => {
                 let rest = first.filter(|bytes| bytes.len() > SEGMENT_HEADER_BYTES).map(|bytes| (bytes, SEGMENT_HEADER_BYTES));
-                let Some(unseal) = Unseal::of(&header, &self.keys) else {
+                let Some(unseal) = Decoder::of(&header, &self.keys) else {
                     let why = format!("it is encrypted with key {}, and {}", header.key_number, self.keys.said());
-                    return Err(Refusal::Key { file: path, why });
+                    return Err(RecoveryError::Key { file: path, why });
                 };
                 Ok(Reading { chunks, rest, header, seed, unseal: Some(unseal) })
             }
@@ -101,7 +101,7 @@ impl Reader {
     }
 
     /// Reads all of a stream that is needed.
-    pub(crate) async fn survey(&self, needed: &Needed) -> Result<Surveyed, Refusal> {
+    pub(crate) async fn survey(&self, needed: &RequiredStream) -> Result<ScanResult, RecoveryError> {
         let segments = self.segments_from(needed).await?;
         let mut found = Found::of(needed);
         let mut scan: Option<Scan> = None;
@@ -165,7 +165,7 @@ impl Reader {
         if needed.decided.is_none() && !planted(Bug::TailNotSyncedAfterKill) {
             self.sync(&files).await?;
         }
-        Ok(Surveyed {
+        Ok(ScanResult {
             id: needed.id,
             partitions,
             segments,
@@ -181,7 +181,7 @@ impl Reader {
     }
 
     /// What a killed process left in the page cache is made durable before anything is built on it.
-    async fn sync(&self, files: &[Reading]) -> Result<(), Refusal> {
+    async fn sync(&self, files: &[Reading]) -> Result<(), RecoveryError> {
         for reading in files {
             let Open { file, .. } = *reading.chunks.file();
             self.desk.ask(FileRequest::Sync { file }).await?;
@@ -191,7 +191,7 @@ impl Reader {
 
     /// The segments from the one on that holds the first entry needed. Those before it are left alone: nobody needs them any more,
     /// and an older snapshot may.
-    async fn segments_from(&self, needed: &Needed) -> Result<Vec<u64>, Refusal> {
+    async fn segments_from(&self, needed: &RequiredStream) -> Result<Vec<u64>, RecoveryError> {
         let mut first = needed.segments.len() - 1;
         while first > 0 {
             let path = self.directory.segment(needed.id, needed.segments[first]);
@@ -204,24 +204,24 @@ impl Reader {
         Ok(needed.segments[first..].to_vec())
     }
 
-    fn refused(&self, id: StreamId, seq: u64, error: &LogError) -> Refusal {
-        Refusal::damaged(self.directory.root(), self.directory.segment(id, seq), error.place, error.why.clone())
+    fn refused(&self, id: StreamId, seq: u64, error: &LogError) -> RecoveryError {
+        RecoveryError::damaged(self.directory.root(), self.directory.segment(id, seq), error.place, error.why.clone())
     }
 
     /// A frame could not be opened or understood.
-    pub(crate) fn unopened(&self, id: StreamId, seq: u64, error: &Unopened) -> Refusal {
+    pub(crate) fn unopened(&self, id: StreamId, seq: u64, error: &DecodeError) -> RecoveryError {
         match error {
-            Unopened::WrongKey(number) => {
+            DecodeError::WrongKey(number) => {
                 let why = format!("key {number} is not the one it was encrypted with");
-                Refusal::Key { file: self.directory.segment(id, seq), why }
+                RecoveryError::Key { file: self.directory.segment(id, seq), why }
             }
-            Unopened::Damaged(error) => self.refused(id, seq, error),
+            DecodeError::Damaged(error) => self.refused(id, seq, error),
         }
     }
 
-    fn lost(&self, id: StreamId, seq: u64, at: u64, from: Lsn, known: Lsn) -> Refusal {
+    fn lost(&self, id: StreamId, seq: u64, at: u64, from: Lsn, known: Lsn) -> RecoveryError {
         let why = "what was written there cannot be read";
-        Refusal::lost(self.directory.root(), self.directory.segment(id, seq), at, why, Loss { stream: id, from, known })
+        RecoveryError::lost(self.directory.root(), self.directory.segment(id, seq), at, why, Loss { stream: id, from, known })
     }
 }
 
@@ -256,13 +256,13 @@ struct Found {
     clock_ms: u64,
     bytes: u64,
     /// Opens the frames of the segment being read.
-    unseal: Option<Unseal>,
-    error: Option<Unopened>,
+    unseal: Option<Decoder>,
+    error: Option<DecodeError>,
 }
 
 impl Found {
-    fn of(needed: &Needed) -> Found {
-        let Needed { id, decided, .. } = *needed;
+    fn of(needed: &RequiredStream) -> Found {
+        let RequiredStream { id, decided, .. } = *needed;
         Found { id, end: decided, parts: Vec::new(), clock_ms: 0, bytes: 0, unseal: None, error: None }
     }
 
@@ -295,7 +295,7 @@ impl Found {
                 }
                 Err(error) => {
                     let place = header.at + FRAME_HEADER_BYTES as u64 + error.place;
-                    self.error.get_or_insert(Unopened::Damaged(LogError { place, why: error.why }));
+                    self.error.get_or_insert(DecodeError::Damaged(LogError { place, why: error.why }));
                     return;
                 }
             }

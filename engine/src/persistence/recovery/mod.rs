@@ -14,42 +14,42 @@ mod plan;
 mod replay;
 mod snapshot_load;
 
-pub use coordination::Loading;
+pub use coordination::RecoveryState;
 
 pub(crate) use chunks::Chunks;
-pub use error::{Damage, Loss, Refusal};
+pub use error::{Damage, Loss, RecoveryError};
 pub(crate) use inventory::delete_snapshot;
 pub use log_scan::cut_text;
-pub use plan::{History, Missing, Needed, generation_of};
+pub use plan::{History, Missing, RequiredStream, generation_of};
 
 use crate::config::args::human_bytes;
 use crate::config::settings::Settings;
 use crate::exec::executor::Executor;
 use crate::fault_injection::{Bug, planted};
-use crate::mesh::slot_map::{CoreId, Placement};
+use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::net::connection::Modes;
-use crate::persistence::data_dir::Directory;
-use crate::persistence::keyring::Keys;
-use crate::persistence::snapshot::Saving;
-use crate::persistence::task::{Desk, Outcome, Rest, Task};
+use crate::persistence::data_dir::DataDir;
+use crate::persistence::keyring::Keyring;
+use crate::persistence::snapshot::Snapshotter;
+use crate::persistence::task::{Outcome, Rest, Task, TaskContext};
 use crate::persistence::wal::FileOwner;
 use crate::runtime::core::{Core, Stop};
-use crate::shared_state::Board;
+use crate::shared_state::SharedState;
 use crate::txn::locks::Request;
 use coordination::{Decision, Refused};
-use inventory::{Home, refuse_missing};
-use log_scan::{Reader, Surveyed, Torn};
+use inventory::{Inventory, refuse_missing};
+use log_scan::{Reader, ScanResult, Torn};
 use netio::{ConnId, Kernel, MonotonicNs};
-use replay::Share;
+use replay::ReplayScope;
 use shards::Db;
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
-use shards::wal::{Generation, Lsn, Manifest, NodeId, Opening, Plan, StreamId};
+use shards::wal::{Generation, GenerationManifest, Lsn, Manifest, NodeId, Plan, StreamId};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 /// What a core writes under from now on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Birth {
+pub struct NodeIdentity {
     /// Whose directory it is.
     pub node: NodeId,
     /// The generation that has begun.
@@ -60,16 +60,16 @@ pub struct Birth {
 
 /// What one core's recovery comes to.
 struct Recovered {
-    birth: Birth,
+    birth: NodeIdentity,
     /// What the shard had counted as changes when its share of the snapshot was in place.
     changes_placed: u64,
 }
 
 /// One core's recovery under way.
-pub(crate) struct Load {
+pub(crate) struct Recovery {
     task: Task<Result<Recovered, Refused>>,
     /// The task has come to its end: the log is being begun.
-    birth: Option<Birth>,
+    birth: Option<NodeIdentity>,
     /// The log can be written to; the other cores may not be so far.
     is_ready: bool,
     /// When core 0 says next how far all are.
@@ -90,28 +90,28 @@ const OTHERS_NS: u64 = 500_000;
 
 /// What a task starts from.
 struct Start {
-    desk: Desk,
+    desk: TaskContext,
     me: CoreId,
-    placement: Placement,
-    board: Arc<Board>,
-    directory: Directory,
-    keys: Keys,
+    placement: SlotMap,
+    board: Arc<SharedState>,
+    directory: DataDir,
+    keys: Keyring,
     /// Of the directory, should it have no name yet.
     chance: [u8; 16],
     now_ms: u64,
 }
 
-impl Load {
+impl Recovery {
     /// Begins to recover `directory` on one core of those in `placement`. `chance` names the directory if it is new.
     pub(crate) fn new(
         me: CoreId,
-        placement: Placement,
-        board: Arc<Board>,
-        directory: Directory,
-        keys: Keys,
+        placement: SlotMap,
+        board: Arc<SharedState>,
+        directory: DataDir,
+        keys: Keyring,
         chance: [u8; 16],
         now: netio::Now,
-    ) -> Load {
+    ) -> Recovery {
         let task = Task::new(FileOwner::Load, |desk| {
             let start = Start { desk, me, placement, board, directory, keys, chance, now_ms: now.wall.0 };
             async move {
@@ -125,7 +125,7 @@ impl Load {
                 })
             }
         });
-        Load {
+        Recovery {
             task,
             birth: None,
             is_ready: false,
@@ -139,13 +139,13 @@ impl Load {
 /// Why a core's recovery ends without serving.
 enum Failed {
     /// It found the reason itself.
-    Here(Refusal),
+    Here(RecoveryError),
     /// Another core did.
     There(Refused),
 }
 
-impl From<Refusal> for Failed {
-    fn from(refusal: Refusal) -> Failed {
+impl From<RecoveryError> for Failed {
+    fn from(refusal: RecoveryError) -> Failed {
         Failed::Here(refusal)
     }
 }
@@ -160,7 +160,7 @@ impl Start {
     async fn recover(self) -> Result<Recovered, Failed> {
         let loading = &self.board.loading;
         if self.is_first() {
-            let home = Home::find(&self.desk, &self.directory, self.chance, self.now_ms).await?;
+            let home = Inventory::find(&self.desk, &self.directory, self.chance, self.now_ms).await?;
             loading.tell_home(home);
         }
         let home = self.desk.until(|| loading.home()).await?;
@@ -170,10 +170,10 @@ impl Start {
         let (base, decision, share) = loop {
             let base = home.snapshots.get(attempt);
             let decision = self.decide(attempt, &home, base, spoiled.clone(), &reader).await?;
-            let share = Share::new(self.placement.partitions_of(self.me), base);
+            let share = ReplayScope::new(self.placement.partitions_of(self.me), base);
             let Some(manifest) = base else { break (base, decision, share) };
             let placed = share.place(&reader, manifest, loading).await;
-            if let Err(other @ (Refusal::Machine(_) | Refusal::InUse(_) | Refusal::Key { .. })) = placed {
+            if let Err(other @ (RecoveryError::Machine(_) | RecoveryError::InUse(_) | RecoveryError::Key { .. })) = placed {
                 return Err(other.into());
             }
             loading.tell_placed(attempt, placed.err());
@@ -199,15 +199,15 @@ impl Start {
             let clock_ms = applied_ms.max(surveyed_ms).max(base_ms).max(home.clock_ms());
             // A killed process may have left a snapshot whose name no crash of the machine would leave: it counts among the kept now.
             for kept in &home.snapshots[attempt..] {
-                self.desk.sync_directory(&self.directory.snapshot(kept.id)).await.map_err(Refusal::from)?;
+                self.desk.sync_directory(&self.directory.snapshot(kept.id)).await.map_err(RecoveryError::from)?;
             }
             self.open_generation(&home, &decision, clock_ms).await?;
             for id in &home.unfinished {
-                delete_snapshot(&self.desk, &self.directory, *id).await.map_err(Refusal::from)?;
+                delete_snapshot(&self.desk, &self.directory, *id).await.map_err(RecoveryError::from)?;
             }
             // A newer one that could not be used is none.
             self.board.snapshots.open(&home.snapshots[attempt..], home.snapshot_next);
-            loading.tell_birth(Birth { node: home.node, generation: home.generation, clock_ms });
+            loading.tell_birth(NodeIdentity { node: home.node, generation: home.generation, clock_ms });
         }
         let birth = self.desk.until(|| loading.birth()).await?;
         Ok(Recovered { birth, changes_placed })
@@ -222,9 +222,9 @@ impl Start {
     async fn decide(
         &self,
         attempt: usize,
-        home: &Home,
+        home: &Inventory,
         base: Option<&Manifest>,
-        spoiled: Option<Refusal>,
+        spoiled: Option<RecoveryError>,
         reader: &Reader,
     ) -> Result<Arc<Decision>, Failed> {
         let loading = &self.board.loading;
@@ -241,13 +241,13 @@ impl Start {
             }
             if let Some(loss) = without_base(home, &needed, &surveyed) {
                 let why = "the log goes on from a snapshot that is not there any more, or cannot be read";
-                let lost = || Refusal::lost(self.directory.root(), self.directory.snapshots(), 0, why, loss);
+                let lost = || RecoveryError::lost(self.directory.root(), self.directory.snapshots(), 0, why, loss);
                 return Err(spoiled.unwrap_or_else(lost).into());
             }
             let decision = Decision::of(home, &needed, surveyed);
             decision.tell(&self.directory);
             let readers =
-                |stream: &Surveyed| self.placement.cores().filter(|core| stream.meets(&self.placement.partitions_of(*core))).count();
+                |stream: &ScanResult| self.placement.cores().filter(|core| stream.meets(&self.placement.partitions_of(*core))).count();
             let log_bytes: u64 = decision.streams.iter().map(|stream| stream.bytes * readers(stream) as u64).sum();
             let base_bytes: u64 = base.iter().flat_map(|base| &base.files).map(|(_, bytes)| bytes).sum();
             loading.begin_progress(base_bytes, log_bytes);
@@ -257,13 +257,13 @@ impl Start {
     }
 
     /// Writes down what was decided. From here on no later start decides it differently.
-    async fn open_generation(&self, home: &Home, decision: &Decision, clock_ms: u64) -> Result<(), Refusal> {
+    async fn open_generation(&self, home: &Inventory, decision: &Decision, clock_ms: u64) -> Result<(), RecoveryError> {
         let mut ends: Vec<(StreamId, Lsn)> = home.ends().collect();
         ends.extend(decision.streams.iter().filter(|stream| !stream.is_decided).map(|stream| (stream.id, decision.ends[&stream.id])));
         ends.sort_unstable();
         let mut dropped: Vec<(StreamId, u16, u64)> = decision.dropped.iter().copied().collect();
         dropped.sort_unstable();
-        let opening = Opening {
+        let opening = GenerationManifest {
             node: home.node,
             generation: home.generation,
             core_count: self.placement.core_count(),
@@ -276,7 +276,7 @@ impl Start {
 }
 
 /// What would be lost because a stream goes on from a snapshot, was relied on, and the snapshot is not the one at hand.
-fn without_base(home: &Home, needed: &[Needed], surveyed: &[Surveyed]) -> Option<Loss> {
+fn without_base(home: &Inventory, needed: &[RequiredStream], surveyed: &[ScanResult]) -> Option<Loss> {
     surveyed.iter().find_map(|stream| {
         let needed = needed.iter().find(|needed| needed.id == stream.id)?;
         let gap = home.history.without_base(needed, stream.end, &stream.parts)?;
@@ -285,7 +285,7 @@ fn without_base(home: &Home, needed: &[Needed], surveyed: &[Surveyed]) -> Option
 }
 
 impl Decision {
-    fn of(home: &Home, needed: &[Needed], mut surveyed: Vec<Surveyed>) -> Decision {
+    fn of(home: &Inventory, needed: &[RequiredStream], mut surveyed: Vec<ScanResult>) -> Decision {
         surveyed.sort_by_key(|stream| stream.id);
         let open = || surveyed.iter().filter(|stream| !stream.is_decided);
         let starts: Vec<(StreamId, Lsn)> = needed.iter().map(|stream| (stream.id, stream.replay_from)).collect();
@@ -300,7 +300,7 @@ impl Decision {
     }
 
     /// Says what a crash took.
-    fn tell(&self, directory: &Directory) {
+    fn tell(&self, directory: &DataDir) {
         for stream in &self.streams {
             if let Some(Torn { seq, at, bytes }) = stream.torn {
                 let file = directory.segment(stream.id, seq);
@@ -335,12 +335,12 @@ impl Decision {
 
 impl<K: Kernel> Core<K> {
     /// Begins to recover the directory, if there is one.
-    pub(crate) fn begin_load(&mut self, settings: &Settings) {
+    pub(crate) fn begin_recovery(&mut self, settings: &Settings) {
         let Some(dir) = &settings.dir else { return };
         self.shared.loading.begin();
         let chance = (u128::from(self.kernel.entropy()) << 64 | u128::from(self.kernel.entropy())).to_le_bytes();
         self.loading =
-            Some(Load::new(self.id, self.placement, self.shared.clone(), Directory::new(dir), settings.keys.clone(), chance, self.now));
+            Some(Recovery::new(self.id, self.placement, self.shared.clone(), DataDir::new(dir), settings.keys.clone(), chance, self.now));
     }
 
     /// Whether recovery is under way: nobody is served yet.
@@ -349,12 +349,12 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Why the directory is not served, if it is not.
-    pub fn refusal(&self) -> Option<Refusal> {
+    pub fn refusal(&self) -> Option<RecoveryError> {
         self.shared.loading.refusal()
     }
 
     /// Goes on with recovery. Once every core is through, this one serves.
-    pub(crate) fn load(&mut self) {
+    pub(crate) fn poll_recovery(&mut self) {
         // A core that refused has ended its recovery, and serves nobody for the rest of its turn.
         let Some(mut load) = self.loading.take_if(|_| self.stop != Stop::Stopped) else { return };
         if load.birth.is_none() {
@@ -362,8 +362,8 @@ impl<K: Kernel> Core<K> {
                 Some(Ok(Recovered { birth, changes_placed })) => {
                     self.begin_log(birth.node, birth.generation, birth.clock_ms);
                     let log_bytes = self.shared.loading.log_bytes();
-                    let directory = Directory::new(self.executor.settings.dir.clone().expect("it was recovered"));
-                    self.saving = Some(Saving::new(directory, birth.clone(), log_bytes, changes_placed, self.now.monotonic));
+                    let directory = DataDir::new(self.executor.settings.dir.clone().expect("it was recovered"));
+                    self.saving = Some(Snapshotter::new(directory, birth.clone(), log_bytes, changes_placed, self.now.monotonic));
                     load.birth = Some(birth);
                     self.open_libraries();
                 }
@@ -400,7 +400,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// One line that says how far all cores are.
-    fn tell_load(&self, load: &Load, is_over: bool) {
+    fn tell_load(&self, load: &Recovery, is_over: bool) {
         let loading = &self.shared.loading;
         let (done, total) = loading.progress();
         let seconds = self.now.monotonic.since(load.started) as f64 / 1e9;
@@ -426,7 +426,7 @@ impl<K: Kernel> Core<K> {
     }
 }
 
-impl Load {
+impl Recovery {
     /// A file request of recovery ended.
     pub(crate) fn take_file(&mut self, number: u64, outcome: Outcome) {
         self.task.take(number, outcome);

@@ -1,21 +1,21 @@
 //! What a start has to read: which streams, from which entry on, and what is missing of them. It knows names and what openings say, and
 //! touches no file: recovery and `corewheel check` ask the same questions here.
 
-use shards::wal::{FoundPart, Generation, Lsn, Manifest, Opening, StreamId};
+use shards::wal::{FoundPart, Generation, GenerationManifest, Lsn, Manifest, StreamId};
 use std::collections::BTreeMap;
 
 /// What a directory's names and openings tell of its log.
 #[derive(Debug, Default)]
 pub struct History {
     /// By generation, those that can be read.
-    pub openings: BTreeMap<Generation, Opening>,
+    pub openings: BTreeMap<Generation, GenerationManifest>,
     /// The numbers of every stream's segments, ascending.
     pub streams: BTreeMap<StreamId, Vec<u64>>,
 }
 
 /// A stream that has to be read, and what is known of it before.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Needed {
+pub struct RequiredStream {
     /// Whose, and when.
     pub id: StreamId,
     /// Its segments, without a gap between them; at least one.
@@ -62,7 +62,7 @@ impl History {
 
     /// What has to be read with the snapshot `base` by a start that becomes generation `next`, in the order in which it is applied:
     /// openings that are missing first, then each stream, or what is missing of it.
-    pub fn needed(&self, base: Option<&Manifest>, next: Generation) -> Vec<Result<Needed, Missing>> {
+    pub fn needed(&self, base: Option<&Manifest>, next: Generation) -> Vec<Result<RequiredStream, Missing>> {
         let first = base.map_or(Generation(0), generation_of);
         let unopened = (first.0 + 1..next.0).map(Generation).filter(|generation| !self.openings.contains_key(generation));
         let described = self.openings.values().flat_map(|opening| &opening.plan.ends).map(|(stream, _)| stream);
@@ -74,7 +74,7 @@ impl History {
     }
 
     /// `None` if there never was anything in the stream.
-    fn needed_of(&self, base: Option<&Manifest>, id: StreamId, from: Lsn) -> Result<Option<Needed>, Missing> {
+    fn needed_of(&self, base: Option<&Manifest>, id: StreamId, from: Lsn) -> Result<Option<RequiredStream>, Missing> {
         let decided = self.decided(id);
         let mut segments = self.streams.get(&id).cloned().unwrap_or_default();
         let missing = |all| Missing::Segment { id, seq: 0, all, from, decided };
@@ -92,7 +92,7 @@ impl History {
         let as_of = || sections().map(|section| section.as_of).filter(|(generation, _)| *generation == id.generation);
         let replay_from = as_of().map(|(_, lsn)| lsn).min().unwrap_or(from);
         let durable = Lsn(as_of().map(|(_, lsn)| lsn).max().unwrap_or(from).0 - 1);
-        Ok(Some(Needed { id, segments, missing, from, replay_from, durable, decided }))
+        Ok(Some(RequiredStream { id, segments, missing, from, replay_from, durable, decided }))
     }
 
     /// The first entry of a stream that is not there, if a later generation has decided it. A repair may have moved an end to
@@ -104,7 +104,7 @@ impl History {
 
     /// Where a stream goes on from a snapshot that is not the one at hand, though somebody has built on what it had. `end` is the first
     /// entry that is not there, `parts` are those that were found in the stream.
-    pub fn without_base<'p>(&self, stream: &Needed, end: Lsn, parts: &'p [FoundPart]) -> Option<&'p FoundPart> {
+    pub fn without_base<'p>(&self, stream: &RequiredStream, end: Lsn, parts: &'p [FoundPart]) -> Option<&'p FoundPart> {
         let is_dropped = |part: &FoundPart| self.openings.values().any(|opening| opening.plan.dropped.contains(&part.name()));
         // What one namespace did and an earlier start has left out, nobody has built upon.
         let counts = |part: &&FoundPart| part.is_gap() && !(part.gap_db().is_some() && is_dropped(part));
@@ -143,7 +143,14 @@ mod tests {
         let opening = |generation: u64| {
             let ends = decided.iter().filter(|(id, _)| id.generation.0 + 1 == generation).map(|(id, end)| (*id, Lsn(*end))).collect();
             let plan = Plan { ends, dropped: vec![] };
-            Opening { node: NodeId([0; 16]), generation: Generation(generation), core_count: cores, plan, clock_ms: 0, created_ms: 0 }
+            GenerationManifest {
+                node: NodeId([0; 16]),
+                generation: Generation(generation),
+                core_count: cores,
+                plan,
+                clock_ms: 0,
+                created_ms: 0,
+            }
         };
         History {
             openings: (1..=newest).map(|generation| (Generation(generation), opening(generation))).collect(),

@@ -1,11 +1,11 @@
 //! The second reading: entries are applied again, by the same handlers, with the clocks they had.
 
-use super::coordination::{Decision, Loading};
-use super::error::{Loss, Refusal};
-use super::log_scan::{Reader, Surveyed};
+use super::coordination::{Decision, RecoveryState};
+use super::error::{Loss, RecoveryError};
+use super::log_scan::{Reader, ScanResult};
 use crate::exec::executor::Executor;
 use crate::fault_injection::{Bug, planted};
-use crate::persistence::codec::{Unopened, Unseal};
+use crate::persistence::codec::{DecodeError, Decoder};
 use netio::Aligned;
 use shards::key::PARTITION_COUNT;
 use shards::wal::{
@@ -18,7 +18,7 @@ use std::sync::Arc;
 const SLICE_BYTES: usize = 128 * 1024;
 
 /// One core's share of what is applied.
-pub(crate) struct Share {
+pub(crate) struct ReplayScope {
     /// The partitions this core owns now.
     pub(crate) partitions: Range<u16>,
     /// What its snapshot holds of each partition: everything before this.
@@ -26,7 +26,7 @@ pub(crate) struct Share {
 }
 
 /// A stream being applied. Travels between the task that reads and the shard that changes.
-struct Applying {
+struct Replayer {
     id: StreamId,
     end: Lsn,
     /// The first entry not met yet.
@@ -41,22 +41,22 @@ struct Applying {
     applied: u64,
     bytes: u64,
     /// Opens the frames of the segment being read.
-    unseal: Unseal,
-    error: Option<Unopened>,
+    unseal: Decoder,
+    error: Option<DecodeError>,
 }
 
-impl Share {
+impl ReplayScope {
     /// What falls to these partitions, of which the snapshot `base` has a part.
-    pub(crate) fn new(partitions: Range<u16>, base: Option<&Manifest>) -> Share {
+    pub(crate) fn new(partitions: Range<u16>, base: Option<&Manifest>) -> ReplayScope {
         let mut as_of = vec![(Generation(0), Lsn(0)); usize::from(PARTITION_COUNT)];
         for section in base.iter().flat_map(|base| &base.sections) {
             as_of[usize::from(section.partition)] = section.as_of;
         }
-        Share { partitions, as_of: as_of.into() }
+        ReplayScope { partitions, as_of: as_of.into() }
     }
 
     /// Applies every stream that has to do with this core, in order. Returns the latest clock met.
-    pub(crate) async fn apply(&self, reader: &Reader, decision: &Arc<Decision>, loading: &Loading) -> Result<u64, Refusal> {
+    pub(crate) async fn apply(&self, reader: &Reader, decision: &Arc<Decision>, loading: &RecoveryState) -> Result<u64, RecoveryError> {
         let mut clock_ms = 0;
         for stream in decision.streams.iter().filter(|stream| stream.meets(&self.partitions)) {
             clock_ms = clock_ms.max(self.apply_stream(reader, decision, stream, loading).await?);
@@ -64,8 +64,14 @@ impl Share {
         Ok(clock_ms)
     }
 
-    async fn apply_stream(&self, reader: &Reader, decision: &Arc<Decision>, stream: &Surveyed, loading: &Loading) -> Result<u64, Refusal> {
-        let mut applying: Option<Applying> = None;
+    async fn apply_stream(
+        &self,
+        reader: &Reader,
+        decision: &Arc<Decision>,
+        stream: &ScanResult,
+        loading: &RecoveryState,
+    ) -> Result<u64, RecoveryError> {
+        let mut applying: Option<Replayer> = None;
         for segment in &stream.segments {
             let mut reading = reader.open(stream.id, *segment).await?;
             let unseal = reading.unseal.take().expect("nobody took it before");
@@ -109,13 +115,19 @@ impl Share {
         if applying.next < applying.end && applying.end > stream.replay_from {
             let loss = Loss { stream: stream.id, from: applying.next, known: Lsn(applying.end.0 - 1) };
             let file = reader.directory.segment(stream.id, *last);
-            return Err(Refusal::lost(reader.directory.root(), file, 0, "it was whole when it was first read, and is not any more", loss));
+            return Err(RecoveryError::lost(
+                reader.directory.root(),
+                file,
+                0,
+                "it was whole when it was first read, and is not any more",
+                loss,
+            ));
         }
         Ok(applying.clock_ms)
     }
 
-    fn begin(&self, decision: &Arc<Decision>, stream: &Surveyed, header: &SegmentHeader, seed: u32, unseal: Unseal) -> Applying {
-        Applying {
+    fn begin(&self, decision: &Arc<Decision>, stream: &ScanResult, header: &SegmentHeader, seed: u32, unseal: Decoder) -> Replayer {
+        Replayer {
             id: stream.id,
             end: decision.ends[&stream.id],
             next: Lsn(1),
@@ -132,13 +144,13 @@ impl Share {
     }
 }
 
-impl Applying {
+impl Replayer {
     fn is_going_on(&self) -> bool {
         self.error.is_none() && self.next < self.end
     }
 
     /// The next segment begins.
-    fn go_on(mut self, header: &SegmentHeader, seed: u32, unseal: Unseal, executor: &mut Executor) -> Applying {
+    fn go_on(mut self, header: &SegmentHeader, seed: u32, unseal: Decoder, executor: &mut Executor) -> Replayer {
         self.scanned(|scan, take| scan.as_mut().map_or(Ok(()), |scan| scan.next_segment(header, seed, take)), executor);
         // Only now: until the next segment begins, frames of the one before may come.
         self.unseal = unseal;
@@ -146,13 +158,13 @@ impl Applying {
     }
 
     /// More of the segment.
-    fn feed(mut self, bytes: Aligned, at: Range<usize>, executor: &mut Executor) -> (Applying, Aligned) {
+    fn feed(mut self, bytes: Aligned, at: Range<usize>, executor: &mut Executor) -> (Replayer, Aligned) {
         self.scanned(|scan, take| scan.as_mut().map_or(Ok(()), |scan| scan.feed(&bytes[at], take)), executor);
         (self, bytes)
     }
 
     /// Nothing more comes.
-    fn finish(mut self, executor: &mut Executor) -> Applying {
+    fn finish(mut self, executor: &mut Executor) -> Replayer {
         self.scanned(|scan, take| scan.take().map_or(Ok(()), |scan| scan.finish(take).map(|_| ())), executor);
         self
     }
@@ -162,11 +174,11 @@ impl Applying {
         read: impl FnOnce(&mut Option<Scan>, &mut dyn FnMut(&FrameHeader, &[u8])) -> Result<(), LogError>,
         executor: &mut Executor,
     ) {
-        let Applying { id, end, next, partitions, as_of, decision, scan, clock_ms, applied, bytes, unseal, error } = self;
+        let Replayer { id, end, next, partitions, as_of, decision, scan, clock_ms, applied, bytes, unseal, error } = self;
         let mut frame = Frame { id: *id, end: *end, partitions, as_of, decision, executor, next, clock_ms, applied, bytes, unseal, error };
         let read = read(scan, &mut |header, payload| frame.take(header, payload));
         if let Err(why) = read {
-            self.error.get_or_insert(Unopened::Damaged(why));
+            self.error.get_or_insert(DecodeError::Damaged(why));
         }
     }
 }
@@ -183,8 +195,8 @@ struct Frame<'a> {
     clock_ms: &'a mut u64,
     applied: &'a mut u64,
     bytes: &'a mut u64,
-    unseal: &'a mut Unseal,
-    error: &'a mut Option<Unopened>,
+    unseal: &'a mut Decoder,
+    error: &'a mut Option<DecodeError>,
 }
 
 impl Frame<'_> {
@@ -225,7 +237,7 @@ impl Frame<'_> {
             });
             if let Err(error) = applied {
                 let place = header.at + FRAME_HEADER_BYTES as u64 + error.place;
-                *self.error = Some(Unopened::Damaged(LogError { place, why: error.why }));
+                *self.error = Some(DecodeError::Damaged(LogError { place, why: error.why }));
                 return;
             }
         }

@@ -1,12 +1,12 @@
 //! A snapshot's records put into the shards of the cores that own them now.
 
 use super::chunks::Chunks;
-use super::coordination::Loading;
-use super::error::Refusal;
+use super::coordination::RecoveryState;
+use super::error::RecoveryError;
 use super::log_scan::Reader;
-use super::replay::Share;
+use super::replay::ReplayScope;
 use crate::exec::executor::Executor;
-use crate::persistence::codec::{Unopened, Unseal};
+use crate::persistence::codec::{DecodeError, Decoder};
 use netio::Aligned;
 use shards::snapshot::{Extent, SnapshotItem, Tally};
 use shards::wal::{Blocks, FrameHeader, LogError, Manifest, SEGMENT_HEADER_BYTES, Section, SegmentHeader, SegmentKind};
@@ -20,9 +20,9 @@ const SLICE_BYTES: usize = 128 * 1024;
 const AHEAD: usize = 32;
 
 /// A file being put in place. Travels between the task that reads and the shard that changes.
-struct Placing {
+struct SnapshotLoader {
     blocks: Option<Blocks>,
-    unseal: Option<Unseal>,
+    unseal: Option<Decoder>,
     wrong_key: Option<u32>,
     /// This core's sections in the file, in the order of partitions.
     sections: Vec<Section>,
@@ -40,9 +40,9 @@ struct Placing {
     error: Option<LogError>,
 }
 
-impl Share {
+impl ReplayScope {
     /// Puts this core's partitions of a snapshot into its shard, which is empty.
-    pub(crate) async fn place(&self, reader: &Reader, base: &Manifest, loading: &Loading) -> Result<(), Refusal> {
+    pub(crate) async fn place(&self, reader: &Reader, base: &Manifest, loading: &RecoveryState) -> Result<(), RecoveryError> {
         for (core, _) in &base.files {
             let sections: Vec<Section> = base
                 .sections
@@ -57,9 +57,16 @@ impl Share {
         Ok(())
     }
 
-    async fn place_file(&self, reader: &Reader, id: u64, core: u16, sections: Vec<Section>, loading: &Loading) -> Result<(), Refusal> {
+    async fn place_file(
+        &self,
+        reader: &Reader,
+        id: u64,
+        core: u16,
+        sections: Vec<Section>,
+        loading: &RecoveryState,
+    ) -> Result<(), RecoveryError> {
         let path = reader.directory.snapshot_file(id, core);
-        let refused = |error: &LogError| Refusal::damaged(reader.directory.root(), path.clone(), error.place, error.why.clone());
+        let refused = |error: &LogError| RecoveryError::damaged(reader.directory.root(), path.clone(), error.place, error.why.clone());
         // Read once, so the page cache would only cost a copy: a fifth of a restart.
         let mut chunks = Chunks::open(&reader.desk, &path, 0, true).await?;
         let mut header = chunks.next().await?;
@@ -67,12 +74,12 @@ impl Share {
         if (read.kind, read.node, read.seq, read.stream.core) != (SegmentKind::Snapshot, reader.node, id, core) {
             return Err(refused(&LogError { place: 10, why: "it is another file under this name".into() }));
         }
-        let Some(unseal) = Unseal::of(&read, &reader.keys) else {
+        let Some(unseal) = Decoder::of(&read, &reader.keys) else {
             let why = format!("it is encrypted with key {}, and {}", read.key_number, reader.keys.said());
-            return Err(Refusal::Key { file: path, why });
+            return Err(RecoveryError::Key { file: path, why });
         };
         let left = sections.len();
-        let mut placing = Placing {
+        let mut placing = SnapshotLoader {
             blocks: Some(Blocks::begin(&read, seed)),
             unseal: Some(unseal),
             wrong_key: None,
@@ -106,7 +113,7 @@ impl Share {
             }
         }
         if let Some(number) = placing.wrong_key {
-            return Err(Refusal::Key { file: path, why: format!("key {number} is not the one it was written with") });
+            return Err(RecoveryError::Key { file: path, why: format!("key {number} is not the one it was written with") });
         }
         match placing.error {
             Some(error) => Err(refused(&error)),
@@ -116,12 +123,12 @@ impl Share {
     }
 }
 
-impl Placing {
+impl SnapshotLoader {
     fn is_going_on(&self) -> bool {
         self.error.is_none() && self.left > 0
     }
 
-    fn feed(mut self, bytes: Aligned, at: Range<usize>, executor: &mut Executor) -> (Placing, Aligned) {
+    fn feed(mut self, bytes: Aligned, at: Range<usize>, executor: &mut Executor) -> (SnapshotLoader, Aligned) {
         let mut blocks = self.blocks.take().expect("put back below");
         let mut unseal = self.unseal.take().expect("put back below");
         let fed = blocks.feed(&bytes[at], &mut |header, stored| self.take(header, stored, &mut unseal, executor));
@@ -130,11 +137,11 @@ impl Placing {
         (self, bytes)
     }
 
-    fn take(&mut self, header: &FrameHeader, stored: &[u8], unseal: &mut Unseal, executor: &mut Executor) -> Result<(), LogError> {
+    fn take(&mut self, header: &FrameHeader, stored: &[u8], unseal: &mut Decoder, executor: &mut Executor) -> Result<(), LogError> {
         self.bytes += stored.len() as u64;
         let mut items = Vec::new();
         let mut left = unseal.open(header, stored).map_err(|error| {
-            if let Unopened::WrongKey(number) = error {
+            if let DecodeError::WrongKey(number) = error {
                 self.wrong_key = Some(number);
             }
             error.into_error()

@@ -1,7 +1,7 @@
 //! Snapshots as all cores see them: which is being made, how far everybody is, and what became of the last one.
 
 use super::writer::Written;
-use crate::mesh::slot_map::Placement;
+use crate::mesh::slot_map::SlotMap;
 use shards::wal::{Generation, Lsn, Manifest, StreamId};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -20,24 +20,24 @@ pub struct Snapshots {
     /// What is logged goes on from something that is in no log. The number of the first snapshot that has it; `u64::MAX` before
     /// it has a number, 0 if nothing is missing.
     base: AtomicU64,
-    meeting: Mutex<Meeting>,
+    meeting: Mutex<Coordination>,
 }
 
 /// What the cores tell each other.
 #[derive(Default)]
-struct Meeting {
+struct Coordination {
     /// There is a directory, and its data is there.
     open: bool,
-    making: Option<Making>,
+    making: Option<InProgress>,
     /// What is kept, oldest first.
-    kept: Vec<Arc<Kept>>,
+    kept: Vec<Arc<RetainedSnapshot>>,
     id_next: u64,
     progress: Progress,
 }
 
 /// The snapshot that is being made.
 #[derive(Default)]
-struct Making {
+struct InProgress {
     id: u64,
     /// It is to make the log short.
     rewrites: bool,
@@ -47,7 +47,7 @@ struct Making {
     /// Cores whose part has come to nothing.
     given_up: u16,
     /// The oldest snapshot that is kept, once this one is.
-    floor: Option<Arc<Kept>>,
+    floor: Option<Arc<RetainedSnapshot>>,
     /// Cores that have deleted what nobody needs any more.
     compacted: u16,
 }
@@ -61,7 +61,7 @@ pub(crate) struct Together {
 
 /// A snapshot that is kept, as far as compaction must know it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Kept {
+pub(crate) struct RetainedSnapshot {
     pub(crate) id: u64,
     pub(crate) generation: Generation,
     pub(crate) log_start: Vec<(StreamId, Lsn)>,
@@ -82,15 +82,19 @@ pub struct Progress {
     pub count: u64,
 }
 
-impl Kept {
+impl RetainedSnapshot {
     /// What a manifest says of itself.
-    pub(crate) fn of(manifest: &Manifest) -> Kept {
-        Kept { id: manifest.id, generation: crate::persistence::recovery::generation_of(manifest), log_start: manifest.log_start.clone() }
+    pub(crate) fn of(manifest: &Manifest) -> RetainedSnapshot {
+        RetainedSnapshot {
+            id: manifest.id,
+            generation: crate::persistence::recovery::generation_of(manifest),
+            log_start: manifest.log_start.clone(),
+        }
     }
 }
 
 impl Snapshots {
-    fn meeting(&self) -> MutexGuard<'_, Meeting> {
+    fn meeting(&self) -> MutexGuard<'_, Coordination> {
         self.meeting.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
     }
 
@@ -98,7 +102,7 @@ impl Snapshots {
     pub(crate) fn open(&self, found: &[Manifest], id_next: u64) {
         let mut meeting = self.meeting();
         meeting.open = true;
-        meeting.kept = found.iter().rev().map(|manifest| Arc::new(Kept::of(manifest))).collect();
+        meeting.kept = found.iter().rev().map(|manifest| Arc::new(RetainedSnapshot::of(manifest))).collect();
         meeting.id_next = id_next;
         meeting.progress.saved_ms = found.first().map_or(0, |newest| newest.created_ms);
     }
@@ -192,7 +196,7 @@ impl Snapshots {
         self.wanted.store(false, Ordering::Release);
         let id = meeting.id_next;
         meeting.id_next += 1;
-        meeting.making = Some(Making { id, rewrites: self.rewrites.load(Ordering::Acquire), ..Making::default() });
+        meeting.making = Some(InProgress { id, rewrites: self.rewrites.load(Ordering::Acquire), ..InProgress::default() });
         meeting.progress.begun_ms = Some(now_ms);
         self.cancelled.store(false, Ordering::Release);
         Some(id)
@@ -216,7 +220,7 @@ impl Snapshots {
     }
 
     /// Whether that is so on every core.
-    pub(crate) fn all_prepared(&self, placement: Placement) -> bool {
+    pub(crate) fn all_prepared(&self, placement: SlotMap) -> bool {
         self.meeting().making.as_ref().is_some_and(|making| making.prepared.len() == usize::from(placement.core_count()))
     }
 
@@ -237,7 +241,7 @@ impl Snapshots {
     }
 
     /// All cores' files and where their logs go on, once all are there; or why not, once nobody works on it any more.
-    pub(crate) fn take_written(&self, placement: Placement) -> Option<Result<Together, String>> {
+    pub(crate) fn take_written(&self, placement: SlotMap) -> Option<Result<Together, String>> {
         let mut meeting = self.meeting();
         let making = meeting.making.as_mut()?;
         let cores = usize::from(placement.core_count());
@@ -251,9 +255,9 @@ impl Snapshots {
     }
 
     /// The snapshot is durable. Keeps so many, and tells all cores which is the oldest.
-    pub(crate) fn commit(&self, manifest: &Manifest, keep: usize) -> Arc<Kept> {
+    pub(crate) fn commit(&self, manifest: &Manifest, keep: usize) -> Arc<RetainedSnapshot> {
         let mut meeting = self.meeting();
-        meeting.kept.push(Arc::new(Kept::of(manifest)));
+        meeting.kept.push(Arc::new(RetainedSnapshot::of(manifest)));
         let over = meeting.kept.len().saturating_sub(keep.max(1));
         meeting.kept.drain(..over);
         let floor = meeting.kept.first().expect("one was just pushed").clone();
@@ -269,7 +273,7 @@ impl Snapshots {
     }
 
     /// The oldest snapshot that is kept, once the one under way is durable.
-    pub(crate) fn floor(&self) -> Option<Arc<Kept>> {
+    pub(crate) fn floor(&self) -> Option<Arc<RetainedSnapshot>> {
         self.meeting().making.as_ref()?.floor.clone()
     }
 
@@ -281,7 +285,7 @@ impl Snapshots {
     }
 
     /// Whether every core has.
-    pub(crate) fn all_compacted(&self, placement: Placement) -> bool {
+    pub(crate) fn all_compacted(&self, placement: SlotMap) -> bool {
         self.meeting().making.as_ref().is_some_and(|making| making.compacted == placement.core_count())
     }
 

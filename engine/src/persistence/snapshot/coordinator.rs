@@ -1,21 +1,21 @@
 //! Core 0's part: makes files of all cores into a snapshot, keeps as many as wanted, deletes what no kept one needs.
 
-use super::coordination::{Kept, Together};
-use crate::mesh::slot_map::Placement;
-use crate::persistence::data_dir::Directory;
+use super::coordination::{RetainedSnapshot, Together};
+use crate::mesh::slot_map::SlotMap;
+use crate::persistence::data_dir::DataDir;
 use crate::persistence::recovery::delete_snapshot;
-use crate::persistence::task::Desk;
-use crate::shared_state::Board;
+use crate::persistence::task::TaskContext;
+use crate::shared_state::SharedState;
 use netio::FileFailure;
 use shards::wal::{Generation, MANIFEST_NAME, Manifest, NodeId, opening_generation, segment_of, snapshot_id};
 use std::sync::Arc;
 
 /// Who makes which snapshot, and for whom.
-pub(super) struct Keeper {
-    pub(super) desk: Desk,
-    pub(super) board: Arc<Board>,
-    pub(super) directory: Directory,
-    pub(super) placement: Placement,
+pub(super) struct Coordinator {
+    pub(super) desk: TaskContext,
+    pub(super) board: Arc<SharedState>,
+    pub(super) directory: DataDir,
+    pub(super) placement: SlotMap,
     pub(super) node: NodeId,
     pub(super) generation: Generation,
     pub(super) id: u64,
@@ -23,7 +23,7 @@ pub(super) struct Keeper {
     pub(super) keep: usize,
 }
 
-impl Keeper {
+impl Coordinator {
     /// Makes the snapshot and deletes what it replaces; says on the board what has become of it.
     pub(super) async fn make(self) {
         let announced = match self.begin().await {
@@ -94,7 +94,7 @@ impl Keeper {
     }
 
     /// Deletes snapshots older than the oldest kept one, and what generations before that one's have left.
-    async fn compact(&self, floor: &Kept) -> Result<(), FileFailure> {
+    async fn compact(&self, floor: &RetainedSnapshot) -> Result<(), FileFailure> {
         let listed = self.desk.list(&self.directory.snapshots()).await?;
         for old in listed.iter().filter_map(|entry| snapshot_id(&entry.name)).filter(|id| *id < floor.id) {
             let folder = self.directory.snapshot(old);

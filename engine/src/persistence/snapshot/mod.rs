@@ -10,19 +10,19 @@ mod writer;
 
 pub use coordination::{Progress, Snapshots};
 
-use crate::mesh::message::Ticket;
+use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
-use crate::persistence::data_dir::Directory;
-use crate::persistence::recovery::Birth;
+use crate::persistence::data_dir::DataDir;
+use crate::persistence::recovery::NodeIdentity;
 use crate::persistence::task::{Outcome, Rest, Task};
 use crate::persistence::wal::FileOwner;
 use crate::runtime::core::{Core, Stop};
-use coordination::Kept;
-use coordinator::Keeper;
+use coordination::RetainedSnapshot;
+use coordinator::Coordinator;
 use netio::{Kernel, MonotonicNs};
 use shards::wal::{Lsn, StreamId};
 use std::sync::Arc;
-use writer::{Ended, Share, Written};
+use writer::{Ended, ShardSnapshot, Written};
 
 /// How often a core looks whether the others have said what it waits for.
 const LOOK_NS: u64 = 1_000_000;
@@ -34,9 +34,9 @@ const RETRY_NS: u64 = 5_000_000_000;
 const BASE_PATIENCE_NS: u64 = 2_000_000_000;
 
 /// One core's part in snapshots.
-pub(crate) struct Saving {
-    directory: Directory,
-    birth: Birth,
+pub(crate) struct Snapshotter {
+    directory: DataDir,
+    birth: NodeIdentity,
     /// The one under way.
     part: Option<Part>,
     /// Core 0's: making it.
@@ -46,7 +46,7 @@ pub(crate) struct Saving {
     tasks: u64,
     look_next: MonotonicNs,
     /// Clients that wait for the end of the snapshot of this number.
-    waiting: Vec<(Ticket, u64)>,
+    waiting: Vec<(ReplyHandle, u64)>,
     /// What the shard had counted as changes when the last whole snapshot began here.
     changes_saved: u64,
     /// This core's stream says that it goes on from what is in no log, and not yet that a snapshot has that.
@@ -80,9 +80,9 @@ enum Stage {
     Compacting(Task<()>),
 }
 
-impl Saving {
-    pub(crate) fn new(directory: Directory, birth: Birth, log_bytes_found: u64, changes: u64, now: MonotonicNs) -> Saving {
-        Saving {
+impl Snapshotter {
+    pub(crate) fn new(directory: DataDir, birth: NodeIdentity, log_bytes_found: u64, changes: u64, now: MonotonicNs) -> Snapshotter {
+        Snapshotter {
             directory,
             birth,
             part: None,
@@ -105,7 +105,7 @@ impl Saving {
     fn task<T, F: Future<Output = T> + 'static>(
         &mut self,
         owner: FileOwner,
-        steps: impl FnOnce(crate::persistence::task::Desk) -> F,
+        steps: impl FnOnce(crate::persistence::task::TaskContext) -> F,
     ) -> Task<T> {
         self.tasks += 1;
         Task::new(owner, steps).numbered_from(self.tasks << 32)
@@ -124,7 +124,7 @@ impl Saving {
 
 impl<K: Kernel> Core<K> {
     /// Goes on with the snapshot under way, if there is one.
-    pub(crate) fn snapshot(&mut self) {
+    pub(crate) fn poll_snapshot(&mut self) {
         let Some(mut saving) = self.saving.take() else { return };
         if self.stop == Stop::Running && self.lending.is_at_hand() {
             if self.id == CoreId(0) {
@@ -153,7 +153,7 @@ impl<K: Kernel> Core<K> {
         self.saving = Some(saving);
     }
 
-    fn keep(&mut self, saving: &mut Saving) {
+    fn keep(&mut self, saving: &mut Snapshotter) {
         if let Some(keeper) = &mut saving.keeper {
             if keeper.step(&mut self.kernel, &mut self.executor, self.now.wall.0).is_some() {
                 saving.keeper = None;
@@ -168,16 +168,15 @@ impl<K: Kernel> Core<K> {
         saving.log_bytes_begun = self.shared.log_bytes();
         saving.log_bytes_found = 0;
         let (board, directory, placement) = (self.shared.clone(), saving.directory.clone(), self.placement);
-        let Birth { node, generation, .. } = saving.birth;
+        let NodeIdentity { node, generation, .. } = saving.birth;
         let (created_ms, keep) = (self.now.wall.0, self.executor.settings.snapshot_keep as usize);
-        saving.keeper =
-            Some(saving.task(FileOwner::Keeper, |desk| {
-                Keeper { desk, board, directory, placement, node, generation, id, created_ms, keep }.make()
-            }));
+        saving.keeper = Some(saving.task(FileOwner::Keeper, |desk| {
+            Coordinator { desk, board, directory, placement, node, generation, id, created_ms, keep }.make()
+        }));
     }
 
     /// One step of this core's part; `None` once it has ended.
-    fn take_part(&mut self, saving: &mut Saving, mut part: Part) -> Option<Part> {
+    fn take_part(&mut self, saving: &mut Snapshotter, mut part: Part) -> Option<Part> {
         let is_looking = !matches!(part.stage, Stage::Writing(_) | Stage::Compacting(_));
         if is_looking && self.now.monotonic < saving.look_next {
             return Some(part);
@@ -199,7 +198,7 @@ impl<K: Kernel> Core<K> {
                 let (keys, compression) = (self.executor.settings.keys.clone(), self.executor.settings.log_compression);
                 let nonce_prefix = if keys.newest().is_some() { self.kernel.entropy() as u32 } else { 0 };
                 Stage::Writing(saving.task(FileOwner::Snapshot, |desk| {
-                    let share = Share {
+                    let share = ShardSnapshot {
                         desk,
                         board,
                         directory,
@@ -268,7 +267,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Deletes what this core's stream no longer needs.
-    fn begin_compaction(&mut self, saving: &mut Saving, floor: &Arc<Kept>) -> Stage {
+    fn begin_compaction(&mut self, saving: &mut Snapshotter, floor: &Arc<RetainedSnapshot>) -> Stage {
         let stream = StreamId { generation: saving.birth.generation, core: self.id.0 };
         let start = floor.log_start.iter().find(|(of, _)| *of == stream).map_or(Lsn(0), |(_, lsn)| *lsn);
         let seqs = self.writer.as_mut().map_or_else(Vec::new, |writer| writer.take_segments_before(start));
@@ -283,7 +282,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Answers whoever waited for a snapshot that has ended.
-    fn tell_saved(&mut self, saving: &mut Saving) {
+    fn tell_saved(&mut self, saving: &mut Snapshotter) {
         if saving.waiting.is_empty() {
             return;
         }
@@ -299,22 +298,22 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    fn answer_save(&mut self, ticket: Ticket, reply: &str) {
+    fn answer_save(&mut self, ticket: ReplyHandle, reply: &str) {
         if self.connection(ticket.conn).is_some() {
-            self.settle(ticket, reply.as_bytes());
+            self.complete_reply(ticket, reply.as_bytes());
             self.unstall(ticket.conn, crate::net::connection::Stalls::JOINT);
         }
     }
 
     /// Lets a client wait for the snapshot of this number.
-    pub(crate) fn wait_for_snapshot(&mut self, ticket: Ticket, number: u64) {
+    pub(crate) fn wait_for_snapshot(&mut self, ticket: ReplyHandle, number: u64) {
         if let Some(saving) = &mut self.saving {
             saving.waiting.push((ticket, number));
         }
     }
 
     /// Ten times a second, on core 0: begins a snapshot if it is time.
-    pub(crate) fn snapshot_round(&mut self) {
+    pub(crate) fn snapshot_tick(&mut self) {
         let unsaved = self.changes_unsaved();
         self.shared.publish_log(self.id, self.writer.as_ref().map_or(0, |writer| writer.counts.bytes), unsaved);
         let (now, settings) = (self.now.monotonic, self.executor.settings.clone());

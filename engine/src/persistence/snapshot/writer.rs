@@ -2,13 +2,13 @@
 
 use super::Snapshots;
 use crate::exec::executor::Executor;
-use crate::persistence::codec::{Compression, Seal, Unopened, Unseal};
-use crate::persistence::data_dir::Directory;
-use crate::persistence::keyring::Keys;
+use crate::persistence::codec::{Compression, DecodeError, Decoder, Encoder};
+use crate::persistence::data_dir::DataDir;
+use crate::persistence::keyring::Keyring;
 use crate::persistence::recovery::Chunks;
-use crate::persistence::scan_lock::Walker;
-use crate::persistence::task::{Answer, Desk, Open};
-use crate::shared_state::Board;
+use crate::persistence::scan_lock::Scanner;
+use crate::persistence::task::{Answer, Open, TaskContext};
+use crate::shared_state::SharedState;
 use netio::{Aligned, FileDone, FileFailure, FileRequest};
 use shards::snapshot::{SnapshotItem, Step, Tally};
 use shards::wal::{
@@ -35,10 +35,10 @@ const BLOCKS_AHEAD: usize = 2;
 const VERIFY_BYTES: usize = 128 * 1024;
 
 /// Which file it is.
-pub(super) struct Share {
-    pub(super) desk: Desk,
-    pub(super) board: Arc<Board>,
-    pub(super) directory: Directory,
+pub(super) struct ShardSnapshot {
+    pub(super) desk: TaskContext,
+    pub(super) board: Arc<SharedState>,
+    pub(super) directory: DataDir,
     pub(super) node: NodeId,
     /// The stream whose entries continue what the file says.
     pub(super) stream: StreamId,
@@ -47,7 +47,7 @@ pub(super) struct Share {
     pub(super) id: u64,
     pub(super) created_ms: u64,
     /// How its blocks are stored.
-    pub(super) keys: Keys,
+    pub(super) keys: Keyring,
     pub(super) compression: Compression,
     pub(super) nonce_prefix: u32,
 }
@@ -79,10 +79,10 @@ impl From<FileFailure> for Ended {
 
 /// Blocks on their way into a file.
 struct Output {
-    desk: Desk,
+    desk: TaskContext,
     open: Open,
     seed: u32,
-    seal: Seal,
+    seal: Encoder,
     compression: Compression,
     /// Where the next block goes, and its number.
     at: u64,
@@ -92,7 +92,7 @@ struct Output {
     spare: Vec<Aligned>,
 }
 
-impl Share {
+impl ShardSnapshot {
     /// Writes the file and proves that it can be read.
     pub(super) async fn write(self) -> Result<Written, Ended> {
         let path = self.directory.snapshot_file(self.id, self.stream.core);
@@ -135,7 +135,7 @@ impl Share {
             desk: self.desk.clone(),
             open,
             seed: header.seed(),
-            seal: Seal::of(&header, &self.keys).expect("the newest key is among them"),
+            seal: Encoder::of(&header, &self.keys).expect("the newest key is among them"),
             compression: self.compression,
             at: SEGMENT_HEADER_BYTES as u64,
             number: 0,
@@ -153,7 +153,7 @@ impl Share {
             let begun = self
                 .desk
                 .act(move |executor| {
-                    let may = executor.turnstile.enter(Walker::Snapshot);
+                    let may = executor.turnstile.enter(Scanner::Snapshot);
                     may.then(|| {
                         executor.shard.snapshot_begin(PartitionId(partition), clock_ms);
                         let libraries = (PartitionId(partition) == LIBRARIES_AT).then(|| executor.shard.libraries().clone());
@@ -164,7 +164,7 @@ impl Share {
             let Some((next, libraries)) = begun else {
                 // A replica is being given another partition.
                 if self.snapshots().is_cancelled() {
-                    self.desk.act(|executor| executor.turnstile.leave(Walker::Snapshot)).await;
+                    self.desk.act(|executor| executor.turnstile.leave(Scanner::Snapshot)).await;
                     return Err(Ended::Cancelled);
                 }
                 self.desk.turn().await;
@@ -215,11 +215,11 @@ impl Share {
             match step {
                 Step::More => self.desk.turn().await,
                 Step::Done { count, digest } => {
-                    self.desk.act(|executor| executor.turnstile.leave(Walker::Snapshot)).await;
+                    self.desk.act(|executor| executor.turnstile.leave(Scanner::Snapshot)).await;
                     return Ok(Some((count, digest)));
                 }
                 Step::Restart => {
-                    self.desk.act(|executor| executor.turnstile.leave(Walker::Snapshot)).await;
+                    self.desk.act(|executor| executor.turnstile.leave(Scanner::Snapshot)).await;
                     return Ok(None);
                 }
             }
@@ -229,7 +229,7 @@ impl Share {
     async fn abort(&self) {
         let abort = |executor: &mut Executor| {
             executor.shard.snapshot_abort();
-            executor.turnstile.leave(Walker::Snapshot);
+            executor.turnstile.leave(Scanner::Snapshot);
         };
         self.desk.act(abort).await;
     }
@@ -241,7 +241,7 @@ impl Share {
         if chunks.bytes() != bytes {
             return Err(failed(&LogError { place: chunks.bytes(), why: "another length".into() }));
         }
-        let mut blocks: Option<(Blocks, Unseal)> = None;
+        let mut blocks: Option<(Blocks, Decoder)> = None;
         let mut tally = Tally::default();
         let mut sections = 0;
         let mut is_whole = false;
@@ -252,12 +252,12 @@ impl Share {
                 None => {
                     from = SEGMENT_HEADER_BYTES;
                     let (header, seed) = SegmentHeader::read(&chunk).map_err(|error| failed(&error))?;
-                    (Blocks::begin(&header, seed), Unseal::of(&header, &self.keys).expect("it was written with it"))
+                    (Blocks::begin(&header, seed), Decoder::of(&header, &self.keys).expect("it was written with it"))
                 }
             };
             for slice in chunk[from..].chunks(VERIFY_BYTES) {
                 let fed = reading.feed(slice, &mut |header, stored| {
-                    let mut items = unseal.open(header, stored).map_err(Unopened::into_error)?;
+                    let mut items = unseal.open(header, stored).map_err(DecodeError::into_error)?;
                     while let Some(item) = SnapshotItem::take(&mut items)? {
                         tally.add(&item)?;
                         match item {

@@ -5,13 +5,13 @@
 //! end earlier still: without a line nothing bounds how far back that goes (see `docs/decisions`, lines through all streams).
 //!
 //! Core 0 draws a line when somebody asks: it lets all cores finish the commands whose parts they are having made and begin no others
-//! ([`LineStep::Pause`], [`LineStep::Quiet`]); then every core notes where its stream stands ([`LineStep::Draw`]), goes on, and says
-//! when it is durable up to there ([`LineStep::Durable`]). When all have, it is safe, and so is all before it ([`LineStep::Safe`]).
+//! ([`BarrierStep::Pause`], [`BarrierStep::Quiet`]); then every core notes where its stream stands ([`BarrierStep::Draw`]), goes on, and says
+//! when it is durable up to there ([`BarrierStep::Durable`]). When all have, it is safe, and so is all before it ([`BarrierStep::Safe`]).
 //! The pause is two messages each way between cores, once in three eighths of the period at most, and only while there are such
 //! commands. Nothing else waits for it.
 
-use crate::mesh::channels::Way;
-use crate::mesh::message::{Item, Ticket};
+use crate::mesh::channels::Channel;
+use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::wal::buffer::PartTag;
 use crate::persistence::wal::policy::Level;
@@ -23,7 +23,7 @@ use shards::wal::{Lsn, PartMode};
 
 /// What cores say to each other about a line, by its number. The first three go to core 0 and come from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LineStep {
+pub enum BarrierStep {
     /// To core 0: something here needs a line.
     Want,
     /// Begin no work that would cross it.
@@ -40,7 +40,7 @@ pub enum LineStep {
 
 /// Lines, as one core knows them.
 #[derive(Default)]
-pub(crate) struct Lines {
+pub(crate) struct Barriers {
     /// The last that this core has drawn, and the last that is safe.
     drawn: u64,
     safe: u64,
@@ -59,21 +59,21 @@ pub(crate) struct Lines {
     /// The line that makes safe all that this core's commands have done.
     needed: u64,
     /// Replies that wait for a line. One for a connection at most.
-    behind: Vec<(u64, Ticket, End)>,
+    behind: Vec<(u64, ReplyHandle, End)>,
     /// Core 0's: the line that is not safe yet.
-    drawing: Option<Drawing>,
+    drawing: Option<BarrierRound>,
 }
 
 /// A line on its way, at core 0.
 #[derive(Clone, Copy)]
-struct Drawing {
+struct BarrierRound {
     number: u64,
     /// Cores that have nothing under way, and then those that are durable up to it.
     quiet: u16,
     durable: u16,
 }
 
-impl Lines {
+impl Barriers {
     /// The last line that was drawn here: it is before what is begun now.
     pub(crate) fn drawn(&self) -> u64 {
         self.drawn
@@ -111,7 +111,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Lets a client wait for the line behind what has been done for it.
-    pub(crate) fn finish_behind_line(&mut self, ticket: Ticket, end: End) {
+    pub(crate) fn finish_after_barrier(&mut self, ticket: ReplyHandle, end: End) {
         self.lines.behind.push((self.lines.drawn + 1, ticket, end));
     }
 
@@ -124,26 +124,26 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Whether nothing that this core began or took part in could be cut any more.
-    pub(crate) fn lines_are_settled(&self) -> bool {
+    pub(crate) fn barriers_are_settled(&self) -> bool {
         let lines = &self.lines;
         lines.safe >= lines.needed && lines.behind.is_empty() && !self.executor.journal.has_open_cut()
     }
 
     /// Says what is durable by now, and asks for a line if it is time.
-    pub(crate) fn look_at_lines(&mut self) {
+    pub(crate) fn poll_barriers(&mut self) {
         if self.lines.mark.is_some_and(|mark| mark <= self.executor.journal.synced()) {
             self.lines.mark = None;
-            self.tell_first(LineStep::Durable(self.lines.drawn));
+            self.tell_first(BarrierStep::Durable(self.lines.drawn));
         }
-        if self.line_due().is_some_and(|at| at <= self.now.monotonic) {
+        if self.barrier_due().is_some_and(|at| at <= self.now.monotonic) {
             self.lines.asked = true;
-            self.tell_first(LineStep::Want);
+            self.tell_first(BarrierStep::Want);
         }
     }
 
     /// When this core needs a line that nobody has begun. `None` if it needs none.
-    pub(crate) fn line_due(&self) -> Option<MonotonicNs> {
-        if self.lines.is_under_way() || self.lines_are_settled() {
+    pub(crate) fn barrier_due(&self) -> Option<MonotonicNs> {
+        if self.lines.is_under_way() || self.barriers_are_settled() {
             return None;
         }
         let journal = &self.executor.journal;
@@ -155,44 +155,44 @@ impl<K: Kernel> Core<K> {
     }
 
     /// A step of a line.
-    pub(crate) fn take_line(&mut self, step: LineStep) {
+    pub(crate) fn on_barrier_step(&mut self, step: BarrierStep) {
         match step {
-            LineStep::Want => self.begin_line(),
-            LineStep::Pause(number) => {
+            BarrierStep::Want => self.begin_barrier(),
+            BarrierStep::Pause(number) => {
                 // A core that was faster may have brought this one past it.
                 if self.lines.drawn < number {
                     self.lines.paused = true;
                     self.tell_quiet();
                 }
             }
-            LineStep::Quiet(number) => {
+            BarrierStep::Quiet(number) => {
                 let drawing = self.lines.drawing.as_mut().filter(|drawing| drawing.number == number).expect("it is being drawn");
                 drawing.quiet += 1;
                 if drawing.quiet == self.placement.core_count() {
-                    self.tell_all(LineStep::Draw(number));
+                    self.tell_all(BarrierStep::Draw(number));
                 }
             }
-            LineStep::Draw(number) => self.draw(number),
-            LineStep::Durable(number) => {
+            BarrierStep::Draw(number) => self.draw(number),
+            BarrierStep::Durable(number) => {
                 let drawing = self.lines.drawing.as_mut().filter(|drawing| drawing.number == number).expect("it is being drawn");
                 drawing.durable += 1;
                 if drawing.durable == self.placement.core_count() {
                     self.lines.drawing = None;
-                    self.tell_all(LineStep::Safe(number));
+                    self.tell_all(BarrierStep::Safe(number));
                 }
             }
-            LineStep::Safe(number) => self.pass_line(number),
+            BarrierStep::Safe(number) => self.pass_barrier(number),
         }
     }
 
     /// Core 0: begins a line, if none is on its way. Whoever asked for another asks again when that one is safe.
-    fn begin_line(&mut self) {
+    fn begin_barrier(&mut self) {
         if self.lines.drawing.is_some() {
             return;
         }
         let number = self.lines.drawn + 1;
-        self.lines.drawing = Some(Drawing { number, quiet: 0, durable: 0 });
-        self.tell_all(LineStep::Pause(number));
+        self.lines.drawing = Some(BarrierRound { number, quiet: 0, durable: 0 });
+        self.tell_all(BarrierStep::Pause(number));
     }
 
     fn tell_quiet(&mut self) {
@@ -200,7 +200,7 @@ impl<K: Kernel> Core<K> {
         if lines.paused && !lines.quiet && lines.settling == 0 {
             lines.quiet = true;
             let number = lines.drawn + 1;
-            self.tell_first(LineStep::Quiet(number));
+            self.tell_first(BarrierStep::Quiet(number));
         }
     }
 
@@ -216,7 +216,7 @@ impl<K: Kernel> Core<K> {
         match lines.mark {
             // What makes it durable is worth a sync of its own: others wait for it.
             Some(mark) => self.parking.want(mark),
-            None => self.tell_first(LineStep::Durable(number)),
+            None => self.tell_first(BarrierStep::Durable(number)),
         }
         for (joint, works) in std::mem::take(&mut self.lines.deferred) {
             self.settle_parts(joint, works);
@@ -224,7 +224,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// No crash takes back anything that is before this line.
-    fn pass_line(&mut self, number: u64) {
+    fn pass_barrier(&mut self, number: u64) {
         (self.lines.safe, self.lines.asked) = (number, false);
         self.executor.journal.pass_line();
         let (over, behind) = std::mem::take(&mut self.lines.behind).into_iter().partition(|(line, ..)| *line <= number);
@@ -232,16 +232,16 @@ impl<K: Kernel> Core<K> {
         for (_, ticket, end) in over {
             self.finish(ticket, end);
         }
-        self.release_parked();
+        self.release_committed();
     }
 
-    fn tell_first(&mut self, step: LineStep) {
-        self.put(CoreId(0), Way::Answer, Item::Line(step));
+    fn tell_first(&mut self, step: BarrierStep) {
+        self.send_message(CoreId(0), Channel::Answer, MeshMessage::Line(step));
     }
 
-    fn tell_all(&mut self, step: LineStep) {
+    fn tell_all(&mut self, step: BarrierStep) {
         for core in self.placement.cores() {
-            self.put(core, Way::Answer, Item::Line(step));
+            self.send_message(core, Channel::Answer, MeshMessage::Line(step));
         }
     }
 }

@@ -3,13 +3,13 @@
 //! Everything here leaves when the log is durable up to where it says, and nothing else holds it up. A connection's own replies
 //! wait in the connection (see [`crate::net::connection::Pending`]), whose name is here while the first of them waits.
 
-use crate::mesh::message::{Item, Ticket};
-use crate::mesh::scatter_gather::Finding;
+use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::scatter_gather::ShardResponse;
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Pending};
 use crate::pubsub::Publication;
 use crate::scripting::functions::Sources;
-use crate::txn::locks::{Held, JointId};
+use crate::txn::locks::{LockReply, TxnId};
 use crate::txn::multi::Outcome;
 use netio::ConnId;
 use shards::wal::Lsn;
@@ -18,44 +18,44 @@ use shards::wal::Lsn;
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 
 /// One thing that waits.
-pub(crate) enum Parked {
+pub(crate) enum CommitWaiter {
     /// A connection whose first pending reply waits.
     Conn(ConnId),
     /// A reply whose place in its connection's order was reserved before.
-    Reply(Ticket, Vec<u8>),
+    Reply(ReplyHandle, Vec<u8>),
     /// The answer to another core's request.
-    Answer(CoreId, Ticket, Vec<u8>),
+    Answer(CoreId, ReplyHandle, Vec<u8>),
     /// What another core's client has waited for.
-    Served(CoreId, Ticket, Vec<u8>),
+    Served(CoreId, ReplyHandle, Vec<u8>),
     /// What came of a transaction of another core's connection.
-    Outcome(CoreId, Ticket, Box<Outcome>),
+    Outcome(CoreId, ReplyHandle, Box<Outcome>),
     /// The answer to a question that every core is asked.
-    Finding(CoreId, Ticket, Box<Finding>),
+    Finding(CoreId, ReplyHandle, Box<ShardResponse>),
     /// A message about what was done; with a ticket, its publisher waits for the count.
-    Publication(Option<Ticket>, Publication),
+    Publication(Option<ReplyHandle>, Publication),
     /// News for another core's client, behind the answers that it may belong to.
-    Stale(CoreId, Box<Item>),
+    Stale(CoreId, Box<MeshMessage>),
     /// Libraries of functions, and which edition of them.
     Libraries(u64, Sources),
     /// A grant that shows keys.
-    Held(Box<Held>),
+    Held(Box<LockReply>),
     /// A part of a command over several cores.
-    Settled(JointId, Vec<u8>),
+    Settled(TxnId, Vec<u8>),
 }
 
 /// Everything that waits on one core. Bounded by what it is for: connections have a bound for pending replies, other cores are
-/// not listened to while [`Parking::is_full`], and of the rest there is one per command over several cores.
+/// not listened to while [`CommitQueue::is_full`], and of the rest there is one per command over several cores.
 #[derive(Default)]
-pub(crate) struct Parking {
-    waiting: Vec<(Lsn, Parked)>,
+pub(crate) struct CommitQueue {
+    waiting: Vec<(Lsn, CommitWaiter)>,
     answer_bytes: usize,
     /// The furthest that anybody waits for.
     wanted: Lsn,
 }
 
-impl Parking {
+impl CommitQueue {
     /// Waits until the log is durable up to `until`.
-    pub(crate) fn park(&mut self, until: Lsn, parked: Parked) {
+    pub(crate) fn park(&mut self, until: Lsn, parked: CommitWaiter) {
         self.want(until);
         self.answer_bytes += parked.answer_bytes();
         self.waiting.push((until, parked));
@@ -73,7 +73,7 @@ impl Parking {
         }
         if let Some(until) = conn.waits_until().filter(|_| !conn.parked) {
             conn.parked = true;
-            self.park(until, Parked::Conn(conn.id));
+            self.park(until, CommitWaiter::Conn(conn.id));
         }
     }
 
@@ -99,11 +99,11 @@ impl Parking {
 
     /// Bytes it holds.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.waiting.capacity() * size_of::<(Lsn, Parked)>() + self.answer_bytes
+        self.waiting.capacity() * size_of::<(Lsn, CommitWaiter)>() + self.answer_bytes
     }
 
     /// Takes out what waits no longer, in the order in which it came. Looks at everything: each sync ends about half of the waiting.
-    pub(crate) fn release(&mut self, safe: Lsn) -> Vec<Parked> {
+    pub(crate) fn release(&mut self, safe: Lsn) -> Vec<CommitWaiter> {
         let mut released = Vec::new();
         if self.waiting.is_empty() {
             return released;
@@ -120,11 +120,11 @@ impl Parking {
     }
 }
 
-impl Parked {
+impl CommitWaiter {
     fn answer_bytes(&self) -> usize {
         match self {
-            Parked::Answer(_, _, bytes) | Parked::Served(_, _, bytes) => bytes.len() + size_of::<Parked>(),
-            Parked::Outcome(_, _, outcome) => outcome.bytes() + size_of::<Parked>(),
+            CommitWaiter::Answer(_, _, bytes) | CommitWaiter::Served(_, _, bytes) => bytes.len() + size_of::<CommitWaiter>(),
+            CommitWaiter::Outcome(_, _, outcome) => outcome.bytes() + size_of::<CommitWaiter>(),
             _ => 0,
         }
     }
@@ -134,20 +134,20 @@ impl Parked {
 mod tests {
     use super::*;
 
-    fn conn(index: u32) -> Parked {
-        Parked::Conn(ConnId { index, generation: 0 })
+    fn conn(index: u32) -> CommitWaiter {
+        CommitWaiter::Conn(ConnId { index, generation: 0 })
     }
 
     #[test]
     fn each_leaves_when_what_it_tells_of_is_durable_and_not_before() {
-        let mut parking = Parking::default();
+        let mut parking = CommitQueue::default();
         for (index, until) in [(0, 7), (1, 3), (2, 7), (3, 9)] {
             parking.park(Lsn(until), conn(index));
         }
         assert_eq!(parking.wanted(), Lsn(9));
-        let released = |parking: &mut Parking, synced| {
+        let released = |parking: &mut CommitQueue, synced| {
             let all = parking.release(Lsn(synced));
-            all.iter().map(|parked| if let Parked::Conn(id) = parked { id.index } else { u32::MAX }).collect::<Vec<_>>()
+            all.iter().map(|parked| if let CommitWaiter::Conn(id) = parked { id.index } else { u32::MAX }).collect::<Vec<_>>()
         };
         assert_eq!(released(&mut parking, 2), [0; 0]);
         assert_eq!(released(&mut parking, 7), [0, 1, 2]);
@@ -157,10 +157,10 @@ mod tests {
 
     #[test]
     fn answers_that_wait_have_a_bound() {
-        let mut parking = Parking::default();
-        let ticket = Ticket { conn: ConnId { index: 0, generation: 0 }, sequence: 0 };
+        let mut parking = CommitQueue::default();
+        let ticket = ReplyHandle { conn: ConnId { index: 0, generation: 0 }, sequence: 0 };
         while !parking.is_full() {
-            parking.park(Lsn(1), Parked::Answer(CoreId(1), ticket, vec![0; 1000]));
+            parking.park(Lsn(1), CommitWaiter::Answer(CoreId(1), ticket, vec![0; 1000]));
         }
         assert!(parking.memory_bytes() < 2 * ANSWER_BYTES_MAX + (1 << 20));
         parking.release(Lsn(1));

@@ -2,7 +2,7 @@
 
 /// What is known of the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Room {
+pub(crate) enum DiskSpace {
     /// Nothing speaks against writing on.
     #[default]
     Enough,
@@ -15,10 +15,10 @@ pub(crate) enum Room {
 /// The reserve: bytes of the last file that only evictions and the end may use.
 const RESERVE_BYTES: u64 = 8 * 1024 * 1024;
 
-impl Room {
+impl DiskSpace {
     /// What to think when the next file could not be made and so much is left of this one, of `segment_bytes` in all.
-    pub(crate) fn without_next(rest_bytes: u64, segment_bytes: u64) -> Room {
-        if rest_bytes < RESERVE_BYTES.min(segment_bytes / 2) { Room::Full } else { Room::Low }
+    pub(crate) fn without_next(rest_bytes: u64, segment_bytes: u64) -> DiskSpace {
+        if rest_bytes < RESERVE_BYTES.min(segment_bytes / 2) { DiskSpace::Full } else { DiskSpace::Low }
     }
 }
 
@@ -29,9 +29,9 @@ mod tests {
     #[test]
     fn a_reserve_is_kept() {
         const MIB: u64 = 1024 * 1024;
-        assert_eq!(Room::without_next(9 * MIB, 64 * MIB), Room::Low);
-        assert_eq!(Room::without_next(7 * MIB, 64 * MIB), Room::Full);
-        assert_eq!(Room::without_next(40 * 1024, 64 * 1024), Room::Low);
-        assert_eq!(Room::without_next(30 * 1024, 64 * 1024), Room::Full);
+        assert_eq!(DiskSpace::without_next(9 * MIB, 64 * MIB), DiskSpace::Low);
+        assert_eq!(DiskSpace::without_next(7 * MIB, 64 * MIB), DiskSpace::Full);
+        assert_eq!(DiskSpace::without_next(40 * 1024, 64 * 1024), DiskSpace::Low);
+        assert_eq!(DiskSpace::without_next(30 * 1024, 64 * 1024), DiskSpace::Full);
     }
 }

@@ -12,26 +12,26 @@ pub(crate) use writer::{Identity, Writer};
 
 use crate::config::settings::Settings;
 use crate::fault_injection::{Bug, planted};
-use crate::mesh::channels::Way;
-use crate::mesh::message::{Item, Ticket};
-use crate::mesh::scatter_gather::{Finding, LogStats};
+use crate::mesh::channels::Channel;
+use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::scatter_gather::{LogStats, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Connection;
-use crate::persistence::data_dir::Directory;
-use crate::persistence::wal::commit_wait::Parked;
+use crate::persistence::data_dir::DataDir;
+use crate::persistence::wal::commit_wait::CommitWaiter;
 use crate::runtime::core::Core;
-use crate::txn::locks::JointId;
-use disk_space::Room;
+use crate::txn::locks::TxnId;
+use disk_space::DiskSpace;
 use netio::{ConnId, FileDone, FileFailure, Kernel, MonotonicNs};
 use shards::Db;
 use shards::wal::{Generation, Lsn, NodeId, StreamId};
 
 /// An answer that has seen parts of commands over several cores, of which other cores may not have theirs yet.
-pub(crate) struct FindingBehindParts {
-    pub(crate) parts: Vec<JointId>,
+pub(crate) struct DeferredResponse {
+    pub(crate) parts: Vec<TxnId>,
     pub(crate) from: CoreId,
-    pub(crate) ticket: Ticket,
-    pub(crate) finding: Box<Finding>,
+    pub(crate) ticket: ReplyHandle,
+    pub(crate) finding: Box<ShardResponse>,
     pub(crate) until: Lsn,
 }
 
@@ -75,7 +75,7 @@ impl<K: Kernel> Core<K> {
     /// exists. Commands may run when [`Core::log_is_open`].
     pub(crate) fn begin_log(&mut self, node: NodeId, generation: Generation, clock_floor_ms: u64) {
         let settings = &self.executor.settings;
-        let directory = Directory::new(settings.dir.as_ref().expect("whoever begins a log was given a directory"));
+        let directory = DataDir::new(settings.dir.as_ref().expect("whoever begins a log was given a directory"));
         let identity = Identity {
             directory,
             node,
@@ -91,7 +91,7 @@ impl<K: Kernel> Core<K> {
         self.now = self.entry_clock.advance(self.kernel.now());
         self.executor.shard.note_victims(true);
         self.executor.journal.open(clock_floor_ms);
-        self.pump_log();
+        self.flush_wal();
     }
 
     /// Whether what commands do can be written.
@@ -124,25 +124,25 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Begins the write that is due.
-    pub(crate) fn pump_log(&mut self) {
-        self.look_at_lines();
+    pub(crate) fn flush_wal(&mut self) {
+        self.poll_barriers();
         let wanted = self.parking.wanted();
         let Core { writer, kernel, executor, now, .. } = self;
         let Some(writer) = writer else { return };
         writer.pump(kernel, &mut executor.journal, wanted, *now);
         if planted(Bug::AckedBeforeSync) {
-            self.release_parked();
+            self.release_committed();
         }
     }
 
     /// When the next write or line is due; `None` if there is none, or something else must happen first.
     pub(crate) fn log_due(&self) -> Option<MonotonicNs> {
         let write = self.writer.as_ref()?.due(&self.executor.journal, self.parking.wanted());
-        write.into_iter().chain(self.line_due()).min()
+        write.into_iter().chain(self.barrier_due()).min()
     }
 
     /// What the log has to do ten times a second.
-    pub(crate) fn log_round(&mut self) {
+    pub(crate) fn wal_tick(&mut self) {
         let Core { writer, kernel, executor, now, .. } = self;
         if let Some(writer) = writer {
             writer.round(kernel, &executor.journal, *now);
@@ -179,7 +179,7 @@ impl<K: Kernel> Core<K> {
             return true;
         }
         // Parts that this core has for others end with their commands, which are those cores' joints.
-        if !self.joints.is_empty() || !self.lines_are_settled() || !self.shared.publish_quiet(self.id) {
+        if !self.joints.is_empty() || !self.barriers_are_settled() || !self.shared.publish_quiet(self.id) {
             return false;
         }
         if !self.open_parts.is_empty() || !self.executor.holds.is_empty() || !self.parking.is_empty() || self.peers.has_work() {
@@ -209,7 +209,7 @@ impl<K: Kernel> Core<K> {
             synced_lsn: journal.safe().0,
             waiting_bytes: journal.waiting_bytes() as u64,
             parked: self.parking.len() as u64,
-            is_low: writer.room() != Room::Enough,
+            is_low: writer.room() != DiskSpace::Enough,
             refuses: journal.refuses_all(),
         })
     }
@@ -224,11 +224,11 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Lets those go who have seen a part that is complete now.
-    pub(crate) fn release_findings(&mut self, joint: JointId) {
+    pub(crate) fn release_responses(&mut self, joint: TxnId) {
         for mut waiting in std::mem::take(&mut self.findings_behind_parts) {
             waiting.parts.retain(|part| *part != joint);
             if waiting.parts.is_empty() {
-                self.tell_finding(waiting.from, waiting.ticket, waiting.finding, waiting.until);
+                self.send_response(waiting.from, waiting.ticket, waiting.finding, waiting.until);
             } else {
                 self.findings_behind_parts.push(waiting);
             }
@@ -236,15 +236,15 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Answers a question when the log is durable up to `until`.
-    pub(crate) fn tell_finding(&mut self, from: CoreId, ticket: Ticket, finding: Box<Finding>, until: Lsn) {
+    pub(crate) fn send_response(&mut self, from: CoreId, ticket: ReplyHandle, finding: Box<ShardResponse>, until: Lsn) {
         if until > self.executor.journal.safe() {
-            return self.parking.park(until, Parked::Finding(from, ticket, finding));
+            return self.parking.park(until, CommitWaiter::Finding(from, ticket, finding));
         }
-        self.put(from, Way::Answer, Item::Finding(ticket, finding));
+        self.send_message(from, Channel::Answer, MeshMessage::Finding(ticket, finding));
     }
 
     /// Something with a file is done.
-    pub(crate) fn take_file(&mut self, token: u64, outcome: Result<FileDone, FileFailure>) {
+    pub(crate) fn on_file_done(&mut self, token: u64, outcome: Result<FileDone, FileFailure>) {
         let (owner, number) = FileOwner::of(token);
         match owner {
             FileOwner::Snapshot | FileOwner::Keeper => {
@@ -272,35 +272,41 @@ impl<K: Kernel> Core<K> {
             return;
         }
         if self.executor.journal.synced() > synced {
-            self.release_parked();
+            self.release_committed();
         }
     }
 
     /// Lets go what has waited for the log long enough.
-    pub(crate) fn release_parked(&mut self) {
+    pub(crate) fn release_committed(&mut self) {
         let safe = self.executor.journal.safe();
         if !self.journeys.is_empty() {
             self.journeys.synced(safe, self.kernel.stamp_ns());
         }
         for parked in self.parking.release(safe) {
             match parked {
-                Parked::Conn(id) => self.release_connection(id, safe),
-                Parked::Reply(ticket, reply) => self.settle(ticket, &reply),
-                Parked::Served(home, ticket, reply) => {
-                    self.peers.outbox(home, Way::Ask).put_answer(ticket, |out| out.extend_from_slice(&reply));
+                CommitWaiter::Conn(id) => self.release_connection(id, safe),
+                CommitWaiter::Reply(ticket, reply) => self.complete_reply(ticket, &reply),
+                CommitWaiter::Served(home, ticket, reply) => {
+                    self.peers.outbox(home, Channel::Ask).put_answer(ticket, |out| out.extend_from_slice(&reply));
                 }
-                Parked::Outcome(from, ticket, outcome) => self.put(from, Way::Answer, Item::Outcome(ticket, outcome)),
-                Parked::Answer(from, ticket, reply) => {
-                    self.peers.outbox(from, Way::Answer).put_answer(ticket, |out| out.extend_from_slice(&reply));
+                CommitWaiter::Outcome(from, ticket, outcome) => {
+                    self.send_message(from, Channel::Answer, MeshMessage::Outcome(ticket, outcome))
                 }
-                Parked::Finding(from, ticket, finding) => self.put(from, Way::Answer, Item::Finding(ticket, finding)),
-                Parked::Publication(ticket, publication) => {
+                CommitWaiter::Answer(from, ticket, reply) => {
+                    self.peers.outbox(from, Channel::Answer).put_answer(ticket, |out| out.extend_from_slice(&reply));
+                }
+                CommitWaiter::Finding(from, ticket, finding) => {
+                    self.send_message(from, Channel::Answer, MeshMessage::Finding(ticket, finding))
+                }
+                CommitWaiter::Publication(ticket, publication) => {
                     self.publish(publication, ticket);
                 }
-                Parked::Stale(core, item) => self.peers.put(core, Way::Answer, *item),
-                Parked::Libraries(edition, sources) => self.shared.scripts.put_libraries(edition, sources),
-                Parked::Held(held) => self.put(held.joint.core, Way::Answer, Item::Held(held)),
-                Parked::Settled(joint, reply) => self.put(joint.core, Way::Answer, Item::Settled { joint, reply, late: false }),
+                CommitWaiter::Stale(core, item) => self.peers.put(core, Channel::Answer, *item),
+                CommitWaiter::Libraries(edition, sources) => self.shared.scripts.put_libraries(edition, sources),
+                CommitWaiter::Held(held) => self.send_message(held.joint.core, Channel::Answer, MeshMessage::Held(held)),
+                CommitWaiter::Settled(joint, reply) => {
+                    self.send_message(joint.core, Channel::Answer, MeshMessage::Settled { joint, reply, late: false })
+                }
             }
         }
     }

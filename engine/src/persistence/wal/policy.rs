@@ -80,16 +80,16 @@ impl FromStr for Level {
 
 /// The level of every namespace: one for all, and exceptions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ladder {
+pub struct DurabilityPolicy {
     default: Level,
     /// By number, ascending.
     own: Vec<(Db, Level)>,
 }
 
-impl Ladder {
+impl DurabilityPolicy {
     /// The same level everywhere.
-    pub fn of(default: Level) -> Ladder {
-        Ladder { default, own: Vec::new() }
+    pub fn of(default: Level) -> DurabilityPolicy {
+        DurabilityPolicy { default, own: Vec::new() }
     }
 
     /// The level of a namespace.
@@ -149,7 +149,7 @@ impl Ladder {
     }
 
     /// The namespaces, of so many, that are not logged now and would be `next`.
-    pub fn newly_logged(&self, next: &Ladder, db_count: u16) -> impl Iterator<Item = Db> {
+    pub fn newly_logged(&self, next: &DurabilityPolicy, db_count: u16) -> impl Iterator<Item = Db> {
         (0..db_count).map(Db).filter(|db| self.level(*db) == Level::None && next.level(*db) != Level::None)
     }
 
@@ -159,19 +159,19 @@ impl Ladder {
     }
 }
 
-impl fmt::Display for Ladder {
+impl fmt::Display for DurabilityPolicy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.default)?;
         self.own.iter().try_for_each(|(db, level)| write!(f, " {}={level}", db.0))
     }
 }
 
-impl FromStr for Ladder {
+impl FromStr for DurabilityPolicy {
     type Err = String;
 
     /// Words between spaces or commas: one level, and `NUMBER=LEVEL` for namespaces that differ.
-    fn from_str(text: &str) -> Result<Ladder, String> {
-        let mut ladder = Ladder::default();
+    fn from_str(text: &str) -> Result<DurabilityPolicy, String> {
+        let mut ladder = DurabilityPolicy::default();
         let mut default = None;
         for word in text.split([' ', ',']).filter(|word| !word.is_empty()) {
             let Some((db, level)) = word.split_once('=') else {
@@ -197,7 +197,7 @@ impl FromStr for Ladder {
 mod tests {
     use super::*;
 
-    fn ladder(text: &str) -> Ladder {
+    fn ladder(text: &str) -> DurabilityPolicy {
         text.parse().expect(text)
     }
 
@@ -207,7 +207,7 @@ mod tests {
             assert_eq!(ladder(text).to_string(), text);
         }
         assert_eq!(ladder(" BATCH,2=periodic:5, 1=none").to_string(), "batch 1=none 2=periodic:5");
-        assert_eq!(ladder("batch 1=batch"), Ladder::of(Level::Batch), "the same is no exception");
+        assert_eq!(ladder("batch 1=batch"), DurabilityPolicy::of(Level::Batch), "the same is no exception");
     }
 
     #[test]
@@ -225,7 +225,7 @@ mod tests {
             ("batch x=none", "NUMBER=LEVEL"),
             ("batch 1=none 1=every:3", "twice"),
         ] {
-            let error = text.parse::<Ladder>().expect_err(text);
+            let error = text.parse::<DurabilityPolicy>().expect_err(text);
             assert!(error.contains(expected), "{text}: {error}");
         }
     }

@@ -2,15 +2,15 @@
 //!
 //! A segment is made ahead, under another name: room for it, its header, then the name, then the directory are made durable one
 //! after the other, and only then may a frame go into it. Written bytes are never written again. A write and the sync that
-//! may belong to it are one request; while it is under way the next frame fills in the [`Journal`].
+//! may belong to it are one request; while it is under way the next frame fills in the [`WalBuffer`].
 
 use super::FileOwner;
-use super::disk_space::Room;
+use super::disk_space::DiskSpace;
 use crate::fault_injection::{Bug, planted};
-use crate::persistence::codec::{Compression, Seal};
-use crate::persistence::data_dir::{Directory, unfinished};
-use crate::persistence::keyring::Keys;
-use crate::persistence::wal::buffer::{Journal, Payload};
+use crate::persistence::codec::{Compression, Encoder};
+use crate::persistence::data_dir::{DataDir, unfinished};
+use crate::persistence::keyring::Keyring;
+use crate::persistence::wal::buffer::{Payload, WalBuffer};
 use netio::{Aligned, FileDone, FileFailure, FileId, FileRequest, FileTraits, Kernel, MonotonicNs, Now};
 use shards::wal::{
     FRAME_HEADER_BYTES, FrameFlags, FrameSpec, Lsn, NodeId, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId, frame_bytes,
@@ -39,7 +39,7 @@ const MARK_AFTER_NS: u64 = 100_000_000;
 /// Which log this is.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
-    pub(crate) directory: Directory,
+    pub(crate) directory: DataDir,
     pub(crate) node: NodeId,
     pub(crate) stream: StreamId,
     pub(crate) core_count: u16,
@@ -68,11 +68,11 @@ pub(crate) struct Writer {
     identity: Identity,
     segment_bytes: u64,
     compression: Compression,
-    keys: Keys,
+    keys: Keyring,
     current: Option<Segment>,
     spare: Spare,
     next_seq: u64,
-    under_way: Option<UnderWay>,
+    under_way: Option<InFlight>,
     /// A frame that the disk had no room for. It is written before anything else.
     stuck: Option<(Aligned, Frame)>,
     /// A segment that is full, until something in the next one is durable: nothing else tells that it may be shorter now.
@@ -90,7 +90,7 @@ pub(crate) struct Writer {
     mark_unsynced: bool,
     framed_at: MonotonicNs,
     ending: Ending,
-    room: Room,
+    room: DiskSpace,
     /// Segments that were not deleted: number, and first entry.
     segments: VecDeque<(u64, Lsn)>,
     pub(crate) counts: LogCounts,
@@ -104,7 +104,7 @@ struct Segment {
     bytes: u64,
     align_bytes: u32,
     seed: u32,
-    seal: Seal,
+    seal: Encoder,
 }
 
 /// The segment after the current one.
@@ -121,7 +121,7 @@ enum Spare {
     Refused,
 }
 
-enum UnderWay {
+enum InFlight {
     Frame(Frame),
     /// A sync alone: entries up to here.
     Sync(Lsn),
@@ -157,7 +157,7 @@ const RETIRE: u64 = 3;
 const ASIDE: u64 = 4;
 
 /// Why a stream cannot go on: the step, the file and the system's reason.
-pub(crate) type Broken = String;
+pub(crate) type WriteError = String;
 
 impl Writer {
     pub(crate) fn new(identity: Identity, segment_bytes: u64) -> Writer {
@@ -165,7 +165,7 @@ impl Writer {
             identity,
             segment_bytes,
             compression: Compression::None,
-            keys: Keys::default(),
+            keys: Keyring::default(),
             current: None,
             spare: Spare::None,
             next_seq: 0,
@@ -180,7 +180,7 @@ impl Writer {
             mark_unsynced: false,
             framed_at: MonotonicNs(0),
             ending: Ending::No,
-            room: Room::Enough,
+            room: DiskSpace::Enough,
             segments: VecDeque::new(),
             counts: LogCounts::default(),
         }
@@ -209,7 +209,7 @@ impl Writer {
     }
 
     /// What is known of the disk.
-    pub(crate) fn room(&self) -> Room {
+    pub(crate) fn room(&self) -> DiskSpace {
         self.room
     }
 
@@ -221,7 +221,7 @@ impl Writer {
     }
 
     /// Frames are compressed like this from now on, and new segments encrypted with the newest of these keys.
-    pub(crate) fn set_sealing(&mut self, compression: Compression, keys: &Keys) {
+    pub(crate) fn set_sealing(&mut self, compression: Compression, keys: &Keyring) {
         self.compression = compression;
         self.keys = keys.clone();
     }
@@ -241,7 +241,7 @@ impl Writer {
     }
 
     /// Begins what is due, at most one write. `wanted` is the furthest that somebody waits for.
-    pub(crate) fn pump<K: Kernel>(&mut self, kernel: &mut K, journal: &mut Journal, wanted: Lsn, now: Now) {
+    pub(crate) fn pump<K: Kernel>(&mut self, kernel: &mut K, journal: &mut WalBuffer, wanted: Lsn, now: Now) {
         self.adopt_spare_first();
         self.prepare_spare(kernel, journal);
         self.look_at_room(journal);
@@ -266,7 +266,7 @@ impl Writer {
     }
 
     /// When [`Writer::pump`] will have something to do by itself. `None` while something else must happen first.
-    pub(crate) fn due(&self, journal: &Journal, wanted: Lsn) -> Option<MonotonicNs> {
+    pub(crate) fn due(&self, journal: &WalBuffer, wanted: Lsn) -> Option<MonotonicNs> {
         if self.under_way.is_some() || self.stuck.is_some() || self.current.is_none() || self.waits_for_spare(journal) {
             return None;
         }
@@ -277,14 +277,14 @@ impl Writer {
         journal.sync_due().into_iter().chain(write).min()
     }
 
-    fn waits_for_spare(&self, journal: &Journal) -> bool {
+    fn waits_for_spare(&self, journal: &WalBuffer) -> bool {
         let (Some(current), Some(bytes)) = (&self.current, journal.next_bytes()) else { return false };
         let is_synced = self.written <= journal.synced() && !self.mark_unsynced && self.full.is_none();
         !current.takes(bytes) && !matches!(self.spare, Spare::Ready(_)) && is_synced
     }
 
     /// Ten times a second: tries again what the disk had no room for, and says what has become durable since the last frame.
-    pub(crate) fn round<K: Kernel>(&mut self, kernel: &mut K, journal: &Journal, now: Now) {
+    pub(crate) fn round<K: Kernel>(&mut self, kernel: &mut K, journal: &WalBuffer, now: Now) {
         if matches!(self.spare, Spare::Refused) {
             self.spare = Spare::None;
         }
@@ -314,7 +314,7 @@ impl Writer {
         self.counts.segments += 1;
     }
 
-    fn prepare_spare<K: Kernel>(&mut self, kernel: &mut K, journal: &Journal) {
+    fn prepare_spare<K: Kernel>(&mut self, kernel: &mut K, journal: &WalBuffer) {
         let takes_next = |current: &Segment| current.takes(journal.next_bytes().unwrap_or(0));
         let is_wanted = |current: &Segment| match self.ending {
             // A frame may be larger than half a segment, and find no place in one that has hardly begun.
@@ -333,31 +333,31 @@ impl Writer {
 
     /// Says once that there is no room: it is tried again ten times a second.
     fn tell_full(&self, failure: &FileFailure) {
-        if self.room == Room::Enough {
+        if self.room == DiskSpace::Enough {
             let core = self.identity.stream.core;
             tracing::warn!(core, %failure, "the log's disk is full: when the file at hand is full too, writes are refused until there is space");
         }
     }
 
-    fn look_at_room(&mut self, journal: &mut Journal) {
+    fn look_at_room(&mut self, journal: &mut WalBuffer) {
         let before = self.room;
         self.room = match (&self.spare, &self.current) {
-            _ if self.stuck.is_some() => Room::Full,
+            _ if self.stuck.is_some() => DiskSpace::Full,
             (Spare::Refused | Spare::Removing, Some(current)) => {
-                Room::without_next(current.bytes.saturating_sub(current.at), current.bytes)
+                DiskSpace::without_next(current.bytes.saturating_sub(current.at), current.bytes)
             }
-            (Spare::Refused | Spare::Removing, None) => Room::Full,
+            (Spare::Refused | Spare::Removing, None) => DiskSpace::Full,
             // Being tried again: what was thought before holds until it is known better.
-            (Spare::None | Spare::Creating | Spare::Heading(_), _) if self.room != Room::Enough => self.room,
-            _ => Room::Enough,
+            (Spare::None | Spare::Creating | Spare::Heading(_), _) if self.room != DiskSpace::Enough => self.room,
+            _ => DiskSpace::Enough,
         };
-        if before != Room::Enough && self.room == Room::Enough {
+        if before != DiskSpace::Enough && self.room == DiskSpace::Enough {
             tracing::info!(core = self.identity.stream.core, "the log's disk has room again");
         }
-        journal.set_refuses(self.room == Room::Full);
+        journal.set_refuses(self.room == DiskSpace::Full);
     }
 
-    fn write_entries<K: Kernel>(&mut self, kernel: &mut K, journal: &mut Journal, sync: bool, now: Now) {
+    fn write_entries<K: Kernel>(&mut self, kernel: &mut K, journal: &mut WalBuffer, sync: bool, now: Now) {
         let bytes = journal.next_bytes().expect("the caller has seen some");
         if !self.make_place(kernel, journal, bytes) {
             return;
@@ -381,7 +381,7 @@ impl Writer {
     }
 
     /// Writes a frame without entries.
-    fn write_bare<K: Kernel>(&mut self, kernel: &mut K, journal: &Journal, flags: FrameFlags, now: Now) {
+    fn write_bare<K: Kernel>(&mut self, kernel: &mut K, journal: &WalBuffer, flags: FrameFlags, now: Now) {
         if !self.make_place(kernel, journal, 0) {
             return;
         }
@@ -393,7 +393,7 @@ impl Writer {
     }
 
     /// Whether the current segment takes a frame with so many bytes of entries. If not, begins what must happen before it does.
-    fn make_place<K: Kernel>(&mut self, kernel: &mut K, journal: &Journal, bytes: usize) -> bool {
+    fn make_place<K: Kernel>(&mut self, kernel: &mut K, journal: &WalBuffer, bytes: usize) -> bool {
         let current = self.current.as_ref().expect("the caller has seen it");
         if current.takes(bytes) {
             return true;
@@ -439,14 +439,14 @@ impl Writer {
         let current = self.current.as_ref().expect("the caller has seen it");
         self.counts.syncs_under_way = frame.sync.into();
         kernel.file(token(FRAME), FileRequest::Write { file: current.file, at: current.at, buffer, sync: frame.sync });
-        self.under_way = Some(UnderWay::Frame(frame));
+        self.under_way = Some(InFlight::Frame(frame));
     }
 
     fn sync<K: Kernel>(&mut self, kernel: &mut K) {
         let current = self.current.as_ref().expect("the caller has seen it");
         self.counts.syncs_under_way = 1;
         kernel.file(token(SYNC), FileRequest::Sync { file: current.file });
-        self.under_way = Some(UnderWay::Sync(self.written));
+        self.under_way = Some(InFlight::Sync(self.written));
     }
 
     fn retire<K: Kernel>(&mut self, kernel: &mut K, segment: Segment) {
@@ -466,9 +466,9 @@ impl Writer {
         number: u64,
         outcome: Result<FileDone, FileFailure>,
         kernel: &mut K,
-        journal: &mut Journal,
+        journal: &mut WalBuffer,
         now_ms: u64,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), WriteError> {
         match number {
             FRAME | SYNC => self.take_write(outcome, kernel, journal),
             SPARE => self.take_spare(outcome, kernel, now_ms),
@@ -484,22 +484,22 @@ impl Writer {
         &mut self,
         outcome: Result<FileDone, FileFailure>,
         kernel: &mut K,
-        journal: &mut Journal,
-    ) -> Result<(), Broken> {
+        journal: &mut WalBuffer,
+    ) -> Result<(), WriteError> {
         let under_way = self.under_way.take().expect("only what is under way is done");
         let ignored = planted(Bug::SyncErrorIgnored) && outcome.as_ref().is_err_and(|failure| failure.step == "sync");
         match (outcome, under_way) {
-            (Ok(FileDone::Wrote { buffer }), UnderWay::Frame(frame)) => {
+            (Ok(FileDone::Wrote { buffer }), InFlight::Frame(frame)) => {
                 if buffer.capacity() <= BUFFER_BYTES_KEPT {
                     self.buffer = Some(buffer);
                 }
                 self.note_written(frame, kernel, journal);
             }
-            (Ok(_), UnderWay::Sync(last)) => self.note_synced(last, kernel, journal),
-            (Ok(done), UnderWay::Frame(_)) => unreachable!("a write was answered {done:?}"),
-            (Err(_), UnderWay::Frame(frame)) if ignored => self.note_written(frame, kernel, journal),
-            (Err(_), UnderWay::Sync(last)) if ignored => self.note_synced(last, kernel, journal),
-            (Err(mut failure), UnderWay::Frame(frame)) if is_full(&failure) && failure.step != "sync" => match failure.buffer.take() {
+            (Ok(_), InFlight::Sync(last)) => self.note_synced(last, kernel, journal),
+            (Ok(done), InFlight::Frame(_)) => unreachable!("a write was answered {done:?}"),
+            (Err(_), InFlight::Frame(frame)) if ignored => self.note_written(frame, kernel, journal),
+            (Err(_), InFlight::Sync(last)) if ignored => self.note_synced(last, kernel, journal),
+            (Err(mut failure), InFlight::Frame(frame)) if is_full(&failure) && failure.step != "sync" => match failure.buffer.take() {
                 Some(buffer) => {
                     self.tell_full(&failure);
                     self.stuck = Some((buffer, frame));
@@ -512,7 +512,7 @@ impl Writer {
         Ok(())
     }
 
-    fn note_written<K: Kernel>(&mut self, frame: Frame, kernel: &mut K, journal: &mut Journal) {
+    fn note_written<K: Kernel>(&mut self, frame: Frame, kernel: &mut K, journal: &mut WalBuffer) {
         self.current.as_mut().expect("it was written to").at += frame.bytes;
         self.written = frame.last;
         self.announced = frame.announces;
@@ -535,7 +535,7 @@ impl Writer {
         }
     }
 
-    fn note_synced<K: Kernel>(&mut self, last: Lsn, kernel: &mut K, journal: &mut Journal) {
+    fn note_synced<K: Kernel>(&mut self, last: Lsn, kernel: &mut K, journal: &mut WalBuffer) {
         self.counts.syncs += 1;
         self.mark_unsynced = false;
         journal.note_synced(last);
@@ -545,7 +545,7 @@ impl Writer {
         }
     }
 
-    fn take_spare<K: Kernel>(&mut self, outcome: Result<FileDone, FileFailure>, kernel: &mut K, now_ms: u64) -> Result<(), Broken> {
+    fn take_spare<K: Kernel>(&mut self, outcome: Result<FileDone, FileFailure>, kernel: &mut K, now_ms: u64) -> Result<(), WriteError> {
         let step = std::mem::replace(&mut self.spare, Spare::None);
         self.spare = match (step, outcome) {
             (Spare::Creating, Ok(FileDone::Opened { file, traits })) => self.head_spare(kernel, file, traits, now_ms),
@@ -610,7 +610,7 @@ impl Writer {
             bytes: traits.bytes.max(self.segment_bytes),
             align_bytes: traits.align_bytes,
             seed,
-            seal: Seal::of(&header, &self.keys).expect("the newest key is among them"),
+            seal: Encoder::of(&header, &self.keys).expect("the newest key is among them"),
         })
     }
 

@@ -3,7 +3,7 @@
 //! Keys are taken from the cores as fast as the socket takes them. The stream waits while the file is under way and until the
 //! replica has answered that it has it; that is bounded by `client-output-buffer-limit replica`.
 
-use super::{Note, ReplicaId};
+use super::{PsyncMessage, ReplicaId};
 use crate::config::settings::ClientClass;
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
@@ -24,7 +24,7 @@ const NEWLINE_NS: u64 = 1_000_000_000;
 
 /// What a client has said of itself before it asks for keys.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Introduction {
+pub(crate) struct Handshake {
     pub(crate) port: u16,
     pub(crate) address: Option<String>,
     /// It understands a file whose length is not known beforehand.
@@ -77,7 +77,7 @@ pub(super) struct Sent {
 /// One replica of this core.
 pub(crate) struct Replica {
     pub(super) conn: ConnId,
-    introduction: Introduction,
+    introduction: Handshake,
     step: Step,
     leaves: VecDeque<Sent>,
     /// The core whose last key is not complete in the file.
@@ -112,7 +112,7 @@ impl Replica {
 
 impl<K: Kernel> Core<K> {
     /// A client becomes a replica. What it is answered comes when its turn does.
-    pub(crate) fn admit_replica(&mut self, conn: ConnId, introduction: Introduction) {
+    pub(crate) fn admit_replica(&mut self, conn: ConnId, introduction: Handshake) {
         self.replication.introductions.remove(&conn);
         self.replication.replicas.push(Replica {
             conn,
@@ -205,7 +205,7 @@ impl<K: Kernel> Core<K> {
             }
             Step::Following => {}
         }
-        self.send_note(super::KEEPER, Note::Acked(ReplicaId { home: self.id, conn }, offset));
+        self.send_psync(super::KEEPER, PsyncMessage::Acked(ReplicaId { home: self.id, conn }, offset));
     }
 
     /// Makes output for this core's replicas, as much as their sockets take.
@@ -262,10 +262,10 @@ impl<K: Kernel> Core<K> {
             }
             let id = conn.id;
             for (core, number, bytes) in taken {
-                self.send_note(core, Note::Taken(number, bytes));
+                self.send_psync(core, PsyncMessage::Taken(number, bytes));
             }
             match outcome {
-                Some(Ok(())) => self.send_note(super::KEEPER, Note::Acked(ReplicaId { home: self.id, conn: id }, 0)),
+                Some(Ok(())) => self.send_psync(super::KEEPER, PsyncMessage::Acked(ReplicaId { home: self.id, conn: id }, 0)),
                 Some(Err(why)) => self.drop_replica(id, why),
                 None => {}
             }

@@ -7,10 +7,10 @@
 //! The keeper sends nothing itself: what it has to say waits by destination, at most an output limit for each replica.
 
 use super::effects::{Chunk, Piece, put_words};
-use super::{Note, ReplicaId, Wish};
-use crate::mesh::message::Ticket;
+use super::{PsyncMessage, ReplicaId, SyncRequest};
+use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
-use crate::txn::locks::JointId;
+use crate::txn::locks::TxnId;
 use netio::MonotonicNs;
 use shards::Db;
 use shards::number::Digits;
@@ -28,7 +28,7 @@ const PIECE_BYTES: usize = 48;
 
 /// What an operator set.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Terms {
+pub(super) struct Limits {
     pub(super) backlog_bytes: usize,
     pub(super) backlog_ttl_s: u32,
     pub(super) ping_s: u32,
@@ -49,7 +49,7 @@ pub struct SyncCounts {
 
 /// How replication stands, for people.
 #[derive(Clone, Debug)]
-pub struct Standing {
+pub struct PrimaryStatus {
     /// The stream's name.
     pub id: String,
     /// Bytes said so far.
@@ -59,14 +59,14 @@ pub struct Standing {
     /// How many are.
     pub kept_bytes: u64,
     /// Who follows.
-    pub followers: Vec<Follower>,
+    pub followers: Vec<ReplicaStatus>,
     /// What was counted.
     pub counts: SyncCounts,
 }
 
 /// One replica.
 #[derive(Clone, Debug)]
-pub struct Follower {
+pub struct ReplicaStatus {
     pub(super) id: ReplicaId,
     /// Its address.
     pub address: String,
@@ -105,7 +105,7 @@ struct Inbox {
     pieces: VecDeque<Piece>,
     bytes: usize,
     /// Its part of this command was taken.
-    behind: Option<JointId>,
+    behind: Option<TxnId>,
 }
 
 /// A replica that is given the keys.
@@ -123,7 +123,7 @@ struct Sync {
 #[derive(Debug)]
 struct Waiter {
     asker: CoreId,
-    ticket: Ticket,
+    ticket: ReplyHandle,
     /// Cores that have not said that all before is said.
     unmarked: u16,
     /// How many it wants, once that is known.
@@ -168,9 +168,9 @@ impl Backlog {
 
 /// See the head of this file.
 #[derive(Debug)]
-pub(super) struct Keeper {
+pub(super) struct Coordinator {
     core_count: u16,
-    terms: Terms,
+    terms: Limits,
     /// Cores say what they do.
     on: bool,
     id: String,
@@ -183,15 +183,15 @@ pub(super) struct Keeper {
     backlog: Backlog,
     inboxes: Vec<Inbox>,
     /// How many cores have done their part.
-    arrived: HashMap<JointId, u16>,
-    followers: Vec<Follower>,
+    arrived: HashMap<TxnId, u16>,
+    followers: Vec<ReplicaStatus>,
     sync: Option<Sync>,
     sync_number: u64,
     waiters: Vec<Waiter>,
     /// Replicas are to be asked how far they are.
     asks: bool,
     /// By destination.
-    outbox: Vec<VecDeque<Note>>,
+    outbox: Vec<VecDeque<PsyncMessage>>,
     counts: SyncCounts,
     now: MonotonicNs,
     /// When somebody last followed.
@@ -199,9 +199,9 @@ pub(super) struct Keeper {
     pinged: MonotonicNs,
 }
 
-impl Keeper {
-    pub(super) fn new(core_count: u16, id: String, now: MonotonicNs, terms: Terms) -> Keeper {
-        Keeper {
+impl Coordinator {
+    pub(super) fn new(core_count: u16, id: String, now: MonotonicNs, terms: Limits) -> Coordinator {
+        Coordinator {
             core_count,
             terms,
             on: false,
@@ -226,7 +226,7 @@ impl Keeper {
     }
 
     /// Takes what an operator set.
-    pub(super) fn set_terms(&mut self, terms: Terms) {
+    pub(super) fn set_terms(&mut self, terms: Limits) {
         self.terms = terms;
     }
 
@@ -238,13 +238,13 @@ impl Keeper {
     /// How many replicas have said within so many seconds how far they are.
     pub(super) fn following(&self, now: MonotonicNs, lag_max_s: u32) -> usize {
         let lag_max_ns = (u64::from(lag_max_s) + 1) * 1_000_000_000;
-        let follows = |follower: &&Follower| follower.stage == Stage::Online && now.since(follower.acked_at) < lag_max_ns;
+        let follows = |follower: &&ReplicaStatus| follower.stage == Stage::Online && now.since(follower.acked_at) < lag_max_ns;
         self.followers.iter().filter(follows).count()
     }
 
     /// How replication stands.
-    pub(super) fn standing(&self) -> Standing {
-        Standing {
+    pub(super) fn standing(&self) -> PrimaryStatus {
+        PrimaryStatus {
             id: self.id.clone(),
             offset: self.said(),
             is_kept: self.on,
@@ -261,9 +261,9 @@ impl Keeper {
     }
 
     /// The oldest note for a core.
-    pub(super) fn next(&mut self, core: CoreId) -> Option<Note> {
+    pub(super) fn next(&mut self, core: CoreId) -> Option<PsyncMessage> {
         let note = self.outbox[usize::from(core.0)].pop_front()?;
-        if let Note::Stream { conn, bytes } = &note
+        if let PsyncMessage::Stream { conn, bytes } = &note
             && let Some(follower) = self.followers.iter_mut().find(|follower| follower.id == ReplicaId { home: core, conn: *conn })
         {
             follower.waiting_bytes -= bytes.len();
@@ -272,12 +272,12 @@ impl Keeper {
     }
 
     /// A replica asks. `fresh_id` names the stream, should it begin now.
-    pub(super) fn take_wish(&mut self, wish: Wish, fresh_id: String) {
-        let Wish { id, address, port, keys_only, no_keys, no_libraries, known } = wish;
+    pub(super) fn take_wish(&mut self, wish: SyncRequest, fresh_id: String) {
+        let SyncRequest { id, address, port, keys_only, no_keys, no_libraries, known } = wish;
         if self.followers.len() >= REPLICAS_MAX {
-            return self.send(id.home, Note::Drop { conn: id.conn, why: "there are too many replicas" });
+            return self.send(id.home, PsyncMessage::Drop { conn: id.conn, why: "there are too many replicas" });
         }
-        let mut follower = Follower {
+        let mut follower = ReplicaStatus {
             id,
             address,
             port,
@@ -297,7 +297,7 @@ impl Keeper {
                 (follower.stage, follower.acked) = (Stage::Online, from);
                 self.followers.push(follower);
                 let chunks = self.backlog.newest(missing as usize);
-                return self.send(id.home, Note::Continue { conn: id.conn, id: self.id.clone(), chunks });
+                return self.send(id.home, PsyncMessage::Continue { conn: id.conn, id: self.id.clone(), chunks });
             }
             self.counts.partial_refused += 1;
         }
@@ -328,17 +328,17 @@ impl Keeper {
     }
 
     /// A client waits for replicas.
-    pub(super) fn take_wait(&mut self, asker: CoreId, ticket: Ticket, replicas: u64) {
+    pub(super) fn take_wait(&mut self, asker: CoreId, ticket: ReplyHandle, replicas: u64) {
         self.waiter(asker, ticket).wanted = Some(replicas);
         self.answer_waiters();
     }
 
     /// It does not any more.
-    pub(super) fn take_unwait(&mut self, asker: CoreId, ticket: Ticket) {
+    pub(super) fn take_unwait(&mut self, asker: CoreId, ticket: ReplyHandle) {
         self.waiters.retain(|waiter| (waiter.asker, waiter.ticket) != (asker, ticket));
     }
 
-    fn waiter(&mut self, asker: CoreId, ticket: Ticket) -> &mut Waiter {
+    fn waiter(&mut self, asker: CoreId, ticket: ReplyHandle) -> &mut Waiter {
         let found = self.waiters.iter().position(|waiter| (waiter.asker, waiter.ticket) == (asker, ticket));
         let index = found.unwrap_or_else(|| {
             self.waiters.push(Waiter { asker, ticket, unmarked: self.core_count, wanted: None, told: 0, offset: 0 });
@@ -381,7 +381,7 @@ impl Keeper {
     }
 
     /// A core has done its part of a command on all keys.
-    fn meet(&mut self, index: usize, joint: JointId, swaps: bool, chunk: &Chunk) {
+    fn meet(&mut self, index: usize, joint: TxnId, swaps: bool, chunk: &Chunk) {
         self.inboxes[index].behind = Some(joint);
         let arrived = self.arrived.entry(joint).or_default();
         *arrived += 1;
@@ -415,7 +415,7 @@ impl Keeper {
         self.offset + self.fresh.len() as u64
     }
 
-    fn mark(&mut self, asker: CoreId, ticket: Ticket) {
+    fn mark(&mut self, asker: CoreId, ticket: ReplyHandle) {
         let said = self.said();
         let waiter = self.waiter(asker, ticket);
         waiter.unmarked = waiter.unmarked.saturating_sub(1);
@@ -428,15 +428,15 @@ impl Keeper {
 
     /// Tells those that wait how many replicas are far enough, if it is more than they know, or all they want.
     fn answer_waiters(&mut self) {
-        let Keeper { waiters, followers, outbox, .. } = self;
+        let Coordinator { waiters, followers, outbox, .. } = self;
         waiters.retain_mut(|waiter| {
             let Some(wanted) = waiter.wanted.filter(|_| waiter.unmarked == 0) else { return true };
-            let has_it = |follower: &&Follower| follower.stage == Stage::Online && follower.acked >= waiter.offset;
+            let has_it = |follower: &&ReplicaStatus| follower.stage == Stage::Online && follower.acked >= waiter.offset;
             let replicas = followers.iter().filter(has_it).count() as u64;
             let is_enough = replicas >= wanted;
             if is_enough || replicas != waiter.told {
                 waiter.told = replicas;
-                outbox[usize::from(waiter.asker.0)].push_back(Note::Reached { ticket: waiter.ticket, replicas, is_enough });
+                outbox[usize::from(waiter.asker.0)].push_back(PsyncMessage::Reached { ticket: waiter.ticket, replicas, is_enough });
             }
             !is_enough
         });
@@ -444,7 +444,7 @@ impl Keeper {
 
     /// Gives the next replica the keys, if there is one and nobody is given them.
     fn begin_sync(&mut self) {
-        let is_next = |follower: &&Follower| follower.stage == Stage::Waiting;
+        let is_next = |follower: &&ReplicaStatus| follower.stage == Stage::Waiting;
         if self.sync.is_some() {
             return;
         }
@@ -457,7 +457,7 @@ impl Keeper {
             return self.let_walk();
         }
         self.on = true;
-        self.send_all(Note::Prepare);
+        self.send_all(PsyncMessage::Prepare);
     }
 
     fn note_prepared(&mut self, number: u64) {
@@ -479,8 +479,8 @@ impl Keeper {
         follower.stage = Stage::Sending;
         follower.acked_at = self.now;
         let (walks, libraries) = (!follower.no_keys, !follower.no_libraries);
-        self.send(to.home, Note::Begin { conn: to.conn, id: self.id.clone(), offset: self.offset });
-        self.send_all(|number| Note::Go { number, to, walks, libraries });
+        self.send(to.home, PsyncMessage::Begin { conn: to.conn, id: self.id.clone(), offset: self.offset });
+        self.send_all(|number| PsyncMessage::Go { number, to, walks, libraries });
     }
 
     fn note_walked(&mut self, number: u64) {
@@ -499,22 +499,22 @@ impl Keeper {
     }
 
     fn end_sync(&mut self) {
-        self.send_all(Note::Cancel);
+        self.send_all(PsyncMessage::Cancel);
         self.sync = None;
         self.begin_sync();
     }
 
     fn drop_follower(&mut self, id: ReplicaId, why: &'static str) {
-        self.send(id.home, Note::Drop { conn: id.conn, why });
+        self.send(id.home, PsyncMessage::Drop { conn: id.conn, why });
         self.take_gone(id);
     }
 
     /// The stream has a gap: whoever follows begins again.
     fn break_off(&mut self, why: &'static str) {
-        let (kept, gone): (Vec<Follower>, Vec<Follower>) = self.followers.drain(..).partition(|follower| follower.keys_only);
+        let (kept, gone): (Vec<ReplicaStatus>, Vec<ReplicaStatus>) = self.followers.drain(..).partition(|follower| follower.keys_only);
         self.followers = kept;
         self.turn_off();
-        gone.iter().for_each(|Follower { id, .. }| self.send(id.home, Note::Drop { conn: id.conn, why }));
+        gone.iter().for_each(|ReplicaStatus { id, .. }| self.send(id.home, PsyncMessage::Drop { conn: id.conn, why }));
         if self.sync.as_ref().is_some_and(|sync| gone.iter().any(|follower| follower.id == sync.to)) {
             self.end_sync();
         }
@@ -529,7 +529,7 @@ impl Keeper {
             inbox.pieces.retain(|piece| !matches!(piece, Piece::Commands(_)));
             inbox.bytes = inbox.pieces.iter().map(Piece::bytes).sum();
         }
-        self.send_all(|_| Note::Off);
+        self.send_all(|_| PsyncMessage::Off);
     }
 
     /// Passes on what was said, so that it is at most one piece a turn.
@@ -549,7 +549,7 @@ impl Keeper {
             if self.terms.waiting_bytes_max > 0 && follower.waiting_bytes > self.terms.waiting_bytes_max {
                 slow.push(follower.id);
             }
-            let note = Note::Stream { conn: follower.id.conn, bytes: bytes.clone() };
+            let note = PsyncMessage::Stream { conn: follower.id.conn, bytes: bytes.clone() };
             self.outbox[usize::from(follower.id.home.0)].push_back(note);
         }
         slow.into_iter().for_each(|id| self.drop_follower(id, "its core did not take what was written"));
@@ -584,11 +584,11 @@ impl Keeper {
         self.on && self.followers.iter().any(|follower| !follower.keys_only && follower.stage != Stage::Waiting)
     }
 
-    fn send(&mut self, core: CoreId, note: Note) {
+    fn send(&mut self, core: CoreId, note: PsyncMessage) {
         self.outbox[usize::from(core.0)].push_back(note);
     }
 
-    fn send_all(&mut self, note: impl Fn(u64) -> Note) {
+    fn send_all(&mut self, note: impl Fn(u64) -> PsyncMessage) {
         let number = self.sync.as_ref().map_or(0, |sync| sync.number);
         self.outbox.iter_mut().for_each(|notes| notes.push_back(note(number)));
     }

@@ -10,13 +10,13 @@
 //! what it does not know, serves the field without a deadline, and removes it when it is told to.
 
 use crate::exec::executor::Job;
-use crate::mesh::message::Ticket;
+use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::wal::buffer::{other_db, written};
-use crate::txn::locks::{DbKey, JointId};
+use crate::txn::locks::{DbKey, TxnId};
 use shards::command::{COMMANDS_BY_NUMBER, Command, Keys, Spread};
 use shards::number::Digits;
-use shards::propagation::{Retold, key_of};
+use shards::propagation::{Propagation, key_of};
 use shards::shard::Kind;
 use shards::wire::Args;
 use shards::{Db, Key, Shard};
@@ -40,14 +40,14 @@ pub enum Piece {
     /// A command on all keys, of which this is one core's part; none of several if there is one core only.
     Everywhere {
         /// Which one, if every core has a part.
-        joint: Option<JointId>,
+        joint: Option<TxnId>,
         /// Databases were exchanged: what a walk shows afterwards is elsewhere.
         swaps: bool,
         /// The command.
         chunk: Chunk,
     },
     /// Everything before this has been told: for a client that waits.
-    Mark(CoreId, Ticket),
+    Mark(CoreId, ReplyHandle),
     /// From here on everything is said, and the preparation of this number was made.
     Prepared(u64),
     /// All keys of the synchronisation of this number are on their way.
@@ -145,7 +145,7 @@ pub struct Effects {
     /// Something may have to be said: the one question of the fast path.
     active: bool,
     /// The command on all keys whose part is under way, and how many cores have one.
-    joint: Option<(JointId, usize)>,
+    joint: Option<(TxnId, usize)>,
     pieces: Vec<Piece>,
     chunk: Chunk,
     /// Of chunks that are closed.
@@ -189,7 +189,7 @@ impl Effects {
     }
 
     /// A core's part of a command on all keys begins, or ends.
-    pub fn set_joint(&mut self, joint: Option<(JointId, usize)>) {
+    pub fn set_joint(&mut self, joint: Option<(TxnId, usize)>) {
         self.joint = joint;
         self.decide();
     }
@@ -297,7 +297,7 @@ impl Effects {
     }
 
     /// Says what a command came to, or, where that is not right whatever a replica has, what its keys hold now.
-    fn record_retold(&mut self, shard: &Shard, job: &Job<'_>, retold: &Retold) {
+    fn record_retold(&mut self, shard: &Shard, job: &Job<'_>, retold: &Propagation) {
         let mut keys: Vec<(Db, &[u8])> = retold.commands().map(|args| (job.db, key_of(args))).collect();
         if !keys.iter().all(|(db, key)| self.knows(shard, *db, &shard.key(key), job.now)) {
             keys.dedup();

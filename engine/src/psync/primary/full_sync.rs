@@ -1,8 +1,8 @@
 //! One core's keys on their way to a replica: walked partition by partition while commands go on, and sent to the core of the
 //! replica's connection no faster than that takes them.
 
-use super::{Note, ReplicaId, effects::Piece};
-use crate::persistence::scan_lock::Walker;
+use super::{PsyncMessage, ReplicaId, effects::Piece};
+use crate::persistence::scan_lock::Scanner;
 use crate::runtime::core::Core;
 use netio::Kernel;
 use shards::rdb::Leaf;
@@ -28,7 +28,7 @@ const KEPT_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// See the head of this file.
 #[derive(Debug)]
-pub(super) struct Share {
+pub(super) struct FullSync {
     number: u64,
     to: ReplicaId,
     partitions: Range<u16>,
@@ -38,9 +38,9 @@ pub(super) struct Share {
     in_flight_bytes: usize,
 }
 
-impl Share {
-    pub(super) fn new(number: u64, to: ReplicaId, partitions: Range<u16>) -> Share {
-        Share { number, to, partitions, walks: false, leaf: Leaf::default(), in_flight_bytes: 0 }
+impl FullSync {
+    pub(super) fn new(number: u64, to: ReplicaId, partitions: Range<u16>) -> FullSync {
+        FullSync { number, to, partitions, walks: false, leaf: Leaf::default(), in_flight_bytes: 0 }
     }
 
     /// Gives the libraries of functions ahead of the keys.
@@ -73,7 +73,7 @@ impl<K: Kernel> Core<K> {
                     self.executor.effects.end_walk();
                     return self.send_leaf(&mut share, true);
                 }
-                if !self.executor.turnstile.enter(Walker::Replica) {
+                if !self.executor.turnstile.enter(Scanner::Replica) {
                     break;
                 }
                 let (partition, now) = (share.partitions.start, self.now_ms());
@@ -92,7 +92,7 @@ impl<K: Kernel> Core<K> {
             if step == Step::More {
                 continue;
             }
-            self.executor.turnstile.leave(Walker::Replica);
+            self.executor.turnstile.leave(Scanner::Replica);
             share.walks = false;
             share.partitions.start += 1;
             if step == Step::Restart && (share.leaf.is_open() || !self.is_bare()) {
@@ -120,24 +120,24 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    fn fail_share(&mut self, share: &Share, why: &'static str) {
+    fn fail_share(&mut self, share: &FullSync, why: &'static str) {
         self.stop_walk(share);
         self.executor.effects.push(Piece::Failed(share.number, why));
     }
 
-    fn stop_walk(&mut self, share: &Share) {
+    fn stop_walk(&mut self, share: &FullSync) {
         if share.walks {
             self.executor.shard.snapshot_abort();
         }
-        self.executor.turnstile.leave(Walker::Replica);
+        self.executor.turnstile.leave(Scanner::Replica);
     }
 
-    fn send_leaf(&mut self, share: &mut Share, is_last: bool) {
+    fn send_leaf(&mut self, share: &mut FullSync, is_last: bool) {
         let bytes = share.leaf.take();
         let is_open = share.leaf.is_open() || !share.leaf.is_empty();
         share.in_flight_bytes += bytes.len();
-        let note = Note::Leaf { conn: share.to.conn, number: share.number, bytes, is_open, is_last };
-        self.send_note(share.to.home, note);
+        let note = PsyncMessage::Leaf { conn: share.to.conn, number: share.number, bytes, is_open, is_last };
+        self.send_psync(share.to.home, note);
     }
 
     /// Whether there is no key at all: what comes now is said, and so need not be shown.

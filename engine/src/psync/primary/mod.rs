@@ -11,18 +11,18 @@ mod coordinator;
 mod effects;
 mod full_sync;
 
-pub use coordinator::{Follower, Stage, Standing, SyncCounts};
+pub use coordinator::{PrimaryStatus, ReplicaStatus, Stage, SyncCounts};
 pub use effects::{Chunk, Effects, Piece};
 
 use crate::config::settings::{ClientClass, Settings};
-use crate::mesh::channels::Way;
-use crate::mesh::message::{Item, Ticket};
+use crate::mesh::channels::Channel;
+use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
 use crate::runtime::core::Core;
 use connection::Sent;
-pub(crate) use connection::{Introduction, Replica};
-use coordinator::{Keeper, Terms};
-use full_sync::Share;
+pub(crate) use connection::{Handshake, Replica};
+use coordinator::{Coordinator, Limits};
+use full_sync::FullSync;
 use netio::{ConnId, Kernel, MonotonicNs};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub struct ReplicaId {
 
 /// What a replica asks for.
 #[derive(Debug)]
-pub struct Wish {
+pub struct SyncRequest {
     pub(crate) id: ReplicaId,
     pub(crate) address: String,
     pub(crate) port: u16,
@@ -52,9 +52,9 @@ pub struct Wish {
 
 /// What cores tell each other about replicas.
 #[derive(Debug)]
-pub enum Note {
+pub enum PsyncMessage {
     /// To the keeper: a replica asks.
-    Wish(Wish),
+    Wish(SyncRequest),
     /// A replica is there.
     Acked(ReplicaId, u64),
     /// A replica's connection is closed.
@@ -62,9 +62,9 @@ pub enum Note {
     /// What a core has said.
     Effects(Vec<Piece>),
     /// A client waits for so many replicas.
-    Wait(Ticket, u64),
+    Wait(ReplyHandle, u64),
     /// It does not any more.
-    Unwait(Ticket),
+    Unwait(ReplyHandle),
 
     /// To every core, from the keeper: a replica will be given the keys, and needs to be told everything.
     Prepare(u64),
@@ -133,11 +133,11 @@ pub enum Note {
     Taken(u64, usize),
 
     /// To every core, from one whose client waits: all that it had written before is to be said first.
-    Mark(Ticket),
+    Mark(ReplyHandle),
     /// To that core, from the keeper: so many replicas have it.
     Reached {
         /// Whose client.
-        ticket: Ticket,
+        ticket: ReplyHandle,
         /// How many.
         replicas: u64,
         /// Whether it wanted no more.
@@ -148,20 +148,20 @@ pub enum Note {
 /// One core's part in all this.
 pub(crate) struct Replication {
     /// Core 0's.
-    keeper: Option<Box<Keeper>>,
-    share: Option<Share>,
+    keeper: Option<Box<Coordinator>>,
+    share: Option<FullSync>,
     /// What clients have said of themselves that may become replicas.
-    pub(crate) introductions: HashMap<ConnId, Introduction>,
+    pub(crate) introductions: HashMap<ConnId, Handshake>,
     replicas: Vec<Replica>,
     /// Clients that wait for replicas.
-    waiting: Vec<Ticket>,
+    waiting: Vec<ReplyHandle>,
     /// This core has seen that every core has said its last, or that the keeper has passed all of it on.
-    parting: Parting,
+    parting: ShutdownPhase,
 }
 
 /// How far cores that stop are with telling replicas the last of it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Parting {
+enum ShutdownPhase {
     #[default]
     Saying,
     /// Every core has; what is on lanes arrives by the next turn.
@@ -172,19 +172,19 @@ enum Parting {
 
 impl Replication {
     pub(crate) fn new(id: CoreId, core_count: u16, stream_id: String, now: MonotonicNs, settings: &Settings) -> Replication {
-        let keeper = (id == KEEPER).then(|| Box::new(Keeper::new(core_count, stream_id, now, terms(settings))));
+        let keeper = (id == KEEPER).then(|| Box::new(Coordinator::new(core_count, stream_id, now, terms(settings))));
         Replication {
             keeper,
             share: None,
             introductions: HashMap::new(),
             replicas: Vec::new(),
             waiting: Vec::new(),
-            parting: Parting::default(),
+            parting: ShutdownPhase::default(),
         }
     }
 
     /// How replication stands, if this core knows.
-    pub(crate) fn standing(&self) -> Option<Standing> {
+    pub(crate) fn standing(&self) -> Option<PrimaryStatus> {
         self.keeper.as_ref().map(|keeper| keeper.standing())
     }
 
@@ -209,8 +209,8 @@ impl Replication {
 /// The core that keeps the stream.
 const KEEPER: CoreId = CoreId(0);
 
-fn terms(settings: &Settings) -> Terms {
-    Terms {
+fn terms(settings: &Settings) -> Limits {
+    Limits {
         backlog_bytes: settings.backlog_bytes,
         backlog_ttl_s: settings.backlog_ttl_s,
         ping_s: settings.replica_ping_s,
@@ -223,7 +223,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn replicate(&mut self) {
         if !self.executor.effects.is_empty() && self.has_room_for_note(KEEPER) {
             let pieces = self.executor.effects.take();
-            self.send_note(KEEPER, Note::Effects(pieces));
+            self.send_psync(KEEPER, PsyncMessage::Effects(pieces));
         }
         self.walk_share();
         if let Some(keeper) = &mut self.replication.keeper {
@@ -234,7 +234,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// The same ten times a second.
-    pub(crate) fn replica_round(&mut self) {
+    pub(crate) fn replica_tick(&mut self) {
         if let Some(keeper) = &mut self.replication.keeper {
             keeper.round(self.now.monotonic);
             let following = keeper.following(self.now.monotonic, self.executor.settings.replicas_lag_max_s);
@@ -255,7 +255,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn has_replica_work(&self) -> bool {
         let Replication { keeper, share, .. } = &self.replication;
         !self.executor.effects.is_empty()
-            || share.as_ref().is_some_and(Share::has_work)
+            || share.as_ref().is_some_and(FullSync::has_work)
             || keeper.as_ref().is_some_and(|keeper| keeper.has_work())
     }
 
@@ -266,25 +266,25 @@ impl<K: Kernel> Core<K> {
         }
         let all_said = self.executor.effects.is_empty() && self.shared.publish_said(self.id);
         self.replication.parting = match self.replication.parting {
-            Parting::Saying if all_said => Parting::Said,
-            Parting::Said => match &self.replication.keeper {
-                Some(keeper) if keeper.has_work() => Parting::Said,
+            ShutdownPhase::Saying if all_said => ShutdownPhase::Said,
+            ShutdownPhase::Said => match &self.replication.keeper {
+                Some(keeper) if keeper.has_work() => ShutdownPhase::Said,
                 Some(keeper) => {
                     self.shared.pass_on(keeper.standing().offset);
-                    Parting::PassedOn
+                    ShutdownPhase::PassedOn
                 }
-                None if self.shared.is_passed_on() => Parting::PassedOn,
-                None => Parting::Said,
+                None if self.shared.is_passed_on() => ShutdownPhase::PassedOn,
+                None => ShutdownPhase::Said,
             },
-            Parting::PassedOn => return !self.replicas_are_fed(),
+            ShutdownPhase::PassedOn => return !self.replicas_are_fed(),
             parting => parting,
         };
         true
     }
 
     /// Tells a core something, which may be this one.
-    pub(crate) fn send_note(&mut self, to: CoreId, note: Note) {
-        self.put(to, Way::Ask, Item::Replica(Box::new(note)));
+    pub(crate) fn send_psync(&mut self, to: CoreId, note: PsyncMessage) {
+        self.send_message(to, Channel::Ask, MeshMessage::Replica(Box::new(note)));
     }
 
     fn has_room_for_note(&mut self, to: CoreId) -> bool {
@@ -296,93 +296,93 @@ impl<K: Kernel> Core<K> {
         for core in self.placement.cores() {
             while self.has_room_for_note(core) {
                 let Some(note) = self.replication.keeper.as_mut().and_then(|keeper| keeper.next(core)) else { break };
-                self.send_note(core, note);
+                self.send_psync(core, note);
             }
         }
     }
 
     /// Another core, or this one, has something to tell.
-    pub(crate) fn take_note(&mut self, from: CoreId, note: Note) {
+    pub(crate) fn on_psync(&mut self, from: CoreId, note: PsyncMessage) {
         if self.lending.is_out() {
             return self.lending.note_later(from, note);
         }
         match note {
-            Note::Prepare(number) => {
+            PsyncMessage::Prepare(number) => {
                 self.executor.shard.note_victims(true);
                 self.executor.shard.note_expired(true);
                 let first = self.placement.partitions_of(self.id).start;
                 self.executor.effects.prepare(number, first);
             }
-            Note::Go { number, to, walks, libraries } => {
+            PsyncMessage::Go { number, to, walks, libraries } => {
                 self.executor.effects.note_heard();
                 let mut partitions = self.placement.partitions_of(self.id);
                 if !walks {
                     partitions.start = partitions.end;
                 }
-                let mut share = Share::new(number, to, partitions);
+                let mut share = FullSync::new(number, to, partitions);
                 if libraries {
                     // Only one core has any. What becomes of them from now on is said.
                     share.add_libraries(self.executor.shard.libraries());
                 }
                 self.replication.share = Some(share);
             }
-            Note::Cancel(_) => self.cancel_share(),
-            Note::Off => {
+            PsyncMessage::Cancel(_) => self.cancel_share(),
+            PsyncMessage::Off => {
                 self.executor.effects.turn_off();
                 self.executor.shard.note_expired(false);
                 // A log still wants to know who was evicted.
                 self.executor.shard.note_victims(self.writer.is_some());
             }
-            Note::Begin { conn, id, offset } => self.begin_keys(conn, &id, offset),
-            Note::Continue { conn, id, chunks } => self.continue_stream(conn, &id, chunks),
-            Note::Stream { conn, bytes } => self.take_stream(conn, bytes),
-            Note::Drop { conn, why } => self.drop_replica(conn, why),
-            Note::Leaf { conn, number, bytes, is_open, is_last } => {
+            PsyncMessage::Begin { conn, id, offset } => self.begin_keys(conn, &id, offset),
+            PsyncMessage::Continue { conn, id, chunks } => self.continue_stream(conn, &id, chunks),
+            PsyncMessage::Stream { conn, bytes } => self.take_stream(conn, bytes),
+            PsyncMessage::Drop { conn, why } => self.drop_replica(conn, why),
+            PsyncMessage::Leaf { conn, number, bytes, is_open, is_last } => {
                 self.take_leaf(conn, Sent { from, number, bytes, is_open }, is_last);
             }
-            Note::Taken(number, bytes) => self.take_taken(number, bytes),
-            Note::Mark(ticket) => self.executor.effects.push(Piece::Mark(from, ticket)),
-            Note::Reached { ticket, replicas, is_enough } => {
-                self.answer_in_vain(ticket, format!(":{replicas}\r\n").into_bytes(), is_enough);
+            PsyncMessage::Taken(number, bytes) => self.take_taken(number, bytes),
+            PsyncMessage::Mark(ticket) => self.executor.effects.push(Piece::Mark(from, ticket)),
+            PsyncMessage::Reached { ticket, replicas, is_enough } => {
+                self.set_timeout_reply(ticket, format!(":{replicas}\r\n").into_bytes(), is_enough);
             }
-            for_keeper => self.take_note_as_keeper(from, for_keeper),
+            for_keeper => self.on_psync_as_coordinator(from, for_keeper),
         }
     }
 
-    fn take_note_as_keeper(&mut self, from: CoreId, note: Note) {
+    fn on_psync_as_coordinator(&mut self, from: CoreId, note: PsyncMessage) {
         let mut half = || self.kernel.entropy();
         let Some(keeper) = &mut self.replication.keeper else { unreachable!("only core 0 is told this: {note:?}") };
         match note {
-            Note::Wish(wish) => keeper.take_wish(wish, format!("{:016x}{:016x}{:08x}", half(), half(), half() as u32)),
-            Note::Acked(id, offset) => keeper.take_ack(id, offset),
-            Note::Gone(id) => keeper.take_gone(id),
-            Note::Effects(pieces) => keeper.take_pieces(from, pieces),
-            Note::Wait(ticket, replicas) => keeper.take_wait(from, ticket, replicas),
-            Note::Unwait(ticket) => keeper.take_unwait(from, ticket),
+            PsyncMessage::Wish(wish) => keeper.take_wish(wish, format!("{:016x}{:016x}{:08x}", half(), half(), half() as u32)),
+            PsyncMessage::Acked(id, offset) => keeper.take_ack(id, offset),
+            PsyncMessage::Gone(id) => keeper.take_gone(id),
+            PsyncMessage::Effects(pieces) => keeper.take_pieces(from, pieces),
+            PsyncMessage::Wait(ticket, replicas) => keeper.take_wait(from, ticket, replicas),
+            PsyncMessage::Unwait(ticket) => keeper.take_unwait(from, ticket),
             other => unreachable!("not for the keeper: {other:?}"),
         }
     }
 
-    /// Tells a client that waits, see [`Core::answer_in_vain`], when so many replicas have what was written before, on any core.
-    pub(crate) fn wait_for_replicas(&mut self, ticket: Ticket, replicas: u64) {
+    /// Tells a client that waits, see [`Core::set_timeout_reply`], when so many replicas have what was written before, on any core.
+    pub(crate) fn wait_for_replicas(&mut self, ticket: ReplyHandle, replicas: u64) {
         self.replication.waiting.push(ticket);
         for core in self.placement.cores() {
-            self.send_note(core, Note::Mark(ticket));
+            self.send_psync(core, PsyncMessage::Mark(ticket));
         }
-        self.send_note(KEEPER, Note::Wait(ticket, replicas));
+        self.send_psync(KEEPER, PsyncMessage::Wait(ticket, replicas));
     }
 
     /// The keeper need not remember those that wait no more.
     fn forget_waits(&mut self) {
         let mut waiting = std::mem::take(&mut self.replication.waiting);
-        let over: Vec<Ticket> = waiting.extract_if(.., |ticket| !self.surveys.contains_key(ticket)).collect();
+        let over: Vec<ReplyHandle> = waiting.extract_if(.., |ticket| !self.surveys.contains_key(ticket)).collect();
         self.replication.waiting = waiting;
-        over.into_iter().for_each(|ticket| self.send_note(KEEPER, Note::Unwait(ticket)));
+        over.into_iter().for_each(|ticket| self.send_psync(KEEPER, PsyncMessage::Unwait(ticket)));
     }
 
     /// A replica asks for what it may have.
-    pub(crate) fn wish(&mut self, wish: Wish) {
-        self.send_note(KEEPER, Note::Wish(wish));
+    pub(crate) fn wish(&mut self, wish: SyncRequest) {
+        self.send_psync(KEEPER, PsyncMessage::Wish(wish));
     }
 
     /// A connection is closed.
@@ -392,7 +392,7 @@ impl<K: Kernel> Core<K> {
         if let Some(position) = replicas.iter().position(|replica| replica.conn == conn) {
             replicas.swap_remove(position);
             tracing::info!("a replica's connection is closed");
-            self.send_note(KEEPER, Note::Gone(ReplicaId { home: self.id, conn }));
+            self.send_psync(KEEPER, PsyncMessage::Gone(ReplicaId { home: self.id, conn }));
         }
     }
 }

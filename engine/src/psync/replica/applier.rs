@@ -3,7 +3,7 @@
 //! A few batches are under way, so that nobody waits for each answer; what a socket does not take waits here, and with it the server that is
 //! followed. Memory is bounded by a batch and the one longest request.
 
-use crate::psync::upstream::{Answer, Peer, Trouble};
+use crate::psync::upstream::{Answer, Peer, UpstreamError};
 use shards::wire::put_request;
 use std::collections::{HashSet, VecDeque};
 use std::io::{self, Write};
@@ -22,19 +22,19 @@ const NAME_BYTES: usize = 16;
 const HOPELESS: [&str; 9] = ["OOM", "MISCONF", "BUSY", "LOADING", "EXECABORT", "NOAUTH", "NOPERM", "READONLY", "NOREPLICAS"];
 
 /// A request without an answer.
-struct Owed {
+struct PendingReply {
     /// Where it ends in all that was ever handed over.
     end: u64,
     name: [u8; NAME_BYTES],
 }
 
 /// See the head of this file.
-pub(super) struct Inlet {
+pub(super) struct Applier {
     peer: Peer<UnixStream>,
     gathered: Vec<u8>,
     /// Bytes that the socket has taken since the beginning.
     sent: u64,
-    owed: VecDeque<Owed>,
+    owed: VecDeque<PendingReply>,
     /// Something was lost or refused that must not be missing.
     is_spoilt: bool,
     /// The connection is gone.
@@ -43,9 +43,9 @@ pub(super) struct Inlet {
     told: HashSet<String>,
 }
 
-impl Inlet {
-    pub(super) fn new(socket: UnixStream) -> Inlet {
-        Inlet {
+impl Applier {
+    pub(super) fn new(socket: UnixStream) -> Applier {
+        Applier {
             peer: Peer::over(socket, "server itself"),
             gathered: Vec::new(),
             sent: 0,
@@ -58,12 +58,12 @@ impl Inlet {
     }
 
     /// Hands a request on; `name` is its first word.
-    pub(super) fn put(&mut self, name: &[u8], raw: &[u8]) -> Result<(), Trouble> {
+    pub(super) fn put(&mut self, name: &[u8], raw: &[u8]) -> Result<(), UpstreamError> {
         self.gathered.extend_from_slice(raw);
         let mut kept = [0; NAME_BYTES];
         let length = name.len().min(NAME_BYTES);
         kept[..length].copy_from_slice(&name[..length]);
-        self.owed.push_back(Owed { end: self.sent + self.gathered.len() as u64, name: kept });
+        self.owed.push_back(PendingReply { end: self.sent + self.gathered.len() as u64, name: kept });
         if self.gathered.len() >= BATCH_BYTES {
             self.flush()?;
         }
@@ -75,14 +75,14 @@ impl Inlet {
     }
 
     /// The same for a request of these words.
-    pub(super) fn say(&mut self, words: &[&[u8]]) -> Result<(), Trouble> {
+    pub(super) fn say(&mut self, words: &[&[u8]]) -> Result<(), UpstreamError> {
         let mut raw = Vec::new();
         put_request(&mut raw, words);
         self.put(words[0], &raw)
     }
 
     /// Sends what was gathered. Answers are read as long as they stand in the way: who is not read does not read either.
-    pub(super) fn flush(&mut self) -> Result<(), Trouble> {
+    pub(super) fn flush(&mut self) -> Result<(), UpstreamError> {
         let flushed = self.send();
         if flushed.is_err() {
             // What was not sent is not answered.
@@ -92,7 +92,7 @@ impl Inlet {
         flushed
     }
 
-    fn send(&mut self) -> Result<(), Trouble> {
+    fn send(&mut self) -> Result<(), UpstreamError> {
         let gathered = std::mem::take(&mut self.gathered);
         let mut rest = &gathered[..];
         while !rest.is_empty() {
@@ -116,23 +116,23 @@ impl Inlet {
         Ok(())
     }
 
-    fn send_now(&mut self, bytes: &[u8]) -> Result<usize, Trouble> {
+    fn send_now(&mut self, bytes: &[u8]) -> Result<usize, UpstreamError> {
         let stream = self.peer.input.get_mut();
         let sent = stream.set_nonblocking(true).and_then(|()| stream.write(bytes));
-        stream.set_nonblocking(false).map_err(Trouble::step("a socket of this process"))?;
+        stream.set_nonblocking(false).map_err(UpstreamError::step("a socket of this process"))?;
         match sent {
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => Ok(0),
-            sent => sent.map_err(Trouble::step("a socket of this process")),
+            sent => sent.map_err(UpstreamError::step("a socket of this process")),
         }
     }
 
     /// Sends what was gathered and reads every answer: whatever was handed on is done, and as durable as this server makes it.
-    pub(super) fn drain(&mut self) -> Result<(), Trouble> {
+    pub(super) fn drain(&mut self) -> Result<(), UpstreamError> {
         self.flush()?;
         while !self.owed.is_empty() {
             self.settle()?;
         }
-        if self.is_spoilt { Err(Trouble::new("not everything could be carried out")) } else { Ok(()) }
+        if self.is_spoilt { Err(UpstreamError::new("not everything could be carried out")) } else { Ok(()) }
     }
 
     /// Waits until all that was sent is done, whatever is answered: nothing of it comes later. Whether it was all that was handed on, and was
@@ -146,10 +146,10 @@ impl Inlet {
     }
 
     /// Reads the oldest answer.
-    fn settle(&mut self) -> Result<(), Trouble> {
+    fn settle(&mut self) -> Result<(), UpstreamError> {
         let answer = self.peer.answer();
         let settled = match (answer, self.owed.pop_front()) {
-            (Ok(answer), Some(Owed { name, .. })) => self.judge(&name, &answer),
+            (Ok(answer), Some(PendingReply { name, .. })) => self.judge(&name, &answer),
             (Err(trouble), _) => {
                 self.is_lost = true;
                 Err(trouble)
@@ -160,14 +160,14 @@ impl Inlet {
         settled
     }
 
-    fn judge(&mut self, name: &[u8], answer: &Answer) -> Result<(), Trouble> {
+    fn judge(&mut self, name: &[u8], answer: &Answer) -> Result<(), UpstreamError> {
         match answer {
             Answer::Array(answers) => answers.iter().try_for_each(|answer| self.judge(name, answer)),
             Answer::Error(why) => {
                 let name = String::from_utf8_lossy(name.split(|byte| *byte == 0).next().unwrap_or_default()).to_ascii_uppercase();
                 let code = why.split(' ').next().unwrap_or_default();
                 if HOPELESS.contains(&code) || ["SELECT", "SWAPDB"].contains(&name.as_str()) {
-                    return Err(Trouble::new(format!("this server refuses {name}: {why}")));
+                    return Err(UpstreamError::new(format!("this server refuses {name}: {why}")));
                 }
                 self.tell(&name, why);
                 Ok(())
@@ -184,7 +184,7 @@ impl Inlet {
     }
 
     /// Waits until all that was handed on is durable. Only where anything is logged.
-    pub(super) fn make_durable(&mut self) -> Result<(), Trouble> {
+    pub(super) fn make_durable(&mut self) -> Result<(), UpstreamError> {
         self.drain()?;
         if let Answer::Error(why) = self.peer.call(&[b"WAITAOF", b"1", b"0", b"0"])? {
             // A log that has just begun has no moment from which on anything is safe.
@@ -194,7 +194,7 @@ impl Inlet {
     }
 
     /// Removes everything there is.
-    pub(super) fn empty(&mut self) -> Result<(), Trouble> {
+    pub(super) fn empty(&mut self) -> Result<(), UpstreamError> {
         // They come back, and are given what there is then.
         self.say(&[b"CLIENT", b"KILL", b"TYPE", b"replica"])?;
         self.say(&[b"FLUSHALL"])?;
@@ -242,7 +242,7 @@ mod tests {
         let (ours, theirs) = UnixStream::pair().expect("sockets");
         let long: &'static [u8] = Box::leak(format!("$300000\r\n{}\r\n", "x".repeat(300_000)).into_bytes().into_boxed_slice());
         let other = answers(theirs, long);
-        let mut inlet = Inlet::new(ours);
+        let mut inlet = Applier::new(ours);
         for _ in 0..200 {
             inlet.say(&[b"GETDEL", &[b'k'; 2000]]).expect("it goes on");
         }
@@ -259,7 +259,7 @@ mod tests {
         {
             let (ours, theirs) = UnixStream::pair().expect("sockets");
             let other = answers(theirs, answer);
-            let mut inlet = Inlet::new(ours);
+            let mut inlet = Applier::new(ours);
             inlet.say(&[b"APPEND", b"k", b"v"]).expect("it is gathered");
             inlet.say(&[b"APPEND", b"k", b"w"]).expect("it is gathered");
             assert_eq!(inlet.drain().is_err(), is_trouble);

@@ -2,12 +2,12 @@
 //! it once a second how far that is. A connection that breaks is made again, and goes on where it was if the other server still has what came
 //! since; else the keys are taken anew.
 
-use super::applier::Inlet;
-use super::offset::{Begun, Deed, Patience, Place, Track};
-use super::state_file::Note;
+use super::applier::Applier;
+use super::offset::{Action, Backoff, OffsetTracker, StreamPosition, SyncStart};
+use super::state_file::StateFile;
 use super::{Order, Stage, now_ms};
-use crate::psync::upstream::{Address, Answer, Next, Password, Peer, Requests, Trouble, put_store};
-use crate::shared_state::Board;
+use crate::psync::upstream::{Address, Answer, Next, Password, Peer, Requests, UpstreamError, put_store};
+use crate::shared_state::SharedState;
 use shards::rdb::{Entry, Item, Reader, Value};
 use shards::wire::put_request;
 use std::io::{self, BufReader, Write};
@@ -28,18 +28,18 @@ const VAIN_PAUSE: Duration = Duration::from_secs(3600);
 const CORES_LOOK: Duration = Duration::from_millis(1);
 
 /// Starts the thread. `port` is where this server listens, `dir` its directory.
-pub(crate) fn start(board: &Arc<Board>, port: u16, dir: Option<PathBuf>) -> io::Result<()> {
+pub(crate) fn start(board: &Arc<SharedState>, port: u16, dir: Option<PathBuf>) -> io::Result<()> {
     board.following.man(dir.clone());
     let link = Link { board: board.clone(), port, dir, place: None, reign: 0, noted: None, was_in_vain: false };
     thread::Builder::new().name("follower".into()).spawn(move || link.run()).map(drop)
 }
 
 struct Link {
-    board: Arc<Board>,
+    board: Arc<SharedState>,
     port: u16,
     dir: Option<PathBuf>,
     /// Up to where the cores have the stream, if that is known.
-    place: Option<Place>,
+    place: Option<StreamPosition>,
     /// See [`Order::reign`].
     reign: u64,
     /// The order whose note is written.
@@ -50,7 +50,7 @@ struct Link {
 
 impl Link {
     fn run(mut self) {
-        let (mut patience, mut pause, mut told) = (Patience::default(), Duration::ZERO, String::new());
+        let (mut patience, mut pause, mut told) = (Backoff::default(), Duration::ZERO, String::new());
         while !self.board.is_stopping() {
             let order = self.board.following.next(pause);
             pause = Duration::ZERO;
@@ -65,7 +65,7 @@ impl Link {
                 continue;
             }
             if was_up {
-                (patience, told) = (Patience::default(), String::new());
+                (patience, told) = (Backoff::default(), String::new());
             }
             if let Err(trouble) = followed {
                 self.board.following.tell(|report| report.trouble.clone_from(&trouble.text));
@@ -80,7 +80,7 @@ impl Link {
     }
 
     /// Follows until the connection breaks, or until somebody else is to be followed.
-    fn follow(&mut self, order: &Order) -> Result<(), Trouble> {
+    fn follow(&mut self, order: &Order) -> Result<(), UpstreamError> {
         self.was_in_vain = false;
         if std::mem::replace(&mut self.reign, order.reign) != order.reign {
             self.place = None;
@@ -92,7 +92,7 @@ impl Link {
         let following = &board.following;
         following.tell(|report| report.stage = Stage::Connecting);
         let mut master = self.reach(order)?;
-        if !following.keep(order.number, master.input.get_ref().try_clone().map_err(Trouble::step("a socket"))?) {
+        if !following.keep(order.number, master.input.get_ref().try_clone().map_err(UpstreamError::step("a socket"))?) {
             return Ok(());
         }
         // Some may not ask this: what has no place here is then found when it comes.
@@ -102,12 +102,12 @@ impl Link {
         let begun = self.ask(&mut master)?;
         let Some(mut inlet) = self.inlet(order)? else { return Ok(()) };
         let track = match begun {
-            Begun::Goes(place) => {
+            SyncStart::Goes(place) => {
                 tracing::info!("following {}: it goes on where it was, at {}", order.origin, place.offset);
                 inlet.say(&[b"SELECT", place.db.to_string().as_bytes()])?;
-                Track::new(place)
+                OffsetTracker::new(place)
             }
-            Begun::Anew(place) => {
+            SyncStart::Anew(place) => {
                 self.place = None;
                 following.tell(|report| report.stage = Stage::Syncing);
                 let taken = self.take_keys(order, &mut master, &mut inlet);
@@ -116,7 +116,7 @@ impl Link {
                     inlet.finish();
                     return taken.map(drop);
                 }
-                Track::new(place)
+                OffsetTracker::new(place)
             }
         };
         following.tell(|report| {
@@ -133,7 +133,7 @@ impl Link {
     }
 
     /// Waits until all cores have recovered and refuse the writes of others, and lets the directory remember whom this server follows.
-    fn settle_in(&mut self, order: &Order) -> Result<(), Trouble> {
+    fn settle_in(&mut self, order: &Order) -> Result<(), UpstreamError> {
         while !self.board.all_follow() {
             if !self.board.following.is_current(order.number) || self.board.is_stopping() {
                 return Ok(());
@@ -151,20 +151,20 @@ impl Link {
         Ok(())
     }
 
-    fn note(&self, order: &Order, is_half: bool) -> Result<(), Trouble> {
-        let note = Note { origin: order.origin.clone(), is_half };
-        note.save(self.dir.as_deref()).map_err(Trouble::step("the directory cannot remember whom this server follows"))
+    fn note(&self, order: &Order, is_half: bool) -> Result<(), UpstreamError> {
+        let note = StateFile { origin: order.origin.clone(), is_half };
+        note.save(self.dir.as_deref()).map_err(UpstreamError::step("the directory cannot remember whom this server follows"))
     }
 
-    fn inlet(&self, order: &Order) -> Result<Option<Inlet>, Trouble> {
-        let socket = self.board.following.engage(order.number).map_err(Trouble::step("a pair of sockets"))?;
-        Ok(socket.map(Inlet::new))
+    fn inlet(&self, order: &Order) -> Result<Option<Applier>, UpstreamError> {
+        let socket = self.board.following.engage(order.number).map_err(UpstreamError::step("a pair of sockets"))?;
+        Ok(socket.map(Applier::new))
     }
 
     /// Connects and introduces this server.
-    fn reach(&self, order: &Order) -> Result<Peer, Trouble> {
+    fn reach(&self, order: &Order) -> Result<Peer, UpstreamError> {
         let mut master = if order.origin.is_before() {
-            let given = self.board.following.take_given().ok_or_else(|| Trouble::new("it is gone"))?;
+            let given = self.board.following.take_given().ok_or_else(|| UpstreamError::new("it is gone"))?;
             Peer::over(given, "server before this one")
         } else {
             let user = Some(order.user.clone()).filter(|user| !user.is_empty());
@@ -172,10 +172,12 @@ impl Link {
             let password = order.password.as_ref().map(|secret| Password(secret.bytes().to_vec()));
             let mut master = Peer::reach("master", &address, order.from)?;
             // In the words that people look for in the logs of Redis.
-            master.log_in(&address, password.as_ref()).map_err(|trouble| Trouble::new(format!("Unable to AUTH to MASTER: {trouble}")))?;
+            master
+                .log_in(&address, password.as_ref())
+                .map_err(|trouble| UpstreamError::new(format!("Unable to AUTH to MASTER: {trouble}")))?;
             master
         };
-        master.set_silence_max(order.timeout).map_err(Trouble::step("a socket"))?;
+        master.set_silence_max(order.timeout).map_err(UpstreamError::step("a socket"))?;
         master.demand(&[b"PING"])?;
         // Old servers do not know all of this, and do without.
         master.call(&[b"REPLCONF", b"listening-port", self.port.to_string().as_bytes()])?;
@@ -186,7 +188,7 @@ impl Link {
     }
 
     /// Asks for the stream from where we are, if that is known.
-    fn ask(&self, master: &mut Peer) -> Result<Begun, Trouble> {
+    fn ask(&self, master: &mut Peer) -> Result<SyncStart, UpstreamError> {
         let mut ask = Vec::new();
         match &self.place {
             Some(place) => put_request(&mut ask, &[b"PSYNC", place.id.as_bytes(), (place.offset + 1).to_string().as_bytes()]),
@@ -194,15 +196,15 @@ impl Link {
         }
         master.send(&ask)?;
         let answer = master.spoken_line()?;
-        Begun::of(&answer, self.place.as_ref()).map_err(|why| master.refused(&why))
+        SyncStart::of(&answer, self.place.as_ref()).map_err(|why| master.refused(&why))
     }
 
     /// Puts the other server's keys in the place of ours. What there was can be read until the first of them comes. False if it was left.
-    fn take_keys(&mut self, order: &Order, master: &mut Peer, inlet: &mut Inlet) -> Result<bool, Trouble> {
+    fn take_keys(&mut self, order: &Order, master: &mut Peer, inlet: &mut Applier) -> Result<bool, UpstreamError> {
         let board = self.board.clone();
         let following = &board.following;
         let head = master.spoken_line()?;
-        let mut reader = Reader::begin(&mut master.input).map_err(|error| Trouble::new(format!("the master's keys: {error}")))?;
+        let mut reader = Reader::begin(&mut master.input).map_err(|error| UpstreamError::new(format!("the master's keys: {error}")))?;
         tracing::info!("following {}: its keys come, in the place of what there was", order.origin);
         let was_half = following.is_half();
         self.note(order, true)?;
@@ -225,7 +227,7 @@ impl Link {
                     return Ok(false);
                 }
             }
-            match reader.next().map_err(|error| Trouble::new(format!("the master's keys: {error}")))? {
+            match reader.next().map_err(|error| UpstreamError::new(format!("the master's keys: {error}")))? {
                 Item::About { .. } | Item::Sizes { .. } => {}
                 Item::Library(code) => inlet.say(&[b"FUNCTION", b"LOAD", b"REPLACE", code])?,
                 Item::ModuleData => inlet.tell("module data", "there are no modules here"),
@@ -259,9 +261,9 @@ impl Link {
     }
 
     /// Hands on what is said until the connection breaks or is not wanted any more.
-    fn listen(&self, order: &Order, stream: &mut Stream) -> Result<(), Trouble> {
+    fn listen(&self, order: &Order, stream: &mut Stream) -> Result<(), UpstreamError> {
         let following = &self.board.following;
-        stream.requests.input().get_ref().set_read_timeout(Some(WAIT)).map_err(Trouble::step("a socket"))?;
+        stream.requests.input().get_ref().set_read_timeout(Some(WAIT)).map_err(UpstreamError::step("a socket"))?;
         stream.acknowledge()?;
         let (mut heard, mut looks) = (Instant::now(), 0u32);
         loop {
@@ -282,10 +284,10 @@ impl Link {
                 }
                 Next::Quiet => stream.inlet.drain()?,
                 Next::End(_) if order.origin.is_before() => return Ok(()),
-                Next::End(_) => return Err(Trouble::new("it closed the connection")),
+                Next::End(_) => return Err(UpstreamError::new("it closed the connection")),
             }
             if heard.elapsed() > following.silence_max() {
-                return Err(Trouble::new("it has said nothing for repl-timeout"));
+                return Err(UpstreamError::new("it has said nothing for repl-timeout"));
             }
             if !following.is_current(order.number) {
                 return Ok(());
@@ -300,31 +302,31 @@ impl Link {
 }
 
 /// Whether there is such a database here.
-fn has_place(db: u32, order: &Order) -> Result<(), Trouble> {
+fn has_place(db: u32, order: &Order) -> Result<(), UpstreamError> {
     let count = order.db_count;
     if db < u32::from(count) {
         return Ok(());
     }
-    Err(Trouble::new(format!("it has keys in database {db}, and this server has {count}, numbered from 0")))
+    Err(UpstreamError::new(format!("it has keys in database {db}, and this server has {count}, numbered from 0")))
 }
 
 /// What is said, and how far it was handed on.
 struct Stream {
     requests: Requests<BufReader<TcpStream>>,
-    track: Track,
-    inlet: Inlet,
+    track: OffsetTracker,
+    inlet: Applier,
     acknowledged: Instant,
 }
 
 impl Stream {
     /// Takes the command that was read.
-    fn take(&mut self) -> Result<(), Trouble> {
+    fn take(&mut self) -> Result<(), UpstreamError> {
         let (raw, args) = (self.requests.raw(), self.requests.args());
         match self.track.take(raw, args, self.requests.at())? {
-            Deed::Hand(raw) => self.inlet.put(args.get(0), &raw),
-            Deed::Acknowledge => self.acknowledge(),
-            Deed::Nothing => Ok(()),
-            Deed::Leave(why) => {
+            Action::Hand(raw) => self.inlet.put(args.get(0), &raw),
+            Action::Acknowledge => self.acknowledge(),
+            Action::Nothing => Ok(()),
+            Action::Leave(why) => {
                 let name = String::from_utf8_lossy(args.get(0)).to_ascii_uppercase();
                 self.inlet.tell(&name, why);
                 Ok(())
@@ -333,11 +335,11 @@ impl Stream {
     }
 
     /// Tells the other server what the cores have done, no more.
-    fn acknowledge(&mut self) -> Result<(), Trouble> {
+    fn acknowledge(&mut self) -> Result<(), UpstreamError> {
         self.inlet.drain()?;
         self.acknowledged = Instant::now();
         let mut request = Vec::new();
         put_request(&mut request, &[b"REPLCONF", b"ACK", self.track.place.offset.to_string().as_bytes()]);
-        self.requests.input().get_mut().write_all(&request).map_err(Trouble::step("it cannot be told how far this server is"))
+        self.requests.input().get_mut().write_all(&request).map_err(UpstreamError::step("it cannot be told how far this server is"))
     }
 }

@@ -14,10 +14,10 @@ pub(crate) mod state;
 mod state_file;
 
 pub(crate) use link::start;
-pub use state_file::{Note, Remembered};
+pub use state_file::{SavedState, StateFile};
 
 use crate::config::settings::{Origin, Secret, Settings};
-use crate::shared_state::Board;
+use crate::shared_state::SharedState;
 use std::net::{IpAddr, Shutdown, TcpStream};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -92,7 +92,7 @@ struct Order {
 
 /// See the head of this file.
 #[derive(Debug, Default)]
-pub struct Following {
+pub struct ReplicaControl {
     orders: Mutex<Orders>,
     changed: Condvar,
     /// What there is has an end missing: a transfer broke off, or is under way.
@@ -128,7 +128,7 @@ struct Orders {
 /// Whether nothing of the followed server will reach the cores any more.
 pub(crate) type Release = Arc<OnceLock<Result<(), String>>>;
 
-impl Following {
+impl ReplicaControl {
     fn lock(&self) -> MutexGuard<'_, Orders> {
         self.orders.lock().expect("nobody panics with it")
     }
@@ -206,7 +206,7 @@ impl Following {
     }
 
     /// Lets go of the followed server, on a thread: what came of it is taken or forgotten, and half a data set is removed.
-    pub(crate) fn release(board: &Arc<Board>) -> Release {
+    pub(crate) fn release(board: &Arc<SharedState>) -> Release {
         let release = Release::default();
         let following = &board.following;
         let mut orders = following.lock();
@@ -251,7 +251,7 @@ impl Following {
         if self.is_half() {
             let caller = orders.engage().map_err(|error| error.to_string())?;
             drop(orders);
-            let mut inlet = applier::Inlet::new(caller);
+            let mut inlet = applier::Applier::new(caller);
             // Durably: the note goes next, without which half of it would be taken for whole.
             let emptied = inlet.empty().and_then(|()| if logs { inlet.make_durable() } else { Ok(()) });
             if emptied.is_ok() {
@@ -264,7 +264,7 @@ impl Following {
         } else {
             drop(orders);
         }
-        Note::remove(desk.as_deref()).map_err(|error| format!("cannot remove the note of whom this server follows: {error}"))
+        StateFile::remove(desk.as_deref()).map_err(|error| format!("cannot remove the note of whom this server follows: {error}"))
     }
 
     /// There is a thread now that follows. `desk` is where it remembers what it does.
@@ -377,7 +377,7 @@ mod tests {
 
     #[test]
     fn nothing_is_changed_for_a_server_that_is_not_followed_any_more() {
-        let following = Following::default();
+        let following = ReplicaControl::default();
         following.apply(&settings(Some(1)), 1);
         let first = following.next(Duration::ZERO);
         assert!(following.engage(first.number).expect("sockets").is_some());
@@ -399,7 +399,7 @@ mod tests {
 
     #[test]
     fn a_connection_is_given_up_as_soon_as_the_operator_wants_now() {
-        let following = Following::default();
+        let following = ReplicaControl::default();
         following.apply(&settings(Some(1)), 1);
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let stream = TcpStream::connect(listener.local_addr().expect("an address")).expect("a connection");
@@ -415,7 +415,7 @@ mod tests {
 
     #[test]
     fn what_an_operator_changes_ends_the_pause_before_the_next_try() {
-        let following = Following::default();
+        let following = ReplicaControl::default();
         let order = |seconds| following.apply(&Settings { replica_timeout_s: seconds, ..settings(Some(1)) }, 1);
         let next = |pause| following.next(pause).timeout.as_secs();
         order(7);

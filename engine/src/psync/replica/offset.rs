@@ -1,14 +1,14 @@
 //! Where in another server's stream this one is: what its answer to `PSYNC` means, what each command does to that place, and when to try again.
 //! No socket and no clock.
 
-use crate::psync::upstream::{Meaning, Trouble};
+use crate::psync::upstream::{CommandClass, UpstreamError};
 use shards::wire::{Args, put_request};
 use std::borrow::Cow;
 use std::time::Duration;
 
 /// A place in a stream that one can go on from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct StreamPosition {
     /// The stream's name.
     pub(super) id: String,
     /// So many bytes of it came before.
@@ -19,22 +19,22 @@ pub(super) struct Place {
 
 /// How a sync begins.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Begun {
+pub(super) enum SyncStart {
     /// The stream goes on where we were. It may have another name by now.
-    Goes(Place),
+    Goes(StreamPosition),
     /// All keys come, and then the stream from here on.
-    Anew(Place),
+    Anew(StreamPosition),
 }
 
-impl Begun {
+impl SyncStart {
     /// By the answer to `PSYNC`, which was asked with `place`. Of a refusal, its words.
-    pub(super) fn of(answer: &str, place: Option<&Place>) -> Result<Begun, String> {
+    pub(super) fn of(answer: &str, place: Option<&StreamPosition>) -> Result<SyncStart, String> {
         let words: Vec<&str> = answer.split(' ').collect();
         match (&words[..], place) {
-            (["+CONTINUE"], Some(place)) => Ok(Begun::Goes(place.clone())),
-            (["+CONTINUE", id], Some(place)) => Ok(Begun::Goes(Place { id: (*id).to_owned(), ..place.clone() })),
+            (["+CONTINUE"], Some(place)) => Ok(SyncStart::Goes(place.clone())),
+            (["+CONTINUE", id], Some(place)) => Ok(SyncStart::Goes(StreamPosition { id: (*id).to_owned(), ..place.clone() })),
             (["+FULLRESYNC", id, offset], _) => match offset.parse() {
-                Ok(offset) => Ok(Begun::Anew(Place { id: (*id).to_owned(), offset, db: 0 })),
+                Ok(offset) => Ok(SyncStart::Anew(StreamPosition { id: (*id).to_owned(), offset, db: 0 })),
                 Err(_) => Err(answer.to_owned()),
             },
             _ => Err(answer.trim_start_matches('-').to_owned()),
@@ -44,7 +44,7 @@ impl Begun {
 
 /// What is to be done about a command.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Deed<'a> {
+pub(super) enum Action<'a> {
     /// It is handed on, in this form.
     Hand(Cow<'a, [u8]>),
     /// The other server is told how far we are.
@@ -57,43 +57,43 @@ pub(super) enum Deed<'a> {
 
 /// The place of what was handed on. In the middle of a transaction nobody can go on, so that the place stays before it.
 #[derive(Debug)]
-pub(super) struct Track {
-    pub(super) place: Place,
+pub(super) struct OffsetTracker {
+    pub(super) place: StreamPosition,
     /// The database selected in the transaction that has begun.
     inside: Option<u32>,
 }
 
-impl Track {
-    pub(super) fn new(place: Place) -> Track {
-        Track { place, inside: None }
+impl OffsetTracker {
+    pub(super) fn new(place: StreamPosition) -> OffsetTracker {
+        OffsetTracker { place, inside: None }
     }
 
     /// Takes a command that came as `raw` and ends at `offset`.
-    pub(super) fn take<'a>(&mut self, raw: &'a [u8], args: Args<'a>, offset: u64) -> Result<Deed<'a>, Trouble> {
-        let as_it_came = Deed::Hand(Cow::Borrowed(raw));
+    pub(super) fn take<'a>(&mut self, raw: &'a [u8], args: Args<'a>, offset: u64) -> Result<Action<'a>, UpstreamError> {
+        let as_it_came = Action::Hand(Cow::Borrowed(raw));
         let mut db = self.inside.unwrap_or(self.place.db);
-        let deed = match Meaning::of(args)? {
-            Meaning::Select(selected) => {
+        let deed = match CommandClass::of(args)? {
+            CommandClass::Select(selected) => {
                 db = selected;
                 as_it_came
             }
-            Meaning::Begin => {
+            CommandClass::Begin => {
                 self.inside = Some(db);
                 return Ok(as_it_came);
             }
-            Meaning::End => {
+            CommandClass::End => {
                 self.inside = None;
                 as_it_came
             }
-            Meaning::Change | Meaning::Tell => as_it_came,
-            Meaning::Remove(key) => {
+            CommandClass::Change | CommandClass::Tell => as_it_came,
+            CommandClass::Remove(key) => {
                 let mut gone = Vec::new();
                 put_request(&mut gone, &[b"DEL", key]);
-                Deed::Hand(Cow::Owned(gone))
+                Action::Hand(Cow::Owned(gone))
             }
-            Meaning::Acknowledge => Deed::Acknowledge,
-            Meaning::Nothing => Deed::Nothing,
-            Meaning::Unusable(reason) => Deed::Leave(reason),
+            CommandClass::Acknowledge => Action::Acknowledge,
+            CommandClass::Nothing => Action::Nothing,
+            CommandClass::Unusable(reason) => Action::Leave(reason),
         };
         match &mut self.inside {
             Some(inside) => *inside = db,
@@ -105,14 +105,14 @@ impl Track {
 
 /// How long to wait before the next try: longer each time, up to a bound.
 #[derive(Debug, Default)]
-pub(super) struct Patience(u32);
+pub(super) struct Backoff(u32);
 
-impl Patience {
+impl Backoff {
     const FIRST: Duration = Duration::from_millis(100);
     const LONGEST: Duration = Duration::from_secs(3);
 
     pub(super) fn next(&mut self) -> Duration {
-        let pause = (Patience::FIRST * 2u32.pow(self.0)).min(Patience::LONGEST);
+        let pause = (Backoff::FIRST * 2u32.pow(self.0)).min(Backoff::LONGEST);
         self.0 = (self.0 + 1).min(8);
         pause
     }
@@ -123,23 +123,23 @@ mod tests {
     use super::*;
     use shards::wire::{Limits, Parsed, parse};
 
-    fn place(id: &str, offset: u64, db: u32) -> Place {
-        Place { id: id.to_owned(), offset, db }
+    fn place(id: &str, offset: u64, db: u32) -> StreamPosition {
+        StreamPosition { id: id.to_owned(), offset, db }
     }
 
     #[test]
     fn a_stream_goes_on_only_from_a_known_place() {
         let known = place("a", 7, 3);
-        assert_eq!(Begun::of("+CONTINUE", Some(&known)), Ok(Begun::Goes(known.clone())));
-        assert_eq!(Begun::of("+CONTINUE b", Some(&known)), Ok(Begun::Goes(place("b", 7, 3))));
-        assert_eq!(Begun::of("+FULLRESYNC c 99", Some(&known)), Ok(Begun::Anew(place("c", 99, 0))));
-        assert!(Begun::of("+CONTINUE", None).is_err());
-        assert!(Begun::of("+FULLRESYNC c many", None).is_err());
-        assert_eq!(Begun::of("-NOMASTERLINK not now", None), Err("NOMASTERLINK not now".into()));
+        assert_eq!(SyncStart::of("+CONTINUE", Some(&known)), Ok(SyncStart::Goes(known.clone())));
+        assert_eq!(SyncStart::of("+CONTINUE b", Some(&known)), Ok(SyncStart::Goes(place("b", 7, 3))));
+        assert_eq!(SyncStart::of("+FULLRESYNC c 99", Some(&known)), Ok(SyncStart::Anew(place("c", 99, 0))));
+        assert!(SyncStart::of("+CONTINUE", None).is_err());
+        assert!(SyncStart::of("+FULLRESYNC c many", None).is_err());
+        assert_eq!(SyncStart::of("-NOMASTERLINK not now", None), Err("NOMASTERLINK not now".into()));
     }
 
     /// Takes commands of ten bytes of stream each, and says what became of them.
-    fn take(track: &mut Track, commands: &[&str]) -> Vec<String> {
+    fn take(track: &mut OffsetTracker, commands: &[&str]) -> Vec<String> {
         let mut said = Vec::new();
         for command in commands {
             let (mut raw, mut spans) = (Vec::new(), Vec::new());
@@ -147,7 +147,7 @@ mod tests {
             assert!(matches!(parse(&raw, &Limits::OPEN, &mut spans), Parsed::Request { .. }));
             let offset = track.place.offset + 10;
             said.push(match track.take(&raw, Args::new(&raw, &spans), offset).expect("numbers are numbers") {
-                Deed::Hand(bytes) if *bytes == raw[..] => "handed".to_owned(),
+                Action::Hand(bytes) if *bytes == raw[..] => "handed".to_owned(),
                 other => format!("{other:?}"),
             });
         }
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn the_place_is_never_in_the_middle_of_a_transaction() {
-        let mut track = Track::new(place("a", 0, 0));
+        let mut track = OffsetTracker::new(place("a", 0, 0));
         assert_eq!(take(&mut track, &["SELECT 2", "SET k v", "PING"]), ["handed", "handed", "Nothing"]);
         assert_eq!(track.place, place("a", 30, 2));
         assert_eq!(take(&mut track, &["MULTI", "INCR a", "SELECT 5", "INCR b"]), ["handed"; 4]);
@@ -169,7 +169,7 @@ mod tests {
 
     #[test]
     fn tries_become_rarer_up_to_a_bound() {
-        let mut patience = Patience::default();
+        let mut patience = Backoff::default();
         let pauses: Vec<u128> = (0..20).map(|_| patience.next().as_millis()).collect();
         assert_eq!(pauses[..6], [100, 200, 400, 800, 1600, 3000]);
         assert_eq!(pauses[19], 3000);

@@ -1,8 +1,8 @@
 //! One core's part in following another server, see [`crate::psync::replica`]: what its clients may do meanwhile, and what becomes of its keys.
 
 use crate::config::settings::{Origin, Settings};
-use crate::exec::blocking::Ending;
-use crate::mesh::scatter_gather::Question;
+use crate::exec::blocking::UnblockReason;
+use crate::mesh::scatter_gather::ShardQuery;
 use crate::mesh::slot_map::CoreId;
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
@@ -16,26 +16,26 @@ pub(crate) const READ_ONLY: &str = "READONLY You can't write against a read only
 
 /// Why clients are not shown the keys that there are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Veil {
+pub(crate) enum ReadRestriction {
     /// Only some of the followed server's have come.
     Half,
     /// Nobody knows how old they are, and the operator wants none then.
     Stale,
 }
 
-impl Veil {
+impl ReadRestriction {
     pub(crate) fn text(self) -> &'static str {
         match self {
-            Veil::Half => "LOADING Corewheel is loading the dataset in memory",
-            Veil::Stale => "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
+            ReadRestriction::Half => "LOADING Corewheel is loading the dataset in memory",
+            ReadRestriction::Stale => "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
         }
     }
 
     /// Whether a command is not to be run then. `REPLICAOF` is the way out.
     pub(crate) fn hides(self, command: &Command) -> bool {
         match self {
-            Veil::Half => !command.flags.has(Flags::LOADING) && !matches!(command.name, "replicaof" | "slaveof"),
-            Veil::Stale => !command.flags.has(Flags::STALE),
+            ReadRestriction::Half => !command.flags.has(Flags::LOADING) && !matches!(command.name, "replicaof" | "slaveof"),
+            ReadRestriction::Stale => !command.flags.has(Flags::STALE),
         }
     }
 }
@@ -50,25 +50,25 @@ impl<K: Kernel> Core<K> {
 
     /// Why clients are not shown the keys that there are, if they are not.
     #[inline]
-    pub(crate) fn veil(&self) -> Option<Veil> {
+    pub(crate) fn read_restriction(&self) -> Option<ReadRestriction> {
         let (settings, following) = (&self.executor.settings, &self.shared.following);
         if settings.origin.is_none() {
             None
         } else if following.is_half() {
-            Some(Veil::Half)
+            Some(ReadRestriction::Half)
         } else {
-            (!settings.replica_serves_stale && !following.is_up()).then_some(Veil::Stale)
+            (!settings.replica_serves_stale && !following.is_up()).then_some(ReadRestriction::Stale)
         }
     }
 
     /// Why a client's request is not run because this server follows another.
-    pub(crate) fn refusal_of_follower(&mut self, id: ConnId, request: &Request) -> Option<&'static str> {
+    pub(crate) fn replica_error(&mut self, id: ConnId, request: &Request) -> Option<&'static str> {
         self.executor.settings.origin.as_ref()?;
         let writes = |request: &Request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::WRITE);
         if self.is_read_only() && (writes(request) || self.queued_by(id, request).iter().any(writes)) {
             return Some(READ_ONLY);
         }
-        let veil = self.veil()?;
+        let veil = self.read_restriction()?;
         let hides = |request: &Request| veil.hides(COMMANDS_BY_NUMBER[usize::from(request.command)]);
         (hides(request) || self.queued_by(id, request).iter().any(hides)).then(|| veil.text())
     }
@@ -79,7 +79,7 @@ impl<K: Kernel> Core<K> {
         // What only the other server writes, only it removes. Where clients write too, nobody else knows of their keys.
         self.executor.shard.keep_expired(settings.origin.is_some() && settings.replica_read_only);
         if begins {
-            self.leave_all_waits(Ending::Follows);
+            self.leave_all_waits(UnblockReason::Follows);
         }
         self.shared.publish_follows(self.id, settings.origin.is_some());
         if self.id == CoreId(0) {
@@ -88,7 +88,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Lets this server lead for those who asked for it, once nothing of the followed one can come any more.
-    pub(crate) fn end_promotions(&mut self) {
+    pub(crate) fn poll_promotions(&mut self) {
         if self.promotions.is_empty() {
             return;
         }
@@ -102,11 +102,11 @@ impl<K: Kernel> Core<K> {
                 self.shared.following.resume();
             } else if let Err(why) = released {
                 self.shared.following.resume();
-                self.settle(ticket, format!("-ERR {why}\r\n").as_bytes());
-                self.end_survey_stall(ticket.conn);
+                self.complete_reply(ticket, format!("-ERR {why}\r\n").as_bytes());
+                self.end_gather_stall(ticket.conn);
             } else {
                 // What it is owed is settled by its first words; those of the survey stand behind them.
-                self.settle(ticket, b"");
+                self.complete_reply(ticket, b"");
                 self.lead(ticket.conn);
             }
         }
@@ -122,6 +122,6 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn lead_by(&mut self, id: ConnId, origin: Option<Origin>) {
         let change = |now: &Arc<Settings>| Ok::<_, Infallible>(Arc::new(Settings { origin, ..Settings::clone(now) }));
         let Ok(settings) = self.shared.settings.change(&self.executor.settings, change);
-        self.survey(id, Question::Settings(settings), Box::new(|_, _, _, reply| reply.ok()));
+        self.scatter(id, ShardQuery::Settings(settings), Box::new(|_, _, _, reply| reply.ok()));
     }
 }

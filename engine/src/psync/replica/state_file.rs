@@ -1,14 +1,14 @@
 //! What a directory remembers of following: whom, and whether its data is whole. So a restart goes on, and never takes half a data set for all.
 
 use crate::config::settings::Origin;
-use crate::persistence::data_dir::{Directory, replace};
+use crate::persistence::data_dir::{DataDir, replace};
 use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
 /// The note of a directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Note {
+pub struct StateFile {
     /// Whom.
     pub origin: Origin,
     /// Whether a transfer of its keys has not come to its end.
@@ -16,30 +16,30 @@ pub struct Note {
 }
 
 /// What was found in a directory.
-pub type Remembered = Option<Note>;
+pub type SavedState = Option<StateFile>;
 
 const WHOLE: &str = "whole";
 const HALF: &str = "half";
 
-impl Note {
+impl StateFile {
     /// The note in this directory, if there is one.
     ///
     /// # Errors
     /// If it cannot be read, or is none.
-    pub fn load(dir: &Path) -> io::Result<Remembered> {
-        let text = match fs::read_to_string(Directory::new(dir).following()) {
+    pub fn load(dir: &Path) -> io::Result<SavedState> {
+        let text = match fs::read_to_string(DataDir::new(dir).following()) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
         };
-        let note = Note::parse(&text);
+        let note = StateFile::parse(&text);
         note.map(Some).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "it does not say whom this server follows"))
     }
 
-    fn parse(text: &str) -> Option<Note> {
+    fn parse(text: &str) -> Option<StateFile> {
         let (origin, state) = text.trim_end().split_once('\n')?;
         let is_half = [(WHOLE, false), (HALF, true)].into_iter().find(|(word, _)| *word == state)?.1;
-        Some(Note { origin: origin.parse().ok()?, is_half })
+        Some(StateFile { origin: origin.parse().ok()?, is_half })
     }
 
     fn text(&self) -> String {
@@ -49,13 +49,13 @@ impl Note {
     /// Writes it, durably.
     pub(super) fn save(&self, dir: Option<&Path>) -> io::Result<()> {
         let Some(dir) = dir else { return Ok(()) };
-        replace(&Directory::new(dir).following(), self.text().as_bytes())
+        replace(&DataDir::new(dir).following(), self.text().as_bytes())
     }
 
     /// Removes it, durably.
     pub(super) fn remove(dir: Option<&Path>) -> io::Result<()> {
         let Some(dir) = dir else { return Ok(()) };
-        match fs::remove_file(Directory::new(dir).following()) {
+        match fs::remove_file(DataDir::new(dir).following()) {
             Ok(()) => File::open(dir)?.sync_all(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => Err(error),
@@ -70,11 +70,11 @@ mod tests {
     #[test]
     fn a_note_is_read_as_it_was_written_or_not_at_all() {
         for is_half in [false, true] {
-            let note = Note { origin: Origin { host: "::1".into(), port: 7 }, is_half };
-            assert_eq!(Note::parse(&note.text()), Some(note));
+            let note = StateFile { origin: Origin { host: "::1".into(), port: 7 }, is_half };
+            assert_eq!(StateFile::parse(&note.text()), Some(note));
         }
         for text in ["", "host 7", "host 7\nperhaps\n", "host\nwhole\n", "host 70000\nwhole\n"] {
-            assert_eq!(Note::parse(text), None, "{text:?}");
+            assert_eq!(StateFile::parse(text), None, "{text:?}");
         }
     }
 }

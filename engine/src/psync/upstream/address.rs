@@ -1,7 +1,7 @@
 //! Where a server is, as people write it: `host:port`, `host`, `[::1]:6379` or `redis://user@host:port`. Passwords come from a file
 //! or the environment only: what stands on a command line is seen by every user of the machine.
 
-use super::Trouble;
+use super::UpstreamError;
 use std::fmt;
 use std::fs;
 use std::path::Path;
@@ -21,8 +21,8 @@ pub struct Address {
 
 impl Address {
     /// Reads an address given for `flag`. What is wrong is said without repeating it: it may hold a password.
-    pub fn parse(flag: &str, text: &str) -> Result<Address, Trouble> {
-        let wrong = |what: &str| Trouble::usage(format!("{flag}: {what}; an address is host:port or redis://user@host:port"));
+    pub fn parse(flag: &str, text: &str) -> Result<Address, UpstreamError> {
+        let wrong = |what: &str| UpstreamError::usage(format!("{flag}: {what}; an address is host:port or redis://user@host:port"));
         if text.starts_with("rediss://") {
             return Err(wrong("TLS is not spoken here; tunnel it"));
         }
@@ -66,9 +66,9 @@ pub struct Password(pub Vec<u8>);
 
 impl Password {
     /// The first line of `file`, or else what the environment holds under `variable`.
-    pub fn find(file: Option<&Path>, variable: &str) -> Result<Option<Password>, Trouble> {
+    pub fn find(file: Option<&Path>, variable: &str) -> Result<Option<Password>, UpstreamError> {
         let text = match (file, std::env::var_os(variable)) {
-            (Some(path), _) => fs::read(path).map_err(Trouble::step(format_args!("cannot read {}", path.display())))?,
+            (Some(path), _) => fs::read(path).map_err(UpstreamError::step(format_args!("cannot read {}", path.display())))?,
             (None, Some(text)) => text.into_encoded_bytes(),
             (None, None) => return Ok(None),
         };
@@ -76,7 +76,7 @@ impl Password {
         let line = line.strip_suffix(b"\r").unwrap_or(line);
         if line.is_empty() {
             let place = file.map_or(variable.to_owned(), |path| path.display().to_string());
-            return Err(Trouble::usage(format!("{place}: the first line, which is the password, is empty")));
+            return Err(UpstreamError::usage(format!("{place}: the first line, which is the password, is empty")));
         }
         Ok(Some(Password(line.to_vec())))
     }

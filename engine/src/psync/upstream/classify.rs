@@ -1,14 +1,14 @@
 //! What a master's commands mean here: which change data, which are about the stream itself, and which cannot be carried out. Only commands
 //! that change data are passed on, whatever a stream or a file says.
 
-use super::Trouble;
+use super::UpstreamError;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Resolved, resolve};
 use shards::rdb;
 use shards::wire::Args;
 
 /// What is to be done about a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Meaning<'a> {
+pub enum CommandClass<'a> {
     /// What follows is about this database.
     Select(u32),
     /// What follows belongs together,
@@ -29,35 +29,35 @@ pub enum Meaning<'a> {
     Unusable(&'static str),
 }
 
-impl<'a> Meaning<'a> {
+impl<'a> CommandClass<'a> {
     /// Of a command's words.
     ///
     /// # Errors
     /// If a database is selected that is no number: what follows cannot be placed.
-    pub fn of(args: Args<'a>) -> Result<Meaning<'a>, Trouble> {
+    pub fn of(args: Args<'a>) -> Result<CommandClass<'a>, UpstreamError> {
         let is = |wanted: &str| args.get(0).eq_ignore_ascii_case(wanted.as_bytes());
         Ok(if is("SELECT") && args.len() == 2 {
             let db = std::str::from_utf8(args.get(1)).ok().and_then(|text| text.parse().ok());
-            Meaning::Select(db.ok_or_else(|| Trouble::new("SELECT of no number"))?)
+            CommandClass::Select(db.ok_or_else(|| UpstreamError::new("SELECT of no number"))?)
         } else if is("MULTI") {
-            Meaning::Begin
+            CommandClass::Begin
         } else if is("EXEC") {
-            Meaning::End
+            CommandClass::End
         } else if is("REPLCONF") && args.len() > 1 && args.get(1).eq_ignore_ascii_case(b"GETACK") {
-            Meaning::Acknowledge
+            CommandClass::Acknowledge
         } else if is("PING") || is("REPLCONF") {
-            Meaning::Nothing
+            CommandClass::Nothing
         } else if is("PUBLISH") || is("SPUBLISH") {
-            Meaning::Tell
+            CommandClass::Tell
         } else {
             match resolve(args) {
                 Resolved::Command(number) if !COMMANDS_BY_NUMBER[usize::from(number)].flags.has(Flags::WRITE) => {
-                    Meaning::Unusable("it changes no data")
+                    CommandClass::Unusable("it changes no data")
                 }
-                Resolved::Command(_) if is_unreadable_replacement(args) => Meaning::Remove(args.get(1)),
-                Resolved::Command(_) => Meaning::Change,
-                Resolved::UnknownCommand => Meaning::Unusable("there is no such command here"),
-                Resolved::UnknownSubcommand { .. } | Resolved::WrongArity { .. } => Meaning::Unusable("it has other arguments here"),
+                Resolved::Command(_) if is_unreadable_replacement(args) => CommandClass::Remove(args.get(1)),
+                Resolved::Command(_) => CommandClass::Change,
+                Resolved::UnknownCommand => CommandClass::Unusable("there is no such command here"),
+                Resolved::UnknownSubcommand { .. } | Resolved::WrongArity { .. } => CommandClass::Unusable("it has other arguments here"),
             }
         })
     }
@@ -80,7 +80,7 @@ mod tests {
         let (mut bytes, mut spans) = (Vec::new(), Vec::new());
         put_request(&mut bytes, words);
         assert!(matches!(parse(&bytes, &Limits::OPEN, &mut spans), Parsed::Request { .. }));
-        format!("{:?}", Meaning::of(Args::new(&bytes, &spans)).expect("numbers are numbers"))
+        format!("{:?}", CommandClass::of(Args::new(&bytes, &spans)).expect("numbers are numbers"))
     }
 
     #[test]

@@ -9,7 +9,7 @@ mod requests;
 mod restore;
 
 pub use address::{Address, Password};
-pub use classify::Meaning;
+pub use classify::CommandClass;
 pub use peer::{Answer, Peer};
 pub use requests::{Next, Requests};
 pub use restore::put_store;
@@ -19,31 +19,31 @@ use std::io;
 
 /// Why something could not be done, for people. Never holds a password or a value.
 #[derive(Debug)]
-pub struct Trouble {
+pub struct UpstreamError {
     /// One sentence.
     pub text: String,
     /// The command line was wrong, not the world.
     pub usage: bool,
 }
 
-impl Trouble {
+impl UpstreamError {
     /// The world was wrong.
-    pub fn new(text: impl Into<String>) -> Trouble {
-        Trouble { text: text.into(), usage: false }
+    pub fn new(text: impl Into<String>) -> UpstreamError {
+        UpstreamError { text: text.into(), usage: false }
     }
 
     /// The command line was.
-    pub fn usage(text: impl Into<String>) -> Trouble {
-        Trouble { text: text.into(), usage: true }
+    pub fn usage(text: impl Into<String>) -> UpstreamError {
+        UpstreamError { text: text.into(), usage: true }
     }
 
     /// An error of the machine with the step it happened in.
-    pub fn step(what: impl fmt::Display) -> impl FnOnce(io::Error) -> Trouble {
-        move |error| Trouble::new(format!("{what}: {error}"))
+    pub fn step(what: impl fmt::Display) -> impl FnOnce(io::Error) -> UpstreamError {
+        move |error| UpstreamError::new(format!("{what}: {error}"))
     }
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for UpstreamError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }

@@ -1,6 +1,6 @@
 //! A connection to a server: requests out, replies in, one thread, with a limit on how long the other side may be silent.
 
-use super::Trouble;
+use super::UpstreamError;
 use super::address::{Address, Password};
 use shards::wire::put_request;
 use socket2::{Domain, Socket, Type};
@@ -46,7 +46,7 @@ pub struct Peer<S = TcpStream> {
 
 impl Peer {
     /// Connects, says who it is, and makes sure that it is heard.
-    pub fn connect(name: &str, address: &Address, password: Option<&Password>) -> Result<Peer, Trouble> {
+    pub fn connect(name: &str, address: &Address, password: Option<&Password>) -> Result<Peer, UpstreamError> {
         let mut peer = Peer::reach(name, address, None)?;
         peer.log_in(address, password)?;
         peer.demand(&[b"PING"])?;
@@ -54,8 +54,8 @@ impl Peer {
     }
 
     /// Connects, from this address of ours if one is named; no more.
-    pub fn reach(name: &str, address: &Address, from: Option<IpAddr>) -> Result<Peer, Trouble> {
-        let failed = |error: io::Error| Trouble::new(format!("cannot connect to the {name} at {address}: {error}"));
+    pub fn reach(name: &str, address: &Address, from: Option<IpAddr>) -> Result<Peer, UpstreamError> {
+        let failed = |error: io::Error| UpstreamError::new(format!("cannot connect to the {name} at {address}: {error}"));
         let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
         let mut stream = Err(());
         for place in (address.host.as_str(), address.port).to_socket_addrs().map_err(failed)? {
@@ -75,11 +75,11 @@ impl Peer {
     }
 
     /// Says who we are, if that is asked for.
-    pub fn log_in(&mut self, address: &Address, password: Option<&Password>) -> Result<(), Trouble> {
+    pub fn log_in(&mut self, address: &Address, password: Option<&Password>) -> Result<(), UpstreamError> {
         let answer = match (address.user.as_deref(), password) {
             (Some(user), Some(Password(password))) => self.call(&[b"AUTH", user.as_bytes(), password])?,
             (None, Some(Password(password))) => self.call(&[b"AUTH", password])?,
-            (Some(_), None) => return Err(Trouble::usage(format!("{}: a user needs a password", self.name))),
+            (Some(_), None) => return Err(UpstreamError::usage(format!("{}: a user needs a password", self.name))),
             (None, None) => Answer::Status("OK".into()),
         };
         if let Answer::Error(text) = answer { Err(self.refused(&text)) } else { Ok(()) }
@@ -107,25 +107,27 @@ impl<S: Read + Write> Peer<S> {
     }
 
     /// An error that the server answered.
-    pub fn refused(&self, text: &str) -> Trouble {
-        Trouble::new(format!("the {} answers: {text}", self.name))
+    pub fn refused(&self, text: &str) -> UpstreamError {
+        UpstreamError::new(format!("the {} answers: {text}", self.name))
     }
 
-    fn lost(&self, error: &io::Error) -> Trouble {
+    fn lost(&self, error: &io::Error) -> UpstreamError {
         match error.kind() {
-            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => Trouble::new(format!("the {} has said nothing for too long", self.name)),
-            io::ErrorKind::UnexpectedEof => Trouble::new(format!("the {} closed the connection", self.name)),
-            _ => Trouble::new(format!("the {}: {error}", self.name)),
+            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
+                UpstreamError::new(format!("the {} has said nothing for too long", self.name))
+            }
+            io::ErrorKind::UnexpectedEof => UpstreamError::new(format!("the {} closed the connection", self.name)),
+            _ => UpstreamError::new(format!("the {}: {error}", self.name)),
         }
     }
 
     /// Sends bytes as they are.
-    pub fn send(&mut self, bytes: &[u8]) -> Result<(), Trouble> {
+    pub fn send(&mut self, bytes: &[u8]) -> Result<(), UpstreamError> {
         self.input.get_mut().write_all(bytes).map_err(|error| self.lost(&error))
     }
 
     /// One request and its answer.
-    pub fn call(&mut self, words: &[&[u8]]) -> Result<Answer, Trouble> {
+    pub fn call(&mut self, words: &[&[u8]]) -> Result<Answer, UpstreamError> {
         let mut request = Vec::new();
         put_request(&mut request, words);
         self.send(&request)?;
@@ -133,7 +135,7 @@ impl<S: Read + Write> Peer<S> {
     }
 
     /// As [`Peer::call`], and an error is trouble.
-    pub fn demand(&mut self, words: &[&[u8]]) -> Result<Answer, Trouble> {
+    pub fn demand(&mut self, words: &[&[u8]]) -> Result<Answer, UpstreamError> {
         match self.call(words)? {
             Answer::Error(text) => Err(self.refused(&text)),
             answer => Ok(answer),
@@ -141,7 +143,7 @@ impl<S: Read + Write> Peer<S> {
     }
 
     /// The text of `INFO section`.
-    pub fn info(&mut self, section: &str) -> Result<String, Trouble> {
+    pub fn info(&mut self, section: &str) -> Result<String, UpstreamError> {
         match self.demand(&[b"INFO", section.as_bytes()])? {
             Answer::Bulk(text) => Ok(String::from_utf8_lossy(&text).into_owned()),
             _ => Err(self.nonsense()),
@@ -149,7 +151,7 @@ impl<S: Read + Write> Peer<S> {
     }
 
     /// How many keys each database has; those without any are not named.
-    pub fn key_counts(&mut self) -> Result<Vec<(u32, u64)>, Trouble> {
+    pub fn key_counts(&mut self) -> Result<Vec<(u32, u64)>, UpstreamError> {
         let text = self.info("keyspace")?;
         Ok(text
             .lines()
@@ -161,16 +163,16 @@ impl<S: Read + Write> Peer<S> {
     }
 
     /// It answered what no such server does.
-    pub fn nonsense(&self) -> Trouble {
-        Trouble::new(format!("the {} does not answer as Redis does", self.name))
+    pub fn nonsense(&self) -> UpstreamError {
+        UpstreamError::new(format!("the {} does not answer as Redis does", self.name))
     }
 
     /// The next answer.
-    pub fn answer(&mut self) -> Result<Answer, Trouble> {
+    pub fn answer(&mut self) -> Result<Answer, UpstreamError> {
         self.answer_within(DEPTH_MAX)
     }
 
-    fn answer_within(&mut self, depth: usize) -> Result<Answer, Trouble> {
+    fn answer_within(&mut self, depth: usize) -> Result<Answer, UpstreamError> {
         let line = self.line()?;
         let (kind, rest) = line.split_first().ok_or_else(|| self.nonsense())?;
         let text = || String::from_utf8_lossy(rest).into_owned();
@@ -194,7 +196,7 @@ impl<S: Read + Write> Peer<S> {
     }
 
     /// A line without its end.
-    pub fn line(&mut self) -> Result<Vec<u8>, Trouble> {
+    pub fn line(&mut self) -> Result<Vec<u8>, UpstreamError> {
         let mut line = Vec::new();
         let read = (&mut self.input).take(LINE_BYTES_MAX).read_until(b'\n', &mut line);
         read.map_err(|error| self.lost(&error))?;
@@ -208,7 +210,7 @@ impl<S: Read + Write> Peer<S> {
     }
 
     /// The next line that says something: a master that is still preparing its keys sends empty ones.
-    pub fn spoken_line(&mut self) -> Result<String, Trouble> {
+    pub fn spoken_line(&mut self) -> Result<String, UpstreamError> {
         loop {
             let line = self.line()?;
             if !line.is_empty() {
@@ -218,21 +220,21 @@ impl<S: Read + Write> Peer<S> {
     }
 
     /// Makes sure that the keys a master sent end as `head`, the line in front of them, announced. So many bytes of them were read.
-    pub fn end_keys(&mut self, head: &str, bytes: u64) -> Result<(), Trouble> {
+    pub fn end_keys(&mut self, head: &str, bytes: u64) -> Result<(), UpstreamError> {
         if let Some(mark) = head.strip_prefix("$EOF:") {
             let mut found = [0; MARK_BYTES];
             self.input.read_exact(&mut found).map_err(|error| self.lost(&error))?;
             if mark.as_bytes() != found {
-                return Err(Trouble::new(format!("the keys of the {} do not end as it announced", self.name)));
+                return Err(UpstreamError::new(format!("the keys of the {} do not end as it announced", self.name)));
             }
         } else if head.strip_prefix('$').and_then(|text| text.parse().ok()) != Some(bytes) {
-            return Err(Trouble::new(format!("the keys of the {} are not as long as it announced", self.name)));
+            return Err(UpstreamError::new(format!("the keys of the {} are not as long as it announced", self.name)));
         }
         Ok(())
     }
 
     /// Memory follows the bytes that came.
-    fn bulk(&mut self, length: u64) -> Result<Answer, Trouble> {
+    fn bulk(&mut self, length: u64) -> Result<Answer, UpstreamError> {
         let mut bytes = Vec::new();
         let read = (&mut self.input).take(length + 2).read_to_end(&mut bytes);
         read.map_err(|error| self.lost(&error))?;

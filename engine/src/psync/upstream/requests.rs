@@ -1,6 +1,6 @@
 //! Commands one after the other, as an append-only file and a master's stream hold them.
 
-use super::Trouble;
+use super::UpstreamError;
 use shards::wire::{Args, Limits, Parsed, Partial};
 use std::io::{self, Read};
 
@@ -60,7 +60,7 @@ impl<R: Read> Requests<R> {
     ///
     /// # Errors
     /// If what came is no command, or nothing more can be read.
-    pub fn read_next(&mut self) -> Result<Next, Trouble> {
+    pub fn read_next(&mut self) -> Result<Next, UpstreamError> {
         loop {
             if self.next_here()? == Next::Command {
                 return Ok(Next::Command);
@@ -70,7 +70,7 @@ impl<R: Read> Requests<R> {
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => return Ok(Next::Quiet),
-                Err(error) => return Err(Trouble::new(format!("cannot read on: {error}"))),
+                Err(error) => return Err(UpstreamError::new(format!("cannot read on: {error}"))),
             }
         }
     }
@@ -79,7 +79,7 @@ impl<R: Read> Requests<R> {
     ///
     /// # Errors
     /// If what came is no command.
-    pub fn next_here(&mut self) -> Result<Next, Trouble> {
+    pub fn next_here(&mut self) -> Result<Next, UpstreamError> {
         if self.bytes > 0 {
             self.pass(self.bytes);
             self.partial.clear();
@@ -102,7 +102,7 @@ impl<R: Read> Requests<R> {
                 }
                 Parsed::Incomplete => return Ok(Next::Quiet),
                 Parsed::Inline { .. } | Parsed::Malformed(_) => {
-                    return Err(Trouble::new(format!("damaged at byte {}: no command begins there", self.at)));
+                    return Err(UpstreamError::new(format!("damaged at byte {}: no command begins there", self.at)));
                 }
             }
         }
@@ -151,7 +151,7 @@ mod tests {
     /// The words of a command, and the place behind it.
     type Found = (Vec<Vec<u8>>, u64);
 
-    fn commands(bytes: &[u8], piece: usize) -> (Vec<Found>, Result<Next, Trouble>) {
+    fn commands(bytes: &[u8], piece: usize) -> (Vec<Found>, Result<Next, UpstreamError>) {
         let mut requests = Requests::new(Pieces(bytes.chunks(piece).map(<[u8]>::to_vec).collect(), false), 100);
         let mut found = Vec::new();
         loop {

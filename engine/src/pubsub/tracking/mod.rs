@@ -8,15 +8,15 @@
 
 mod table;
 
-pub(crate) use table::Copies;
-pub use table::{Cacher, KeysRead};
+pub(crate) use table::TrackingTable;
+pub use table::{KeysRead, TrackingClient};
 
 use crate::config::settings::ClientClass;
-use crate::mesh::channels::Way;
-use crate::mesh::message::{Item, Ticket};
+use crate::mesh::channels::Channel;
+use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
-use crate::persistence::wal::commit_wait::Parked;
+use crate::persistence::wal::commit_wait::CommitWaiter;
 use crate::pubsub::{Message, Name};
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
@@ -24,13 +24,13 @@ use crate::txn::multi::{Transaction, is_script};
 use netio::{ConnId, Kernel};
 use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Keys, Spread, keys_of};
-use shards::modified_keys::{Fate, Touch, Touched};
+use shards::modified_keys::{Fate, ModifiedKeys, Touch};
 use shards::wire::{Proto, Reply};
 use std::collections::HashSet;
 use std::sync::Arc;
 
 /// Keys that are not what they were; `None` for all there are.
-pub type Stale = Option<Arc<[Name]>>;
+pub type Invalidation = Option<Arc<[Name]>>;
 
 /// How a client has to do with a key that it is told of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,9 +52,9 @@ const CHANNEL: &[u8] = b"__redis__:invalidate";
 
 /// How a client wants its reads to be tracked.
 #[derive(Debug, Default)]
-pub struct Caching {
+pub struct TrackingOptions {
     /// Who is told instead: the number that clients see, and where it is connected.
-    pub(crate) redirect: Option<(u64, Cacher)>,
+    pub(crate) redirect: Option<(u64, TrackingClient)>,
     /// That one is gone.
     pub(crate) redirect_lost: bool,
     /// Told of all keys that begin in these ways, whether it has read them or not.
@@ -73,9 +73,9 @@ pub struct Caching {
     now: Option<bool>,
 }
 
-impl Caching {
+impl TrackingOptions {
     pub(crate) fn memory_bytes(&self) -> usize {
-        size_of::<Caching>() + self.prefixes.iter().map(|prefix| size_of_val(prefix) + prefix.len()).sum::<usize>()
+        size_of::<TrackingOptions>() + self.prefixes.iter().map(|prefix| size_of_val(prefix) + prefix.len()).sum::<usize>()
     }
 
     /// A command begins. What was said of it ends with it; or with `EXEC`, if it is part of a transaction.
@@ -104,54 +104,54 @@ impl<K: Kernel> Core<K> {
     }
 
     /// A request that is on its way to another core, or waits on this one, reads for a copy.
-    pub(crate) fn mark_tracked(&mut self, to: CoreId, ticket: Ticket) {
-        self.put(to, Way::Ask, Item::Tracked(ticket));
+    pub(crate) fn mark_tracked(&mut self, to: CoreId, ticket: ReplyHandle) {
+        self.send_message(to, Channel::Ask, MeshMessage::Tracked(ticket));
     }
 
     /// Another core's request, or one of this core, will read for a copy.
-    pub(crate) fn take_tracked(&mut self, from: CoreId, ticket: Ticket) {
+    pub(crate) fn take_tracked(&mut self, from: CoreId, ticket: ReplyHandle) {
         self.copies.mark(from, ticket);
     }
 
     /// A request has run that may have been marked.
     #[inline]
-    pub(crate) fn end_tracked(&mut self, from: CoreId, ticket: Ticket, request: impl FnOnce() -> Vec<Box<[u8]>>) {
+    pub(crate) fn end_tracked(&mut self, from: CoreId, ticket: ReplyHandle, request: impl FnOnce() -> Vec<Box<[u8]>>) {
         if self.copies.take_mark(from, ticket) {
-            self.remember_keys(Cacher { core: from, conn: ticket.conn }, &request());
+            self.remember_keys(TrackingClient { core: from, conn: ticket.conn }, &request());
         }
     }
 
     /// A client has read keys of this core.
-    pub(crate) fn remember_keys(&mut self, cacher: Cacher, keys: &[Box<[u8]>]) {
+    pub(crate) fn remember_keys(&mut self, cacher: TrackingClient, keys: &[Box<[u8]>]) {
         let was_idle = self.copies.is_idle();
         keys.iter().for_each(|key| self.copies.remember(key, cacher));
         if was_idle {
-            self.attend();
+            self.update_key_hooks();
         }
     }
 
     /// Gives up keys that are too many, once a turn: by then whoever has read them has been answered.
-    pub(crate) fn give_up_copies(&mut self) {
+    pub(crate) fn evict_tracked_keys(&mut self) {
         let keys_max = self.executor.settings.tracked_keys_max;
         // Each core has its part, and more than nothing.
         let keys_max = if keys_max == 0 { 0 } else { keys_max.div_ceil(usize::from(self.placement.core_count())) };
         while let Some((name, keepers)) = self.copies.give_up(keys_max) {
             let keys: Arc<[Name]> = Arc::new([name]);
-            keepers.into_iter().for_each(|cacher| self.send_stale(cacher, Some(keys.clone()), Concern::Read { is_own: false }));
+            keepers.into_iter().for_each(|cacher| self.send_invalidation(cacher, Some(keys.clone()), Concern::Read { is_own: false }));
         }
     }
 
     /// Tells those who listen to keys that begin in some way what has changed: once a turn, in one message for each way.
-    pub(crate) fn tell_news(&mut self) {
+    pub(crate) fn broadcast_invalidations(&mut self) {
         for news in self.copies.take_news() {
-            self.send_stale(news.cacher, Some(news.keys.into_iter().collect()), Concern::Listens { is_own: news.is_own });
+            self.send_invalidation(news.cacher, Some(news.keys.into_iter().collect()), Concern::Listens { is_own: news.is_own });
         }
     }
 
     /// A transaction of a connection has run here, and nobody has been told yet what it touched. What it read and then wrote itself is out of
     /// date already; what it only wrote before it read is not.
     pub(crate) fn remember_ran(&mut self, id: ConnId, requests: &[Request]) {
-        let cacher = Cacher { core: self.id, conn: id };
+        let cacher = TrackingClient { core: self.id, conn: id };
         let Some(caching) = self.connection(id).and_then(|conn| conn.caching.as_ref()) else { return };
         let [early, late] = split_read(requests, |command| caching.counts(command));
         self.remember_keys(cacher, &early);
@@ -180,11 +180,11 @@ impl<K: Kernel> Core<K> {
     }
 
     fn remember_on_owners(&mut self, id: ConnId, keys: Vec<Box<[u8]>>) {
-        let cacher = Cacher { core: self.id, conn: id };
+        let cacher = TrackingClient { core: self.id, conn: id };
         for core in self.placement.cores() {
             let mine: Vec<Box<[u8]>> = keys.iter().filter(|key| self.placement.core_of(Slot::of(key)) == core).cloned().collect();
             if !mine.is_empty() {
-                self.put(core, Way::Ask, Item::Cached(cacher, mine));
+                self.send_message(core, Channel::Ask, MeshMessage::Cached(cacher, mine));
             }
         }
     }
@@ -195,7 +195,7 @@ impl<K: Kernel> Core<K> {
         if self.connection(id).and_then(|conn| conn.caching.as_ref()).is_some_and(|caching| caching.counts_reads()) {
             let keys = requests.iter().filter(|request| is_script(request)).flat_map(keys_read).collect();
             if late {
-                self.copies.late.push((Cacher { core: self.id, conn: id }, keys));
+                self.copies.late.push((TrackingClient { core: self.id, conn: id }, keys));
             } else {
                 self.remember_on_owners(id, keys);
             }
@@ -213,13 +213,13 @@ impl<K: Kernel> Core<K> {
 
     /// A marked transaction of another core's connection has run here, as far as it comes now: what it read is remembered when it was told
     /// what it wrote.
-    pub(crate) fn remember_transaction(&mut self, cacher: Cacher, transaction: &Transaction) {
+    pub(crate) fn remember_transaction(&mut self, cacher: TrackingClient, transaction: &Transaction) {
         let reads = |request: &&Request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::READONLY) || is_script(request);
         self.copies.late.push((cacher, transaction.requests.iter().filter(reads).flat_map(keys_read).collect()));
     }
 
     /// Tells those who have copies what was touched; `author` did it.
-    pub(crate) fn tell_copies(&mut self, touched: &Touched, author: Option<Cacher>) {
+    pub(crate) fn invalidate_key(&mut self, touched: &ModifiedKeys, author: Option<TrackingClient>) {
         if self.copies.is_idle() {
             return;
         }
@@ -232,7 +232,7 @@ impl<K: Kernel> Core<K> {
                     if let Some((name, keepers)) = self.copies.forget(key) {
                         let keys: Arc<[Name]> = Arc::new([name]);
                         for cacher in keepers {
-                            self.send_stale(cacher, Some(keys.clone()), Concern::Read { is_own: author == Some(cacher) });
+                            self.send_invalidation(cacher, Some(keys.clone()), Concern::Read { is_own: author == Some(cacher) });
                         }
                     }
                     self.copies.match_prefixes(key, author);
@@ -240,39 +240,39 @@ impl<K: Kernel> Core<K> {
             }
         }
         if is_emptied {
-            self.tell_emptied();
+            self.invalidate_all();
         }
         if self.copies.is_idle() {
-            self.attend();
+            self.update_key_hooks();
         }
     }
 
     /// Tells this core's clients that they have to forget everything. Every core does so that has emptied a database.
-    pub(crate) fn tell_emptied(&mut self) {
+    pub(crate) fn invalidate_all(&mut self) {
         self.copies.clear();
         let cachers: Vec<ConnId> =
             self.connections.iter().flatten().filter(|conn| conn.modes.has(Modes::CACHES)).map(|conn| conn.id).collect();
-        cachers.into_iter().for_each(|id| self.take_stale(id, None, Concern::Read { is_own: false }));
+        cachers.into_iter().for_each(|id| self.on_invalidation(id, None, Concern::Read { is_own: false }));
     }
 
-    fn send_stale(&mut self, cacher: Cacher, keys: Stale, concern: Concern) {
+    fn send_invalidation(&mut self, cacher: TrackingClient, keys: Invalidation, concern: Concern) {
         if cacher.core == self.id {
-            return self.take_stale(cacher.conn, keys, concern);
+            return self.on_invalidation(cacher.conn, keys, concern);
         }
-        let item = Item::Stale(cacher.conn, keys, concern);
+        let item = MeshMessage::Stale(cacher.conn, keys, concern);
         if self.parking.is_empty() {
-            self.peers.put(cacher.core, Way::Answer, item);
+            self.peers.put(cacher.core, Channel::Answer, item);
         } else {
             // The answer that brings the copy may still wait.
-            self.parking.park(self.parking.wanted(), Parked::Stale(cacher.core, Box::new(item)));
+            self.parking.park(self.parking.wanted(), CommitWaiter::Stale(cacher.core, Box::new(item)));
         }
     }
 
     /// A client of this core has copies that are out of date.
-    pub(crate) fn take_stale(&mut self, id: ConnId, keys: Stale, concern: Concern) {
-        let me = Cacher { core: self.id, conn: id };
+    pub(crate) fn on_invalidation(&mut self, id: ConnId, keys: Invalidation, concern: Concern) {
+        let me = TrackingClient { core: self.id, conn: id };
         let Some(conn) = self.connection(id) else { return };
-        let wants = |caching: &Caching| match concern {
+        let wants = |caching: &TrackingOptions| match concern {
             _ if keys.is_none() => true,
             // What it read before it began to listen is nothing to it now.
             Concern::Read { is_own } => !(caching.is_broadcast || is_own && caching.no_loop),
@@ -281,7 +281,7 @@ impl<K: Kernel> Core<K> {
         let Some(caching) = conn.caching.as_deref().filter(|caching| wants(caching)) else { return };
         let (redirect, proto) = (caching.redirect, conn.proto);
         match redirect {
-            Some((_, target)) => self.put(target.core, Way::Ask, Item::Redirected(target.conn, me, keys)),
+            Some((_, target)) => self.send_message(target.core, Channel::Ask, MeshMessage::Redirected(target.conn, me, keys)),
             None if proto == Proto::Resp3 => self.push_to(id, |reply| invalidate(&keys, reply)),
             // Nothing can be told in RESP2 that was not asked for.
             None => {}
@@ -289,9 +289,9 @@ impl<K: Kernel> Core<K> {
     }
 
     /// A client of this core is told what is meant for another.
-    pub(crate) fn take_redirected(&mut self, id: ConnId, from: Cacher, keys: Stale) {
+    pub(crate) fn take_redirected(&mut self, id: ConnId, from: TrackingClient, keys: Invalidation) {
         match self.connection(id).map(|conn| (conn.proto, conn.modes.has(Modes::LISTENER))) {
-            None => self.put(from.core, Way::Ask, Item::RedirectLost(from.conn)),
+            None => self.send_message(from.core, Channel::Ask, MeshMessage::RedirectLost(from.conn)),
             Some((Proto::Resp3, _)) => self.push_to(id, |reply| invalidate(&keys, reply)),
             Some((Proto::Resp2, true)) => self.push_to(id, |reply| {
                 reply.push(3);
@@ -339,37 +339,37 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Ends a client's tracking. What it has read is forgotten when it changes.
-    pub(crate) fn stop_caching(&mut self, id: ConnId) {
+    pub(crate) fn stop_tracking(&mut self, id: ConnId) {
         let Some(conn) = self.connection(id) else { return };
         let Some(caching) = conn.caching.take() else { return };
         conn.modes.set(Modes::CACHES, false);
         self.copies.clients -= 1;
         if caching.is_broadcast {
-            let cacher = Cacher { core: self.id, conn: id };
+            let cacher = TrackingClient { core: self.id, conn: id };
             for core in self.placement.cores() {
-                self.put(core, Way::Ask, Item::Listen(cacher, Vec::new()));
+                self.send_message(core, Channel::Ask, MeshMessage::Listen(cacher, Vec::new()));
             }
         }
-        self.attend();
+        self.update_key_hooks();
     }
 
     /// Begins or changes a client's tracking. Clients that listen to beginnings of keys are made known by a question to every core.
-    pub(crate) fn start_caching(&mut self, id: ConnId, caching: Caching) {
+    pub(crate) fn start_tracking(&mut self, id: ConnId, caching: TrackingOptions) {
         let Some(conn) = self.connection(id) else { return };
         let is_new = conn.caching.replace(Box::new(caching)).is_none();
         conn.modes.set(Modes::CACHES, true);
         self.copies.clients += usize::from(is_new);
-        self.attend();
+        self.update_key_hooks();
     }
 
     /// A client of some core listens to keys that begin like this; to none any more, if there is no way.
-    pub(crate) fn take_listen(&mut self, cacher: Cacher, prefixes: &[Box<[u8]>]) {
+    pub(crate) fn on_broadcast_prefixes(&mut self, cacher: TrackingClient, prefixes: &[Box<[u8]>]) {
         if prefixes.is_empty() {
             self.copies.listen_no_longer(cacher);
         } else {
             self.copies.listen(cacher, prefixes);
         }
-        self.attend();
+        self.update_key_hooks();
     }
 }
 
@@ -406,13 +406,13 @@ pub(crate) fn keys_read(request: &Request) -> Vec<Box<[u8]>> {
     keys_of(COMMANDS_BY_NUMBER[usize::from(request.command)], args).map(|index| args.get(index).into()).collect()
 }
 
-fn invalidate(keys: &Stale, reply: &mut Reply<'_>) {
+fn invalidate(keys: &Invalidation, reply: &mut Reply<'_>) {
     reply.push(2);
     reply.bulk(b"invalidate");
     names(keys, reply);
 }
 
-fn names(keys: &Stale, reply: &mut Reply<'_>) {
+fn names(keys: &Invalidation, reply: &mut Reply<'_>) {
     match keys {
         None => reply.null(),
         Some(keys) => {

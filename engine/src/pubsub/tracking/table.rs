@@ -3,7 +3,7 @@
 //! A key is forgotten when its keepers are told that it changed; they have to read it again. There is a bound for keys: with one more,
 //! the one that was first read longest ago is given up, and its keepers are told as if it had changed.
 
-use crate::mesh::message::Ticket;
+use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
 use crate::pubsub::Name;
 use netio::ConnId;
@@ -11,7 +11,7 @@ use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 
 /// A client that keeps copies of what it reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Cacher {
+pub struct TrackingClient {
     /// Where it is connected.
     pub core: CoreId,
     /// As which connection.
@@ -19,23 +19,23 @@ pub struct Cacher {
 }
 
 /// Keys of one core that a client has read, to keep copies of them.
-pub type KeysRead = (Cacher, Vec<Box<[u8]>>);
+pub type KeysRead = (TrackingClient, Vec<Box<[u8]>>);
 
 /// What one core knows of copies.
 #[derive(Debug, Default)]
-pub(crate) struct Copies {
-    keys: HashMap<Name, Copied>,
+pub(crate) struct TrackingTable {
+    keys: HashMap<Name, TrackedKey>,
     /// Keys in the order in which they came, by number. Some have gone since, or have come again under another number.
     order: VecDeque<(u64, Name)>,
     number_next: u64,
     /// All keepers of all keys.
     keepers: usize,
     /// Clients of all cores that want to hear of all keys that begin in some way.
-    listeners: Vec<Listener>,
+    listeners: Vec<BroadcastClient>,
     /// Requests on their way here whose keys are to be remembered when they run.
-    marks: HashSet<(CoreId, Ticket)>,
+    marks: HashSet<(CoreId, ReplyHandle)>,
     /// What those have to be told at the end of this turn. As long as what one turn can change.
-    news: Vec<News>,
+    news: Vec<PendingInvalidations>,
     /// What a transaction has read that ran here, as it left it: to be remembered when it was told what it has touched before.
     pub(super) late: Vec<KeysRead>,
     /// Clients of this core that track keys in any way.
@@ -43,29 +43,29 @@ pub(crate) struct Copies {
 }
 
 #[derive(Debug)]
-struct Copied {
+struct TrackedKey {
     number: u64,
     /// In order.
-    keepers: Vec<Cacher>,
+    keepers: Vec<TrackingClient>,
 }
 
 #[derive(Debug)]
-struct Listener {
-    cacher: Cacher,
+struct BroadcastClient {
+    cacher: TrackingClient,
     prefixes: Vec<Box<[u8]>>,
 }
 
 /// News for one client: keys that begin in the same way.
 #[derive(Debug)]
-pub(super) struct News {
-    pub(super) cacher: Cacher,
+pub(super) struct PendingInvalidations {
+    pub(super) cacher: TrackingClient,
     prefix: usize,
     /// It has changed them itself.
     pub(super) is_own: bool,
     pub(super) keys: BTreeSet<Name>,
 }
 
-impl Copies {
+impl TrackingTable {
     /// Whether nobody has to be told of any key.
     pub(crate) fn is_idle(&self) -> bool {
         self.clients == 0 && self.keys.is_empty() && self.listeners.is_empty()
@@ -82,18 +82,18 @@ impl Copies {
     }
 
     /// The keys of this request are to be remembered.
-    pub(super) fn mark(&mut self, from: CoreId, ticket: Ticket) {
+    pub(super) fn mark(&mut self, from: CoreId, ticket: ReplyHandle) {
         self.marks.insert((from, ticket));
     }
 
     /// Whether they were to be. Asked once, when it runs.
     #[inline]
-    pub(crate) fn take_mark(&mut self, from: CoreId, ticket: Ticket) -> bool {
+    pub(crate) fn take_mark(&mut self, from: CoreId, ticket: ReplyHandle) -> bool {
         !self.marks.is_empty() && self.marks.remove(&(from, ticket))
     }
 
     /// A client has read this key.
-    pub(super) fn remember(&mut self, key: &[u8], cacher: Cacher) {
+    pub(super) fn remember(&mut self, key: &[u8], cacher: TrackingClient) {
         if let Some(copied) = self.keys.get_mut(key) {
             if let Err(place) = copied.keepers.binary_search(&cacher) {
                 copied.keepers.insert(place, cacher);
@@ -104,7 +104,7 @@ impl Copies {
         let name = Name::from(key);
         self.number_next += 1;
         self.keepers += 1;
-        self.keys.insert(name.clone(), Copied { number: self.number_next, keepers: vec![cacher] });
+        self.keys.insert(name.clone(), TrackedKey { number: self.number_next, keepers: vec![cacher] });
         self.order.push_back((self.number_next, name));
         if self.order.len() > 2 * self.keys.len() + 1024 {
             let keys = &self.keys;
@@ -113,14 +113,14 @@ impl Copies {
     }
 
     /// The key is not what was read any more. Who has to be told.
-    pub(super) fn forget(&mut self, key: &[u8]) -> Option<(Name, Vec<Cacher>)> {
+    pub(super) fn forget(&mut self, key: &[u8]) -> Option<(Name, Vec<TrackingClient>)> {
         let (name, copied) = self.keys.remove_entry(key)?;
         self.keepers -= copied.keepers.len();
         Some((name, copied.keepers))
     }
 
     /// Gives up a key if there are more than so many; 0 for no bound.
-    pub(super) fn give_up(&mut self, keys_max: usize) -> Option<(Name, Vec<Cacher>)> {
+    pub(super) fn give_up(&mut self, keys_max: usize) -> Option<(Name, Vec<TrackingClient>)> {
         if keys_max == 0 || self.keys.len() <= keys_max {
             return None;
         }
@@ -138,25 +138,25 @@ impl Copies {
     }
 
     /// From now on a client hears of all keys that begin like this.
-    pub(super) fn listen(&mut self, cacher: Cacher, prefixes: &[Box<[u8]>]) {
+    pub(super) fn listen(&mut self, cacher: TrackingClient, prefixes: &[Box<[u8]>]) {
         self.listen_no_longer(cacher);
-        self.listeners.push(Listener { cacher, prefixes: prefixes.to_vec() });
+        self.listeners.push(BroadcastClient { cacher, prefixes: prefixes.to_vec() });
     }
 
     /// A client does not any more.
-    pub(super) fn listen_no_longer(&mut self, cacher: Cacher) {
+    pub(super) fn listen_no_longer(&mut self, cacher: TrackingClient) {
         self.listeners.retain(|listener| listener.cacher != cacher);
     }
 
     /// Adds a key that `author` changed to the news of those who listen to keys that begin like it. Each has at most one way that fits.
-    pub(super) fn match_prefixes(&mut self, key: &[u8], author: Option<Cacher>) {
-        for Listener { cacher, prefixes } in &self.listeners {
+    pub(super) fn match_prefixes(&mut self, key: &[u8], author: Option<TrackingClient>) {
+        for BroadcastClient { cacher, prefixes } in &self.listeners {
             let Some(prefix) = prefixes.iter().position(|prefix| key.starts_with(prefix)) else { continue };
             let is_own = author == Some(*cacher);
             match self.news.iter_mut().find(|news| news.cacher == *cacher && news.prefix == prefix && news.is_own == is_own) {
                 Some(news) if news.keys.contains(key) => {}
                 Some(news) => drop(news.keys.insert(key.into())),
-                None => self.news.push(News { cacher: *cacher, prefix, is_own, keys: [key.into()].into() }),
+                None => self.news.push(PendingInvalidations { cacher: *cacher, prefix, is_own, keys: [key.into()].into() }),
             }
         }
     }
@@ -167,7 +167,7 @@ impl Copies {
     }
 
     /// What they have to be told.
-    pub(super) fn take_news(&mut self) -> Vec<News> {
+    pub(super) fn take_news(&mut self) -> Vec<PendingInvalidations> {
         std::mem::take(&mut self.news)
     }
 }
@@ -176,13 +176,13 @@ impl Copies {
 mod tests {
     use super::*;
 
-    fn cacher(index: u32) -> Cacher {
-        Cacher { core: CoreId(0), conn: ConnId { index, generation: 0 } }
+    fn cacher(index: u32) -> TrackingClient {
+        TrackingClient { core: CoreId(0), conn: ConnId { index, generation: 0 } }
     }
 
     #[test]
     fn a_key_is_told_once_to_each_who_read_it() {
-        let mut copies = Copies::default();
+        let mut copies = TrackingTable::default();
         for index in [3, 1, 2, 1, 3] {
             copies.remember(b"a", cacher(index));
         }
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn with_too_many_keys_the_oldest_is_given_up() {
-        let mut copies = Copies::default();
+        let mut copies = TrackingTable::default();
         for round in 0..3000_u32 {
             let key = (round % 7).to_le_bytes();
             if round % 3 == 0 {
@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     fn who_listens_to_beginnings_hears_of_each_key_once() {
-        let mut copies = Copies::default();
+        let mut copies = TrackingTable::default();
         copies.listen(cacher(1), &[b"a".as_slice().into(), b"b".as_slice().into()]);
         copies.listen(cacher(2), &[b"".as_slice().into()]);
         for key in [&b"a1"[..], b"b1", b"a2", b"c", b"a1"] {

@@ -13,21 +13,23 @@ mod single_element;
 
 use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY};
 use crate::fault_injection::{Bug, planted};
-use crate::mesh::channels::Way;
-use crate::mesh::message::{Item, Ticket};
+use crate::mesh::channels::Channel;
+use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
 use crate::namespaces::rules::adds_to;
 use crate::net::connection::{Modes, Stalls};
-use crate::persistence::wal::buffer::{COMMAND_BYTES_MAX, DISK_FULL, Journal, PartTag, TOO_LARGE};
-use crate::persistence::wal::commit_wait::Parked;
+use crate::persistence::wal::buffer::{COMMAND_BYTES_MAX, DISK_FULL, PartTag, TOO_LARGE, WalBuffer};
+use crate::persistence::wal::commit_wait::CommitWaiter;
 use crate::persistence::wal::policy::Level;
-use crate::pubsub::keyspace_events::Notice;
-use crate::pubsub::tracking::{Cacher, KeysRead};
+use crate::pubsub::keyspace_events::KeyspaceEvent;
+use crate::pubsub::tracking::{KeysRead, TrackingClient};
 use crate::runtime::core::Core;
-use crate::txn::locks::{DbKey, Extent, Held, Hold, HoldOutcome, JointId, Look, Replacement, Request, Settle, Sight, Work};
+use crate::txn::locks::{
+    Commit, DbKey, KeyView, LockOutcome, LockReply, LockRequest, LockScope, ReadKind, Replacement, Request, TxnId, Work,
+};
 use crate::txn::multi::{CUT_OFF, Outcome, Replies, Transaction};
 use crate::txn::scratch_shard::first_key_hashed;
-use crate::txn::shard_transfer::{BUSY, Lent};
+use crate::txn::shard_transfer::{BUSY, TransferredShard};
 use crate::txn::split::{Portion, join};
 use netio::{ConnId, Kernel};
 use shards::command::streams::cut_at_refused;
@@ -38,9 +40,9 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 /// A command on several cores, at the core that coordinates it.
-pub(crate) struct Joint {
-    ticket: Ticket,
-    errand: Errand,
+pub(crate) struct CrossShardOp {
+    ticket: ReplyHandle,
+    errand: Operation,
     parts: Vec<Part>,
     phase: Phase,
     now: u64,
@@ -53,7 +55,7 @@ pub(crate) struct Joint {
     /// Those of a transaction that has run.
     replies: Option<Replies>,
     /// What is to be told of keys when every core has done its part.
-    notices: Vec<Notice>,
+    notices: Vec<KeyspaceEvent>,
 }
 
 /// The refusal of a command whose keys would have to be brought to one core, and cannot.
@@ -69,14 +71,14 @@ pub(crate) enum End {
 }
 
 /// Why it is not done.
-enum Refusal {
+enum Abort {
     Words(&'static [u8]),
     /// A watched key is not as it was.
     Changed,
 }
 
 /// What is to be done.
-enum Errand {
+enum Operation {
     Command(Request),
     Transaction(Transaction),
 }
@@ -84,11 +86,11 @@ enum Errand {
 /// What one core has to do with it.
 struct Part {
     portion: Portion,
-    outcome: Option<HoldOutcome>,
+    outcome: Option<LockOutcome>,
     reply: Option<Vec<u8>>,
     settles: bool,
     /// The core's shard, on its way back.
-    loan: Option<Box<Lent>>,
+    loan: Option<Box<TransferredShard>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,14 +105,14 @@ enum Phase {
 
 impl<K: Kernel> Core<K> {
     /// Begins a command whose keys live on several cores.
-    pub(crate) fn begin_joint(&mut self, id: ConnId, request: Request) {
+    pub(crate) fn begin_cross_shard(&mut self, id: ConnId, request: Request) {
         let Some(conn) = self.connection(id) else { return };
-        let ticket = Ticket { conn: id, sequence: conn.reserve_reply() };
-        self.begin_joint_for(ticket, request);
+        let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
+        self.begin_cross_shard_for(ticket, request);
     }
 
     /// The same for a reply whose place was reserved before.
-    pub(crate) fn begin_joint_for(&mut self, ticket: Ticket, request: Request) {
+    pub(crate) fn begin_cross_shard_for(&mut self, ticket: ReplyHandle, request: Request) {
         let id = ticket.conn;
         let Some(conn) = self.connection(id) else { return };
         let cut = cut_at_refused(request.args()).map(|words| Request {
@@ -125,17 +127,17 @@ impl<K: Kernel> Core<K> {
             _ => Portion::all(&request, self.placement, self.executor.settings.db_count),
         };
         self.stall(id, Stalls::JOINT);
-        self.begin_errand(ticket, Errand::Command(request), parts);
+        self.begin_errand(ticket, Operation::Command(request), parts);
     }
 
     /// Begins a transaction that needs these cores whole. Its connection waits already.
-    pub(crate) fn begin_joint_transaction(&mut self, ticket: Ticket, cores: Vec<CoreId>, transaction: Transaction) {
+    pub(crate) fn begin_cross_shard_multi(&mut self, ticket: ReplyHandle, cores: Vec<CoreId>, transaction: Transaction) {
         // One that reads no key still has to run somewhere.
         let cores = if cores.is_empty() { vec![self.id] } else { cores };
-        self.begin_errand(ticket, Errand::Transaction(transaction), cores.into_iter().map(Portion::whole).collect());
+        self.begin_errand(ticket, Operation::Transaction(transaction), cores.into_iter().map(Portion::whole).collect());
     }
 
-    fn begin_errand(&mut self, ticket: Ticket, errand: Errand, portions: Vec<Portion>) {
+    fn begin_errand(&mut self, ticket: ReplyHandle, errand: Operation, portions: Vec<Portion>) {
         let parts: Vec<Part> = portions.into_iter().map(Part::of).collect();
         self.executor.metrics.joints += 1;
         let number = self.joint_next;
@@ -144,7 +146,7 @@ impl<K: Kernel> Core<K> {
         let cores: Vec<CoreId> = parts.iter().map(|part| part.portion.core).collect();
         self.joints.insert(
             number,
-            Joint {
+            CrossShardOp {
                 ticket,
                 errand,
                 parts,
@@ -166,27 +168,27 @@ impl<K: Kernel> Core<K> {
 
     fn ask_hold(&mut self, number: u64, index: usize, core: CoreId, wait: bool) {
         let Some(joint) = self.joints.get(&number) else { return };
-        let (joint_id, now, portion) = (JointId { core: self.id, number }, joint.now, &joint.parts[index].portion);
+        let (joint_id, now, portion) = (TxnId { core: self.id, number }, joint.now, &joint.parts[index].portion);
         let ticket = joint.ticket;
         let hold = match &joint.errand {
-            Errand::Transaction(transaction) => {
-                let (room, write, look) = (transaction.needs_room(), transaction.writes(), Look::Loan(transaction.clone()));
-                Hold { joint: joint_id, extent: Extent::Whole, wait, room, adds: write, write, patient: false, look, now }
+            Operation::Transaction(transaction) => {
+                let (room, write, look) = (transaction.needs_room(), transaction.writes(), ReadKind::Loan(transaction.clone()));
+                LockRequest { joint: joint_id, extent: LockScope::Whole, wait, room, adds: write, write, patient: false, look, now }
             }
-            Errand::Command(request) => {
+            Operation::Command(request) => {
                 let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
                 let look = match command.spread {
                     Spread::Sum | Spread::Gather | Spread::Read if !command.flags.has(Flags::WRITE) => {
-                        Look::Reply(portion.request(request))
+                        ReadKind::Reply(portion.request(request))
                     }
-                    Spread::Sum | Spread::Gather | Spread::Read | Spread::Each | Spread::Everywhere => Look::Nothing,
-                    Spread::First => Look::Presence(portion.keys.clone()),
+                    Spread::Sum | Spread::Gather | Spread::Read | Spread::Each | Spread::Everywhere => ReadKind::Nothing,
+                    Spread::First => ReadKind::Presence(portion.keys.clone()),
                     Spread::Move => single_element::look_for_move(request, portion),
-                    Spread::Single | Spread::Borrow => Look::Records(portion.keys.clone()),
+                    Spread::Single | Spread::Borrow => ReadKind::Records(portion.keys.clone()),
                 };
-                let extent = if command.spread == Spread::Everywhere { Extent::Whole } else { Extent::Keys(portion.keys.clone()) };
+                let extent = if command.spread == Spread::Everywhere { LockScope::Whole } else { LockScope::Keys(portion.keys.clone()) };
                 let (room, write) = (command.flags.has(Flags::DENYOOM), command.flags.has(Flags::WRITE));
-                Hold {
+                LockRequest {
                     joint: joint_id,
                     extent,
                     wait,
@@ -199,71 +201,71 @@ impl<K: Kernel> Core<K> {
                 }
             }
         };
-        self.put(core, Way::Ask, Item::Hold(Box::new(hold)));
+        self.send_message(core, Channel::Ask, MeshMessage::Hold(Box::new(hold)));
     }
 
     /// Another core's command wants keys of this one, or all of it.
-    pub(crate) fn take_hold(&mut self, hold: Hold) {
+    pub(crate) fn on_lock_request(&mut self, hold: LockRequest) {
         if self.lending.is_busy() && (!hold.patient || self.is_draining()) {
-            return self.answer_hold(hold.joint, HoldOutcome::InScript, Lsn(0));
+            return self.answer_hold(hold.joint, LockOutcome::InScript, Lsn(0));
         }
         match self.executor.holds.hold(hold.joint, &hold.extent) {
             Ok(()) => self.grant(&hold),
             Err(busy) if hold.wait => self.executor.holds.wait_to_hold(&busy, hold),
-            Err(_) => self.answer_hold(hold.joint, HoldOutcome::Busy, Lsn(0)),
+            Err(_) => self.answer_hold(hold.joint, LockOutcome::Busy, Lsn(0)),
         }
     }
 
     /// A command holds what it wanted here: looks for it, or lets go if there is no room for its write.
-    pub(crate) fn grant(&mut self, hold: &Hold) {
+    pub(crate) fn grant(&mut self, hold: &LockRequest) {
         if hold.write && self.executor.journal.is_on() && self.executor.journal.refuses_all() {
             self.wake_waiters(hold.joint);
-            return self.answer_hold(hold.joint, HoldOutcome::NoDisk, Lsn(0));
+            return self.answer_hold(hold.joint, LockOutcome::NoDisk, Lsn(0));
         }
         let has_room = !hold.room || self.executor.shard.make_room(hold.now);
         if hold.room {
             self.executor.tell_removed(hold.now.max(self.now_ms()));
-            self.take_touched();
+            self.run_key_hooks();
         }
         let refusal = if has_room { self.refusal_of_hold(hold) } else { Some(OUT_OF_MEMORY) };
         if let Some(why) = refusal {
             self.wake_waiters(hold.joint);
-            return self.answer_hold(hold.joint, HoldOutcome::NoRoom(why), Lsn(0));
+            return self.answer_hold(hold.joint, LockOutcome::NoRoom(why), Lsn(0));
         }
         if hold.write
             && self.executor.shard.keeps_expired()
-            && let Extent::Keys(keys) = &hold.extent
+            && let LockScope::Keys(keys) = &hold.extent
         {
             keys.iter().for_each(|(db, key)| self.executor.revive(*db, key, hold.now));
         }
-        if let Look::Records(keys) = &hold.look {
+        if let ReadKind::Records(keys) = &hold.look {
             let shard = &self.executor.shard;
             if !keys.iter().all(|(db, key)| shard.is_portable(*db, &shard.key(key), hold.now)) {
                 self.wake_waiters(hold.joint);
-                return self.answer_hold(hold.joint, HoldOutcome::TooLong, Lsn(0));
+                return self.answer_hold(hold.joint, LockOutcome::TooLong, Lsn(0));
             }
         }
-        if let Look::Loan(transaction) = &hold.look {
+        if let ReadKind::Loan(transaction) = &hold.look {
             let now = hold.now.max(self.now_ms());
             let is_mine = |key: &[u8]| self.placement.core_of(Slot::of(key)) == self.id;
             if transaction.is_disturbed(&self.executor, &self.watches, is_mine, now) {
                 self.wake_waiters(hold.joint);
-                return self.answer_hold(hold.joint, HoldOutcome::Changed, Lsn(0));
+                return self.answer_hold(hold.joint, LockOutcome::Changed, Lsn(0));
             }
         }
         let (sight, until) = self.look(hold);
-        self.answer_hold(hold.joint, HoldOutcome::Granted(sight), until);
+        self.answer_hold(hold.joint, LockOutcome::Granted(sight), until);
     }
 
     /// Why the namespaces of what is held have no room for what may be written to it.
-    fn refusal_of_hold(&mut self, hold: &Hold) -> Option<&'static [u8]> {
+    fn refusal_of_hold(&mut self, hold: &LockRequest) -> Option<&'static [u8]> {
         if !hold.adds || !self.executor.quotas.rule_writes() {
             return None;
         }
         let now = hold.now.max(self.now_ms());
         let (placement, id) = (self.placement, self.id);
         match &hold.look {
-            Look::Loan(transaction) => {
+            ReadKind::Loan(transaction) => {
                 let is_mine = |key: &[u8]| placement.core_of(Slot::of(key)) == id;
                 self.executor.refusal_of_requests(&transaction.requests, is_mine, now)
             }
@@ -271,43 +273,43 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    pub(crate) fn answer_hold(&mut self, joint: JointId, outcome: HoldOutcome, until: Lsn) {
-        let held = Box::new(Held { joint, core: self.id, outcome });
+    pub(crate) fn answer_hold(&mut self, joint: TxnId, outcome: LockOutcome, until: Lsn) {
+        let held = Box::new(LockReply { joint, core: self.id, outcome });
         if until > Lsn(0) {
             // What it shows may end up in another core's log, which must not be ahead of this one.
-            return self.parking.park(until, Parked::Held(held));
+            return self.parking.park(until, CommitWaiter::Held(held));
         }
-        self.put(joint.core, Way::Answer, Item::Held(held));
+        self.send_message(joint.core, Channel::Answer, MeshMessage::Held(held));
     }
 
     /// What was asked for, and up to where the log must be durable before it may be shown.
-    fn look(&mut self, hold: &Hold) -> (Sight, Lsn) {
+    fn look(&mut self, hold: &LockRequest) -> (KeyView, Lsn) {
         match &hold.look {
-            Look::Nothing => (Sight::Nothing, Lsn(0)),
+            ReadKind::Nothing => (KeyView::Nothing, Lsn(0)),
             // What it shows is not ahead of this core's log: that has a part of whatever comes of it.
-            Look::Loan(_) => (Sight::Loan(self.lend()), Lsn(0)),
-            Look::Reply(request) => {
+            ReadKind::Loan(_) => (KeyView::Loan(self.lend()), Lsn(0)),
+            ReadKind::Reply(request) => {
                 // Who waits has looked before, and a write only finds out what it will do.
                 let paused = (hold.patient || hold.write).then(|| self.executor.shard.pause_lookup_counts());
                 let reply = self.run_part(request, hold.now);
                 if let Some(counts) = paused {
                     self.executor.shard.resume_lookup_counts(counts);
                 }
-                (Sight::Reply(reply), self.executor.take_depends())
+                (KeyView::Reply(reply), self.executor.take_depends())
             }
-            Look::Presence(keys) => {
+            ReadKind::Presence(keys) => {
                 let there = keys.iter().map(|(db, key)| self.executor.shard.peek(*db, &self.executor.shard.key(key), hold.now).is_some());
-                (Sight::Presence(there.collect()), self.told_until(keys))
+                (KeyView::Presence(there.collect()), self.reply_lsn(keys))
             }
-            Look::Records(keys) => {
-                let (shard, until) = (&self.executor.shard, self.told_until(keys));
-                (Sight::Records(keys.iter().map(|(db, key)| shard.export(*db, &shard.key(key), hold.now)).collect()), until)
+            ReadKind::Records(keys) => {
+                let (shard, until) = (&self.executor.shard, self.reply_lsn(keys));
+                (KeyView::Records(keys.iter().map(|(db, key)| shard.export(*db, &shard.key(key), hold.now)).collect()), until)
             }
         }
     }
 
     /// Up to where the log must be durable before anybody may be told what these keys hold.
-    pub(crate) fn told_until(&self, keys: &[DbKey]) -> Lsn {
+    pub(crate) fn reply_lsn(&self, keys: &[DbKey]) -> Lsn {
         let Executor { shard, journal, .. } = &self.executor;
         let fresh = |(db, key): &DbKey| journal.park_until(journal.ladder().level(*db), journal.fresh_of(&shard.key(key)));
         keys.iter().map(fresh).max().unwrap_or_default()
@@ -326,7 +328,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// A core says whether it holds its keys.
-    pub(crate) fn take_held(&mut self, held: Held) {
+    pub(crate) fn on_lock_reply(&mut self, held: LockReply) {
         let number = held.joint.number;
         let joint = self.joints.get_mut(&number).expect("a hold is answered before its command ends");
         let index = joint.parts.iter().position(|part| part.portion.core == held.core).expect("only parts are asked");
@@ -338,7 +340,7 @@ impl<K: Kernel> Core<K> {
                 }
                 if let Some(why) = joint.refusal() {
                     self.give_up(number, why);
-                } else if joint.any(|outcome| matches!(outcome, HoldOutcome::Busy)) {
+                } else if joint.any(|outcome| matches!(outcome, LockOutcome::Busy)) {
                     self.executor.metrics.joints_ordered += 1;
                     self.let_go(number);
                     self.order(number, 0);
@@ -374,28 +376,28 @@ impl<K: Kernel> Core<K> {
         let mut held = Vec::new();
         for part in &mut joint.parts {
             match part.outcome.take() {
-                Some(HoldOutcome::Granted(Sight::Loan(lent))) => held.push((part.portion.core, Some(lent))),
-                Some(HoldOutcome::Granted(_)) => held.push((part.portion.core, None)),
+                Some(LockOutcome::Granted(KeyView::Loan(lent))) => held.push((part.portion.core, Some(lent))),
+                Some(LockOutcome::Granted(_)) => held.push((part.portion.core, None)),
                 _ => {}
             }
         }
         for (core, loan) in held {
-            let joint = JointId { core: self.id, number };
-            let settle = Settle { joint, work: Work::Nothing, cores: 0, part: None, now, loan, read: None };
-            self.put(core, Way::Ask, Item::Settle(Box::new(settle)));
+            let joint = TxnId { core: self.id, number };
+            let settle = Commit { joint, work: Work::Nothing, cores: 0, part: None, now, loan, read: None };
+            self.send_message(core, Channel::Ask, MeshMessage::Settle(Box::new(settle)));
         }
     }
 
-    fn give_up(&mut self, number: u64, why: Refusal) {
+    fn give_up(&mut self, number: u64, why: Abort) {
         self.let_go(number);
         let joint = self.joints.remove(&number).expect("finished once");
         let end = match (joint.errand, why) {
-            (Errand::Command(_), Refusal::Words(why)) => {
+            (Operation::Command(_), Abort::Words(why)) => {
                 self.executor.metrics.count_error(why);
                 End::Reply(why.to_vec())
             }
-            (_, Refusal::Words(why)) => End::Outcome(Outcome::Refused(why)),
-            (_, Refusal::Changed) => End::Outcome(Outcome::Changed),
+            (_, Abort::Words(why)) => End::Outcome(Outcome::Refused(why)),
+            (_, Abort::Changed) => End::Outcome(Outcome::Changed),
         };
         self.finish(joint.ticket, end);
     }
@@ -406,7 +408,7 @@ impl<K: Kernel> Core<K> {
         let joint = self.joints.get_mut(&number).expect("under way");
         joint.phase = Phase::Settling;
         let ticket = joint.ticket;
-        let Errand::Command(request) = &joint.errand else { return self.work_on_loans(number) };
+        let Operation::Command(request) = &joint.errand else { return self.work_on_loans(number) };
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         if command.patience.is_some() && (self.connection(ticket.conn).is_none() || self.is_over(ticket)) {
             // Whoever waited is gone, or has waited long enough: what came for it stays for others.
@@ -415,11 +417,11 @@ impl<K: Kernel> Core<K> {
             return self.finish(ticket, End::Reply(NOTHING.to_vec()));
         }
         let joint = self.joints.get_mut(&number).expect("under way");
-        let Errand::Command(request) = &joint.errand else { unreachable!("just seen") };
+        let Operation::Command(request) = &joint.errand else { unreachable!("just seen") };
         match command.spread {
             Spread::Sum | Spread::Gather | Spread::Read if !command.flags.has(Flags::WRITE) => {
                 for part in &mut joint.parts {
-                    if let Some(HoldOutcome::Granted(Sight::Reply(reply))) = &mut part.outcome {
+                    if let Some(LockOutcome::Granted(KeyView::Reply(reply))) = &mut part.outcome {
                         part.reply = Some(std::mem::take(reply));
                     }
                 }
@@ -445,8 +447,8 @@ impl<K: Kernel> Core<K> {
             return;
         }
         let requests = match &self.joints[&number].errand {
-            Errand::Command(request) => vec![request.clone()],
-            Errand::Transaction(transaction) => transaction.requests.to_vec(),
+            Operation::Command(request) => vec![request.clone()],
+            Operation::Transaction(transaction) => transaction.requests.to_vec(),
         };
         self.remember_held(id, &requests);
     }
@@ -454,12 +456,13 @@ impl<K: Kernel> Core<K> {
     /// What a transaction's client has read in it and keeps copies of, by the core that has it.
     fn read_in_transaction(&mut self, number: u64) -> HashMap<CoreId, KeysRead> {
         let joint = &self.joints[&number];
-        let Errand::Transaction(transaction) = &joint.errand else { return HashMap::new() };
+        let Operation::Transaction(transaction) = &joint.errand else { return HashMap::new() };
         let (id, requests) = (joint.ticket.conn, transaction.requests.clone());
         let mut read = HashMap::new();
         for key in self.keys_cached(id, &requests) {
-            let (_, keys) =
-                read.entry(self.placement.core_of(Slot::of(&key))).or_insert_with(|| (Cacher { core: self.id, conn: id }, Vec::new()));
+            let (_, keys) = read
+                .entry(self.placement.core_of(Slot::of(&key)))
+                .or_insert_with(|| (TrackingClient { core: self.id, conn: id }, Vec::new()));
             keys.push(key);
         }
         read
@@ -470,15 +473,15 @@ impl<K: Kernel> Core<K> {
         let joint = self.joints.get_mut(&number).expect("under way");
         let mut records: Vec<Replacement> = Vec::new();
         for part in &mut joint.parts {
-            let Some(HoldOutcome::Granted(Sight::Records(found))) = &mut part.outcome else { unreachable!("records were asked for") };
+            let Some(LockOutcome::Granted(KeyView::Records(found))) = &mut part.outcome else { unreachable!("records were asked for") };
             let found = part.portion.keys.iter().zip(std::mem::take(found));
             records.extend(found.map(|((db, key), record)| Replacement { db: *db, key: key.clone(), record, is_kept: false }));
         }
-        let Errand::Command(request) = &joint.errand else { unreachable!("transactions run on loans") };
+        let Operation::Command(request) = &joint.errand else { unreachable!("transactions run on loans") };
         let (reply, changed) = self.scratch.run(&mut self.executor, &self.kernel, self.shared.key_seed, request, records, joint.now);
         joint.notices = self.executor.notices.take();
         if changed.iter().flat_map(|changed| &changed.record).map(Vec::len).sum::<usize>() > COMMAND_BYTES_MAX {
-            return self.give_up(number, Refusal::Words(TOO_LARGE));
+            return self.give_up(number, Abort::Words(TOO_LARGE));
         }
         let mut works: Vec<Work> = joint.parts.iter().map(|_| Work::Nothing).collect();
         for replacement in changed {
@@ -498,10 +501,10 @@ impl<K: Kernel> Core<K> {
         let joint = self.joints.get_mut(&number).expect("under way");
         let mut loans = Vec::with_capacity(joint.parts.len());
         for part in &mut joint.parts {
-            let Some(HoldOutcome::Granted(Sight::Loan(lent))) = part.outcome.take() else { unreachable!("a shard was asked for") };
+            let Some(LockOutcome::Granted(KeyView::Loan(lent))) = part.outcome.take() else { unreachable!("a shard was asked for") };
             loans.push((part.portion.core, lent));
         }
-        let Errand::Transaction(transaction) = &joint.errand else { unreachable!("commands look at records") };
+        let Operation::Transaction(transaction) = &joint.errand else { unreachable!("commands look at records") };
         let clocks = loans.iter().map(|(_, lent)| lent.clock_ms());
         let (transaction, now) = (transaction.clone(), clocks.fold(joint.now.max(self.now.wall.0), u64::max));
         joint.now = now;
@@ -509,7 +512,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// A transaction has run on the shards that were lent, or was cut off: gives them back.
-    pub(crate) fn settle_loans(&mut self, number: u64, loans: Vec<(CoreId, Box<Lent>)>, replies: Option<Replies>) {
+    pub(crate) fn settle_loans(&mut self, number: u64, loans: Vec<(CoreId, Box<TransferredShard>)>, replies: Option<Replies>) {
         let joint = self.joints.get_mut(&number).expect("under way");
         joint.replies = replies;
         joint.notices = self.executor.notices.take();
@@ -528,7 +531,7 @@ impl<K: Kernel> Core<K> {
         for (part, work) in joint.parts.iter_mut().zip(&works) {
             part.settles = !matches!(work, Work::Nothing);
         }
-        let id = JointId { core: self.id, number };
+        let id = TxnId { core: self.id, number };
         let part = self.part_tag(id);
         let mut works = works;
         if part.as_ref().is_some_and(|part| part.mode == PartMode::Cut) {
@@ -536,30 +539,30 @@ impl<K: Kernel> Core<K> {
             works = begun;
             self.joints.get_mut(&number).expect("under way").cut = true;
         }
-        let mut loans: Vec<Option<Box<Lent>>> =
+        let mut loans: Vec<Option<Box<TransferredShard>>> =
             self.joints.get_mut(&number).expect("under way").parts.iter_mut().map(|part| part.loan.take()).collect();
         let mut read = self.read_in_transaction(number);
         for (index, (core, work)) in cores.into_iter().zip(works).enumerate() {
             let part = part.clone().filter(|_| !matches!(work, Work::Nothing));
-            let settle = Settle { joint: id, work, cores: count, part, now, loan: loans[index].take(), read: read.remove(&core) };
-            self.put(core, Way::Ask, Item::Settle(Box::new(settle)));
+            let settle = Commit { joint: id, work, cores: count, part, now, loan: loans[index].take(), read: read.remove(&core) };
+            self.send_message(core, Channel::Ask, MeshMessage::Settle(Box::new(settle)));
         }
         self.finish_if_settled(number);
     }
 
     /// How the log keeps the parts of a command together; `None` if only one core writes, or nothing is logged.
-    fn part_tag(&mut self, id: JointId) -> Option<PartTag> {
+    fn part_tag(&mut self, id: TxnId) -> Option<PartTag> {
         let journal = &self.executor.journal;
         let joint = self.joints.get_mut(&id.number).expect("under way");
         let is_logged = match &joint.errand {
-            Errand::Command(request) => {
+            Operation::Command(request) => {
                 let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
                 // Most commands stay in their namespace; those that do not are logged if any is.
                 let leaves_db = command.spread == Spread::Everywhere || command.name == "copy";
                 leaves_db || journal.ladder().level(request.db) != Level::None
             }
             // A core whose keys were only read has a part too: what was written may follow from what its log does not have yet.
-            Errand::Transaction(_) => joint.parts.iter().any(|part| part.loan.as_ref().is_some_and(|lent| lent.was_changed())),
+            Operation::Transaction(_) => joint.parts.iter().any(|part| part.loan.as_ref().is_some_and(|lent| lent.was_changed())),
         };
         if !journal.is_on() || !is_logged {
             return None;
@@ -574,8 +577,8 @@ impl<K: Kernel> Core<K> {
     }
 
     /// The work of a command over several cores on this one. Ends the hold, unless it is kept until other cores' parts are durable.
-    pub(crate) fn take_settle(&mut self, settle: Settle) {
-        let Settle { joint, work, cores, part, now, loan, read } = settle;
+    pub(crate) fn on_commit(&mut self, settle: Commit) {
+        let Commit { joint, work, cores, part, now, loan, read } = settle;
         let now = now.max(self.now_ms());
         let part_mode = part.as_ref().map(|part| part.mode);
         let held = part_mode == Some(PartMode::Held) && !planted(Bug::HoldsReleasedEarly);
@@ -609,7 +612,7 @@ impl<K: Kernel> Core<K> {
         }
         if let Some((cacher, keys)) = read {
             // What it had written before it read is told first: that is not out of date.
-            self.take_touched_by(cacher.core, cacher.conn);
+            self.run_key_hooks_for(cacher.core, cacher.conn);
             self.remember_keys(cacher, &keys);
         }
         if !held {
@@ -620,18 +623,18 @@ impl<K: Kernel> Core<K> {
             self.run_waiters(waiters);
         } else {
             // Or the next command here would be taken for its author.
-            self.take_touched();
+            self.run_key_hooks();
         }
         let Some(reply) = reply else { return };
         if until > Lsn(0) && !cut {
-            return self.parking.park(until, Parked::Settled(joint, reply));
+            return self.parking.park(until, CommitWaiter::Settled(joint, reply));
         }
         // A line waits until all parts are made: that must not wait for a line.
-        self.put(joint.core, Way::Answer, Item::Settled { joint, reply, late: until > Lsn(0) });
+        self.send_message(joint.core, Channel::Answer, MeshMessage::Settled { joint, reply, late: until > Lsn(0) });
     }
 
     /// Runs this core's part. If it is on all keys, replicas are told once, when every core has done its own.
-    fn run_settled(&mut self, joint: JointId, cores: usize, request: &Request, now: u64) -> Vec<u8> {
+    fn run_settled(&mut self, joint: TxnId, cores: usize, request: &Request, now: u64) -> Vec<u8> {
         if COMMANDS_BY_NUMBER[usize::from(request.command)].spread != Spread::Everywhere {
             return self.run_part(request, now);
         }
@@ -650,7 +653,7 @@ impl<K: Kernel> Core<K> {
     /// Puts records that another core has made. Up to where the log must be durable before that may be told.
     pub(crate) fn store_records(&mut self, records: &[Replacement], now: u64) -> Lsn {
         let Executor { shard, journal, .. } = &mut self.executor;
-        let is_logged = |journal: &Journal, db: Db| journal.is_on() && journal.ladder().level(db) != Level::None;
+        let is_logged = |journal: &WalBuffer, db: Db| journal.is_on() && journal.ladder().level(db) != Level::None;
         let last_logged = records.iter().rposition(|record| is_logged(journal, record.db));
         let mut until = Lsn(0);
         for (index, Replacement { db, key, record, is_kept }) in records.iter().enumerate() {
@@ -681,14 +684,14 @@ impl<K: Kernel> Core<K> {
     }
 
     /// All parts of a command are as durable as they must be, on every core.
-    pub(crate) fn take_release(&mut self, joint: JointId) {
+    pub(crate) fn on_release(&mut self, joint: TxnId) {
         self.open_parts.remove(&joint);
         self.wake_waiters(joint);
-        self.release_findings(joint);
+        self.release_responses(joint);
     }
 
     /// A core has done its part.
-    pub(crate) fn take_settled(&mut self, id: JointId, from: CoreId, reply: Vec<u8>, late: bool) {
+    pub(crate) fn on_committed(&mut self, id: TxnId, from: CoreId, reply: Vec<u8>, late: bool) {
         let joint = self.joints.get_mut(&id.number).expect("a command ends after its parts");
         let part = joint.parts.iter_mut().find(|part| part.portion.core == from).expect("only parts answer");
         part.settles = false;
@@ -704,24 +707,25 @@ impl<K: Kernel> Core<K> {
         if joint.parts.iter().any(|part| part.settles) {
             return;
         }
-        let Joint { ticket, errand, parts, logged, cut, late, replies, notices, .. } = self.joints.remove(&number).expect("just seen");
-        if let Errand::Command(request) = &errand
+        let CrossShardOp { ticket, errand, parts, logged, cut, late, replies, notices, .. } =
+            self.joints.remove(&number).expect("just seen");
+        if let Operation::Command(request) = &errand
             && parts.len() == 1
         {
             self.tell_others_emptied(request);
         }
         let end = match errand {
-            Errand::Command(request) => End::Reply(join(&request, parts.iter().map(|part| (&part.portion, part.reply.as_deref())))),
-            Errand::Transaction(_) => End::Outcome(replies.map_or(Outcome::Refused(CUT_OFF), Outcome::Done)),
+            Operation::Command(request) => End::Reply(join(&request, parts.iter().map(|part| (&part.portion, part.reply.as_deref())))),
+            Operation::Transaction(_) => End::Outcome(replies.map_or(Outcome::Refused(CUT_OFF), Outcome::Done)),
         };
         if late {
-            self.finish_behind_line(ticket, end)
+            self.finish_after_barrier(ticket, end)
         } else {
             self.finish(ticket, end)
         }
-        self.publish_notices(notices);
-        let id = JointId { core: self.id, number };
-        logged.iter().for_each(|core| self.put(*core, Way::Ask, Item::Release(id)));
+        self.publish_keyspace_events(notices);
+        let id = TxnId { core: self.id, number };
+        logged.iter().for_each(|core| self.send_message(*core, Channel::Ask, MeshMessage::Release(id)));
         if cut {
             self.end_cut();
         }
@@ -731,20 +735,20 @@ impl<K: Kernel> Core<K> {
     /// anything, and clients of other cores have copies too.
     pub(crate) fn tell_others_emptied(&mut self, request: &Request) {
         if request.empties() {
-            self.peers.others().for_each(|core| self.peers.put(core, Way::Ask, Item::Emptied));
+            self.peers.others().for_each(|core| self.peers.put(core, Channel::Ask, MeshMessage::Emptied));
         }
     }
 
     /// The client that waited for something over several cores is answered, and goes on.
-    pub(crate) fn finish(&mut self, ticket: Ticket, end: End) {
+    pub(crate) fn finish(&mut self, ticket: ReplyHandle, end: End) {
         match end {
             End::Reply(reply) => {
                 self.unstall(ticket.conn, Stalls::JOINT);
                 if !self.goes_on_waiting(ticket, &reply) {
-                    self.settle(ticket, &reply);
+                    self.complete_reply(ticket, &reply);
                 }
             }
-            End::Outcome(outcome) => self.take_outcome(ticket, outcome),
+            End::Outcome(outcome) => self.on_outcome(ticket, outcome),
         }
     }
 }
@@ -763,20 +767,20 @@ impl Part {
     }
 }
 
-impl Joint {
+impl CrossShardOp {
     /// Why some core will not do it, if one will not.
-    fn refusal(&self) -> Option<Refusal> {
+    fn refusal(&self) -> Option<Abort> {
         self.parts.iter().find_map(|part| match part.outcome {
-            Some(HoldOutcome::NoRoom(why)) => Some(Refusal::Words(why)),
-            Some(HoldOutcome::NoDisk) => Some(Refusal::Words(DISK_FULL)),
-            Some(HoldOutcome::TooLong) => Some(Refusal::Words(TOO_LONG)),
-            Some(HoldOutcome::InScript) => Some(Refusal::Words(BUSY)),
-            Some(HoldOutcome::Changed) => Some(Refusal::Changed),
+            Some(LockOutcome::NoRoom(why)) => Some(Abort::Words(why)),
+            Some(LockOutcome::NoDisk) => Some(Abort::Words(DISK_FULL)),
+            Some(LockOutcome::TooLong) => Some(Abort::Words(TOO_LONG)),
+            Some(LockOutcome::InScript) => Some(Abort::Words(BUSY)),
+            Some(LockOutcome::Changed) => Some(Abort::Changed),
             _ => None,
         })
     }
 
-    fn any(&self, is: impl Fn(&HoldOutcome) -> bool) -> bool {
+    fn any(&self, is: impl Fn(&LockOutcome) -> bool) -> bool {
         self.parts.iter().filter_map(|part| part.outcome.as_ref()).any(is)
     }
 }

@@ -3,10 +3,10 @@
 //! Keys are held as for any command on several cores. Then the first core that has anything runs the command as it came, to which the
 //! other keys are not there (`BLPOP`, `LMPOP`, `ZMPOP`); or what moves is looked at, and each core does its half (`LMOVE`).
 
-use super::{End, Errand};
+use super::{End, Operation};
 use crate::exec::blocking::{is_nothing, may_wait};
 use crate::runtime::core::Core;
-use crate::txn::locks::{HoldOutcome, Look, Request, Sight, Work};
+use crate::txn::locks::{KeyView, LockOutcome, ReadKind, Request, Work};
 use crate::txn::split::{Portion, bulk_of};
 use netio::Kernel;
 use shards::command::lists::MoveApart;
@@ -20,9 +20,9 @@ fn instead_of(request: &Request, words: &[&[u8]]) -> Request {
 }
 
 /// What one core is to look at for a move: the element, or whether the other key can take it. Nothing if the request will be refused.
-pub(super) fn look_for_move(request: &Request, portion: &Portion) -> Look {
-    let Some(apart) = MoveApart::of(request.args()) else { return Look::Nothing };
-    Look::Reply(instead_of(request, &if has_source(portion, &apart) { apart.look() } else { apart.check() }))
+pub(super) fn look_for_move(request: &Request, portion: &Portion) -> ReadKind {
+    let Some(apart) = MoveApart::of(request.args()) else { return ReadKind::Nothing };
+    ReadKind::Reply(instead_of(request, &if has_source(portion, &apart) { apart.look() } else { apart.check() }))
 }
 
 fn has_source(portion: &Portion, apart: &MoveApart<'_>) -> bool {
@@ -33,10 +33,10 @@ impl<K: Kernel> Core<K> {
     /// The first key that is there decides which core runs the command.
     pub(super) fn work_on_first(&mut self, number: u64) {
         let joint = self.joints.get(&number).expect("under way");
-        let Errand::Command(request) = &joint.errand else { unreachable!("a command's way") };
+        let Operation::Command(request) = &joint.errand else { unreachable!("a command's way") };
         let mut there: HashMap<&[u8], usize> = HashMap::new();
         for (index, part) in joint.parts.iter().enumerate() {
-            let Some(HoldOutcome::Granted(Sight::Presence(found))) = &part.outcome else { unreachable!("that was asked for") };
+            let Some(LockOutcome::Granted(KeyView::Presence(found))) = &part.outcome else { unreachable!("that was asked for") };
             let found = part.portion.keys.iter().zip(found).filter(|(_, is_there)| **is_there);
             there.extend(found.map(|((_, key), _)| (&**key, index)));
         }
@@ -51,14 +51,14 @@ impl<K: Kernel> Core<K> {
     /// One core gives the element, the other takes it.
     pub(super) fn work_on_move(&mut self, number: u64) {
         let joint = self.joints.get_mut(&number).expect("under way");
-        let Errand::Command(request) = &joint.errand else { unreachable!("a command's way") };
+        let Operation::Command(request) = &joint.errand else { unreachable!("a command's way") };
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         // One that may wait and does not say how long will be refused.
         let is_sound = command.patience.is_none() || may_wait(command, request.args());
         let Some(apart) = MoveApart::of(request.args()).filter(|_| is_sound) else { return self.end_without_keys(number) };
         let (mut found, mut checked) = (Vec::new(), Vec::new());
         for part in &mut joint.parts {
-            let Some(HoldOutcome::Granted(Sight::Reply(reply))) = &mut part.outcome else { unreachable!("that was asked for") };
+            let Some(LockOutcome::Granted(KeyView::Reply(reply))) = &mut part.outcome else { unreachable!("that was asked for") };
             *(if has_source(&part.portion, &apart) { &mut found } else { &mut checked }) = std::mem::take(reply);
         }
         if is_nothing(&found) {
@@ -79,7 +79,7 @@ impl<K: Kernel> Core<K> {
     /// None of the keys is there: the answer, or the refusal, is that of a shard with nothing in it.
     fn end_without_keys(&mut self, number: u64) {
         let joint = self.joints.get(&number).expect("under way");
-        let Errand::Command(request) = &joint.errand else { unreachable!("a command's way") };
+        let Operation::Command(request) = &joint.errand else { unreachable!("a command's way") };
         self.executor.may_wait = may_wait(COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
         let (reply, _) = self.scratch.run(&mut self.executor, &self.kernel, self.shared.key_seed, request, Vec::new(), joint.now);
         self.executor.may_wait = false;

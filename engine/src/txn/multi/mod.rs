@@ -11,22 +11,22 @@
 mod progress;
 mod undo;
 
-pub(crate) use progress::{CUT_OFF, Pause, Progress, Suspended, Teller};
+pub(crate) use progress::{CUT_OFF, Pause, Progress, ReplyTarget, Suspended};
 pub(crate) use undo::Image;
 
 use crate::auth::Caller;
 use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY};
 use crate::exec::pipeline::held_key;
-use crate::mesh::channels::Way;
-use crate::mesh::message::{Item, Ticket};
-use crate::mesh::slot_map::{CoreId, Placement};
+use crate::mesh::channels::Channel;
+use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::persistence::wal::buffer::DISK_FULL;
-use crate::persistence::wal::commit_wait::Parked;
-use crate::pubsub::tracking::Cacher;
+use crate::persistence::wal::commit_wait::CommitWaiter;
+use crate::pubsub::tracking::TrackingClient;
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
 use crate::txn::scratch_shard::first_key_hashed;
-use crate::txn::shard_transfer::Lent;
+use crate::txn::shard_transfer::TransferredShard;
 use crate::txn::watch::{Watched, Watches};
 use netio::Kernel;
 use shards::Slot;
@@ -157,7 +157,7 @@ impl Transaction {
         if is_open { placement.cores().collect() } else { cores }
     }
 
-    fn cores_declared(&self, placement: Placement) -> Vec<CoreId> {
+    fn cores_declared(&self, placement: SlotMap) -> Vec<CoreId> {
         let mut cores: Vec<CoreId> = self.watched.iter().map(|watched| placement.core_of(Slot::of(&watched.key.1))).collect();
         for request in &*self.requests {
             let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
@@ -196,7 +196,11 @@ pub(crate) fn reaches_far(request: &Request) -> bool {
 }
 
 /// Of these shards, those that a request is about whose client sees this node only, if it does.
-pub(crate) fn seen_of<'l>(node: Option<CoreId>, request: &Request, loans: &'l mut [(CoreId, Box<Lent>)]) -> &'l mut [(CoreId, Box<Lent>)] {
+pub(crate) fn seen_of<'l>(
+    node: Option<CoreId>,
+    request: &Request,
+    loans: &'l mut [(CoreId, Box<TransferredShard>)],
+) -> &'l mut [(CoreId, Box<TransferredShard>)] {
     let is_everywhere = COMMANDS_BY_NUMBER[usize::from(request.command)].spread == Spread::Everywhere;
     match node.filter(|_| is_everywhere).and_then(|node| loans.iter().position(|(core, _)| *core == node)) {
         Some(at) => &mut loans[at..=at],
@@ -235,28 +239,28 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Sends a transaction where it can run; [`Core::take_outcome`] will hear of it. Its connection waits.
-    pub(crate) fn send_transaction(&mut self, ticket: Ticket, transaction: Transaction) {
+    /// Sends a transaction where it can run; [`Core::on_outcome`] will hear of it. Its connection waits.
+    pub(crate) fn send_transaction(&mut self, ticket: ReplyHandle, transaction: Transaction) {
         match transaction.cores(self)[..] {
             [core] if core != self.id => {
                 if !self.keys_cached(ticket.conn, &transaction.requests).is_empty() {
                     self.mark_tracked(core, ticket);
                 }
                 self.executor.metrics.hops += 1;
-                self.peers.put(core, Way::Ask, Item::Transaction(ticket, Box::new(transaction)));
+                self.peers.put(core, Channel::Ask, MeshMessage::Transaction(ticket, Box::new(transaction)));
             }
-            _ => self.send_joint_transaction(ticket, transaction),
+            _ => self.send_cross_shard_multi(ticket, transaction),
         }
     }
 
     /// The same where somebody else holds a key of it, or where it reached for keys of other cores.
-    pub(crate) fn send_joint_transaction(&mut self, ticket: Ticket, transaction: Transaction) {
+    pub(crate) fn send_cross_shard_multi(&mut self, ticket: ReplyHandle, transaction: Transaction) {
         let cores = if transaction.has_script() { self.placement.cores().collect() } else { transaction.cores(self) };
-        self.begin_joint_transaction(ticket, cores, transaction);
+        self.begin_cross_shard_multi(ticket, cores, transaction);
     }
 
     /// Runs a transaction of another core's connection, all of whose keys are here.
-    pub(crate) fn take_transaction(&mut self, from: CoreId, ticket: Ticket, transaction: &Transaction) {
+    pub(crate) fn on_transaction(&mut self, from: CoreId, ticket: ReplyHandle, transaction: &Transaction) {
         let is_marked = self.copies.take_mark(from, ticket);
         // A request that this connection sent before may still wait here.
         if self.executor.holds.is_asking(from, ticket.conn) {
@@ -264,21 +268,21 @@ impl<K: Kernel> Core<K> {
         }
         match self.run_transaction(transaction) {
             Ran::Through(outcome, until) => self.tell_home(from, ticket, outcome, until),
-            Ran::Partly(suspended) => self.keep_suspended(*suspended, Teller::Home(from, ticket)),
+            Ran::Partly(suspended) => self.keep_suspended(*suspended, ReplyTarget::Home(from, ticket)),
         }
         if is_marked {
-            self.remember_transaction(Cacher { core: from, conn: ticket.conn }, transaction);
+            self.remember_transaction(TrackingClient { core: from, conn: ticket.conn }, transaction);
         }
-        self.take_touched_by(from, ticket.conn);
+        self.run_key_hooks_for(from, ticket.conn);
         self.remember_late();
     }
 
     /// Tells a connection's core what came of its transaction, when the log is durable up to `until`.
-    pub(crate) fn tell_home(&mut self, home: CoreId, ticket: Ticket, outcome: Outcome, until: Lsn) {
+    pub(crate) fn tell_home(&mut self, home: CoreId, ticket: ReplyHandle, outcome: Outcome, until: Lsn) {
         if until > Lsn(0) {
-            return self.parking.park(until, Parked::Outcome(home, ticket, Box::new(outcome)));
+            return self.parking.park(until, CommitWaiter::Outcome(home, ticket, Box::new(outcome)));
         }
-        self.put(home, Way::Answer, Item::Outcome(ticket, Box::new(outcome)));
+        self.send_message(home, Channel::Answer, MeshMessage::Outcome(ticket, Box::new(outcome)));
     }
 
     /// Runs a transaction on this core's shard, unless somebody holds one of its keys.

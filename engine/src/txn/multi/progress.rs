@@ -4,12 +4,12 @@
 //! here as loans, this core's own among them, and every turn goes on with it for another slice.
 
 use super::{Outcome, Ran, Replies, Transaction, is_script, seen_of};
-use crate::mesh::message::Ticket;
+use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
 use crate::runtime::core::Core;
-use crate::scripting::host::Footing;
-use crate::txn::locks::{Extent, JointId};
-use crate::txn::shard_transfer::Lent;
+use crate::scripting::host::ScriptScope;
+use crate::txn::locks::{LockScope, TxnId};
+use crate::txn::shard_transfer::TransferredShard;
 use netio::Kernel;
 use scripts::Run;
 use shards::wal::Lsn;
@@ -27,9 +27,9 @@ pub(crate) struct Progress {
     /// Up to where the log must be durable before anybody may be told.
     pub(crate) until: Lsn,
     /// The shards it runs on; none while it runs on this core's own, in its place.
-    pub(crate) loans: Vec<(CoreId, Box<Lent>)>,
+    pub(crate) loans: Vec<(CoreId, Box<TransferredShard>)>,
     /// What its script, if one has begun, has done so far.
-    pub(crate) footing: Footing,
+    pub(crate) footing: ScriptScope,
     /// The script that was left in the middle.
     pub(crate) run: Option<Run>,
 }
@@ -50,22 +50,22 @@ pub(crate) enum Pause {
 pub(crate) struct Suspended {
     pub(crate) progress: Progress,
     /// Who holds this core whole for it; none if the loans are a joint transaction's.
-    hold: Option<JointId>,
-    teller: Teller,
+    hold: Option<TxnId>,
+    teller: ReplyTarget,
 }
 
 /// Who is told of its end.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Teller {
+pub(crate) enum ReplyTarget {
     /// The core of the connection that it came from.
-    Home(CoreId, Ticket),
+    Home(CoreId, ReplyHandle),
     /// The coordinator of loans, by number.
     Joint(u64),
 }
 
 impl Progress {
-    pub(crate) fn new(transaction: Transaction, now: u64, loans: Vec<(CoreId, Box<Lent>)>) -> Progress {
-        Progress { transaction, replies: Replies::default(), now, until: Lsn(0), loans, footing: Footing::default(), run: None }
+    pub(crate) fn new(transaction: Transaction, now: u64, loans: Vec<(CoreId, Box<TransferredShard>)>) -> Progress {
+        Progress { transaction, replies: Replies::default(), now, until: Lsn(0), loans, footing: ScriptScope::default(), run: None }
     }
 }
 
@@ -86,30 +86,30 @@ impl<K: Kernel> Core<K> {
                 Ran::Through(Outcome::Roams, Lsn(0))
             }
             Pause::Suspended => {
-                let hold = JointId { core: self.id, number: self.joint_next };
+                let hold = TxnId { core: self.id, number: self.joint_next };
                 self.joint_next += 1;
-                self.executor.holds.hold(hold, &Extent::Whole).expect("it was asked before whether anything is held");
+                self.executor.holds.hold(hold, &LockScope::Whole).expect("it was asked before whether anything is held");
                 progress.loans.push((self.id, self.lend_in_group()));
-                Ran::Partly(Box::new(Suspended { progress, hold: Some(hold), teller: Teller::Joint(0) }))
+                Ran::Partly(Box::new(Suspended { progress, hold: Some(hold), teller: ReplyTarget::Joint(0) }))
             }
         }
     }
 
     /// Runs a transaction on lent shards, and tells its coordinator.
-    pub(crate) fn begin_on_loans(&mut self, number: u64, transaction: Transaction, loans: Vec<(CoreId, Box<Lent>)>, now: u64) {
+    pub(crate) fn begin_on_loans(&mut self, number: u64, transaction: Transaction, loans: Vec<(CoreId, Box<TransferredShard>)>, now: u64) {
         let mut progress = Progress::new(transaction, now, loans);
         progress.loans.iter_mut().for_each(|(_, lent)| lent.begin_group());
-        self.go_on(Suspended { progress, hold: None, teller: Teller::Joint(number) });
+        self.go_on(Suspended { progress, hold: None, teller: ReplyTarget::Joint(number) });
     }
 
     /// A script that takes long goes on with the next turn.
-    pub(crate) fn keep_suspended(&mut self, mut suspended: Suspended, teller: Teller) {
+    pub(crate) fn keep_suspended(&mut self, mut suspended: Suspended, teller: ReplyTarget) {
         suspended.teller = teller;
         self.suspended.push(suspended);
     }
 
     /// Goes on with every script that takes long, for a slice each.
-    pub(crate) fn go_on_with_scripts(&mut self) {
+    pub(crate) fn resume_scripts(&mut self) {
         for suspended in std::mem::take(&mut self.suspended) {
             self.go_on(suspended);
         }
@@ -136,11 +136,11 @@ impl<K: Kernel> Core<K> {
             loans.iter_mut().for_each(|(_, lent)| lent.forget_group());
         }
         let Some(hold) = hold else {
-            let Teller::Joint(number) = teller else { unreachable!("loans are a coordinator's") };
+            let ReplyTarget::Joint(number) = teller else { unreachable!("loans are a coordinator's") };
             loans.iter_mut().for_each(|(_, lent)| lent.end_group(now));
             return self.settle_loans(number, loans, (!is_too_late).then_some(replies));
         };
-        let Teller::Home(home, ticket) = teller else { unreachable!("it was said who is to be told") };
+        let ReplyTarget::Home(home, ticket) = teller else { unreachable!("it was said who is to be told") };
         let (_, mut lent) = loans.pop().expect("its own shard");
         let (outcome, until) = if is_too_late {
             lent.end_group(now);

@@ -4,7 +4,7 @@
 //! would change one runs on all cores' shards from the start, where it never has to be taken back.
 
 use crate::exec::executor::Executor;
-use crate::persistence::wal::buffer::{Journal, other_db, written};
+use crate::persistence::wal::buffer::{WalBuffer, other_db, written};
 use crate::runtime::core::Core;
 use crate::txn::locks::{DbKey, Request};
 use netio::Kernel;
@@ -44,7 +44,7 @@ impl Image {
 impl<K: Kernel> Core<K> {
     /// Puts this core's shard back to where a script began. What had to make room meanwhile, or has expired, stays gone, and is said, unless
     /// the script had written to it before.
-    pub(crate) fn take_back_script(&mut self, image: Image, transcript: &Journal, gone: &[DbKey], now: u64) {
+    pub(crate) fn take_back_script(&mut self, image: Image, transcript: &WalBuffer, gone: &[DbKey], now: u64) {
         let executor = &mut self.executor;
         for ((db, key), record) in image.0 {
             let key = executor.shard.key(&key);

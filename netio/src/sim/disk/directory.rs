@@ -1,6 +1,6 @@
 //! A simulated directory: the names it has, and which of them would survive a loss of power.
 
-use crate::sim::rng::Chance;
+use crate::sim::rng::Rng;
 use std::collections::BTreeMap;
 
 /// Names, each with the number of what it names.
@@ -59,7 +59,7 @@ impl Directory {
     }
 
     /// What was not made durable happened up to a moment of chance.
-    pub(super) fn lose_power(&mut self, chance: &mut Chance) {
+    pub(super) fn lose_power(&mut self, chance: &mut Rng) {
         let count = chance.below(self.pending.len() as u64 + 1) as usize;
         self.settle(count);
         self.pending.clear();
@@ -111,7 +111,7 @@ mod tests {
         let after = |directory: &Directory| -> BTreeSet<String> {
             let outcomes = (0..100).map(|seed| {
                 let mut lost = directory.clone();
-                lost.lose_power(&mut Chance::new(seed));
+                lost.lose_power(&mut Rng::new(seed));
                 lost.names().iter().map(|(name, node)| format!("{name}={node} ")).collect()
             });
             outcomes.collect()

@@ -1,6 +1,6 @@
 //! A simulated file: what is durable of it, and what a loss of power may take back.
 
-use crate::sim::rng::Chance;
+use crate::sim::rng::Rng;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -110,7 +110,7 @@ impl File {
     }
 
     /// A sync failed: some of what was written became durable, the rest never will by a later sync.
-    pub(super) fn fail_sync(&mut self, chance: &mut Chance) {
+    pub(super) fn fail_sync(&mut self, chance: &mut Rng) {
         self.settle_size();
         let volatile = std::mem::take(&mut self.volatile);
         for (number, sector) in volatile {
@@ -124,7 +124,7 @@ impl File {
 
     /// Its process is gone, the machine is not: what was written stays to be read, except what a failed sync gave up, which a reader
     /// may find as it was before.
-    pub(super) fn kill(&mut self, chance: &mut Chance) {
+    pub(super) fn kill(&mut self, chance: &mut Rng) {
         self.volatile.retain(|_, sector| !sector.given_up || chance.one_in(2));
         for sector in self.volatile.values_mut() {
             (sector.under_way, sector.given_up) = (false, false);
@@ -132,7 +132,7 @@ impl File {
     }
 
     /// Only what is durable is left, and as much of the rest as chance has it: often all or nothing, else sector by sector.
-    pub(super) fn lose_power(&mut self, chance: &mut Chance) {
+    pub(super) fn lose_power(&mut self, chance: &mut Rng) {
         if self.kept < self.durable.len() && chance.one_in(2) {
             self.durable.truncate(self.kept);
         }
@@ -217,7 +217,7 @@ mod tests {
         let expected = [vec![1; 512], vec![2; 188], vec![0; 836]].concat();
         assert_eq!(file.read(0, 9999), expected);
         file.sync(2);
-        file.lose_power(&mut Chance::new(1));
+        file.lose_power(&mut Rng::new(1));
         assert_eq!(file.read(0, 9999), expected);
         assert_eq!(file.read(2000, 10), []);
         assert_eq!(file.read(100, 4), [1; 4]);
@@ -232,7 +232,7 @@ mod tests {
         let mut kept = [false; 2];
         for seed in 0..50 {
             let mut lost = file.clone();
-            lost.lose_power(&mut Chance::new(seed));
+            lost.lose_power(&mut Rng::new(seed));
             assert_eq!(lost.read(0, 512), sector(7));
             assert_eq!(lost.read(1024, 512), sector(3));
             kept[usize::from(lost.read(512, 512) == sector(8))] = true;
@@ -247,7 +247,7 @@ mod tests {
             let mut file = synced();
             file.write(0, &sector(7), 5, false);
             file.write(512, &sector(8), 6, true);
-            file.lose_power(&mut Chance::new(seed));
+            file.lose_power(&mut Rng::new(seed));
             assert!(file.read(0, 512) == sector(1) || file.read(0, 512) == sector(7));
             seen |= ![sector(2), sector(8)].concat().chunks(512).any(|legal| legal == file.read(512, 512));
         }
@@ -258,12 +258,12 @@ mod tests {
     fn a_dead_process_loses_nothing_that_was_written() {
         let mut file = synced();
         file.write(1536, &sector(4), 5, true);
-        file.kill(&mut Chance::new(1));
+        file.kill(&mut Rng::new(1));
         assert_eq!(file.read(0, 9999), [sector(1), sector(2), sector(3), sector(4)].concat());
         // A later loss of power takes or keeps it whole: it is not under way any more.
         for seed in 0..100 {
             let mut lost = file.clone();
-            lost.lose_power(&mut Chance::new(seed));
+            lost.lose_power(&mut Rng::new(seed));
             let tail = lost.read(1536, 512);
             assert!(tail.is_empty() || tail == sector(4) || tail == sector(0), "{tail:?}");
         }
@@ -275,10 +275,10 @@ mod tests {
         for seed in 0..50 {
             let mut file = synced();
             file.write(0, &sector(7), 1, false);
-            file.fail_sync(&mut Chance::new(seed));
+            file.fail_sync(&mut Rng::new(seed));
             assert_eq!(file.read(0, 512), sector(7), "readers see it for now");
             file.sync(9);
-            file.lose_power(&mut Chance::new(seed));
+            file.lose_power(&mut Rng::new(seed));
             lost_after_sync |= file.read(0, 512) == sector(1);
         }
         assert!(lost_after_sync);

@@ -16,7 +16,7 @@ mod tree;
 
 pub use fault::DiskOptions;
 
-use super::rng::Chance;
+use super::rng::Rng;
 use crate::file::{FileDone, FileFailure, FileRequest, FileTraits, Space};
 use file::SECTOR_BYTES;
 use std::cell::RefCell;
@@ -36,7 +36,7 @@ pub struct SimDisk(Rc<RefCell<Disk>>);
 /// See the module's head.
 struct Disk {
     options: DiskOptions,
-    chance: Chance,
+    chance: Rng,
     tree: Tree,
     /// Requests performed so far.
     clock: u64,
@@ -93,7 +93,7 @@ impl SimDisk {
     pub fn new(seed: u64, options: DiskOptions) -> SimDisk {
         SimDisk(Rc::new(RefCell::new(Disk {
             options,
-            chance: Chance::new(seed),
+            chance: Rng::new(seed),
             tree: Tree::new(),
             clock: 0,
             locks: BTreeMap::new(),

@@ -5,6 +5,7 @@ use crate::collection::PackLimits;
 use crate::collection::stream::NodeLimits;
 use crate::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, errors, resolve};
 use crate::key::{KeySeed, PartitionId};
+use crate::rng::Rng;
 use crate::shard::{Deadline, Expiry, ShardConfig};
 use crate::snapshot::{SnapshotItem, Step, Tally};
 use crate::wire::{Args, Proto, Reply, Span};
@@ -242,7 +243,7 @@ proptest! {
         editor.close();
         let view = shard.peek_view(DB, &key, Kind::Set, NOW).unwrap().unwrap();
         let (elements, mut seen) = (Elements::of(view, Kind::Set), BTreeSet::new());
-        elements.sample(count, &mut Chance::new(seed), &mut |member, _| assert!(seen.insert(member) && elements.contains(member)));
+        elements.sample(count, &mut Rng::new(seed), &mut |member, _| assert!(seen.insert(member) && elements.contains(member)));
         prop_assert_eq!(seen.len(), count.min(len));
     }
 }
@@ -257,7 +258,7 @@ fn no_member_is_likelier_than_another() {
         editor.close();
         assert_eq!(is_large(&shard, b"k", Kind::Set), len > LIMITS.set.0);
         let view = shard.peek_view(DB, &key, Kind::Set, NOW).unwrap().unwrap();
-        let (elements, mut chance) = (Elements::of(view, Kind::Set), Chance::new(1));
+        let (elements, mut chance) = (Elements::of(view, Kind::Set), Rng::new(1));
         const DRAWS: usize = 8_000;
         for different in [1, len / 5, len / 2] {
             let mut counts = BTreeMap::new();
@@ -330,7 +331,7 @@ fn counts_that_need_another_byte() {
 #[test]
 fn records_of_all_lengths_are_changed_in_their_place() {
     let mut shard = shard(PackLimits { hash: (2000, 3000), ..LIMITS });
-    let (key, mut chance, mut model) = (shard.key(b"k"), Chance::new(3), Model::new());
+    let (key, mut chance, mut model) = (shard.key(b"k"), Rng::new(3), Model::new());
     for step in 0..3000 {
         // Grows to a few hundred fields, and some of them to more than a slot holds, and goes back to nothing.
         let puts = if step < 1500 { 9 } else { 2 };

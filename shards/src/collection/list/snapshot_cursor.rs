@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// What is still to leave of a list.
 #[derive(Default)]
-pub(super) struct Leaving {
+pub(super) struct SnapshotCursor {
     /// Nodes in front of this one have left, or are new.
     at: usize,
     /// What has become of others, by their marks.
@@ -29,7 +29,7 @@ struct Was {
     is_same: bool,
 }
 
-impl Leaving {
+impl SnapshotCursor {
     /// What was where this node is.
     fn was(&mut self, node: &mut Node, last_mark: &mut u64) -> &mut Was {
         if !self.changed.contains_key(&node.mark) {

@@ -6,7 +6,7 @@ mod snapshot_cursor;
 
 use super::id::EntryId;
 use super::node::{Entry, Node};
-use snapshot_cursor::Leaving;
+use snapshot_cursor::SnapshotCursor;
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
@@ -67,7 +67,7 @@ pub(crate) struct Row {
     len: usize,
     /// Of all nodes.
     buffer_bytes: usize,
-    leaving: Option<Box<Leaving>>,
+    leaving: Option<Box<SnapshotCursor>>,
 }
 
 /// A trim that cuts off more nodes leaves them to later ticks.

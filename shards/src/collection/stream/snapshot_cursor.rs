@@ -37,7 +37,7 @@ pub(crate) struct Part {
 }
 
 /// What is still to leave of a stream besides its entries.
-pub(super) struct Leaving {
+pub(super) struct SnapshotCursor {
     last: EntryId,
     last_removed: EntryId,
     added: u64,
@@ -75,7 +75,7 @@ impl GroupWas {
     }
 }
 
-impl Leaving {
+impl SnapshotCursor {
     /// A group is about to change.
     pub(super) fn lend(&mut self, name: &[u8], group: &mut Group) {
         if name < &*self.from {
@@ -143,7 +143,7 @@ impl Stream {
     /// Begins to leave as it is now. O(1).
     pub(crate) fn begin_leaving(&mut self) {
         self.entries.begin_leaving();
-        self.leaving = Some(Box::new(Leaving {
+        self.leaving = Some(Box::new(SnapshotCursor {
             last: self.last,
             last_removed: self.last_removed,
             added: self.added,

@@ -372,7 +372,7 @@ proptest! {
     #[test]
     fn fields_come_back_with_their_deadlines(pairs in prop::collection::btree_map(element(), (element(), prop::option::of(1u64..1 << 46)), 1..30)) {
         let expected = packed_of(Kind::Hash, |packer| {
-            pairs.iter().for_each(|(field, (value, at))| packer.push_pair(field, &timed::stored(value, at.map(Deadline))));
+            pairs.iter().for_each(|(field, (value, at))| packer.push_pair(field, &field_ttl::stored(value, at.map(Deadline))));
         });
         let expected = match expected {
             Ok(Decoded::Collection { packed, .. }) if pairs.values().any(|(_, at)| at.is_some()) => Decoded::TimedHash(packed),

@@ -11,7 +11,7 @@
 mod prefault;
 mod slab;
 
-pub use prefault::Ground;
+pub use prefault::Prefaulter;
 use prefault::STEP_PAGES;
 pub(crate) use slab::{Slab, Unit};
 use std::cmp::Reverse;
@@ -50,7 +50,7 @@ pub(crate) struct Arena {
     cold: BinaryHeap<Reverse<u32>>,
     /// Every step that was begun.
     steps: Vec<Step>,
-    ground: Ground,
+    ground: Prefaulter,
 }
 
 /// The pages of one huge page.
@@ -77,7 +77,7 @@ impl Arena {
             for opened in [true, false] {
                 if let Some(base) = machine::reserve(pages as usize * PAGE_BYTES, opened, size) {
                     let open = if opened { pages } else { 0 };
-                    let ground = Ground::new(base.as_ptr(), pages);
+                    let ground = Prefaulter::new(base.as_ptr(), pages);
                     let (warm, cold) = (BinaryHeap::new(), BinaryHeap::new());
                     return Arena { base, reserved: pages, open, fresh: 1, warm, cold, steps: Vec::new(), ground };
                 }
@@ -94,7 +94,7 @@ impl Arena {
     }
 
     /// Where this range is prepared ahead of need.
-    pub(crate) fn ground(&self) -> Ground {
+    pub(crate) fn ground(&self) -> Prefaulter {
         self.ground.clone()
     }
 
@@ -313,11 +313,11 @@ mod machine {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rng::Chance;
+    use crate::rng::Rng;
 
     #[test]
     fn what_is_in_use_stays_when_everything_around_it_is_given_back() {
-        let (mut arena, mut chance) = (Arena::reserve(1 << 10, PageSize::Huge), Chance::new(1));
+        let (mut arena, mut chance) = (Arena::reserve(1 << 10, PageSize::Huge), Rng::new(1));
         let mut taken: Vec<u32> = Vec::new();
         let word = |arena: &Arena, page: u32| arena.base().wrapping_add(page as usize * PAGE_BYTES).cast::<u32>();
         for round in 0..40 {

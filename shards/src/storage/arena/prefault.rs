@@ -22,7 +22,7 @@ const STEPS_AHEAD: u32 = 2;
 
 /// The unused part of one shard's range, shared with whoever prepares it. A clone is the same ground.
 #[derive(Clone)]
-pub struct Ground(Arc<Shared>);
+pub struct Prefaulter(Arc<Shared>);
 
 struct Shared {
     /// Address of the range. Zero once it is released; locked while pages are being touched, so that it is not released then.
@@ -39,9 +39,9 @@ struct Shared {
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
-impl Ground {
-    pub(super) fn new(base: *mut u8, pages: u32) -> Ground {
-        Ground(Arc::new(Shared {
+impl Prefaulter {
+    pub(super) fn new(base: *mut u8, pages: u32) -> Prefaulter {
+        Prefaulter(Arc::new(Shared {
             base: Mutex::new(base.expose_provenance()),
             steps: pages / STEP_PAGES,
             begun: AtomicU32::new(0),

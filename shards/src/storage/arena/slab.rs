@@ -180,7 +180,7 @@ impl<T: Unit> Slab<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rng::Chance;
+    use crate::rng::Rng;
 
     #[derive(Clone, Copy, PartialEq, Debug)]
     struct Numbered {
@@ -204,7 +204,7 @@ mod tests {
     #[test]
     fn every_unit_keeps_what_it_was_given_and_empty_pages_go_back() {
         let mut slab = Slab::<Numbered>::new(1024, PageSize::Small);
-        let (mut chance, mut held) = (Chance::new(7), Vec::new());
+        let (mut chance, mut held) = (Rng::new(7), Vec::new());
         for number in 0..20_000 {
             let growing = number % 4000 < 2000;
             if held.is_empty() || chance.next() % 8 < if growing { 6 } else { 2 } {

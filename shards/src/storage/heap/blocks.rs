@@ -192,13 +192,13 @@ fn mark(taken: &mut [u64; WORDS], start: usize, lines: usize, as_taken: bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rng::Chance;
+    use crate::rng::Rng;
     use crate::storage::arena::PageSize;
     use std::collections::BTreeMap;
 
     #[test]
     fn blocks_never_overlap_and_their_pages_go_back() {
-        let (mut arena, mut blocks, mut chance) = (Arena::reserve(1 << 14, PageSize::Huge), Blocks::new(), Chance::new(3));
+        let (mut arena, mut blocks, mut chance) = (Arena::reserve(1 << 14, PageSize::Huge), Blocks::new(), Rng::new(3));
         let mut live: BTreeMap<(u32, usize), usize> = BTreeMap::new();
         let (mut lines_live, mut holes_worst) = (0, 0.0f64);
         for step in 0..40_000 {

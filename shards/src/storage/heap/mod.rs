@@ -11,7 +11,7 @@
 mod blocks;
 mod class;
 
-use crate::storage::arena::{Arena, Ground, PAGE_BYTES, PageSize};
+use crate::storage::arena::{Arena, PAGE_BYTES, PageSize, Prefaulter};
 pub(crate) use blocks::LINE_BYTES;
 use blocks::{BLOCK_LINES_MAX, Blocks};
 use class::{CLASS_COUNT, CLASS_DESCRIPTOR, DESCRIPTOR_BYTES, STRIDES, record_class, slots_per_page};
@@ -123,7 +123,7 @@ impl Heap {
     }
 
     /// Where memory is prepared ahead of need.
-    pub(crate) fn ground(&self) -> Ground {
+    pub(crate) fn ground(&self) -> Prefaulter {
         self.arena.ground()
     }
 

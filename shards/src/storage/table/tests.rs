@@ -1,7 +1,7 @@
 //! Tables beside plain maps of the same.
 
 use super::*;
-use crate::rng::Chance;
+use crate::rng::Rng;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
@@ -50,7 +50,7 @@ impl Twin {
 #[test]
 fn grows_splits_shrinks_and_merges_back_to_nothing() {
     for partition in [0, 100, 255] {
-        let (mut twin, mut chance) = (Twin::new(partition), Chance::new(1));
+        let (mut twin, mut chance) = (Twin::new(partition), Rng::new(1));
         for handle in 1..=20_000 {
             twin.insert(chance.next() as u32, handle);
         }
@@ -83,7 +83,7 @@ fn hashes_that_are_all_alike_only_make_it_slow() {
 
 #[test]
 fn a_table_can_be_taken_apart() {
-    let (mut twin, mut chance, mut handles) = (Twin::new(3), Chance::new(2), Vec::new());
+    let (mut twin, mut chance, mut handles) = (Twin::new(3), Rng::new(2), Vec::new());
     (1..=5000).for_each(|handle| twin.insert(chance.next() as u32, handle));
     while twin.table.take_segment(&mut twin.heap, &mut handles) {}
     assert_eq!(handles.len(), 5000);
@@ -125,7 +125,7 @@ proptest! {
     /// What `SCAN` promises: whoever is there from the first step to the last is met exactly once.
     #[test]
     fn a_walk_meets_whoever_stays_exactly_once(seed: u64, stay in 0..3000u32, churn in 0..60u32) {
-        let (mut twin, mut chance) = (Twin::new(seed as u16 % 256), Chance::new(seed));
+        let (mut twin, mut chance) = (Twin::new(seed as u16 % 256), Rng::new(seed));
         (1..=stay).for_each(|handle| twin.insert(chance.next() as u32, handle));
         let (mut seen, mut from, mut next) = (Vec::new(), Some(0), stay);
         let mut guests = Vec::new();
@@ -155,7 +155,7 @@ proptest! {
 #[test]
 fn room_made_before_is_what_would_have_grown_and_what_nobody_needs_is_given_back() {
     for (partition, entries) in [(0, 1), (7, 200), (100, 4_000), (255, 20_000)] {
-        let (mut grown, mut ahead, mut chance) = (Twin::new(partition), Twin::new(partition), Chance::new(3));
+        let (mut grown, mut ahead, mut chance) = (Twin::new(partition), Twin::new(partition), Rng::new(3));
         ahead.table.reserve(&mut ahead.heap, entries);
         ahead.table.check();
         let reserved = ahead.table.stats();

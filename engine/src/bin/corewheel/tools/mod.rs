@@ -28,36 +28,36 @@ const EXIT_STOPPED: u8 = 4;
 
 /// Why a command could not do its work, for people. Never holds a password or a value.
 #[derive(Debug)]
-struct Trouble {
+struct ToolError {
     text: String,
     /// The command line was wrong, not the world.
     usage: bool,
 }
 
-impl Trouble {
-    fn new(text: impl Into<String>) -> Trouble {
-        Trouble { text: text.into(), usage: false }
+impl ToolError {
+    fn new(text: impl Into<String>) -> ToolError {
+        ToolError { text: text.into(), usage: false }
     }
 
-    fn usage(text: impl Into<String>) -> Trouble {
-        Trouble { text: text.into(), usage: true }
+    fn usage(text: impl Into<String>) -> ToolError {
+        ToolError { text: text.into(), usage: true }
     }
 
     /// An error of the machine with the step it happened in.
-    fn step(what: impl fmt::Display) -> impl FnOnce(io::Error) -> Trouble {
-        move |error| Trouble::new(format!("{what}: {error}"))
+    fn step(what: impl fmt::Display) -> impl FnOnce(io::Error) -> ToolError {
+        move |error| ToolError::new(format!("{what}: {error}"))
     }
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for ToolError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }
 }
 
-impl From<engine::psync::upstream::Trouble> for Trouble {
-    fn from(engine::psync::upstream::Trouble { text, usage }: engine::psync::upstream::Trouble) -> Trouble {
-        Trouble { text, usage }
+impl From<engine::psync::upstream::UpstreamError> for ToolError {
+    fn from(engine::psync::upstream::UpstreamError { text, usage }: engine::psync::upstream::UpstreamError) -> ToolError {
+        ToolError { text, usage }
     }
 }
 
@@ -98,7 +98,7 @@ impl Stop {
 
 /// The settings of a running server, by name. Its password is in the environment.
 pub(crate) fn running_settings(address: &str) -> Result<BTreeMap<String, String>, String> {
-    let read = || -> Result<Answer, Trouble> {
+    let read = || -> Result<Answer, ToolError> {
         let address = Address::parse("--running", address)?;
         let password = Password::find(None, "COREWHEEL_PASSWORD")?;
         Ok(Peer::connect("server", &address, password.as_ref())?.demand(&[&b"CONFIG"[..], b"GET", b"*"])?)
@@ -112,8 +112,8 @@ pub(crate) fn running_settings(address: &str) -> Result<BTreeMap<String, String>
 }
 
 /// Runs a command and turns its end into an exit code.
-fn conclude(run: impl FnOnce(Stop) -> Result<Outcome, Trouble>) -> ExitCode {
-    let outcome = Stop::on_signals().map_err(Trouble::step("cannot block signals")).and_then(run);
+fn conclude(run: impl FnOnce(Stop) -> Result<Outcome, ToolError>) -> ExitCode {
+    let outcome = Stop::on_signals().map_err(ToolError::step("cannot block signals")).and_then(run);
     match outcome {
         Ok(Outcome::Whole) => ExitCode::SUCCESS,
         Ok(Outcome::Skipped) => ExitCode::from(EXIT_SKIPPED),
@@ -142,8 +142,9 @@ fn bytes_text(bytes: u64) -> String {
 mod tests {
     use shards::Db;
     use shards::wal::{
-        Body, Cores, Entry, FrameFlags, FrameSpec, Generation, Lsn, MANIFEST_NAME, Manifest, NodeId, Opening, Part, PartMode, Plan,
-        Section, SegmentHeader, SegmentKind, StreamId, encode, frame_header, opening_name, segment_name, snapshot_file_name, snapshot_name,
+        Body, Cores, Entry, FrameFlags, FrameSpec, Generation, GenerationManifest, Lsn, MANIFEST_NAME, Manifest, NodeId, Part, PartMode,
+        Plan, Section, SegmentHeader, SegmentKind, StreamId, encode, frame_header, opening_name, segment_name, snapshot_file_name,
+        snapshot_name,
     };
     use std::path::{Path, PathBuf};
 
@@ -185,7 +186,8 @@ mod tests {
 
     pub(super) fn write_opening(root: &Path, generation: u64, ends: &[(StreamId, Lsn)], clock_ms: u64) {
         let plan = Plan { ends: ends.to_vec(), dropped: vec![] };
-        let opening = Opening { node: NODE, generation: Generation(generation), core_count: 2, plan, clock_ms, created_ms: clock_ms };
+        let opening =
+            GenerationManifest { node: NODE, generation: Generation(generation), core_count: 2, plan, clock_ms, created_ms: clock_ms };
         put(&root.join("log").join(opening_name(opening.generation)), &opening.to_bytes());
     }
 

@@ -1,9 +1,9 @@
 //! Several commands that the log keeps whole or not at all: a transaction on one core, or what one core has of one.
 //!
 //! Entries of a group are in one frame, and all but the last say that another follows. What a transaction does to a shard that was
-//! lent to another core is written down there, in a [`Journal::transcript`], and taken in when the shard is back.
+//! lent to another core is written down there, in a [`WalBuffer::transcript`], and taken in when the shard is back.
 
-use super::{Journal, Payload};
+use super::{Payload, WalBuffer};
 use crate::txn::locks::DbKey;
 use shards::Shard;
 use shards::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
@@ -27,8 +27,8 @@ impl Group {
     }
 }
 
-impl Journal {
-    /// What is appended until [`Journal::end_group`] belongs together.
+impl WalBuffer {
+    /// What is appended until [`WalBuffer::end_group`] belongs together.
     pub fn begin_group(&mut self) {
         assert!(self.group.is_none(), "one after the other");
         let Payload { bytes, count, .. } = &self.filling;
@@ -45,8 +45,8 @@ impl Journal {
     }
 
     /// A journal for what is done elsewhere to this core's keys: the same levels, one group, nothing that waits for a disk.
-    pub(crate) fn transcript(&self) -> Journal {
-        let mut transcript = Journal { refuses: self.refuses, group: Some(Group::default()), ..Journal::default() };
+    pub(crate) fn transcript(&self) -> WalBuffer {
+        let mut transcript = WalBuffer { refuses: self.refuses, group: Some(Group::default()), ..WalBuffer::default() };
         transcript.ladder = self.ladder.clone();
         transcript.mixed = self.mixed;
         transcript.open = self.open;
@@ -57,7 +57,7 @@ impl Journal {
     }
 
     /// Takes the group that is being appended out of this journal, as a transcript that goes on with it.
-    pub(crate) fn set_group_apart(&mut self) -> Journal {
+    pub(crate) fn set_group_apart(&mut self) -> WalBuffer {
         let group = self.group.take().expect("it was begun");
         let mut transcript = self.transcript();
         let (bytes_before, count_before) = group.from;
@@ -97,7 +97,7 @@ impl Journal {
     }
 
     /// Appends what a transcript says, as this core's own. The keys that were written; `None` if it was all of them.
-    pub(crate) fn take_in(&mut self, shard: &Shard, transcript: Journal) -> Option<Vec<DbKey>> {
+    pub(crate) fn take_in(&mut self, shard: &Shard, transcript: WalBuffer) -> Option<Vec<DbKey>> {
         let Payload { bytes, count, clock_ms, .. } = transcript.filling;
         let (mut keys, mut is_everything) = (Vec::new(), false);
         let mut spans = Vec::new();

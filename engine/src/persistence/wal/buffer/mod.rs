@@ -10,13 +10,13 @@ use crate::exec::executor::Job;
 use crate::fault_injection::{Bug, planted};
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::wal::barrier::line_after_ns;
-use crate::persistence::wal::policy::{Ladder, Level};
-use crate::txn::locks::JointId;
+use crate::persistence::wal::policy::{DurabilityPolicy, Level};
+use crate::txn::locks::TxnId;
 use group::Group;
 use netio::MonotonicNs;
 use shards::command::spec::{KeyAccess, KeySpec};
 use shards::command::{Command, Flags, Keys, Spread, keys_of};
-use shards::propagation::{Retold, key_of};
+use shards::propagation::{Propagation, key_of};
 use shards::wal::{Body, Cores, Entry, Lsn, PARTITION_ALL, Part, PartMode, Words, encode, encode_command, gap, gap_filled, gap_of};
 use shards::wire::{Args, Span};
 use shards::{Db, Key, LIBRARIES, LIBRARIES_AT, PartitionId, Shard};
@@ -67,7 +67,7 @@ impl Payload {
 #[derive(Clone, Debug)]
 pub struct PartTag {
     /// Which command.
-    pub joint: JointId,
+    pub joint: TxnId,
     /// What happens to it if a crash leaves only some of its parts.
     pub mode: PartMode,
     /// Every core that has a part.
@@ -94,12 +94,12 @@ struct Gaps {
 }
 
 /// One core's entries that are not yet durable.
-pub struct Journal {
+pub struct WalBuffer {
     /// The log is open and some namespace is logged.
     on: bool,
     muted: bool,
     open: bool,
-    ladder: Ladder,
+    ladder: DurabilityPolicy,
     gaps: Gaps,
     /// Some namespace is logged, or can be replayed, and another not: so each must have entries of its own.
     mixed: bool,
@@ -129,19 +129,19 @@ pub struct Journal {
     group: Option<Group>,
     /// Whether anything was appended for that part.
     part_appended: bool,
-    /// Whether anything was appended since the last question, see [`Journal::depends`].
+    /// Whether anything was appended since the last question, see [`WalBuffer::depends`].
     appended: bool,
     words: Vec<u8>,
     cores: Vec<u8>,
 }
 
-impl Default for Journal {
-    fn default() -> Journal {
-        Journal {
+impl Default for WalBuffer {
+    fn default() -> WalBuffer {
+        WalBuffer {
             on: false,
             muted: false,
             open: false,
-            ladder: Ladder::default(),
+            ladder: DurabilityPolicy::default(),
             gaps: Gaps::default(),
             mixed: false,
             parks_reads: false,
@@ -169,7 +169,7 @@ impl Default for Journal {
     }
 }
 
-impl Journal {
+impl WalBuffer {
     /// Whether commands are logged; the one question of the fast path.
     #[inline]
     pub fn is_on(&self) -> bool {
@@ -177,7 +177,7 @@ impl Journal {
     }
 
     /// Takes a new ladder.
-    pub fn set_ladder(&mut self, ladder: Ladder) {
+    pub fn set_ladder(&mut self, ladder: DurabilityPolicy) {
         self.parks_reads = ladder.parks_reads();
         self.ladder = ladder;
         if self.parks_reads && self.fresh.is_empty() {
@@ -207,7 +207,7 @@ impl Journal {
     }
 
     /// The ladder.
-    pub fn ladder(&self) -> &Ladder {
+    pub fn ladder(&self) -> &DurabilityPolicy {
         &self.ladder
     }
 
@@ -295,7 +295,7 @@ impl Journal {
         keys().map(|key| shard.value_bytes(job.db, &key, job.now)).sum()
     }
 
-    /// Why a command that would write is not to be run; `carried_bytes` as [`Journal::carried_bytes`] says.
+    /// Why a command that would write is not to be run; `carried_bytes` as [`WalBuffer::carried_bytes`] says.
     pub fn refusal(&self, command: &Command, args: Args<'_>, db: Db, carried_bytes: usize) -> Option<&'static [u8]> {
         if self.part.is_some() {
             // Asked before the hold was granted; now it must happen on every core.
@@ -377,7 +377,7 @@ impl Journal {
     }
 
     /// What a command came to, as one group.
-    fn record_retold(&mut self, shard: &Shard, job: &Job<'_>, retold: &Retold) {
+    fn record_retold(&mut self, shard: &Shard, job: &Job<'_>, retold: &Propagation) {
         if self.ladder.level(job.db) == Level::None {
             return;
         }
@@ -442,7 +442,7 @@ impl Journal {
     }
 
     /// Appends a library of functions, or, without a source, the removal of one. Up to where the log must be durable before
-    /// anybody may be told is what [`Journal::park_until`] says of the newest entry.
+    /// anybody may be told is what [`WalBuffer::park_until`] says of the newest entry.
     pub fn store_library(&mut self, name: &[u8], code: Option<&[u8]>, now: u64) {
         self.append(LIBRARIES_AT.0, LIBRARIES, now, Body::Store { key: name, record: code }, false);
     }
@@ -467,7 +467,7 @@ impl Journal {
         now <= self.clock_ms
     }
 
-    /// What is appended until [`Journal::end_part`] is this part of a command over several cores.
+    /// What is appended until [`WalBuffer::end_part`] is this part of a command over several cores.
     pub fn begin_part(&mut self, part: PartTag) {
         if part.mode == PartMode::Cut {
             let first = if self.cuts.drawn { &mut self.cuts.behind } else { &mut self.cuts.open };

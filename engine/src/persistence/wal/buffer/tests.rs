@@ -2,12 +2,12 @@
 
 use super::*;
 use crate::config::settings::Settings;
-use crate::exec::executor::{Executor, Streak};
+use crate::exec::executor::{Executor, TimingBatch};
 use crate::mesh::slot_map::CoreId;
 use crate::telemetry::latency::LatencyMonitor;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::slowlog::Slowlog;
-use crate::txn::locks::Holds;
+use crate::txn::locks::KeyLocks;
 use proptest::prelude::*;
 use shards::command::{COMMANDS_BY_NUMBER, Resolved, resolve};
 use shards::wal::{FrameFlags, FrameHeader, entries};
@@ -22,19 +22,19 @@ fn shard(seed: u64) -> Shard {
 
 /// An executor whose journal is open at this level.
 fn executor(ladder: &str) -> Executor {
-    let mut journal = Journal::default();
+    let mut journal = WalBuffer::default();
     journal.set_ladder(ladder.parse().expect("a ladder"));
     journal.open(0);
     Executor {
         shard: shard(1),
         journal,
         effects: crate::psync::primary::Effects::default(),
-        turnstile: crate::persistence::scan_lock::Turnstile::default(),
+        turnstile: crate::persistence::scan_lock::ScanLock::default(),
         depends: Lsn(0),
-        holds: Holds::default(),
+        holds: KeyLocks::default(),
         granted: false,
         may_wait: false,
-        streak: Streak::default(),
+        streak: TimingBatch::default(),
         metrics: Metrics::default(),
         slowlog: Slowlog::new(CoreId(0), Arc::default()),
         latency: LatencyMonitor::default(),
@@ -81,7 +81,7 @@ fn header(payload: &Payload) -> FrameHeader {
 }
 
 /// Every entry of the journal as text, its number first.
-fn told(journal: &mut Journal) -> Vec<String> {
+fn told(journal: &mut WalBuffer) -> Vec<String> {
     let mut all = Vec::new();
     while let Some(payload) = journal.take_payload() {
         for entry in entries(&payload.bytes, &header(&payload)) {
@@ -204,7 +204,7 @@ fn what_a_command_on_collections_came_to_is_told_where_its_keys_are() {
 fn a_part_is_named_on_every_entry_and_there_even_if_it_did_nothing() {
     let mut executor = executor("batch");
     let tag = |number| PartTag {
-        joint: JointId { core: CoreId(1), number },
+        joint: TxnId { core: CoreId(1), number },
         mode: PartMode::Held,
         participants: [CoreId(0), CoreId(1)].as_slice().into(),
         line: 0,
@@ -223,7 +223,7 @@ fn a_part_is_named_on_every_entry_and_there_even_if_it_did_nothing() {
 fn what_is_durable_is_not_safe_while_a_crash_could_cut_it() {
     let mut executor = executor("periodic:40");
     let cut = |executor: &mut Executor, number| {
-        let (joint, participants) = (JointId { core: CoreId(1), number }, [CoreId(0), CoreId(1)].as_slice().into());
+        let (joint, participants) = (TxnId { core: CoreId(1), number }, [CoreId(0), CoreId(1)].as_slice().into());
         executor.journal.begin_part(PartTag { joint, mode: PartMode::Cut, participants, line: 0 });
         run(executor, 0, "SET a 1", CLOCK);
         executor.journal.end_part(CLOCK)
@@ -255,7 +255,7 @@ fn what_is_durable_is_not_safe_while_a_crash_could_cut_it() {
 #[test]
 fn a_stronger_level_waits_for_what_a_crash_could_still_cut() {
     let mut executor = executor("periodic:40");
-    let (joint, participants) = (JointId { core: CoreId(1), number: 1 }, [CoreId(0), CoreId(1)].as_slice().into());
+    let (joint, participants) = (TxnId { core: CoreId(1), number: 1 }, [CoreId(0), CoreId(1)].as_slice().into());
     executor.journal.begin_part(PartTag { joint, mode: PartMode::Cut, participants, line: 0 });
     run(&mut executor, 0, "SET a 1", CLOCK);
     executor.journal.end_part(CLOCK);

@@ -3,18 +3,18 @@
 use super::*;
 use netio::ConnId;
 
-const TERMS: Terms = Terms { backlog_bytes: 1000, backlog_ttl_s: 60, ping_s: 10, waiting_bytes_max: 500 };
+const TERMS: Limits = Limits { backlog_bytes: 1000, backlog_ttl_s: 60, ping_s: 10, waiting_bytes_max: 500 };
 
-fn keeper(cores: u16) -> Keeper {
-    Keeper::new(cores, "off".to_owned(), MonotonicNs(0), TERMS)
+fn keeper(cores: u16) -> Coordinator {
+    Coordinator::new(cores, "off".to_owned(), MonotonicNs(0), TERMS)
 }
 
 fn replica(index: u32) -> ReplicaId {
     ReplicaId { home: CoreId(0), conn: ConnId { index, generation: 0 } }
 }
 
-fn wish(index: u32, known: Option<(&str, u64)>) -> Wish {
-    Wish {
+fn wish(index: u32, known: Option<(&str, u64)>) -> SyncRequest {
+    SyncRequest {
         id: replica(index),
         address: String::new(),
         port: 0,
@@ -34,27 +34,27 @@ fn says(db: u16, bytes: &str) -> Vec<Piece> {
 }
 
 fn everywhere(number: u64, swaps: bool) -> Vec<Piece> {
-    vec![Piece::Everywhere { joint: Some(JointId { core: CoreId(0), number }), swaps, chunk: chunk(0, "ALL ") }]
+    vec![Piece::Everywhere { joint: Some(TxnId { core: CoreId(0), number }), swaps, chunk: chunk(0, "ALL ") }]
 }
 
 /// What each destination is sent, in short words, and what is in the stream of replica 1.
-fn drain(keeper: &mut Keeper) -> (String, String) {
+fn drain(keeper: &mut Coordinator) -> (String, String) {
     let (mut words, mut stream) = (Vec::new(), Vec::new());
     for core in 0..keeper.core_count {
         while let Some(note) = keeper.next(CoreId(core)) {
             match note {
-                Note::Prepare(number) => words.push(format!("{core}:prepare{number}")),
-                Note::Go { number, .. } => words.push(format!("{core}:go{number}")),
-                Note::Cancel(number) => words.push(format!("{core}:cancel{number}")),
-                Note::Off => words.push(format!("{core}:off")),
-                Note::Begin { conn, id, offset } => words.push(format!("begin{}:{id}@{offset}", conn.index)),
-                Note::Continue { conn, chunks, .. } => {
+                PsyncMessage::Prepare(number) => words.push(format!("{core}:prepare{number}")),
+                PsyncMessage::Go { number, .. } => words.push(format!("{core}:go{number}")),
+                PsyncMessage::Cancel(number) => words.push(format!("{core}:cancel{number}")),
+                PsyncMessage::Off => words.push(format!("{core}:off")),
+                PsyncMessage::Begin { conn, id, offset } => words.push(format!("begin{}:{id}@{offset}", conn.index)),
+                PsyncMessage::Continue { conn, chunks, .. } => {
                     words.push(format!("continue{}:{}", conn.index, String::from_utf8_lossy(&chunks.concat())));
                 }
-                Note::Stream { conn, bytes } if conn.index == 1 => stream.extend_from_slice(&bytes),
-                Note::Stream { .. } => {}
-                Note::Drop { conn, .. } => words.push(format!("drop{}", conn.index)),
-                Note::Reached { replicas, is_enough, .. } => {
+                PsyncMessage::Stream { conn, bytes } if conn.index == 1 => stream.extend_from_slice(&bytes),
+                PsyncMessage::Stream { .. } => {}
+                PsyncMessage::Drop { conn, .. } => words.push(format!("drop{}", conn.index)),
+                PsyncMessage::Reached { replicas, is_enough, .. } => {
                     words.push(format!("{core}:reached{replicas}{}", if is_enough { "!" } else { "" }))
                 }
                 other => panic!("the keeper does not say {other:?}"),
@@ -66,7 +66,7 @@ fn drain(keeper: &mut Keeper) -> (String, String) {
 }
 
 /// A keeper whose replica 1 follows.
-fn followed(cores: u16) -> Keeper {
+fn followed(cores: u16) -> Coordinator {
     let mut keeper = keeper(cores);
     keeper.take_wish(wish(1, None), "id1".to_owned());
     for core in 0..cores {
@@ -163,7 +163,7 @@ fn what_was_missed_is_sent_again_as_long_as_it_is_kept() {
 #[test]
 fn who_waits_is_told_when_replicas_have_what_was_said_before() {
     let mut keeper = followed(2);
-    let ticket = Ticket { conn: ConnId { index: 9, generation: 0 }, sequence: 0 };
+    let ticket = ReplyHandle { conn: ConnId { index: 9, generation: 0 }, sequence: 0 };
     keeper.take_pieces(CoreId(0), vec![Piece::Commands(chunk(0, "written ")), Piece::Mark(CoreId(1), ticket)]);
     keeper.take_wait(CoreId(1), ticket, 1);
     keeper.take_ack(replica(1), 1000);

@@ -2,14 +2,14 @@
 
 use super::*;
 use crate::config::settings::Settings;
-use crate::exec::executor::{Executor, Streak};
+use crate::exec::executor::{Executor, TimingBatch};
 use crate::mesh::slot_map::CoreId;
-use crate::persistence::scan_lock::Turnstile;
-use crate::persistence::wal::buffer::Journal;
+use crate::persistence::scan_lock::ScanLock;
+use crate::persistence::wal::buffer::WalBuffer;
 use crate::telemetry::latency::LatencyMonitor;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::slowlog::Slowlog;
-use crate::txn::locks::Holds;
+use crate::txn::locks::KeyLocks;
 use shards::command::{Resolved, keys_of, resolve};
 use shards::wal::Lsn;
 use shards::wire::{Proto, Span, split_words};
@@ -22,14 +22,14 @@ const NOW: u64 = 1_700_000_000_000;
 fn executor() -> Executor {
     let mut executor = Executor {
         shard: Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 4 }),
-        journal: Journal::default(),
+        journal: WalBuffer::default(),
         effects: Effects::default(),
-        turnstile: Turnstile::default(),
+        turnstile: ScanLock::default(),
         granted: false,
         may_wait: false,
-        streak: Streak::default(),
+        streak: TimingBatch::default(),
         depends: Lsn(0),
-        holds: Holds::default(),
+        holds: KeyLocks::default(),
         metrics: Metrics::default(),
         slowlog: Slowlog::new(CoreId(0), Arc::default()),
         latency: LatencyMonitor::default(),

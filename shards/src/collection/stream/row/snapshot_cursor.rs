@@ -8,7 +8,7 @@ use crate::collection::stream::id::EntryId;
 use std::collections::{BTreeMap, VecDeque};
 
 /// What is still to leave of a row.
-pub(super) struct Leaving {
+pub(super) struct SnapshotCursor {
     /// Nodes that begin before this have left.
     from: EntryId,
     /// Of what is in the row now, nothing behind this leaves.
@@ -23,7 +23,7 @@ pub(super) struct Leaving {
     kept_bytes: usize,
 }
 
-impl Leaving {
+impl SnapshotCursor {
     /// Whether the node that begins here is still to leave, if it is in the row.
     fn covers(&self, base: EntryId) -> bool {
         self.left > 0 && (self.from..=self.last).contains(&base)
@@ -72,7 +72,7 @@ impl Leaving {
 impl Row {
     /// Begins to leave as it is now. O(1).
     pub(in crate::collection::stream) fn begin_leaving(&mut self) {
-        self.leaving = Some(Box::new(Leaving {
+        self.leaving = Some(Box::new(SnapshotCursor {
             from: EntryId::MIN,
             last: self.last_id().unwrap_or_default(),
             left: self.nodes.len(),

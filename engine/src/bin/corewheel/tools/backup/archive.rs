@@ -16,10 +16,10 @@ use super::store::{Lock, Store};
 use super::wal_reader::names;
 use super::{held, put_as, remove};
 use crate::tools::bar::Bar;
-use crate::tools::{Trouble, now_ms};
+use crate::tools::{ToolError, now_ms};
 use engine::persistence::archive::{Archive, ArchiveConfig};
-use engine::persistence::data_dir::{Directory, KEPT};
-use engine::shared_state::Board;
+use engine::persistence::data_dir::{DataDir, KEPT};
+use engine::shared_state::SharedState;
 use shards::wal::{SEGMENT_HEADER_BYTES, StreamId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -43,11 +43,11 @@ impl Archiver {
     ///
     /// # Errors
     /// If the store's address is none, or there is no thread. A store that is away is no error.
-    pub(crate) fn begin(config: ArchiveConfig, board: Arc<Board>) -> Result<Archiver, String> {
+    pub(crate) fn begin(config: ArchiveConfig, board: Arc<SharedState>) -> Result<Archiver, String> {
         check(&config.store)?;
         board.archive.begin();
         let (over, ended) = sync_channel(1);
-        let keeper = Keeper { config, board, chapter: None, told: None };
+        let keeper = ArchiveWorker { config, board, chapter: None, told: None };
         let thread = thread::Builder::new().name("archive".into()).spawn(move || keeper.run(&ended));
         Ok(Archiver { over, thread: thread.map_err(|error| format!("no thread for the archive: {error}"))? })
     }
@@ -67,9 +67,9 @@ fn check(store: &str) -> Result<(), String> {
     }
 }
 
-struct Keeper {
+struct ArchiveWorker {
     config: ArchiveConfig,
-    board: Arc<Board>,
+    board: Arc<SharedState>,
     chapter: Option<Chapter>,
     /// The failure that was told last.
     told: Option<String>,
@@ -83,7 +83,7 @@ struct Chapter {
     known: BTreeSet<String>,
 }
 
-impl Keeper {
+impl ArchiveWorker {
     fn run(mut self, ended: &Receiver<bool>) {
         while !self.board.loading.is_over() {
             if !matches!(ended.recv_timeout(LOOK), Err(RecvTimeoutError::Timeout)) {
@@ -119,7 +119,7 @@ impl Keeper {
     }
 
     /// Brings the archive up to date. How far it reaches.
-    fn carry(&mut self) -> Result<u64, Trouble> {
+    fn carry(&mut self) -> Result<u64, ToolError> {
         let store = Store::make(&self.config.store)?;
         let lock = store.lock()?;
         // Whoever took a backup meanwhile may share what this chapter would replace; whoever pruned may have ended it.
@@ -147,24 +147,24 @@ impl Keeper {
     }
 
     /// Deletes files that the server left for the archive and the archive has.
-    fn let_go(&self, chapter: &Chapter) -> Result<(), Trouble> {
+    fn let_go(&self, chapter: &Chapter) -> Result<(), ToolError> {
         for (name, path) in self.waiting()? {
             if chapter.known.contains(&name) {
-                fs::remove_file(&path).map_err(Trouble::step(format!("cannot delete {}", path.display())))?;
+                fs::remove_file(&path).map_err(ToolError::step(format!("cannot delete {}", path.display())))?;
             }
         }
         Ok(())
     }
 
     /// What waits: the names the files had, and where they are.
-    fn waiting(&self) -> Result<Vec<(String, PathBuf)>, Trouble> {
-        let log = Directory::new(&self.config.dir).log();
+    fn waiting(&self) -> Result<Vec<(String, PathBuf)>, ToolError> {
+        let log = DataDir::new(&self.config.dir).log();
         let all = names(&log)?.into_iter();
         Ok(all.filter_map(|name| Some((format!("log/{}", name.strip_suffix(KEPT)?), log.join(&name)))).collect())
     }
 
     /// Counts what waits. If it is too much, all of it goes, and the archive begins anew with the next snapshot that it finds.
-    fn bound(&mut self) -> Result<(), Trouble> {
+    fn bound(&mut self) -> Result<(), ToolError> {
         let waiting = self.waiting()?;
         let bytes = waiting.iter().filter_map(|(_, path)| fs::metadata(path).ok()).map(|data| data.len()).sum::<u64>();
         let archive: &Archive = &self.board.archive;
@@ -173,7 +173,7 @@ impl Keeper {
             return Ok(());
         }
         for (_, path) in &waiting {
-            fs::remove_file(path).map_err(Trouble::step(format!("cannot delete {}", path.display())))?;
+            fs::remove_file(path).map_err(ToolError::step(format!("cannot delete {}", path.display())))?;
         }
         tracing::error!(
             "{bytes} bytes of log waited for the archive, more than --archive-kept-bytes allows: they are deleted, and the archive has a gap \
@@ -187,13 +187,13 @@ impl Keeper {
 }
 
 /// The newest catalog of a node, by its object's name.
-fn newest(store: &Store, node: &str) -> Result<Option<String>, Trouble> {
+fn newest(store: &Store, node: &str) -> Result<Option<String>, ToolError> {
     Ok(catalog_names(store)?.into_iter().rfind(|name| name.split('/').next() == Some(node)))
 }
 
 impl Chapter {
     /// Stores everything there is, but for what other backups hold.
-    fn begin(config: &ArchiveConfig, store: &Store, lock: &Lock) -> Result<Chapter, Trouble> {
+    fn begin(config: &ArchiveConfig, store: &Store, lock: &Lock) -> Result<Chapter, ToolError> {
         let known = catalogs(store)?;
         lock.confirm()?;
         remove(store, &unneeded(store, &known)?)?;
@@ -222,7 +222,7 @@ impl Chapter {
     }
 
     /// Stores what has come, and deletes what that replaces.
-    fn go_on(&mut self, store: &Store, lock: &Lock, gathered: &Gathered) -> Result<(), Trouble> {
+    fn go_on(&mut self, store: &Store, lock: &Lock, gathered: &Gathered) -> Result<(), ToolError> {
         let mut catalog = self.catalog.clone();
         let mut replaced = Vec::new();
         // A snapshot that has come begins the next chapter.
@@ -251,7 +251,7 @@ impl Chapter {
 }
 
 /// Stores a file under a name that no other length of it has: what a catalog names is never written again.
-fn store_file(store: &Store, catalog: &Catalog, file: &Source, crc32c: u32) -> Result<Kept, Trouble> {
+fn store_file(store: &Store, catalog: &Catalog, file: &Source, crc32c: u32) -> Result<Kept, ToolError> {
     let object = format!("{}/{}-{}.zst", catalog.id, file.name, file.bytes);
     put_as(store, catalog, file, crc32c, object, &mut Bar::hidden())
 }
@@ -280,17 +280,17 @@ mod tests {
     use super::super::restore::tests::{A, B, Case};
     use super::*;
     use crate::tools::tests::{write_segment, write_snapshot};
-    use engine::mesh::slot_map::Placement;
+    use engine::mesh::slot_map::SlotMap;
     use engine::persistence::data_dir::kept;
     use netio::{MonotonicNs, WallMs};
     use shards::wal::{Lsn, segment_name};
     use std::path::Path;
 
-    fn keeper(dir: &Path, store: &str, kept_bytes_max: u64) -> Keeper {
-        let board = Arc::new(Board::new(Placement::new(2), WallMs(0), MonotonicNs(0), || 1));
+    fn keeper(dir: &Path, store: &str, kept_bytes_max: u64) -> ArchiveWorker {
+        let board = Arc::new(SharedState::new(SlotMap::new(2), WallMs(0), MonotonicNs(0), || 1));
         board.archive.begin();
         let config = ArchiveConfig { dir: dir.to_owned(), store: store.to_owned(), every: Duration::from_secs(1), kept_bytes_max };
-        Keeper { config, board, chapter: None, told: None }
+        ArchiveWorker { config, board, chapter: None, told: None }
     }
 
     /// What the server does with a file that it does not need any more.
@@ -344,7 +344,7 @@ mod tests {
         let left = leave(&case, A, 0);
         let mut keeper = keeper(&data, away.to_str().unwrap(), 1 << 30);
         keeper.round();
-        let stats = |keeper: &Keeper| keeper.board.archive.stats().unwrap();
+        let stats = |keeper: &ArchiveWorker| keeper.board.archive.stats().unwrap();
         let bytes = fs::metadata(&left).unwrap().len();
         assert_eq!((stats(&keeper).failures, stats(&keeper).kept_bytes, stats(&keeper).gaps), (1, bytes, 0));
         keeper.config.kept_bytes_max = bytes - 1;

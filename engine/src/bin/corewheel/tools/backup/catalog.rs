@@ -2,7 +2,7 @@
 //! last: a folder without one is no backup.
 
 use super::store::Store;
-use crate::tools::Trouble;
+use crate::tools::ToolError;
 use engine::clock::timestamp;
 use serde::{Deserialize, Serialize};
 use shards::wal::{Generation, NodeId, StreamId, opening_generation, segment_of};
@@ -127,21 +127,21 @@ impl Catalog {
     }
 
     /// Makes the backup one.
-    pub(crate) fn commit(&self, store: &Store) -> Result<(), Trouble> {
+    pub(crate) fn commit(&self, store: &Store) -> Result<(), ToolError> {
         let name = self.object();
         let (step, text) = (format!("cannot write {}", store.place(&name)), self.to_text());
-        store.write(&name, text.len() as u64, |into| into.write_all(text.as_bytes()).map_err(Trouble::step(step)))
+        store.write(&name, text.len() as u64, |into| into.write_all(text.as_bytes()).map_err(ToolError::step(step)))
     }
 
     /// Reads the catalog that is the object `name`.
-    pub(crate) fn read(store: &Store, name: &str) -> Result<Catalog, Trouble> {
+    pub(crate) fn read(store: &Store, name: &str) -> Result<Catalog, ToolError> {
         let place = store.place(name);
         let mut text = String::new();
-        store.read(name)?.read_to_string(&mut text).map_err(Trouble::step(format!("cannot read {}", place)))?;
+        store.read(name)?.read_to_string(&mut text).map_err(ToolError::step(format!("cannot read {}", place)))?;
         match Catalog::of_text(&text) {
             Ok(catalog) if catalog.object() == name => Ok(catalog),
-            Ok(_) => Err(Trouble::new(format!("{} is the catalog of another backup", place))),
-            Err(why) => Err(Trouble::new(format!("{} is damaged: {why}", place))),
+            Ok(_) => Err(ToolError::new(format!("{} is the catalog of another backup", place))),
+            Err(why) => Err(ToolError::new(format!("{} is damaged: {why}", place))),
         }
     }
 }
@@ -152,7 +152,7 @@ fn is_inside(name: &str) -> bool {
 }
 
 /// The names of all catalogs in a store, by node and time.
-pub(crate) fn catalog_names(store: &Store) -> Result<Vec<String>, Trouble> {
+pub(crate) fn catalog_names(store: &Store) -> Result<Vec<String>, ToolError> {
     let is_catalog = |name: &str| name.split('/').nth(2) == Some(CATALOG) && name.matches('/').count() == 2;
     Ok(store.objects()?.into_iter().map(|object| object.name).filter(|name| is_catalog(name)).collect())
 }

@@ -7,12 +7,12 @@
 //! An archive asks again and again: it says what it knows, and that is neither linked nor read any more.
 
 use super::wal_reader::{Question, names, read_full, streams};
-use crate::tools::Trouble;
+use crate::tools::ToolError;
 use crate::tools::now_ms;
-use engine::persistence::data_dir::{Directory, KEPT, kept};
+use engine::persistence::data_dir::{DataDir, KEPT, kept};
 use shards::wal::{
-    MANIFEST_NAME, Manifest, NodeId, Opening, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, Tail, opening_generation, segment_name,
-    segment_of, snapshot_file_name, snapshot_id,
+    GenerationManifest, MANIFEST_NAME, Manifest, NodeId, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, Tail, opening_generation,
+    segment_name, segment_of, snapshot_file_name, snapshot_id,
 };
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -73,8 +73,8 @@ impl Drop for Gathered {
 
 impl Gathered {
     /// Takes the state of a directory.
-    pub(crate) fn of(root: &Path, scope: &Scope) -> Result<Gathered, Trouble> {
-        let directory = Directory::new(root);
+    pub(crate) fn of(root: &Path, scope: &Scope) -> Result<Gathered, ToolError> {
+        let directory = DataDir::new(root);
         let node = read_node(&directory.node())?;
         let lock = super::dir_store::lock(&root.join(LOCK), "another backup of this directory is being taken")?;
         let links = root.join(LINKS);
@@ -94,14 +94,14 @@ impl Gathered {
                 return Ok(gathered);
             }
         }
-        Err(Trouble::new(format!("the snapshots in {} are replaced faster than they can be linked", directory.snapshots().display())))
+        Err(ToolError::new(format!("the snapshots in {} are replaced faster than they can be linked", directory.snapshots().display())))
     }
 
-    fn clear(&mut self) -> Result<(), Trouble> {
+    fn clear(&mut self) -> Result<(), ToolError> {
         self.files.clear();
         match fs::remove_dir_all(&self.links) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
-                Err(Trouble::new(format!("cannot delete {}: {error}", self.links.display())))
+                Err(ToolError::new(format!("cannot delete {}: {error}", self.links.display())))
             }
             _ => Ok(()),
         }
@@ -109,7 +109,7 @@ impl Gathered {
 
     /// Gives a second name to the newest snapshot and to the log. Whether the snapshot is still one afterwards: then no file that
     /// goes with it was deleted meanwhile.
-    fn link(&mut self, directory: &Directory, scope: &Scope) -> Result<bool, Trouble> {
+    fn link(&mut self, directory: &DataDir, scope: &Scope) -> Result<bool, ToolError> {
         self.add(directory, "node", "node")?;
         let manifest = match newest_manifest(directory)? {
             Some(manifest) => manifest,
@@ -139,7 +139,7 @@ impl Gathered {
     }
 
     /// Gives second names to those files of the log that have none yet.
-    fn link_log(&mut self, directory: &Directory, scope: &Scope) -> Result<(), Trouble> {
+    fn link_log(&mut self, directory: &DataDir, scope: &Scope) -> Result<(), ToolError> {
         let listed = names(&directory.log())?;
         let linked: BTreeSet<String> = self.files.iter().map(|source| source.name.clone()).collect();
         let plain: BTreeSet<&str> = listed.iter().map(|name| if scope.kept { name.trim_end_matches(KEPT) } else { name }).collect();
@@ -158,23 +158,23 @@ impl Gathered {
     }
 
     /// Gives the file `from` a second name, under which it is `name`. Whether it was there.
-    fn add(&mut self, directory: &Directory, from: &str, name: &str) -> Result<bool, Trouble> {
+    fn add(&mut self, directory: &DataDir, from: &str, name: &str) -> Result<bool, ToolError> {
         let (from, path) = (directory.root().join(from), self.links.join(name));
         let folder = path.parent().expect("a file is in a directory");
-        fs::create_dir_all(folder).map_err(Trouble::step(format!("cannot make {}", folder.display())))?;
+        fs::create_dir_all(folder).map_err(ToolError::step(format!("cannot make {}", folder.display())))?;
         match fs::hard_link(&from, &path) {
             Ok(()) => {
-                let bytes = fs::metadata(&path).map_err(Trouble::step(format!("cannot look at {}", path.display())))?.len();
+                let bytes = fs::metadata(&path).map_err(ToolError::step(format!("cannot look at {}", path.display())))?.len();
                 self.files.push(Source { name: name.to_owned(), path, bytes });
                 Ok(true)
             }
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-            Err(error) => Err(Trouble::new(format!("cannot link {} to {}: {error}", from.display(), path.display()))),
+            Err(error) => Err(ToolError::new(format!("cannot link {} to {}: {error}", from.display(), path.display()))),
         }
     }
 
     /// Finds out how much of each segment means something.
-    fn measure(&mut self) -> Result<(), Trouble> {
+    fn measure(&mut self) -> Result<(), ToolError> {
         let log = self.links.join("log");
         for (id, segments) in streams(&log)? {
             let question = Question { log: &log, node: self.node, id, segments: &segments, from: None, point: None, keys: None };
@@ -189,7 +189,7 @@ impl Gathered {
 }
 
 /// Reads a stream that may be growing. A frame that was seen half, before one that says it is durable, looks like damage, once.
-fn read_settled(question: &Question<'_>) -> Result<Vec<(u64, u64)>, Trouble> {
+fn read_settled(question: &Question<'_>) -> Result<Vec<(u64, u64)>, ToolError> {
     let mut stream = question.read()?;
     for _ in 1..TRIES {
         if !matches!(stream.tail, Tail::Damaged { .. }) {
@@ -202,14 +202,14 @@ fn read_settled(question: &Question<'_>) -> Result<Vec<(u64, u64)>, Trouble> {
 }
 
 /// No earlier than any entry that is on the disk, nor than now.
-fn latest_clock(directory: &Directory, node: NodeId) -> Result<u64, Trouble> {
+fn latest_clock(directory: &DataDir, node: NodeId) -> Result<u64, ToolError> {
     let mut clock_ms = now_ms();
     let log = directory.log();
     for name in names(&log)? {
         if let Some(generation) = opening_generation(&name) {
             let path = directory.opening(generation);
             if let Some(bytes) = read_present(&path)? {
-                let opening = Opening::read(&bytes).map_err(|error| Trouble::new(format!("{} {error}", path.display())))?;
+                let opening = GenerationManifest::read(&bytes).map_err(|error| ToolError::new(format!("{} {error}", path.display())))?;
                 clock_ms = clock_ms.max(opening.clock_ms);
             }
         }
@@ -224,13 +224,13 @@ fn latest_clock(directory: &Directory, node: NodeId) -> Result<u64, Trouble> {
 }
 
 /// The manifest of the newest snapshot that is whole.
-fn newest_manifest(directory: &Directory) -> Result<Option<Manifest>, Trouble> {
+fn newest_manifest(directory: &DataDir) -> Result<Option<Manifest>, ToolError> {
     let mut ids: Vec<u64> = names(&directory.snapshots())?.iter().filter_map(|name| snapshot_id(name)).collect();
     ids.sort_unstable();
     for id in ids.into_iter().rev() {
         let path = directory.manifest(id);
         let Some(bytes) = read_present(&path)? else { continue };
-        let manifest = Manifest::read(&bytes).map_err(|error| Trouble::new(format!("{} {error}", path.display())))?;
+        let manifest = Manifest::read(&bytes).map_err(|error| ToolError::new(format!("{} {error}", path.display())))?;
         let is_whole = |(core, bytes): &(u16, u64)| fs::metadata(directory.snapshot_file(id, *core)).is_ok_and(|data| data.len() == *bytes);
         if manifest.files.iter().all(is_whole) {
             return Ok(Some(manifest));
@@ -240,22 +240,22 @@ fn newest_manifest(directory: &Directory) -> Result<Option<Manifest>, Trouble> {
 }
 
 /// A small file, whole; `None` if it is not there.
-fn read_present(path: &Path) -> Result<Option<Vec<u8>>, Trouble> {
+fn read_present(path: &Path) -> Result<Option<Vec<u8>>, ToolError> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(Trouble::new(format!("cannot read {}: {error}", path.display()))),
+        Err(error) => Err(ToolError::new(format!("cannot read {}: {error}", path.display()))),
     }
 }
 
 /// Whose directory it is.
-fn read_node(path: &Path) -> Result<NodeId, Trouble> {
-    let mut file = File::open(path).map_err(Trouble::step(format!("this is no server's directory: cannot open {}", path.display())))?;
+fn read_node(path: &Path) -> Result<NodeId, ToolError> {
+    let mut file = File::open(path).map_err(ToolError::step(format!("this is no server's directory: cannot open {}", path.display())))?;
     let mut block = [0; SEGMENT_HEADER_BYTES];
-    let count = read_full(&mut file, &mut block).map_err(Trouble::step(format!("cannot read {}", path.display())))?;
+    let count = read_full(&mut file, &mut block).map_err(ToolError::step(format!("cannot read {}", path.display())))?;
     match SegmentHeader::read(&block[..count]) {
         Ok((header, _)) if header.kind == SegmentKind::Node => Ok(header.node),
-        Ok(_) => Err(Trouble::new(format!("{} is another kind of file", path.display()))),
-        Err(error) => Err(Trouble::new(format!("{} {error}", path.display()))),
+        Ok(_) => Err(ToolError::new(format!("{} is another kind of file", path.display()))),
+        Err(error) => Err(ToolError::new(format!("{} {error}", path.display()))),
     }
 }

@@ -2,7 +2,7 @@
 //! durable, or not at all.
 
 use super::store::{LOCK, Object};
-use crate::tools::Trouble;
+use crate::tools::ToolError;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -11,33 +11,33 @@ use std::path::{Path, PathBuf};
 const UNFINISHED: &str = ".tmp";
 
 /// A directory of objects.
-pub(crate) struct Folder {
+pub(crate) struct DirStore {
     root: PathBuf,
 }
 
-impl Folder {
+impl DirStore {
     /// The one at `root`, which must be there.
-    pub(crate) fn open(root: &str) -> Result<Folder, Trouble> {
+    pub(crate) fn open(root: &str) -> Result<DirStore, ToolError> {
         match fs::metadata(root) {
-            Ok(data) if data.is_dir() => Ok(Folder { root: PathBuf::from(root) }),
-            Ok(_) => Err(Trouble::new(format!("{root} is not a directory"))),
-            Err(error) => Err(Trouble::new(format!("cannot open the store {root}: {error}"))),
+            Ok(data) if data.is_dir() => Ok(DirStore { root: PathBuf::from(root) }),
+            Ok(_) => Err(ToolError::new(format!("{root} is not a directory"))),
+            Err(error) => Err(ToolError::new(format!("cannot open the store {root}: {error}"))),
         }
     }
 
     /// The same, made if it is not there.
-    pub(crate) fn make(root: &str) -> Result<Folder, Trouble> {
-        fs::create_dir_all(root).map_err(Trouble::step(format!("cannot make the store {root}")))?;
-        Ok(Folder { root: PathBuf::from(root) })
+    pub(crate) fn make(root: &str) -> Result<DirStore, ToolError> {
+        fs::create_dir_all(root).map_err(ToolError::step(format!("cannot make the store {root}")))?;
+        Ok(DirStore { root: PathBuf::from(root) })
     }
 
     /// Nobody else changes the store until the file that is returned is dropped.
-    pub(crate) fn lock(&self) -> Result<File, Trouble> {
+    pub(crate) fn lock(&self) -> Result<File, ToolError> {
         lock(&self.root.join(LOCK), "another backup or prune is at work in this store")
     }
 
     /// Every whole object.
-    pub(crate) fn objects(&self) -> Result<Vec<Object>, Trouble> {
+    pub(crate) fn objects(&self) -> Result<Vec<Object>, ToolError> {
         let (mut objects, mut folders) = (Vec::new(), vec![String::new()]);
         while let Some(folder) = folders.pop() {
             for entry in self.list(&folder)? {
@@ -51,9 +51,9 @@ impl Folder {
         Ok(objects)
     }
 
-    fn list(&self, folder: &str) -> Result<Vec<Listed>, Trouble> {
+    fn list(&self, folder: &str) -> Result<Vec<Listed>, ToolError> {
         let path = self.root.join(folder);
-        let trouble = |error| Trouble::new(format!("cannot list {}: {error}", path.display()));
+        let trouble = |error| ToolError::new(format!("cannot list {}: {error}", path.display()));
         let mut listed = Vec::new();
         for entry in fs::read_dir(&path).map_err(trouble)? {
             let entry = entry.map_err(trouble)?;
@@ -70,18 +70,18 @@ impl Folder {
     }
 
     /// An object, to be read from the front.
-    pub(crate) fn read(&self, name: &str) -> Result<File, Trouble> {
+    pub(crate) fn read(&self, name: &str) -> Result<File, ToolError> {
         let path = self.root.join(name);
-        File::open(&path).map_err(Trouble::step(format!("cannot open {}", path.display())))
+        File::open(&path).map_err(ToolError::step(format!("cannot open {}", path.display())))
     }
 
     /// Makes an object of what `fill` writes. When this returns it is durable; before, it is not there.
-    pub(crate) fn write<T>(&self, name: &str, fill: impl FnOnce(&mut dyn Write) -> Result<T, Trouble>) -> Result<T, Trouble> {
+    pub(crate) fn write<T>(&self, name: &str, fill: impl FnOnce(&mut dyn Write) -> Result<T, ToolError>) -> Result<T, ToolError> {
         let path = self.root.join(name);
         let folder = path.parent().expect("an object is in the store");
         self.make_folder(folder)?;
         let begun = self.root.join(format!("{name}{UNFINISHED}"));
-        let trouble = |what: &str, path: &Path| Trouble::step(format!("cannot {what} {}", path.display()));
+        let trouble = |what: &str, path: &Path| ToolError::step(format!("cannot {what} {}", path.display()));
         let mut file = File::create(&begun).map_err(trouble("create", &begun))?;
         let made = fill(&mut file)?;
         file.sync_all().map_err(trouble("sync", &begun))?;
@@ -91,13 +91,13 @@ impl Folder {
     }
 
     /// Makes a folder and all above it, each durable in the one above.
-    fn make_folder(&self, folder: &Path) -> Result<(), Trouble> {
+    fn make_folder(&self, folder: &Path) -> Result<(), ToolError> {
         if folder.is_dir() {
             return Ok(());
         }
         let above = folder.parent().expect("the store itself is there");
         self.make_folder(above)?;
-        let trouble = || Trouble::step(format!("cannot make {}", folder.display()));
+        let trouble = || ToolError::step(format!("cannot make {}", folder.display()));
         fs::create_dir(folder)
             .or_else(|error| if error.kind() == ErrorKind::AlreadyExists { Ok(()) } else { Err(error) })
             .map_err(trouble())?;
@@ -105,13 +105,13 @@ impl Folder {
     }
 
     /// Removes an object.
-    pub(crate) fn delete(&self, name: &str) -> Result<(), Trouble> {
+    pub(crate) fn delete(&self, name: &str) -> Result<(), ToolError> {
         let path = self.root.join(name);
-        fs::remove_file(&path).map_err(Trouble::step(format!("cannot delete {}", path.display())))
+        fs::remove_file(&path).map_err(ToolError::step(format!("cannot delete {}", path.display())))
     }
 
     /// Makes removals under `folder` durable, removes what was never finished there, and folders that are empty.
-    pub(crate) fn tidy(&self, folder: &str) -> Result<(), Trouble> {
+    pub(crate) fn tidy(&self, folder: &str) -> Result<(), ToolError> {
         for entry in self.list(folder)? {
             match entry {
                 Listed::Folder(name) => self.tidy(&format!("{name}/"))?,
@@ -120,7 +120,7 @@ impl Folder {
             }
         }
         let path = self.root.join(folder);
-        let trouble = || Trouble::step(format!("cannot tidy {}", path.display()));
+        let trouble = || ToolError::step(format!("cannot tidy {}", path.display()));
         if !folder.is_empty() && self.list(folder)?.is_empty() {
             return fs::remove_dir(&path).map_err(trouble());
         }
@@ -139,12 +139,12 @@ pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
 }
 
 /// Locks a file, which is made if it is not there, for this process. `taken` says who else may have it.
-pub(crate) fn lock(path: &Path, taken: &str) -> Result<File, Trouble> {
-    let trouble = || Trouble::step(format!("cannot lock {}", path.display()));
+pub(crate) fn lock(path: &Path, taken: &str) -> Result<File, ToolError> {
+    let trouble = || ToolError::step(format!("cannot lock {}", path.display()));
     let file = File::options().create(true).truncate(false).write(true).open(path).map_err(trouble())?;
     match file.try_lock() {
         Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(Trouble::new(format!("{}: {taken}", path.display()))),
+        Err(TryLockError::WouldBlock) => Err(ToolError::new(format!("{}: {taken}", path.display()))),
         Err(TryLockError::Error(error)) => Err(trouble()(error)),
     }
 }
@@ -154,24 +154,24 @@ mod tests {
     use super::*;
     use crate::tools::tests::Folder as Scratch;
 
-    fn names(store: &Folder) -> Vec<String> {
+    fn names(store: &DirStore) -> Vec<String> {
         let mut names: Vec<String> = store.objects().unwrap().into_iter().map(|object| object.name).collect();
         names.sort_unstable();
         names
     }
 
-    fn put(store: &Folder, name: &str) {
-        store.write(name, |file| file.write_all(b"x").map_err(Trouble::step("write"))).unwrap();
+    fn put(store: &DirStore, name: &str) {
+        store.write(name, |file| file.write_all(b"x").map_err(ToolError::step("write"))).unwrap();
     }
 
     #[test]
     fn an_object_is_there_whole_or_not_at_all() {
         let folder = Scratch::new("store");
-        let store = Folder::make(folder.text()).unwrap();
+        let store = DirStore::make(folder.text()).unwrap();
         put(&store, "node/a/one");
         let failed = store.write("node/b/two", |file| {
             file.write_all(b"half of it").unwrap();
-            Err::<(), _>(Trouble::new("no more"))
+            Err::<(), _>(ToolError::new("no more"))
         });
         assert!(failed.is_err());
         assert_eq!(names(&store), ["node/a/one"]);
@@ -186,7 +186,7 @@ mod tests {
     #[test]
     fn one_at_a_time_changes_a_store() {
         let folder = Scratch::new("lock");
-        let store = Folder::make(folder.text()).unwrap();
+        let store = DirStore::make(folder.text()).unwrap();
         let held = store.lock().unwrap();
         assert!(store.lock().unwrap_err().to_string().contains("another backup"));
         drop(held);

@@ -3,13 +3,13 @@
 use super::catalog::{Catalog, Kept, What, catalog_names};
 use super::restore_point::Wanted;
 use super::store::Store;
-use crate::tools::Trouble;
+use crate::tools::ToolError;
 use engine::clock::timestamp;
 use shards::wal::{Generation, StreamId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Every backup of a store, by node and time.
-pub(crate) fn catalogs(store: &Store) -> Result<Vec<Catalog>, Trouble> {
+pub(crate) fn catalogs(store: &Store) -> Result<Vec<Catalog>, ToolError> {
     let names = catalog_names(store)?;
     names.iter().map(|name| Catalog::read(store, name)).collect()
 }
@@ -20,7 +20,7 @@ pub(crate) fn choose<'a>(
     node: Option<&str>,
     backup: Option<&str>,
     wanted: Wanted,
-) -> Result<&'a Catalog, Trouble> {
+) -> Result<&'a Catalog, ToolError> {
     let candidates: Vec<&Catalog> = catalogs
         .iter()
         .filter(|catalog| node.is_none_or(|node| catalog.node.starts_with(node)) && backup.is_none_or(|id| catalog.id == id))
@@ -28,18 +28,18 @@ pub(crate) fn choose<'a>(
     let nodes: BTreeSet<&str> = candidates.iter().map(|catalog| catalog.node.as_str()).collect();
     if nodes.len() > 1 {
         let nodes: Vec<&str> = nodes.into_iter().collect();
-        return Err(Trouble::usage(format!(
+        return Err(ToolError::usage(format!(
             "the store has backups of {} directories; choose with --node: {}",
             nodes.len(),
             nodes.join(", ")
         )));
     }
     let Some(newest) = candidates.last() else {
-        return Err(Trouble::new("the store has no such backup; `corewheel backup list` shows what there is"));
+        return Err(ToolError::new("the store has no such backup; `corewheel backup list` shows what there is"));
     };
     let Wanted::Time(time) = wanted else { return Ok(newest) };
     candidates.iter().find(|catalog| catalog.clock_ms >= time).copied().ok_or_else(|| {
-        Trouble::new(format!(
+        ToolError::new(format!(
             "{} is later than what was backed up, which reaches until {}",
             timestamp::show(time),
             timestamp::show(newest.clock_ms)
@@ -91,7 +91,7 @@ pub(crate) fn streams(files: &BTreeMap<String, Kept>) -> BTreeMap<StreamId, BTre
 }
 
 /// Objects of a node that no backup needs: of one that was never finished, or of one whose catalog is gone.
-pub(crate) fn unneeded(store: &Store, catalogs: &[Catalog]) -> Result<Vec<String>, Trouble> {
+pub(crate) fn unneeded(store: &Store, catalogs: &[Catalog]) -> Result<Vec<String>, ToolError> {
     let needed: BTreeSet<String> =
         catalogs.iter().flat_map(|catalog| catalog.files.iter().map(|file| catalog.place(file)).chain([catalog.object()])).collect();
     let is_ours = |name: &str| {

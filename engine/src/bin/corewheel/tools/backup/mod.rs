@@ -12,14 +12,14 @@ pub(crate) mod store;
 pub(crate) mod wal_reader;
 
 use super::bar::Bar;
-use super::{Trouble, now_ms};
+use super::{ToolError, now_ms};
 use crate::{EXIT_FAILED, EXIT_USAGE, complain};
 use catalog::{Catalog, Kept, catalog_names, node_text};
 use clap::{Args, Subcommand};
 use collect::{Gathered, Scope, Source};
 use engine::clock::timestamp;
 use engine::config::args::human_bytes;
-use engine::psync::replica::Note;
+use engine::psync::replica::StateFile;
 use history::{Keep, catalogs, unneeded};
 use object::{checksum, pack, unpack};
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,9 +111,9 @@ pub(crate) fn run(options: BackupOptions) -> ExitCode {
     }
 }
 
-pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, Trouble> {
-    if Note::load(dir).ok().flatten().is_some_and(|note| note.is_half) {
-        return Err(Trouble::new("the server is being given another one's keys, and only some have come: try again when all are here"));
+pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolError> {
+    if StateFile::load(dir).ok().flatten().is_some_and(|note| note.is_half) {
+        return Err(ToolError::new("the server is being given another one's keys, and only some have come: try again when all are here"));
     }
     let store = Store::make(to)?;
     let lock = store.lock()?;
@@ -158,13 +158,20 @@ pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, Troubl
 }
 
 /// Copies a file into a backup that is being made.
-fn put(store: &Store, catalog: &Catalog, file: &Source, crc32c: u32, bar: &mut Bar) -> Result<Kept, Trouble> {
+fn put(store: &Store, catalog: &Catalog, file: &Source, crc32c: u32, bar: &mut Bar) -> Result<Kept, ToolError> {
     let object = format!("{}/{}.zst", catalog.id, file.name);
     put_as(store, catalog, file, crc32c, object, bar)
 }
 
 /// The same, under a name of the caller's.
-pub(super) fn put_as(store: &Store, catalog: &Catalog, file: &Source, crc32c: u32, object: String, bar: &mut Bar) -> Result<Kept, Trouble> {
+pub(super) fn put_as(
+    store: &Store,
+    catalog: &Catalog,
+    file: &Source,
+    crc32c: u32,
+    object: String,
+    bar: &mut Bar,
+) -> Result<Kept, ToolError> {
     let mut kept = Kept { name: file.name.clone(), bytes: file.bytes, crc32c, object, stored_bytes: 0, stored_crc32c: 0 };
     pack(&file.path, store, &catalog.node, &mut kept, bar)?;
     Ok(kept)
@@ -189,7 +196,7 @@ fn print_json(catalog: &Catalog, files_damaged: Option<usize>) {
     println!("{told}");
 }
 
-fn list(from: &str, json: bool) -> Result<(), Trouble> {
+fn list(from: &str, json: bool) -> Result<(), ToolError> {
     let store = Store::open(from)?;
     let names = catalog_names(&store)?;
     let mut damaged = 0;
@@ -218,10 +225,10 @@ fn list(from: &str, json: bool) -> Result<(), Trouble> {
             }
         }
     }
-    if damaged > 0 { Err(Trouble::new(format!("{damaged} of {} backups cannot be read", names.len()))) } else { Ok(()) }
+    if damaged > 0 { Err(ToolError::new(format!("{damaged} of {} backups cannot be read", names.len()))) } else { Ok(()) }
 }
 
-pub(super) fn verify(from: &str, backup: Option<&str>, json: bool) -> Result<(), Trouble> {
+pub(super) fn verify(from: &str, backup: Option<&str>, json: bool) -> Result<(), ToolError> {
     let store = Store::open(from)?;
     let (mut troubles, mut catalogs) = (Vec::new(), Vec::new());
     for name in catalog_names(&store)?.iter().filter(|name| backup.is_none_or(|id| name.split('/').nth(1) == Some(id))) {
@@ -231,7 +238,7 @@ pub(super) fn verify(from: &str, backup: Option<&str>, json: bool) -> Result<(),
         }
     }
     if catalogs.is_empty() && troubles.is_empty() {
-        return Err(Trouble::new(format!("there is no such backup in {from}; `corewheel backup list` shows what there is")));
+        return Err(ToolError::new(format!("there is no such backup in {from}; `corewheel backup list` shows what there is")));
     }
     // An object that several backups share is read once, for each of what they say of it.
     let mut objects: BTreeMap<(String, u64, u32, u64, u32), &Kept> = BTreeMap::new();
@@ -261,10 +268,10 @@ pub(super) fn verify(from: &str, backup: Option<&str>, json: bool) -> Result<(),
     for trouble in &troubles {
         eprintln!("{trouble}");
     }
-    if troubles.is_empty() { Ok(()) } else { Err(Trouble::new(format!("{} objects in {from} are not what was written", troubles.len()))) }
+    if troubles.is_empty() { Ok(()) } else { Err(ToolError::new(format!("{} objects in {from} are not what was written", troubles.len()))) }
 }
 
-pub(super) fn prune(from: &str, keep: Keep) -> Result<(), Trouble> {
+pub(super) fn prune(from: &str, keep: Keep) -> Result<(), ToolError> {
     let store = Store::open(from)?;
     let lock = store.lock()?;
     let (now, mut kept, mut old) = (now_ms(), Vec::new(), Vec::new());
@@ -291,7 +298,7 @@ pub(super) fn prune(from: &str, keep: Keep) -> Result<(), Trouble> {
     Ok(())
 }
 
-pub(super) fn remove(store: &Store, names: &[String]) -> Result<(), Trouble> {
+pub(super) fn remove(store: &Store, names: &[String]) -> Result<(), ToolError> {
     for name in names {
         store.delete(name)?;
     }

@@ -3,7 +3,7 @@
 use super::catalog::Kept;
 use super::store::Store;
 use super::wal_reader::read_full;
-use crate::tools::Trouble;
+use crate::tools::ToolError;
 use crate::tools::bar::Bar;
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -16,7 +16,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 const LEVEL: i32 = 3;
 
 /// The checksum of a file's first `bytes`.
-pub(crate) fn checksum(path: &Path, bytes: u64) -> Result<u32, Trouble> {
+pub(crate) fn checksum(path: &Path, bytes: u64) -> Result<u32, ToolError> {
     let mut crc = 0;
     each_chunk(path, bytes, |chunk| {
         crc = crc32c::crc32c_append(crc, chunk);
@@ -26,10 +26,10 @@ pub(crate) fn checksum(path: &Path, bytes: u64) -> Result<u32, Trouble> {
 }
 
 /// Makes `kept.object`, in `folder` of the store, of the first `kept.bytes` of a file, and notes what it became.
-pub(crate) fn pack(path: &Path, store: &Store, folder: &str, kept: &mut Kept, bar: &mut Bar) -> Result<(), Trouble> {
+pub(crate) fn pack(path: &Path, store: &Store, folder: &str, kept: &mut Kept, bar: &mut Bar) -> Result<(), ToolError> {
     let name = format!("{folder}/{}", kept.object);
     let place = store.place(&name);
-    let trouble = || Trouble::step(format!("cannot write {}", place));
+    let trouble = || ToolError::step(format!("cannot write {}", place));
     // What cannot be compressed becomes a little longer.
     let bytes_max = kept.bytes + kept.bytes / 64 + CHUNK_BYTES as u64;
     let (crc, stored) = store.write(&name, bytes_max, |into| {
@@ -44,19 +44,19 @@ pub(crate) fn pack(path: &Path, store: &Store, folder: &str, kept: &mut Kept, ba
         Ok((crc, (bytes, stored_crc)))
     })?;
     if crc != kept.crc32c {
-        return Err(Trouble::new(format!("{} changed while it was read, which nothing of ours does", path.display())));
+        return Err(ToolError::new(format!("{} changed while it was read, which nothing of ours does", path.display())));
     }
     (kept.stored_bytes, kept.stored_crc32c) = stored;
     Ok(())
 }
 
 /// Writes what an object was made of to `into`, called `target` in messages, and checks all of it.
-pub(crate) fn unpack(store: &Store, name: &str, kept: &Kept, into: &mut dyn Write, target: &Path, bar: &mut Bar) -> Result<(), Trouble> {
+pub(crate) fn unpack(store: &Store, name: &str, kept: &Kept, into: &mut dyn Write, target: &Path, bar: &mut Bar) -> Result<(), ToolError> {
     let place = store.place(name);
-    let refused = |why: &str| Trouble::new(format!("{} is damaged: {why}", place));
+    let refused = |why: &str| ToolError::new(format!("{} is damaged: {why}", place));
     let mut stored = Measured::new(store.read(name)?);
     let (mut crc, mut bytes) = (0, 0);
-    let mut decode = || -> Result<(), Trouble> {
+    let mut decode = || -> Result<(), ToolError> {
         let trouble = |error: io::Error| refused(&format!("it cannot be read ({error})"));
         let mut decoder = zstd::Decoder::new(&mut stored).map_err(trouble)?;
         let mut chunk = vec![0; CHUNK_BYTES];
@@ -68,14 +68,14 @@ pub(crate) fn unpack(store: &Store, name: &str, kept: &Kept, into: &mut dyn Writ
             if bytes > kept.bytes {
                 return Err(refused("it holds more than it was made of"));
             }
-            into.write_all(&chunk[..count]).map_err(Trouble::step(format!("cannot write {}", target.display())))?;
+            into.write_all(&chunk[..count]).map_err(ToolError::step(format!("cannot write {}", target.display())))?;
             if count < chunk.len() {
                 return Ok(());
             }
         }
     };
     decode()?;
-    io::copy(&mut stored, &mut io::sink()).map_err(Trouble::step(format!("cannot read {}", place)))?;
+    io::copy(&mut stored, &mut io::sink()).map_err(ToolError::step(format!("cannot read {}", place)))?;
     if (stored.bytes, stored.crc) != (kept.stored_bytes, kept.stored_crc32c) {
         return Err(refused("its checksum does not hold"));
     }
@@ -86,15 +86,15 @@ pub(crate) fn unpack(store: &Store, name: &str, kept: &Kept, into: &mut dyn Writ
 }
 
 /// Gives the first `bytes` of a file, piece by piece.
-fn each_chunk(path: &Path, bytes: u64, mut take: impl FnMut(&[u8]) -> Result<(), Trouble>) -> Result<(), Trouble> {
-    let mut file = File::open(path).map_err(Trouble::step(format!("cannot open {}", path.display())))?;
+fn each_chunk(path: &Path, bytes: u64, mut take: impl FnMut(&[u8]) -> Result<(), ToolError>) -> Result<(), ToolError> {
+    let mut file = File::open(path).map_err(ToolError::step(format!("cannot open {}", path.display())))?;
     let mut chunk = vec![0; CHUNK_BYTES];
     let mut left = bytes;
     while left > 0 {
         let wanted = chunk.len().min(usize::try_from(left).unwrap_or(usize::MAX));
-        let count = read_full(&mut file, &mut chunk[..wanted]).map_err(Trouble::step(format!("cannot read {}", path.display())))?;
+        let count = read_full(&mut file, &mut chunk[..wanted]).map_err(ToolError::step(format!("cannot read {}", path.display())))?;
         if count < wanted {
-            return Err(Trouble::new(format!("{} is {} bytes shorter than it was", path.display(), left - count as u64)));
+            return Err(ToolError::new(format!("{} is {} bytes shorter than it was", path.display(), left - count as u64)));
         }
         take(&chunk[..count])?;
         left -= count as u64;

@@ -11,15 +11,17 @@ use super::restore_point::{EntryName, Point, Wanted};
 use super::store::Store;
 use super::wal_reader::{Question, Stream, names};
 use crate::tools::bar::Bar;
-use crate::tools::{Trouble, now_ms};
+use crate::tools::{ToolError, now_ms};
 use crate::{EXIT_FAILED, EXIT_USAGE, complain};
 use clap::Args;
 use engine::clock::timestamp;
 use engine::config::args::read_given_keys;
-use engine::persistence::data_dir::Directory;
-use engine::persistence::keyring::Keys;
+use engine::persistence::data_dir::DataDir;
+use engine::persistence::keyring::Keyring;
 use engine::persistence::recovery::generation_of;
-use shards::wal::{FoundPart, Generation, Lsn, MANIFEST_NAME, Manifest, NodeId, Opening, PartMode, Plan, SegmentHeader, StreamId};
+use shards::wal::{
+    FoundPart, Generation, GenerationManifest, Lsn, MANIFEST_NAME, Manifest, NodeId, PartMode, Plan, SegmentHeader, StreamId,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -70,13 +72,13 @@ pub(crate) fn run(options: RestoreOptions) -> ExitCode {
     }
 }
 
-fn restore(options: &RestoreOptions) -> Result<(), Trouble> {
-    let wanted = Wanted::of(options.to_time.as_deref(), options.to_lsn.as_deref()).map_err(Trouble::usage)?;
-    let keys = read_given_keys(options.encryption_key_file.as_deref()).map_err(|unusable| Trouble::usage(unusable.to_string()))?;
+fn restore(options: &RestoreOptions) -> Result<(), ToolError> {
+    let wanted = Wanted::of(options.to_time.as_deref(), options.to_lsn.as_deref()).map_err(ToolError::usage)?;
+    let keys = read_given_keys(options.encryption_key_file.as_deref()).map_err(|unusable| ToolError::usage(unusable.to_string()))?;
     let store = Store::open(&options.from)?;
     let catalogs = catalogs(&store)?;
     let base = choose(&catalogs, options.node.as_deref(), options.backup.as_deref(), wanted)?;
-    let target = Target { store: &store, keys, base, files: files(base, &catalogs), directory: Directory::new(&options.dir) };
+    let target = Target { store: &store, keys, base, files: files(base, &catalogs), directory: DataDir::new(&options.dir) };
     target.prepare()?;
     let point = target.point(wanted)?;
     let picked = target.pick(point)?;
@@ -97,10 +99,10 @@ fn restore(options: &RestoreOptions) -> Result<(), Trouble> {
 /// A directory that is being made.
 struct Target<'a> {
     store: &'a Store,
-    keys: Keys,
+    keys: Keyring,
     base: &'a Catalog,
     files: BTreeMap<String, Kept>,
-    directory: Directory,
+    directory: DataDir,
 }
 
 /// What it will consist of.
@@ -109,7 +111,7 @@ struct Picked<'a> {
     /// The newest generation that counts.
     generation: Generation,
     /// By generation, those that count and the one after them.
-    openings: BTreeMap<Generation, Opening>,
+    openings: BTreeMap<Generation, GenerationManifest>,
     snapshot: Option<Manifest>,
     /// Every stream that is needed: its first entry needed, and its files.
     streams: BTreeMap<StreamId, (Lsn, Vec<u64>)>,
@@ -118,29 +120,29 @@ struct Picked<'a> {
 
 impl Target<'_> {
     /// Makes the directory. What a restore that was interrupted has left is removed; anything else is not touched.
-    fn prepare(&self) -> Result<(), Trouble> {
+    fn prepare(&self) -> Result<(), ToolError> {
         let root = self.directory.root();
-        fs::create_dir_all(root).map_err(Trouble::step(format!("cannot make {}", root.display())))?;
+        fs::create_dir_all(root).map_err(ToolError::step(format!("cannot make {}", root.display())))?;
         let there = names(root)?;
         if there.iter().any(|name| name == UNFINISHED) && !there.iter().any(|name| name == "node") {
             for folder in [self.directory.log(), self.directory.snapshots()] {
                 if folder.exists() {
-                    fs::remove_dir_all(&folder).map_err(Trouble::step(format!("cannot delete {}", folder.display())))?;
+                    fs::remove_dir_all(&folder).map_err(ToolError::step(format!("cannot delete {}", folder.display())))?;
                 }
             }
         } else if let Some(name) = there.first() {
-            return Err(Trouble::new(format!("{} is not empty: there is {name}; restore into another directory", root.display())));
+            return Err(ToolError::new(format!("{} is not empty: there is {name}; restore into another directory", root.display())));
         }
         let mark = root.join(UNFINISHED);
-        File::create(&mark).and_then(|file| file.sync_all()).map_err(Trouble::step(format!("cannot create {}", mark.display())))
+        File::create(&mark).and_then(|file| file.sync_all()).map_err(ToolError::step(format!("cannot create {}", mark.display())))
     }
 
     /// Where what is wanted ends.
-    fn point(&self, wanted: Wanted) -> Result<Point, Trouble> {
+    fn point(&self, wanted: Wanted) -> Result<Point, ToolError> {
         let reach_ms = self.base.clock_ms;
         match wanted {
             Wanted::Everything => Ok(Point { clock_ms: reach_ms, last: None }),
-            Wanted::Time(clock_ms) if clock_ms > reach_ms => Err(Trouble::new(format!(
+            Wanted::Time(clock_ms) if clock_ms > reach_ms => Err(ToolError::new(format!(
                 "{} is later than backup {}, which reaches until {}",
                 timestamp::show(clock_ms),
                 self.base.id,
@@ -152,9 +154,9 @@ impl Target<'_> {
     }
 
     /// The moment of an entry, found by reading its stream.
-    fn point_of(&self, name: EntryName) -> Result<Point, Trouble> {
+    fn point_of(&self, name: EntryName) -> Result<Point, ToolError> {
         let EntryName { stream: id, lsn } = name;
-        let unknown = || Trouble::new(format!("entry {} of {id} is not in backup {} or before it", lsn.0, self.base.id));
+        let unknown = || ToolError::new(format!("entry {} of {id} is not in backup {} or before it", lsn.0, self.base.id));
         let streams = streams(&self.files);
         let segments = contiguous(streams.get(&id).ok_or_else(unknown)?);
         for seq in &segments {
@@ -171,41 +173,43 @@ impl Target<'_> {
         Ok(Point { clock_ms: found, last: Some(name) })
     }
 
-    fn node(&self) -> Result<NodeId, Trouble> {
+    fn node(&self) -> Result<NodeId, ToolError> {
         let bytes = self.small("node")?;
-        let (header, _) = SegmentHeader::read(&bytes).map_err(|error| Trouble::new(format!("node of backup {}: {error}", self.base.id)))?;
+        let (header, _) =
+            SegmentHeader::read(&bytes).map_err(|error| ToolError::new(format!("node of backup {}: {error}", self.base.id)))?;
         Ok(header.node)
     }
 
     /// A small file, read into memory.
-    fn small(&self, name: &str) -> Result<Vec<u8>, Trouble> {
-        let kept = self.files.get(name).ok_or_else(|| Trouble::new(format!("backup {} has no {name}", self.base.id)))?;
+    fn small(&self, name: &str) -> Result<Vec<u8>, ToolError> {
+        let kept = self.files.get(name).ok_or_else(|| ToolError::new(format!("backup {} has no {name}", self.base.id)))?;
         let mut bytes = Vec::new();
         unpack(self.store, &self.base.place(kept), kept, &mut bytes, Path::new("memory"), &mut Bar::hidden())?;
         Ok(bytes)
     }
 
     /// Decides what is needed for a point.
-    fn pick(&self, point: Point) -> Result<Picked<'_>, Trouble> {
+    fn pick(&self, point: Point) -> Result<Picked<'_>, ToolError> {
         let mut openings = BTreeMap::new();
         for (name, file) in &self.files {
             if let Some(What::Opening(generation)) = file.what() {
-                let opening = Opening::read(&self.small(name)?).map_err(|error| Trouble::new(format!("{name} of the backup: {error}")))?;
+                let opening = GenerationManifest::read(&self.small(name)?)
+                    .map_err(|error| ToolError::new(format!("{name} of the backup: {error}")))?;
                 openings.insert(generation, opening);
             }
         }
-        let is_before = |(generation, opening): &(&Generation, &Opening)| {
+        let is_before = |(generation, opening): &(&Generation, &GenerationManifest)| {
             opening.clock_ms <= point.clock_ms && point.last.is_none_or(|last| **generation <= last.stream.generation)
         };
         let begun_ms = openings.get(&Generation(1)).map_or(0, |opening| opening.created_ms);
         if point.clock_ms < begun_ms {
             let (wanted, begun) = (timestamp::show(point.clock_ms), timestamp::show(begun_ms));
-            return Err(Trouble::new(format!("{wanted} is before there was anything: the directory was made at {begun}")));
+            return Err(ToolError::new(format!("{wanted} is before there was anything: the directory was made at {begun}")));
         }
         // Openings of generations up to that of a snapshot are compacted away once no kept one is older.
         let snapshot = self.snapshot(point)?;
         let generations = openings.iter().filter(is_before).map(|(generation, _)| *generation).chain(snapshot.as_ref().map(generation_of));
-        let nothing = || Trouble::new(format!("nothing reaches back to {}", timestamp::show(point.clock_ms)));
+        let nothing = || ToolError::new(format!("nothing reaches back to {}", timestamp::show(point.clock_ms)));
         let generation = generations.max().ok_or_else(nothing)?;
         openings.retain(|other, _| other.0 <= generation.0 + 1);
         let streams = self.needed(generation, snapshot.as_ref(), &openings)?;
@@ -220,10 +224,10 @@ impl Target<'_> {
     }
 
     /// The newest snapshot that shows nothing behind the point.
-    fn snapshot(&self, point: Point) -> Result<Option<Manifest>, Trouble> {
+    fn snapshot(&self, point: Point) -> Result<Option<Manifest>, ToolError> {
         let mut newest: Option<Manifest> = None;
         for name in self.files.keys().filter(|name| name.starts_with("snap/") && name.ends_with(MANIFEST_NAME)) {
-            let manifest = Manifest::read(&self.small(name)?).map_err(|error| Trouble::new(format!("{name} of the backup: {error}")))?;
+            let manifest = Manifest::read(&self.small(name)?).map_err(|error| ToolError::new(format!("{name} of the backup: {error}")))?;
             // What it shows of a command over several cores is in the log of each of them, with a clock that is no later than its own.
             let is_before = manifest.clock_ms.max(manifest.created_ms) <= point.clock_ms;
             if is_before && newest.as_ref().is_none_or(|newest| newest.id < manifest.id) {
@@ -238,12 +242,12 @@ impl Target<'_> {
         &self,
         generation: Generation,
         snapshot: Option<&Manifest>,
-        openings: &BTreeMap<Generation, Opening>,
-    ) -> Result<BTreeMap<StreamId, (Lsn, Vec<u64>)>, Trouble> {
+        openings: &BTreeMap<Generation, GenerationManifest>,
+    ) -> Result<BTreeMap<StreamId, (Lsn, Vec<u64>)>, ToolError> {
         let from = |stream: StreamId| first_needed(stream, snapshot);
         let gap = |stream: StreamId| {
             let advice = "no snapshot is from before that point; a later point may be possible";
-            Trouble::new(format!("the log of {stream} was compacted before it was backed up, and {advice}"))
+            ToolError::new(format!("the log of {stream} was compacted before it was backed up, and {advice}"))
         };
         let mut needed = BTreeMap::new();
         for (stream, segments) in streams(&self.files) {
@@ -263,21 +267,21 @@ impl Target<'_> {
         }
         let first = snapshot.map_or(Generation(0), generation_of);
         match (first.0 + 1..=generation.0).map(Generation).find(|generation| !openings.contains_key(generation)) {
-            Some(missing) => Err(Trouble::new(format!("the opening of generation {} is not in the backup", missing.0))),
+            Some(missing) => Err(ToolError::new(format!("the opening of generation {} is not in the backup", missing.0))),
             None => Ok(needed),
         }
     }
 
-    fn copy(&self, picked: &Picked<'_>) -> Result<(), Trouble> {
+    fn copy(&self, picked: &Picked<'_>) -> Result<(), ToolError> {
         let mut bar = Bar::new("restore", picked.files.iter().map(|file| file.bytes).sum());
         for folder in [self.directory.log(), self.directory.snapshots()] {
-            fs::create_dir_all(&folder).map_err(Trouble::step(format!("cannot make {}", folder.display())))?;
+            fs::create_dir_all(&folder).map_err(ToolError::step(format!("cannot make {}", folder.display())))?;
         }
         let needed: BTreeSet<&str> = picked.files.iter().map(|file| file.name.as_str()).collect();
         for name in names(&self.directory.log())? {
             if !needed.contains(format!("log/{name}").as_str()) {
                 let path = self.directory.log().join(name);
-                fs::remove_file(&path).map_err(Trouble::step(format!("cannot delete {}", path.display())))?;
+                fs::remove_file(&path).map_err(ToolError::step(format!("cannot delete {}", path.display())))?;
             }
         }
         for file in &picked.files {
@@ -288,10 +292,10 @@ impl Target<'_> {
     }
 
     /// Copies a file into the directory.
-    fn fetch(&self, kept: &Kept, bar: &mut Bar) -> Result<(), Trouble> {
+    fn fetch(&self, kept: &Kept, bar: &mut Bar) -> Result<(), ToolError> {
         let path = self.directory.root().join(&kept.name);
         let folder = path.parent().expect("a file is in a directory");
-        let trouble = |what: &str| Trouble::step(format!("cannot {what} {}", path.display()));
+        let trouble = |what: &str| ToolError::step(format!("cannot {what} {}", path.display()));
         fs::create_dir_all(folder).map_err(trouble("make the directory of"))?;
         let mut file = File::create(&path).map_err(trouble("create"))?;
         unpack(self.store, &self.base.place(kept), kept, &mut file, &path, bar)?;
@@ -299,7 +303,7 @@ impl Target<'_> {
     }
 
     /// Reads the log that was copied, and decides where it ends. With the decision comes the number of entries that count.
-    fn open(&self, picked: &Picked<'_>, point: Point) -> Result<(Opening, u64), Trouble> {
+    fn open(&self, picked: &Picked<'_>, point: Point) -> Result<(GenerationManifest, u64), ToolError> {
         let log = self.directory.log();
         let next = picked.openings.get(&Generation(picked.generation.0 + 1));
         let (mut last, mut starts, mut count) = (Vec::new(), Vec::new(), 0);
@@ -328,17 +332,17 @@ impl Target<'_> {
             && plan.end(stream).is_none_or(|end| end <= lsn)
         {
             let why = "a crash cut it off, or it is a part of a command that other cores finished later";
-            return Err(Trouble::new(format!("entry {} of {stream} cannot be the last one: {why}", lsn.0)));
+            return Err(ToolError::new(format!("entry {} of {stream} cannot be the last one: {why}", lsn.0)));
         }
         if let Some(snapshot) = picked.snapshot.as_ref().filter(|snapshot| shows_more(snapshot, &plan)) {
             let why = "shows a part of a command that other cores finished after that point; give a later one";
-            return Err(Trouble::new(format!("snapshot {} {why}", snapshot.id)));
+            return Err(ToolError::new(format!("snapshot {} {why}", snapshot.id)));
         }
         let opening = picked.openings.get(&picked.generation);
         let clock_ms = last.iter().map(|stream| stream.clock_ms).chain(opening.map(|opening| opening.clock_ms)).max().unwrap_or(0);
         // Where its opening was compacted away, a snapshot has a file of each core.
         let core_count = opening.map(|opening| opening.core_count).or(picked.snapshot.as_ref().map(|snapshot| snapshot.files.len() as u16));
-        let opening = Opening {
+        let opening = GenerationManifest {
             node: picked.node,
             generation: Generation(picked.generation.0 + 1),
             core_count: core_count.expect("a generation is known by one of the two"),
@@ -350,7 +354,7 @@ impl Target<'_> {
     }
 
     /// Writes the decision, and last the file without which a server refuses the directory.
-    fn finish(&self, opening: &Opening) -> Result<(), Trouble> {
+    fn finish(&self, opening: &GenerationManifest) -> Result<(), ToolError> {
         let root = self.directory.root();
         let path = self.directory.opening(opening.generation);
         write(&path, &opening.to_bytes())?;
@@ -358,13 +362,13 @@ impl Target<'_> {
         folders.extend(names(&self.directory.snapshots())?.into_iter().map(|name| self.directory.snapshots().join(name)));
         folders.extend([root.to_owned(), self.directory.parent().to_owned()]);
         for folder in &folders {
-            sync_folder(folder).map_err(Trouble::step(format!("cannot sync {}", folder.display())))?;
+            sync_folder(folder).map_err(ToolError::step(format!("cannot sync {}", folder.display())))?;
         }
         write(&self.directory.node(), &self.small("node")?)?;
         let mark = root.join(UNFINISHED);
-        sync_folder(root).map_err(Trouble::step(format!("cannot sync {}", root.display())))?;
-        fs::remove_file(&mark).map_err(Trouble::step(format!("cannot delete {}", mark.display())))?;
-        sync_folder(root).map_err(Trouble::step(format!("cannot sync {}", root.display())))
+        sync_folder(root).map_err(ToolError::step(format!("cannot sync {}", root.display())))?;
+        fs::remove_file(&mark).map_err(ToolError::step(format!("cannot delete {}", mark.display())))?;
+        sync_folder(root).map_err(ToolError::step(format!("cannot sync {}", root.display())))
     }
 }
 
@@ -391,7 +395,7 @@ fn contiguous(segments: &BTreeMap<u64, &Kept>) -> Vec<u64> {
 }
 
 /// Where the streams of the last generation end: as a crash or a later generation would have it, then at the point.
-fn decide(starts: &[(StreamId, Lsn)], streams: &[Stream], next: Option<&Opening>) -> Plan {
+fn decide(starts: &[(StreamId, Lsn)], streams: &[Stream], next: Option<&GenerationManifest>) -> Plan {
     let parts: Vec<FoundPart> = streams.iter().flat_map(|stream| stream.parts.iter().cloned()).collect();
     let tails = streams.iter().map(|stream| (stream.id, stream.tail.end())).collect();
     let natural = match next {
@@ -415,8 +419,8 @@ fn decide(starts: &[(StreamId, Lsn)], streams: &[Stream], next: Option<&Opening>
 }
 
 /// Makes a file durable. Its name is when its directory is synced.
-fn write(path: &Path, bytes: &[u8]) -> Result<(), Trouble> {
-    let trouble = || Trouble::step(format!("cannot write {}", path.display()));
+fn write(path: &Path, bytes: &[u8]) -> Result<(), ToolError> {
+    let trouble = || ToolError::step(format!("cannot write {}", path.display()));
     fs::write(path, bytes).map_err(trouble())?;
     File::open(path).and_then(|file| file.sync_all()).map_err(trouble())
 }
@@ -463,7 +467,7 @@ pub(crate) mod tests {
         }
 
         /// Restores into a new directory, and reads what was decided there.
-        pub(in crate::tools) fn restore(&mut self, time: Option<u64>, entry: Option<&str>) -> Result<Opening, String> {
+        pub(in crate::tools) fn restore(&mut self, time: Option<u64>, entry: Option<&str>) -> Result<GenerationManifest, String> {
             self.count += 1;
             let options = RestoreOptions {
                 from: self.store(),
@@ -477,7 +481,7 @@ pub(crate) mod tests {
             restore(&options).map_err(|trouble| trouble.to_string())?;
             let names = names(&self.target().join("log")).unwrap();
             let newest = names.iter().rfind(|name| name.ends_with(".open")).unwrap();
-            Ok(Opening::read(&fs::read(self.target().join("log").join(newest)).unwrap()).unwrap())
+            Ok(GenerationManifest::read(&fs::read(self.target().join("log").join(newest)).unwrap()).unwrap())
         }
     }
 

@@ -1,8 +1,8 @@
 //! Where backups are kept: a directory, or a prefix of a bucket in an S3-compatible store. Objects have names like `a/b/c`; each is
 //! there whole and durable, or not at all.
 
-use super::dir_store::Folder;
-use crate::tools::Trouble;
+use super::dir_store::DirStore;
+use crate::tools::ToolError;
 use std::fs::File;
 use std::io::{Read, Write};
 
@@ -19,7 +19,7 @@ pub(crate) struct Store {
 }
 
 enum Place {
-    Folder(Folder),
+    Folder(DirStore),
     #[cfg(feature = "s3")]
     Bucket(objects::Bucket),
 }
@@ -41,7 +41,7 @@ pub(crate) enum Lock {
 
 impl Lock {
     /// Makes sure that it is still held, before what two may not do at once.
-    pub(crate) fn confirm(&self) -> Result<(), Trouble> {
+    pub(crate) fn confirm(&self) -> Result<(), ToolError> {
         match self {
             Lock::Folder { .. } => Ok(()),
             #[cfg(feature = "s3")]
@@ -51,39 +51,41 @@ impl Lock {
 }
 
 #[cfg(feature = "s3")]
-impl From<objects::Trouble> for Trouble {
-    fn from(trouble: objects::Trouble) -> Trouble {
-        Trouble::new(trouble.to_string())
+impl From<objects::StoreError> for ToolError {
+    fn from(trouble: objects::StoreError) -> ToolError {
+        ToolError::new(trouble.to_string())
     }
 }
 
 impl Store {
     /// The store at `address`, which must be there. A bucket is asked nothing yet.
-    pub(crate) fn open(address: &str) -> Result<Store, Trouble> {
-        Store::at(address, Folder::open)
+    pub(crate) fn open(address: &str) -> Result<Store, ToolError> {
+        Store::at(address, DirStore::open)
     }
 
     /// The same; a directory is made if it is not there, a bucket is not.
-    pub(crate) fn make(address: &str) -> Result<Store, Trouble> {
-        Store::at(address, Folder::make)
+    pub(crate) fn make(address: &str) -> Result<Store, ToolError> {
+        Store::at(address, DirStore::make)
     }
 
-    fn at(address: &str, folder: fn(&str) -> Result<Folder, Trouble>) -> Result<Store, Trouble> {
+    fn at(address: &str, folder: fn(&str) -> Result<DirStore, ToolError>) -> Result<Store, ToolError> {
         let place = match address.split_once("://") {
             None => Place::Folder(folder(address)?),
             #[cfg(feature = "s3")]
-            Some(("s3", _)) => Place::Bucket(objects::Bucket::open(address).map_err(|trouble| Trouble::usage(trouble.to_string()))?),
+            Some(("s3", _)) => Place::Bucket(objects::Bucket::open(address).map_err(|trouble| ToolError::usage(trouble.to_string()))?),
             #[cfg(not(feature = "s3"))]
-            Some(("s3", _)) => return Err(Trouble::usage("this program was built without S3: see the feature `s3`, or give a directory")),
+            Some(("s3", _)) => {
+                return Err(ToolError::usage("this program was built without S3: see the feature `s3`, or give a directory"));
+            }
             Some((scheme, _)) => {
-                return Err(Trouble::usage(format!("a store at {scheme}:// is not known: give a directory or {S3}BUCKET/PREFIX")));
+                return Err(ToolError::usage(format!("a store at {scheme}:// is not known: give a directory or {S3}BUCKET/PREFIX")));
             }
         };
         Ok(Store { address: address.trim_end_matches('/').to_owned(), place })
     }
 
     /// Nobody else changes the store while what is returned lives.
-    pub(crate) fn lock(&self) -> Result<Lock, Trouble> {
+    pub(crate) fn lock(&self) -> Result<Lock, ToolError> {
         match &self.place {
             Place::Folder(folder) => Ok(Lock::Folder { _file: folder.lock()? }),
             #[cfg(feature = "s3")]
@@ -109,7 +111,7 @@ impl Store {
     }
 
     /// Every whole object, sorted by name.
-    pub(crate) fn objects(&self) -> Result<Vec<Object>, Trouble> {
+    pub(crate) fn objects(&self) -> Result<Vec<Object>, ToolError> {
         let mut objects = match &self.place {
             Place::Folder(folder) => folder.objects()?,
             #[cfg(feature = "s3")]
@@ -123,7 +125,7 @@ impl Store {
     }
 
     /// An object, to be read from the front.
-    pub(crate) fn read(&self, name: &str) -> Result<Box<dyn Read>, Trouble> {
+    pub(crate) fn read(&self, name: &str) -> Result<Box<dyn Read>, ToolError> {
         match &self.place {
             Place::Folder(folder) => Ok(Box::new(folder.read(name)?)),
             #[cfg(feature = "s3")]
@@ -136,8 +138,8 @@ impl Store {
         &self,
         name: &str,
         #[cfg_attr(not(feature = "s3"), expect(unused_variables, reason = "a directory takes what comes"))] bytes_max: u64,
-        fill: impl FnOnce(&mut dyn Write) -> Result<T, Trouble>,
-    ) -> Result<T, Trouble> {
+        fill: impl FnOnce(&mut dyn Write) -> Result<T, ToolError>,
+    ) -> Result<T, ToolError> {
         match &self.place {
             Place::Folder(folder) => folder.write(name, fill),
             #[cfg(feature = "s3")]
@@ -146,7 +148,7 @@ impl Store {
     }
 
     /// Removes an object.
-    pub(crate) fn delete(&self, name: &str) -> Result<(), Trouble> {
+    pub(crate) fn delete(&self, name: &str) -> Result<(), ToolError> {
         match &self.place {
             Place::Folder(folder) => folder.delete(name),
             #[cfg(feature = "s3")]
@@ -155,7 +157,7 @@ impl Store {
     }
 
     /// Makes removals durable, and removes what a directory keeps of objects that were never finished or are gone.
-    pub(crate) fn tidy(&self) -> Result<(), Trouble> {
+    pub(crate) fn tidy(&self) -> Result<(), ToolError> {
         match &self.place {
             Place::Folder(folder) => folder.tidy(""),
             #[cfg(feature = "s3")]

@@ -2,9 +2,9 @@
 //! in it.
 
 use super::restore_point::Point;
-use crate::tools::Trouble;
-use engine::persistence::codec::{Unopened, Unseal};
-use engine::persistence::keyring::Keys;
+use crate::tools::ToolError;
+use engine::persistence::codec::{DecodeError, Decoder};
+use engine::persistence::keyring::Keyring;
 use shards::wal::{
     FRAME_HEADER_BYTES, FoundPart, FrameHeader, FrameKind, LogError, Lsn, NodeId, SEGMENT_HEADER_BYTES, Scan, SegmentHeader, SegmentKind,
     StreamId, Tail, entries, frame_bytes, segment_name, segment_of,
@@ -21,7 +21,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 pub(crate) type Streams = BTreeMap<StreamId, Vec<u64>>;
 
 /// Lists a directory's log.
-pub(crate) fn streams(log: &Path) -> Result<Streams, Trouble> {
+pub(crate) fn streams(log: &Path) -> Result<Streams, ToolError> {
     let mut streams = Streams::new();
     for name in names(log)? {
         if let Some((stream, seq)) = segment_of(&name) {
@@ -33,8 +33,8 @@ pub(crate) fn streams(log: &Path) -> Result<Streams, Trouble> {
 }
 
 /// The names in a directory, sorted; none if it is not there.
-pub(crate) fn names(folder: &Path) -> Result<Vec<String>, Trouble> {
-    let trouble = |error| Trouble::new(format!("cannot list {}: {error}", folder.display()));
+pub(crate) fn names(folder: &Path) -> Result<Vec<String>, ToolError> {
+    let trouble = |error| ToolError::new(format!("cannot list {}: {error}", folder.display()));
     let listed = match fs::read_dir(folder) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         listed => listed.map_err(trouble)?,
@@ -60,7 +60,7 @@ pub(crate) struct Question<'a> {
     /// Entries behind it do not count.
     pub(crate) point: Option<Point>,
     /// What encrypted frames are opened with. Without, they stay closed, and nothing is known of their entries.
-    pub(crate) keys: Option<&'a Keys>,
+    pub(crate) keys: Option<&'a Keyring>,
 }
 
 /// What a stream is.
@@ -87,9 +87,9 @@ impl Stream {
     }
 
     /// Refuses what is damaged.
-    pub(crate) fn checked(self, log: &Path) -> Result<Stream, Trouble> {
+    pub(crate) fn checked(self, log: &Path) -> Result<Stream, ToolError> {
         match self.tail {
-            Tail::Damaged { end, segment, at, known } => Err(Trouble::new(format!(
+            Tail::Damaged { end, segment, at, known } => Err(ToolError::new(format!(
                 "{} is damaged at byte {at}: entries {} to {} of {} were safe there and cannot be read; `corewheel check` tells more",
                 log.join(segment_name(self.id, segment)).display(),
                 end.0,
@@ -103,7 +103,7 @@ impl Stream {
 
 impl Question<'_> {
     /// Reads all of the stream's files.
-    pub(crate) fn read(&self) -> Result<Stream, Trouble> {
+    pub(crate) fn read(&self) -> Result<Stream, ToolError> {
         let mut found = Found::of(self);
         let mut scan: Option<Scan> = None;
         let from = match self.from {
@@ -113,7 +113,7 @@ impl Question<'_> {
         let mut buffer = vec![0; CHUNK_BYTES];
         for seq in self.segments {
             let (mut file, header, seed) = self.open(*seq)?;
-            let refused = |error: LogError| Trouble::new(format!("{} {error}", self.path(*seq).display()));
+            let refused = |error: LogError| ToolError::new(format!("{} {error}", self.path(*seq).display()));
             let mut scanned = match scan.take() {
                 None => Scan::begin(&header, seed, from),
                 Some(mut scan) => {
@@ -125,7 +125,7 @@ impl Question<'_> {
             found.unseal = self.unseal(&header)?;
             loop {
                 let count =
-                    read_full(&mut file, &mut buffer).map_err(Trouble::step(format!("cannot read {}", self.path(*seq).display())))?;
+                    read_full(&mut file, &mut buffer).map_err(ToolError::step(format!("cannot read {}", self.path(*seq).display())))?;
                 scanned.feed(&buffer[..count], &mut |header, payload| found.take(header, payload)).map_err(refused)?;
                 if count < buffer.len() {
                     break;
@@ -134,7 +134,7 @@ impl Question<'_> {
             scan = Some(scanned);
         }
         let last = *self.segments.last().expect("a stream has files");
-        let refused = |error: LogError| Trouble::new(format!("{} {error}", self.path(last).display()));
+        let refused = |error: LogError| ToolError::new(format!("{} {error}", self.path(last).display()));
         let scan = scan.expect("as many files as were read");
         let tail = scan.finish(&mut |header, payload| found.take(header, payload)).map_err(refused)?;
         match found.error.take() {
@@ -144,7 +144,7 @@ impl Question<'_> {
     }
 
     /// Reads as little as tells the latest clock: the last files that hold anything.
-    pub(crate) fn latest_clock(&self) -> Result<u64, Trouble> {
+    pub(crate) fn latest_clock(&self) -> Result<u64, ToolError> {
         let mut first = self.segments.len() - 1;
         while first > 0 && self.first_lsn(self.segments[first])?.is_none() {
             first -= 1;
@@ -157,38 +157,38 @@ impl Question<'_> {
     }
 
     /// Opens a file behind its header.
-    fn open(&self, seq: u64) -> Result<(File, SegmentHeader, u32), Trouble> {
+    fn open(&self, seq: u64) -> Result<(File, SegmentHeader, u32), ToolError> {
         let path = self.path(seq);
-        let mut file = File::open(&path).map_err(Trouble::step(format!("cannot open {}", path.display())))?;
+        let mut file = File::open(&path).map_err(ToolError::step(format!("cannot open {}", path.display())))?;
         let mut block = [0; SEGMENT_HEADER_BYTES];
-        let count = read_full(&mut file, &mut block).map_err(Trouble::step(format!("cannot read {}", path.display())))?;
-        let (header, seed) = SegmentHeader::read(&block[..count]).map_err(|error| Trouble::new(format!("{} {error}", path.display())))?;
+        let count = read_full(&mut file, &mut block).map_err(ToolError::step(format!("cannot read {}", path.display())))?;
+        let (header, seed) = SegmentHeader::read(&block[..count]).map_err(|error| ToolError::new(format!("{} {error}", path.display())))?;
         if header.node != self.node {
-            return Err(Trouble::new(format!("{} belongs to another directory", path.display())));
+            return Err(ToolError::new(format!("{} belongs to another directory", path.display())));
         }
         if (header.kind, header.stream, header.seq) != (SegmentKind::Log, self.id, seq) {
-            return Err(Trouble::new(format!("{} is another file under this name", path.display())));
+            return Err(ToolError::new(format!("{} is another file under this name", path.display())));
         }
         Ok((file, header, seed))
     }
 
     /// What opens a file's frames, if anything does.
-    fn unseal(&self, header: &SegmentHeader) -> Result<Option<Unseal>, Trouble> {
-        let Some(keys) = self.keys else { return Ok(Unseal::of(header, &Keys::default())) };
-        let unseal = Unseal::of(header, keys);
+    fn unseal(&self, header: &SegmentHeader) -> Result<Option<Decoder>, ToolError> {
+        let Some(keys) = self.keys else { return Ok(Decoder::of(header, &Keyring::default())) };
+        let unseal = Decoder::of(header, keys);
         let missing = || {
             let file = self.path(header.seq);
-            Trouble::new(format!("{} is encrypted with key {}, and {}", file.display(), header.key_number, keys.said()))
+            ToolError::new(format!("{} is encrypted with key {}, and {}", file.display(), header.key_number, keys.said()))
         };
         unseal.map(Some).ok_or_else(missing)
     }
 
     /// What the first frame of a file says of itself: a hint, because nothing is verified here.
-    fn first_lsn(&self, seq: u64) -> Result<Option<Lsn>, Trouble> {
+    fn first_lsn(&self, seq: u64) -> Result<Option<Lsn>, ToolError> {
         let (mut file, ..) = self.open(seq)?;
         let mut front = [0; FRAME_HEADER_BYTES];
         let step = format!("cannot read {}", self.path(seq).display());
-        let count = read_full(&mut file, &mut front).map_err(Trouble::step(step))?;
+        let count = read_full(&mut file, &mut front).map_err(ToolError::step(step))?;
         let lsn = u64::from_le_bytes(front[24..32].try_into().expect("eight bytes"));
         Ok((count == FRAME_HEADER_BYTES && front.starts_with(b"CWFR") && lsn > 0).then_some(Lsn(lsn)))
     }
@@ -222,7 +222,7 @@ struct Found {
     /// The entry before this one said that it belongs to the same group.
     in_group: bool,
     /// Opens the frames of the file being read.
-    unseal: Option<Unseal>,
+    unseal: Option<Decoder>,
     error: Option<LogError>,
 }
 
@@ -261,8 +261,8 @@ impl Found {
         };
         match unseal.open(header, stored) {
             Ok(payload) => self.take_payload(header, payload),
-            Err(Unopened::Damaged(error)) => _ = self.error.get_or_insert(error),
-            Err(Unopened::WrongKey(number)) => {
+            Err(DecodeError::Damaged(error)) => _ = self.error.get_or_insert(error),
+            Err(DecodeError::WrongKey(number)) => {
                 let why = format!("key {number} is not the one it was encrypted with");
                 self.error.get_or_insert(LogError { place: header.at, why: why.into() });
             }

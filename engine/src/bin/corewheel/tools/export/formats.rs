@@ -2,7 +2,7 @@
 //!
 //! Text stands as it is; a key, value or element that is not text makes all of a record base64, and the record says so.
 
-use crate::tools::Trouble;
+use crate::tools::ToolError;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::ValueEnum;
@@ -237,8 +237,8 @@ impl Sink {
 }
 
 /// How many keys of each database a written file holds.
-pub(crate) fn count_again(format: Format, path: &Path) -> Result<BTreeMap<u32, u64>, Trouble> {
-    let failed = |error: &dyn std::fmt::Display| Trouble::new(format!("cannot read {} again: {error}", path.display()));
+pub(crate) fn count_again(format: Format, path: &Path) -> Result<BTreeMap<u32, u64>, ToolError> {
+    let failed = |error: &dyn std::fmt::Display| ToolError::new(format!("cannot read {} again: {error}", path.display()));
     let input = BufReader::with_capacity(BUFFER_BYTES, File::open(path).map_err(|error| failed(&error))?);
     let mut counts = BTreeMap::new();
     match format {

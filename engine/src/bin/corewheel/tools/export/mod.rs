@@ -7,7 +7,7 @@ pub(crate) mod formats;
 
 use super::import::report::columns;
 use super::progress::Progress;
-use super::{Outcome, Stop, Trouble, bytes_text, conclude, now_ms};
+use super::{Outcome, Stop, ToolError, bytes_text, conclude, now_ms};
 use clap::Args;
 use engine::psync::upstream::{Address, Answer, Password, Peer};
 use formats::{Format, Sink, count_again};
@@ -74,13 +74,13 @@ pub(crate) fn run(options: ExportOptions) -> ExitCode {
         let address = Address::parse("--from", &options.from)?;
         let password = Password::find(options.from_password_file.as_deref(), FROM_PASSWORD)?;
         if options.file.exists() && !options.force {
-            return Err(Trouble::usage(format!("{} exists; replace it with --force", options.file.display())));
+            return Err(ToolError::usage(format!("{} exists; replace it with --force", options.file.display())));
         }
         let peer = Peer::connect("source", &address, password.as_ref())?;
         let draft = Draft::of(&options.file);
         let output = draft.open()?;
         let progress = Progress::new("export", None, options.quiet);
-        let sink = Sink::begin(options.format, output).map_err(Trouble::step(format_args!("cannot write {}", options.file.display())))?;
+        let sink = Sink::begin(options.format, output).map_err(ToolError::step(format_args!("cannot write {}", options.file.display())))?;
         let mut export = Export { peer, sink, progress, stop, counts: BTreeMap::new(), seen: None, bytes: 0, name: options.file.clone() };
         // The other formats have no place for them.
         if options.format == Format::Rdb {
@@ -107,15 +107,15 @@ impl Draft {
         Draft { place: place.to_owned(), draft: draft.into() }
     }
 
-    fn open(&self) -> Result<File, Trouble> {
-        File::create(&self.draft).map_err(Trouble::step(format_args!("cannot write {}", self.draft.display())))
+    fn open(&self) -> Result<File, ToolError> {
+        File::create(&self.draft).map_err(ToolError::step(format_args!("cannot write {}", self.draft.display())))
     }
 
     /// Moves the file to its place, for good.
-    fn keep(self) -> Result<(), Trouble> {
+    fn keep(self) -> Result<(), ToolError> {
         let folder = self.place.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let moved = fs::rename(&self.draft, &self.place).and_then(|()| File::open(folder)?.sync_all());
-        moved.map_err(Trouble::step(format_args!("cannot write {}", self.place.display())))
+        moved.map_err(ToolError::step(format_args!("cannot write {}", self.place.display())))
     }
 }
 
@@ -183,7 +183,7 @@ struct Export {
 
 impl Export {
     /// Writes the libraries of functions, if the server has any and the file takes them.
-    fn libraries(&mut self) -> Result<(), Trouble> {
+    fn libraries(&mut self) -> Result<(), ToolError> {
         let payload = match self.peer.call(&[b"FUNCTION", b"DUMP"])? {
             Answer::Bulk(payload) => payload,
             // Before Redis 7.0 there were none.
@@ -196,19 +196,19 @@ impl Export {
             _ => return Err(self.peer.nonsense().into()),
         };
         for code in rdb::decode_functions(&payload).map_err(|_| self.peer.nonsense())? {
-            self.sink.library(&code).map_err(Trouble::step(format_args!("cannot write {}", self.name.display())))?;
+            self.sink.library(&code).map_err(ToolError::step(format_args!("cannot write {}", self.name.display())))?;
         }
         Ok(())
     }
 
     /// Writes every database. False if it was stopped.
-    fn databases(&mut self) -> Result<bool, Trouble> {
+    fn databases(&mut self) -> Result<bool, ToolError> {
         let scans_once = self.peer.info("server")?.lines().any(|line| line.starts_with("corewheel_version:"));
         for (db, keys) in self.peer.key_counts()? {
             self.seen = (!scans_once).then(|| Seen { keyed: Default::default(), keys: HashSet::new() });
             self.peer.demand(&[b"SELECT", db.to_string().as_bytes()])?;
             self.counts.insert(db, Counts::default());
-            self.sink.database(db, keys).map_err(Trouble::step(format_args!("cannot write {}", self.name.display())))?;
+            self.sink.database(db, keys).map_err(ToolError::step(format_args!("cannot write {}", self.name.display())))?;
             let mut cursor = b"0".to_vec();
             loop {
                 let (next, keys) = self.scan(&cursor)?;
@@ -225,7 +225,7 @@ impl Export {
         Ok(true)
     }
 
-    fn scan(&mut self, cursor: &[u8]) -> Result<(Vec<u8>, Vec<Vec<u8>>), Trouble> {
+    fn scan(&mut self, cursor: &[u8]) -> Result<(Vec<u8>, Vec<Vec<u8>>), ToolError> {
         let Answer::Array(answer) = self.peer.demand(&[b"SCAN", cursor, b"COUNT", SCAN_COUNT])? else {
             return Err(self.peer.nonsense().into());
         };
@@ -243,7 +243,7 @@ impl Export {
     }
 
     /// Reads and writes keys, a group at a time: most are strings, and the others are asked for once more.
-    fn keys(&mut self, db: u32, keys: Vec<Vec<u8>>) -> Result<(), Trouble> {
+    fn keys(&mut self, db: u32, keys: Vec<Vec<u8>>) -> Result<(), ToolError> {
         let mut rest = &keys[..];
         while !rest.is_empty() {
             let (mut bytes, mut group) = (0, Vec::new());
@@ -263,7 +263,7 @@ impl Export {
     }
 
     /// Reads and writes the keys of a group. Gives those that hold no string, if only strings can be read.
-    fn group<'k>(&mut self, db: u32, keys: &[&'k [u8]], reading: Reading) -> Result<Vec<&'k [u8]>, Trouble> {
+    fn group<'k>(&mut self, db: u32, keys: &[&'k [u8]], reading: Reading) -> Result<Vec<&'k [u8]>, ToolError> {
         let mut requests = Vec::new();
         for key in keys {
             put_request(&mut requests, &[b"PEXPIRETIME", key]);
@@ -289,7 +289,7 @@ impl Export {
         Ok(others)
     }
 
-    fn key(&mut self, db: u32, key: &[u8], deadline: &Answer, value: Answer, reading: Reading) -> Result<(), Trouble> {
+    fn key(&mut self, db: u32, key: &[u8], deadline: &Answer, value: Answer, reading: Reading) -> Result<(), ToolError> {
         let counts = self.counts.entry(db).or_default();
         counts.found += 1;
         let expires_at_ms = match deadline {
@@ -309,7 +309,7 @@ impl Export {
                 };
                 match written {
                     Some(written) => {
-                        written.map_err(Trouble::step(format_args!("cannot write {}", self.name.display())))?;
+                        written.map_err(ToolError::step(format_args!("cannot write {}", self.name.display())))?;
                         counts.written += 1;
                     }
                     None => counts.skipped += 1,
@@ -325,8 +325,8 @@ impl Export {
     }
 
     /// Makes the file whole and sure, reads it again and moves it to its place.
-    fn finish(self, draft: Draft, format: Format) -> Result<Outcome, Trouble> {
-        let failed = || Trouble::step(format!("cannot write {}", self.name.display()));
+    fn finish(self, draft: Draft, format: Format) -> Result<Outcome, ToolError> {
+        let failed = || ToolError::step(format!("cannot write {}", self.name.display()));
         let file = self.sink.end().map_err(failed())?;
         file.sync_all().map_err(failed())?;
         let bytes = file.metadata().map_err(failed())?.len();
@@ -334,7 +334,7 @@ impl Export {
         let written: BTreeMap<u32, u64> =
             self.counts.iter().filter(|(_, counts)| counts.written > 0).map(|(db, counts)| (*db, counts.written)).collect();
         if again != written {
-            return Err(Trouble::new(format!("read again, the file holds {again:?} keys by database instead of {written:?}")));
+            return Err(ToolError::new(format!("read again, the file holds {again:?} keys by database instead of {written:?}")));
         }
         draft.keep()?;
         self.progress.end();

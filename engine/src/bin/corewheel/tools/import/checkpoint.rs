@@ -2,7 +2,7 @@
 //! moved there; it never says more than what the target has acknowledged.
 
 use super::report::Tally;
-use crate::tools::Trouble;
+use crate::tools::ToolError;
 use serde::{Deserialize, Serialize};
 use shards::rdb;
 use std::fs;
@@ -65,36 +65,36 @@ impl PositionFile {
     }
 
     /// What an interrupted import left.
-    pub(crate) fn load(&self) -> Result<Option<Position>, Trouble> {
+    pub(crate) fn load(&self) -> Result<Option<Position>, ToolError> {
         let Some(path) = &self.0 else { return Ok(None) };
         let text = match fs::read_to_string(path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(Trouble::new(format!("cannot read {}: {error}", path.display()))),
+            Err(error) => return Err(ToolError::new(format!("cannot read {}: {error}", path.display()))),
         };
         match toml::from_str::<Position>(&text) {
             Ok(position) if position.format == FORMAT => Ok(Some(position)),
-            _ => Err(Trouble::new(format!("{} is not a position file of this version; remove it to begin anew", path.display()))),
+            _ => Err(ToolError::new(format!("{} is not a position file of this version; remove it to begin anew", path.display()))),
         }
     }
 
-    pub(crate) fn save(&self, position: &Position) -> Result<(), Trouble> {
+    pub(crate) fn save(&self, position: &Position) -> Result<(), ToolError> {
         let Some(path) = &self.0 else { return Ok(()) };
-        let text = toml::to_string(position).map_err(|error| Trouble::new(format!("a position cannot be written: {error}")))?;
+        let text = toml::to_string(position).map_err(|error| ToolError::new(format!("a position cannot be written: {error}")))?;
         let beside = beside(path);
         let written = fs::File::create(&beside).and_then(|mut file| {
             file.write_all(text.as_bytes())?;
             file.sync_all()?;
             fs::rename(&beside, path)
         });
-        written.map_err(Trouble::step(format_args!("cannot write {}", path.display())))
+        written.map_err(ToolError::step(format_args!("cannot write {}", path.display())))
     }
 
     /// Removes the file: there is nothing left to go on with.
-    pub(crate) fn remove(&self) -> Result<(), Trouble> {
+    pub(crate) fn remove(&self) -> Result<(), ToolError> {
         match self.0.as_ref().map(fs::remove_file) {
             Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => {
-                Err(Trouble::new(format!("cannot remove the position file: {error}")))
+                Err(ToolError::new(format!("cannot remove the position file: {error}")))
             }
             _ => Ok(()),
         }

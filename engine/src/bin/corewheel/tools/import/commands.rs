@@ -2,8 +2,8 @@
 
 use super::pipeline::Pipeline;
 use super::report::Tally;
-use crate::tools::Trouble;
-use engine::psync::upstream::Meaning;
+use crate::tools::ToolError;
+use engine::psync::upstream::CommandClass;
 use shards::wire::{Args, put_request};
 
 /// A transaction is kept until its end has come; one that is longer is refused.
@@ -60,39 +60,39 @@ impl Commands {
     }
 
     /// Takes one command, which came as `raw`.
-    pub(crate) fn take(&mut self, raw: &[u8], args: Args<'_>, pipeline: &mut Pipeline, tally: &mut Tally) -> Result<Duty, Trouble> {
+    pub(crate) fn take(&mut self, raw: &[u8], args: Args<'_>, pipeline: &mut Pipeline, tally: &mut Tally) -> Result<Duty, ToolError> {
         let name = args.get(0);
         let skip = |tally: &mut Tally, reason| tally.skip(&format!("command {}", name.to_ascii_uppercase().escape_ascii()), reason);
-        match Meaning::of(args)? {
-            Meaning::Select(db) => self.db = db,
-            Meaning::Begin => self.held = Some(Held { db_before: self.db, ..Held::default() }),
-            Meaning::End => self.commit(pipeline, tally)?,
-            Meaning::Acknowledge => return Ok(Duty::Acknowledge),
-            Meaning::Nothing => {}
-            Meaning::Change => self.change(raw, name, pipeline, tally)?,
-            Meaning::Remove(key) => {
+        match CommandClass::of(args)? {
+            CommandClass::Select(db) => self.db = db,
+            CommandClass::Begin => self.held = Some(Held { db_before: self.db, ..Held::default() }),
+            CommandClass::End => self.commit(pipeline, tally)?,
+            CommandClass::Acknowledge => return Ok(Duty::Acknowledge),
+            CommandClass::Nothing => {}
+            CommandClass::Change => self.change(raw, name, pipeline, tally)?,
+            CommandClass::Remove(key) => {
                 skip(tally, "a kind of value that there is none of here");
                 let mut gone = Vec::new();
                 put_request(&mut gone, &[b"DEL", key]);
                 self.change(&gone, name, pipeline, tally)?;
             }
-            Meaning::Tell => skip(tally, "it changes no data"),
-            Meaning::Unusable(reason) => skip(tally, reason),
+            CommandClass::Tell => skip(tally, "it changes no data"),
+            CommandClass::Unusable(reason) => skip(tally, reason),
         }
         Ok(Duty::None)
     }
 
-    fn change(&mut self, raw: &[u8], name: &[u8], pipeline: &mut Pipeline, tally: &mut Tally) -> Result<(), Trouble> {
+    fn change(&mut self, raw: &[u8], name: &[u8], pipeline: &mut Pipeline, tally: &mut Tally) -> Result<(), ToolError> {
         let Some(held) = &mut self.held else { return pipeline.command(self.db, name, raw, tally) };
         if held.bytes.len() + raw.len() > TRANSACTION_BYTES_MAX {
-            return Err(Trouble::new("a transaction is longer than 1 GiB"));
+            return Err(ToolError::new("a transaction is longer than 1 GiB"));
         }
         held.bytes.extend_from_slice(raw);
         held.commands.push(HeldCommand { end: held.bytes.len(), db: self.db, name: name.to_vec() });
         Ok(())
     }
 
-    fn commit(&mut self, pipeline: &mut Pipeline, tally: &mut Tally) -> Result<(), Trouble> {
+    fn commit(&mut self, pipeline: &mut Pipeline, tally: &mut Tally) -> Result<(), ToolError> {
         let Some(held) = self.held.take() else { return Ok(()) };
         let mut from = 0;
         for command in &held.commands {

@@ -1,6 +1,6 @@
 //! The files that a path stands for: a dump, an append-only file, or the folder of one with its manifest.
 
-use crate::tools::Trouble;
+use crate::tools::ToolError;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
@@ -20,8 +20,8 @@ pub(crate) struct Parts {
 
 impl Parts {
     /// Finds the files behind `path`.
-    pub(crate) fn of(path: &Path) -> Result<Parts, Trouble> {
-        let failed = |error| Trouble::new(format!("cannot read {}: {error}", path.display()));
+    pub(crate) fn of(path: &Path) -> Result<Parts, ToolError> {
+        let failed = |error| ToolError::new(format!("cannot read {}: {error}", path.display()));
         let files = if fs::metadata(path).map_err(failed)?.is_dir() {
             Parts::listed(&Parts::manifest_in(path)?)?
         } else if path.extension().is_some_and(|extension| extension == "manifest") {
@@ -31,7 +31,7 @@ impl Parts {
         };
         let (mut bytes, mut identity) = (0, String::new());
         for file in &files {
-            let about = fs::metadata(file).map_err(Trouble::step(format_args!("cannot read {}", file.display())))?;
+            let about = fs::metadata(file).map_err(ToolError::step(format_args!("cannot read {}", file.display())))?;
             let changed = about.modified().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()).map_or(0, |since| since.as_millis());
             bytes += about.len();
             let name = file.file_name().unwrap_or_default().to_string_lossy();
@@ -44,23 +44,23 @@ impl Parts {
         Ok(Parts { files, bytes, identity })
     }
 
-    fn manifest_in(folder: &Path) -> Result<PathBuf, Trouble> {
-        let entries = fs::read_dir(folder).map_err(Trouble::step(format_args!("cannot read {}", folder.display())))?;
+    fn manifest_in(folder: &Path) -> Result<PathBuf, ToolError> {
+        let entries = fs::read_dir(folder).map_err(ToolError::step(format_args!("cannot read {}", folder.display())))?;
         let mut found: Vec<PathBuf> = entries.filter_map(|entry| entry.ok().map(|entry| entry.path())).collect();
         found.retain(|path| path.extension().is_some_and(|extension| extension == "manifest"));
         match found.len() {
             1 => Ok(found.remove(0)),
-            count => Err(Trouble::new(format!("{} holds {count} files *.manifest; name the file to import", folder.display()))),
+            count => Err(ToolError::new(format!("{} holds {count} files *.manifest; name the file to import", folder.display()))),
         }
     }
 
-    fn listed(manifest: &Path) -> Result<Vec<PathBuf>, Trouble> {
-        let length = fs::metadata(manifest).map_err(Trouble::step(format_args!("cannot read {}", manifest.display())))?.len();
+    fn listed(manifest: &Path) -> Result<Vec<PathBuf>, ToolError> {
+        let length = fs::metadata(manifest).map_err(ToolError::step(format_args!("cannot read {}", manifest.display())))?.len();
         if length > MANIFEST_BYTES_MAX {
-            return Err(Trouble::new(format!("{} is too long for a manifest", manifest.display())));
+            return Err(ToolError::new(format!("{} is too long for a manifest", manifest.display())));
         }
-        let text = fs::read(manifest).map_err(Trouble::step(format_args!("cannot read {}", manifest.display())))?;
-        let names = manifest_names(&text).map_err(|what| Trouble::new(format!("{}: {what}", manifest.display())))?;
+        let text = fs::read(manifest).map_err(ToolError::step(format_args!("cannot read {}", manifest.display())))?;
+        let names = manifest_names(&text).map_err(|what| ToolError::new(format!("{}: {what}", manifest.display())))?;
         let folder = manifest.parent().unwrap_or(Path::new(""));
         Ok(names.into_iter().map(|name| folder.join(name)).collect())
     }

@@ -9,7 +9,7 @@ pub(crate) mod report;
 pub(crate) mod verify;
 
 use super::progress::Progress;
-use super::{Outcome, Stop, Trouble, conclude, now_ms};
+use super::{Outcome, Stop, ToolError, conclude, now_ms};
 use checkpoint::{Position, PositionFile};
 use clap::{Args, ValueEnum};
 use commands::Commands;
@@ -108,7 +108,7 @@ pub(crate) fn run(options: ImportOptions) -> ExitCode {
             return psync::run(&options, &address, password.as_ref(), PositionFile::new(options.position.clone()), stop);
         }
         if options.follow {
-            return Err(Trouble::usage("--follow needs a running server as the source: redis://host:port"));
+            return Err(ToolError::usage("--follow needs a running server as the source: redis://host:port"));
         }
         let source = Path::new(&options.source);
         let parts = Parts::of(source)?;
@@ -136,14 +136,14 @@ fn position_beside(source: &Path) -> PathBuf {
 }
 
 /// Where to begin: at the start, or where an interrupted import of the same files was.
-fn begin(file: &PositionFile, options: &ImportOptions, parts: &Parts) -> Result<Position, Trouble> {
+fn begin(file: &PositionFile, options: &ImportOptions, parts: &Parts) -> Result<Position, ToolError> {
     let shown = || file.path().unwrap_or(Path::new("")).display().to_string();
     let Some(found) = file.load()?.filter(|_| !options.restart) else { return Ok(Position::start(parts.identity.clone())) };
     if found.source != parts.identity {
-        return Err(Trouble::new(format!("{} belongs to other files, or these have changed since; begin anew with --restart", shown())));
+        return Err(ToolError::new(format!("{} belongs to other files, or these have changed since; begin anew with --restart", shown())));
     }
     if found.unsure {
-        return Err(Trouble::new(format!(
+        return Err(ToolError::new(format!(
             "the last import was cut off while commands were under way, and which of them were carried out cannot be known; \
              empty the target and begin anew with --restart ({})",
             shown()
@@ -187,7 +187,7 @@ impl Import {
         file: PositionFile,
         position: Position,
         bytes: Option<u64>,
-    ) -> Result<Import, Trouble> {
+    ) -> Result<Import, ToolError> {
         let address = Address::parse("--to", &options.to)?;
         let password = Password::find(options.to_password_file.as_deref(), TO_PASSWORD)?;
         let mut peer = Peer::connect("target", &address, password.as_ref())?;
@@ -208,18 +208,19 @@ impl Import {
     }
 
     /// Reads every file from where the position is. False if it was stopped before the end.
-    fn files(&mut self, parts: &Parts) -> Result<bool, Trouble> {
+    fn files(&mut self, parts: &Parts) -> Result<bool, ToolError> {
         let first = self.position.part;
         for (index, path) in parts.files.iter().enumerate() {
-            let failed = |error| Trouble::new(format!("cannot read {}: {error}", path.display()));
+            let failed = |error| ToolError::new(format!("cannot read {}: {error}", path.display()));
             let mut input = File::open(path).map_err(failed)?;
             let bytes = input.metadata().map_err(failed)?.len();
             if index >= first {
                 input.seek(SeekFrom::Start(self.position.at)).map_err(failed)?;
                 let input = BufReader::with_capacity(FILE_BUFFER_BYTES, input);
                 let last = index + 1 == parts.files.len();
-                let read =
-                    self.one_file(input, last).map_err(|trouble| Trouble { text: format!("{}: {trouble}", path.display()), ..trouble })?;
+                let read = self
+                    .one_file(input, last)
+                    .map_err(|trouble| ToolError { text: format!("{}: {trouble}", path.display()), ..trouble })?;
                 if !read {
                     return Ok(false);
                 }
@@ -231,12 +232,12 @@ impl Import {
     }
 
     /// A file from where the position is: keys, then commands.
-    fn one_file(&mut self, mut input: BufReader<File>, last: bool) -> Result<bool, Trouble> {
-        let start = input.fill_buf().map_err(Trouble::step("cannot read"))?;
+    fn one_file(&mut self, mut input: BufReader<File>, last: bool) -> Result<bool, ToolError> {
+        let start = input.fill_buf().map_err(ToolError::step("cannot read"))?;
         let reader = match self.position.keys() {
             Some(place) => Some(Reader::resume(input, place)),
             None if self.position.at == 0 && (start.starts_with(b"REDIS") || start.starts_with(b"VALKEY")) => {
-                Some(Reader::begin(input).map_err(|error| Trouble::new(error.to_string()))?)
+                Some(Reader::begin(input).map_err(|error| ToolError::new(error.to_string()))?)
             }
             None => return self.commands(input, last),
         };
@@ -250,7 +251,7 @@ impl Import {
     }
 
     /// The keys of an RDB file, to its end.
-    pub(super) fn keys<R: BufRead>(&mut self, reader: &mut Reader<R>) -> Result<bool, Trouble> {
+    pub(super) fn keys<R: BufRead>(&mut self, reader: &mut Reader<R>) -> Result<bool, ToolError> {
         loop {
             let place = reader.position();
             let go = self.look(place.at);
@@ -277,9 +278,9 @@ impl Import {
     }
 
     /// False at the end.
-    fn one_item<R: BufRead>(&mut self, reader: &mut Reader<R>) -> Result<bool, Trouble> {
+    fn one_item<R: BufRead>(&mut self, reader: &mut Reader<R>) -> Result<bool, ToolError> {
         let tally = &mut self.position.tally;
-        match reader.next().map_err(|error| Trouble::new(error.to_string()))? {
+        match reader.next().map_err(|error| ToolError::new(error.to_string()))? {
             Item::About { .. } | Item::Sizes { .. } => {}
             Item::Library(code) => self.pipeline.library(code, self.replace, tally)?,
             Item::ModuleData => tally.skip("module data", "there are no modules here"),
@@ -302,7 +303,7 @@ impl Import {
     }
 
     /// Commands up to the file's end.
-    fn commands(&mut self, input: BufReader<File>, last: bool) -> Result<bool, Trouble> {
+    fn commands(&mut self, input: BufReader<File>, last: bool) -> Result<bool, ToolError> {
         let mut requests = Requests::new(input, self.position.at);
         let mut commands = Commands::new(self.position.db);
         let mut begun = false;
@@ -331,9 +332,9 @@ impl Import {
     }
 
     /// From here on an interruption that nobody announced cannot be mended: commands may not be carried out twice.
-    pub(super) fn begin_commands(&mut self) -> Result<(), Trouble> {
+    pub(super) fn begin_commands(&mut self) -> Result<(), ToolError> {
         if self.occupied && !self.replace {
-            return Err(Trouble::usage(
+            return Err(ToolError::usage(
                 "the target holds keys, and commands cannot keep what is there: empty it, or say --existing replace",
             ));
         }
@@ -341,16 +342,16 @@ impl Import {
         self.save()
     }
 
-    pub(super) fn pause(&mut self) -> Result<(), Trouble> {
+    pub(super) fn pause(&mut self) -> Result<(), ToolError> {
         self.pipeline.drain(&mut self.position.tally)?;
         self.position.unsure = false;
         self.save()
     }
 
     /// The last file may end in the middle of a command or a transaction: its server was killed. Redis ignores that too.
-    fn end_of_commands(&mut self, left: usize, abandoned: usize, last: bool) -> Result<(), Trouble> {
+    fn end_of_commands(&mut self, left: usize, abandoned: usize, last: bool) -> Result<(), ToolError> {
         if left > 0 && !last {
-            return Err(Trouble::new(format!("ends inside of a command, {left} bytes of which are there")));
+            return Err(ToolError::new(format!("ends inside of a command, {left} bytes of which are there")));
         }
         let tally = &mut self.position.tally;
         if left > 0 {
@@ -378,13 +379,13 @@ impl Import {
         }
     }
 
-    pub(super) fn save(&mut self) -> Result<(), Trouble> {
+    pub(super) fn save(&mut self) -> Result<(), ToolError> {
         self.saved = Instant::now();
         self.file.save(&self.position)
     }
 
     /// Says what became of everything, and makes sure of it.
-    fn conclude(mut self, parts: &Parts, mut whole: bool, verify: bool) -> Result<Outcome, Trouble> {
+    fn conclude(mut self, parts: &Parts, mut whole: bool, verify: bool) -> Result<Outcome, ToolError> {
         let commands = self.position.tally.commands();
         if whole && verify && commands == 0 {
             self.save()?;
@@ -406,7 +407,7 @@ impl Import {
         if self.position.tally.skipped.is_empty() { Outcome::Whole } else { Outcome::Skipped }
     }
 
-    pub(super) fn say_verified(&self) -> Result<(), Trouble> {
+    pub(super) fn say_verified(&self) -> Result<(), ToolError> {
         self.pipeline.absent.verdict()?;
         match self.pipeline.absent.looked_at {
             0 => println!("every key and every command was answered by the target"),
@@ -416,12 +417,12 @@ impl Import {
     }
 
     /// Asks for every key of the files once more. False if it was stopped.
-    fn verify(&mut self, parts: &Parts) -> Result<bool, Trouble> {
+    fn verify(&mut self, parts: &Parts) -> Result<bool, ToolError> {
         let (stop, mut looks, items) = (self.stop.clone(), 0u32, self.position.tally.total());
         for path in &parts.files {
-            let file = File::open(path).map_err(Trouble::step(format_args!("cannot read {}", path.display())))?;
+            let file = File::open(path).map_err(ToolError::step(format_args!("cannot read {}", path.display())))?;
             let mut reader =
-                Reader::begin(BufReader::with_capacity(FILE_BUFFER_BYTES, file)).map_err(|error| Trouble::new(error.to_string()))?;
+                Reader::begin(BufReader::with_capacity(FILE_BUFFER_BYTES, file)).map_err(|error| ToolError::new(error.to_string()))?;
             let progress = &mut self.progress;
             verify::keys_of_file(&mut reader, &mut self.pipeline, &mut self.position.tally, now_ms(), |at| {
                 looks += 1;

@@ -3,7 +3,7 @@
 
 use super::report::Tally;
 use super::verify::Absent;
-use crate::tools::{Trouble, now_ms};
+use crate::tools::{ToolError, now_ms};
 use engine::psync::upstream::{Answer, Peer, put_store};
 use shards::rdb::Value;
 use shards::wire::put_request;
@@ -58,7 +58,7 @@ impl Pipeline {
         expires_at_ms: Option<u64>,
         replace: bool,
         tally: &mut Tally,
-    ) -> Result<(), Trouble> {
+    ) -> Result<(), ToolError> {
         self.select(db);
         if let Value::Other(_) = value {
             return Ok(());
@@ -68,21 +68,21 @@ impl Pipeline {
     }
 
     /// Loads a library of functions, in place of the one of its name only if `replace`.
-    pub(crate) fn library(&mut self, code: &[u8], replace: bool, tally: &mut Tally) -> Result<(), Trouble> {
+    pub(crate) fn library(&mut self, code: &[u8], replace: bool, tally: &mut Tally) -> Result<(), ToolError> {
         let (anew, once): ([&[u8]; 4], [&[u8]; 3]) = ([b"FUNCTION", b"LOAD", b"REPLACE", code], [b"FUNCTION", b"LOAD", code]);
         put_request(&mut self.gathered, if replace { &anew } else { &once });
         self.sent(Sent::Library, tally)
     }
 
     /// Asks whether a key is there.
-    pub(crate) fn exists(&mut self, db: u32, key: &[u8], expires_at_ms: Option<u64>, tally: &mut Tally) -> Result<(), Trouble> {
+    pub(crate) fn exists(&mut self, db: u32, key: &[u8], expires_at_ms: Option<u64>, tally: &mut Tally) -> Result<(), ToolError> {
         self.select(db);
         put_request(&mut self.gathered, &[b"EXISTS", key]);
         self.sent(Sent::Exists { db, key: key.to_vec(), expires_at_ms }, tally)
     }
 
     /// Sends a command as it came.
-    pub(crate) fn command(&mut self, db: u32, name: &[u8], raw: &[u8], tally: &mut Tally) -> Result<(), Trouble> {
+    pub(crate) fn command(&mut self, db: u32, name: &[u8], raw: &[u8], tally: &mut Tally) -> Result<(), ToolError> {
         self.select(db);
         self.gathered.extend_from_slice(raw);
         self.sent(Sent::Command { db, name: name.to_ascii_uppercase() }, tally)
@@ -96,7 +96,7 @@ impl Pipeline {
         }
     }
 
-    fn sent(&mut self, sent: Sent, tally: &mut Tally) -> Result<(), Trouble> {
+    fn sent(&mut self, sent: Sent, tally: &mut Tally) -> Result<(), ToolError> {
         self.waiting.push(sent);
         if self.gathered.len() < BATCH_BYTES && self.waiting.len() < BATCH_REQUESTS {
             return Ok(());
@@ -105,7 +105,7 @@ impl Pipeline {
     }
 
     /// Sends what was gathered.
-    pub(crate) fn flush(&mut self, tally: &mut Tally) -> Result<(), Trouble> {
+    pub(crate) fn flush(&mut self, tally: &mut Tally) -> Result<(), ToolError> {
         if self.waiting.is_empty() {
             return Ok(());
         }
@@ -120,7 +120,7 @@ impl Pipeline {
     }
 
     /// Sends what was gathered and reads every reply: whatever was asked so far is done, and as durable as the target makes it.
-    pub(crate) fn drain(&mut self, tally: &mut Tally) -> Result<(), Trouble> {
+    pub(crate) fn drain(&mut self, tally: &mut Tally) -> Result<(), ToolError> {
         self.flush(tally)?;
         while !self.under_way.is_empty() {
             self.settle(tally)?;
@@ -129,7 +129,7 @@ impl Pipeline {
     }
 
     /// Reads the replies of the oldest batch.
-    fn settle(&mut self, tally: &mut Tally) -> Result<(), Trouble> {
+    fn settle(&mut self, tally: &mut Tally) -> Result<(), ToolError> {
         let Some(batch) = self.under_way.pop_front() else { return Ok(()) };
         for sent in batch {
             let answer = self.peer.answer()?;
@@ -138,11 +138,11 @@ impl Pipeline {
         Ok(())
     }
 
-    fn note(&mut self, sent: Sent, answer: Answer, tally: &mut Tally) -> Result<(), Trouble> {
+    fn note(&mut self, sent: Sent, answer: Answer, tally: &mut Tally) -> Result<(), ToolError> {
         match (sent, answer) {
             (Sent::Select(_), Answer::Status(_)) => {}
             (Sent::Select(db), Answer::Error(text)) if text.contains("out of range") => {
-                return Err(Trouble::new(format!(
+                return Err(ToolError::new(format!(
                     "the {} has no database {db}; start it with more (--set databases=COUNT)",
                     self.peer.name
                 )));
@@ -169,7 +169,7 @@ impl Pipeline {
     }
 
     /// Some refusals are of one request; others mean that nothing will go well from here on.
-    fn note_refusal(&mut self, sent: &Sent, text: &str, tally: &mut Tally) -> Result<(), Trouble> {
+    fn note_refusal(&mut self, sent: &Sent, text: &str, tally: &mut Tally) -> Result<(), ToolError> {
         const HOPELESS: [&str; 10] =
             ["OOM", "MISCONF", "NOAUTH", "NOPERM", "READONLY", "LOADING", "MOVED", "CLUSTERDOWN", "MASTERDOWN", "NOREPLICAS"];
         let code = text.split(' ').next().unwrap_or_default();

@@ -6,7 +6,7 @@
 use super::checkpoint::{Position, PositionFile};
 use super::commands::{Commands, Duty};
 use super::{Import, ImportOptions};
-use crate::tools::{Outcome, Stop, Trouble};
+use crate::tools::{Outcome, Stop, ToolError};
 use engine::psync::upstream::{Address, Answer, Next, Password, Peer, Requests};
 use shards::rdb::Reader;
 use shards::wire::put_request;
@@ -36,15 +36,15 @@ pub(crate) fn run(
     password: Option<&Password>,
     file: PositionFile,
     stop: Stop,
-) -> Result<Outcome, Trouble> {
+) -> Result<Outcome, ToolError> {
     let found = file.load()?.filter(|_| !options.restart);
     let place = format!("redis://{address}");
     let resumed = match found {
         Some(found) if found.source.split(' ').next() != Some(&place) => {
-            return Err(Trouble::new("the position file belongs to another source; begin anew with --restart"));
+            return Err(ToolError::new("the position file belongs to another source; begin anew with --restart"));
         }
         Some(found) if found.unsure => {
-            return Err(Trouble::new(
+            return Err(ToolError::new(
                 "the last import was cut off while commands were under way, and which of them were carried out cannot be known; \
                  empty the target and begin anew with --restart",
             ));
@@ -57,7 +57,7 @@ pub(crate) fn run(
     let master = Peer::connect("source", address, password)?;
     let mut import = Import::connect(options, stop, file, position, None)?;
     if import.occupied && !continues && !import.replace {
-        return Err(Trouble::usage(
+        return Err(ToolError::usage(
             "the target holds keys, and what a running server does cannot keep them: empty it, or say --existing replace",
         ));
     }
@@ -74,7 +74,7 @@ fn stopped(import: Import) -> Outcome {
 }
 
 /// Asks to be a replica and reads the keys, or goes on where an earlier import was. None if it was stopped meanwhile.
-fn begin(import: &mut Import, mut master: Peer, place: &str) -> Result<Option<Requests<BufReader<TcpStream>>>, Trouble> {
+fn begin(import: &mut Import, mut master: Peer, place: &str) -> Result<Option<Requests<BufReader<TcpStream>>>, ToolError> {
     master.demand(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])?;
     let from = import.position.source.split_once(' ').map(|(_, id)| id.to_owned());
     let mut ask = Vec::new();
@@ -90,7 +90,7 @@ fn begin(import: &mut Import, mut master: Peer, place: &str) -> Result<Option<Re
         ["+CONTINUE", id] => import.position.source = format!("{place} {id}"),
         ["+FULLRESYNC", id, offset] => {
             if from.is_some() && !import.replace {
-                return Err(Trouble::new("the source cannot go on from where the last import was; begin anew with --restart"));
+                return Err(ToolError::new("the source cannot go on from where the last import was; begin anew with --restart"));
             }
             let offset = offset.parse().map_err(|_| master.nonsense())?;
             if !read_keys(import, &mut master)? {
@@ -105,9 +105,9 @@ fn begin(import: &mut Import, mut master: Peer, place: &str) -> Result<Option<Re
 }
 
 /// The source's keys as they were at one moment. False if it was stopped meanwhile.
-fn read_keys(import: &mut Import, master: &mut Peer) -> Result<bool, Trouble> {
+fn read_keys(import: &mut Import, master: &mut Peer) -> Result<bool, ToolError> {
     let head = master.spoken_line()?;
-    let mut reader = Reader::begin(&mut master.input).map_err(|error| Trouble::new(format!("the source's keys: {error}")))?;
+    let mut reader = Reader::begin(&mut master.input).map_err(|error| ToolError::new(format!("the source's keys: {error}")))?;
     if !import.keys(&mut reader)? {
         return Ok(false);
     }
@@ -127,7 +127,7 @@ struct Live {
 }
 
 impl Live {
-    fn run(mut self, options: &ImportOptions) -> Result<Outcome, Trouble> {
+    fn run(mut self, options: &ImportOptions) -> Result<Outcome, ToolError> {
         self.acknowledge()?;
         self.import.begin_commands()?;
         let goal = self.offset()?;
@@ -152,14 +152,14 @@ impl Live {
     }
 
     /// How far the source is.
-    fn offset(&mut self) -> Result<u64, Trouble> {
+    fn offset(&mut self) -> Result<u64, ToolError> {
         let text = self.control.info("replication")?;
         let found = text.lines().find_map(|line| line.strip_prefix("master_repl_offset:"));
         found.and_then(|text| text.trim().parse().ok()).ok_or_else(|| self.control.nonsense().into())
     }
 
     /// Carries out commands until the stream is at `goal`. False if it was stopped before.
-    fn reach(&mut self, goal: u64) -> Result<bool, Trouble> {
+    fn reach(&mut self, goal: u64) -> Result<bool, ToolError> {
         self.wait_up_to(WAIT)?;
         while self.import.position.at < goal {
             if self.import.stop.is_wanted() {
@@ -172,19 +172,19 @@ impl Live {
     }
 
     /// Carries out what has come already. Where more comes all the time, only some of it.
-    fn keep_up(&mut self) -> Result<(), Trouble> {
+    fn keep_up(&mut self) -> Result<(), ToolError> {
         self.wait_up_to(NO_WAIT)?;
         let began = Instant::now();
         while self.step()? && began.elapsed() < KEEP_UP_FOR {}
         Ok(())
     }
 
-    fn wait_up_to(&mut self, time: Duration) -> Result<(), Trouble> {
-        self.requests.input().get_ref().set_read_timeout(Some(time)).map_err(Trouble::step("cannot set a timeout"))
+    fn wait_up_to(&mut self, time: Duration) -> Result<(), ToolError> {
+        self.requests.input().get_ref().set_read_timeout(Some(time)).map_err(ToolError::step("cannot set a timeout"))
     }
 
     /// Takes the next command. False if there is none for the moment.
-    fn step(&mut self) -> Result<bool, Trouble> {
+    fn step(&mut self) -> Result<bool, ToolError> {
         let next = self.requests.read_next()?;
         let import = &mut self.import;
         match next {
@@ -202,7 +202,7 @@ impl Live {
             // Nobody waits longer for what was gathered.
             Next::Quiet => import.pipeline.drain(&mut import.position.tally)?,
             Next::End(_) => {
-                return Err(Trouble::new("the source closed the connection; were we too slow for its client-output-buffer-limit?"));
+                return Err(ToolError::new("the source closed the connection; were we too slow for its client-output-buffer-limit?"));
             }
         }
         if self.acknowledged.elapsed() >= ACKNOWLEDGE_EVERY {
@@ -212,16 +212,16 @@ impl Live {
     }
 
     /// Tells the source what the target has taken, no more.
-    fn acknowledge(&mut self) -> Result<(), Trouble> {
+    fn acknowledge(&mut self) -> Result<(), ToolError> {
         self.acknowledged = Instant::now();
         self.import.pipeline.drain(&mut self.import.position.tally)?;
         let mut request = Vec::new();
         put_request(&mut request, &[b"REPLCONF", b"ACK", self.import.position.at.to_string().as_bytes()]);
-        self.requests.input().get_mut().write_all(&request).map_err(Trouble::step("the source"))
+        self.requests.input().get_mut().write_all(&request).map_err(ToolError::step("the source"))
     }
 
     /// Asks for every key of the source in the target that can be there, while both go on changing. False if it was stopped.
-    fn verify(&mut self) -> Result<bool, Trouble> {
+    fn verify(&mut self) -> Result<bool, ToolError> {
         for (db, _) in self.control.key_counts()? {
             self.control.demand(&[b"SELECT", db.to_string().as_bytes()])?;
             for kind in KINDS {
@@ -235,7 +235,7 @@ impl Live {
     }
 
     /// Asks for the keys of the selected database that hold a value of this kind.
-    fn verify_kind(&mut self, db: u32, kind: &[u8]) -> Result<bool, Trouble> {
+    fn verify_kind(&mut self, db: u32, kind: &[u8]) -> Result<bool, ToolError> {
         let mut cursor = b"0".to_vec();
         loop {
             let Answer::Array(answer) = self.control.demand(&[b"SCAN", &cursor, b"COUNT", SCAN_COUNT, b"TYPE", kind])? else {
@@ -260,7 +260,7 @@ impl Live {
     }
 
     /// What was missing may have been on its way, or deleted since.
-    fn look_again(&mut self) -> Result<bool, Trouble> {
+    fn look_again(&mut self) -> Result<bool, ToolError> {
         for _ in 0..ROUNDS {
             let mut there = Vec::new();
             for (db, key) in self.import.pipeline.absent.take_keys() {

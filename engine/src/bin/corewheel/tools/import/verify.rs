@@ -2,7 +2,7 @@
 
 use super::pipeline::Pipeline;
 use super::report::Tally;
-use crate::tools::Trouble;
+use crate::tools::ToolError;
 use shards::rdb::{Entry, Item, Reader, Value};
 use std::fmt::Write;
 use std::io::BufRead;
@@ -37,7 +37,7 @@ impl Absent {
     }
 
     /// Trouble if there are any.
-    pub(crate) fn verdict(&self) -> Result<(), Trouble> {
+    pub(crate) fn verdict(&self) -> Result<(), ToolError> {
         if self.count == 0 {
             return Ok(());
         }
@@ -48,7 +48,7 @@ impl Absent {
         for (db, key) in self.keys.iter().take(NAMED_MAX) {
             let _ = write!(text, "\n  database {db}: {}", key.escape_ascii());
         }
-        Err(Trouble::new(text))
+        Err(ToolError::new(text))
     }
 }
 
@@ -59,9 +59,9 @@ pub(crate) fn keys_of_file<R: BufRead>(
     tally: &mut Tally,
     now_ms: u64,
     mut seen: impl FnMut(u64) -> bool,
-) -> Result<(), Trouble> {
+) -> Result<(), ToolError> {
     while seen(reader.position().at) {
-        match reader.next().map_err(|error| Trouble::new(error.to_string()))? {
+        match reader.next().map_err(|error| ToolError::new(error.to_string()))? {
             Item::End => break,
             Item::Key(Entry { value: Value::Other(_), .. }) => {}
             Item::Key(Entry { db, key, expires_at_ms, .. }) if expires_at_ms.is_none_or(|at_ms| at_ms > now_ms) => {

@@ -1,7 +1,7 @@
 //! What a server would find in a directory, and what it would do.
 
-use super::inventory::{Fault, Home};
-use super::log_scan::{State, Survey, survey};
+use super::inventory::{Fault, Inventory};
+use super::log_scan::{LogScan, State, survey};
 use engine::config::args::human_bytes;
 use shards::Db;
 use shards::wal::{Lsn, Manifest, Plan, StreamId};
@@ -20,25 +20,25 @@ pub(super) enum Verdict {
 
 /// A directory that was looked through.
 pub(super) struct Examined<'a> {
-    pub(super) home: &'a Home,
+    pub(super) home: &'a Inventory,
     /// What a server would read.
     pub(super) view: View,
     /// What only an older snapshot would need.
-    older: Vec<Survey>,
+    older: Vec<LogScan>,
     older_faults: Vec<Fault>,
 }
 
 /// What a server reads from one snapshot on, or from the beginning.
 pub(super) struct View {
-    pub(super) surveys: Vec<Survey>,
+    pub(super) surveys: Vec<LogScan>,
     /// What is wrong beside the streams themselves.
     pub(super) faults: Vec<Fault>,
 }
 
 impl View {
-    pub(super) fn of(home: &Home, base: Option<&Manifest>) -> View {
+    pub(super) fn of(home: &Inventory, base: Option<&Manifest>) -> View {
         let (needed, mut faults) = home.needed(base);
-        let mut surveys: Vec<Survey> = needed.iter().map(|needed| survey(home, needed)).collect();
+        let mut surveys: Vec<LogScan> = needed.iter().map(|needed| survey(home, needed)).collect();
         surveys.iter_mut().for_each(|survey| survey.look_for_base(home));
         let robbed = home.history.robbed(surveys.iter().map(|survey| (survey.id(), survey.end)));
         faults.extend(robbed.map(|missing| home.fault_of(missing)));
@@ -60,18 +60,18 @@ impl View {
         Some((part.gap_db()?, part.lsn))
     }
 
-    fn all_faults(&self, home: &Home) -> Vec<Fault> {
+    fn all_faults(&self, home: &Inventory) -> Vec<Fault> {
         self.faults.iter().cloned().chain(self.surveys.iter().filter_map(|survey| survey.fault(home))).collect()
     }
 }
 
 /// Reads everything.
-pub(super) fn examine(home: &Home) -> Examined<'_> {
+pub(super) fn examine(home: &Inventory) -> Examined<'_> {
     let view = View::of(home, home.snapshots.first());
     let (mut older, mut older_faults) = (Vec::new(), Vec::new());
     for base in home.snapshots.iter().skip(1) {
         let (needed, faults) = home.needed(Some(base));
-        let is_known = |survey: &Survey, id, from| survey.id() == id && survey.needed.from <= from;
+        let is_known = |survey: &LogScan, id, from| survey.id() == id && survey.needed.from <= from;
         let fresh = needed.iter().filter(|needed| !view.surveys.iter().any(|survey| is_known(survey, needed.id, needed.from)));
         older.extend(fresh.map(|needed| survey(home, needed)));
         older_faults.extend(faults.into_iter().filter(|fault| !view.faults.contains(fault)));
@@ -139,7 +139,7 @@ impl Examined<'_> {
         out
     }
 
-    fn report_stream(&self, survey: &Survey, out: &mut String) {
+    fn report_stream(&self, survey: &LogScan, out: &mut String) {
         for segment in &survey.segments {
             let path = self.home.directory.segment(survey.id(), segment.seq);
             let _ = write!(out, "{}: ", path.display());

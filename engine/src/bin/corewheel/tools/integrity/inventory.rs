@@ -1,13 +1,13 @@
 //! What is in the directory: whose it is, what earlier generations decided, which snapshots hold, which streams there are, and
 //! which of them a server would read.
 
-use super::Unusable;
-use engine::persistence::data_dir::Directory;
-use engine::persistence::keyring::Keys;
-use engine::persistence::recovery::{History, Missing, Needed};
+use super::IntegrityError;
+use engine::persistence::data_dir::DataDir;
+use engine::persistence::keyring::Keyring;
+use engine::persistence::recovery::{History, Missing, RequiredStream};
 use shards::wal::{
-    Generation, MANIFEST_NAME, Manifest, NodeId, Opening, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, opening_generation, segment_of,
-    snapshot_id,
+    Generation, GenerationManifest, MANIFEST_NAME, Manifest, NodeId, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, opening_generation,
+    segment_of, snapshot_id,
 };
 use std::fmt;
 use std::fs::{self, File, TryLockError};
@@ -35,10 +35,10 @@ impl fmt::Display for Fault {
 }
 
 /// A directory, as its files are.
-pub(super) struct Home {
-    pub(super) directory: Directory,
+pub(super) struct Inventory {
+    pub(super) directory: DataDir,
     /// What encrypted files are opened with.
-    pub(super) keys: Keys,
+    pub(super) keys: Keyring,
     pub(super) node: Option<NodeId>,
     /// What the names, and the openings that can be read, tell.
     pub(super) history: History,
@@ -52,17 +52,17 @@ pub(super) struct Home {
     _lock: Option<File>,
 }
 
-impl Home {
+impl Inventory {
     /// Reads everything but the streams.
     ///
     /// # Errors
     /// If there is nothing to read, or a server uses it.
-    pub(super) fn read(root: &Path, keys: Keys) -> Result<Home, Unusable> {
-        let directory = Directory::new(root);
+    pub(super) fn read(root: &Path, keys: Keyring) -> Result<Inventory, IntegrityError> {
+        let directory = DataDir::new(root);
         let lock = lock(&directory)?;
         let log = list(&directory.log())?;
         let snapshots = list(&directory.snapshots())?;
-        let mut home = Home {
+        let mut home = Inventory {
             directory,
             keys,
             node: None,
@@ -73,7 +73,7 @@ impl Home {
             _lock: lock,
         };
         if log.is_empty() && snapshots.is_empty() && !home.directory.node().exists() {
-            return Err(Unusable(format!("{} holds nothing of a server: no node, no log, no snapshot", root.display())));
+            return Err(IntegrityError(format!("{} holds nothing of a server: no node, no log, no snapshot", root.display())));
         }
         match home.read_node() {
             Ok(node) => home.node = Some(node),
@@ -114,10 +114,10 @@ impl Home {
         }
     }
 
-    fn read_opening(&self, generation: Generation) -> Result<Opening, Fault> {
+    fn read_opening(&self, generation: Generation) -> Result<GenerationManifest, Fault> {
         let path = self.directory.opening(generation);
         let bytes = fs::read(&path).map_err(|error| Fault::new(path.clone(), 0, error.to_string()))?;
-        match Opening::read(&bytes) {
+        match GenerationManifest::read(&bytes) {
             Ok(opening) if self.is_foreign(opening.node) => Err(Fault::new(path, 24, "it belongs to another directory")),
             Ok(opening) if opening.generation != generation => Err(Fault::new(path, 56, "it is that of another generation")),
             Ok(opening) => Ok(opening),
@@ -136,7 +136,7 @@ impl Home {
     }
 
     /// The streams that a server reads with the snapshot `base`, and what makes that impossible.
-    pub(super) fn needed(&self, base: Option<&Manifest>) -> (Vec<Needed>, Vec<Fault>) {
+    pub(super) fn needed(&self, base: Option<&Manifest>) -> (Vec<RequiredStream>, Vec<Fault>) {
         let (mut all, mut faults) = (Vec::new(), Vec::new());
         for needed in self.history.needed(base, self.generation_next()) {
             match needed {
@@ -170,22 +170,22 @@ impl Home {
 }
 
 /// As a server does it. Without the file there was never one.
-fn lock(directory: &Directory) -> Result<Option<File>, Unusable> {
+fn lock(directory: &DataDir) -> Result<Option<File>, IntegrityError> {
     let file = match File::open(directory.lock()) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(Unusable(format!("cannot open {}: {error}", directory.lock().display()))),
+        Err(error) => return Err(IntegrityError(format!("cannot open {}: {error}", directory.lock().display()))),
     };
     match file.try_lock() {
         Ok(()) => Ok(Some(file)),
-        Err(TryLockError::WouldBlock) => Err(Unusable(format!("a server uses {}; stop it first", directory.root().display()))),
-        Err(TryLockError::Error(error)) => Err(Unusable(format!("cannot lock {}: {error}", directory.lock().display()))),
+        Err(TryLockError::WouldBlock) => Err(IntegrityError(format!("a server uses {}; stop it first", directory.root().display()))),
+        Err(TryLockError::Error(error)) => Err(IntegrityError(format!("cannot lock {}: {error}", directory.lock().display()))),
     }
 }
 
 /// Names in a folder, in order; none if there is no such folder.
-fn list(folder: &Path) -> Result<Vec<String>, Unusable> {
-    let refused = |error: io::Error| Unusable(format!("cannot list {}: {error}", folder.display()));
+fn list(folder: &Path) -> Result<Vec<String>, IntegrityError> {
+    let refused = |error: io::Error| IntegrityError(format!("cannot list {}: {error}", folder.display()));
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

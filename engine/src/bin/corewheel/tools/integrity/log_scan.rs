@@ -1,9 +1,9 @@
 //! One stream, or one snapshot, read from the front to its end.
 
-use engine::persistence::codec::{Unopened, Unseal};
-use engine::persistence::recovery::{Needed, cut_text};
+use engine::persistence::codec::{DecodeError, Decoder};
+use engine::persistence::recovery::{RequiredStream, cut_text};
 
-use super::inventory::{Fault, Home, read_front};
+use super::inventory::{Fault, Inventory, read_front};
 use shards::Db;
 use shards::key::PARTITION_COUNT;
 use shards::snapshot::{SnapshotItem, Tally};
@@ -47,8 +47,8 @@ pub(super) enum State {
 
 /// What a stream is.
 #[derive(Clone, Debug)]
-pub(super) struct Survey {
-    pub(super) needed: Needed,
+pub(super) struct LogScan {
+    pub(super) needed: RequiredStream,
     /// The segments that were read.
     pub(super) segments: Vec<Segment>,
     /// The first entry that is not there.
@@ -63,7 +63,7 @@ pub(super) struct Survey {
     pub(super) locked: Option<(u64, u32)>,
 }
 
-impl Survey {
+impl LogScan {
     pub(super) fn id(&self) -> StreamId {
         self.needed.id
     }
@@ -73,7 +73,7 @@ impl Survey {
     }
 
     /// Notes if it goes on from a snapshot that is not the one it was read with.
-    pub(super) fn look_for_base(&mut self, home: &Home) {
+    pub(super) fn look_for_base(&mut self, home: &Inventory) {
         if let Some(gap) = home.history.without_base(&self.needed, self.end, &self.parts).filter(|_| !self.is_damaged()) {
             let is_behind = |segment: &&Segment| segment.first.is_some_and(|first| first <= gap.lsn);
             let segment = self.segments.iter().rfind(is_behind).map_or(0, |segment| segment.seq);
@@ -82,7 +82,7 @@ impl Survey {
     }
 
     /// What is wrong with it, if something is.
-    pub(super) fn fault(&self, home: &Home) -> Option<Fault> {
+    pub(super) fn fault(&self, home: &Inventory) -> Option<Fault> {
         let file = |segment| home.directory.segment(self.id(), segment);
         match &self.state {
             State::Whole | State::Torn { .. } => None,
@@ -105,7 +105,7 @@ impl Survey {
 }
 
 /// Reads a stream as a server would.
-pub(super) fn survey(home: &Home, needed: &Needed) -> Survey {
+pub(super) fn survey(home: &Inventory, needed: &RequiredStream) -> LogScan {
     let segments = segments_from(home, needed);
     let mut found = Found { id: needed.id, segments: Vec::new(), parts: Vec::new(), clock_ms: 0, unseal: None, locked: None, error: None };
     let mut scan: Option<Scan> = None;
@@ -133,7 +133,7 @@ pub(super) fn survey(home: &Home, needed: &Needed) -> Survey {
         state = stopped;
     }
     let Found { segments, parts, clock_ms, locked, .. } = found;
-    Survey { needed: needed.clone(), segments, end, state, parts, clock_ms, stray_bytes, locked }
+    LogScan { needed: needed.clone(), segments, end, state, parts, clock_ms, stray_bytes, locked }
 }
 
 fn state_of(tail: Tail) -> State {
@@ -150,7 +150,7 @@ fn foreign(segment: u64, error: &LogError) -> State {
 }
 
 /// Feeds one segment to the scan.
-fn read_segment(home: &Home, needed: &Needed, seq: u64, scan: &mut Option<Scan>, found: &mut Found) -> Result<(), State> {
+fn read_segment(home: &Inventory, needed: &RequiredStream, seq: u64, scan: &mut Option<Scan>, found: &mut Found) -> Result<(), State> {
     let path = home.directory.segment(needed.id, seq);
     let machine = |error: std::io::Error| State::Foreign { segment: seq, at: 0, why: error.to_string() };
     let (header, seed) = read_header(home, &path, needed.id, seq)?;
@@ -162,7 +162,7 @@ fn read_segment(home: &Home, needed: &Needed, seq: u64, scan: &mut Option<Scan>,
     }
     found.segments.push(Segment { seq, entries: 0, first: None });
     // Only now: until the next segment began, frames of the one before might come.
-    found.unseal = Unseal::of(&header, &home.keys);
+    found.unseal = Decoder::of(&header, &home.keys);
     if found.unseal.is_none() {
         found.locked.get_or_insert((seq, header.key_number));
     }
@@ -173,7 +173,7 @@ fn read_segment(home: &Home, needed: &Needed, seq: u64, scan: &mut Option<Scan>,
 }
 
 /// A segment's header, if it is the one its name says.
-pub(super) fn read_header(home: &Home, path: &Path, id: StreamId, seq: u64) -> Result<(SegmentHeader, u32), State> {
+pub(super) fn read_header(home: &Inventory, path: &Path, id: StreamId, seq: u64) -> Result<(SegmentHeader, u32), State> {
     let headless = |at, why: &str| State::Headless { segment: seq, at, why: why.to_string() };
     let front = read_front(path).map_err(|error| State::Foreign { segment: seq, at: 0, why: error.to_string() })?;
     match SegmentHeader::read(&front) {
@@ -211,7 +211,7 @@ pub(super) fn each_chunk<E>(path: &Path, from: usize, take: &mut dyn FnMut(&[u8]
 }
 
 /// The segments from the one on that holds the first entry needed: those before it are nobody's.
-fn segments_from(home: &Home, needed: &Needed) -> Vec<u64> {
+fn segments_from(home: &Inventory, needed: &RequiredStream) -> Vec<u64> {
     let begins_before = |seq: u64| {
         let path = home.directory.segment(needed.id, seq);
         let Ok((header, seed)) = read_header(home, &path, needed.id, seq) else { return false };
@@ -233,7 +233,7 @@ struct Found {
     parts: Vec<FoundPart>,
     clock_ms: u64,
     /// Opens the frames of the segment being read, if its key was given.
-    unseal: Option<Unseal>,
+    unseal: Option<Decoder>,
     locked: Option<(u64, u32)>,
     error: Option<(u64, LogError)>,
 }
@@ -275,17 +275,17 @@ impl Found {
     }
 }
 
-fn why_unopened(header: &FrameHeader, unopened: Unopened) -> LogError {
+fn why_unopened(header: &FrameHeader, unopened: DecodeError) -> LogError {
     match unopened {
-        Unopened::WrongKey(number) => {
+        DecodeError::WrongKey(number) => {
             LogError { place: header.at, why: format!("key {number} is not the one it was encrypted with").into() }
         }
-        Unopened::Damaged(error) => error,
+        DecodeError::Damaged(error) => error,
     }
 }
 
 /// A snapshot that holds from the first byte to the last; else the first fault.
-pub(super) fn read_snapshot(home: &Home, id: u64) -> Result<Manifest, Fault> {
+pub(super) fn read_snapshot(home: &Inventory, id: u64) -> Result<Manifest, Fault> {
     let path = home.directory.manifest(id);
     let bytes = fs::read(&path).map_err(|error| Fault::new(path.clone(), 0, error.to_string()))?;
     let manifest = match Manifest::read(&bytes) {
@@ -305,7 +305,7 @@ pub(super) fn read_snapshot(home: &Home, id: u64) -> Result<Manifest, Fault> {
     Ok(manifest)
 }
 
-fn read_snapshot_file(home: &Home, manifest: &Manifest, core: u16, bytes: u64) -> Result<(), Fault> {
+fn read_snapshot_file(home: &Inventory, manifest: &Manifest, core: u16, bytes: u64) -> Result<(), Fault> {
     let path = home.directory.snapshot_file(manifest.id, core);
     let fault = |at, why: String| Fault::new(path.clone(), at, why);
     let machine = |error: std::io::Error| fault(0, error.to_string());
@@ -320,7 +320,7 @@ fn read_snapshot_file(home: &Home, manifest: &Manifest, core: u16, bytes: u64) -
     let mut blocks = Blocks::begin(&header, seed);
     let mut sections =
         Sections { left: manifest.sections.iter().filter(|section| section.file == core).collect(), active: None, tally: Tally::default() };
-    let mut unseal = Unseal::of(&header, &home.keys);
+    let mut unseal = Decoder::of(&header, &home.keys);
     let mut take = |header: &FrameHeader, stored: &[u8]| {
         // Without its key, the checksum is all that can be looked at.
         let Some(unseal) = &mut unseal else { return Ok(()) };

@@ -16,7 +16,7 @@ use crate::{EXIT_USAGE, complain};
 use check::Verdict;
 use clap::Args;
 use engine::config::args::read_given_keys;
-use inventory::Home;
+use inventory::Inventory;
 use repair::Way;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -54,13 +54,13 @@ pub(crate) struct RepairOptions {
 
 /// A directory about which nothing can be said, or done; and why.
 #[derive(Debug)]
-pub(crate) struct Unusable(String);
+pub(crate) struct IntegrityError(String);
 
 /// `corewheel check`: shows every file, says what a server would do. Exits with 0 if all is whole, 1 if a crash tore what nobody
 /// was promised, 3 if something is damaged, 2 if that cannot be told.
 pub(crate) fn check(options: CheckOptions) -> ExitCode {
-    let keys = read_given_keys(options.encryption_key_file.as_deref()).map_err(|why| Unusable(why.to_string()));
-    match keys.and_then(|keys| Home::read(&options.directory, keys)) {
+    let keys = read_given_keys(options.encryption_key_file.as_deref()).map_err(|why| IntegrityError(why.to_string()));
+    match keys.and_then(|keys| Inventory::read(&options.directory, keys)) {
         Ok(home) => {
             let examined = check::examine(&home);
             print!("{}", examined.report());
@@ -70,19 +70,19 @@ pub(crate) fn check(options: CheckOptions) -> ExitCode {
                 Verdict::Damaged => 3,
             })
         }
-        Err(Unusable(why)) => complain(EXIT_USAGE, &why),
+        Err(IntegrityError(why)) => complain(EXIT_USAGE, &why),
     }
 }
 
 /// `corewheel repair`: exits with 0 if a server starts now, 2 if nothing was changed.
 pub(crate) fn repair(options: RepairOptions) -> ExitCode {
     let way = if options.skip { Way::Skip } else { Way::Truncate };
-    let keys = read_given_keys(options.encryption_key_file.as_deref()).map_err(|why| Unusable(why.to_string()));
-    match keys.and_then(|keys| Home::read(&options.directory, keys)).and_then(|home| repair::repair(home, way)) {
+    let keys = read_given_keys(options.encryption_key_file.as_deref()).map_err(|why| IntegrityError(why.to_string()));
+    match keys.and_then(|keys| Inventory::read(&options.directory, keys)).and_then(|home| repair::repair(home, way)) {
         Ok(report) => {
             print!("{report}");
             ExitCode::SUCCESS
         }
-        Err(Unusable(why)) => complain(EXIT_USAGE, &why),
+        Err(IntegrityError(why)) => complain(EXIT_USAGE, &why),
     }
 }

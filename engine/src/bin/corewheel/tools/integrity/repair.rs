@@ -3,16 +3,16 @@
 //! The decision is written as the opening of a generation, so that every later start reads it and none decides anew. Files
 //! that have to be replaced are kept under their name with `.damaged` behind it.
 
-use super::Unusable;
+use super::IntegrityError;
 use super::check::{View, examine};
-use super::inventory::{Fault, Home};
-use super::log_scan::{State, Survey, read_header};
-use engine::persistence::codec::Unseal;
+use super::inventory::{Fault, Inventory};
+use super::log_scan::{LogScan, State, read_header};
+use engine::persistence::codec::Decoder;
 use engine::persistence::data_dir::unfinished;
 use shards::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
 use shards::key::PARTITION_COUNT;
 use shards::wal::{
-    Body, Entry, FRAME_HEADER_BYTES, FrameFlags, FrameHeader, FrameKind, FrameSpec, Generation, Lsn, NodeId, Opening, Plan,
+    Body, Entry, FRAME_HEADER_BYTES, FrameFlags, FrameHeader, FrameKind, FrameSpec, Generation, GenerationManifest, Lsn, NodeId, Plan,
     SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId, entries, frame_at, frame_bytes, frame_header,
 };
 use std::collections::BTreeSet;
@@ -42,10 +42,10 @@ const ALIGN_BYTES: u32 = 4096;
 /// # Errors
 /// If it needs none, or cannot be repaired in this way: then nothing was changed. Or if the machine does not do what it is
 /// asked: then the error says how far it came, and the same may be tried again.
-pub(super) fn repair(home: Home, way: Way) -> Result<String, Unusable> {
+pub(super) fn repair(home: Inventory, way: Way) -> Result<String, IntegrityError> {
     let examined = examine(&home);
     if examined.refusals().is_empty() {
-        return Err(Unusable("there is nothing to repair: a server starts on this directory".into()));
+        return Err(IntegrityError("there is nothing to repair: a server starts on this directory".into()));
     }
     let mut view = examined.view;
     let node = refuse_hopeless(&home, &view, way)?;
@@ -62,12 +62,12 @@ pub(super) fn repair(home: Home, way: Way) -> Result<String, Unusable> {
         }
         write_opening(&home, node, &view, plan, &mut report)
     })();
-    let stopped = |why: String| Unusable(if report.is_empty() { why } else { format!("{why}; done before:\n{report}") });
+    let stopped = |why: String| IntegrityError(if report.is_empty() { why } else { format!("{why}; done before:\n{report}") });
     done.map_err(|error: Fault| stopped(error.to_string()))?;
     let (root, keys) = (home.directory.root().to_owned(), home.keys.clone());
     // The lock goes with it, and is taken again: a server that starts between finds everything done.
     drop(home);
-    let again = Home::read(&root, keys)?;
+    let again = Inventory::read(&root, keys)?;
     if let Some(fault) = examine(&again).refusals().first() {
         return Err(stopped(format!("and still a server would not start: {fault}")));
     }
@@ -76,26 +76,31 @@ pub(super) fn repair(home: Home, way: Way) -> Result<String, Unusable> {
 }
 
 /// Refuses what no decision about a stream's end can mend. Whose directory it is.
-fn refuse_hopeless(home: &Home, view: &View, way: Way) -> Result<NodeId, Unusable> {
+fn refuse_hopeless(home: &Inventory, view: &View, way: Way) -> Result<NodeId, IntegrityError> {
     if let Some(fault) = home.faults.iter().chain(&view.faults).next() {
         let snapshot = home.snapshot_faults.first().map(|fault| format!("\nAnd {fault}")).unwrap_or_default();
-        return Err(Unusable(format!("{fault}\nNothing else holds what it held: put a copy of it back{snapshot}")));
+        return Err(IntegrityError(format!("{fault}\nNothing else holds what it held: put a copy of it back{snapshot}")));
     }
     if let Some((survey, (seq, number))) = view.surveys.iter().find_map(|survey| Some((survey, survey.locked?))) {
         let path = home.directory.segment(survey.id(), seq);
-        return Err(Unusable(format!("{} is encrypted with key {number}, which was not given: see --encryption-key-file", path.display())));
+        return Err(IntegrityError(format!(
+            "{} is encrypted with key {number}, which was not given: see --encryption-key-file",
+            path.display()
+        )));
     }
     for survey in view.surveys.iter().filter(|survey| survey.is_damaged()) {
         let Some(fault) = survey.fault(home) else { continue };
         match survey.state {
-            State::Foreign { .. } => return Err(Unusable(format!("{fault}\nThis is not for repair to decide"))),
+            State::Foreign { .. } => return Err(IntegrityError(format!("{fault}\nThis is not for repair to decide"))),
             State::Headless { .. } if way == Way::Skip => {
-                return Err(Unusable(format!("{fault}\nNothing of it can be read, so there is no entry to go on from: see --truncate")));
+                return Err(IntegrityError(format!(
+                    "{fault}\nNothing of it can be read, so there is no entry to go on from: see --truncate"
+                )));
             }
             _ => {}
         }
     }
-    home.node.ok_or_else(|| Unusable("the directory has no name".into()))
+    home.node.ok_or_else(|| IntegrityError("the directory has no name".into()))
 }
 
 /// A file read whole, with what its header says of its frames.
@@ -109,7 +114,7 @@ struct Whole {
 
 impl Whole {
     /// `None` if nothing in it can be read.
-    fn read(home: &Home, id: StreamId, seq: u64) -> Option<Whole> {
+    fn read(home: &Inventory, id: StreamId, seq: u64) -> Option<Whole> {
         let path = home.directory.segment(id, seq);
         let (header, seed) = read_header(home, &path, id, seq).ok()?;
         let bytes = fs::read(&path).ok()?;
@@ -133,7 +138,7 @@ impl Whole {
 }
 
 /// Puts an empty frame where entries cannot be read, as often as there is something to go on with behind.
-fn skip_damage(home: &Home, survey: &Survey, report: &mut String) -> Result<(), Fault> {
+fn skip_damage(home: &Inventory, survey: &LogScan, report: &mut String) -> Result<(), Fault> {
     let mut survey = survey.clone();
     while let State::Lost { segment, at, .. } = survey.state {
         let later = survey.needed.segments.iter().filter(|seq| **seq >= segment);
@@ -182,7 +187,7 @@ fn skip_damage(home: &Home, survey: &Survey, report: &mut String) -> Result<(), 
 }
 
 /// Says what will not be there any more.
-fn tell_losses(home: &Home, view: &View, plan: &Plan, report: &mut String) {
+fn tell_losses(home: &Inventory, view: &View, plan: &Plan, report: &mut String) {
     for survey in &view.surveys {
         if let Some(fault) = survey.fault(home) {
             let _ = writeln!(report, "{fault}");
@@ -204,11 +209,11 @@ fn tell_losses(home: &Home, view: &View, plan: &Plan, report: &mut String) {
 }
 
 /// Entries behind the end that can be read, and whose keys they are.
-fn tell_left_out(home: &Home, survey: &Survey, end: Lsn, report: &mut String) {
+fn tell_left_out(home: &Inventory, survey: &LogScan, end: Lsn, report: &mut String) {
     let (mut count, mut last, mut keys) = (0u64, end, BTreeSet::new());
     for seq in home.history.streams.get(&survey.id()).into_iter().flatten() {
         let Some(whole) = Whole::read(home, survey.id(), *seq) else { continue };
-        let Some(mut unseal) = Unseal::of(&whole.header, &home.keys) else { continue };
+        let Some(mut unseal) = Decoder::of(&whole.header, &home.keys) else { continue };
         whole.each_frame(SEGMENT_HEADER_BYTES, &mut |header, stored| {
             let Ok(payload) = unseal.open(header, stored) else { return };
             if header.kind() != Ok(FrameKind::Entries) {
@@ -246,7 +251,7 @@ fn each_key(entry: &Entry<'_>, take: &mut dyn FnMut(&[u8])) {
 }
 
 /// A stream that ends because a segment has no header, or is not there: what follows is set aside, so that there is no gap.
-fn clear_behind(home: &Home, node: NodeId, survey: &Survey, report: &mut String) -> Result<(), Fault> {
+fn clear_behind(home: &Inventory, node: NodeId, survey: &LogScan, report: &mut String) -> Result<(), Fault> {
     let State::Headless { segment, .. } = survey.state else { return Ok(()) };
     let id = survey.id();
     let all = home.history.streams.get(&id).map_or(&[][..], |segments| segments);
@@ -276,13 +281,13 @@ fn clear_behind(home: &Home, node: NodeId, survey: &Survey, report: &mut String)
 }
 
 /// Writes down what was decided.
-fn write_opening(home: &Home, node: NodeId, view: &View, plan: Plan, report: &mut String) -> Result<(), Fault> {
+fn write_opening(home: &Inventory, node: NodeId, view: &View, plan: Plan, report: &mut String) -> Result<(), Fault> {
     let generation: Generation = home.generation_next();
     let clocks = view.surveys.iter().map(|survey| survey.clock_ms);
     let clocks = clocks.chain(home.history.openings.values().map(|opening| opening.clock_ms));
     let clock_ms = clocks.chain(home.snapshots.iter().map(|snapshot| snapshot.clock_ms)).max().unwrap_or(0);
     let core_count = home.history.openings.values().next_back().map_or(1, |opening| opening.core_count);
-    let opening = Opening { node, generation, core_count, plan, clock_ms, created_ms: now_ms() };
+    let opening = GenerationManifest { node, generation, core_count, plan, clock_ms, created_ms: now_ms() };
     let path = home.directory.opening(generation);
     write_file(&path, &opening.to_bytes())?;
     let _ = writeln!(report, "{}: what was decided here; whoever starts reads it", path.display());

@@ -3,13 +3,13 @@
 mod served;
 
 use super::check::{Verdict, examine};
-use super::inventory::Home;
+use super::inventory::Inventory;
 use super::log_scan::State;
 use super::repair::{Way, repair};
-use engine::persistence::keyring::Keys;
+use engine::persistence::keyring::Keyring;
 use shards::key::PartitionId;
 use shards::wal::{
-    Body, Cores, Entry, FRAME_HEADER_BYTES, FrameFlags, FrameSpec, Generation, Lsn, NodeId, Opening, Part, PartMode, Plan,
+    Body, Cores, Entry, FRAME_HEADER_BYTES, FrameFlags, FrameSpec, Generation, GenerationManifest, Lsn, NodeId, Part, PartMode, Plan,
     SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId, Words, encode, frame_header, opening_name, segment_name,
 };
 use shards::wire::{Args, Span};
@@ -22,8 +22,8 @@ const NODE: NodeId = NodeId(*b"a node of a test");
 const CLOCK_MS: u64 = 1_800_000_000_000;
 const ALIGN_BYTES: usize = 512;
 
-fn read(root: &Path) -> Result<Home, super::Unusable> {
-    Home::read(root, Keys::default())
+fn read(root: &Path) -> Result<Inventory, super::IntegrityError> {
+    Inventory::read(root, Keyring::default())
 }
 
 /// A directory of its own for each test, gone with it.
@@ -133,7 +133,14 @@ fn write_directory(root: &Path) {
 
 fn write_opening(root: &Path, generation: u64, ends: &[(StreamId, Lsn)]) {
     let plan = Plan { ends: ends.to_vec(), dropped: Vec::new() };
-    let opening = Opening { node: NODE, generation: Generation(generation), core_count: 2, plan, clock_ms: CLOCK_MS, created_ms: CLOCK_MS };
+    let opening = GenerationManifest {
+        node: NODE,
+        generation: Generation(generation),
+        core_count: 2,
+        plan,
+        clock_ms: CLOCK_MS,
+        created_ms: CLOCK_MS,
+    };
     fs::write(root.join("log").join(opening_name(Generation(generation))), opening.to_bytes()).unwrap();
 }
 
@@ -250,7 +257,7 @@ fn every_region_of_every_file_flipped_and_cut() {
 }
 
 /// Repairs both ways, as far as they can do it.
-fn check_repaired(root: &Path, home: Home, what: &str) {
+fn check_repaired(root: &Path, home: Inventory, what: &str) {
     let before: Vec<(PathBuf, Vec<u8>)> = files(root).into_iter().map(|path| (path.clone(), fs::read(path).unwrap())).collect();
     let hopeless = !home.faults.is_empty() || !examine(&home).view.faults.is_empty();
     let repaired = repair(home, Way::Truncate);

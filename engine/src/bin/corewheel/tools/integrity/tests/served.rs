@@ -4,10 +4,10 @@
 use super::super::check::{Verdict, examine};
 use super::super::repair::{Way, repair};
 use super::{Scratch, flip, read};
-use crate::tools::integrity::inventory::Home;
+use crate::tools::integrity::inventory::Inventory;
 use engine::config::args::{IoChoice, ServerOptions, Switch};
-use engine::persistence::keyring::Keys;
-use engine::runtime::server::{Failure, Machine};
+use engine::persistence::keyring::Keyring;
+use engine::runtime::server::{Server, ServerError};
 use shards::wal::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES, segment_of};
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -15,11 +15,11 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 
 /// A server on a directory, two cores, one segment soon full.
-fn start(root: &Path) -> Machine {
+fn start(root: &Path) -> Server {
     start_with(root, ServerOptions::default())
 }
 
-fn start_with(root: &Path, more: ServerOptions) -> Machine {
+fn start_with(root: &Path, more: ServerOptions) -> Server {
     let options = ServerOptions {
         port: Some(0),
         dir: Some(root.to_owned()),
@@ -45,7 +45,7 @@ impl Client {
     }
 
     /// Once the server serves; `None` if it refuses to.
-    fn connect(machine: &Machine) -> Option<Client> {
+    fn connect(machine: &Server) -> Option<Client> {
         loop {
             let connected = TcpStream::connect(("127.0.0.1", machine.settings.port));
             let Ok(stream) = connected else { return None };
@@ -64,12 +64,12 @@ fn served(root: &Path) -> Result<u64, String> {
     served_by(start(root))
 }
 
-fn served_by(machine: Machine) -> Result<u64, String> {
+fn served_by(machine: Server) -> Result<u64, String> {
     let keys = Client::connect(&machine).and_then(|mut client| client.ask("DBSIZE"));
     machine.shared.stop();
     match (keys, machine.join()) {
         (Some(reply), Ok(())) => Ok(reply.trim_start_matches(':').parse().expect("a number")),
-        (_, Err(Failure::Refused(refusal))) => Err(refusal.to_string()),
+        (_, Err(ServerError::Refused(refusal))) => Err(refusal.to_string()),
         (keys, ended) => panic!("{keys:?}, {}", ended.err().map_or(String::new(), |failure| failure.to_string())),
     }
 }
@@ -262,15 +262,15 @@ fn a_namespace_that_goes_on_from_a_lost_snapshot_is_for_repair_to_decide() {
 fn a_sealed_log_is_checked_without_its_key_and_repaired_with_it() {
     let (image, secret) = (Scratch::new(), Scratch::new());
     let text = format!("1 {}", "5a".repeat(32));
-    let keys = Keys::parse(&text).unwrap();
+    let keys = Keyring::parse(&text).unwrap();
     let file = secret.path().join("keys");
     fs::write(&file, text).unwrap();
     let sealed =
         || ServerOptions { log_compression: Some("zstd".into()), encryption_key_file: Some(file.clone()), ..ServerOptions::default() };
     write_by_server(image.path(), &[], sealed());
-    for keys in [Keys::default(), keys.clone()] {
+    for keys in [Keyring::default(), keys.clone()] {
         let has_keys = keys.newest().is_some();
-        let home = Home::read(image.path(), keys).unwrap();
+        let home = Inventory::read(image.path(), keys).unwrap();
         let examined = examine(&home);
         assert_eq!(examined.verdict(), Verdict::Clean);
         assert_eq!(examined.report().contains("encrypted with key 1, which was not given"), !has_keys);
@@ -281,6 +281,6 @@ fn a_sealed_log_is_checked_without_its_key_and_repaired_with_it() {
     assert_eq!(examine(&read(scratch.path()).unwrap()).verdict(), Verdict::Damaged, "a key is not needed to see that");
     let refused = repair(read(scratch.path()).unwrap(), Way::Skip).unwrap_err();
     assert!(refused.0.contains("which was not given"), "{}", refused.0);
-    repair(Home::read(scratch.path(), keys).unwrap(), Way::Skip).unwrap();
+    repair(Inventory::read(scratch.path(), keys).unwrap(), Way::Skip).unwrap();
     assert!(served_by(start_with(scratch.path(), sealed())).is_ok_and(|keys| (1..KEYS).contains(&keys)));
 }
