@@ -28,7 +28,7 @@ const EXIT_STOPPED: u8 = 4;
 
 /// Why a command could not do its work, for people. Never holds a password or a value.
 #[derive(Debug)]
-struct ToolError {
+pub(crate) struct ToolError {
     text: String,
     /// The command line was wrong, not the world.
     usage: bool,
@@ -63,7 +63,7 @@ impl From<engine::psync::upstream::UpstreamError> for ToolError {
 
 /// How a command came to its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Outcome {
+pub(crate) enum Outcome {
     Whole,
     Skipped,
     Stopped,
@@ -71,7 +71,7 @@ enum Outcome {
 
 /// Whether somebody asked this process to stop. Cheap to ask.
 #[derive(Clone)]
-struct Stop(Arc<AtomicBool>);
+pub(crate) struct Stop(Arc<AtomicBool>);
 
 impl Stop {
     /// From now on the first signal is only noted; a second one ends the process at once.

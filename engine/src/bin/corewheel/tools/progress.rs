@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 /// Lines of a log are further apart than redraws.
 const LINE_EVERY: Duration = Duration::from_secs(5);
 
-pub(super) struct Progress {
+pub(crate) struct Progress {
     bar: Option<ProgressBar>,
     plain: bool,
     label: &'static str,

@@ -154,7 +154,7 @@ fn begin(file: &PositionFile, options: &ImportOptions, parts: &Parts) -> Result<
 }
 
 /// An import under way.
-pub(super) struct Import {
+pub(crate) struct Import {
     pub(super) pipeline: Pipeline,
     pub(super) position: Position,
     pub(super) file: PositionFile,
@@ -173,7 +173,7 @@ pub(super) struct Import {
 
 /// Whether to go on.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Go {
+pub(crate) enum Go {
     On,
     Save,
     Stop,
