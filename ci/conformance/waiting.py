@@ -9,7 +9,7 @@ whoever was answered, and what, must be the same on both servers. The next step 
 At the end clients leave while they wait, and what comes then must not be lost.
 
 With `--unchained` nobody waits for what another client's wait moves: where such lists are on several cores, one that waits for both may be
-served from the first before others that came earlier, see docs/decisions/2026-12-17-waiting-for-keys.md.
+served from the first before others that came earlier, see docs/compatibility.md.
 """
 
 import argparse
