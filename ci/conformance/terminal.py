@@ -136,7 +136,7 @@ def case_one_command(place):
         assert cli("-o", "text", "HGETALL", "h")[0] in ('name  "Ada"\nid    "7"\n', 'id    "7"\nname  "Ada"\n')
         shown, complaint = cli("INCR", "k", code=WRONG)
         assert shown == "" and "ERR value is not an integer" in complaint, (shown, complaint)
-        assert "cannot be taken back" in cli("FLUSHALL", code=USAGE)[1] and cli("DBSIZE")[0] == "3\n"
+        assert "cannot be undone" in cli("FLUSHALL", code=USAGE)[1] and cli("DBSIZE")[0] == "3\n"
         assert cli("--yes", "FLUSHALL")[0] == "OK\n" and cli("DBSIZE")[0] == "0\n"
         cli("-n", 3, "SET", "there", "1")
         assert place.run("cli", "-u", f"redis://127.0.0.1:{server.port}/3", "GET", "there")[0] == "1\n"
@@ -151,7 +151,7 @@ def case_commands_from_input(place):
         given = "SET a 1\n\nSET b 'x y'\nINCR b\nGET b\nGET a | wc\n"
         shown, complaint = place.run("cli", "-p", server.port, given=given, code=WRONG)
         assert shown == "OK\nOK\nx y\n", shown
-        assert "that was line 4" in complaint and "that was line 6" in complaint, complaint
+        assert "error on line 4" in complaint and "error on line 6" in complaint, complaint
         shown, _ = place.run("cli", "-p", server.port, given="SET k 1\n" * 2000)
         assert shown == "OK\n" * 2000
 
@@ -223,15 +223,15 @@ def case_conversation(place):
         terminal.type("help GET\r")
         terminal.until("GET key")
         terminal.type("FLUSHALL\r")
-        terminal.until(r"deletes all 2 keys .*\r\n.*Go on\? \[y/N\] ")
+        terminal.until(r"deletes all 2 keys .*\r\n.*Continue\? \[y/N\] ")
         terminal.type("n\r")
-        terminal.until("nothing was done")
+        terminal.until("cancelled")
         terminal.type("DBSIZE\r")
         terminal.until(r"\r\n2\r\n")
         with server.client() as client:
             client.call("SET", "big", b"x" * (65 << 20))
         terminal.type("DEL big\r")
-        terminal.until(r"deletes [678].\.\d MiB .*\r\n.*Go on\? \[y/N\] ")
+        terminal.until(r"deletes [678].\.\d MiB .*\r\n.*Continue\? \[y/N\] ")
         terminal.type("y\r")
         terminal.until(r"\r\n1\r\n")
         terminal.type(f"AUTH '{PASSWORD}'\r")
@@ -269,7 +269,7 @@ def case_server_away(place):
         server.stop()
         server.start()
         terminal.type("SET k 3\r")
-        terminal.until("nothing of it was done, nor was this")
+        terminal.until("the transaction was discarded and this command was not sent")
         terminal.type("EXISTS k\r")
         terminal.until(r"\r\n0\r\n")
 
@@ -279,13 +279,13 @@ def case_news(place):
     with place.server() as server, place.terminal("cli", "-p", server.port) as terminal:
         terminal.until("> ")
         terminal.type("SUBSCRIBE news\r")
-        terminal.until("listening to news")
+        terminal.until("subscribed to news")
         with server.client() as client:
             client.call("PUBLISH", "news", "hello")
         terminal.until(r'news  "hello"\r\n')
         server.stop()
         server.start()
-        terminal.until("listening to news")
+        terminal.until("subscribed to news")
         with server.client() as client:
             client.call("PUBLISH", "news", "again")
         terminal.until(r'news  "again"\r\n')
@@ -329,14 +329,14 @@ def case_status(place):
             for _ in range(10):
                 client.call("GET", "nothing")
         shown, _ = place.run("status", "-p", server.port)
-        assert ": well\n" in shown and len(shown.splitlines()) <= 24 and max(map(len, shown.splitlines())) <= 120, shown
+        assert ": healthy\n" in shown and len(shown.splitlines()) <= 24 and max(map(len, shown.splitlines())) <= 120, shown
         told = json.loads(place.run("status", "-p", server.port, "-o", "json")[0])
         assert told["healthy"] and told["memory"]["max_bytes"] == 256 << 20 and told["hit_ratio"] == 0 and told["latency_us"]["p50"] > 0, told
         with server.client() as client:
             used = told["memory"]["used_bytes"]
             client.call("CONFIG", "SET", "maxmemory", used + used // 100)
         shown, _ = place.run("status", "-p", server.port, code=WRONG)
-        assert "nothing may be evicted" in shown, shown
+        assert "eviction is disabled" in shown, shown
         port = server.port
     place.run("status", "-p", port, code=UNREACHABLE)
 
@@ -351,7 +351,7 @@ def case_top(place):
             terminal.type("r")
             terminal.until(r"\[r")
             server.stop()
-            terminal.until("closed the connection|broke|cannot connect")
+            terminal.until("closed the connection|lost|cannot connect")
             terminal.type("q")
             assert terminal.ended() == DONE and terminal.is_restored() and "\x1b[?1049l" in terminal.seen
         server.start()

@@ -9,9 +9,9 @@ use crate::random::Random;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Spacing {
-    /// Evenly: the same gap every time.
+    /// Constant intervals.
     Fixed,
-    /// Like many strangers: exponential gaps, so bursts happen.
+    /// Exponentially distributed intervals, which produce bursts.
     Poisson,
 }
 

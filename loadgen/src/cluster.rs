@@ -35,13 +35,13 @@ impl Layout {
     fn read(reply: &Tree, home: SocketAddr) -> Result<Layout, String> {
         let Tree::List(ranges) = reply else {
             return Err(match reply {
-                Tree::Refused(text) => format!("the target is no cluster: CLUSTER SLOTS answered '{text}'"),
-                _ => "the target answered CLUSTER SLOTS with something else than a list".to_string(),
+                Tree::Refused(text) => format!("the target is not a cluster: CLUSTER SLOTS returned '{text}'"),
+                _ => "CLUSTER SLOTS did not return an array".to_string(),
             });
         };
         let mut layout = Layout { nodes: Vec::new(), owner: vec![u16::MAX; SLOT_COUNT] };
         for range in ranges {
-            let unreadable = || "CLUSTER SLOTS has a range that cannot be read".to_string();
+            let unreadable = || "CLUSTER SLOTS returned an invalid slot range".to_string();
             let Tree::List(parts) = range else { return Err(unreadable()) };
             let (Some(Tree::Number(first)), Some(Tree::Number(last)), Some(Tree::List(node))) = (parts.first(), parts.get(1), parts.get(2))
             else {
@@ -61,7 +61,7 @@ impl Layout {
             layout.owner[first..=last].fill(number);
         }
         match layout.owner.iter().position(|&owner| owner == u16::MAX) {
-            Some(slot) => Err(format!("the cluster is not whole: no node owns slot {slot}")),
+            Some(slot) => Err(format!("incomplete slot coverage: no node owns slot {slot}")),
             None => Ok(layout),
         }
     }
@@ -118,7 +118,7 @@ pub(crate) fn address(host: &str, port: u16, home: SocketAddr) -> Result<SocketA
     std::net::ToSocketAddrs::to_socket_addrs(&(host, port))
         .ok()
         .and_then(|mut found| found.next())
-        .ok_or_else(|| format!("the cluster names a node '{host}' that cannot be looked up"))
+        .ok_or_else(|| format!("cannot resolve cluster node '{host}'"))
 }
 
 /// CRC16-XMODEM, as Redis Cluster demands.
@@ -185,7 +185,7 @@ mod tests {
         let holed = Tree::List(vec![range(0, 100, "127.0.0.1", 7000)]);
         assert!(Layout::read(&holed, home).unwrap_err().contains("slot 101"));
         let refused = Tree::Refused("ERR This instance has cluster support disabled".into());
-        assert!(Layout::read(&refused, home).unwrap_err().contains("no cluster"));
+        assert!(Layout::read(&refused, home).unwrap_err().contains("not a cluster"));
         assert!(Layout::read(&Tree::List(vec![range(5, 99_999, "", 1)]), home).is_err());
     }
 }

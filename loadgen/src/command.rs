@@ -38,9 +38,9 @@ enum Piece {
 impl Command {
     /// Reads it as a shell would read its words.
     pub(crate) fn parse(text: &str) -> Result<Command, String> {
-        let words = shlex::split(text).ok_or_else(|| format!("'{text}' leaves a quote open"))?;
+        let words = shlex::split(text).ok_or_else(|| format!("unbalanced quotes in '{text}'"))?;
         if words.first().is_none_or(String::is_empty) {
-            return Err("it names no command; write one, like 'LPUSH mylist __data__'".to_string());
+            return Err("no command given; example: 'LPUSH mylist __data__'".to_string());
         }
         let mut frame = format!("*{}\r\n", words.len()).into_bytes();
         let mut parts = Vec::new();

@@ -32,8 +32,8 @@ impl Verdict {
             Verdict::Better => "better",
             Verdict::Worse => "worse",
             Verdict::Same => "same",
-            Verdict::TooFew => "too few to tell",
-            Verdict::Unsure => "unsure (generator)",
+            Verdict::TooFew => "too few samples",
+            Verdict::Unsure => "generator-limited",
         }
     }
 }
@@ -50,11 +50,11 @@ pub(crate) fn run(options: &Compare) -> Result<Comparison, String> {
     if !options.anyway {
         let differences = differences(&before, &after);
         if !differences.is_empty() {
-            let mut text = "these two were not measured the same way:\n".to_string();
+            let mut text = "the two runs used different settings:\n".to_string();
             for difference in differences {
                 text.push_str(&format!("  {difference}\n"));
             }
-            text.push_str("say --anyway to compare them nevertheless");
+            text.push_str("use --anyway to compare them regardless");
             return Err(text);
         }
     }
@@ -70,7 +70,7 @@ fn read(path: &Path) -> Result<Report, String> {
         Some(format) => return Err(format!("{shown} has format {format}; this version reads format {FORMAT}")),
         None => return Err(format!("{shown} is not a result of 'corewheel bench --json'")),
     }
-    serde_json::from_value(value).map_err(|error| format!("{shown} is not a whole result: {error}"))
+    serde_json::from_value(value).map_err(|error| format!("{shown} is an incomplete result: {error}"))
 }
 
 /// Every setting in which the two differ. Seed and address may: they are what one often varies.
@@ -168,7 +168,7 @@ fn compare(before: &Report, after: &Report, noise: f64) -> Comparison {
         }
     }
     let Counts { better, worse, same, open } = counts;
-    text.push_str(&format!("{better} better, {worse} worse, {same} the same, {open} open\n"));
+    text.push_str(&format!("{better} better, {worse} worse, {same} unchanged, {open} inconclusive\n"));
     Comparison { text, worse: worse > 0 }
 }
 
@@ -279,8 +279,8 @@ mod tests {
         let comparison = compare(&example(100, 5_000), &example(103, 5_000), 0.05);
         assert!(!comparison.worse);
         assert_eq!(verdict_of(&comparison, "response p50"), "same");
-        assert_eq!(verdict_of(&comparison, "response p99.99"), "too few to tell");
-        assert_eq!(verdict_of(&comparison, "response max"), "too few to tell");
+        assert_eq!(verdict_of(&comparison, "response p99.99"), "too few samples");
+        assert_eq!(verdict_of(&comparison, "response max"), "too few samples");
         assert_eq!(judge(0.0, 0.0, 0.05, true), Verdict::Same);
     }
 
@@ -290,7 +290,7 @@ mod tests {
         slow.generator.bottleneck = true;
         let comparison = compare(&fast, &slow, 0.05);
         assert!(!comparison.worse);
-        assert_eq!(verdict_of(&comparison, "response p50"), "unsure (generator)");
+        assert_eq!(verdict_of(&comparison, "response p50"), "generator-limited");
         assert!(comparison.text.contains("after, the generator was the bottleneck"));
     }
 
@@ -321,7 +321,7 @@ mod tests {
         assert!(file("a.json", "hello").contains("not JSON"));
         assert!(file("b.json", "{}").contains("not a result"));
         assert!(file("c.json", "{\"format\":99}").contains("format 99"));
-        assert!(file("d.json", "{\"format\":1}").contains("not a whole result"));
+        assert!(file("d.json", "{\"format\":1}").contains("incomplete result"));
         assert!(read(&folder.join("none.json")).unwrap_err().contains("cannot read"));
         let whole = folder.join("e.json");
         std::fs::write(&whole, serde_json::to_string(&example(1, 10)).unwrap()).unwrap();

@@ -43,7 +43,7 @@ impl Target {
     /// Software and version, as far as the target told.
     pub(crate) fn name(&self) -> String {
         match (self.software.as_str(), self.version.as_str()) {
-            ("", _) => format!("a {} server that does not name itself", self.protocol),
+            ("", _) => format!("unidentified {} server", self.protocol),
             (software, "") => software.to_string(),
             (software, version) => format!("{software} {version}"),
         }
@@ -171,7 +171,7 @@ fn facts(control: &mut Control, protocol: Protocol) -> Result<Facts, String> {
         Protocol::Resp => match control.command(&["INFO"])? {
             Tree::Text(text) => Ok(String::from_utf8_lossy(&text).lines().filter_map(|line| line.split_once(':')).map(pair).collect()),
             Tree::Refused(text) if ["NOAUTH", "WRONGPASS", "DENIED"].iter().any(|word| text.starts_with(word)) => {
-                Err(format!("the target wants a password ({text}); give it with --password-file"))
+                Err(format!("the target requires a password ({text}); use --password-file"))
             }
             _ => Ok(Vec::new()),
         },

@@ -350,7 +350,7 @@ impl Flight {
         if !self.encoder.payload().matches(key, value, &self.sizes) {
             self.tally.mismatched += 1;
             let shown = String::from_utf8_lossy(&value[..value.len().min(40)]).into_owned();
-            self.tally.sample(&format!("key number {key} came back with {} bytes '{shown}'", value.len()));
+            self.tally.sample(&format!("key number {key} returned an unexpected value of {} bytes: '{shown}'", value.len()));
         }
     }
 
@@ -469,7 +469,7 @@ impl Sink for Flight {
         self.tally.broken += 1;
         let text = match cause.kind() {
             io::ErrorKind::UnexpectedEof => "the target closed the connection".to_string(),
-            _ => format!("the connection broke: {cause}"),
+            _ => format!("connection lost: {cause}"),
         };
         self.tally.sample(&text);
         for pending in lost {

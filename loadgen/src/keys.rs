@@ -35,7 +35,7 @@ impl KeyShape {
             let Some(text) = parameter else { return Ok(THETA_YCSB) };
             match crate::quantity::number(text) {
                 Ok(theta) if theta > 0.0 && theta <= 10.0 => Ok(theta),
-                _ => Err(format!("'{text}' is not a skew: write a number above 0 and at most 10, like zipf:0.99")),
+                _ => Err(format!("invalid skew '{text}': expected a number above 0 and at most 10, such as zipf:0.99")),
             }
         };
         match name.to_ascii_lowercase().as_str() {
@@ -44,7 +44,7 @@ impl KeyShape {
             "uniform" | "random" if parameter.is_none() => Ok(KeyShape::Uniform),
             "sequential" | "seq" if parameter.is_none() => Ok(KeyShape::Sequential),
             "uniform" | "random" | "sequential" | "seq" => Err(format!("'{name}' takes no parameter")),
-            _ => Err(format!("'{text}' is no key distribution; write uniform, zipf[:THETA], sequential or latest[:THETA]")),
+            _ => Err(format!("unknown key distribution '{text}'; expected uniform, zipf[:THETA], sequential or latest[:THETA]")),
         }
     }
 }

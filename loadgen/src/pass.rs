@@ -77,7 +77,7 @@ pub(crate) fn run(
 ) -> Result<Outcome, String> {
     let uring = match plan.io {
         Io::Epoll => false,
-        Io::Uring => worker::probe::<RingPort>().map(|()| true).map_err(|error| format!("io_uring is refused here: {error}"))?,
+        Io::Uring => worker::probe::<RingPort>().map(|()| true).map_err(|error| format!("io_uring is unavailable: {error}"))?,
         Io::Auto => worker::probe::<RingPort>().is_ok(),
     };
     let shared = Arc::new(Shared { stop: AtomicBool::new(false), boards: (0..plan.threads).map(|_| Board::default()).collect() });

@@ -93,15 +93,15 @@ impl Plan {
         let (threads, cpus) = threads(load)?;
         let connections = load.connections;
         if connections < threads {
-            return Err(format!("--connections {connections} is below --threads {threads}: each thread needs one"));
+            return Err(format!("--connections {connections} is below --threads {threads}: each thread needs a connection"));
         }
         let files = machine::files_max();
         if connections as u64 + FILES_SPARE > files {
-            return Err(format!("--connections {connections} needs more than the {files} open files this process may have"));
+            return Err(format!("--connections {connections} exceeds the open file limit of {files}"));
         }
         if load.pipeline as usize * workload.sizes.largest() > BATCH_BYTES_MAX && workload.mix.kinds().iter().any(|kind| kind.writes()) {
             return Err(format!(
-                "--pipeline {} of values of up to {} bytes is over 256 MiB per connection; lower one of them",
+                "--pipeline {} with values of up to {} bytes exceeds 256 MiB per connection; reduce either",
                 load.pipeline,
                 workload.sizes.largest()
             ));
@@ -137,7 +137,7 @@ impl Plan {
 fn endpoint(load: &Load) -> Result<Endpoint, String> {
     if let Some(path) = &load.socket {
         if load.cluster {
-            return Err("--cluster routes over TCP; it cannot start from a --socket".to_string());
+            return Err("--cluster requires TCP and cannot be used with --socket".to_string());
         }
         return Ok(Endpoint::Unix(path.clone()));
     }
@@ -212,7 +212,7 @@ fn key_name(load: &Load, workload: &Workload) -> Result<KeyName, String> {
         Some(bytes) if bytes >= prefix.len() + needed && bytes - prefix.len() <= 20 => bytes - prefix.len(),
         Some(bytes) => {
             return Err(format!(
-                "--key-bytes {bytes} does not fit: the prefix '{prefix}' and the number of a key take {} to {} bytes",
+                "--key-bytes {bytes} is out of range: with the prefix '{prefix}', keys are {} to {} bytes long",
                 prefix.len() + needed,
                 prefix.len() + 20
             ));
@@ -220,10 +220,10 @@ fn key_name(load: &Load, workload: &Workload) -> Result<KeyName, String> {
     };
     if load.protocol == Protocol::Memcached {
         if prefix.len() + digits > 250 {
-            return Err("memcached keys end at 250 bytes; shorten --key-prefix".to_string());
+            return Err("memcached keys are limited to 250 bytes; shorten --key-prefix".to_string());
         }
         if prefix.bytes().any(|byte| byte <= b' ' || byte == 127) {
-            return Err("memcached keys have no spaces or control characters; change --key-prefix".to_string());
+            return Err("memcached keys cannot contain spaces or control characters; change --key-prefix".to_string());
         }
     }
     Ok(KeyName::new(prefix, digits))
@@ -231,13 +231,13 @@ fn key_name(load: &Load, workload: &Workload) -> Result<KeyName, String> {
 
 fn check_pace(load: &Load) -> Result<(), String> {
     if load.ramp.is_some() && !load.find_knee && load.duration.is_none() && load.requests.is_some() {
-        return Err("--ramp needs a --duration to rise over, not only --requests".to_string());
+        return Err("--ramp with --requests also requires --duration".to_string());
     }
     if let Some((from, to)) = load.ramp
         && load.find_knee
         && from >= to
     {
-        return Err(format!("--find-knee climbs: {from}..{to} does not"));
+        return Err(format!("--find-knee requires an increasing ramp, not {from}..{to}"));
     }
     Ok(())
 }
@@ -268,19 +268,19 @@ fn check_kinds(load: &Load, mix: &Mix, key_name: &KeyName) -> Result<(), String>
         }
         if kind.many() && load.cluster && !key_name.one_slot() {
             return Err(format!(
-                "'{}' names several keys, which a cluster takes only within one slot; use a --key-prefix with a hash tag, like '{{app}}:'",
+                "'{}' uses several keys, which must share a slot in cluster mode; use a --key-prefix with a hash tag, such as '{{app}}:'",
                 kind.name()
             ));
         }
     }
     if mix.kinds().contains(&Kind::Ping) && load.cluster {
-        return Err("'ping' names no key, so a cluster cannot route it".to_string());
+        return Err("'ping' has no key and cannot be routed in cluster mode".to_string());
     }
     match (&load.command, mix.kinds().contains(&Kind::Command)) {
-        (None, true) => Err("'command' in --mix needs a --command that says which".to_string()),
+        (None, true) => Err("'command' in --mix needs a --command".to_string()),
         (Some(_), false) => Err("--command is never sent: give 'command' a weight in --mix, or leave --mix out".to_string()),
         (Some(command), true) if load.cluster && !command.names_key() => {
-            Err(format!("'{command}' has no word __key__, so a cluster cannot route it"))
+            Err(format!("'{command}' has no __key__ argument and cannot be routed in cluster mode"))
         }
         _ => Ok(()),
     }
@@ -295,13 +295,13 @@ fn threads(load: &Load) -> Result<(usize, Vec<Option<usize>>), String> {
     };
     let threads = load.threads.unwrap_or(chosen.as_ref().map_or(1, |cpus| cpus.len().max(1)));
     if threads == 0 || threads > THREADS_MAX {
-        return Err(format!("--threads {threads} is not within 1 to {THREADS_MAX}"));
+        return Err(format!("--threads {threads} must be between 1 and {THREADS_MAX}"));
     }
     let cpus = match chosen {
         Some(cpus) if cpus.is_empty() => vec![None; threads],
         Some(cpus) => {
             if let Some(cpu) = cpus.iter().find(|cpu| !allowed.contains(cpu)) {
-                return Err(format!("--cpus names CPU {cpu}, but this process may run only on {}", cpu_text(&allowed)));
+                return Err(format!("--cpus includes CPU {cpu}, but this process may run only on {}", cpu_text(&allowed)));
             }
             (0..threads).map(|thread| Some(cpus[thread % cpus.len()])).collect()
         }
@@ -314,7 +314,7 @@ fn threads(load: &Load) -> Result<(usize, Vec<Option<usize>>), String> {
 
 /// Reads `0-3,8`.
 fn cpu_list(text: &str) -> Result<Vec<usize>, String> {
-    let wrong = |part: &str| format!("'{part}' in --cpus '{text}' is no CPU; write numbers and ranges like 1,4-7, or none");
+    let wrong = |part: &str| format!("invalid CPU '{part}' in --cpus '{text}': expected numbers and ranges such as 1,4-7, or none");
     let mut cpus = Vec::new();
     for part in text.split(',') {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
@@ -387,19 +387,19 @@ mod tests {
             ("--cluster --ycsb e", "hash tag"),
             ("--cluster --socket /tmp/x", "--socket"),
             ("--cpus 4095", "may run only on"),
-            ("--cpus 1-x", "no CPU"),
-            ("--key-bytes 5", "does not fit"),
+            ("--cpus 1-x", "invalid CPU"),
+            ("--key-bytes 5", "out of range"),
             ("--pipeline 1000 --value-size 1m --mix set=1", "256 MiB"),
             ("--user me", "--password-file"),
             ("--ramp 1..2 --requests 5", "--duration"),
-            ("--ramp 5..2 --find-knee", "climbs"),
+            ("--ramp 5..2 --find-knee", "increasing"),
             ("--json - --markdown -", "only one"),
             ("--json /nonexistent/a.json", "cannot write"),
             ("--password-file /nonexistent", "cannot read"),
             ("--ratio 1:1 --ycsb a", "cannot be used with"),
             ("--mix command=1", "needs a --command"),
             ("--mix get=1 --command PING", "never sent"),
-            ("--cluster --command PING", "no word __key__"),
+            ("--cluster --command PING", "no __key__ argument"),
             ("--protocol memcached --command PING", "no 'command'"),
             ("--conections 5", "similar argument"),
             ("--protocol memcache", "similar value"),

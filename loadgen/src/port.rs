@@ -61,12 +61,12 @@ pub(crate) trait Port: Sized {
     fn turn(&mut self, wait: Wait, sink: &mut impl Sink) -> io::Result<usize>;
 }
 
-/// Which port is used.
+/// I/O backend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Io {
-    /// io_uring where the kernel allows it, else epoll.
+    /// io_uring if available, otherwise epoll.
     Auto,
-    /// io_uring or nothing.
+    /// io_uring; fail if it is unavailable.
     Uring,
     /// epoll.
     Epoll,

@@ -12,7 +12,7 @@ pub(crate) fn count(text: &str) -> Result<u64, String> {
         "k" => 1e3,
         "m" => 1e6,
         "g" | "b" => 1e9,
-        _ => return Err(format!("'{text}' has the unit '{unit}'; a count ends in nothing, k, M or G")),
+        _ => return Err(format!("unknown unit '{unit}' in '{text}'; a count may end in k, M or G")),
     };
     whole(text, number * scale)
 }
@@ -25,7 +25,7 @@ pub(crate) fn bytes(text: &str) -> Result<usize, String> {
         "k" | "kb" | "kib" => 1024.0,
         "m" | "mb" | "mib" => 1024.0 * 1024.0,
         "g" | "gb" | "gib" => 1024.0 * 1024.0 * 1024.0,
-        _ => return Err(format!("'{text}' has the unit '{unit}'; a size ends in nothing, k, m or g")),
+        _ => return Err(format!("unknown unit '{unit}' in '{text}'; a size may end in k, m or g")),
     };
     whole(text, number * scale).map(|bytes| bytes as usize)
 }
@@ -38,11 +38,11 @@ pub(crate) fn rate(text: &str) -> Result<f64, String> {
         "" => 1.0,
         "k" => 1e3,
         "m" => 1e6,
-        _ => return Err(format!("'{text}' has the unit '{unit}'; a rate ends in nothing, k or M (per second)")),
+        _ => return Err(format!("unknown unit '{unit}' in '{text}'; a rate may end in k or M (per second)")),
     };
     let rate = number * scale;
     if rate <= 0.0 {
-        return Err(format!("'{text}' is not a rate: it must be above 0 per second"));
+        return Err(format!("invalid rate '{text}': must be above 0"));
     }
     Ok(rate)
 }
@@ -57,10 +57,10 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
         "" | "s" => 1e9,
         "m" | "min" => 60e9,
         "h" => 3600e9,
-        _ => return Err(format!("'{text}' has the unit '{unit}'; a duration ends in ns, us, ms, s, m or h")),
+        _ => return Err(format!("unknown unit '{unit}' in '{text}'; a duration ends in ns, us, ms, s, m or h")),
     } * number;
     if nanos > u64::MAX as f64 / 4.0 {
-        return Err(format!("'{text}' is longer than this tool can count"));
+        return Err(format!("duration '{text}' is too long"));
     }
     Ok(Duration::from_nanos(nanos.round() as u64))
 }
@@ -72,7 +72,7 @@ pub(crate) fn share(text: &str) -> Result<f64, String> {
         None => number(text)?,
     };
     if !(0.0..=1.0).contains(&share) {
-        return Err(format!("'{text}' is not a share: write 0% to 100%, or 0.0 to 1.0"));
+        return Err(format!("invalid percentage '{text}': expected 0% to 100%, or 0.0 to 1.0"));
     }
     Ok(share)
 }
@@ -81,7 +81,7 @@ pub(crate) fn share(text: &str) -> Result<f64, String> {
 pub(crate) fn number(text: &str) -> Result<f64, String> {
     match text.trim().parse::<f64>() {
         Ok(number) if number.is_finite() && number >= 0.0 => Ok(number),
-        _ => Err(format!("'{text}' is not a number of at least 0")),
+        _ => Err(format!("'{text}' is not a non-negative number")),
     }
 }
 
@@ -124,7 +124,7 @@ fn split(text: &str) -> Result<(f64, &str), String> {
 
 fn whole(text: &str, value: f64) -> Result<u64, String> {
     if value > 9e15 {
-        return Err(format!("'{text}' is more than this tool can count"));
+        return Err(format!("'{text}' is too large"));
     }
     if value.fract() != 0.0 {
         return Err(format!("'{text}' is not a whole number"));
@@ -160,11 +160,11 @@ mod tests {
             (count("12q").unwrap_err(), "unit 'q'"),
             (count("1.5").unwrap_err(), "whole"),
             (bytes("-1").unwrap_err(), "start with a number"),
-            (bytes("99999999g").unwrap_err(), "more than"),
+            (bytes("99999999g").unwrap_err(), "too large"),
             (rate("0").unwrap_err(), "above 0"),
             (duration("3 parsecs").unwrap_err(), "unit 'parsecs'"),
-            (duration("1.2.3s").unwrap_err(), "not a number"),
-            (share("120%").unwrap_err(), "not a share"),
+            (duration("1.2.3s").unwrap_err(), "not a non-negative number"),
+            (share("120%").unwrap_err(), "invalid percentage"),
         ] {
             assert!(text.contains(reason), "{text}");
         }

@@ -71,13 +71,13 @@ pub(crate) enum Malformed {
 impl std::fmt::Display for Malformed {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Malformed::TypeUnknown { byte } => write!(f, "a reply began with byte 0x{byte:02x}, which is no RESP type"),
-            Malformed::NumberBad => write!(f, "a length or number in a reply is none"),
-            Malformed::LineOverMax => write!(f, "a line of a reply is longer than {LINE_BYTES_MAX} bytes"),
-            Malformed::LengthOverMax => write!(f, "a reply is longer than this tool reads"),
-            Malformed::EndMissing => write!(f, "a payload does not end where its length says"),
-            Malformed::LineUnknown => write!(f, "a line of a reply is none of memcached's"),
-            Malformed::Unasked => write!(f, "a reply came that nobody asked for"),
+            Malformed::TypeUnknown { byte } => write!(f, "invalid RESP type byte 0x{byte:02x}"),
+            Malformed::NumberBad => write!(f, "invalid length or integer in a reply"),
+            Malformed::LineOverMax => write!(f, "reply line exceeds {LINE_BYTES_MAX} bytes"),
+            Malformed::LengthOverMax => write!(f, "reply exceeds the size limit"),
+            Malformed::EndMissing => write!(f, "payload does not match its declared length"),
+            Malformed::LineUnknown => write!(f, "invalid memcached reply"),
+            Malformed::Unasked => write!(f, "unsolicited reply"),
         }
     }
 }

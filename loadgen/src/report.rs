@@ -335,47 +335,47 @@ fn notes(pass: &PassPlan, outcome: &Outcome, report: &Report) -> Vec<String> {
     let percent = |share: f64| format!("{:.0}%", share * 100.0);
     if generator.busy_share > BUSY_SHARE_MAX {
         notes.push(format!(
-            "the generator was the bottleneck: its busiest thread worked {} of the time; the target can do more. Give it more --threads and --cpus, or a deeper --pipeline",
+            "the generator was the bottleneck: its busiest thread was at {} utilization. Increase --threads and --cpus, or --pipeline",
             percent(generator.busy_share)
         ));
     } else if generator.bottleneck {
         notes.push(format!(
-            "the generator was late by its own fault (p99 {}); part of the response times is its doing. Give it CPUs of its own, or lower the rate",
+            "the generator sent requests late (p99 {}), which inflates response times. Give it dedicated CPUs, or lower the rate",
             crate::quantity::micros_text(generator.late_us_p99)
         ));
     }
     if pass.pace != Pace::Closed && !generator.bottleneck && generator.blocked_share > BLOCKED_SHARE_MAX {
         notes.push(format!(
-            "{} of the time something was due and all connections were waiting for the target: it stalled, or it is slower than the rate, or there are too few --connections",
+            "requests were waiting for a free connection {} of the time: the target stalled or cannot sustain the rate, or there are too few --connections",
             percent(generator.blocked_share)
         ));
     }
     let failed = report.errors.count as f64 / (report.total.ops + report.errors.count).max(1) as f64;
     if failed > FAILED_SHARE_MAX {
         let why = if !report.settings.cluster && report.errors.samples.iter().any(|sample| sample.starts_with("MOVED ")) {
-            "; the target is a cluster, so say --cluster"
+            "; the target is a cluster, so use --cluster"
         } else {
             ""
         };
-        notes.push(format!("{:.1}% of the operations failed; they count neither in throughput nor in latency{why}", failed * 100.0));
+        notes.push(format!("{:.1}% of the operations failed and are excluded from throughput and latency{why}", failed * 100.0));
     }
     if report.errors.unfinished > 0 {
         notes.push(format!(
-            "{} operations were still waiting when the run gave up; they count in response times up to that moment, not in throughput",
+            "{} operations were unfinished at the end of the run; they count toward response time but not throughput",
             report.errors.unfinished
         ));
     }
     let reads = &report.reads;
     if reads.hits == 0 && reads.misses > 0 {
-        notes.push("every read missed: the keys are not there. Write them first with --load".to_string());
+        notes.push("every read missed; use --load to create the keys first".to_string());
     } else if reads.misses > reads.hits {
         notes.push(format!("{} of the reads missed", percent(reads.misses as f64 / (reads.hits + reads.misses) as f64)));
     }
     if reads.mismatched > 0 {
-        notes.push(format!("{} of {} values compared were not what was written", reads.mismatched, reads.verified));
+        notes.push(format!("{} of {} verified values differ from the values written", reads.mismatched, reads.verified));
     }
     if pass.pace == Pace::Closed {
-        notes.push("closed loop: a stalled target is asked less, so response times equal service times and hide stalls".to_string());
+        notes.push("closed loop: response times equal service times and hide stalls (coordinated omission)".to_string());
     }
     notes
 }

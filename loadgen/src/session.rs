@@ -205,12 +205,12 @@ impl<'a> Session<'a> {
         let row = measured.outcome.tally.total();
         let seconds = measured.outcome.measured.as_secs_f64();
         if row.ops == 0 || seconds == 0.0 {
-            return Err(format!("nothing came back: {}", measured.outcome.tally.samples.join("; ")));
+            return Err(format!("no operation succeeded: {}", measured.outcome.tally.samples.join("; ")));
         }
         let most = row.ops as f64 / seconds;
         let rate = (most * RATE_SHARE).max(1.0).round();
         self.say(&format!(
-            "closed loop reaches {}/s; measuring an open loop at {:.0}% of it, {}/s (choose with --rate)",
+            "closed-loop maximum is {}/s; running open loop at {:.0}% of that, {}/s (override with --rate)",
             count_text(most),
             RATE_SHARE * 100.0,
             count_text(rate)
@@ -248,13 +248,13 @@ impl<'a> Session<'a> {
                 count_text(step.throughput_ops_s),
                 micros_text(step.response_p50_us),
                 micros_text(step.response_p99_us),
-                if step.met { "holds".to_string() } else { step.breaches.join("; ") }
+                if step.met { "met".to_string() } else { step.breaches.join("; ") }
             ));
             Ok((step, measured))
         })?;
         let rules = match &self.load.slo {
-            Some(slo) => format!("{slo} and keeps up"),
-            None => format!("a p99 below {KNEE_GROWTH}x that of the lowest rate and keeps up"),
+            Some(slo) => format!("{slo} without falling behind"),
+            None => format!("a p99 below {KNEE_GROWTH}x that of the lowest rate without falling behind"),
         };
         let knee = Knee { rate_ops_s: found.best.as_ref().map(|(rate, _)| *rate), beyond: found.beyond, rules, steps: found.steps };
         let measured = match (found.best, found.lowest) {

@@ -66,9 +66,9 @@ impl std::fmt::Display for Slo {
 
 impl Rule {
     fn parse(text: &str) -> Result<Rule, String> {
-        const KNOWN: &str = "write p99<1ms, max<10ms, errors<0.1% or rate>100k";
-        let wrong = |why: &str| format!("'{text}' is no rule: {why}; {KNOWN}");
-        let Some(at) = text.find(['<', '>']) else { return Err(wrong("it compares nothing")) };
+        const KNOWN: &str = "examples: p99<1ms, max<10ms, errors<0.1%, rate>100k";
+        let wrong = |why: &str| format!("invalid rule '{text}': {why}; {KNOWN}");
+        let Some(at) = text.find(['<', '>']) else { return Err(wrong("missing < or >")) };
         let (name, sign, limit) = (text[..at].trim(), &text[at..=at], text[at + 1..].trim_start_matches('=').trim());
         let rule = match name {
             "errors" => Rule::Errors { below: quantity::share(limit)? },
@@ -77,10 +77,10 @@ impl Rule {
                 let quantile = match name {
                     "max" => 1.0,
                     _ => {
-                        let digits = name.strip_prefix('p').ok_or_else(|| wrong("it names nothing known"))?;
-                        let percent = quantity::number(&digits.replace('_', ".")).map_err(|_| wrong("the percentile is none"))?;
+                        let digits = name.strip_prefix('p').ok_or_else(|| wrong("unknown metric"))?;
+                        let percent = quantity::number(&digits.replace('_', ".")).map_err(|_| wrong("invalid percentile"))?;
                         if !(percent > 0.0 && percent <= 100.0) {
-                            return Err(wrong("a percentile lies above 0 and up to 100"));
+                            return Err(wrong("the percentile must be above 0 and at most 100"));
                         }
                         percent / 100.0
                     }
@@ -90,14 +90,14 @@ impl Rule {
                 }
                 let below_us = quantity::duration(limit)?.as_nanos() as f64 / 1e3;
                 if below_us == 0.0 {
-                    return Err(wrong("no latency is below 0"));
+                    return Err(wrong("the latency limit must be positive"));
                 }
                 Rule::Latency { quantile, below_us }
             }
         };
         let wanted = if matches!(rule, Rule::Rate { .. }) { ">" } else { "<" };
         if sign != wanted {
-            return Err(wrong(&format!("'{name}' is compared with {wanted}")));
+            return Err(wrong(&format!("'{name}' requires the operator {wanted}")));
         }
         Ok(rule)
     }
@@ -106,14 +106,15 @@ impl Rule {
         match *self {
             Rule::Latency { quantile, below_us } => {
                 let found = quantile_us(outcome.response, quantile);
-                (found >= below_us).then(|| format!("{self} does not hold: it is {}", quantity::micros_text(found)))
+                (found >= below_us).then(|| format!("{self}: measured {}", quantity::micros_text(found)))
             }
             Rule::Errors { below } => {
                 let share = outcome.failed as f64 / (outcome.ops + outcome.failed) as f64;
-                (share > 0.0 && share >= below).then(|| format!("{self} does not hold: it is {:.4}%", share * 100.0))
+                (share > 0.0 && share >= below).then(|| format!("{self}: measured {:.4}%", share * 100.0))
             }
-            Rule::Rate { above } => (outcome.throughput_ops_s < above)
-                .then(|| format!("{self} does not hold: it is {}/s", quantity::count_text(outcome.throughput_ops_s))),
+            Rule::Rate { above } => {
+                (outcome.throughput_ops_s < above).then(|| format!("{self}: measured {}/s", quantity::count_text(outcome.throughput_ops_s)))
+            }
         }
     }
 }
@@ -149,13 +150,13 @@ mod tests {
     #[test]
     fn wrong_rules_are_refused() {
         for (text, reason) in [
-            ("p99", "compares nothing"),
-            ("p99>1ms", "compared with <"),
-            ("rate<5", "compared with >"),
+            ("p99", "missing < or >"),
+            ("p99>1ms", "requires the operator <"),
+            ("rate<5", "requires the operator >"),
             ("p101<1ms", "up to 100"),
-            ("q99<1ms", "nothing known"),
+            ("q99<1ms", "unknown metric"),
             ("p99<1", "unit"),
-            ("p99<0ms", "below 0"),
+            ("p99<0ms", "must be positive"),
             ("p99<fast", "start with a number"),
             ("errors<200%", "share"),
         ] {

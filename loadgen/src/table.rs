@@ -112,7 +112,7 @@ fn facts(report: &Report) -> Vec<String> {
         line.push_str(&format!(", {} nodes", target.nodes));
     }
     if let Some(us) = target.cpu_us_per_op {
-        line.push_str(&format!(", {us:.3} us of its CPU per operation"));
+        line.push_str(&format!(", {us:.3} us of CPU per operation"));
     }
     lines.push(line);
     let generator = &report.generator;
@@ -124,14 +124,14 @@ fn facts(report: &Report) -> Vec<String> {
         generator.cpu_us_per_op
     );
     if settings.rate_ops_s.is_some() {
-        line.push_str(&format!(", own lateness p99 {} max {}", micros_text(generator.late_us_p99), micros_text(generator.late_us_max)));
+        line.push_str(&format!(", send delay p99 {} max {}", micros_text(generator.late_us_p99), micros_text(generator.late_us_max)));
     }
     lines.push(line);
     let reads = &report.reads;
     if reads.hits + reads.misses > 0 {
         let mut line = format!("reads: {} hits, {} misses", reads.hits, reads.misses);
         if reads.verified > 0 {
-            line.push_str(&format!("; {} values compared, {} wrong", reads.verified, reads.mismatched));
+            line.push_str(&format!("; {} values verified, {} mismatched", reads.verified, reads.mismatched));
         }
         lines.push(line);
     }

@@ -34,7 +34,7 @@ impl Endpoint {
     /// Looks `host` up and takes its first address.
     pub(crate) fn resolve(host: &str, port: u16) -> Result<Endpoint, String> {
         let bare = host.trim_matches(['[', ']']);
-        let mut found = (bare, port).to_socket_addrs().map_err(|error| format!("cannot look up '{host}': {error}"))?;
+        let mut found = (bare, port).to_socket_addrs().map_err(|error| format!("cannot resolve '{host}': {error}"))?;
         found.next().map(Endpoint::Tcp).ok_or_else(|| format!("'{host}' has no address"))
     }
 
@@ -42,7 +42,7 @@ impl Endpoint {
     pub(crate) fn check_private(&self, own_target: bool) -> Result<(), String> {
         match self {
             Endpoint::Tcp(address) if !own_target && !is_private(address.ip()) => {
-                Err(format!("{address} is not a loopback or private address; if the machine there is yours to load, say --i-own-target"))
+                Err(format!("{address} is not a loopback or private address; use --i-own-target if you are authorized to load-test it"))
             }
             _ => Ok(()),
         }

@@ -121,7 +121,7 @@ pub(crate) fn run<P: Port>(
 impl<P: Port> Worker<P> {
     fn connect(plan: Arc<Plan>, pass: PassPlan, shared: Arc<Shared>, thread: usize) -> Result<Worker<P>, String> {
         if let Some(cpu) = plan.cpus[thread] {
-            machine::pin(cpu).map_err(|error| format!("cannot keep thread {thread} on CPU {cpu}: {error}"))?;
+            machine::pin(cpu).map_err(|error| format!("cannot pin thread {thread} to CPU {cpu}: {error}"))?;
         }
         machine::wake_precisely();
         let (thread_u64, threads) = (thread as u64, plan.threads as u64);
@@ -235,7 +235,7 @@ impl<P: Port> Worker<P> {
                 break;
             }
             if self.deaf(now_ns) {
-                failure = Some("the target has taken no connection for 10 s".to_string());
+                failure = Some("could not reconnect to the target for 10 s".to_string());
                 break;
             }
             let wait = self.wait(now_ns, begun, stop_ns);
@@ -412,7 +412,7 @@ impl<P: Port> Worker<P> {
 
     /// Takes note of a redirection; returns the node to ask. A node never seen before gets a connection.
     fn learn(&mut self, again: &Again) -> Result<u16, String> {
-        let Some(layout) = &mut self.layout else { return Err("redirected outside a cluster".to_string()) };
+        let Some(layout) = &mut self.layout else { return Err("received a redirect without --cluster".to_string()) };
         let home = layout.nodes[usize::from(again.from)];
         let address = cluster::address(&again.there.host, again.there.port, home)?;
         let node = layout.node(address);

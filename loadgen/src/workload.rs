@@ -68,8 +68,8 @@ impl Kind {
         let names: Vec<&str> = Kind::ALL.iter().map(|kind| kind.name()).collect();
         let near = names.iter().min_by_key(|name| distance(name, wanted)).filter(|name| distance(name, wanted) <= 2);
         Err(match near {
-            Some(near) => format!("'{text}' is no operation; did you mean '{near}'?"),
-            None => format!("'{text}' is no operation; there are {}", names.join(", ")),
+            Some(near) => format!("unknown operation '{text}'; did you mean '{near}'?"),
+            None => format!("unknown operation '{text}'; expected one of {}", names.join(", ")),
         })
     }
 }
@@ -103,12 +103,12 @@ impl Mix {
             let (name, weight) = part.split_once('=').or_else(|| part.split_once(':')).unwrap_or((part, "1"));
             let kind = Kind::parse(name)?;
             if parts.iter().any(|(known, _)| *known == kind) {
-                return Err(format!("'{name}' is there twice"));
+                return Err(format!("'{name}' is listed twice"));
             }
             parts.push((kind, weight_of(weight)?));
         }
         if parts.iter().all(|(_, weight)| *weight == 0.0) {
-            return Err(format!("'{text}' leaves nothing to do: some weight must be above 0"));
+            return Err(format!("invalid mix '{text}': at least one weight must be above 0"));
         }
         Ok(Mix::new(&parts))
     }
@@ -116,11 +116,11 @@ impl Mix {
     /// Reads `GET:SET`, as `9:1`.
     pub(crate) fn ratio(text: &str) -> Result<Mix, String> {
         let Some((gets, sets)) = text.split_once(':') else {
-            return Err(format!("'{text}' is not a ratio; write gets:sets, like 9:1"));
+            return Err(format!("invalid ratio '{text}': expected GETS:SETS, such as 9:1"));
         };
         let (gets, sets) = (weight_of(gets)?, weight_of(sets)?);
         if gets + sets == 0.0 {
-            return Err(format!("'{text}' leaves nothing to do"));
+            return Err(format!("invalid ratio '{text}': at least one side must be above 0"));
         }
         Ok(Mix::new(&[(Kind::Get, gets), (Kind::Set, sets)]))
     }
@@ -170,16 +170,16 @@ impl Sizes {
                 None => (quantity::bytes(size)?, quantity::bytes(size)?),
             };
             if least > most {
-                return Err(format!("'{size}' runs backwards"));
+                return Err(format!("invalid range '{size}': the minimum exceeds the maximum"));
             }
             if most > VALUE_BYTES_MAX {
-                return Err(format!("'{size}' is over the largest value, 512m"));
+                return Err(format!("'{size}' exceeds the maximum value size of 512m"));
             }
             ranges.push((least, most));
             weights.push(weight_of(weight)?);
         }
         if weights.iter().all(|&weight| weight == 0.0) {
-            return Err(format!("'{text}' leaves no size: some weight must be above 0"));
+            return Err(format!("invalid sizes '{text}': at least one weight must be above 0"));
         }
         Ok(Sizes { ranges, weights: Weights::new(&weights), text: text.to_string() })
     }
@@ -233,7 +233,7 @@ impl Ttls {
             };
             let ms = quantity::duration(span)?.as_millis() as u64;
             if ms == 0 {
-                return Err(format!("'{span}' is below a millisecond, the shortest expiry"));
+                return Err(format!("'{span}' is below the minimum TTL of one millisecond"));
             }
             choices.push(Some(ms));
             shares.push(share);
@@ -312,7 +312,7 @@ impl Ycsb {
 
 fn weight_of(text: &str) -> Result<f64, String> {
     let bare = text.trim().trim_end_matches('%');
-    quantity::number(bare).map_err(|_| format!("'{text}' is not a weight: write a number of at least 0"))
+    quantity::number(bare).map_err(|_| format!("invalid weight '{text}': expected a non-negative number"))
 }
 
 /// Edits between two short words, for "did you mean".
@@ -360,9 +360,14 @@ mod tests {
 
     #[test]
     fn wrong_sizes_are_refused() {
-        for (text, reason) in
-            [("", "start with"), ("64:x", "weight"), ("9-3", "backwards"), ("64:0", "some weight"), ("1g", "512m"), ("64:-1", "weight")]
-        {
+        for (text, reason) in [
+            ("", "start with"),
+            ("64:x", "weight"),
+            ("9-3", "minimum exceeds"),
+            ("64:0", "one weight"),
+            ("1g", "512m"),
+            ("64:-1", "weight"),
+        ] {
             let error = Sizes::parse(text).unwrap_err();
             assert!(error.contains(reason), "{text}: {error}");
         }
@@ -389,11 +394,11 @@ mod tests {
         assert_eq!(mix.to_string(), "get=70,set=20,del=10");
         assert_eq!(Mix::ratio("1:0").unwrap().kinds(), [Kind::Get]);
         assert!(Mix::parse("gte=1").unwrap_err().contains("did you mean 'get'"));
-        assert!(Mix::parse("hgetall=1").unwrap_err().contains("there are"));
+        assert!(Mix::parse("hgetall=1").unwrap_err().contains("expected one of"));
         assert!(Mix::parse("get=1,get=2").unwrap_err().contains("twice"));
-        assert!(Mix::parse("get=0").unwrap_err().contains("nothing to do"));
-        assert!(Mix::ratio("0:0").unwrap_err().contains("nothing to do"));
-        assert!(Mix::ratio("3").unwrap_err().contains("gets:sets"));
+        assert!(Mix::parse("get=0").unwrap_err().contains("must be above 0"));
+        assert!(Mix::ratio("0:0").unwrap_err().contains("must be above 0"));
+        assert!(Mix::ratio("3").unwrap_err().contains("GETS:SETS"));
     }
 
     #[test]

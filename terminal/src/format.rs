@@ -1,4 +1,4 @@
-//! Figures as people read them.
+//! Human-readable formatting of sizes, counts and durations.
 
 use std::time::Duration;
 
@@ -54,7 +54,7 @@ pub(crate) fn percent(share: f64) -> String {
     format!("{:.0} %", share * 100.0)
 }
 
-/// One character a share of 1: how full each is.
+/// A sparkline with one character per value in `0..=1`.
 pub(crate) fn strip(shares: impl Iterator<Item = f64>) -> String {
     const LEVELS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
     shares.map(|share| LEVELS[((share.clamp(0.0, 1.0) * 8.0) as usize).min(7)]).collect()
@@ -63,16 +63,16 @@ pub(crate) fn strip(shares: impl Iterator<Item = f64>) -> String {
 /// Reads `1s`, `500ms`, `2m` or a number of seconds.
 pub(crate) fn read_span(text: &str) -> Result<Duration, String> {
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let number: f64 = text[..end].parse().map_err(|_| format!("`{text}` is no time; 1s, 500ms and 2m are"))?;
+    let number: f64 = text[..end].parse().map_err(|_| format!("invalid duration `{text}`; examples: 1s, 500ms, 2m"))?;
     let unit = match &text[end..] {
         "" | "s" => 1.0,
         "ms" => 1e-3,
         "m" => 60.0,
-        other => return Err(format!("`{other}` is no unit of time; ms, s and m are")),
+        other => return Err(format!("unknown time unit `{other}`; expected ms, s or m")),
     };
     let seconds = number * unit;
     if !(0.05..=86_400.0).contains(&seconds) {
-        return Err(format!("`{text}` is not between 50ms and a day"));
+        return Err(format!("`{text}` must be between 50ms and 24 hours"));
     }
     Ok(Duration::from_secs_f64(seconds))
 }

@@ -25,18 +25,18 @@ pub(crate) fn problems(info: &Info) -> Vec<Problem> {
     let mut tell = |what: String, fix: &str| found.push(Problem { what, fix: fix.to_owned() });
     if info.is("loading", "1") {
         let done = info.get("loading_loaded_perc").unwrap_or("some");
-        tell(format!("still loading its data: {done} % done"), "wait; until then clients are answered with LOADING");
+        tell(format!("loading data: {done} % done"), "wait for loading to finish; clients receive LOADING errors until then");
     }
     if info.is("log_refuses_writes", "1") || info.is("aof_last_write_status", "err") {
-        tell("writes are refused because the log cannot be written".to_owned(), "make room on the disk of the data directory");
+        tell("writes are rejected because the WAL cannot be written".to_owned(), "free disk space on the data volume");
     } else if info.is("log_disk_low", "1") {
-        tell("the disk is nearly full".to_owned(), "make room on the disk of the data directory");
+        tell("the disk is nearly full".to_owned(), "free disk space on the data volume");
     }
     if info.is("rdb_last_bgsave_status", "err") {
-        tell("the last snapshot failed".to_owned(), "read the server's log for the reason, then BGSAVE");
+        tell("the last snapshot failed".to_owned(), "check the server log, then run BGSAVE");
     }
     if info.is("archive_last_status", "err") {
-        tell("the last round of archiving failed".to_owned(), "read the server's log for the reason");
+        tell("the last archive run failed".to_owned(), "check the server log");
     }
     if let Some(problem) = memory(info) {
         found.push(problem);
@@ -53,16 +53,16 @@ fn memory(info: &Info) -> Option<Problem> {
     if max == 0 || share < FULL || !info.is("maxmemory_policy", "noeviction") {
         return None;
     }
-    let what = format!("memory is {} full ({} of {}) and nothing may be evicted", percent(share), bytes(used), bytes(max));
-    Some(Problem { what, fix: "raise maxmemory, let keys expire, or CONFIG SET maxmemory-policy allkeys-lfu".to_owned() })
+    let what = format!("memory is {} full ({} of {}) and eviction is disabled", percent(share), bytes(used), bytes(max));
+    Some(Problem { what, fix: "raise maxmemory, set TTLs, or CONFIG SET maxmemory-policy allkeys-lfu".to_owned() })
 }
 
 fn connections(info: &Info, found: &mut Vec<Problem>) {
     if let (Some(clients), Some(max)) = (info.number("connected_clients"), info.number("maxclients"))
         && clients >= max * FULL
     {
-        let what = format!("{clients} clients are connected of {max} that are allowed");
-        found.push(Problem { what, fix: "look for connections that are never closed (CLIENT LIST), or raise maxclients".to_owned() });
+        let what = format!("{clients} of {max} client connections are in use");
+        found.push(Problem { what, fix: "check CLIENT LIST for leaked connections, or raise maxclients".to_owned() });
     }
     let saturated: Vec<String> = info
         .numbered("core")
@@ -70,8 +70,8 @@ fn connections(info: &Info, found: &mut Vec<Problem>) {
         .map(|(core, _)| core.to_string())
         .collect();
     if !saturated.is_empty() {
-        let what = format!("no time left on core {}", saturated.join(", "));
-        let fix = "see `corewheel top` for the commands that take it; give the server more cores if all are busy".to_owned();
+        let what = format!("CPU is saturated on core {}", saturated.join(", "));
+        let fix = "find expensive commands with `corewheel top`; add cores if all are busy".to_owned();
         found.push(Problem { what, fix });
     }
 }
@@ -80,8 +80,8 @@ fn replication(info: &Info, found: &mut Vec<Problem>) {
     if info.is("master_link_status", "down") {
         let leader = format!("{}:{}", info.get("master_host").unwrap_or("?"), info.get("master_port").unwrap_or("?"));
         found.push(Problem {
-            what: format!("the connection to the leader at {leader} is down"),
-            fix: "see that the leader runs, and can be reached from here with its password".to_owned(),
+            what: format!("the link to the primary at {leader} is down"),
+            fix: "check that the primary is reachable and that the credentials and TLS settings match".to_owned(),
         });
     }
     for (_, row) in info.numbered("slave") {
@@ -89,8 +89,8 @@ fn replication(info: &Info, found: &mut Vec<Problem>) {
         let lag = row.number("lag").unwrap_or(0.0);
         if row.get("state").is_some_and(|state| state == "online") && lag > REPLICA_LAG_S_MAX {
             found.push(Problem {
-                what: format!("the replica at {name} has not been heard for {lag} s"),
-                fix: "see that it runs and that the network between takes what is written here".to_owned(),
+                what: format!("the replica at {name} has not responded for {lag} s"),
+                fix: "check that the replica is running and that the network can sustain the write rate".to_owned(),
             });
         }
     }
@@ -117,19 +117,19 @@ mod tests {
 
     #[test]
     fn what_is_wrong_is_told_with_what_was_measured() {
-        check("loading:1 loading_loaded_perc:42.00", &["still loading its data: 42.00 % done"]);
-        check("log_refuses_writes:1 log_disk_low:1", &["writes are refused because the log cannot be written"]);
+        check("loading:1 loading_loaded_perc:42.00", &["loading data: 42.00 % done"]);
+        check("log_refuses_writes:1 log_disk_low:1", &["writes are rejected because the WAL cannot be written"]);
         check("log_disk_low:1", &["the disk is nearly full"]);
         check("rdb_last_bgsave_status:err", &["the last snapshot failed"]);
-        check("archive_last_status:err", &["the last round of archiving failed"]);
+        check("archive_last_status:err", &["the last archive run failed"]);
         check(
             "used_memory:95 maxmemory:100 maxmemory_policy:noeviction",
-            &["memory is 95 % full (95 B of 100 B) and nothing may be evicted"],
+            &["memory is 95 % full (95 B of 100 B) and eviction is disabled"],
         );
-        check("connected_clients:9 maxclients:10", &["9 clients are connected of 10 that are allowed"]);
-        check("core0:utilisation=0.99 core1:utilisation=0.1 core2:utilisation=1.0", &["no time left on core 0, 2"]);
-        check("master_link_status:down master_host:h master_port:1", &["the connection to the leader at h:1 is down"]);
-        check("slave0:ip=r,port=2,state=online,lag=11", &["the replica at r:2 has not been heard for 11 s"]);
+        check("connected_clients:9 maxclients:10", &["9 of 10 client connections are in use"]);
+        check("core0:utilisation=0.99 core1:utilisation=0.1 core2:utilisation=1.0", &["CPU is saturated on core 0, 2"]);
+        check("master_link_status:down master_host:h master_port:1", &["the link to the primary at h:1 is down"]);
+        check("slave0:ip=r,port=2,state=online,lag=11", &["the replica at r:2 has not responded for 11 s"]);
         check("slave0:ip=r,port=2,state=send_bulk,lag=11", &[]);
     }
 }

@@ -61,7 +61,7 @@ impl Host {
         OpenOptions::new().write(true).truncate(true).open(self.path(path))?.write_all(words.as_bytes())?;
         match self.value(path) {
             Some(now) if now == value => Ok(()),
-            now => Err(io::Error::other(format!("the kernel took it and left {}", now.unwrap_or_default()))),
+            now => Err(io::Error::other(format!("the write succeeded but the value is still {}", now.unwrap_or_default()))),
         }
     }
 

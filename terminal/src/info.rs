@@ -66,7 +66,7 @@ impl Info {
     /// What the server calls itself, and its version.
     pub(crate) fn server(&self) -> (String, String) {
         let name = self.get("server_name").unwrap_or("redis").to_owned();
-        let version = self.get(&format!("{name}_version")).or_else(|| self.get("redis_version")).unwrap_or("of unknown version");
+        let version = self.get(&format!("{name}_version")).or_else(|| self.get("redis_version")).unwrap_or("(unknown version)");
         (name, version.to_owned())
     }
 }

@@ -92,12 +92,12 @@ fn ended(outcome: Result<u8, Trouble>) -> ExitCode {
     ExitCode::from(outcome.unwrap_or_else(|trouble| trouble.tell()))
 }
 
-/// What a command's answer looks like.
+/// Output format for reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 enum Output {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// For programs.
+    /// Machine-readable JSON.
     Json,
 }
 

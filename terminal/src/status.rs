@@ -13,13 +13,13 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 use std::process::ExitCode;
 
-/// Say how a server is, on one screen.
+/// Show a summary of server health.
 #[derive(Args)]
 #[command(disable_help_flag = true, after_help = EXAMPLES)]
 pub struct StatusOptions {
     #[command(flatten)]
     target: TargetOptions,
-    /// What the answer looks like
+    /// Output format
     #[arg(long, short, value_enum, default_value_t = Output::Text)]
     output: Output,
 }
@@ -29,8 +29,8 @@ const EXAMPLES: &str = "Examples:
   corewheel status -h cache-1.example -p 6380 --user ops --password-file /run/secrets/ops
   corewheel status -o json | jq .latency_us.p99
 
-Exit status: 0 well, 1 something is wrong and said, 2 the command line makes no sense, 6 the server cannot be reached.
-Works with Redis and Valkey, which tell less.";
+Exit status: 0 healthy, 1 unhealthy, 2 usage error, 6 connection failed.
+Also works with Redis and Valkey, which report fewer fields.";
 
 /// How a server is. What it does not tell is left out.
 #[derive(Debug, Serialize)]
@@ -195,7 +195,7 @@ impl Status {
     /// One screen. The longest list, of cores, takes a character each.
     fn text(&self, colourful: bool) -> String {
         let paint = |code: &str, text: &str| if colourful { format!("\x1b[{code}m{text}\x1b[0m") } else { text.to_owned() };
-        let verdict = if self.healthy { paint("32", "well") } else { paint("31", "something is wrong") };
+        let verdict = if self.healthy { paint("32", "healthy") } else { paint("31", "unhealthy") };
         let mut text = format!("{} {} at {}: {verdict}\n\n", self.server, self.version, self.address);
         let mut line = |name: &str, value: String| {
             let _ = writeln!(text, "  {} {value}", paint("2", &format!("{name:<11}")));
@@ -210,15 +210,15 @@ impl Status {
             );
         }
         line("memory", self.memory.text());
-        let hits = self.hit_ratio.map_or_else(String::new, |ratio| format!("; {:.1} % of reads found theirs", ratio * 100.0));
+        let hits = self.hit_ratio.map_or_else(String::new, |ratio| format!("; {:.1} % hit ratio", ratio * 100.0));
         line("keys", format!("{}{hits}", count(self.keys as f64)));
         line("requests", format!("{}/s", count(self.ops_per_second as f64)));
         if let Some(Latency { p50, p99, p999 }) = &self.latency_us {
             let [p50, p99, p999] = [p50, p99, p999].map(|us| micros(*us as f64));
-            line("latency", format!("p50 {p50}, p99 {p99}, p99.9 {p999} since the start, on the server"));
+            line("latency", format!("p50 {p50}, p99 {p99}, p99.9 {p999} (server-side, since startup)"));
         }
         let ClientStatus { connected, max, blocked } = &self.clients;
-        line("clients", format!("{connected}{}; {blocked} wait for a key", max.map_or_else(String::new, |max| format!(" of {max}"))));
+        line("clients", format!("{connected}{}; {blocked} blocked", max.map_or_else(String::new, |max| format!(" of {max}"))));
         line("durability", self.durability.text());
         for Problem { what, fix } in &self.problems {
             text += &format!("\n  {} {what}\n    {fix}\n", paint("31", "!"));
@@ -228,7 +228,7 @@ impl Status {
 
     fn role_text(&self) -> String {
         if self.replicas.is_empty() {
-            return format!("{}, without replicas", self.role);
+            return format!("{}, no replicas", self.role);
         }
         let replicas: Vec<String> =
             self.replicas.iter().map(|each| format!("{} {} ({} s)", each.address, each.state, each.lag_s)).collect();
@@ -244,7 +244,7 @@ impl MemoryStatus {
             None => format!("{used}, no limit"),
         };
         let full = self.full_in_s.map_or_else(String::new, |seconds| format!("; full in {}", span(seconds)));
-        format!("{limit}, then {}; {} resident{full}", self.policy, bytes(self.resident_bytes))
+        format!("{limit}, policy {}; {} resident{full}", self.policy, bytes(self.resident_bytes))
     }
 }
 
@@ -270,10 +270,10 @@ impl Durability {
     fn text(&self) -> String {
         let mut text = self.promise.clone();
         if let Some(log) = self.log_bytes {
-            text += &format!("; {} of log", bytes(log));
+            text += &format!("; {} of WAL", bytes(log));
         }
         if let Some(waiting) = self.waiting_replies {
-            text += &format!(", {waiting} replies wait for the disk");
+            text += &format!(", {waiting} replies awaiting fsync");
         }
         text += &match self.last_snapshot_s_ago {
             Some(seconds) => format!("; last snapshot {} ago", span(seconds)),
@@ -303,17 +303,17 @@ mod tests {
     fn one_screen_tells_it_all() {
         let latency = Some(Latency { p50: 8, p99: 64, p999: 2048 });
         let text = Status::read(&Info::parse(INFO), latency, "h:1".to_owned()).text(false);
-        let expected = "corewheel 0.1.0 at h:1: well
+        let expected = "corewheel 0.1.0 at h:1: healthy
 
   role        master of r:1 online (0 s)
   up          1 day 2 hours, io_uring on Linux 6.18 x86_64
   cores       2, 30 % busy  ▅▁
-  memory      1.0 MiB of 4.0 MiB (25 %), then noeviction; 2.0 MiB resident
-  keys        7; 75.0 % of reads found theirs
+  memory      1.0 MiB of 4.0 MiB (25 %), policy noeviction; 2.0 MiB resident
+  keys        7; 75.0 % hit ratio
   requests    12.3k/s
-  latency     p50 8.0 us, p99 64 us, p99.9 2.0 ms since the start, on the server
-  clients     2 of 10; 1 wait for a key
-  durability  batch; 1.0 KiB of log, 0 replies wait for the disk; last snapshot 1 minute ago
+  latency     p50 8.0 us, p99 64 us, p99.9 2.0 ms (server-side, since startup)
+  clients     2 of 10; 1 blocked
+  durability  batch; 1.0 KiB of WAL, 0 replies awaiting fsync; last snapshot 1 minute ago
 ";
         assert_eq!(text, expected);
         let filling = format!("{INFO}memory_full_in_s:7200\ndisk_free_bytes:1048576\ndisk_full_in_s:3600\n");
@@ -330,7 +330,7 @@ mod tests {
     fn what_is_wrong_comes_last_with_what_to_do() {
         let status = Status::read(&Info::parse("log_disk_low:1"), None, "h:1".to_owned());
         assert!(!status.healthy);
-        assert!(status.text(false).ends_with("\n  ! the disk is nearly full\n    make room on the disk of the data directory\n"));
+        assert!(status.text(false).ends_with("\n  ! the disk is nearly full\n    free disk space on the data volume\n"));
     }
 
     #[test]

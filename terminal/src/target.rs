@@ -11,34 +11,34 @@ const PORT_DEFAULT: u16 = 6379;
 /// Where a password may come from when nothing else is said; the second is what `redis-cli` reads.
 const PASSWORD_VARIABLES: [&str; 2] = ["COREWHEEL_PASSWORD", "REDISCLI_AUTH"];
 
-/// Flags that name a server.
+/// Connection flags shared by all tools.
 #[derive(Args, Clone)]
 pub(crate) struct TargetOptions {
-    /// Host of the server [default: 127.0.0.1]
+    /// Server hostname [default: 127.0.0.1]
     #[arg(long, short = 'h', value_name = "HOST", help_heading = SERVER)]
     host: Option<String>,
-    /// Port of the server [default: 6379]
+    /// Server port [default: 6379]
     #[arg(long, short, value_name = "PORT", help_heading = SERVER)]
     port: Option<u16>,
-    /// Unix socket of the server, instead of host and port
+    /// Unix socket path, instead of host and port
     #[arg(long, short, value_name = "PATH", conflicts_with_all = ["host", "port", "url"], help_heading = SERVER)]
     socket: Option<PathBuf>,
-    /// All in one: redis://user:password@host:port/db
+    /// Server URL: redis://user:password@host:port/db, or rediss:// for TLS
     #[arg(long, short, value_name = "URL", conflicts_with_all = ["host", "port"], help_heading = SERVER)]
     url: Option<String>,
-    /// Database, also called namespace
+    /// Database (namespace) number
     #[arg(long = "db", short = 'n', value_name = "N", help_heading = SERVER)]
     db: Option<u32>,
-    /// User name [default: default]
+    /// Username [default: default]
     #[arg(long, value_name = "NAME", help_heading = SERVER)]
     user: Option<String>,
-    /// Password; every user of this machine can see it here, so prefer --password-file, --askpass or COREWHEEL_PASSWORD
+    /// Password; visible in the process list, so prefer --password-file, --askpass or COREWHEEL_PASSWORD
     #[arg(long, short = 'a', value_name = "PASSWORD", help_heading = SERVER)]
     pass: Option<String>,
     /// File whose first line is the password
     #[arg(long, value_name = "FILE", conflicts_with = "pass", help_heading = SERVER)]
     password_file: Option<PathBuf>,
-    /// Ask for the password
+    /// Prompt for the password
     #[arg(long, conflicts_with_all = ["pass", "password_file"], help_heading = SERVER)]
     askpass: bool,
     /// Print help
@@ -115,7 +115,7 @@ impl TargetOptions {
             login.password = PASSWORD_VARIABLES.iter().find_map(std::env::var_os).map(std::ffi::OsString::into_encoded_bytes);
         }
         if login.user.is_some() && login.password.is_none() {
-            return Err(Trouble::Usage("a user needs a password: --password-file, --askpass or COREWHEEL_PASSWORD".to_owned()));
+            return Err(Trouble::Usage("a username requires a password: use --password-file, --askpass or COREWHEEL_PASSWORD".to_owned()));
         }
         Ok((place, login))
     }

@@ -159,7 +159,7 @@ impl PollPort {
             0 => io::ErrorKind::UnexpectedEof.into(),
             count if count > 0 => match sink.received(slot, &self.scratch[..count as usize]) {
                 Verdict::Keep => return,
-                Verdict::Close => io::Error::new(io::ErrorKind::InvalidData, "not a reply"),
+                Verdict::Close => io::Error::new(io::ErrorKind::InvalidData, "invalid reply"),
             },
             _ => {
                 let error = io::Error::last_os_error();

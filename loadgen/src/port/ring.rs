@@ -171,7 +171,7 @@ impl RingPort {
         }
         let entry = self.slots.pop().expect("pushed above");
         if !probe.0 || entry.fd.is_some() {
-            return Err(io::Error::new(io::ErrorKind::Unsupported, "multishot receive is missing"));
+            return Err(io::Error::new(io::ErrorKind::Unsupported, "multishot receive is not supported"));
         }
         Ok(())
     }
@@ -244,7 +244,7 @@ impl RingPort {
             if result > 0 && self.slots[slot].cause.is_none() {
                 let verdict = sink.received(slot, self.buffers.bytes(buffer, result as usize));
                 if verdict == Verdict::Close {
-                    cause = Some(io::Error::new(io::ErrorKind::InvalidData, "not a reply"));
+                    cause = Some(io::Error::new(io::ErrorKind::InvalidData, "invalid reply"));
                 }
             }
             self.buffers.give_back(buffer);

@@ -88,5 +88,5 @@ fn what_never_comes_back_is_charged_and_told() {
     assert_eq!(ran.number("/total/unfinished"), 900.0);
     assert_eq!(ran.number("/generator/offered_ops"), 1_000.0);
     assert!(ran.number("/total/response/latency_us/p90") >= 100_000.0);
-    assert!(ran.json["notes"].to_string().contains("still waiting"));
+    assert!(ran.json["notes"].to_string().contains("were unfinished"));
 }

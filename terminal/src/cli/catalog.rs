@@ -89,7 +89,7 @@ impl Catalog {
         }
         let under = self.names(words, "");
         if !under.is_empty() {
-            text += &format!("  with: {}\n", under.join(", ").to_uppercase());
+            text += &format!("  subcommands: {}\n", under.join(", ").to_uppercase());
         }
         Some(text)
     }
@@ -143,7 +143,7 @@ mod tests {
     fn help_tells_what_the_server_told() {
         let catalog = catalog();
         assert_eq!(catalog.help(&words("get")).unwrap(), "GET \n  Reads.\n  since: 1.0.0\n");
-        assert!(catalog.help(&words("config")).unwrap().ends_with("  with: SET\n"));
+        assert!(catalog.help(&words("config")).unwrap().ends_with("  subcommands: SET\n"));
         assert!(catalog.help(&words("config set")).is_some());
         assert_eq!(catalog.help(&words("nonsense")), None);
     }

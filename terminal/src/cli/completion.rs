@@ -1,4 +1,4 @@
-//! What helps while a line is typed: completion of commands, their words and keys, and the arguments that are still to come.
+//! Tab completion of commands, options and keys, and inline hints for the remaining arguments.
 
 use super::argument::{remaining, synopsis, tokens_next};
 use super::catalog::Catalog;
@@ -15,31 +15,31 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-/// Keys offered at once.
+/// Maximum number of keys offered.
 const KEYS_MAX: usize = 50;
-/// Keys that a server looks at for one answer to `SCAN`.
+/// The `COUNT` of each `SCAN` call.
 const SCAN_COUNT: &str = "1000";
-/// However many keys there are, whoever presses Tab does not wait longer.
+/// Time limit for key completion.
 const SCAN_TIME_MAX: Duration = Duration::from_millis(200);
 
-/// The editor's helper.
+/// Supplies completions and hints to the line editor.
 pub(super) struct CommandCompleter {
     pub(super) session: Rc<RefCell<Session>>,
     pub(super) catalog: Rc<Catalog>,
 }
 
-/// A line as far as it is typed.
+/// A partially typed line.
 #[derive(Debug, PartialEq, Eq)]
 struct Typed {
-    /// Words that are complete.
+    /// The complete arguments before the cursor.
     before: Vec<String>,
-    /// Where the word under the cursor begins, and the word.
+    /// Offset and text of the argument under the cursor.
     start: usize,
     current: String,
 }
 
 impl Typed {
-    /// `None` where the client itself is meant, or nobody can tell words apart.
+    /// Returns `None` for client-side commands and lines that cannot be tokenized.
     fn read(line: &str) -> Option<Typed> {
         let mut start = 0;
         let mut quote = None;
@@ -79,7 +79,7 @@ impl CommandCompleter {
         tokens_next(&left).into_iter().filter(begins).map(|token| in_case_of(current, token)).collect()
     }
 
-    /// Keys that begin like this: as many as are found in time.
+    /// Returns the keys with this prefix that are found within the time limit.
     fn keys(&self, beginning: &str) -> Vec<String> {
         let pattern = pattern_of(beginning);
         let began = Instant::now();
@@ -112,18 +112,18 @@ impl CommandCompleter {
     }
 }
 
-/// Capitals, unless somebody types small letters.
+/// Uses upper case unless the user is typing in lower case.
 fn in_case_of(typed: &str, name: &str) -> String {
     if typed.chars().any(|char| char.is_ascii_lowercase()) { name.to_lowercase() } else { name.to_uppercase() }
 }
 
-/// What `SCAN` is asked for, so that a key may hold what means something in a pattern.
+/// Builds a `SCAN` pattern, escaping glob characters in the prefix.
 fn pattern_of(beginning: &str) -> String {
     let escaped = beginning.chars().flat_map(|char| matches!(char, '*' | '?' | '[' | ']' | '\\').then_some('\\').into_iter().chain([char]));
     escaped.chain(['*']).collect()
 }
 
-/// A key as it has to be typed.
+/// Quotes a key for the prompt.
 fn word_of(key: &[u8]) -> String {
     let is_plain =
         |text: &&str| !text.is_empty() && !text.chars().any(|char| char.is_whitespace() || char.is_control() || "\"'|".contains(char));
@@ -145,7 +145,7 @@ impl Completer for CommandCompleter {
     }
 }
 
-/// Shown, and never inserted.
+/// A hint that is displayed but never inserted.
 pub(super) struct ArgumentHint(String);
 
 impl Hint for ArgumentHint {
@@ -167,7 +167,7 @@ impl Hinter for CommandCompleter {
 }
 
 impl Highlighter for CommandCompleter {
-    /// Faint is no colour, and without it nobody could tell the hint from the line.
+    /// Dims the hint even under `NO_COLOR`, to distinguish it from the input.
     fn highlight_hint<'h>(&self, hint: &'h str) -> Cow<'h, str> {
         Cow::Owned(format!("\x1b[2m{hint}\x1b[0m"))
     }

@@ -1,28 +1,28 @@
-//! Requests that nobody can take back, and what is asked before them.
+//! Identifies destructive commands that need confirmation.
 
-/// Keys of one deletion that are a slip of the hand rather than a wish.
+/// Deleting at least this many keys needs confirmation.
 const KEYS_MANY: usize = 100;
-/// Keys whose sizes are asked for before a deletion.
+/// Maximum number of keys whose size is checked before a deletion.
 pub(super) const KEYS_WEIGHED_MAX: usize = 16;
-/// What is big enough to ask about.
+/// Deleting at least this much data needs confirmation.
 pub(super) const BYTES_BIG: u64 = 64 << 20;
 
-/// Why a request is asked about first.
+/// The reason a command needs confirmation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Danger {
-    /// Every key of every database goes.
+    /// Deletes all keys in all databases.
     Everything,
-    /// Every key of one database goes.
+    /// Deletes all keys in one database.
     Database,
-    /// The server stops.
+    /// Stops the server.
     Stop,
-    /// So many keys go.
+    /// Deletes this many keys.
     ManyKeys(usize),
-    /// Few keys go; how much is in them is to be found out.
+    /// Deletes a few keys; confirmation depends on their size.
     Keys,
 }
 
-/// What is dangerous about a request.
+/// Classifies a command. Returns `None` if it needs no confirmation.
 pub(super) fn danger(words: &[Vec<u8>]) -> Option<Danger> {
     let word = |index: usize| words.get(index).map(|word| word.to_ascii_uppercase()).unwrap_or_default();
     match word(0).as_slice() {

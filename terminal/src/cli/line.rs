@@ -42,12 +42,12 @@ impl Line {
             "help" | "?" | "\\help" | "\\?" => Ok(Line::Help(rest.split_whitespace().map(str::to_owned).collect())),
             "\\timing" if rest.is_empty() => Ok(Line::Timing),
             "\\watch" => {
-                let usage = || "\\watch wants a time and a command: \\watch 1s INCR visits".to_owned();
+                let usage = || "\\watch requires an interval and a command, for example: \\watch 1s INCR visits".to_owned();
                 let (every, rest) = rest.trim().split_once([' ', '\t']).ok_or_else(usage)?;
                 let request = request(rest)?;
                 if request.words.is_empty() { Err(usage()) } else { Ok(Line::Watch(read_span(every)?, request)) }
             }
-            _ if first.starts_with('\\') => Err(format!("{first} is nothing here; \\timing, \\watch, \\help and \\q are")),
+            _ if first.starts_with('\\') => Err(format!("unknown command {first}; expected \\timing, \\watch, \\help or \\q")),
             _ => Ok(Line::Request(request(text)?)),
         }
     }
@@ -59,11 +59,11 @@ fn request(text: &str) -> Result<Request, String> {
         None => (text, None),
     };
     if pipe.as_deref() == Some("") {
-        return Err("nothing follows the |; put it in quotes to send it".to_owned());
+        return Err("missing shell command after |; quote it to send a literal |".to_owned());
     }
-    let words = split_words(text.as_bytes()).ok_or("a quote is left open, or something sticks to its end")?;
+    let words = split_words(text.as_bytes()).ok_or("unbalanced quotes, or no space after a closing quote")?;
     if words.is_empty() && pipe.is_some() {
-        return Err("nothing comes before the |".to_owned());
+        return Err("missing command before |".to_owned());
     }
     Ok(Request { words, pipe })
 }

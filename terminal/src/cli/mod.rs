@@ -38,16 +38,16 @@ use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
 use std::rc::Rc;
 
-/// Talk to a server: one command, commands from the standard input, or a conversation.
+/// Run commands from the command line, standard input or an interactive prompt.
 #[derive(Args)]
 #[command(disable_help_flag = true, after_help = EXAMPLES)]
 pub struct CliOptions {
     #[command(flatten)]
     target: TargetOptions,
-    /// Go where a cluster's node says that a key is (MOVED, ASK)
+    /// Follow cluster redirects (MOVED, ASK)
     #[arg(long, short)]
     cluster: bool,
-    /// What replies look like [default: text in a terminal, else raw]
+    /// Output format [default: text in a terminal, otherwise raw]
     #[arg(long, short, value_enum)]
     output: Option<Format>,
     /// Same as --output json
@@ -56,22 +56,22 @@ pub struct CliOptions {
     /// Same as --output raw
     #[arg(long, conflicts_with_all = ["output", "json"])]
     raw: bool,
-    /// Do not ask before FLUSHALL, FLUSHDB, SHUTDOWN and large deletions
+    /// Skip confirmation of FLUSHALL, FLUSHDB, SHUTDOWN and large deletions
     #[arg(long)]
     yes: bool,
-    /// The command and its arguments; without any, a conversation
+    /// Command and arguments; omit for an interactive prompt
     #[arg(value_name = "COMMAND", trailing_var_arg = true)]
     command: Vec<OsString>,
 }
 
 const EXAMPLES: &str = "Examples:
-  corewheel cli                              a conversation; `help` tells what it can
+  corewheel cli                              interactive prompt
   corewheel cli SET greeting hello EX 60
   corewheel cli --json HGETALL user:7 | jq .name
   corewheel cli < commands.txt
   corewheel cli -h cache-1.example --user app --password-file /run/secrets/app SUBSCRIBE news
 
-Exit status: 0 done, 1 the server answered an error, 2 the command line makes no sense, 6 the server cannot be reached.";
+Exit status: 0 success, 1 error reply, 2 usage error, 6 connection failed.";
 
 /// Runs `corewheel cli`.
 pub fn run(options: CliOptions) -> ExitCode {
@@ -117,13 +117,13 @@ impl Client {
     fn read_commands(&self) -> Result<u8, Trouble> {
         let mut all_well = true;
         for (index, line) in io::stdin().lock().split(b'\n').enumerate() {
-            let line = line.map_err(Trouble::step("the standard input"))?;
-            let words = split_words(&line).ok_or_else(|| Trouble::Usage(format!("line {}: a quote is left open", index + 1)))?;
+            let line = line.map_err(Trouble::step("cannot read standard input"))?;
+            let words = split_words(&line).ok_or_else(|| Trouble::Usage(format!("line {}: unbalanced quotes", index + 1)))?;
             if words.is_empty() {
                 continue;
             }
             if !self.run(&Request { words, pipe: None })? {
-                eprintln!("corewheel: that was line {}", index + 1);
+                eprintln!("corewheel: error on line {}", index + 1);
                 all_well = false;
             }
         }
@@ -137,7 +137,10 @@ impl Client {
         }
         if is_endless(&request.words) {
             if request.pipe.is_some() {
-                let what = format!("{} has no end; give the output of `corewheel cli` itself to a command", request.name().to_uppercase());
+                let what = format!(
+                    "{} streams its output and cannot be piped from the prompt; pipe `corewheel cli` in your shell instead",
+                    request.name().to_uppercase()
+                );
                 return Err(Trouble::Usage(what));
             }
             return self.listen(&request.words).map(|()| true);
@@ -154,7 +157,7 @@ impl Client {
         }
         let Value::Error(text) = &reply else { return Ok(true) };
         if redirection(text).is_some() && !self.follows {
-            eprintln!("corewheel cli -c goes there by itself");
+            eprintln!("use `corewheel cli -c` to follow redirects");
         }
         Ok(false)
     }
@@ -170,7 +173,7 @@ impl Client {
                 print(&Value::Map(vec![channel.clone(), payload.clone()]), format)
             }
             (Format::Text, [kind, channel, _]) if text_of(kind).ends_with("subscribe") => {
-                eprintln!("listening to {}; Ctrl-C ends it", text_of(channel).escape_debug());
+                eprintln!("subscribed to {}; press Ctrl-C to stop", text_of(channel).escape_debug());
                 Ok(())
             }
             _ => print(value, format),
@@ -184,7 +187,7 @@ impl Client {
             return match danger {
                 Danger::Keys | Danger::ManyKeys(_) => Ok(true),
                 _ => Err(Trouble::Usage(format!(
-                    "{} cannot be taken back, and nobody can be asked here; --yes says that it is meant",
+                    "{} cannot be undone and requires --yes in non-interactive mode",
                     String::from_utf8_lossy(&words[0]).to_uppercase()
                 ))),
             };
@@ -192,10 +195,10 @@ impl Client {
         let Some(question) = self.session.borrow_mut().question(danger, words) else { return Ok(true) };
         eprintln!("{question}");
         let mut editor = Editor::<(), MemHistory>::with_history(Config::default(), MemHistory::new()).map_err(unusable)?;
-        let answer = editor.readline("Go on? [y/N] ").unwrap_or_default();
+        let answer = editor.readline("Continue? [y/N] ").unwrap_or_default();
         let is_meant = matches!(answer.trim().to_lowercase().as_str(), "y" | "yes");
         if !is_meant {
-            eprintln!("nothing was done");
+            eprintln!("cancelled");
         }
         Ok(is_meant)
     }
@@ -208,6 +211,6 @@ fn text_of(value: &Value) -> String {
 fn unusable(error: ReadlineError) -> Trouble {
     match error {
         ReadlineError::Interrupted | ReadlineError::Eof => Trouble::Interrupted,
-        error => Trouble::Machine(format!("the terminal cannot be used: {error}")),
+        error => Trouble::Machine(format!("terminal error: {error}")),
     }
 }

@@ -14,7 +14,7 @@ use std::io::{self, IsTerminal};
 /// Asks for a password without showing it.
 pub(crate) fn ask_password() -> Result<Vec<u8>, Trouble> {
     if !io::stdin().is_terminal() {
-        return Err(Trouble::Usage("--askpass wants a terminal; use --password-file or COREWHEEL_PASSWORD".to_owned()));
+        return Err(Trouble::Usage("--askpass requires a terminal; use --password-file or COREWHEEL_PASSWORD".to_owned()));
     }
     // Hidden by its colouring, so colour is needed whatever the environment says.
     let config = Config::builder().color_mode(ColorMode::Forced).build();

@@ -6,14 +6,14 @@ use shards::wire::Value;
 use std::io::{self, Write};
 use std::process::{Command, Stdio};
 
-/// What a reply looks like.
+/// Output format for replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Format {
-    /// For people
+    /// Human-readable text
     Text,
-    /// The bytes themselves, a line each
+    /// Unescaped bytes, one value per line
     Raw,
-    /// For programs
+    /// Machine-readable JSON
     Json,
 }
 
@@ -38,7 +38,7 @@ pub(super) fn print(value: &Value, format: Format) -> Result<(), Trouble> {
         return Ok(());
     }
     let mut out = io::stdout().lock();
-    out.write_all(&format.show(value)).and_then(|()| out.flush()).map_err(Trouble::step("the standard output"))
+    out.write_all(&format.show(value)).and_then(|()| out.flush()).map_err(Trouble::step("cannot write to standard output"))
 }
 
 /// Gives a reply to a shell's command, as bytes unless JSON is wanted.

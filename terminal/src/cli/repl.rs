@@ -1,4 +1,4 @@
-//! A conversation with a server: a line editor, and what its lines ask for.
+//! The interactive prompt: line editing, history and backslash commands.
 
 use super::catalog::Catalog;
 use super::completion::CommandCompleter;
@@ -16,14 +16,14 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-const HELP: &str = "Type a command; Tab completes it, its options and keys.
-  GET k | jq .name       gives the reply to a shell's command
-  \\watch 1s GET k        asks again and again, until Ctrl-C
-  \\timing                tells how long each command took, or no more
-  help GET               says what a command does
-  \\q, quit, Ctrl-D       leaves; Ctrl-C ends only what runs";
+const HELP: &str = "Type a command. Tab completes commands, options and keys.
+  GET k | jq .name       pipe the reply to a shell command
+  \\watch 1s GET k        repeat a command until Ctrl-C
+  \\timing                toggle command timing
+  help GET               show help for a command
+  \\q, quit, Ctrl-D       exit (Ctrl-C only interrupts the current command)";
 
-/// Everything that lasts from line to line.
+/// State of an interactive session.
 pub(super) struct Repl {
     client: Client,
     editor: Editor<CommandCompleter, MemHistory>,
@@ -35,7 +35,7 @@ pub(super) struct Repl {
 impl Repl {
     pub(super) fn begin(client: Client) -> Result<Repl, Trouble> {
         signal_hook::flag::register(signal_hook::consts::SIGINT, client.patience.interrupted.clone())
-            .map_err(Trouble::step("cannot watch for Ctrl-C"))?;
+            .map_err(Trouble::step("cannot install the SIGINT handler"))?;
         let catalog = Rc::new(catalog(&client));
         let config = Config::builder().completion_type(CompletionType::List).max_history_size(LINES_MAX).map_err(unusable)?.build();
         let memory = MemHistory::with_config(&config);
@@ -45,11 +45,11 @@ impl Repl {
         for line in history.load() {
             editor.add_history_entry(line).map_err(unusable)?;
         }
-        eprintln!("connected to {}; `help` tells what can be typed", client.session.borrow().place());
+        eprintln!("connected to {}; type `help` for help", client.session.borrow().place());
         Ok(Repl { client, editor, history, catalog, tells_time: false })
     }
 
-    /// Until Ctrl-D. Trouble with one line is told, and the next may be typed.
+    /// Runs until Ctrl-D. A failed command does not end the session.
     pub(super) fn hold(mut self) -> Result<u8, Trouble> {
         while let Some(typed) = self.next_line()? {
             let done = match Line::parse(&typed) {
@@ -67,7 +67,7 @@ impl Repl {
         Ok(0)
     }
 
-    /// `None` when there are no more.
+    /// Returns `None` at end of input.
     fn next_line(&mut self) -> Result<Option<String>, Trouble> {
         let typed = loop {
             let prompt = self.client.session.borrow().prompt();
@@ -95,7 +95,7 @@ impl Repl {
             Line::Help(words) if words.is_empty() => eprintln!("{HELP}"),
             Line::Help(words) => match self.catalog.help(&words) {
                 Some(help) => eprint!("{help}"),
-                None => eprintln!("the server tells of no command {}", words.join(" ")),
+                None => eprintln!("no help available for {}", words.join(" ")),
             },
             Line::Watch(every, request) => self.watch(every, &request)?,
             Line::Request(request) => {
@@ -108,10 +108,10 @@ impl Repl {
         Ok(())
     }
 
-    /// The same request again and again, until Ctrl-C. What cannot be taken back is asked about once.
+    /// Repeats a request until Ctrl-C. A destructive command is confirmed once.
     fn watch(&self, every: Duration, request: &Request) -> Result<(), Trouble> {
         if is_endless(&request.words) {
-            return Err(Trouble::Usage(format!("{} goes on by itself", request.name().to_uppercase())));
+            return Err(Trouble::Usage(format!("{} streams its output and cannot be repeated", request.name().to_uppercase())));
         }
         if !self.client.may_run(&request.words)? {
             return Ok(());
@@ -123,7 +123,7 @@ impl Repl {
     }
 }
 
-/// What the server says about its commands. One that is too old, or a user without the right to ask, has no hints.
+/// Fetches command metadata for hints. Empty if the server is too old or the user lacks permission.
 fn catalog(client: &Client) -> Catalog {
     let mut session = client.session.borrow_mut();
     let docs = session.look(&["COMMAND", "DOCS"]).unwrap_or(Value::Null);

@@ -59,7 +59,7 @@ impl Session {
             self.link = None;
             if std::mem::take(&mut self.is_in_transaction) {
                 return Err(Trouble::Unreachable(
-                    "the connection broke, and the transaction with it: nothing of it was done, nor was this".to_owned(),
+                    "connection lost: the transaction was discarded and this command was not sent".to_owned(),
                 ));
             }
         }
@@ -117,7 +117,9 @@ impl Session {
                 self.link = None;
                 self.is_in_transaction = false;
                 Err(match trouble {
-                    Trouble::Unreachable(why) => Trouble::Unreachable(format!("{why}; the request may have run, it is not sent again")),
+                    Trouble::Unreachable(why) => {
+                        Trouble::Unreachable(format!("{why}; the command may have been executed and was not retried"))
+                    }
                     other => other,
                 })
             }
@@ -166,7 +168,7 @@ impl Session {
             self.link = None;
             match ended {
                 Err(Trouble::Unreachable(why)) if has_heard => {
-                    eprintln!("{why}; trying again");
+                    eprintln!("{why}; reconnecting");
                     self.patience.wait(CONNECT_AGAIN)?;
                 }
                 ended => return ended,
@@ -203,15 +205,15 @@ impl Session {
                 let info = self.look(&["INFO", "keyspace"]).and_then(|told| reply::text(&told)).unwrap_or_default();
                 let info = Info::parse(&info);
                 let keys: Vec<f64> = info.numbered("db").filter_map(|(_, row)| row.number("keys")).collect();
-                format!("This deletes all {} keys in {} databases of {place}.", count(keys.iter().sum()), keys.len())
+                format!("This deletes all {} keys in {} databases on {place}.", count(keys.iter().sum()), keys.len())
             }
             Danger::Database => {
                 let keys = self.look(&["DBSIZE"]).and_then(|told| reply::number(&told));
                 let keys = keys.map_or_else(|| "all keys".to_owned(), |keys| format!("all {} keys", count(keys as f64)));
-                format!("This deletes {keys} of database {} of {place}.", self.login.db)
+                format!("This deletes {keys} in database {} on {place}.", self.login.db)
             }
             Danger::Stop => format!("This stops the server at {place}."),
-            Danger::ManyKeys(keys) => format!("This deletes {keys} keys of {place}."),
+            Danger::ManyKeys(keys) => format!("This deletes {keys} keys on {place}."),
             Danger::Keys => {
                 if self.is_in_transaction {
                     return None;
@@ -224,7 +226,7 @@ impl Session {
                 if total < BYTES_BIG {
                     return None;
                 }
-                format!("This deletes {} of {place}.", bytes(total))
+                format!("This deletes {} of data on {place}.", bytes(total))
             }
         })
     }

@@ -44,7 +44,7 @@ pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
         check: "health",
         verdict: Verdict::Bad,
         measured: problem.what,
-        reason: "Clients feel this now.".to_owned(),
+        reason: "This is affecting the server now.".to_owned(),
         fix: problem.fix,
     });
     now.chain(checks.iter().filter_map(|check| check(facts))).chain(machine(facts)).collect()
@@ -59,11 +59,11 @@ fn backend(facts: &Facts) -> Option<Finding> {
     let backend = facts.info.get("io_backend")?;
     match facts.info.get("io_stepped_down") {
         Some(why) if why != "none" => {
-            let fix = "do what the reason says, then start the server again";
+            let fix = "resolve the cause above, then restart the server";
             finding("io backend", Verdict::Advice, backend, &format!("{why}."), fix)
         }
         _ if backend == "epoll" => {
-            let reason = "epoll was asked for; io_uring takes fewer system calls.";
+            let reason = "epoll was selected explicitly; io_uring needs fewer system calls.";
             finding("io backend", Verdict::Advice, backend, reason, "start the server without `--io epoll`")
         }
         _ => good("io backend", backend),
@@ -79,14 +79,14 @@ fn memory_limit(facts: &Facts) -> Option<Finding> {
     let told = [facts.info.count("available_memory"), facts.info.count("total_system_memory"), group];
     let available = told.into_iter().flatten().filter(|bytes| *bytes > 0).min()?;
     let wanted = available / 10 * 8;
-    let fix = format!("CONFIG SET maxmemory {wanted}, and the same where the server is configured");
+    let fix = format!("CONFIG SET maxmemory {wanted}, and update the configuration file");
     if max == 0 {
-        let reason = "Without maxmemory the kernel ends the server when memory is full, instead of the server making room.";
-        return finding(CHECK, Verdict::Advice, format!("none, {} are there", bytes(available)), reason, fix);
+        let reason = "Without maxmemory, the server never evicts keys and the OOM killer may terminate it.";
+        return finding(CHECK, Verdict::Advice, format!("no limit, {} available", bytes(available)), reason, fix);
     }
     let measured = format!("maxmemory {} of {} ({})", bytes(max), bytes(available), percent(max as f64 / available as f64));
     if max as f64 > available as f64 * SHARE_MAX {
-        return finding(CHECK, Verdict::Bad, measured, "The kernel ends the server before maxmemory makes it evict.", fix);
+        return finding(CHECK, Verdict::Bad, measured, "The OOM killer may terminate the server before it reaches maxmemory.", fix);
     }
     good(CHECK, measured)
 }
@@ -102,9 +102,9 @@ fn access(facts: &Facts) -> Option<Finding> {
     let is_protected = facts.config.get("protected-mode").is_some_and(|mode| mode == "yes") && facts.is_local;
     let listening = if bind.is_empty() { "unknown addresses".to_owned() } else { bind.to_owned() };
     match (asks, is_open) {
-        (true, _) => good(CHECK, format!("a password is asked for on {listening}")),
+        (true, _) => good(CHECK, format!("password required on {listening}")),
         (false, true) if !is_protected => {
-            let reason = "Whoever can reach it reads, changes and deletes everything.";
+            let reason = "Anyone who can connect can read, modify and delete all data.";
             let fix = if is_corewheel(facts) {
                 "start the server with `--requirepass-file FILE`, or with `--bind 127.0.0.1`"
             } else {
@@ -112,7 +112,7 @@ fn access(facts: &Facts) -> Option<Finding> {
             };
             finding(CHECK, Verdict::Bad, format!("no password on {listening}"), reason, fix)
         }
-        (false, _) => good(CHECK, format!("no password, and only this machine gets in on {listening}")),
+        (false, _) => good(CHECK, format!("no password, local connections only on {listening}")),
     }
 }
 
@@ -120,7 +120,7 @@ fn durability(facts: &Facts) -> Option<Finding> {
     const CHECK: &str = "durability";
     let promise = facts.info.get("durability").or_else(|| facts.info.is("aof_enabled", "1").then_some("append-only file"))?;
     if promise == "none" {
-        return good(CHECK, "none: a restart begins empty");
+        return good(CHECK, "none: data is lost on restart");
     }
     let Some(Disk { filesystem, is_rotational }) = facts.machine.as_ref().and_then(|machine| machine.disk.as_ref()) else {
         return good(CHECK, promise);
@@ -129,15 +129,21 @@ fn durability(facts: &Facts) -> Option<Finding> {
     let dir = facts.config.get("dir").map_or("the data directory", String::as_str);
     match filesystem.as_str() {
         "tmpfs" | "ramfs" => {
-            let reason = "This file system is memory: what was promised to be kept goes with the machine.";
-            finding(CHECK, Verdict::Bad, measured, reason, format!("move {dir} to a disk: stop, copy, start with `--dir`"))
+            let reason = "This file system is in memory, so data is lost on reboot.";
+            finding(
+                CHECK,
+                Verdict::Bad,
+                measured,
+                reason,
+                format!("stop the server, copy {dir} to persistent storage, and restart with the new `--dir`"),
+            )
         }
         "overlay" => {
-            let reason = "This is the container's own layer: it goes when the container is replaced.";
+            let reason = "This is the container's writable layer, so data is lost when the container is replaced.";
             finding(CHECK, Verdict::Bad, measured, reason, format!("mount a volume at {dir}"))
         }
         _ if *is_rotational == Some(true) && promise.contains("batch") => {
-            let reason = "Every reply waits for a platter to turn, some milliseconds.";
+            let reason = "Each write waits several milliseconds for fsync on a rotational disk.";
             finding(CHECK, Verdict::Advice, measured, reason, "use a solid-state disk, or CONFIG SET durability periodic:1000")
         }
         _ => good(CHECK, measured),
@@ -153,14 +159,19 @@ fn files(facts: &Facts) -> Option<Finding> {
     let Machine { files_max, files_open, .. } = facts.machine.as_ref()?;
     let (max, clients) = ((*files_max)?, facts.info.count("maxclients")?);
     let own = OWN_EACH_CORE * (facts.info.count("cores").unwrap_or(1) + 1);
-    let measured =
-        format!("{max} allowed{}, {clients} clients wanted", files_open.map_or_else(String::new, |open| format!(", {open} open")));
+    let measured = format!("limit {max}{}, maxclients {clients}", files_open.map_or_else(String::new, |open| format!(", {open} open")));
     if max > clients + own {
         return good(CHECK, measured);
     }
     let wanted = clients.max(CLIENTS_USUAL) + own;
-    let reason = "Every client takes one; the server has lowered maxclients to what it may have.";
-    finding(CHECK, Verdict::Advice, measured, reason, format!("`ulimit -n {wanted}` before the start, or LimitNOFILE={wanted} in its unit"))
+    let reason = "Each client needs a file descriptor; the server reduced maxclients to fit the limit.";
+    finding(
+        CHECK,
+        Verdict::Advice,
+        measured,
+        reason,
+        format!("run `ulimit -n {wanted}` before starting, or set LimitNOFILE={wanted} in the systemd unit"),
+    )
 }
 
 /// What `tune` would change of the machine.
@@ -170,7 +181,7 @@ fn machine(facts: &Facts) -> Vec<Finding> {
         if *state != State::Wanting {
             return good(name, found);
         }
-        let place = if *is_container { "on the machine below this container: " } else { "" };
+        let place = if *is_container { "on the container host: " } else { "" };
         let flag = if is_corewheel(facts) { "" } else { " --for-redis" };
         finding(name, Verdict::Advice, found, reason, format!("{place}corewheel tune apply --only {name}{flag}"))
     });
@@ -247,7 +258,7 @@ mod tests {
         for (info, is_container, expected) in [
             (OURS, false, "corewheel tune apply --only swapping"),
             ("redis_version:7", false, "corewheel tune apply --only swapping --for-redis"),
-            (OURS, true, "on the machine below this container: corewheel tune apply --only swapping"),
+            (OURS, true, "on the container host: corewheel tune apply --only swapping"),
         ] {
             let mut facts = facts(info, &[]);
             facts.machine = Some(Machine { matters: vec![matter("swapping", State::Wanting)], is_container, ..Machine::default() });

@@ -19,27 +19,27 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Examine a server and the machine below it: what is wrong, why it matters, what to type.
+/// Diagnose a server and its host, and suggest fixes.
 #[derive(Args)]
 #[command(disable_help_flag = true, after_help = EXAMPLES)]
 pub struct DoctorOptions {
     #[command(flatten)]
     target: TargetOptions,
-    /// What the answer looks like
+    /// Output format
     #[arg(long, short, value_enum, default_value_t = Output::Text)]
     output: Output,
-    /// Also write a support bundle: settings, INFO, slow log, latency, facts of the machine; no passwords, keys or values
+    /// Also write a support bundle with settings, INFO, slow log, latency and host details; excludes passwords, keys and values
     #[arg(long, value_name = "FILE.tar.gz")]
     bundle: Option<PathBuf>,
 }
 
 const EXAMPLES: &str = "Examples:
   corewheel doctor
-  corewheel doctor -h cache-1.example --password-file /run/secrets/ops     what a remote server tells
+  corewheel doctor -h cache-1.example --password-file /run/secrets/ops
   corewheel doctor --bundle support.tar.gz
 
-Exit status: 0 nothing fails, 1 something does or will, 2 the command line makes no sense, 6 the server cannot be reached.
-It changes nothing. Works with Redis and Valkey, which want other things of a machine.";
+Exit status: 0 no serious findings, 1 serious findings, 2 usage error, 6 connection failed.
+All checks are read-only. Also works with Redis and Valkey, with host advice adjusted for them.";
 
 #[derive(Serialize)]
 struct Report {
@@ -67,7 +67,7 @@ fn tell(options: &DoctorOptions) -> Result<u8, Trouble> {
     if let Some(path) = &options.bundle {
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
         bundle::write(path, &files(&mut link, &facts, &report, &json)?, now_s)?;
-        eprintln!("wrote {}; look through it before you pass it on", path.display());
+        eprintln!("wrote {}; review it before sharing", path.display());
     }
     let text = if options.output == Output::Json { json } else { report.text(is_colourful()) };
     std::io::stdout().write_all(text.as_bytes()).map_err(Trouble::step("the standard output"))?;
@@ -118,7 +118,7 @@ impl Report {
             }
         }
         if !self.machine_examined {
-            text += "\n  The server runs on another machine; run this there to have that examined too.\n";
+            text += "\n  Host checks were skipped; run doctor on the server's host to include them.\n";
         }
         text
     }
@@ -142,11 +142,11 @@ mod tests {
         let expected = "s 1 at h:1
 
   bad     health            the disk is nearly full
-                            Clients feel this now.
-                            fix: make room on the disk of the data directory
+                            This is affecting the server now.
+                            fix: free disk space on the data volume
   good    io backend        io_uring
 
-  The server runs on another machine; run this there to have that examined too.
+  Host checks were skipped; run doctor on the server's host to include them.
 ";
         assert_eq!(report.text(false), expected);
     }

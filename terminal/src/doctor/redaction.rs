@@ -31,7 +31,7 @@ pub(super) fn keys(hot: &Value, big: &Value) -> String {
     let line = |told: &Value, kind: &str, fields: [&str; 2]| {
         let (db, name_bytes) = (field(told, "db").and_then(text)?, field(told, "key").and_then(text)?.len());
         let figures = fields.map(|name| format!("{name} {}", field(told, name).and_then(text).unwrap_or_default())).join(", ");
-        Some(format!("{kind}: {figures}, namespace {db}, a name of {name_bytes} bytes\n"))
+        Some(format!("{kind}: {figures}, namespace {db}, key length {name_bytes}\n"))
     };
     let hot = parts(hot).iter().filter_map(|told| line(told, "hot", ["reads-per-second", "writes-per-second"]));
     hot.chain(parts(big).iter().filter_map(|told| line(told, "big", ["type", "bytes"]))).collect()
@@ -60,7 +60,7 @@ mod tests {
     fn names_of_keys_stay() {
         let told = b"*1\r\n%4\r\n$3\r\nkey\r\n$5\r\nalice\r\n$2\r\ndb\r\n:0\r\n$4\r\ntype\r\n$4\r\nhash\r\n$5\r\nbytes\r\n:70\r\n";
         let told = Value::take(told).unwrap().unwrap().0;
-        assert_eq!(keys(&Value::Null, &told), "big: type hash, bytes 70, namespace 0, a name of 5 bytes\n");
+        assert_eq!(keys(&Value::Null, &told), "big: type hash, bytes 70, namespace 0, key length 5\n");
     }
 
     #[test]

@@ -28,13 +28,13 @@ const NAME: &str = "corewheel-top";
 /// How long a key, a signal or a sample may wait for its effect.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Watch a server live: cores, commands, slow requests, clients, memory.
+/// Monitor cores, commands, slow requests, clients and memory in real time.
 #[derive(Args)]
 #[command(disable_help_flag = true, after_help = EXAMPLES)]
 pub struct TopOptions {
     #[command(flatten)]
     target: TargetOptions,
-    /// Time between two looks at the server
+    /// Refresh interval
     #[arg(long, short, value_name = "TIME", default_value = "1s", value_parser = read_span)]
     interval: Duration,
 }
@@ -43,8 +43,8 @@ const EXAMPLES: &str = "Examples:
   corewheel top
   corewheel top -h cache-1.example --interval 5s
 
-Keys: t, r and l sort commands by time, rate and latency; k shows hot and big keys; space stops and goes on; q, Esc and Ctrl-C quit.
-Each look asks for INFO, LATENCY HISTOGRAM, SLOWLOG, HOTKEYS, BIGKEYS and CLIENT LIST, and shows among the commands like anybody's.";
+Keys: t, r and l sort commands by time, rate and latency; k shows hot and big keys; space pauses and resumes; q, Esc and Ctrl-C quit.
+Each refresh runs INFO, LATENCY HISTOGRAM, SLOWLOG, HOTKEYS, BIGKEYS and CLIENT LIST; these appear in the statistics.";
 
 /// Runs `corewheel top`.
 pub fn run(options: TopOptions) -> ExitCode {
@@ -53,7 +53,7 @@ pub fn run(options: TopOptions) -> ExitCode {
 
 fn show(options: &TopOptions) -> Result<u8, Trouble> {
     if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
-        return Err(Trouble::Usage("top wants a terminal; `corewheel status -o json` is for programs".to_owned()));
+        return Err(Trouble::Usage("top requires a terminal; use `corewheel status -o json` in scripts".to_owned()));
     }
     let (place, login) = options.target.resolve()?;
     let link = Link::connect(&place, &login, NAME, Patience::short())?;
@@ -61,7 +61,7 @@ fn show(options: &TopOptions) -> Result<u8, Trouble> {
     let samples = watch(link, place, login, NAME, options.interval);
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM] {
-        signal_hook::flag::register(signal, stop.clone()).map_err(Trouble::step("cannot watch for signals"))?;
+        signal_hook::flag::register(signal, stop.clone()).map_err(Trouble::step("cannot install signal handlers"))?;
     }
     end_where_stuck(stop.clone());
     let mut terminal = Taken::take()?;
@@ -71,7 +71,7 @@ fn show(options: &TopOptions) -> Result<u8, Trouble> {
         order: Order::default(),
         shows_keys: false,
         is_paused: false,
-        trouble: Some("looking".to_owned()),
+        trouble: Some("loading".to_owned()),
         is_colourful: is_colourful(),
     };
     while !stop.load(Ordering::SeqCst) {
@@ -116,7 +116,7 @@ fn end_where_stuck(stop: Arc<AtomicBool>) {
 }
 
 fn failed() -> impl FnOnce(io::Error) -> Trouble {
-    Trouble::step("the terminal")
+    Trouble::step("terminal error")
 }
 
 /// A terminal with a screen of ours on it, which goes with this. Never dropped by itself: it would say on the standard error that it cannot show

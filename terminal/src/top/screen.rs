@@ -192,8 +192,8 @@ impl Screen {
             .map(|(order, text)| mark(order, text))
             .join("  ");
         let keys = if self.shows_keys { "[k keys]" } else { "k keys" };
-        let pause = if self.is_paused { "[space goes on]" } else { "space stops" };
-        Paragraph::new(format!("sort: {order}   {keys}   {pause}   q quits")).style(Style::new().add_modifier(Modifier::DIM))
+        let pause = if self.is_paused { "[space resume]" } else { "space pause" };
+        Paragraph::new(format!("sort: {order}   {keys}   {pause}   q quit")).style(Style::new().add_modifier(Modifier::DIM))
     }
 }
 
@@ -264,7 +264,7 @@ mod tests {
         ];
         assert_eq!(lines[..7], expected);
         let whole = lines.join("\n");
-        for part in ["SLOW REQUEST", "KEYS \u{fffd}*", "50.0 ms", "apply", "10s", "records", "namespace 0", "7 keys", "q quits"] {
+        for part in ["SLOW REQUEST", "KEYS \u{fffd}*", "50.0 ms", "apply", "10s", "records", "namespace 0", "7 keys", "q quit"] {
             assert!(whole.contains(part), "{part} is missing in\n{whole}");
         }
         assert!(lines[23].starts_with("sort: [t time]"));

@@ -18,46 +18,46 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use tuners::{Knob, Outlook, TUNERS, Tuner};
 
-/// Make this machine as a server wants it: see first, change then, take back.
+/// Tune kernel settings: preview, apply or revert changes.
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub struct TuneOptions {
     #[command(subcommand)]
     what: Option<What>,
-    /// Only these, by their names in `tune list`
+    /// Limit to these tuners (see `tune list`)
     #[arg(long, value_name = "NAME", value_delimiter = ',', global = true)]
     only: Vec<String>,
-    /// For a server that forks to save, such as Redis or Valkey
+    /// Tune for a server that forks to save, such as Redis or Valkey
     #[arg(long, global = true)]
     for_redis: bool,
-    /// What the answer looks like
+    /// Output format
     #[arg(long, short, value_enum, default_value_t = Output::Text, global = true)]
     output: Output,
-    /// The folder that holds /proc, /sys and /var
+    /// Root directory containing /proc, /sys and /var
     #[arg(long, value_name = "FOLDER", default_value = "/", hide = true, global = true)]
     root: PathBuf,
 }
 
 const EXAMPLES: &str = "Examples:
-  corewheel tune                            what would change, and why; changes nothing
+  corewheel tune                            preview the changes
   corewheel tune apply --only swapping,frequency
-  corewheel tune verify                     after a restart of the machine: does it still hold
-  corewheel tune revert                     everything as it was before
+  corewheel tune verify                     check the settings, for example after a reboot
+  corewheel tune revert                     restore the original values
 
-Exit status: 0 done, 1 something could not be done or does not hold, 2 the command line makes no sense.
-What is changed lasts until the machine starts again; corewheel-tune.service applies it at every start.";
+Exit status: 0 success, 1 a change or verification failed, 2 usage error.
+Changes last until reboot; corewheel-tune.service reapplies them at boot.";
 
 #[derive(Clone, Copy, PartialEq, Eq, Subcommand)]
 enum What {
-    /// Say what is looked at, and how it stands.
+    /// List the tuners and their current state.
     List,
-    /// Say what would change. Changes nothing; this is what happens without a word.
+    /// Preview the changes without applying them (default).
     Plan,
-    /// Change it, and remember how it was.
+    /// Apply the changes and record the original values.
     Apply,
-    /// Make everything as it was before the first change.
+    /// Restore the original values.
     Revert,
-    /// Say by the exit status whether everything is as it should be.
+    /// Exit with status 1 if any setting needs tuning.
     Verify,
 }
 
@@ -118,7 +118,10 @@ fn tell(options: &TuneOptions, out: &mut impl Write) -> Result<u8, Trouble> {
         What::Apply if is_any_wanting => apply(&host, &matters, out),
         What::Verify if is_any_wanting => Ok(EXIT_WRONG),
         What::Plan if is_any_wanting => {
-            say(out, "\nNothing was changed. `corewheel tune apply` does it, `corewheel tune revert` takes it back.\n")?;
+            say(
+                out,
+                "\nNothing was changed. Run `corewheel tune apply` to apply these changes and `corewheel tune revert` to undo them.\n",
+            )?;
             Ok(0)
         }
         _ => Ok(0),
@@ -126,7 +129,7 @@ fn tell(options: &TuneOptions, out: &mut impl Write) -> Result<u8, Trouble> {
 }
 
 fn say(out: &mut impl Write, text: impl AsRef<str>) -> Result<(), Trouble> {
-    out.write_all(text.as_ref().as_bytes()).map_err(Trouble::step("the output"))
+    out.write_all(text.as_ref().as_bytes()).map_err(Trouble::step("cannot write output"))
 }
 
 /// How everything stands, whoever may change it.
@@ -144,7 +147,7 @@ fn look(host: &Host, needs: Needs, chosen: &[&Tuner]) -> Vec<Matter> {
 fn chosen(only: &[String]) -> Result<Vec<&'static Tuner>, Trouble> {
     if let Some(unknown) = only.iter().find(|name| !TUNERS.iter().any(|tuner| tuner.name == **name)) {
         let known = TUNERS.map(|tuner| tuner.name).join(", ");
-        return Err(Trouble::Usage(format!("--only {unknown}: there is {known}")));
+        return Err(Trouble::Usage(format!("--only: unknown tuner {unknown}; expected one of {known}")));
     }
     Ok(TUNERS.iter().filter(|tuner| only.is_empty() || only.iter().any(|name| name == tuner.name)).collect())
 }
@@ -156,7 +159,7 @@ impl Matter {
             Outlook::Good(found) => matter(State::Good, found),
             Outlook::Skipped(why) => matter(State::Skipped, why),
             Outlook::Wanting { found, .. } if is_container => {
-                matter(State::Skipped, format!("{found}; this is a container, and its kernel is that of the machine below: run it there"))
+                matter(State::Skipped, format!("{found}; containers share the host's kernel, so run this on the host"))
             }
             Outlook::Wanting { found, knobs } => Matter { reason: tuner.reason, changes: knobs, ..matter(State::Wanting, found) },
         }
@@ -166,7 +169,7 @@ impl Matter {
         let state = match self.state {
             State::Good => "good",
             State::Wanting => "to change",
-            State::Skipped => "left alone",
+            State::Skipped => "skipped",
         };
         format!("  {:<13} {state:<11} {}\n", self.name, self.found)
     }
@@ -192,7 +195,7 @@ fn apply(host: &Host, matters: &[Matter], out: &mut impl Write) -> Result<u8, Tr
     let failures = set_all(host, knobs.iter().map(|knob| (knob.path.as_str(), knob.wanted.as_str())), out)?;
     let done = knobs.len() - failures.len();
     let all = knobs.len();
-    say(out, format!("\n{done} of {all} settings changed until the machine starts again. `corewheel tune revert` takes them back.\n"))?;
+    say(out, format!("\n{done} of {all} settings changed until the next reboot. Run `corewheel tune revert` to undo.\n"))?;
     Ok(if failures.is_empty() { 0 } else { EXIT_WRONG })
 }
 
@@ -201,7 +204,7 @@ fn set_all<'a>(host: &Host, wanted: impl Iterator<Item = (&'a str, &'a str)>, ou
     let mut failures = Vec::new();
     for (path, value) in wanted {
         if let Err(error) = host.set(path, value) {
-            let hint = if error.kind() == std::io::ErrorKind::PermissionDenied { "; only root may" } else { "" };
+            let hint = if error.kind() == std::io::ErrorKind::PermissionDenied { "; requires root" } else { "" };
             say(out, format!("  cannot set {path} to {value}: {error}{hint}\n"))?;
             failures.push(path);
         }
@@ -222,11 +225,11 @@ fn revert(host: &Host, chosen: &[&Tuner], out: &mut impl Write) -> Result<u8, Tr
     let (ours, others): (Vec<&Change>, Vec<&Change>) = changes.iter().partition(|change| now(change).as_ref() == Some(&change.after));
     for change in others.iter().filter(|change| now(change).as_ref() != Some(&change.before)) {
         let now = now(change).unwrap_or_else(|| "gone".to_owned());
-        say(out, format!("  {} is {now} by now, which was not us: left alone\n", change.path))?;
+        say(out, format!("  skipped {}: another program changed it to {now}\n", change.path))?;
     }
     let failures = set_all(host, ours.iter().rev().map(|change| (change.path.as_str(), change.before.as_str())), out)?;
     kept.extend(changes.iter().filter(|change| failures.contains(&change.path.as_str())).cloned());
-    say(out, format!("{} settings are as they were before.\n", ours.len() - failures.len()))?;
+    say(out, format!("{} settings restored.\n", ours.len() - failures.len()))?;
     record.keep(kept)?;
     Ok(if failures.is_empty() { 0 } else { EXIT_WRONG })
 }
@@ -337,7 +340,7 @@ mod tests {
         assert_eq!(fake.read("proc/irq/40/smp_affinity_list"), "0\n", "it was on a processor of its own");
         assert_eq!(fake.read("sys/class/net/lo/queues/rx-0/rps_cpus"), "00000000\n", "there is no card behind it");
         let (code, told) = fake.run(What::Revert, &[]);
-        assert!(code == 0 && told.ends_with("settings are as they were before.\n"), "{told}");
+        assert!(code == 0 && told.ends_with("settings restored.\n"), "{told}");
         for (path, before, _) in changed.iter().filter(|(path, ..)| !path.ends_with("_cpus")) {
             assert_eq!(fake.read(path), before.trim(), "{path}");
         }
@@ -359,7 +362,7 @@ mod tests {
         let (code, told) = fake.run(What::Revert, &["accept-queue"]);
         assert!(code == 0 && told.contains("/proc/sys/net/core/somaxconn is 65535 by now"), "{told}");
         assert_eq!(fake.read("proc/sys/vm/swappiness"), "1", "it was not named");
-        assert_eq!(fake.run(What::Revert, &[]), (0, "1 settings are as they were before.\n".to_owned()));
+        assert_eq!(fake.run(What::Revert, &[]), (0, "1 settings restored.\n".to_owned()));
         assert_eq!((fake.read("proc/sys/vm/swappiness"), fake.read("proc/sys/net/core/somaxconn")), ("60".into(), "65535\n".into()));
         // The next start of the machine is the end of it: whoever sets the same value then is somebody else.
         fake.run(What::Apply, &["swapping"]);
@@ -386,7 +389,7 @@ mod tests {
         fake.write("proc/cpuinfo", "processor : 0\nflags : fpu hypervisor sse\n");
         fake.write("sys/devices/system/clocksource/clocksource0/available_clocksource", "hpet\n");
         let (_, list) = fake.run(What::List, &["interrupts", "frequency", "clock"]);
-        for reason in ["irqbalance moves them about", "the hypervisor decides it", "there is no better one"] {
+        for reason in ["managed by irqbalance", "controlled by the hypervisor", "no stable TSC"] {
             assert!(list.contains(reason), "{reason}: {list}");
         }
         // The kernel may know a setting and not give it away.
@@ -394,8 +397,8 @@ mod tests {
         assert!(fake.run(What::List, &["swapping"]).1.contains("this kernel has no vm.swappiness"));
         fake.write("run/.containerenv", "");
         let (code, told) = fake.run(What::Apply, &[]);
-        assert!(code == 0 && told.contains("run it there") && fake.read("proc/sys/net/core/somaxconn") == "128\n", "{told}");
+        assert!(code == 0 && told.contains("run this on the host") && fake.read("proc/sys/net/core/somaxconn") == "128\n", "{told}");
         let options = TuneOptions { what: None, only: vec!["speed".into()], for_redis: false, output: Output::Text, root: fake.0.clone() };
-        assert!(matches!(tell(&options, &mut Vec::new()), Err(Trouble::Usage(why)) if why.contains("there is huge-pages, ")));
+        assert!(matches!(tell(&options, &mut Vec::new()), Err(Trouble::Usage(why)) if why.contains("one of huge-pages, ")));
     }
 }

@@ -89,6 +89,6 @@ impl Record {
             fs::rename(&aside, &self.path)?;
             File::open(folder)?.sync_all()
         });
-        written.map_err(Trouble::step(format!("cannot remember how it was before in {}", self.path.display())))
+        written.map_err(Trouble::step(format!("cannot record the original values in {}", self.path.display())))
     }
 }

@@ -47,29 +47,25 @@ pub(crate) struct Tuner {
 pub(crate) const TUNERS: [Tuner; 9] = [
     Tuner {
         name: "huge-pages",
-        reason: "Memory that asks for huge pages should get them, and no other: look-ups cost less, and a fork copies less.",
+        reason: "Enabling huge pages only on request speeds up lookups and limits copy-on-write after a fork.",
         look: huge_pages,
     },
-    Tuner { name: "overcommit", reason: "The fork that saves may be refused when memory is half full.", look: overcommit },
-    Tuner { name: "swapping", reason: "A key that was swapped out takes milliseconds, and its core stands still.", look: swapping },
-    Tuner { name: "accept-queue", reason: "When many clients connect at once, some wait a second and try again.", look: accept_queue },
     Tuner {
-        name: "files",
-        reason: "A service that asks for a descriptor for each client, as ours does, is not started when the kernel allows fewer.",
-        look: files,
+        name: "overcommit",
+        reason: "Without overcommit, the fork for a background save can fail once half of the memory is in use.",
+        look: overcommit,
     },
-    Tuner { name: "clock", reason: "Reading the time is a system call here, and happens in every turn of a core.", look: clock },
-    Tuner { name: "frequency", reason: "Processors slow down between requests and take their time to come back.", look: frequency },
+    Tuner { name: "swapping", reason: "Accessing a swapped-out key stalls its core for milliseconds.", look: swapping },
     Tuner {
-        name: "interrupts",
-        reason: "Queues of a network card whose interrupts meet on one processor keep the core that runs there from its work.",
-        look: interrupts,
+        name: "accept-queue",
+        reason: "A short listen backlog drops connection attempts during bursts, delaying clients by a second.",
+        look: accept_queue,
     },
-    Tuner {
-        name: "packets",
-        reason: "With fewer queues than processors, those without one leave their clients' packets to the others.",
-        look: packets,
-    },
+    Tuner { name: "files", reason: "The service cannot start if its file descriptor limit exceeds the kernel maximum.", look: files },
+    Tuner { name: "clock", reason: "This clock source costs a system call in every event-loop iteration.", look: clock },
+    Tuner { name: "frequency", reason: "CPU frequency scaling adds latency after idle periods.", look: frequency },
+    Tuner { name: "interrupts", reason: "NIC interrupts concentrated on one CPU slow down the worker that runs there.", look: interrupts },
+    Tuner { name: "packets", reason: "With fewer NIC queues than CPUs, packet processing is distributed unevenly.", look: packets },
 ];
 
 /// A number that has to be within bounds, else it becomes `wanted`. Named as `sysctl` does.
@@ -85,7 +81,7 @@ fn sysctl(host: &Host, name: &str, is_good: impl Fn(u64) -> bool, wanted: u64) -
 
 fn huge_pages(host: &Host, needs: Needs) -> Outlook {
     let path = "/sys/kernel/mm/transparent_hugepage/enabled".to_owned();
-    let Some(now) = host.value(&path) else { return Outlook::Skipped("this kernel has none".to_owned()) };
+    let Some(now) = host.value(&path) else { return Outlook::Skipped("not supported by this kernel".to_owned()) };
     match (now.as_str(), needs.forks) {
         ("never", false) | ("always", true) => {
             Outlook::Wanting { found: now.clone(), knobs: vec![Knob { path, now, wanted: "madvise".to_owned() }] }
@@ -124,16 +120,14 @@ fn clock(host: &Host, _: Needs) -> Outlook {
     const FAST: [&str; 4] = ["tsc", "kvm-clock", "arch_sys_counter", "hyperv_clocksource_tsc_page"];
     const FOLDER: &str = "/sys/devices/system/clocksource/clocksource0";
     let path = format!("{FOLDER}/current_clocksource");
-    let Some(now) = host.value(&path) else { return Outlook::Skipped("this kernel does not say which it is".to_owned()) };
+    let Some(now) = host.value(&path) else { return Outlook::Skipped("not reported by this kernel".to_owned()) };
     if FAST.contains(&now.as_str()) {
         return Outlook::Good(now);
     }
     let has = host.text(&format!("{FOLDER}/available_clocksource")).unwrap_or_default();
     match FAST.iter().find(|fast| has.split_whitespace().any(|source| source == **fast)) {
         Some(fast) => Outlook::Wanting { found: now.clone(), knobs: vec![Knob { path, now, wanted: (*fast).to_owned() }] },
-        None => Outlook::Skipped(format!(
-            "{now}, and there is no better one: the machine, or whoever runs it, has no stable time stamp counter"
-        )),
+        None => Outlook::Skipped(format!("{now}; the hardware or hypervisor provides no stable TSC")),
     }
 }
 
@@ -149,7 +143,7 @@ fn frequency(host: &Host, _: Needs) -> Outlook {
         })
         .collect();
     if governors.is_empty() {
-        let who = if host.is_virtual() { "the hypervisor decides it" } else { "not decided by this system" };
+        let who = if host.is_virtual() { "controlled by the hypervisor" } else { "not configurable on this system" };
         return Outlook::Skipped(who.to_owned());
     }
     let mut kinds: Vec<&str> = governors.iter().map(|(now, _)| now.as_str()).collect();
@@ -176,7 +170,7 @@ fn cards(host: &Host) -> Vec<String> {
 fn interrupts(host: &Host, _: Needs) -> Outlook {
     let processors = host.processors();
     if processors.len() < 2 {
-        return Outlook::Good("one processor takes them all".to_owned());
+        return Outlook::Good("only one CPU".to_owned());
     }
     let told = host.text("/proc/interrupts").unwrap_or_default();
     let name_of = |number: &str| {
@@ -201,15 +195,15 @@ fn interrupts(host: &Host, _: Needs) -> Outlook {
         }
     }
     if count == 0 {
-        return Outlook::Skipped("no network card has interrupts of its own".to_owned());
+        return Outlook::Skipped("no dedicated NIC interrupts".to_owned());
     }
     if knobs.is_empty() {
-        return Outlook::Good(format!("{count} of network cards, one processor each"));
+        return Outlook::Good(format!("{count} NIC interrupts, each pinned to one CPU"));
     }
     if host.runs("irqbalance") {
-        return Outlook::Skipped("irqbalance moves them about; systemctl disable --now irqbalance leaves them to this".to_owned());
+        return Outlook::Skipped("managed by irqbalance; run `systemctl disable --now irqbalance` to allow pinning".to_owned());
     }
-    Outlook::Wanting { found: format!("{} of {count} of network cards are not on a processor of their own", knobs.len()), knobs }
+    Outlook::Wanting { found: format!("{} of {count} NIC interrupts are not pinned to their own CPU", knobs.len()), knobs }
 }
 
 fn packets(host: &Host, _: Needs) -> Outlook {
@@ -237,7 +231,7 @@ fn packets(host: &Host, _: Needs) -> Outlook {
         }
     }
     if found.is_empty() {
-        return Outlook::Skipped("there is no network card".to_owned());
+        return Outlook::Skipped("no network interface found".to_owned());
     }
     let found = format!("{} processors; queues: {}", processors.len(), found.join(", "));
     if knobs.is_empty() {
