@@ -1,10 +1,10 @@
 //! `ACL`: users, what they may do and what they were refused.
 
 use crate::auth::{Context, DEFAULT_USER, Token, Users};
+use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::ShardQuery;
-use crate::runtime::core::Core;
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::acl::Permissions;
 use shards::command::{COMMANDS_BY_NUMBER, Category, Resolved, errors, resolve};
 use shards::number;
@@ -20,29 +20,29 @@ const NO_FILE: &str = "ERR This Redis instance is not configured to use an ACL f
                        Redis configuration.";
 
 /// `ACL WHOAMI`
-pub(super) fn whoami<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
-    let Some(conn) = core.connection(id) else { return };
+pub(super) fn whoami<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    let Some(conn) = ctx.connection() else { return };
     Reply::new(out, request.proto).bulk(conn.user_name());
 }
 
 /// `ACL USERS`
-pub(super) fn users<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn users<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
-    reply.array(core.users.iter().len());
-    core.users.iter().for_each(|user| reply.bulk(&user.name));
+    reply.array(ctx.users().iter().len());
+    ctx.users().iter().for_each(|user| reply.bulk(&user.name));
 }
 
 /// `ACL LIST`: roles too, as far as they are not as at the start.
-pub(super) fn list<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn list<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
-    reply.array(core.users.lines().count());
-    core.users.lines().for_each(|line| reply.bulk(&line));
+    reply.array(ctx.users().lines().count());
+    ctx.users().lines().for_each(|line| reply.bulk(&line));
 }
 
 /// `ACL GETUSER username`
-pub(super) fn getuser<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn getuser<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
-    let Some(user) = core.users.get(request.args().get(2)) else { return reply.null() };
+    let Some(user) = ctx.users().get(request.args().get(2)) else { return reply.null() };
     let (rules, roles) = (user.rights.root_rules(), user.rights.roles());
     let more = usize::from(roles.len() > 0) + usize::from(!user.tokens.is_empty());
     reply.map(3 + rules_len(&rules) + more);
@@ -66,7 +66,7 @@ pub(super) fn getuser<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Requ
 }
 
 /// `ACL ADDTOKEN username name [EX seconds]`: the token, which is told this once and kept nowhere.
-pub(super) fn addtoken<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn addtoken<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let seconds = match args.len() {
@@ -79,19 +79,19 @@ pub(super) fn addtoken<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Requ
         }
         _ => return reply.error(errors::SYNTAX),
     };
-    let (token, word) = match Token::new(args.get(3), seconds.map(|seconds| core.now_ms() / 1000 + seconds)) {
+    let (token, word) = match Token::new(args.get(3), seconds.map(|seconds| ctx.now_ms() / 1000 + seconds)) {
         Ok(made) => made,
         Err(_) => return reply.error("ERR Names of tokens must be printable ASCII without spaces, quotes, commas and colons"),
     };
     let add = |users: &mut Users| if users.add_token(args.get(2), token) { Ok(word) } else { Err(NO_SUCH_USER.to_vec()) };
-    core.change_users(id, request, out, add, |word, reply| reply.bulk(word.as_bytes()));
+    ctx.change_users(request, out, add, |word, reply| reply.bulk(word.as_bytes()));
 }
 
 /// `ACL DELTOKEN username name`: whoever comes with it is turned away from now on.
-pub(super) fn deltoken<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn deltoken<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let remove = |users: &mut Users| Ok(users.remove_token(args.get(2), args.get(3)));
-    core.change_users(id, request, out, remove, |removed, reply| reply.integer(removed.into()));
+    ctx.change_users(request, out, remove, |removed, reply| reply.integer(removed.into()));
 }
 
 fn write_rights(rights: &Permissions, reply: &mut Reply<'_>) {
@@ -118,87 +118,86 @@ fn write_rules(rules: &[Vec<u8>; 4], reply: &mut Reply<'_>) {
 }
 
 /// `ACL ROLES`
-pub(super) fn roles<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn roles<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
-    let names = core.users.roles().names();
+    let names = ctx.users().roles().names();
     reply.array(names.len());
     names.for_each(|name| reply.bulk(name));
 }
 
 /// `ACL GETROLE role`
-pub(super) fn getrole<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn getrole<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
     let name = request.args().get(2);
-    let Some(rights) = core.users.roles().get(name) else { return reply.null() };
+    let Some(rights) = ctx.users().roles().get(name) else { return reply.null() };
     reply.map(2 + rules_len(&rights.root_rules()));
     write_rights(rights, &mut reply);
     reply.bulk(b"users");
-    reply.array(core.users.with_role(name).count());
-    core.users.with_role(name).for_each(|user| reply.bulk(&user.name));
+    reply.array(ctx.users().with_role(name).count());
+    ctx.users().with_role(name).for_each(|user| reply.bulk(&user.name));
 }
 
 /// `ACL SETROLE role [rule ...]`: on every core, and for all who have it, before the answer.
-pub(super) fn setrole<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn setrole<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let rules: Vec<&[u8]> = args.iter_from(3).collect();
-    let defaults = core.executor.settings.user_defaults;
-    core.change_users(id, request, out, |users| users.set_role(args.get(2), &rules, defaults), |(), reply| reply.ok());
+    let defaults = ctx.settings().user_defaults;
+    ctx.change_users(request, out, |users| users.set_role(args.get(2), &rules, defaults), |(), reply| reply.ok());
 }
 
 /// `ACL DELROLE role [role ...]`
-pub(super) fn delrole<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn delrole<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let names: Vec<&[u8]> = request.args().iter_from(2).collect();
-    core.change_users(id, request, out, |users| users.remove_roles(&names), |count, reply| reply.integer(count as i64));
+    ctx.change_users(request, out, |users| users.remove_roles(&names), |count, reply| reply.integer(count as i64));
 }
 
-impl<K: Kernel> Core<K> {
+impl<K: Kernel> CommandContext<'_, K> {
     /// Changes the users, or says why not; answers when every core knows.
     fn change_users<T: Send + 'static>(
         &mut self,
-        id: ConnId,
         request: &Request,
         out: &mut Vec<u8>,
         change: impl FnOnce(&mut Users) -> Result<T, Vec<u8>>,
         answer: fn(T, &mut Reply<'_>),
     ) {
-        match self.shared.access.change(&self.executor.settings, change) {
-            Ok(made) => self.scatter(id, ShardQuery::Users, Box::new(move |_, _, _, reply| answer(made, reply))),
+        match self.shared().access.change(self.settings(), change) {
+            Ok(made) => self.scatter(ShardQuery::Users, Box::new(move |_, _, reply| answer(made, reply))),
             Err(why) => Reply::new(out, request.proto).error_bytes(&[b"ERR ", why.as_slice()].concat()),
         }
     }
 }
 
 /// `ACL SETUSER username [rule ...]`: on every core before the answer.
-pub(super) fn setuser<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn setuser<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let rules: Vec<&[u8]> = args.iter_from(3).collect();
-    let defaults = core.executor.settings.user_defaults;
-    core.change_users(id, request, out, |users| users.set(args.get(2), &rules, defaults), |(), reply| reply.ok());
+    let defaults = ctx.settings().user_defaults;
+    ctx.change_users(request, out, |users| users.set(args.get(2), &rules, defaults), |(), reply| reply.ok());
 }
 
 /// `ACL DELUSER username [username ...]`: their connections are closed before the answer.
-pub(super) fn deluser<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn deluser<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     if args.iter_from(2).any(|name| name == DEFAULT_USER) {
         return Reply::new(out, request.proto).error("ERR The 'default' user cannot be removed");
     }
     let remove = |users: &mut Users| Ok(args.iter_from(2).filter(|name| users.remove(name)).count());
-    core.change_users(id, request, out, remove, |removed, reply| reply.integer(removed as i64));
+    ctx.change_users(request, out, remove, |removed, reply| reply.integer(removed as i64));
 }
 
 /// `ACL LOAD`: what the file says, or nothing of it. Connections of users that are gone or changed are closed.
-pub(super) fn load<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
-    let settings = core.executor.settings.clone();
+pub(super) fn load<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    let settings = ctx.settings().clone();
     let Some(path) = &settings.acl_file else { return Reply::new(out, request.proto).error(NO_FILE) };
     let read = |users: &mut Users| users.read(path, &settings).map(|read| *users = read);
-    core.change_users(id, request, out, read, |(), reply| reply.ok());
+    ctx.change_users(request, out, read, |(), reply| reply.ok());
 }
 
 /// `ACL SAVE`
-pub(super) fn save<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn save<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
-    let Some(path) = &core.executor.settings.acl_file else { return reply.error(NO_FILE) };
-    match core.users.write(path) {
+    let Some(path) = &ctx.settings().acl_file else { return reply.error(NO_FILE) };
+    match ctx.users().write(path) {
         Ok(()) => reply.ok(),
         Err(error) => {
             tracing::warn!(path = %path.display(), %error, "ACL SAVE failed");
@@ -208,7 +207,7 @@ pub(super) fn save<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request
 }
 
 /// `ACL CAT [category]`
-pub(super) fn cat<K: Kernel>(_core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn cat<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     match args.len() {
@@ -234,7 +233,7 @@ fn wrong_use(args: Args<'_>) -> Vec<u8> {
 }
 
 /// `ACL GENPASS [bits]`
-pub(super) fn genpass<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn genpass<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let bits = match args.len() {
@@ -251,16 +250,16 @@ pub(super) fn genpass<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Requ
     let digits = (bits as usize).div_ceil(4);
     let mut text = String::new();
     while text.len() < digits {
-        text += &format!("{:016x}", core.kernel.entropy());
+        text += &format!("{:016x}", ctx.entropy());
     }
     reply.bulk(&text.as_bytes()[..digits]);
 }
 
 /// `ACL DRYRUN username command [arg ...]`
-pub(super) fn dryrun<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn dryrun<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    let Some(user) = core.users.get(args.get(2)) else {
+    let Some(user) = ctx.users().get(args.get(2)) else {
         return reply.error_bytes(&[b"ERR User '", args.get(2), b"' not found"].concat());
     };
     let asked = args.skip(3);
@@ -269,14 +268,14 @@ pub(super) fn dryrun<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Reque
         wrong @ Resolved::WrongArity { .. } => return wrong.refuse(asked, &mut reply),
         _ => return reply.error_bytes(&[b"ERR Command '", asked.get(0), b"' not found"].concat()),
     };
-    match core.judge(user, command, asked, request.db) {
+    match ctx.judge(user, command, asked, request.db) {
         Ok(()) => reply.ok(),
         Err(denial) => reply.bulk(&denial.explained(&user.name, COMMANDS_BY_NUMBER[usize::from(command)], asked)),
     }
 }
 
 /// `ACL LOG [count | RESET]`
-pub(super) fn log<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn log<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     /// Entries that are told without being asked for more.
     const COUNT: i64 = 10;
     let args = request.args();
@@ -284,7 +283,7 @@ pub(super) fn log<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request,
     let count = match args.len() {
         2 => COUNT,
         3 if args.get(2).eq_ignore_ascii_case(b"reset") => {
-            core.shared.access.refusals().clear();
+            ctx.shared().access.refusals().clear();
             return reply.ok();
         }
         3 => match number::parse_i64(args.get(2)) {
@@ -293,8 +292,8 @@ pub(super) fn log<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request,
         },
         _ => return reply.error_bytes(&wrong_use(args)),
     };
-    let now = core.now_ms();
-    let refusals = core.shared.access.refusals();
+    let now = ctx.now_ms();
+    let refusals = ctx.shared().access.refusals();
     let newest = refusals.newest(usize::try_from(count).unwrap_or(0));
     reply.array(newest.len());
     for kept in newest {

@@ -6,13 +6,13 @@
 //! Only who came through a core's own port is told. Several clients ask every server whether it is a cluster, and one that took the
 //! main port for a node would do without databases and without commands on keys of several cores, which work there.
 
+use crate::commands::CommandContext;
 use crate::commands::NO_CLUSTER;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
-use crate::runtime::core::Core;
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::Slot;
 use shards::number;
 use shards::slot::SLOT_COUNT;
@@ -20,37 +20,36 @@ use shards::wire::Reply;
 use std::fmt::Write;
 
 /// `CLUSTER` and its subcommands.
-pub(super) fn cluster<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn cluster<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let name = args.get(1).to_ascii_lowercase();
-    if !core.sees_cluster(id) {
+    if !ctx.sees_cluster() {
         return reply.error(NO_CLUSTER);
     }
     match name.as_slice() {
-        b"slots" => core.tell_slots(id, &mut reply),
-        b"shards" => core.tell_shards(id, &mut reply),
+        b"slots" => ctx.tell_slots(&mut reply),
+        b"shards" => ctx.tell_shards(&mut reply),
         b"nodes" => {
-            let text = core.node_lines(id);
+            let text = ctx.node_lines();
             reply.verbatim(text.as_bytes());
         }
         b"info" => {
-            let text = core.cluster_info();
+            let text = ctx.cluster_info();
             reply.verbatim(text.as_bytes());
         }
         b"myid" | b"myshardid" => {
-            let own = core.shared.node_ids[usize::from(core.id.0)].clone();
+            let own = ctx.shared().node_ids[usize::from(ctx.core_id().0)].clone();
             reply.bulk(own.as_bytes());
         }
         b"keyslot" => reply.integer(i64::from(Slot::of(args.get(2)).0)),
         b"countkeysinslot" => match slot_at(args.get(2)) {
             Ok(slot) => {
-                let owner = core.placement.core_of(slot);
-                core.scatter_to(
-                    id,
+                let owner = ctx.slot_map().core_of(slot);
+                ctx.scatter_to(
                     &[owner],
                     ShardQuery::CountInSlot(slot),
-                    Box::new(|_, _, findings, reply| reply.integer(super::sum_of(&findings) as i64)),
+                    Box::new(|_, findings, reply| reply.integer(super::sum_of(&findings) as i64)),
                 );
             }
             Err(text) => reply.error(text),
@@ -58,14 +57,14 @@ pub(super) fn cluster<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reque
         b"getkeysinslot" => match (slot_at(args.get(2)), number::parse_u64(args.get(3))) {
             (Err(text), _) => reply.error(text),
             (_, None) => reply.error("ERR Invalid number of keys"),
-            (Ok(slot), Some(count)) => core.ask_slot(id, slot, usize::try_from(count).unwrap_or(usize::MAX), |keys, reply| {
+            (Ok(slot), Some(count)) => ctx.ask_slot(slot, usize::try_from(count).unwrap_or(usize::MAX), |keys, reply| {
                 reply.array(keys.len());
                 keys.iter().for_each(|key| reply.bulk(key));
             }),
         },
         b"links" => reply.array(0),
-        b"count-failure-reports" => core.with_node(args.get(2), &mut reply, |reply| reply.integer(0)),
-        b"replicas" | b"slaves" => core.with_node(args.get(2), &mut reply, |reply| reply.array(0)),
+        b"count-failure-reports" => ctx.with_node(args.get(2), &mut reply, |reply| reply.integer(0)),
+        b"replicas" | b"slaves" => ctx.with_node(args.get(2), &mut reply, |reply| reply.array(0)),
         _ => reply.error("ERR the nodes are the cores of one server and their slots are fixed; this cluster cannot be changed"),
     }
 }
@@ -75,28 +74,28 @@ fn slot_at(text: &[u8]) -> Result<Slot, &'static str> {
     u16::try_from(number).ok().filter(|slot| *slot < SLOT_COUNT).map(Slot).ok_or("ERR Invalid or out of range slot")
 }
 
-impl<K: Kernel> Core<K> {
-    fn tell_slots(&mut self, id: ConnId, reply: &mut Reply<'_>) {
-        reply.array(usize::from(self.placement.core_count()));
-        for core in self.placement.cores() {
-            let slots = self.placement.slots_of(core);
-            let (host, port) = self.node_address(id, core);
+impl<K: Kernel> CommandContext<'_, K> {
+    fn tell_slots(&mut self, reply: &mut Reply<'_>) {
+        reply.array(usize::from(self.slot_map().core_count()));
+        for core in self.slot_map().cores() {
+            let slots = self.slot_map().slots_of(core);
+            let (host, port) = self.node_address(core);
             reply.array(3);
             reply.integer(i64::from(slots.start));
             reply.integer(i64::from(slots.end - 1));
             reply.array(4);
             reply.bulk(host.as_bytes());
             reply.integer(i64::from(port));
-            reply.bulk(self.shared.node_ids[usize::from(core.0)].as_bytes());
+            reply.bulk(self.shared().node_ids[usize::from(core.0)].as_bytes());
             reply.map(0);
         }
     }
 
-    fn tell_shards(&mut self, id: ConnId, reply: &mut Reply<'_>) {
-        reply.array(usize::from(self.placement.core_count()));
-        for core in self.placement.cores() {
-            let slots = self.placement.slots_of(core);
-            let (host, port) = self.node_address(id, core);
+    fn tell_shards(&mut self, reply: &mut Reply<'_>) {
+        reply.array(usize::from(self.slot_map().core_count()));
+        for core in self.slot_map().cores() {
+            let slots = self.slot_map().slots_of(core);
+            let (host, port) = self.node_address(core);
             reply.map(2);
             reply.bulk(b"slots");
             reply.array(2);
@@ -106,7 +105,7 @@ impl<K: Kernel> Core<K> {
             reply.array(1);
             reply.map(7);
             reply.bulk(b"id");
-            reply.bulk(self.shared.node_ids[usize::from(core.0)].as_bytes());
+            reply.bulk(self.shared().node_ids[usize::from(core.0)].as_bytes());
             reply.bulk(b"port");
             reply.integer(i64::from(port));
             for field in [&b"ip"[..], b"endpoint"] {
@@ -123,17 +122,17 @@ impl<K: Kernel> Core<K> {
     }
 
     /// The nodes in the words of Redis' cluster file. There is no cluster bus: its port is 0.
-    fn node_lines(&mut self, id: ConnId) -> String {
-        let myself = self.id;
+    fn node_lines(&mut self) -> String {
+        let myself = self.core_id();
         let mut text = String::new();
-        for core in self.placement.cores() {
-            let slots = self.placement.slots_of(core);
-            let (host, port) = self.node_address(id, core);
+        for core in self.slot_map().cores() {
+            let slots = self.slot_map().slots_of(core);
+            let (host, port) = self.node_address(core);
             let flags = if core == myself { "myself,master" } else { "master" };
             let _ = writeln!(
                 text,
                 "{} {host}:{port}@0 {flags} - 0 0 {} connected {}-{}",
-                self.shared.node_ids[usize::from(core.0)],
+                self.shared().node_ids[usize::from(core.0)],
                 core.0 + 1,
                 slots.start,
                 slots.end - 1
@@ -143,23 +142,22 @@ impl<K: Kernel> Core<K> {
     }
 
     fn cluster_info(&self) -> String {
-        let cores = self.placement.core_count();
+        let cores = self.slot_map().core_count();
         format!(
             "cluster_state:ok\r\ncluster_slots_assigned:{SLOT_COUNT}\r\ncluster_slots_ok:{SLOT_COUNT}\r\ncluster_slots_pfail:0\r\n\
              cluster_slots_fail:0\r\ncluster_known_nodes:{cores}\r\ncluster_size:{cores}\r\ncluster_current_epoch:{cores}\r\n\
              cluster_my_epoch:{}\r\ncluster_stats_messages_sent:0\r\ncluster_stats_messages_received:0\r\n\
              total_cluster_links_buffer_limit_exceeded:0\r\n",
-            self.id.0 + 1
+            self.core_id().0 + 1
         )
     }
 
-    fn ask_slot(&mut self, id: ConnId, slot: Slot, count_max: usize, then: fn(Vec<Vec<u8>>, &mut Reply<'_>)) {
-        let owner = self.placement.core_of(slot);
+    fn ask_slot(&mut self, slot: Slot, count_max: usize, then: fn(Vec<Vec<u8>>, &mut Reply<'_>)) {
+        let owner = self.slot_map().core_of(slot);
         self.scatter_to(
-            id,
             &[owner],
             ShardQuery::KeysInSlot { slot, count_max },
-            Box::new(move |_, _, findings, reply| match findings.into_iter().next() {
+            Box::new(move |_, findings, reply| match findings.into_iter().next() {
                 Some(ShardResponse::Keys(keys)) => then(keys, reply),
                 _ => unreachable!("the question is for keys"),
             }),
@@ -167,7 +165,7 @@ impl<K: Kernel> Core<K> {
     }
 
     fn with_node(&self, name: &[u8], reply: &mut Reply<'_>, then: fn(&mut Reply<'_>)) {
-        if self.shared.node_ids.iter().any(|id| id.as_bytes() == name) {
+        if self.shared().node_ids.iter().any(|id| id.as_bytes() == name) {
             then(reply);
         } else {
             reply.error_bytes(&[b"ERR Unknown node ", name].concat());
@@ -175,12 +173,12 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Whether a connection came through a core's own port, and so sees a cluster.
-    pub(super) fn sees_cluster(&mut self, id: ConnId) -> bool {
-        self.connection(id).is_some_and(|conn| conn.modes.has(Modes::CLUSTER_PORT))
+    pub(super) fn sees_cluster(&mut self) -> bool {
+        self.connection().is_some_and(|conn| conn.modes.has(Modes::CLUSTER_PORT))
     }
 
     /// This core's number, for people.
     pub(super) fn cpu_of(&self, core: CoreId) -> usize {
-        self.executor.settings.cpus.get(usize::from(core.0)).copied().unwrap_or(0)
+        self.settings().cpus.get(usize::from(core.0)).copied().unwrap_or(0)
     }
 }

@@ -1,15 +1,15 @@
 //! `COMMAND` and every `HELP`: the table tells of itself.
 
-use crate::runtime::core::Core;
+use crate::commands::CommandContext;
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::command::{help, introspect, table};
 use shards::wire::{Args, Reply};
 
 macro_rules! told_by_the_table {
     ($($(#[$doc:meta])* $name:ident;)*) => {
         $($(#[$doc])*
-        pub(super) fn $name<K: Kernel>(_core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+        pub(super) fn $name<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
             let tell: fn(Args<'_>, &mut Reply<'_>) = introspect::$name;
             tell(request.args(), &mut Reply::new(out, request.proto));
         })*
@@ -34,7 +34,7 @@ told_by_the_table! {
 }
 
 /// `HELP` of any command that has subcommands.
-pub(super) fn help<K: Kernel>(_core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn help<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let container = table::container_of(request.command).expect("only subcommands are called HELP");
     help::help(container, &mut Reply::new(out, request.proto));
 }

@@ -1,25 +1,24 @@
 //! `CONFIG`: reading and changing settings, on all cores at once.
 
 use crate::auth::Users;
+use crate::commands::CommandContext;
 use crate::commands::GatherCallback;
 use crate::config::settings::{HIDDEN, Settings};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::namespaces::file;
-use crate::runtime::core::Core;
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::glob;
 use shards::wire::Reply;
 use std::convert::Infallible;
 use std::sync::Arc;
 
 /// `CONFIG GET parameter [parameter ...]`
-pub(super) fn get<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn get<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let patterns: Vec<&[u8]> = args.iter_from(2).collect();
-    let found: Vec<(&str, String)> = core
-        .executor
-        .settings
+    let found: Vec<(&str, String)> = ctx
+        .settings()
         .pairs()
         .filter(|(name, _)| patterns.iter().any(|pattern| glob::matches_in_any_case(pattern, name.as_bytes())))
         .collect();
@@ -34,7 +33,7 @@ pub(super) fn get<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request,
 }
 
 /// `CONFIG SET parameter value [parameter value ...]`: all or none, and on every core before the answer.
-pub(super) fn set<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn set<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     if !args.len().is_multiple_of(2) {
@@ -52,55 +51,55 @@ pub(super) fn set<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, 
         }
         changes.push((name, value.to_owned()));
     }
-    let now = core.shared.settings.get(&core.executor.settings);
+    let now = ctx.shared().settings.get(ctx.settings());
     match now.changed_now(&changes) {
         Err(why) => reply.error(&why),
-        Ok(next) if next.listens == now.listens && next.tls_addresses().eq(now.tls_addresses()) => core.adopt(id, &changes, &mut reply),
-        Ok(next) => core.listen_first(id, changes, next),
+        Ok(next) if next.listens == now.listens && next.tls_addresses().eq(now.tls_addresses()) => ctx.adopt(&changes, &mut reply),
+        Ok(next) => ctx.listen_first(changes, next),
     }
 }
 
-impl<K: Kernel> Core<K> {
+impl<K: Kernel> CommandContext<'_, K> {
     /// Lets these settings hold on every core, and answers then.
-    fn adopt(&mut self, id: ConnId, changes: &[(String, String)], reply: &mut Reply<'_>) {
+    fn adopt(&mut self, changes: &[(String, String)], reply: &mut Reply<'_>) {
         let change = |now: &Arc<Settings>| {
             let next: Settings = now.changed_now(changes)?;
             file::keep(now, &next).map_err(|why| format!("ERR CONFIG SET failed (possibly related to argument 'namespaces') - {why}"))?;
             Ok::<_, String>(Arc::new(next))
         };
-        let next = match self.shared.settings.change(&self.executor.settings, change) {
+        let next = match self.shared().settings.change(self.settings(), change) {
             Ok(next) => next,
             Err(why) => return reply.error(&why),
         };
         if changes.iter().any(|(name, value)| name.eq_ignore_ascii_case("requirepass") && value != HIDDEN) {
             self.set_default_password(&next);
         }
-        self.spread(id, next, Box::new(|_, _, _, reply| reply.ok()));
+        self.spread(next, Box::new(|_, _, reply| reply.ok()));
     }
 
     /// Lets settings hold on every core; `then` answers.
-    pub(crate) fn spread(&mut self, id: ConnId, next: Arc<Settings>, then: GatherCallback<K>) {
+    pub(crate) fn spread(&mut self, next: Arc<Settings>, then: GatherCallback<K>) {
         if self.logs_newly(&next) {
-            return self.begin_to_log(id, next, then);
+            return self.begin_to_log(next, then);
         }
-        self.scatter(id, ShardQuery::Settings(next), then);
+        self.scatter(ShardQuery::Settings(next), then);
     }
 
     /// Lets these settings hold if every core can listen where they say; nothing changes if one cannot.
-    fn listen_first(&mut self, id: ConnId, changes: Vec<(String, String)>, next: Settings) {
+    fn listen_first(&mut self, changes: Vec<(String, String)>, next: Settings) {
         let has_port = changes.iter().any(|(name, _)| name.eq_ignore_ascii_case("port"));
         let (name, failed) =
             if has_port { ("port", "Unable to listen on this port") } else { ("bind", "Failed to bind to specified addresses") };
         let question = ShardQuery::OpenListeners(Arc::new(next));
-        let opened: GatherCallback<K> = Box::new(move |core, id, findings, reply| {
+        let opened: GatherCallback<K> = Box::new(move |ctx, findings, reply| {
             let Some(why) = findings.iter().find_map(|finding| if let ShardResponse::Failed(why) = finding { Some(why) } else { None })
             else {
-                return core.adopt(id, &changes, reply);
+                return ctx.adopt(&changes, reply);
             };
             let refusal = format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {failed}: {why}");
-            core.scatter(id, ShardQuery::CloseListeners, Box::new(move |_, _, _, reply| reply.error(&refusal)));
+            ctx.scatter(ShardQuery::CloseListeners, Box::new(move |_, _, reply| reply.error(&refusal)));
         });
-        self.scatter(id, question, opened);
+        self.scatter(question, opened);
     }
 
     /// `requirepass` is the default user's only password. Cores see it with the settings.
@@ -110,45 +109,44 @@ impl<K: Kernel> Core<K> {
             users.set_default_password(password);
             Ok::<(), Infallible>(())
         };
-        let Ok(()) = self.shared.access.change(next, set);
+        let Ok(()) = self.shared().access.change(next, set);
     }
 
     /// Whether these settings log a namespace of which nothing was logged so far.
     fn logs_newly(&self, next: &Settings) -> bool {
-        self.executor.journal.ladder().newly_logged(&next.ladder(), next.db_count).next().is_some()
+        self.wal().ladder().newly_logged(&next.ladder(), next.db_count).next().is_some()
     }
 
     /// Logs from now on what was in memory only. That counts once a snapshot has what was there before, which is begun when every
     /// core logs, and nothing is on its way that was begun before. A crash until then leaves what it would have left before.
-    fn begin_to_log(&mut self, id: ConnId, next: Arc<Settings>, then: GatherCallback<K>) {
-        self.shared.snapshots.need_base();
-        let all_log: GatherCallback<K> = Box::new(move |core, id, _, _| {
-            core.scatter(
-                id,
+    fn begin_to_log(&mut self, next: Arc<Settings>, then: GatherCallback<K>) {
+        self.shared().snapshots.need_base();
+        let all_log: GatherCallback<K> = Box::new(move |ctx, _, _| {
+            ctx.scatter(
                 ShardQuery::Stats,
-                Box::new(move |core, id, findings, reply| {
-                    core.shared.snapshots.want_base();
-                    then(core, id, findings, reply);
+                Box::new(move |ctx, findings, reply| {
+                    ctx.shared().snapshots.want_base();
+                    then(ctx, findings, reply);
                 }),
             );
         });
-        self.scatter(id, ShardQuery::Settings(next), all_log);
+        self.scatter(ShardQuery::Settings(next), all_log);
     }
 }
 
 /// `CONFIG RESETSTAT`
-pub(super) fn resetstat<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
-    core.scatter(id, ShardQuery::ResetStats, Box::new(|_, _, _, reply| reply.ok()));
+pub(super) fn resetstat<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+    ctx.scatter(ShardQuery::ResetStats, Box::new(|_, _, reply| reply.ok()));
 }
 
 /// `CONFIG REWRITE`: puts what differs from the defaults into the configuration file; what else the file says stays.
-pub(super) fn rewrite<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn rewrite<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
-    let settings = &core.executor.settings;
+    let settings = ctx.settings();
     let Some(path) = settings.config_file.clone() else {
         return reply.error("ERR The server is running without a config file");
     };
-    let settings = Settings { users: Some(core.users.clone()), ..Settings::clone(settings) };
+    let settings = Settings { users: Some(ctx.users().clone()), ..Settings::clone(settings) };
     match settings.rewrite(&path) {
         Ok(()) => reply.ok(),
         Err(why) => {

@@ -1,21 +1,21 @@
 //! `PING`, `ECHO`, `HELLO`, `AUTH`, `SELECT`, `QUIT`, `RESET` and the words of cluster clients: a connection about itself.
 
 use crate::auth::DEFAULT_USER;
+use crate::commands::CommandContext;
 use crate::commands::{NO_CLUSTER, REDIS_VERSION, client};
 use crate::net::connection::{Modes, Names};
-use crate::runtime::core::Core;
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::Db;
 use shards::command::errors;
 use shards::number;
 use shards::wire::{Proto, Reply};
 
 /// `PING [message]`
-pub(super) fn ping<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn ping<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    let is_confined = core.connection(id).is_some_and(|conn| conn.modes.has(Modes::CONFINED));
+    let is_confined = ctx.connection().is_some_and(|conn| conn.modes.has(Modes::CONFINED));
     match args.len() {
         // In the form of a message, because that is what the client's library reads.
         1 | 2 if is_confined => {
@@ -30,17 +30,17 @@ pub(super) fn ping<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request,
 }
 
 /// `ECHO message`
-pub(super) fn echo<K: Kernel>(_core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn echo<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     Reply::new(out, request.proto).bulk(request.args().get(1));
 }
 
 /// `AUTH [username] password`; or a token, which says whose it is
-pub(super) fn auth<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn auth<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let (user, password) = match args.len() {
-        2 if core.is_token(args.get(1)) => (None, args.get(1)),
-        2 if core.users.default_user().needs_no_password => {
+        2 if ctx.is_token(args.get(1)) => (None, args.get(1)),
+        2 if ctx.users().default_user().needs_no_password => {
             return reply.error(
                 "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is \
                  correct?",
@@ -50,7 +50,7 @@ pub(super) fn auth<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request,
         3 => (Some(args.get(1)), args.get(2)),
         _ => return reply.error(errors::SYNTAX),
     };
-    match core.log_in(id, request, user, password) {
+    match ctx.log_in(request, user, password) {
         Some(Ok(())) => reply.ok(),
         Some(Err(why)) => reply.error(&why),
         None => {}
@@ -58,7 +58,7 @@ pub(super) fn auth<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request,
 }
 
 /// `HELLO [protover [AUTH username password] [SETNAME clientname]]`
-pub(super) fn hello<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn hello<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let mut proto = None;
@@ -89,15 +89,15 @@ pub(super) fn hello<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request
         }
     }
     if let Some((user, password)) = login {
-        match core.log_in(id, request, Some(user), password) {
+        match ctx.log_in(request, Some(user), password) {
             Some(Ok(())) => {}
             Some(Err(why)) => return reply.error(&why),
             None => return,
         }
     }
-    let server = core.executor.settings.hello_server.clone();
-    let role: &[u8] = if core.executor.settings.origin.is_some() { b"replica" } else { b"master" };
-    let Some(conn) = core.connection(id) else { return };
+    let server = ctx.settings().hello_server.clone();
+    let role: &[u8] = if ctx.settings().origin.is_some() { b"replica" } else { b"master" };
+    let Some(conn) = ctx.connection() else { return };
     if !conn.authenticated {
         return reply.error(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option \
@@ -130,9 +130,9 @@ pub(super) fn hello<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request
 }
 
 /// `SELECT index`, or the name of a namespace.
-pub(super) fn select<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn select<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
-    let (word, settings) = (request.args().get(1), core.executor.settings.clone());
+    let (word, settings) = (request.args().get(1), ctx.settings().clone());
     let db = match number::parse_i64(word) {
         Some(index) if i32::try_from(index).is_err() => {
             return reply.error("ERR value is out of range, value must between -2147483648 and 2147483647");
@@ -143,11 +143,11 @@ pub(super) fn select<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reques
             named => named,
         },
     };
-    if core.connection(id).is_some_and(|conn| conn.modes.has(Modes::CLUSTER_PORT)) && db != Some(Db(0)) {
+    if ctx.connection().is_some_and(|conn| conn.modes.has(Modes::CLUSTER_PORT)) && db != Some(Db(0)) {
         return reply.error("ERR SELECT is not allowed in cluster mode");
     }
     let Some(db) = db else { return reply.error(errors::DB_OUT_OF_RANGE) };
-    if core.enter_namespace(id, db) {
+    if ctx.enter_namespace(db) {
         reply.ok();
     } else {
         reply.error(&format!("ERR max number of clients reached for namespace {}", settings.namespaces.title(db)));
@@ -155,27 +155,27 @@ pub(super) fn select<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reques
 }
 
 /// `QUIT`
-pub(super) fn quit<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
-    if let Some(conn) = core.connection(id) {
+pub(super) fn quit<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    if let Some(conn) = ctx.connection() {
         conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
     }
     Reply::new(out, request.proto).ok();
 }
 
 /// `RESET`: the connection is as it was when it came, except for what it said of its library.
-pub(super) fn reset<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
-    core.stop_monitoring(id);
-    if let Some(conn) = core.connection(id) {
+pub(super) fn reset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    ctx.stop_monitoring();
+    if let Some(conn) = ctx.connection() {
         conn.catch_up();
     }
-    core.unsubscribe_all(id);
-    core.stop_tracking(id);
-    core.forget_multi(id);
-    if !core.enter_namespace(id, Db(0)) {
+    ctx.unsubscribe_all();
+    ctx.stop_tracking();
+    ctx.forget_multi();
+    if !ctx.enter_namespace(Db(0)) {
         return Reply::new(out, request.proto).error("ERR max number of clients reached for namespace 0");
     }
-    let default = core.users.default_user().clone();
-    let Some(conn) = core.connection(id) else { return };
+    let default = ctx.users().default_user().clone();
+    let Some(conn) = ctx.connection() else { return };
     conn.proto = Proto::Resp2;
     conn.belong_to_anybody(default);
     for mode in
@@ -190,13 +190,13 @@ pub(super) fn reset<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request
 }
 
 /// `ASKING`, `READONLY`, `READWRITE`
-pub(super) fn cluster_word<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn cluster_word<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
-    if !core.sees_cluster(id) {
+    if !ctx.sees_cluster() {
         return reply.error(NO_CLUSTER);
     }
     let word = request.args().get(0).to_ascii_lowercase();
-    let Some(conn) = core.connection(id) else { return };
+    let Some(conn) = ctx.connection() else { return };
     match word.as_slice() {
         b"asking" => conn.modes.set(Modes::ASKING, true),
         b"readonly" => conn.modes.set(Modes::READONLY, true),

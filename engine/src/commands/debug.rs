@@ -1,11 +1,11 @@
 //! `DEBUG`: for tests. Only who sits on this machine may use it, unless `enable-debug-command` says otherwise.
 
+use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{Population, ShardQuery, ShardResponse};
 use crate::net::connection::Modes;
-use crate::runtime::core::Core;
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
-use shards::command::{COMMANDS_BY_NUMBER, STRING_BYTES_MAX, find, object};
+use netio::Kernel;
+use shards::command::STRING_BYTES_MAX;
 use shards::glob;
 use shards::number;
 use shards::wire::{Args, Proto, Reply};
@@ -22,10 +22,10 @@ fn seconds_of(text: &[u8]) -> Option<Duration> {
 }
 
 /// `DEBUG subcommand [arg ...]`
-pub(super) fn debug<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn debug<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    if !core.may_debug(id) {
+    if !ctx.may_debug() {
         return reply.error(
             "ERR DEBUG command not allowed. If the enable-debug-command option is set to \"local\", you can run it from a local \
              connection, otherwise you need to set this option in the configuration file, and then restart the server.",
@@ -35,18 +35,18 @@ pub(super) fn debug<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request
     match (name.as_slice(), args.len()) {
         (b"sleep", 3) => match seconds_of(args.get(2)) {
             Some(time) => {
-                core.scatter(id, ShardQuery::Sleep { ns: time.as_nanos() as u64 }, Box::new(|_, _, _, reply| reply.ok()));
+                ctx.scatter(ShardQuery::Sleep { ns: time.as_nanos() as u64 }, Box::new(|_, _, reply| reply.ok()));
             }
             None => reply.error(SLEEP_BOUNDS),
         },
-        (b"object", 3 | 4) => core.debug_object(id, request),
+        (b"object", 3 | 4) => ctx.debug_object(request),
         (b"set-active-expire", 3) => {
             let on = args.get(2) != b"0";
-            core.scatter(id, ShardQuery::ActiveExpire(on), Box::new(|_, _, _, reply| reply.ok()));
+            ctx.scatter(ShardQuery::ActiveExpire(on), Box::new(|_, _, reply| reply.ok()));
         }
         (b"set-disable-deny-scripts", 3) => {
             let on = args.get(2) != b"0";
-            core.scatter(id, ShardQuery::DebugInScripts(on), Box::new(|_, _, _, reply| reply.ok()));
+            ctx.scatter(ShardQuery::DebugInScripts(on), Box::new(|_, _, reply| reply.ok()));
         }
         (b"stringmatch-len", 4) => match number::parse_u64(args.get(2)) {
             Some(bytes) if bytes <= 1 << 24 => {
@@ -55,26 +55,20 @@ pub(super) fn debug<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request
             }
             _ => reply.error("ERR the length must be a number up to 16777216"),
         },
-        (b"digest", 2) => core.scatter(
-            id,
+        (b"digest", 2) => ctx.scatter(
             ShardQuery::Digest,
-            Box::new(|_, _, findings, reply| {
+            Box::new(|_, findings, reply| {
                 let digest = findings.iter().fold(0, |all, finding| all ^ if let ShardResponse::Count(part) = finding { *part } else { 0 });
                 reply.status(&format!("{digest:040x}"));
             }),
         ),
         (b"digest-value", _) => {
             let keys = args.iter_from(2).map(<[u8]>::to_vec).collect();
-            core.scatter(
-                id,
-                ShardQuery::DigestValues(request.db, keys),
-                Box::new(|_, _, findings, reply| answer_digests(&findings, reply)),
-            );
+            ctx.scatter(ShardQuery::DigestValues(request.db, keys), Box::new(|_, findings, reply| answer_digests(&findings, reply)));
         }
-        (b"reload" | b"loadaof", _) => core.scatter(
-            id,
+        (b"reload" | b"loadaof", _) => ctx.scatter(
             ShardQuery::Reload,
-            Box::new(|_, _, findings, reply| {
+            Box::new(|_, findings, reply| {
                 match findings.iter().find_map(|finding| if let ShardResponse::Failed(why) = finding { Some(why) } else { None }) {
                     Some(why) => reply.error(why),
                     None => reply.ok(),
@@ -82,7 +76,7 @@ pub(super) fn debug<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request
             }),
         ),
         (b"populate", 3..=5) => match Population::parse(request) {
-            Some(population) => core.scatter(id, ShardQuery::Populate(Arc::new(population)), Box::new(|_, _, _, reply| reply.ok())),
+            Some(population) => ctx.scatter(ShardQuery::Populate(Arc::new(population)), Box::new(|_, _, reply| reply.ok())),
             None => reply.error("ERR value is out of range, must be positive"),
         },
         (b"protocol", 3) => protocol(&args.get(2).to_ascii_lowercase(), &mut reply),
@@ -116,7 +110,7 @@ pub(crate) fn debug_in_script(args: Args<'_>, reply: &mut Reply<'_>) {
 }
 
 /// `PFSELFTEST`
-pub(super) fn pfselftest<K: Kernel>(_core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn pfselftest<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
     match shards::hyperloglog::self_test() {
         Ok(()) => reply.ok(),
@@ -231,63 +225,30 @@ fn help(reply: &mut Reply<'_>) {
     LINES.iter().for_each(|line| reply.status(line));
 }
 
-impl<K: Kernel> Core<K> {
-    /// Makes this core's share of many keys, as if a client had set each.
-    pub(super) fn populate(&mut self, population: &Population) {
-        let (set, _) = find(b"set").expect("there is a SET");
-        let mut reply = Vec::new();
-        for number in 0..population.count {
-            let key = [&population.prefix[..], b":", number.to_string().as_bytes()].concat();
-            if self.placement.core_of(shards::Slot::of(&key)) != self.id {
-                continue;
-            }
-            let mut value = format!("value:{number}").into_bytes();
-            if population.value_bytes > 0 {
-                value.resize(population.value_bytes, 0);
-            }
-            let request = Request::of(set, population.db, Proto::Resp2, [&b"SET"[..], &key, &value, b"NX"].into_iter());
-            let hashed = self.executor.shard.key(&key);
-            self.execute(&request, hashed.hash, hashed.slot, &mut reply);
-            reply.clear();
-        }
-    }
-
-    fn may_debug(&mut self, id: ConnId) -> bool {
-        let local = match self.kernel.peer_addr(id) {
+impl<K: Kernel> CommandContext<'_, K> {
+    fn may_debug(&mut self) -> bool {
+        let local = match self.kernel().peer_addr(self.conn_id()) {
             Some(addr) => addr.ip().to_canonical().is_loopback(),
-            None => self.connection(id).is_some_and(|conn| conn.modes.has(Modes::UNIX)),
+            None => self.connection().is_some_and(|conn| conn.modes.has(Modes::UNIX)),
         };
-        match self.executor.settings.debug_command.as_str() {
+        match self.settings().debug_command.as_str() {
             "yes" => true,
             "local" => local,
             _ => false,
         }
     }
 
-    fn debug_object(&mut self, id: ConnId, request: &Request) {
+    fn debug_object(&mut self, request: &Request) {
         let slot = shards::Slot::of(request.args().get(2));
-        let owner = self.placement.core_of(slot);
+        let owner = self.slot_map().core_of(slot);
         let now = self.now_ms();
         self.scatter_to(
-            id,
             &[owner],
             ShardQuery::DebugObject(request.clone(), now),
-            Box::new(|_, _, findings, reply| match findings.into_iter().next() {
+            Box::new(|_, findings, reply| match findings.into_iter().next() {
                 Some(ShardResponse::Reply { bytes, .. }) => reply.raw(&bytes),
                 _ => unreachable!("the question is for a reply"),
             }),
         );
-    }
-
-    /// Runs `DEBUG OBJECT` on this core's shard.
-    pub(super) fn run_debug_object(&mut self, request: &Request, now: u64) -> ShardResponse {
-        debug_assert_eq!(COMMANDS_BY_NUMBER[usize::from(request.command)].full_name, "debug");
-        let mut bytes = Vec::new();
-        let args: Args<'_> = request.args();
-        let shard = &mut self.executor.shard;
-        let key = shard.key(args.get(2));
-        let reply = Reply::new(&mut bytes, request.proto);
-        object::debug_object(shard, &mut shards::command::Call { args, key, db: request.db, now, reply });
-        ShardResponse::Reply { bytes, keys: 0 }
     }
 }

@@ -1,10 +1,10 @@
 //! `FUNCTION …`: libraries of functions, which every core has. `FCALL` runs like a script, see [`crate::scripting::host`].
 
+use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::runtime::core::Core;
 use crate::scripting::functions::{Change, LIBRARIAN};
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use scripts::Library;
 use shards::glob;
 use shards::rdb::encode_functions;
@@ -12,15 +12,14 @@ use shards::wire::{Args, Reply};
 
 /// `FUNCTION LOAD [REPLACE] code`, `FUNCTION DELETE library`, `FUNCTION FLUSH [ASYNC | SYNC]`,
 /// `FUNCTION RESTORE payload [FLUSH | APPEND | REPLACE]`
-pub(super) fn change<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn change<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     if let Err(why) = Change::of(request) {
         return Reply::new(out, request.proto).error_bytes(&why);
     }
-    core.scatter_to(
-        id,
+    ctx.scatter_to(
         &[LIBRARIAN],
         ShardQuery::ChangeLibraries(request.clone()),
-        Box::new(|_, _, findings, reply| {
+        Box::new(|_, findings, reply| {
             let Some(ShardResponse::Reply { bytes, .. }) = findings.first() else { unreachable!("the question is for a reply") };
             reply.raw(bytes);
         }),
@@ -28,17 +27,17 @@ pub(super) fn change<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reques
 }
 
 /// `FUNCTION DUMP`
-pub(super) fn dump<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn dump<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut payload = Vec::new();
-    core.with_libraries(|libraries| encode_functions(libraries.iter().map(|(_, library)| library.code()), &mut payload));
+    ctx.with_libraries(|libraries| encode_functions(libraries.iter().map(|(_, library)| library.code()), &mut payload));
     Reply::new(out, request.proto).bulk(&payload);
 }
 
 /// `FUNCTION LIST [LIBRARYNAME pattern] [WITHCODE]`
-pub(super) fn list<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn list<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
     let Some((pattern, with_code)) = list_options(request.args(), &mut reply) else { return };
-    core.with_libraries(|libraries| {
+    ctx.with_libraries(|libraries| {
         let shown: Vec<_> =
             libraries.iter().filter(|(name, _)| pattern.is_none_or(|pattern| glob::matches_in_any_case(pattern, name))).collect();
         reply.array(shown.len());
@@ -100,11 +99,11 @@ fn show(name: &[u8], library: &Library, with_code: bool, reply: &mut Reply<'_>) 
 }
 
 /// `FUNCTION STATS`
-pub(super) fn stats<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
-    core.scatter(id, ShardQuery::RunningScript, Box::new(|core, _, findings, reply| tell_stats(core, &findings, reply)));
+pub(super) fn stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+    ctx.scatter(ShardQuery::RunningScript, Box::new(|ctx, findings, reply| tell_stats(ctx, &findings, reply)));
 }
 
-fn tell_stats<K: Kernel>(core: &mut Core<K>, findings: &[ShardResponse], reply: &mut Reply<'_>) {
+fn tell_stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, findings: &[ShardResponse], reply: &mut Reply<'_>) {
     let running = findings.iter().find_map(|finding| if let ShardResponse::Running(running) = finding { running.as_deref() } else { None });
     reply.map(2);
     reply.bulk(b"running_script");
@@ -123,7 +122,7 @@ fn tell_stats<K: Kernel>(core: &mut Core<K>, findings: &[ShardResponse], reply: 
         None => reply.null(),
     }
     reply.bulk(b"engines");
-    core.with_libraries(|libraries| {
+    ctx.with_libraries(|libraries| {
         reply.map(1);
         reply.bulk(b"LUA");
         reply.map(2);
@@ -135,8 +134,8 @@ fn tell_stats<K: Kernel>(core: &mut Core<K>, findings: &[ShardResponse], reply: 
 }
 
 /// `FUNCTION KILL`
-pub(super) fn kill<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
-    core.kill_running(id, true);
+pub(super) fn kill<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+    ctx.kill_running(true);
 }
 
 /// Why a function cannot be called as it was.

@@ -1,27 +1,27 @@
 //! `GATEWAY`: what the gateway of this server says of itself and of those it asks for. Nobody else may.
 
-use crate::commands::authorize::PROTECTED;
-use crate::commands::{config, metrics, stats_of};
+use crate::auth::session::PROTECTED;
+use crate::auth::session::WRONG_PASS;
+use crate::commands::{CommandContext, config, metrics, stats_of};
 use crate::config::settings::SETTINGS;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::net::connection::Modes;
-use crate::runtime::core::Core;
 use crate::telemetry::request_trace::Trace;
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::command::{COMMANDS_BY_NUMBER, errors, find};
 use shards::wire::Reply;
 
 const NOT_THE_GATEWAY: &str = "ERR only this server's own gateway may say that";
 
 /// `GATEWAY OPEN secret`
-pub(super) fn open<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn open<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
-    let opens = core.executor.settings.door.as_ref().is_some_and(|door| door.opens_to(request.args().get(2)));
-    match core.connection(id).filter(|conn| opens && conn.modes.has(Modes::DOOR)) {
+    let opens = ctx.settings().door.as_ref().is_some_and(|door| door.opens_to(request.args().get(2)));
+    match ctx.connection().filter(|conn| opens && conn.modes.has(Modes::DOOR)) {
         Some(conn) => {
             conn.modes.set(Modes::GATEWAY, true);
-            core.forget_caller(id);
+            ctx.forget_caller();
             reply.ok();
         }
         None => reply.error(NOT_THE_GATEWAY),
@@ -30,68 +30,70 @@ pub(super) fn open<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request,
 
 /// `GATEWAY AS db origin [user [password]]`: the requests behind it are those of a client at `origin`; of the default user, of one that the
 /// gateway knows, or of one whose password has to be right. Without a name the password is a token, which says whose it is. Whoever was asked for before is forgotten, whatever comes of this.
-pub(super) fn act_as<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn act_as<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    if !core.connection(id).is_some_and(|conn| conn.is_gateway()) {
+    if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
         return reply.error(NOT_THE_GATEWAY);
     }
-    core.forget_caller(id);
-    set_trace(core, id, String::new());
-    let settings = &core.executor.settings;
+    ctx.forget_caller();
+    set_trace(ctx, String::new());
+    let settings = ctx.settings();
     let Some(db) = settings.db_meant(args.get(2)) else {
         return reply.error(&format!("ERR there is no namespace '{}'", String::from_utf8_lossy(args.get(2)).escape_debug()));
     };
     // A gateway that waits would hold up all that it asks for. What it asks for now is one request, or a batch of them.
-    if !core.executor.quotas.take_one(db, core.now.monotonic) {
+    if !ctx.take_rate_token(db) {
         return reply.error("LIMIT the namespace has run as many requests as it may in a second; try again");
     }
     let origin = String::from_utf8_lossy(args.get(3)).into_owned();
-    if let Some(conn) = core.connection(id) {
+    if let Some(conn) = ctx.connection() {
         conn.db = db;
         conn.names.get_or_insert_default().origin.clone_from(&origin);
     }
     let is_in = match args.len() {
-        4 if core.is_shut_to_origin(&origin) => return reply.raw(PROTECTED),
+        4 if ctx.is_shut_to_origin(&origin) => return reply.raw(PROTECTED),
         4 => {
-            let default = core.users.default_user().clone();
-            if let Some(conn) = core.connection(id) {
+            let default = ctx.users().default_user().clone();
+            if let Some(conn) = ctx.connection() {
                 conn.belong_to_anybody(default);
             }
             true
         }
         5 => {
-            let user = core.users.get(args.get(4)).filter(|user| user.is_on).cloned();
-            let conn = core.connection(id);
+            let user = ctx.users().get(args.get(4)).filter(|user| user.is_on).cloned();
+            let conn = ctx.connection();
             user.zip(conn).is_some_and(|(user, conn)| {
                 conn.authenticated = true;
                 conn.belong_to(user);
                 true
             })
         }
-        6 => match core.log_in(id, request, Some(args.get(4)).filter(|name| !name.is_empty()), args.get(5)) {
+        6 => match ctx.log_in(request, Some(args.get(4)).filter(|name| !name.is_empty()), args.get(5)) {
             Some(Ok(())) => true,
             Some(Err(why)) => return reply.error(&why),
             None => return,
         },
         _ => return reply.error(errors::SYNTAX),
     };
-    if is_in { reply.ok() } else { reply.error(super::WRONG_PASS) }
+    if is_in { reply.ok() } else { reply.error(WRONG_PASS) }
 }
 
 /// `GATEWAY TRACE parent`: what follows is traced, as a part of the span that W3C's `traceparent` names, until the gateway asks for somebody else.
-pub(super) fn trace<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn trace<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
-    if !core.connection(id).is_some_and(|conn| conn.is_gateway()) {
+    if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
         return reply.error(NOT_THE_GATEWAY);
     }
-    set_trace(core, id, String::from_utf8_lossy(request.args().get(2)).into_owned());
+    set_trace(ctx, String::from_utf8_lossy(request.args().get(2)).into_owned());
     reply.ok();
 }
 
-fn set_trace<K: Kernel>(core: &mut Core<K>, id: ConnId, parent: String) {
-    core.executor.times_requests |= !parent.is_empty();
-    if let Some(conn) = core.connection(id) {
+fn set_trace<K: Kernel>(ctx: &mut CommandContext<'_, K>, parent: String) {
+    if !parent.is_empty() {
+        ctx.time_requests();
+    }
+    if let Some(conn) = ctx.connection() {
         conn.modes.set(Modes::TRACED, !parent.is_empty());
         conn.names.get_or_insert_default().trace = parent;
     }
@@ -99,14 +101,13 @@ fn set_trace<K: Kernel>(core: &mut Core<K>, id: ConnId, parent: String) {
 
 /// `GATEWAY TRACES`: the requests that were traced since this was asked last. Of each: its `traceparent`, command, database, the first word of the
 /// error that it was answered with, the core whose client it was, when it came in nanoseconds since 1970, and the parts of [`Times`].
-pub(super) fn tell_traces<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
-    if !core.connection(id).is_some_and(|conn| conn.is_gateway()) {
+pub(super) fn tell_traces<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
         return Reply::new(out, request.proto).error(NOT_THE_GATEWAY);
     }
-    core.scatter(
-        id,
+    ctx.scatter(
         ShardQuery::Traces,
-        Box::new(|_, _, findings, reply| {
+        Box::new(|_, findings, reply| {
             let found = findings.into_iter().flat_map(|finding| if let ShardResponse::Traces(some) = finding { some } else { Vec::new() });
             let all: Vec<Trace> = found.collect();
             reply.array(all.len());
@@ -127,34 +128,34 @@ pub(super) fn tell_traces<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &R
 
 /// `GATEWAY CONFIG GET pattern [pattern ...]` and `GATEWAY CONFIG SET name value [name value ...]`: as `CONFIG`, for the operator who started this
 /// process, whatever users may do.
-pub(super) fn configure<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
-    if !core.connection(id).is_some_and(|conn| conn.is_gateway()) {
+pub(super) fn configure<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
         return Reply::new(out, request.proto).error(NOT_THE_GATEWAY);
     }
     // From the second word on it is the same request.
     let args = request.args();
     let same = Request::of(request.command, request.db, request.proto, args.iter_from(1));
     match args.get(2).to_ascii_lowercase().as_slice() {
-        b"get" => config::get(core, id, &same, out),
-        b"set" => config::set(core, id, &same, out),
+        b"get" => config::get(ctx, &same, out),
+        b"set" => config::set(ctx, &same, out),
         _ => Reply::new(out, request.proto).error(errors::SYNTAX),
     }
 }
 
 /// `GATEWAY BACKUP what`: whether whoever the gateway asks for may have it do that with backups, which is so if they may make snapshots. No core has
 /// a part in it; that it was asked for is in the audit log, but for lists.
-pub(super) fn back_up<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn back_up<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
-    let Some(conn) = core.connection(id).filter(|conn| conn.is_gateway()) else { return reply.error(NOT_THE_GATEWAY) };
+    let Some(conn) = ctx.connection().filter(|conn| conn.is_gateway()) else { return reply.error(NOT_THE_GATEWAY) };
     if !conn.authenticated {
         return reply.error("NOAUTH Authentication required.");
     }
     let (snapshot, _) = find(b"bgsave").expect("it is in the table");
-    let denial = core.denial(id, snapshot, request.args());
+    let denial = ctx.denial(snapshot, request.args());
     let what = request.args().get(2);
-    if core.shared.audit.is_on() && what != b"list" {
+    if ctx.shared().audit.is_on() && what != b"list" {
         let answer = denial.as_ref().map_or(b"+OK".to_vec(), |why| [b"-", &why[..]].concat());
-        core.audit_event(id, vec!["backup".to_owned(), String::from_utf8_lossy(what).into_owned()], &answer);
+        ctx.audit_event(vec!["backup".to_owned(), String::from_utf8_lossy(what).into_owned()], &answer);
     }
     match denial {
         Some(why) => reply.error_bytes(&why),
@@ -163,16 +164,16 @@ pub(super) fn back_up<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reque
 }
 
 /// `GATEWAY STATE`: whether clients are served, and if not, why.
-pub(super) fn state<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn state<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
-    if !core.connection(id).is_some_and(|conn| conn.is_gateway()) {
+    if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
         return reply.error(NOT_THE_GATEWAY);
     }
-    if core.shared.is_leaving() {
+    if ctx.shared().is_leaving() {
         return reply.status("the server is stopping");
     }
-    if !core.shared.loading.is_over() {
-        let (done, total) = core.shared.loading.progress();
+    if !ctx.shared().loading.is_over() {
+        let (done, total) = ctx.shared().loading.progress();
         let percent = done.min(total) * 100 / total.max(1);
         return reply.status(&format!("loading the data set, {percent} % done"));
     }
@@ -180,12 +181,12 @@ pub(super) fn state<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request
 }
 
 /// `GATEWAY TLS reading`: by which settings certificates were last read, and the number of that reading; nothing if it is the one that is known.
-pub(super) fn tell_tls<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn tell_tls<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
-    if !core.connection(id).is_some_and(|conn| conn.is_gateway()) {
+    if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
         return reply.error(NOT_THE_GATEWAY);
     }
-    let settings = &core.executor.settings;
+    let settings = ctx.settings();
     let reading = settings.tls.reading.to_string();
     if request.args().get(2) == reading.as_bytes() {
         return reply.null();
@@ -200,15 +201,14 @@ pub(super) fn tell_tls<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Requ
 }
 
 /// `GATEWAY METRICS`: everything that is counted, in the text format of Prometheus.
-pub(super) fn tell_metrics<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
-    if !core.connection(id).is_some_and(|conn| conn.is_gateway()) {
+pub(super) fn tell_metrics<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
         return Reply::new(out, request.proto).error(NOT_THE_GATEWAY);
     }
-    core.scatter(
-        id,
+    ctx.scatter(
         ShardQuery::Stats,
-        Box::new(|core, _, findings, reply| {
-            let text = metrics::exposition(core, &stats_of(findings));
+        Box::new(|ctx, findings, reply| {
+            let text = metrics::exposition(ctx, &stats_of(findings));
             reply.bulk(text.as_bytes());
         }),
     );

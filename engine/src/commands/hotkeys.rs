@@ -1,10 +1,10 @@
 //! `HOTKEYS` and `BIGKEYS`: the keys of all cores that are asked for most, and those that take most memory.
 
+use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::runtime::core::Core;
 use crate::telemetry::hotkeys::{BigKey, HotKey};
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::command::errors;
 use shards::number;
 use shards::wire::Reply;
@@ -14,12 +14,11 @@ const COUNT_DEFAULT: usize = 10;
 const COUNT_MAX: usize = 1000;
 
 /// `HOTKEYS [COUNT count]`
-pub(super) fn hotkeys<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn hotkeys<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let Some(count_max) = count_of(request, out) else { return };
-    core.scatter(
-        id,
+    ctx.scatter(
         ShardQuery::HotKeys { count_max },
-        Box::new(move |_, _, findings, reply| {
+        Box::new(move |_, findings, reply| {
             let found = findings.into_iter().flat_map(|finding| if let ShardResponse::HotKeys(some) = finding { some } else { Vec::new() });
             let mut all: Vec<HotKey> = found.collect();
             all.sort_by(|a, b| (b.reads + b.writes).total_cmp(&(a.reads + a.writes)));
@@ -38,12 +37,11 @@ pub(super) fn hotkeys<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reque
 }
 
 /// `BIGKEYS [COUNT count]`
-pub(super) fn bigkeys<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn bigkeys<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let Some(count_max) = count_of(request, out) else { return };
-    core.scatter(
-        id,
+    ctx.scatter(
         ShardQuery::BigKeys { count_max },
-        Box::new(move |_, _, findings, reply| {
+        Box::new(move |_, findings, reply| {
             let found = findings.into_iter().flat_map(|finding| if let ShardResponse::BigKeys(some) = finding { some } else { Vec::new() });
             let mut all: Vec<BigKey> = found.collect();
             all.sort_by_key(|big| std::cmp::Reverse(big.bytes));

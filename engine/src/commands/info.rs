@@ -4,6 +4,7 @@
 //! Every figure is true of this server; where Redis has a figure for something that does not exist here (a fork, a module, a
 //! script), the value is the one Redis shows when it is not in use.
 
+use crate::commands::CommandContext;
 use crate::commands::memory::Usage;
 use crate::commands::{REDIS_VERSION, merged_dbs, stats_of};
 use crate::config::settings::Origin;
@@ -11,10 +12,9 @@ use crate::memory::{available_bytes, machine_bytes};
 use crate::mesh::scatter_gather::{CoreStats, DbStats, LogStats, ShardQuery};
 use crate::psync::primary::{PrimaryStatus, ReplicaStatus, Stage as FollowerStage, SyncCounts};
 use crate::psync::replica::{Report, Stage};
-use crate::runtime::core::Core;
 use crate::telemetry::metrics::Metrics;
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::shard::Counts;
 use std::collections::HashSet;
@@ -44,19 +44,18 @@ const SECTIONS: &[&str] = &[
 const NOT_BY_DEFAULT: &[&str] = &["commandstats", "latencystats"];
 
 /// `INFO [section ...]`
-pub(super) fn info<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, _out: &mut Vec<u8>) {
+pub(super) fn info<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, _out: &mut Vec<u8>) {
     let wanted = wanted_sections(request.args().iter_from(1));
-    core.scatter(
-        id,
+    ctx.scatter(
         ShardQuery::Stats,
-        Box::new(move |core, id, findings, reply| {
-            let view = View::new(core, id, stats_of(findings));
+        Box::new(move |ctx, findings, reply| {
+            let view = View::new(ctx, stats_of(findings));
             let mut text = Vec::new();
             for section in wanted {
                 if !text.is_empty() {
                     text.extend_from_slice(b"\r\n");
                 }
-                view.tell(core, section, &mut text);
+                view.tell(ctx, section, &mut text);
             }
             reply.verbatim(&text);
         }),
@@ -92,7 +91,7 @@ macro_rules! fields {
 }
 
 impl View {
-    fn new<K: Kernel>(core: &mut Core<K>, id: ConnId, cores: Vec<CoreStats>) -> View {
+    fn new<K: Kernel>(ctx: &mut CommandContext<'_, K>, cores: Vec<CoreStats>) -> View {
         let mut metrics = Metrics::default();
         let mut counts = Counts::default();
         for stats in &cores {
@@ -109,13 +108,13 @@ impl View {
             counts,
             usage: Usage::of(&cores),
             cores,
-            sees_cluster: core.sees_cluster(id),
-            uptime_s: core.now.monotonic.since(core.started) / 1_000_000_000,
-            now_us: core.now.wall.0 * 1000 + u64::from(core.now.wall_us_part),
+            sees_cluster: ctx.sees_cluster(),
+            uptime_s: ctx.now().monotonic.since(ctx.started()) / 1_000_000_000,
+            now_us: ctx.now().wall.0 * 1000 + u64::from(ctx.now().wall_us_part),
         }
     }
 
-    fn tell<K: Kernel>(&self, core: &Core<K>, section: &str, text: &mut Vec<u8>) {
+    fn tell<K: Kernel>(&self, ctx: &CommandContext<'_, K>, section: &str, text: &mut Vec<u8>) {
         let mut heading = section.to_owned();
         heading[..1].make_ascii_uppercase();
         if section == "cpu" {
@@ -123,28 +122,28 @@ impl View {
         }
         let _ = write!(text, "# {heading}\r\n");
         match section {
-            "server" => self.tell_server(core, text),
-            "clients" => self.tell_clients(core, text),
-            "memory" => self.tell_memory(core, text),
-            "persistence" => self.tell_persistence(core, text),
-            "stats" => self.tell_stats(core, text),
-            "replication" => self.tell_replication(core, text),
+            "server" => self.tell_server(ctx, text),
+            "clients" => self.tell_clients(ctx, text),
+            "memory" => self.tell_memory(ctx, text),
+            "persistence" => self.tell_persistence(ctx, text),
+            "stats" => self.tell_stats(ctx, text),
+            "replication" => self.tell_replication(ctx, text),
             "cpu" => tell_cpu(text),
             "commandstats" => self.tell_commandstats(text),
             "errorstats" => self.tell_errorstats(text),
-            "latencystats" => self.tell_latencystats(&core.executor.settings.latency_percentiles, text),
+            "latencystats" => self.tell_latencystats(&ctx.settings().latency_percentiles, text),
             "cluster" => fields!(text, "cluster_enabled": u8::from(self.sees_cluster)),
-            "engine" => self.tell_engine(core, text),
-            "cores" => self.tell_cores(core, text),
+            "engine" => self.tell_engine(ctx, text),
+            "cores" => self.tell_cores(ctx, text),
             "keyspace" => self.tell_keyspace(text),
             _ => {}
         }
     }
 
-    fn tell_server<K: Kernel>(&self, core: &Core<K>, text: &mut Vec<u8>) {
-        let settings = &core.executor.settings;
-        let facts = core.kernel.facts();
-        let port = core.main_port().unwrap_or(settings.port);
+    fn tell_server<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
+        let settings = ctx.settings();
+        let facts = ctx.kernel().facts();
+        let port = ctx.main_port().unwrap_or(settings.port);
         let path = |path: Option<&std::path::Path>| path.map_or_else(String::new, |path| path.display().to_string());
         let mode = if self.sees_cluster { "cluster" } else { "standalone" };
         let bind: String = settings.bind.iter().map(|addr| format!(",bind={addr}")).collect();
@@ -162,7 +161,7 @@ impl View {
             "multiplexing_api": facts.backend,
             "process_id": std::process::id(),
             "process_supervised": "no",
-            "run_id": core.shared.run_id,
+            "run_id": ctx.shared().run_id,
             "tcp_port": port,
             "server_time_usec": self.now_us,
             "uptime_in_seconds": self.uptime_s,
@@ -180,11 +179,11 @@ impl View {
         }
     }
 
-    fn tell_clients<K: Kernel>(&self, core: &Core<K>, text: &mut Vec<u8>) {
+    fn tell_clients<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
         fields!(text,
             "connected_clients": self.sum(|core| core.clients),
             "cluster_connections": 0,
-            "maxclients": core.executor.settings.clients_max,
+            "maxclients": ctx.settings().clients_max,
             "client_recent_max_input_buffer": self.usage.client_input_max,
             "client_recent_max_output_buffer": self.usage.client_output_max,
             "blocked_clients": self.sum(|core| core.blocked.clients + core.paused),
@@ -198,12 +197,12 @@ impl View {
         );
     }
 
-    fn tell_memory<K: Kernel>(&self, core: &Core<K>, text: &mut Vec<u8>) {
+    fn tell_memory<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
         let Usage { shard_bytes, held, resident_bytes: resident, .. } = self.usage;
-        let settings = &core.executor.settings;
-        let ((scripts, scripts_bytes), (libraries, libraries_bytes)) = (core.shared.scripts.texts(), core.shared.scripts.libraries());
+        let settings = ctx.settings();
+        let ((scripts, scripts_bytes), (libraries, libraries_bytes)) = (ctx.shared().scripts.texts(), ctx.shared().scripts.libraries());
         let used = self.usage.used_bytes();
-        let peak = core.shared.memory_bytes_peak().max(used);
+        let peak = ctx.shared().memory_bytes_peak().max(used);
         let percent = |part: u64, whole: u64| format!("{:.2}%", 100.0 * part as f64 / whole.max(1) as f64);
         let beyond = resident as i64 - used as i64;
         fields!(text,
@@ -256,7 +255,7 @@ impl View {
             "mem_clients_normal": held.connections,
             "mem_cluster_links": 0,
             "mem_aof_buffer": held.log,
-            "memory_full_in_s": foretold(core.shared.outlook.memory_full_in_s(settings.memory_bytes_max.saturating_sub(self.usage.limited_bytes()))),
+            "memory_full_in_s": foretold(ctx.shared().outlook.memory_full_in_s(settings.memory_bytes_max.saturating_sub(self.usage.limited_bytes()))),
             "mem_allocator": "mimalloc",
             "mem_overhead_db_hashtable_rehashing": 0,
             "active_defrag_running": 0,
@@ -265,16 +264,16 @@ impl View {
         );
     }
 
-    fn tell_persistence<K: Kernel>(&self, core: &Core<K>, text: &mut Vec<u8>) {
-        let settings = &core.executor.settings;
+    fn tell_persistence<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
+        let settings = ctx.settings();
         let logs = || self.cores.iter().filter_map(|core| core.log.as_ref());
-        let progress = core.shared.snapshots.progress();
+        let progress = ctx.shared().snapshots.progress();
         let seconds = |ms: Option<u64>| ms.map_or(-1, |ms| (ms / 1000) as i64);
-        let current = seconds(progress.begun_ms.map(|begun| core.now.wall.0.saturating_sub(begun)));
+        let current = seconds(progress.begun_ms.map(|begun| ctx.now().wall.0.saturating_sub(begun)));
         let (last, status) = (seconds(progress.took_ms), if progress.failure.is_some() { "err" } else { "ok" });
         let making = u8::from(progress.begun_ms.is_some());
         fields!(text,
-            "loading": u8::from(core.is_loading() || core.shared.following.is_half()),
+            "loading": u8::from(ctx.is_loading() || ctx.shared().following.is_half()),
             "async_loading": 0,
             "current_cow_peak": 0,
             "current_cow_size": 0,
@@ -284,14 +283,14 @@ impl View {
             "current_save_keys_total": 0,
             "rdb_changes_since_last_save": self.sum(|core| core.changes_unsaved),
             "rdb_bgsave_in_progress": making,
-            "rdb_last_save_time": core.last_save_ms() / 1000,
+            "rdb_last_save_time": ctx.last_save_ms() / 1000,
             "rdb_last_bgsave_status": status,
             "rdb_last_bgsave_time_sec": last,
             "rdb_current_bgsave_time_sec": current,
             "rdb_saves": progress.count,
             "rdb_last_cow_size": 0,
             "rdb_last_load_keys_expired": 0,
-            "rdb_last_load_keys_loaded": core.shared.loading.keys(),
+            "rdb_last_load_keys_loaded": ctx.shared().loading.keys(),
             "aof_enabled": u8::from(settings.ladder().logs()),
             "aof_rewrite_in_progress": making,
             "aof_rewrite_scheduled": 0,
@@ -306,10 +305,10 @@ impl View {
             "module_fork_last_cow_size": 0,
             "durability": settings.ladder(),
         );
-        if core.is_loading() {
-            tell_loading(core, text);
+        if ctx.is_loading() {
+            tell_loading(ctx, text);
         }
-        tell_archive(core, text);
+        tell_archive(ctx, text);
         if logs().next().is_none() {
             return;
         }
@@ -324,11 +323,11 @@ impl View {
             "log_segments": sum(|log| log.counts.segments),
             "log_compression": settings.log_compression,
             "log_key_number": settings.keys.newest().unwrap_or(0),
-            "log_base_pending": u8::from(core.shared.snapshots.needs_base()),
+            "log_base_pending": u8::from(ctx.shared().snapshots.needs_base()),
             "log_parked": sum(|log| log.parked),
             "log_disk_low": u8::from(logs().any(|log| log.is_low)),
-            "disk_free_bytes": core.shared.outlook.disk_free_bytes(),
-            "disk_full_in_s": foretold(core.shared.outlook.disk_full_in_s()),
+            "disk_free_bytes": ctx.shared().outlook.disk_free_bytes(),
+            "disk_full_in_s": foretold(ctx.shared().outlook.disk_full_in_s()),
             "log_refuses_writes": u8::from(logs().any(|log| log.refuses)),
             "entry_clock_ahead_ms": self.cores.iter().map(|core| core.clock_ahead_ms).max().unwrap_or(0),
         );
@@ -337,7 +336,7 @@ impl View {
         }
     }
 
-    fn tell_stats<K: Kernel>(&self, core: &Core<K>, text: &mut Vec<u8>) {
+    fn tell_stats<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
         let Metrics { rate, rate_in, rate_out, .. } = &self.metrics;
         let metrics = &self.metrics;
         let syncs = self.standing().map_or_else(SyncCounts::default, |standing| standing.counts);
@@ -374,7 +373,7 @@ impl View {
             "pubsubshard_channels": self.listened(2),
             "latest_fork_usec": 0,
             "total_forks": 0,
-            "migrate_cached_sockets": core.shared.migrations.count(),
+            "migrate_cached_sockets": ctx.shared().migrations.count(),
             "slave_expires_tracked_keys": 0,
             "active_defrag_hits": 0,
             "active_defrag_misses": 0,
@@ -411,9 +410,9 @@ impl View {
         self.cores.iter().find_map(|core| core.replication.as_deref())
     }
 
-    fn tell_replication<K: Kernel>(&self, core: &Core<K>, text: &mut Vec<u8>) {
+    fn tell_replication<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
         let Some(standing) = self.standing() else { return };
-        let report = core.executor.settings.origin.as_ref().map(|origin| tell_origin(core, origin, text));
+        let report = ctx.settings().origin.as_ref().map(|origin| tell_origin(ctx, origin, text));
         if report.is_none() {
             fields!(text, "role": "master");
         }
@@ -425,7 +424,7 @@ impl View {
                 FollowerStage::Online => "online",
             };
             let ReplicaStatus { address, port, acked, acked_at, .. } = follower;
-            let lag = core.now.monotonic.since(*acked_at) / 1_000_000_000;
+            let lag = ctx.now().monotonic.since(*acked_at) / 1_000_000_000;
             let _ = write!(text, "slave{index}:ip={address},port={port},state={state},offset={acked},lag={lag}\r\n");
         }
         let first = if standing.is_kept { standing.offset - standing.kept_bytes + 1 } else { 0 };
@@ -436,7 +435,7 @@ impl View {
             "master_repl_offset": report.as_ref().map_or(standing.offset, |report| report.offset),
             "second_repl_offset": -1,
             "repl_backlog_active": u8::from(standing.is_kept),
-            "repl_backlog_size": core.executor.settings.backlog_bytes,
+            "repl_backlog_size": ctx.settings().backlog_bytes,
             "repl_backlog_first_byte_offset": first,
             "repl_backlog_histlen": standing.kept_bytes,
         );
@@ -478,8 +477,8 @@ impl View {
         }
     }
 
-    fn tell_engine<K: Kernel>(&self, core: &Core<K>, text: &mut Vec<u8>) {
-        let facts = core.kernel.facts();
+    fn tell_engine<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
+        let facts = ctx.kernel().facts();
         let missing: Vec<&str> = facts.features.iter().filter(|feature| !feature.present).map(|feature| feature.name).collect();
         let none = |words: String| if words.is_empty() { "none".to_owned() } else { words };
         let metrics = &self.metrics;
@@ -488,7 +487,7 @@ impl View {
             "io_backend": facts.backend,
             "io_missing": none(missing.join(",")),
             "io_stepped_down": none(facts.stepped_down.clone().unwrap_or_default()),
-            "durability": core.executor.settings.ladder(),
+            "durability": ctx.settings().ladder(),
             "cores": self.cores.len(),
             "utilisation": format_args!("{mean:.4}"),
             "turns": metrics.turns,
@@ -517,7 +516,7 @@ impl View {
         );
     }
 
-    fn tell_cores<K: Kernel>(&self, core: &Core<K>, text: &mut Vec<u8>) {
+    fn tell_cores<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
         for stats in &self.cores {
             let keys: u64 = stats.dbs.iter().map(|db| db.keys).sum();
             let metrics = &stats.metrics;
@@ -527,7 +526,7 @@ impl View {
                  wheel_backlog={}\r\n",
                 stats.core.0,
                 utilisation(stats),
-                core.cpu_of(stats.core),
+                ctx.cpu_of(stats.core),
                 stats.clients,
                 stats.memory.resident as u64 + stats.held.limited() + stats.held.replicas,
                 metrics.commands_total,
@@ -568,11 +567,11 @@ pub(super) fn utilisation(stats: &CoreStats) -> f64 {
 }
 
 /// How far the archive is behind what was written; -1 before its first round.
-fn tell_archive<K: Kernel>(core: &Core<K>, text: &mut Vec<u8>) {
-    let archive = core.shared.archive.stats();
+fn tell_archive<K: Kernel>(ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
+    let archive = ctx.shared().archive.stats();
     fields!(text, "archive_enabled": u8::from(archive.is_some()));
     let Some(archive) = archive else { return };
-    let lag_ms = core.now.wall.0.saturating_sub(archive.until_ms);
+    let lag_ms = ctx.now().wall.0.saturating_sub(archive.until_ms);
     fields!(text,
         "archive_until_ms": archive.until_ms,
         "archive_lag_ms": if archive.until_ms == 0 { -1 } else { lag_ms as i64 },
@@ -585,12 +584,12 @@ fn tell_archive<K: Kernel>(core: &Core<K>, text: &mut Vec<u8>) {
 }
 
 /// How far recovery is. The time left assumes that the rest goes as fast as what is done.
-fn tell_loading<K: Kernel>(core: &Core<K>, text: &mut Vec<u8>) {
-    let (done, total) = core.shared.loading.progress();
+fn tell_loading<K: Kernel>(ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
+    let (done, total) = ctx.shared().loading.progress();
     let done = done.min(total);
-    let elapsed_s = core.now.monotonic.since(core.started) / 1_000_000_000;
+    let elapsed_s = ctx.now().monotonic.since(ctx.started()) / 1_000_000_000;
     fields!(text,
-        "loading_start_time": core.shared.started_wall.0 / 1000,
+        "loading_start_time": ctx.shared().started_wall.0 / 1000,
         "loading_total_bytes": total,
         "loading_rdb_used_mem": 0,
         "loading_loaded_bytes": done,
@@ -636,8 +635,8 @@ fn human(bytes: u64) -> String {
 }
 
 /// Whom this server follows, and how far that is.
-fn tell_origin<K: Kernel>(core: &Core<K>, origin: &Origin, text: &mut Vec<u8>) -> Report {
-    let (report, settings, now) = (core.shared.following.report(), &core.executor.settings, core.now.wall.0);
+fn tell_origin<K: Kernel>(ctx: &CommandContext<'_, K>, origin: &Origin, text: &mut Vec<u8>) -> Report {
+    let (report, settings, now) = (ctx.shared().following.report(), ctx.settings(), ctx.now().wall.0);
     let seconds_since = |ms: u64| if ms == 0 { -1 } else { (now.saturating_sub(ms) / 1000) as i64 };
     let is_up = report.stage == Stage::Connected;
     fields!(text,

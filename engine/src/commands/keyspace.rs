@@ -1,29 +1,27 @@
 //! Commands without keys that every core answers for its own shard: `DBSIZE`, `KEYS`, `RANDOMKEY`; and `SCAN`, which asks one
 //! core after the other. They hold nothing. Those that write, such as `FLUSHALL`, hold every core, see [`crate::txn::coordinator`].
 
-use crate::exec::executor::Job;
+use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::{CoreId, SlotMap};
-use crate::runtime::core::Core;
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::PartitionId;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::number;
 use shards::wire::{Args, Proto, Reply};
 
-impl<K: Kernel> Core<K> {
+impl<K: Kernel> CommandContext<'_, K> {
     /// Asks every core to run a request, and joins their replies.
-    pub(crate) fn ask_everywhere(&mut self, id: ConnId, request: Request) {
+    pub(crate) fn ask_everywhere(&mut self, request: Request) {
         let name = COMMANDS_BY_NUMBER[usize::from(request.command)].full_name;
         if name == "scan" {
-            return self.ask_scan(id, request);
+            return self.ask_scan(request);
         }
         let proto = request.proto;
         self.scatter(
-            id,
             ShardQuery::Run(request, self.now_ms()),
-            Box::new(move |core, _, findings, reply| {
+            Box::new(move |ctx, findings, reply| {
                 let parts = findings
                     .into_iter()
                     .map(|finding| match finding {
@@ -31,7 +29,7 @@ impl<K: Kernel> Core<K> {
                         _ => unreachable!("the question is for a reply"),
                     })
                     .collect();
-                let chance = core.kernel.entropy();
+                let chance = ctx.entropy();
                 join_everywhere(name, parts, proto, chance, reply);
             }),
         );
@@ -39,15 +37,15 @@ impl<K: Kernel> Core<K> {
 
     /// Asks the core whose turn it is by the cursor. When that one has come to its end, the next is asked for what is left of `COUNT`: few keys
     /// are told in one answer, as a client of one core expects.
-    fn ask_scan(&mut self, id: ConnId, request: Request) {
-        self.scan_on(id, request, Found::default());
+    fn ask_scan(&mut self, request: Request) {
+        self.scan_on(request, Found::default());
     }
 
-    fn scan_on(&mut self, id: ConnId, request: Request, mut found: Found) {
-        let placement = self.placement;
+    fn scan_on(&mut self, request: Request, mut found: Found) {
+        let placement = self.slot_map();
         let core = core_of_cursor(placement, number::parse_u64(request.args().get(1)).unwrap_or(0));
         let question = ShardQuery::Run(request.clone(), self.now_ms());
-        let then = move |asking: &mut Core<K>, id: ConnId, findings: Vec<ShardResponse>, reply: &mut Reply<'_>| {
+        let then = move |ctx: &mut CommandContext<'_, K>, findings: Vec<ShardResponse>, reply: &mut Reply<'_>| {
             let Some(ShardResponse::Reply { bytes, .. }) = findings.into_iter().next() else { unreachable!("the question is for a reply") };
             let Some(elements) = bytes.strip_prefix(SCAN_ENDED).filter(|_| core.0 + 1 < placement.core_count()) else {
                 return found.tell_before(&bytes, reply);
@@ -60,27 +58,9 @@ impl<K: Kernel> Core<K> {
             let args = request.args();
             let words = args.iter_from(0).enumerate().map(|(index, word)| if index == 1 { cursor.as_bytes() } else { word });
             let next = Request { no_touch: request.no_touch, ..Request::of(request.command, request.db, request.proto, words) };
-            asking.scan_on(id, next, found);
+            ctx.scan_on(next, found);
         };
-        self.scatter_to(id, &[core], question, Box::new(then));
-    }
-
-    /// Runs a request of every core on this one's shard.
-    pub(super) fn run_everywhere(&mut self, request: &Request, now: u64) -> ShardResponse {
-        let mut bytes = Vec::new();
-        let key = self.executor.shard.key(b"");
-        let job = Job {
-            command: request.command,
-            args: request.args(),
-            key,
-            db: request.db,
-            proto: request.proto,
-            now: now.max(self.now_ms()),
-            no_touch: request.no_touch,
-        };
-        let Core { kernel, executor, .. } = self;
-        executor.run(&job, &mut bytes, kernel.stamp_ns(), || kernel.stamp_ns());
-        ShardResponse::Reply { bytes, keys: self.executor.shard.len(request.db) as u64 }
+        self.scatter_to(&[core], question, Box::new(then));
     }
 }
 

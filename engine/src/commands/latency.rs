@@ -1,19 +1,19 @@
 //! `LATENCY`: slow moments and histograms of all cores.
 
+use crate::commands::CommandContext;
 use crate::commands::{merged_metrics, sum_of};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::runtime::core::Core;
 use crate::telemetry::latency::Event;
 use crate::telemetry::metrics::CommandCount;
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::command::table::{container_of, find_full};
 use shards::command::{COMMAND_COUNT, COMMANDS_BY_NUMBER};
 use shards::wire::Reply;
 
 /// `LATENCY LATEST`
-pub(super) fn latest<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
-    ask(core, id, |events, reply| {
+pub(super) fn latest<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+    ask(ctx, |events, reply| {
         reply.array(events.len());
         for event in events {
             let last = event.samples.back().expect("an event begins with a sample");
@@ -27,9 +27,9 @@ pub(super) fn latest<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Reque
 }
 
 /// `LATENCY HISTORY event`
-pub(super) fn history<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, _out: &mut Vec<u8>) {
+pub(super) fn history<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, _out: &mut Vec<u8>) {
     let name = request.args().get(2).to_vec();
-    ask(core, id, move |events, reply| {
+    ask(ctx, move |events, reply| {
         let Some(event) = named(&events, &name) else { return reply.array(0) };
         reply.array(event.samples.len());
         for sample in &event.samples {
@@ -41,25 +41,25 @@ pub(super) fn history<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reque
 }
 
 /// `LATENCY GRAPH event`
-pub(super) fn graph<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, _out: &mut Vec<u8>) {
+pub(super) fn graph<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, _out: &mut Vec<u8>) {
     let name = request.args().get(2).to_vec();
-    let now_s = core.now_ms() / 1000;
-    ask(core, id, move |events, reply| match named(&events, &name) {
+    let now_s = ctx.now_ms() / 1000;
+    ask(ctx, move |events, reply| match named(&events, &name) {
         None => reply.error_bytes(&[b"ERR No samples available for event '", name.as_slice(), b"'"].concat()),
         Some(event) => reply.verbatim(drawing(event, now_s).as_bytes()),
     });
 }
 
 /// `LATENCY RESET [event ...]`: how many kinds of event were forgotten, over all cores.
-pub(super) fn reset<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, _out: &mut Vec<u8>) {
+pub(super) fn reset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, _out: &mut Vec<u8>) {
     let names = request.args().iter_from(2).map(|name| String::from_utf8_lossy(name).into_owned()).collect();
-    core.scatter(id, ShardQuery::LatencyReset(names), Box::new(|_, _, findings, reply| reply.integer(sum_of(&findings) as i64)));
+    ctx.scatter(ShardQuery::LatencyReset(names), Box::new(|_, findings, reply| reply.integer(sum_of(&findings) as i64)));
 }
 
 /// `LATENCY DOCTOR`
-pub(super) fn doctor<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
-    let threshold_ms = core.executor.settings.latency_threshold_ms;
-    ask(core, id, move |events, reply| reply.verbatim(advice(&events, threshold_ms).as_bytes()));
+pub(super) fn doctor<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+    let threshold_ms = ctx.settings().latency_threshold_ms;
+    ask(ctx, move |events, reply| reply.verbatim(advice(&events, threshold_ms).as_bytes()));
 }
 
 fn advice(events: &[Event], threshold_ms: u64) -> String {
@@ -100,15 +100,14 @@ fn advice(events: &[Event], threshold_ms: u64) -> String {
 }
 
 /// `LATENCY HISTOGRAM [command ...]`: cumulative counts in powers of two of microseconds.
-pub(super) fn histogram<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, _out: &mut Vec<u8>) {
+pub(super) fn histogram<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, _out: &mut Vec<u8>) {
     let wanted: Option<Vec<u16>> = (request.args().len() > 2).then(|| {
         let named = request.args().iter_from(2).filter_map(|name| find_full(&name.to_ascii_lowercase())).map(|(number, _)| number);
         named.flat_map(with_subcommands).collect()
     });
-    core.scatter(
-        id,
+    ctx.scatter(
         ShardQuery::Stats,
-        Box::new(move |_, _, findings, reply| {
+        Box::new(move |_, findings, reply| {
             let metrics = merged_metrics(findings);
             let numbers: Vec<u16> = match wanted {
                 Some(numbers) => numbers,
@@ -154,11 +153,10 @@ fn tell_histogram(count: &CommandCount, reply: &mut Reply<'_>) {
     }
 }
 
-fn ask<K: Kernel>(core: &mut Core<K>, id: ConnId, then: impl FnOnce(Vec<Event>, &mut Reply<'_>) + Send + 'static) {
-    core.scatter(
-        id,
+fn ask<K: Kernel>(ctx: &mut CommandContext<'_, K>, then: impl FnOnce(Vec<Event>, &mut Reply<'_>) + Send + 'static) {
+    ctx.scatter(
         ShardQuery::Latency,
-        Box::new(move |_, _, findings, reply| {
+        Box::new(move |_, findings, reply| {
             let mut merged: Vec<Event> = Vec::new();
             for finding in findings {
                 let ShardResponse::Latency(events) = finding else { unreachable!("the question is for slow moments") };

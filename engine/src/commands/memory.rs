@@ -1,10 +1,10 @@
 //! `MEMORY`: where memory goes, and what to do about it. `MEMORY USAGE` is the shards'.
 
+use crate::commands::CommandContext;
 use crate::memory::{MemoryUsage, resident_bytes};
 use crate::mesh::scatter_gather::{CoreStats, DbStats, ShardQuery};
-use crate::runtime::core::Core;
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::shard::Memory;
 use shards::wire::Reply;
 
@@ -75,13 +75,13 @@ impl Usage {
 }
 
 /// `MEMORY STATS`
-pub(super) fn stats<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
-    ask(core, id, |core, cores, reply| {
+pub(super) fn stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+    ask(ctx, |ctx, cores, reply| {
         let usage = Usage::of(&cores);
         let dbs = super::merged_dbs(&cores);
         let shown: Vec<(usize, &DbStats)> = dbs.iter().enumerate().filter(|(_, db)| db.keys > 0).collect();
         let used = usage.used_bytes();
-        let peak = core.shared.memory_bytes_peak().max(used);
+        let peak = ctx.shared().memory_bytes_peak().max(used);
         let memory = usage.memory;
         let numbers: [(&str, u64); 16] = [
             ("peak.allocated", peak),
@@ -147,9 +147,9 @@ pub(super) fn stats<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Reques
 }
 
 /// `MEMORY DOCTOR`
-pub(super) fn doctor<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
-    ask(core, id, |core, cores, reply| {
-        let settings = &core.executor.settings;
+pub(super) fn doctor<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+    ask(ctx, |ctx, cores, reply| {
+        let settings = ctx.settings();
         let machine = crate::memory::available_bytes();
         let evicted = cores.iter().map(|core| core.counts.evicted).sum();
         let max = settings.memory_bytes_max;
@@ -215,8 +215,8 @@ fn advice(usage: &Usage, max: u64, machine: u64, policy: &str, evicted: u64) -> 
 }
 
 /// `MEMORY MALLOC-STATS`
-pub(super) fn malloc_stats<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
-    ask(core, id, |_, cores, reply| {
+pub(super) fn malloc_stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+    ask(ctx, |_, cores, reply| {
         let usage = Usage::of(&cores);
         let mut text = format!("allocator: mimalloc for buffers, each core's own arenas for records\nresident: {}\n", usage.resident_bytes);
         for core in &cores {
@@ -230,12 +230,15 @@ pub(super) fn malloc_stats<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: 
 }
 
 /// `MEMORY PURGE`: the allocators give unused pages back by themselves; every core takes stock at once.
-pub(super) fn purge<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
-    core.scatter(id, ShardQuery::Settings(core.executor.settings.clone()), Box::new(|_, _, _, reply| reply.ok()));
+pub(super) fn purge<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+    ctx.scatter(ShardQuery::Settings(ctx.settings().clone()), Box::new(|_, _, reply| reply.ok()));
 }
 
-fn ask<K: Kernel>(core: &mut Core<K>, id: ConnId, then: impl FnOnce(&mut Core<K>, Vec<CoreStats>, &mut Reply<'_>) + Send + 'static) {
-    core.scatter(id, ShardQuery::Stats, Box::new(move |core, _, findings, reply| then(core, super::stats_of(findings), reply)));
+fn ask<K: Kernel>(
+    ctx: &mut CommandContext<'_, K>,
+    then: impl FnOnce(&mut CommandContext<'_, K>, Vec<CoreStats>, &mut Reply<'_>) + Send + 'static,
+) {
+    ctx.scatter(ShardQuery::Stats, Box::new(move |ctx, findings, reply| then(ctx, super::stats_of(findings), reply)));
 }
 
 #[cfg(test)]

@@ -3,13 +3,13 @@
 //! Nothing is counted for this: cores add up what they have when they are asked. Durations are in seconds, sizes in bytes. Counts begin again
 //! with the process and with `CONFIG RESETSTAT`, which whoever reads them takes for a restart.
 
+use crate::commands::CommandContext;
 use crate::commands::info::{cpu_times, utilisation};
 use crate::commands::memory::Usage;
 use crate::commands::merged_dbs;
 use crate::mesh::scatter_gather::{CoreStats, DbStats, LogStats};
 use crate::namespaces::Namespace;
 use crate::psync::primary::ReplicaStatus;
-use crate::runtime::core::Core;
 use crate::telemetry::metrics::{Latency, Metrics};
 use netio::Kernel;
 use shards::Db;
@@ -103,31 +103,31 @@ fn seconds(ns: u64) -> f64 {
 }
 
 /// What all cores have counted.
-pub(super) fn exposition<K: Kernel>(core: &Core<K>, cores: &[CoreStats]) -> String {
+pub(super) fn exposition<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreStats]) -> String {
     let mut out = Exposition::default();
     let mut metrics = Metrics::default();
     cores.iter().for_each(|stats| metrics.merge(&stats.metrics));
-    tell_process(core, &mut out);
+    tell_process(ctx, &mut out);
     tell_cores(cores, &mut out);
     tell_commands(&metrics, &mut out);
-    tell_clients(core, cores, &metrics, &mut out);
-    tell_memory(core, cores, &mut out);
-    tell_keyspace(core, cores, &mut out);
-    tell_durability(core, cores, &mut out);
-    tell_replication(core, cores, &mut out);
+    tell_clients(ctx, cores, &metrics, &mut out);
+    tell_memory(ctx, cores, &mut out);
+    tell_keyspace(ctx, cores, &mut out);
+    tell_durability(ctx, cores, &mut out);
+    tell_replication(ctx, cores, &mut out);
     out.text
 }
 
-fn tell_process<K: Kernel>(core: &Core<K>, out: &mut Exposition) {
-    let facts = core.kernel.facts();
+fn tell_process<K: Kernel>(ctx: &CommandContext<'_, K>, out: &mut Exposition) {
+    let facts = ctx.kernel().facts();
     out.family("corewheel_build_info", Kind::Gauge, "Always 1; the labels say what is running.");
     out.put("", &[("version", &env!("CARGO_PKG_VERSION")), ("io_backend", &facts.backend), ("kernel", &facts.release)], 1);
-    let started = core.shared.started_wall.0 as f64 / 1000.0;
+    let started = ctx.shared().started_wall.0 as f64 / 1000.0;
     out.gauge("process_start_time_seconds", "When the process started, in seconds since 1970.", started);
     let times = fs::read_to_string("/proc/self/stat").ok().and_then(|stat| cpu_times(&stat)).unwrap_or([0.0; 4]);
     out.counter("process_cpu_seconds_total", "Processor time of the process, user and system.", times[0] + times[1]);
     out.gauge("process_resident_memory_bytes", "Memory of the process that is resident.", crate::memory::resident_bytes());
-    out.gauge("corewheel_loading", "Whether the data set is being loaded: nobody is served yet.", u8::from(core.is_loading()));
+    out.gauge("corewheel_loading", "Whether the data set is being loaded: nobody is served yet.", u8::from(ctx.is_loading()));
 }
 
 fn tell_cores(cores: &[CoreStats], out: &mut Exposition) {
@@ -206,10 +206,10 @@ fn tell_commands(metrics: &Metrics, out: &mut Exposition) {
     out.each("corewheel_errors_total", Kind::Counter, "Error replies, by their first word.", "error", errors);
 }
 
-fn tell_clients<K: Kernel>(core: &Core<K>, cores: &[CoreStats], metrics: &Metrics, out: &mut Exposition) {
+fn tell_clients<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreStats], metrics: &Metrics, out: &mut Exposition) {
     let sum = |field: fn(&CoreStats) -> u64| cores.iter().map(field).sum::<u64>();
     out.gauge("corewheel_clients", "Connections now.", sum(|stats| stats.clients));
-    out.gauge("corewheel_clients_max", "Connections that are allowed.", core.executor.settings.clients_max);
+    out.gauge("corewheel_clients_max", "Connections that are allowed.", ctx.settings().clients_max);
     out.gauge("corewheel_clients_blocked", "Connections that wait for a key.", sum(|stats| stats.blocked.clients));
     out.gauge("corewheel_clients_listening", "Connections that listen to channels.", sum(|stats| stats.listeners));
     out.counter("corewheel_connections_total", "Connections accepted.", metrics.connections_total);
@@ -240,17 +240,17 @@ fn tell_clients<K: Kernel>(core: &Core<K>, cores: &[CoreStats], metrics: &Metric
     );
 }
 
-fn tell_memory<K: Kernel>(core: &Core<K>, cores: &[CoreStats], out: &mut Exposition) {
+fn tell_memory<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreStats], out: &mut Exposition) {
     let usage = Usage::of(cores);
-    out.gauge("corewheel_memory_max_bytes", "What everything together may take: maxmemory.", core.executor.settings.memory_bytes_max);
+    out.gauge("corewheel_memory_max_bytes", "What everything together may take: maxmemory.", ctx.settings().memory_bytes_max);
     out.gauge("corewheel_memory_used_bytes", "What counts under it.", usage.limited_bytes());
-    let room = core.executor.settings.memory_bytes_max.saturating_sub(usage.limited_bytes());
+    let room = ctx.settings().memory_bytes_max.saturating_sub(usage.limited_bytes());
     out.gauge(
         "corewheel_memory_full_in_seconds",
         "When maxmemory is reached if the data of the last hour goes on growing; infinite if it does not.",
-        foretold(core.shared.outlook.memory_full_in_s(room)),
+        foretold(ctx.shared().outlook.memory_full_in_s(room)),
     );
-    let evicts = core.executor.settings.policy != Eviction::NoEviction;
+    let evicts = ctx.settings().policy != Eviction::NoEviction;
     out.gauge("corewheel_memory_evicts", "Whether keys make room when memory is full.", u8::from(evicts));
     let told = [
         ("records", usage.memory.records as u64),
@@ -269,9 +269,9 @@ fn tell_memory<K: Kernel>(core: &Core<K>, cores: &[CoreStats], out: &mut Exposit
 /// Namespaces that are told of by themselves: those with limits or a name, then those with most keys. So nobody makes more series by selecting.
 const NAMESPACES_MAX: usize = 100;
 
-fn tell_keyspace<K: Kernel>(core: &Core<K>, cores: &[CoreStats], out: &mut Exposition) {
+fn tell_keyspace<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreStats], out: &mut Exposition) {
     let sum = |field: fn(&CoreStats) -> u64| cores.iter().map(field).sum::<u64>();
-    let namespaces = &core.executor.settings.namespaces;
+    let namespaces = &ctx.settings().namespaces;
     let dbs = merged_dbs(cores);
     let mut told: Vec<(Db, &DbStats)> =
         (0..).map(Db).zip(&dbs).filter(|(db, held)| held.keys > 0 || namespaces.get(*db).is_some()).collect();
@@ -303,7 +303,7 @@ fn tell_keyspace<K: Kernel>(core: &Core<K>, cores: &[CoreStats], out: &mut Expos
     out.counter("corewheel_keys_evicted_total", "Keys that had to make room.", sum(|stats| stats.counts.evicted));
 }
 
-fn tell_durability<K: Kernel>(core: &Core<K>, cores: &[CoreStats], out: &mut Exposition) {
+fn tell_durability<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreStats], out: &mut Exposition) {
     let logs = || cores.iter().filter_map(|stats| stats.log.as_ref());
     if logs().next().is_none() {
         return;
@@ -313,18 +313,18 @@ fn tell_durability<K: Kernel>(core: &Core<K>, cores: &[CoreStats], out: &mut Exp
     out.counter("corewheel_log_syncs_total", "Writes that were made durable.", sum(|log| log.counts.syncs));
     out.gauge("corewheel_log_waiting_bytes", "Bytes of entries that wait to be written.", sum(|log| log.waiting_bytes));
     out.gauge("corewheel_log_parked", "Replies that wait for the log.", sum(|log| log.parked));
-    out.gauge("corewheel_disk_free_bytes", "What the disk of the log has left.", core.shared.outlook.disk_free_bytes());
+    out.gauge("corewheel_disk_free_bytes", "What the disk of the log has left.", ctx.shared().outlook.disk_free_bytes());
     out.gauge(
         "corewheel_disk_full_in_seconds",
         "When it will be full if it goes on filling as in the last hour; infinite if it does not.",
-        foretold(core.shared.outlook.disk_full_in_s()),
+        foretold(ctx.shared().outlook.disk_full_in_s()),
     );
     out.gauge(
         "corewheel_log_refuses_writes",
         "Whether writes are refused because the disk is full.",
         u8::from(logs().any(|log| log.refuses)),
     );
-    let progress = core.shared.snapshots.progress();
+    let progress = ctx.shared().snapshots.progress();
     out.gauge(
         "corewheel_snapshot_last_seconds",
         "When the last snapshot was made, in seconds since 1970; 0 if there is none.",
@@ -336,18 +336,18 @@ fn tell_durability<K: Kernel>(core: &Core<K>, cores: &[CoreStats], out: &mut Exp
         "Changes that no snapshot shows.",
         cores.iter().map(|stats| stats.changes_unsaved).sum::<u64>(),
     );
-    if let Some(archive) = core.shared.archive.stats() {
-        let lag_ms = core.now.wall.0.saturating_sub(archive.until_ms);
+    if let Some(archive) = ctx.shared().archive.stats() {
+        let lag_ms = ctx.now().wall.0.saturating_sub(archive.until_ms);
         out.gauge("corewheel_archive_lag_seconds", "How far the archive is behind.", lag_ms as f64 / 1000.0);
         out.counter("corewheel_archive_failures_total", "Rounds of archiving that failed.", archive.failures);
     }
 }
 
-fn tell_replication<K: Kernel>(core: &Core<K>, cores: &[CoreStats], out: &mut Exposition) {
+fn tell_replication<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreStats], out: &mut Exposition) {
     let Some(standing) = cores.iter().find_map(|stats| stats.replication.as_deref()) else { return };
     out.gauge("corewheel_replicas", "Servers that follow this one.", standing.followers.len());
     out.counter("corewheel_replication_offset_bytes_total", "Bytes said to replicas.", standing.offset);
-    let lag = |follower: &ReplicaStatus| seconds(core.now.monotonic.since(follower.acked_at));
+    let lag = |follower: &ReplicaStatus| seconds(ctx.now().monotonic.since(follower.acked_at));
     let lags = standing.followers.iter().map(|follower| (format!("{}:{}", follower.address, follower.port), lag(follower)));
     out.each("corewheel_replica_lag_seconds", Kind::Gauge, "Since a replica last said how far it is.", "replica", lags);
 }

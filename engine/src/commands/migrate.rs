@@ -1,9 +1,9 @@
 //! `MIGRATE`: what is asked. What becomes of it is in [`crate::migration`].
 
+use crate::commands::CommandContext;
 use crate::migration::{Plan, Target, in_db};
-use crate::runtime::core::Core;
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::command::{COMMANDS_BY_NUMBER, errors, keys_of};
 use shards::number;
 use shards::wire::{Args, Reply};
@@ -14,13 +14,13 @@ use zeroize::Zeroizing;
 const TIMEOUT_MS: u64 = 1000;
 
 /// `MIGRATE host port key | "" destination-db timeout [COPY] [REPLACE] [AUTH password | AUTH2 username password] [KEYS key [key ...]]`
-pub(super) fn migrate<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn migrate<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     match plan_of(args) {
         Ok(plan) => {
             let keys = keys_of(COMMANDS_BY_NUMBER[usize::from(request.command)], args).map(|index| args.get(index));
-            core.migrate(id, plan, in_db(request.db, keys), &mut reply);
+            ctx.migrate(plan, in_db(request.db, keys), &mut reply);
         }
         Err(why) => reply.error(why),
     }

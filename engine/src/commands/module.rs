@@ -1,16 +1,16 @@
 //! `MODULE`: the truth about the modules there are not.
 
-use crate::runtime::core::Core;
+use crate::commands::CommandContext;
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::wire::Reply;
 
 /// `MODULE LIST`
-pub(super) fn list<K: Kernel>(_core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn list<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     Reply::new(out, request.proto).array(0);
 }
 
 /// `MODULE LOAD`, `LOADEX`, `UNLOAD`
-pub(super) fn refuse<K: Kernel>(_core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn refuse<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     Reply::new(out, request.proto).error("ERR this server loads no modules");
 }

@@ -1,14 +1,14 @@
 //! `NAMESPACE`: databases with a name, limits and rules for how long their keys live. See [`crate::namespaces`].
 
+use crate::commands::CommandContext;
 use crate::commands::{GatherCallback, merged_dbs, stats_of};
 use crate::config::settings::Settings;
 use crate::mesh::scatter_gather::{DbStats, ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::namespaces::sweep::Erased;
 use crate::namespaces::{FIELDS, Namespace, Namespaces, file};
-use crate::runtime::core::Core;
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::command::{errors, find};
 use shards::shard::Cursor;
 use shards::wire::{Args, Reply};
@@ -19,13 +19,13 @@ use std::sync::Arc;
 const PASSES_MAX: u64 = 8;
 
 /// `NAMESPACE CREATE name [DB index] [setting value ...]`
-pub(super) fn create<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn create<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let name = String::from_utf8_lossy(args.get(2)).into_owned();
     let wants_db = args.len() > 4 && args.get(3).eq_ignore_ascii_case(b"db");
     let Some(said) = settings_from(args, if wants_db { 5 } else { 3 }) else { return reply.error(errors::SYNTAX) };
-    let db_count = core.executor.settings.db_count;
+    let db_count = ctx.settings().db_count;
     let number_at = |index: usize| number::parse_u64(args.get(index)).and_then(|db| u16::try_from(db).ok()).map(Db);
     let wanted = if wants_db { number_at(4) } else { None };
     if wants_db && wanted.is_none_or(|db| db.0 >= db_count) {
@@ -35,7 +35,7 @@ pub(super) fn create<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reques
         return reply.error("ERR a namespace needs a name");
     }
     // Which are free is known when every core has said what it holds.
-    let then: GatherCallback<K> = Box::new(move |core, id, findings, reply| {
+    let then: GatherCallback<K> = Box::new(move |ctx, findings, reply| {
         let held = merged_dbs(&stats_of(findings));
         let mut chosen = Db(0);
         let change = |namespaces: &mut Namespaces| {
@@ -50,69 +50,69 @@ pub(super) fn create<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reques
                 said.iter().try_for_each(|(setting, value)| namespace.set(setting, value))
             })
         };
-        match core.change_namespaces(change) {
-            Ok(next) => core.spread(id, next, Box::new(move |_, _, _, reply| reply.integer(i64::from(chosen.0)))),
+        match ctx.change_namespaces(change) {
+            Ok(next) => ctx.spread(next, Box::new(move |_, _, reply| reply.integer(i64::from(chosen.0)))),
             Err(why) => reply.error(&format!("ERR {why}")),
         }
     });
-    core.scatter(id, ShardQuery::Stats, then);
+    ctx.scatter(ShardQuery::Stats, then);
 }
 
 /// `NAMESPACE CONFIG namespace setting value [setting value ...]`: all or none, and on every core before the answer.
-pub(super) fn configure<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn configure<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    let Some(db) = meant(core, args, &mut reply) else { return };
+    let Some(db) = meant(ctx, args, &mut reply) else { return };
     let Some(said) = settings_from(args, 3) else { return reply.error(errors::SYNTAX) };
     let change = |namespace: &mut Namespace| said.iter().try_for_each(|(setting, value)| namespace.set(setting, value));
-    match core.change_namespaces(|namespaces| namespaces.change(db, change)) {
-        Ok(next) => core.spread(id, next, Box::new(|_, _, _, reply| reply.ok())),
+    match ctx.change_namespaces(|namespaces| namespaces.change(db, change)) {
+        Ok(next) => ctx.spread(next, Box::new(|_, _, reply| reply.ok())),
         Err(why) => reply.error(&format!("ERR {why}")),
     }
 }
 
 /// `NAMESPACE DROP namespace`: its number is a plain database again, with nothing in it.
-pub(super) fn remove<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn remove<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
-    let Some(db) = meant(core, request.args(), &mut reply) else { return };
+    let Some(db) = meant(ctx, request.args(), &mut reply) else { return };
     let proto = request.proto;
     let change = |namespaces: &mut Namespaces| {
         namespaces.remove(db);
         Ok(())
     };
-    match core.change_namespaces(change) {
+    match ctx.change_namespaces(change) {
         Ok(next) => {
-            let emptied: GatherCallback<K> = Box::new(move |core, id, _, _| {
+            let emptied: GatherCallback<K> = Box::new(move |ctx, _, _| {
                 let (flush, _) = find(b"flushdb").expect("there is such a command");
-                core.begin_cross_shard(id, Request::of(flush, db, proto, std::iter::once(&b"FLUSHDB"[..])));
+                ctx.begin_cross_shard(Request::of(flush, db, proto, std::iter::once(&b"FLUSHDB"[..])));
             });
-            core.spread(id, next, emptied);
+            ctx.spread(next, emptied);
         }
         Err(why) => reply.error(&format!("ERR {why}")),
     }
 }
 
 /// `NAMESPACE INFO namespace`
-pub(super) fn info<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
-    let Some(db) = meant(core, request.args(), &mut Reply::new(out, request.proto)) else { return };
-    let then: GatherCallback<K> = Box::new(move |core, _, findings, reply| {
+pub(super) fn info<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    let Some(db) = meant(ctx, request.args(), &mut Reply::new(out, request.proto)) else { return };
+    let then: GatherCallback<K> = Box::new(move |ctx, findings, reply| {
         let held = merged_dbs(&stats_of(findings));
-        describe(&core.executor.settings.namespaces, db, &held[usize::from(db.0)], reply);
+        describe(&ctx.settings().namespaces, db, &held[usize::from(db.0)], reply);
     });
-    core.scatter(id, ShardQuery::Stats, then);
+    ctx.scatter(ShardQuery::Stats, then);
 }
 
 /// `NAMESPACE LIST`
-pub(super) fn list<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
-    let then: GatherCallback<K> = Box::new(|core, _, findings, reply| {
+pub(super) fn list<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+    let then: GatherCallback<K> = Box::new(|ctx, findings, reply| {
         let held = merged_dbs(&stats_of(findings));
-        let namespaces = &core.executor.settings.namespaces;
+        let namespaces = &ctx.settings().namespaces;
         let is_told = |(db, stats): &(Db, &DbStats)| stats.keys > 0 || namespaces.get(*db).is_some();
         let told: Vec<(Db, &DbStats)> = (0..).map(Db).zip(&held).filter(is_told).collect();
         reply.array(told.len());
         told.into_iter().for_each(|(db, stats)| describe(namespaces, db, stats, reply));
     });
-    core.scatter(id, ShardQuery::Stats, then);
+    ctx.scatter(ShardQuery::Stats, then);
 }
 
 /// What is said of a namespace, and what it uses.
@@ -156,23 +156,23 @@ struct Errand {
 }
 
 /// `NAMESPACE ERASE namespace prefix`: goes through all keys until none is met that begins like this, and reports.
-pub(super) fn erase<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn erase<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    let Some(db) = meant(core, args, &mut reply) else { return };
+    let Some(db) = meant(ctx, args, &mut reply) else { return };
     if args.get(3).is_empty() {
         return reply.error("ERR the prefix is empty; NAMESPACE DROP or FLUSHDB removes every key");
     }
     let prefix = args.get(3).into();
     let mut errand = Errand { db, prefix, keys: [0; Kind::ALL.len()], bytes: 0, passes: 0, met: 0, places: Vec::new() };
-    errand.begin_pass(core);
-    go_on(core, id, errand);
+    errand.begin_pass(ctx);
+    go_on(ctx, errand);
 }
 
-fn go_on<K: Kernel>(core: &mut Core<K>, id: ConnId, errand: Errand) {
+fn go_on<K: Kernel>(ctx: &mut CommandContext<'_, K>, errand: Errand) {
     let cores: Vec<CoreId> = errand.places.iter().map(|(core, _)| *core).collect();
     let question = ShardQuery::Erase { db: errand.db, prefix: errand.prefix.clone(), places: errand.places.as_slice().into() };
-    let then: GatherCallback<K> = Box::new(move |core, id, findings, reply| {
+    let then: GatherCallback<K> = Box::new(move |ctx, findings, reply| {
         let mut errand = errand;
         errand.places.clear();
         findings.iter().for_each(|finding| {
@@ -181,16 +181,16 @@ fn go_on<K: Kernel>(core: &mut Core<K>, id: ConnId, errand: Errand) {
             }
         });
         if errand.places.is_empty() && errand.met > 0 && errand.passes < PASSES_MAX {
-            errand.begin_pass(core);
+            errand.begin_pass(ctx);
         }
-        if errand.places.is_empty() { errand.report(&core.executor.settings, reply) } else { go_on(core, id, errand) }
+        if errand.places.is_empty() { errand.report(ctx.settings(), reply) } else { go_on(ctx, errand) }
     });
-    core.scatter_to(id, &cores, question, then);
+    ctx.scatter_to(&cores, question, then);
 }
 
 impl Errand {
-    fn begin_pass<K: Kernel>(&mut self, core: &Core<K>) {
-        self.places = core.placement.cores().map(|core| (core, Cursor::default())).collect();
+    fn begin_pass<K: Kernel>(&mut self, ctx: &CommandContext<'_, K>) {
+        self.places = ctx.slot_map().cores().map(|core| (core, Cursor::default())).collect();
         self.met = 0;
         self.passes += 1;
     }
@@ -227,8 +227,8 @@ impl Errand {
 }
 
 /// The namespace that the second argument means; answers the error if it means none.
-fn meant<K: Kernel>(core: &Core<K>, args: Args<'_>, reply: &mut Reply<'_>) -> Option<Db> {
-    let settings = &core.executor.settings;
+fn meant<K: Kernel>(ctx: &CommandContext<'_, K>, args: Args<'_>, reply: &mut Reply<'_>) -> Option<Db> {
+    let settings = ctx.settings();
     let found = settings.db_meant(args.get(2));
     if found.is_none() {
         reply.error_bytes(&[b"ERR there is no namespace '", args.get(2), b"'"].concat());
@@ -243,10 +243,10 @@ fn settings_from(args: Args<'_>, from: usize) -> Option<Vec<(String, String)>> {
     pairs.remainder().is_empty().then(|| pairs.map(|pair| (pair[0].clone(), pair[1].clone())).collect())
 }
 
-impl<K: Kernel> Core<K> {
+impl<K: Kernel> CommandContext<'_, K> {
     /// Says other things of namespaces, and keeps them. The settings that every core is to be told of.
     fn change_namespaces(&self, change: impl FnOnce(&mut Namespaces) -> Result<(), String>) -> Result<Arc<Settings>, String> {
-        self.shared.settings.change(&self.executor.settings, |now| {
+        self.shared().settings.change(self.settings(), |now| {
             let mut namespaces = now.namespaces.clone();
             change(&mut namespaces)?;
             let mut next = Settings::clone(now);

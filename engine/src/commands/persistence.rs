@@ -1,10 +1,10 @@
 //! `SAVE`, `BGSAVE`, `BGREWRITEAOF` and `LASTSAVE`: snapshots, by Redis' names.
 
+use crate::commands::CommandContext;
 use crate::mesh::message::ReplyHandle;
 use crate::net::connection::Stalls;
-use crate::runtime::core::Core;
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::command::errors;
 use shards::wire::Reply;
 
@@ -12,63 +12,63 @@ use shards::wire::Reply;
 const NO_DIRECTORY: &str = "ERR nothing can be saved: this server keeps its data in memory only (start it with --dir)";
 
 /// `SAVE`: the client waits until the snapshot counts. Nobody else does.
-pub(super) fn save<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
-    let Some(number) = begin(core, request, false, out) else { return };
-    let Some(conn) = core.connection(id) else { return };
-    let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
-    core.stall(id, Stalls::JOINT);
-    core.wait_for_snapshot(ticket, number);
+pub(super) fn save<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    let Some(number) = begin(ctx, request, false, out) else { return };
+    let Some(conn) = ctx.connection() else { return };
+    let ticket = ReplyHandle { conn: conn.id, sequence: conn.reserve_reply() };
+    ctx.stall(Stalls::JOINT);
+    ctx.wait_for_snapshot(ticket, number);
 }
 
 /// `BGSAVE [SCHEDULE]`: answered at once.
-pub(super) fn bgsave<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn bgsave<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let scheduled = args.len() == 2 && args.get(1).eq_ignore_ascii_case(b"schedule");
     if args.len() > 2 || (args.len() == 2 && !scheduled) {
         return Reply::new(out, request.proto).error(errors::SYNTAX);
     }
     // Only who says SCHEDULE waits for the end of a rewriting, as in Redis.
-    if scheduled && core.shared.snapshots.want_next(false) {
+    if scheduled && ctx.shared().snapshots.want_next(false) {
         Reply::new(out, request.proto).status("Background saving scheduled");
-    } else if begin(core, request, false, out).is_some() {
+    } else if begin(ctx, request, false, out).is_some() {
         Reply::new(out, request.proto).status("Background saving started");
     }
 }
 
 /// `BGREWRITEAOF`: a snapshot is what makes the log short.
-pub(super) fn bgrewriteaof<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
-    if core.shared.snapshots.want_next(true) {
+pub(super) fn bgrewriteaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    if ctx.shared().snapshots.want_next(true) {
         Reply::new(out, request.proto).status("Background append only file rewriting scheduled");
-    } else if begin(core, request, true, out).is_some() {
+    } else if begin(ctx, request, true, out).is_some() {
         Reply::new(out, request.proto).status("Background append only file rewriting started");
     }
 }
 
 /// `LASTSAVE`: when the last snapshot was made; when the server was started if there is none, as Redis says then.
-pub(super) fn lastsave<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
-    let saved_ms = core.last_save_ms();
+pub(super) fn lastsave<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    let saved_ms = ctx.last_save_ms();
     Reply::new(out, request.proto).integer((saved_ms / 1000) as i64);
 }
 
 /// Asks for a snapshot: its number; answers why not if one is being made, or none can be.
-fn begin<K: Kernel>(core: &mut Core<K>, request: &Request, rewrites: bool, out: &mut Vec<u8>) -> Option<u64> {
-    let number = core.shared.snapshots.want(rewrites);
+fn begin<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, rewrites: bool, out: &mut Vec<u8>) -> Option<u64> {
+    let number = ctx.shared().snapshots.want(rewrites);
     if number.is_none() {
         let busy = if rewrites {
             "ERR Background append only file rewriting already in progress"
         } else {
             "ERR Background save already in progress"
         };
-        let why = if core.executor.settings.dir.is_none() { NO_DIRECTORY } else { busy };
+        let why = if ctx.settings().dir.is_none() { NO_DIRECTORY } else { busy };
         Reply::new(out, request.proto).error(why);
     }
     number
 }
 
-impl<K: Kernel> Core<K> {
+impl<K: Kernel> CommandContext<'_, K> {
     /// When the last snapshot was made, or else when the server was started: milliseconds since 1970.
     pub(super) fn last_save_ms(&self) -> u64 {
-        let saved_ms = self.shared.snapshots.progress().saved_ms;
-        if saved_ms > 0 { saved_ms } else { self.shared.started_wall.0 }
+        let saved_ms = self.shared().snapshots.progress().saved_ms;
+        if saved_ms > 0 { saved_ms } else { self.shared().started_wall.0 }
     }
 }

@@ -1,39 +1,39 @@
 //! `SUBSCRIBE`, `PUBLISH`, `PUBSUB` and their kin. How messages travel is in [`crate::pubsub`].
 
+use crate::commands::CommandContext;
+use crate::exec::commit_queue::CommitWaiter;
 use crate::mesh::message::ReplyHandle;
-use crate::mesh::scatter_gather::{LISTENED_MAX, ShardQuery, ShardResponse};
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::net::connection::Stalls;
-use crate::persistence::wal::commit_wait::CommitWaiter;
 use crate::pubsub::{ChannelKind, Publication};
-use crate::runtime::core::Core;
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::wal::Lsn;
 use shards::wire::Reply;
 use std::collections::BTreeSet;
 
 /// `SUBSCRIBE`, `PSUBSCRIBE`, `SSUBSCRIBE`: one answer for each name, in the form of a message.
-pub(super) fn subscribe<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn subscribe<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let (word, space) = word_and_space(request);
     let mut reply = Reply::new(out, request.proto);
     for name in request.args().iter_from(1) {
-        let count = core.subscribe(id, space, name);
+        let count = ctx.subscribe(space, name);
         answer(word, Some(name), count, &mut reply);
     }
 }
 
 /// `UNSUBSCRIBE`, `PUNSUBSCRIBE`, `SUNSUBSCRIBE`: without names, from all.
-pub(super) fn unsubscribe<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn unsubscribe<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let (word, space) = word_and_space(request);
     let mut reply = Reply::new(out, request.proto);
-    let Some(conn) = core.connection(id) else { return };
+    let Some(conn) = ctx.connection() else { return };
     // Whoever reads that it is over hears nothing more.
     conn.catch_up();
     let ear = conn.ear.as_deref();
     if request.args().len() > 1 {
         for name in request.args().iter_from(1) {
-            let count = core.unsubscribe(id, space, name);
+            let count = ctx.unsubscribe(space, name);
             answer(word, Some(name), count, &mut reply);
         }
         return;
@@ -44,7 +44,7 @@ pub(super) fn unsubscribe<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &R
         answer(word, None, count, &mut reply);
     }
     for name in names {
-        let count = core.unsubscribe(id, space, &name);
+        let count = ctx.unsubscribe(space, &name);
         answer(word, Some(&*name), count, &mut reply);
     }
 }
@@ -70,37 +70,36 @@ fn answer(word: &str, name: Option<&[u8]>, count: usize, reply: &mut Reply<'_>) 
 }
 
 /// `PUBLISH channel message`, `SPUBLISH shardchannel message`: answers how many have heard it.
-pub(super) fn publish<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn publish<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let is_shard = COMMANDS_BY_NUMBER[usize::from(request.command)].name == "spublish";
     let (channel, message) = (args.get(1), args.get(2));
     let publication = Publication::new(is_shard, channel, message);
-    if core.connection(id).is_some_and(|conn| conn.awaits_effects()) {
+    if ctx.connection().is_some_and(|conn| conn.awaits_effects()) {
         // Only behind a transaction it did not wait for that: what was done is heard of when it is durable.
-        core.depend_on_all();
-        let until = core.executor.take_depends();
+        let until = ctx.take_uncommitted_lsn();
         if until > Lsn(0) {
-            let Some(conn) = core.connection(id) else { return };
-            let ticket = ReplyHandle { conn: id, sequence: conn.reserve_count() };
-            return core.parking.park(until, CommitWaiter::Publication(Some(ticket), publication));
+            let Some(conn) = ctx.connection() else { return };
+            let ticket = ReplyHandle { conn: conn.id, sequence: conn.reserve_count() };
+            return ctx.after_commit(until, CommitWaiter::Publication(Some(ticket), publication));
         }
     }
-    if core.has_remote_subscribers(is_shard, channel) {
-        let Some(conn) = core.connection(id) else { return };
-        let ticket = ReplyHandle { conn: id, sequence: conn.reserve_count() };
-        core.publish(publication, Some(ticket));
+    if ctx.has_remote_subscribers(is_shard, channel) {
+        let Some(conn) = ctx.connection() else { return };
+        let ticket = ReplyHandle { conn: conn.id, sequence: conn.reserve_count() };
+        ctx.publish(publication, Some(ticket));
     } else {
-        let heard = core.publish(publication, None);
+        let heard = ctx.publish(publication, None);
         Reply::new(out, request.proto).integer(heard as i64);
     }
-    let is_ahead = core.has_told_enough() || core.peers.any_congested();
-    if core.connection(id).is_some_and(|conn| is_ahead || !conn.window_is_open()) {
-        core.stall(id, Stalls::LANE);
+    let is_ahead = ctx.is_publishing_backlogged();
+    if ctx.connection().is_some_and(|conn| is_ahead || !conn.window_is_open()) {
+        ctx.stall(Stalls::LANE);
     }
 }
 
 /// `PUBSUB CHANNELS [pattern]`, `PUBSUB SHARDCHANNELS [pattern]`
-pub(super) fn channels<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn channels<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     if args.len() > 3 {
         let text = [b"ERR unknown subcommand or wrong number of arguments for '", args.get(1), b"'. Try PUBSUB HELP."].concat();
@@ -108,10 +107,9 @@ pub(super) fn channels<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Requ
     }
     let pattern = (args.len() == 3).then(|| args.get(2).to_vec());
     let space = asked_space(request);
-    core.scatter(
-        id,
+    ctx.scatter(
         ShardQuery::Listened { space, pattern },
-        Box::new(|_, _, findings, reply| {
+        Box::new(|_, findings, reply| {
             let names = distinct(findings);
             reply.array(names.len());
             names.iter().for_each(|name| reply.bulk(name));
@@ -120,21 +118,19 @@ pub(super) fn channels<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Requ
 }
 
 /// `PUBSUB NUMPAT`
-pub(super) fn numpat<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
-    core.scatter(
-        id,
+pub(super) fn numpat<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+    ctx.scatter(
         ShardQuery::Listened { space: ChannelKind::Pattern, pattern: None },
-        Box::new(|_, _, findings, reply| reply.integer(distinct(findings).len() as i64)),
+        Box::new(|_, findings, reply| reply.integer(distinct(findings).len() as i64)),
     );
 }
 
 /// `PUBSUB NUMSUB [channel ...]`, `PUBSUB SHARDNUMSUB [channel ...]`
-pub(super) fn numsub<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, _out: &mut Vec<u8>) {
+pub(super) fn numsub<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, _out: &mut Vec<u8>) {
     let names: Vec<Vec<u8>> = request.args().iter_from(2).map(<[u8]>::to_vec).collect();
-    core.scatter(
-        id,
+    ctx.scatter(
         ShardQuery::Listeners { space: asked_space(request), names: names.clone() },
-        Box::new(move |_, _, findings, reply| {
+        Box::new(move |_, findings, reply| {
             reply.array(2 * names.len());
             for (index, name) in names.iter().enumerate() {
                 let count = findings.iter().map(|finding| if let ShardResponse::Counts(counts) = finding { counts[index] } else { 0 });
@@ -153,25 +149,4 @@ fn asked_space(request: &Request) -> ChannelKind {
 /// Names that any core has found, in order: a client may listen to the same on several.
 fn distinct(findings: Vec<ShardResponse>) -> BTreeSet<Vec<u8>> {
     findings.into_iter().flat_map(|finding| if let ShardResponse::Keys(names) = finding { names } else { Vec::new() }).collect()
-}
-
-impl<K: Kernel> Core<K> {
-    /// What somebody on this core listens to, of what matches.
-    pub(super) fn names_listened(&self, space: ChannelKind, pattern: Option<&[u8]>) -> Vec<Vec<u8>> {
-        let matches = |name: &[u8]| pattern.is_none_or(|pattern| shards::glob::matches(pattern, name));
-        self.pubsub.audience.names(space).filter(|name| matches(name)).map(|name| name.to_vec()).collect()
-    }
-
-    /// Hashes of what somebody on this core listens to, if there are not too many, and how many there are.
-    pub(super) fn hashes_listened(&self, space: ChannelKind) -> (Vec<u32>, u64) {
-        let names = || self.pubsub.audience.names(space);
-        let count = names().count();
-        let hashes = if count > LISTENED_MAX { Vec::new() } else { names().map(|name| self.executor.shard.key(name).hash).collect() };
-        (hashes, count as u64)
-    }
-
-    /// How many on this core listen to each of these names.
-    pub(super) fn count_listeners(&self, space: ChannelKind, names: &[Vec<u8>]) -> Vec<u64> {
-        names.iter().map(|name| self.pubsub.audience.of(space, name).map_or(0, |listeners| listeners.len() as u64)).collect()
-    }
 }

@@ -1,7 +1,8 @@
 //! Replicas as clients meet them: `REPLCONF`, `PSYNC`, `SYNC`, `WAIT`, `ROLE`, `REPLICAOF`. What becomes of them is in
 //! [`crate::psync::primary`].
 
-use crate::commands::NEVER;
+use crate::clock::NEVER;
+use crate::commands::CommandContext;
 use crate::commands::server::timeout_of;
 use crate::config::settings::Origin;
 use crate::mesh::message::ReplyHandle;
@@ -10,9 +11,8 @@ use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Stalls;
 use crate::psync::primary::{Handshake, PrimaryStatus, ReplicaId, ReplicaStatus, Stage, SyncRequest};
 use crate::psync::replica::ReplicaControl;
-use crate::runtime::core::Core;
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::command::errors;
 use shards::number;
 use shards::wire::{Args, Reply};
@@ -21,7 +21,7 @@ use shards::wire::{Args, Reply};
 const ADDRESS_BYTES_MAX: usize = 255;
 
 /// `REPLCONF option value ...`
-pub(super) fn replconf<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn replconf<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let option = args.get(1.min(args.len() - 1)).to_ascii_lowercase();
@@ -29,12 +29,12 @@ pub(super) fn replconf<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Requ
         // How far it is: never answered.
         b"ack" => {
             if let Some(offset) = args.len().gt(&2).then(|| number::parse_u64(args.get(2))).flatten() {
-                core.take_replica_ack(id, offset);
+                ctx.take_replica_ack(offset);
             }
         }
         b"getack" => {}
         _ if args.len().is_multiple_of(2) => reply.error(errors::SYNTAX),
-        _ => match introduce(core, id, args) {
+        _ => match introduce(ctx, args) {
             Ok(()) => reply.ok(),
             Err(why) => reply.error(&why),
         },
@@ -42,9 +42,9 @@ pub(super) fn replconf<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Requ
 }
 
 /// Takes what a client says of itself. What is wrong with it, if something is.
-fn introduce<K: Kernel>(core: &mut Core<K>, id: ConnId, args: Args<'_>) -> Result<(), String> {
+fn introduce<K: Kernel>(ctx: &mut CommandContext<'_, K>, args: Args<'_>) -> Result<(), String> {
     let words: Vec<&[u8]> = args.iter_from(1).collect();
-    let mut introduction = core.replication.introductions.get(&id).cloned().unwrap_or_default();
+    let mut introduction = ctx.handshake();
     for pair in words.chunks_exact(2) {
         match pair[0].to_ascii_lowercase().as_slice() {
             b"listening-port" => {
@@ -68,12 +68,12 @@ fn introduce<K: Kernel>(core: &mut Core<K>, id: ConnId, args: Args<'_>) -> Resul
             _ => return Err(format!("ERR Unrecognized REPLCONF option: {}", String::from_utf8_lossy(pair[0]).escape_default())),
         }
     }
-    core.replication.introductions.insert(id, introduction);
+    ctx.set_handshake(introduction);
     Ok(())
 }
 
 /// `PSYNC replicationid offset`
-pub(super) fn psync<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn psync<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     if args.len() > 3 {
@@ -85,30 +85,30 @@ pub(super) fn psync<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request
         let name = String::from_utf8_lossy(args.get(1)).into_owned();
         (name, from - 1)
     });
-    admit(core, id, known, false, &mut reply);
+    admit(ctx, known, false, &mut reply);
 }
 
 /// `SYNC`
-pub(super) fn sync<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
-    admit(core, id, None, true, &mut Reply::new(out, request.proto));
+pub(super) fn sync<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    admit(ctx, None, true, &mut Reply::new(out, request.proto));
 }
 
 /// Lets a client become a replica, or says why not. There is no other answer: what it asked for comes instead.
-fn admit<K: Kernel>(core: &mut Core<K>, id: ConnId, known: Option<(String, u64)>, is_plain: bool, reply: &mut Reply<'_>) {
-    let introduction = core.replication.introductions.get(&id).cloned().unwrap_or_default();
+fn admit<K: Kernel>(ctx: &mut CommandContext<'_, K>, known: Option<(String, u64)>, is_plain: bool, reply: &mut Reply<'_>) {
+    let introduction = ctx.handshake();
     // Two that follow each other would empty each other, and so would one that follows itself.
-    let following = &core.shared.following;
-    if core.executor.settings.origin.is_some() && (following.is_half() || !following.is_up()) {
+    let following = &ctx.shared().following;
+    if ctx.settings().origin.is_some() && (following.is_half() || !following.is_up()) {
         return reply.error("NOMASTERLINK Can't SYNC while not connected with my master");
     }
-    let Some(conn) = core.connection(id) else { return };
+    let Some(conn) = ctx.connection() else { return };
     if !conn.pending.is_empty() {
         return reply.error("ERR replies to earlier commands are still due: wait for them before SYNC or PSYNC");
     }
     let introduction = Handshake { is_plain, ..introduction };
-    let peer = core.kernel.peer_addr(id).map_or_else(String::new, |addr| addr.ip().to_canonical().to_string());
+    let peer = ctx.kernel().peer_addr(ctx.conn_id()).map_or_else(String::new, |addr| addr.ip().to_canonical().to_string());
     let wish = SyncRequest {
-        id: ReplicaId { home: core.id, conn: id },
+        id: ReplicaId { home: ctx.core_id(), conn: ctx.conn_id() },
         address: introduction.address.clone().unwrap_or(peer),
         port: introduction.port,
         keys_only: introduction.keys_only,
@@ -116,24 +116,24 @@ fn admit<K: Kernel>(core: &mut Core<K>, id: ConnId, known: Option<(String, u64)>
         no_libraries: introduction.no_libraries,
         known,
     };
-    core.admit_replica(id, introduction);
-    core.wish(wish);
+    ctx.admit_replica(introduction);
+    ctx.wish(wish);
 }
 
 /// `REPLICAOF (host port | NO ONE)`, `SLAVEOF`: from now on this server follows another, or leads. See [`crate::psync::replica`].
-pub(super) fn replicaof<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn replicaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    let settings = &core.executor.settings;
+    let settings = ctx.settings();
     if args.get(1).eq_ignore_ascii_case(b"no") && args.get(2).eq_ignore_ascii_case(b"one") {
         if settings.origin.is_none() {
             return reply.ok();
         }
-        let release = ReplicaControl::release(&core.shared);
-        let Some(conn) = core.connection(id) else { return };
-        let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
-        core.stall(id, Stalls::JOINT);
-        return core.promotions.push((ticket, release));
+        let release = ReplicaControl::release(ctx.shared());
+        let Some(conn) = ctx.connection() else { return };
+        let ticket = ReplyHandle { conn: conn.id, sequence: conn.reserve_reply() };
+        ctx.stall(Stalls::JOINT);
+        return ctx.wait_for_promotion(ticket, release);
     }
     let Some(port) = number::parse_u64(args.get(2)).and_then(|port| u16::try_from(port).ok()) else {
         return reply.error("ERR Invalid master port");
@@ -148,24 +148,23 @@ pub(super) fn replicaof<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Req
         return reply.status("OK Already connected to specified master");
     }
     tracing::info!("this server is told to follow {origin}");
-    core.lead_by(id, Some(origin));
+    ctx.lead_by(Some(origin));
 }
 
 /// `FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]`: what is wrong with it is told as Redis tells it. What is right is refused
 /// too: who hands over has to follow from then on, and this server follows nobody.
-pub(super) fn failover<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
-    if core.executor.settings.origin.is_some() {
+pub(super) fn failover<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    if ctx.settings().origin.is_some() {
         return Reply::new(out, request.proto).error("ERR FAILOVER is not valid when server is a replica.");
     }
     let takeover = match Takeover::of(request.args()) {
         Ok(takeover) => takeover,
         Err(why) => return Reply::new(out, request.proto).error(why),
     };
-    core.scatter_to(
-        id,
+    ctx.scatter_to(
         &[CoreId(0)],
         ShardQuery::Standing,
-        Box::new(move |_, _, findings, reply| {
+        Box::new(move |_, findings, reply| {
             let Some(ShardResponse::Standing(Some(standing))) = findings.into_iter().next() else { unreachable!("core 0 knows") };
             reply.error(takeover.refusal(&standing.followers));
         }),
@@ -228,7 +227,7 @@ impl Takeover {
 }
 
 /// `WAIT numreplicas timeout`: until so many replicas have what was written before, by anybody and on any core.
-pub(super) fn wait<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn wait<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let Some(replicas) = number::parse_i64(args.get(1)) else { return reply.error(errors::NOT_INTEGER) };
@@ -238,7 +237,7 @@ pub(super) fn wait<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request,
     if timeout < 0 {
         return reply.error("ERR timeout is negative");
     }
-    if core.executor.settings.origin.is_some() {
+    if ctx.settings().origin.is_some() {
         return reply.error(
             "ERR WAIT cannot be used with replica instances. Please also note that since Redis 4.0 if a replica is configured to be \
              writable (which is not the default) writes to replicas are just local and are not propagated.",
@@ -247,17 +246,17 @@ pub(super) fn wait<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request,
     let mut none = Vec::new();
     Reply::new(&mut none, request.proto).integer(0);
     // Who wants none is told how many there are, as soon as that is known.
-    let until = if replicas <= 0 { NEVER } else { timeout_of(core, timeout) };
-    core.wait_for_timeout(id, until, none);
-    if let Some(ticket) = core.gather_of(id) {
-        core.wait_for_replicas(ticket, replicas.max(0) as u64);
+    let until = if replicas <= 0 { NEVER } else { timeout_of(ctx, timeout) };
+    ctx.wait_for_timeout(until, none);
+    if let Some(ticket) = ctx.gather_of() {
+        ctx.wait_for_replicas(ticket, replicas.max(0) as u64);
     }
 }
 
 /// `ROLE`: a leader, and who follows; or whom this server follows, and how far.
-pub(super) fn role<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
-    if let Some(origin) = &core.executor.settings.origin {
-        let (report, mut reply) = (core.shared.following.report(), Reply::new(out, request.proto));
+pub(super) fn role<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    if let Some(origin) = &ctx.settings().origin {
+        let (report, mut reply) = (ctx.shared().following.report(), Reply::new(out, request.proto));
         reply.array(5);
         reply.bulk(b"slave");
         reply.bulk(origin.host.as_bytes());
@@ -265,11 +264,10 @@ pub(super) fn role<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request,
         reply.bulk(report.stage.name().as_bytes());
         return reply.integer(if report.id.is_empty() { -1 } else { report.offset as i64 });
     }
-    core.scatter_to(
-        id,
+    ctx.scatter_to(
         &[CoreId(0)],
         ShardQuery::Standing,
-        Box::new(|_, _, findings, reply| {
+        Box::new(|_, findings, reply| {
             let Some(ShardResponse::Standing(Some(standing))) = findings.into_iter().next() else { unreachable!("core 0 knows") };
             let PrimaryStatus { offset, followers, .. } = *standing;
             reply.array(3);

@@ -1,25 +1,25 @@
 //! `EVAL`, `EVALSHA` and `SCRIPT …`: what is asked before a script runs. How it runs is told in [`crate::scripting::host`].
 
 use super::functions::refusal;
-use super::multi::RunningExec;
-use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::runtime::core::Core;
+use crate::commands::CommandContext;
+use crate::mesh::scatter_gather::{Killed, ShardQuery, ShardResponse};
 use crate::txn::locks::Request;
 use crate::txn::multi::Transaction;
+use crate::txn::multi::session::RunningExec;
 use crate::txn::shard_transfer::{BUSY, BUSY_WITH_FUNCTION};
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::command::{COMMANDS_BY_NUMBER, errors, keys_of};
 use shards::wire::Reply;
 use shards::{Slot, number};
 
 /// `EVAL script numkeys [key ...] [arg ...]`, and the same by digest or without writing
-pub(super) fn eval<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn eval<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
     let is_function = command.name.starts_with("fcall");
     if is_function {
-        match core.function_flags(args.get(1)) {
+        match ctx.function_flags(args.get(1)) {
             None => return reply.error("ERR Function not found"),
             Some(flags) => {
                 if let Some(why) = refusal(command.name.ends_with("_ro"), flags.no_writes) {
@@ -38,62 +38,62 @@ pub(super) fn eval<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request,
     if is_function {
         // It was looked at first.
     } else if command.name.starts_with("evalsha") {
-        if !core.knows_script(args.get(1)) {
+        if !ctx.knows_script(args.get(1)) {
             return reply.error("NOSCRIPT No matching script. Please use EVAL.");
         }
-    } else if let Err(why) = core.learn_script(args.get(1), false) {
+    } else if let Err(why) = ctx.learn_script(args.get(1), false) {
         return reply.error(&why);
     }
-    let flags = core.script_flags(request);
-    if let Some(why) = core.script_error(flags) {
+    let flags = ctx.script_flags(request);
+    if let Some(why) = ctx.script_error(flags) {
         return reply.raw(why);
     }
-    let node = core.sees_cluster(id).then_some(core.id);
+    let node = ctx.sees_cluster().then_some(ctx.core_id());
     if node.is_some() {
         let slots: Vec<Slot> = keys_of(command, args).map(|index| Slot::of(args.get(index))).collect();
         if slots.iter().any(|slot| *slot != slots[0]) {
             return reply.error("CROSSSLOT Keys in request don't hash to the same slot");
         }
-        if let Some(slot) = slots.first().filter(|slot| core.placement.core_of(**slot) != core.id) {
-            let (host, port) = core.node_address(id, core.placement.core_of(*slot));
+        if let Some(slot) = slots.first().filter(|slot| ctx.slot_map().core_of(**slot) != ctx.core_id()) {
+            let (host, port) = ctx.node_address(ctx.slot_map().core_of(*slot));
             return reply.error(&format!("MOVED {} {host}:{port}", slot.0));
         }
     }
-    let transaction = Transaction { caller: core.caller(id), requests: [request.clone()].into(), node, ..Transaction::default() };
-    core.begin_transaction(id, RunningExec::alone(transaction), out);
+    let transaction = Transaction { caller: ctx.caller(), requests: [request.clone()].into(), node, ..Transaction::default() };
+    ctx.begin_transaction(RunningExec::alone(transaction), out);
 }
 
 /// `SCRIPT LOAD script`
-pub(super) fn load<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn load<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
-    match core.learn_script(request.args().get(2), true) {
+    match ctx.learn_script(request.args().get(2), true) {
         Ok(digest) => reply.bulk(&digest),
         Err(why) => reply.error(&why),
     }
 }
 
 /// `SCRIPT EXISTS sha1 [sha1 ...]`
-pub(super) fn exists<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn exists<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     reply.array(args.len() - 2);
-    args.iter_from(2).for_each(|digest| reply.integer(core.shared.scripts.get(digest).is_some().into()));
+    args.iter_from(2).for_each(|digest| reply.integer(ctx.shared().scripts.get(digest).is_some().into()));
 }
 
 /// `SCRIPT FLUSH [ASYNC | SYNC]`
-pub(super) fn flush<K: Kernel>(core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn flush<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let is_known = |word: &[u8]| word.eq_ignore_ascii_case(b"async") || word.eq_ignore_ascii_case(b"sync");
     if args.len() > 3 || args.iter_from(2).any(|word| !is_known(word)) {
         return reply.error("ERR SCRIPT FLUSH only support SYNC|ASYNC option");
     }
-    core.shared.scripts.flush();
+    ctx.shared().scripts.flush();
     reply.ok();
 }
 
 /// `SCRIPT DEBUG YES | SYNC | NO`
-pub(super) fn debug<K: Kernel>(_core: &mut Core<K>, _id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn debug<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
     match request.args().get(2).to_ascii_lowercase().as_slice() {
         b"no" => reply.ok(),
@@ -103,8 +103,8 @@ pub(super) fn debug<K: Kernel>(_core: &mut Core<K>, _id: ConnId, request: &Reque
 }
 
 /// `SCRIPT KILL`
-pub(super) fn kill<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
-    core.kill_running(id, false);
+pub(super) fn kill<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+    ctx.kill_running(false);
 }
 
 /// Answers what came of killing scripts, or functions, on all cores.
@@ -121,54 +121,9 @@ fn say_killed(findings: &[ShardResponse], functions: bool, reply: &mut Reply<'_>
     }
 }
 
-/// Whether a request calls a function.
-fn is_function(request: &Request) -> bool {
-    COMMANDS_BY_NUMBER[usize::from(request.command)].name.starts_with("fcall")
-}
-
-/// What a core can say of `SCRIPT KILL`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Killed {
-    /// It has no script that takes long.
-    None,
-    /// What takes long is a function, and a script was meant, or the other way round.
-    Other,
-    /// That has written already.
-    HasWritten,
-    /// It ends now.
-    Yes,
-}
-
-impl<K: Kernel> Core<K> {
+impl<K: Kernel> CommandContext<'_, K> {
     /// Ends what takes long on any core, and answers what came of it.
-    pub(super) fn kill_running(&mut self, id: ConnId, functions: bool) {
-        self.scatter(
-            id,
-            ShardQuery::KillScript { functions },
-            Box::new(move |_, _, findings, reply| say_killed(&findings, functions, reply)),
-        );
-    }
-
-    /// Ends the scripts that take long here, or the functions, as far as that is possible.
-    pub(crate) fn kill_scripts(&mut self, functions: bool) -> Killed {
-        let mut killed = Killed::None;
-        for progress in self.suspended.iter_mut().map(|suspended| &mut suspended.progress) {
-            let is_meant = progress.running().is_some_and(|request| is_function(request) == functions);
-            let footing = &mut progress.footing;
-            footing.is_killed |= is_meant && !footing.has_written;
-            let this = match (is_meant, footing.is_killed) {
-                (false, _) => Killed::Other,
-                (true, true) => Killed::Yes,
-                (true, false) => Killed::HasWritten,
-            };
-            killed = if killed == Killed::Yes { killed } else { this };
-        }
-        killed
-    }
-
-    /// What takes long here: the command that began it, and for how many milliseconds it has run.
-    pub(crate) fn running_script(&self) -> Option<(Request, u64)> {
-        let progress = self.suspended.iter().map(|suspended| &suspended.progress).find(|progress| progress.running().is_some())?;
-        Some((progress.running()?.clone(), self.now_ms().saturating_sub(progress.now)))
+    pub(super) fn kill_running(&mut self, functions: bool) {
+        self.scatter(ShardQuery::KillScript { functions }, Box::new(move |_, findings, reply| say_killed(&findings, functions, reply)));
     }
 }

@@ -3,12 +3,12 @@
 //! This server is asked as if it were one, and names itself at the address that the client dialled. It watches nobody, holds no votes and
 //! changes nothing: who is to take over is decided elsewhere.
 
+use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::psync::primary::{PrimaryStatus, ReplicaStatus, Stage};
-use crate::runtime::core::Core;
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::command::Resolved;
 use shards::wire::Reply;
 
@@ -18,20 +18,20 @@ const UNKNOWN: &str = "ERR No such master with that name";
 type Facts = Vec<(&'static str, String)>;
 
 /// `SENTINEL` and its subcommands.
-pub(super) fn sentinel<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn sentinel<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    let settings = &core.executor.settings;
+    let settings = ctx.settings();
     if settings.sentinel_master_name.is_empty() {
         // Some clients take whoever answers this for a Sentinel, and nothing else: StackExchange.Redis asks every server.
         return Resolved::UnknownCommand.refuse(args, &mut reply);
     }
     let is_ours = args.len() > 2 && args.get(2) == settings.sentinel_master_name.as_bytes();
     match args.get(1).to_ascii_lowercase().as_slice() {
-        b"myid" => reply.bulk(core.shared.run_id.as_bytes()),
+        b"myid" => reply.bulk(ctx.shared().run_id.as_bytes()),
         b"get-master-addr-by-name" if !is_ours => reply.null_array(),
         b"get-master-addr-by-name" => {
-            let (host, port) = core.leader_address(id);
+            let (host, port) = ctx.leader_address();
             reply.array(2);
             reply.bulk(host.as_bytes());
             reply.bulk_integer(port.into());
@@ -43,15 +43,15 @@ pub(super) fn sentinel<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Requ
             reply.bulk(b"*");
             reply.integer(0);
         }
-        b"masters" => core.tell_standing(id, |leader, _, reply| {
+        b"masters" => ctx.tell_standing(|leader, _, reply| {
             reply.array(1);
             write_facts(&leader, reply);
         }),
         _ if !is_ours => reply.error(UNKNOWN),
         b"ckquorum" => reply.status("OK 1 usable Sentinels. Quorum and failover authorization can be reached"),
         b"sentinels" => reply.array(0),
-        b"master" => core.tell_standing(id, |leader, _, reply| write_facts(&leader, reply)),
-        _ => core.tell_standing(id, |_, replicas, reply| {
+        b"master" => ctx.tell_standing(|leader, _, reply| write_facts(&leader, reply)),
+        _ => ctx.tell_standing(|_, replicas, reply| {
             reply.array(replicas.len());
             replicas.iter().for_each(|replica| write_facts(replica, reply));
         }),
@@ -66,17 +66,16 @@ fn write_facts(facts: &Facts, reply: &mut Reply<'_>) {
     }
 }
 
-impl<K: Kernel> Core<K> {
+impl<K: Kernel> CommandContext<'_, K> {
     /// Asks how replication stands, and lets `tell` answer with it: this server, and its replicas.
-    fn tell_standing(&mut self, id: ConnId, tell: fn(Facts, Vec<Facts>, &mut Reply<'_>)) {
-        let (address, own) = (self.leader_address(id), self.dialled_address(id));
-        let is_led = self.executor.settings.origin.is_some();
-        let (name, run_id) = (self.executor.settings.sentinel_master_name.clone(), self.shared.run_id.clone());
+    fn tell_standing(&mut self, tell: fn(Facts, Vec<Facts>, &mut Reply<'_>)) {
+        let (address, own) = (self.leader_address(), self.dialled_address());
+        let is_led = self.settings().origin.is_some();
+        let (name, run_id) = (self.settings().sentinel_master_name.clone(), self.shared().run_id.clone());
         self.scatter_to(
-            id,
             &[CoreId(0)],
             ShardQuery::Standing,
-            Box::new(move |_, _, findings, reply| {
+            Box::new(move |_, findings, reply| {
                 let Some(ShardResponse::Standing(Some(standing))) = findings.into_iter().next() else { unreachable!("core 0 knows") };
                 let PrimaryStatus { followers, .. } = *standing;
                 let online: Vec<&ReplicaStatus> = followers.iter().filter(|follower| follower.stage == Stage::Online).collect();
@@ -92,15 +91,15 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Where clients write: at the server that this one follows, if it does.
-    fn leader_address(&mut self, id: ConnId) -> (String, u16) {
-        let origin = self.executor.settings.origin.clone();
-        origin.map_or_else(|| self.dialled_address(id), |origin| (origin.host, origin.port))
+    fn leader_address(&mut self) -> (String, u16) {
+        let origin = self.settings().origin.clone();
+        origin.map_or_else(|| self.dialled_address(), |origin| (origin.host, origin.port))
     }
 
     /// Where this connection's client, or another on its machine, reaches the server.
-    fn dialled_address(&mut self, id: ConnId) -> (String, u16) {
-        let (host, _) = self.node_address(id, CoreId(0));
-        (host, self.main_port().unwrap_or(self.executor.settings.port))
+    fn dialled_address(&mut self) -> (String, u16) {
+        let (host, _) = self.node_address(CoreId(0));
+        (host, self.main_port().unwrap_or(self.settings().port))
     }
 }
 

@@ -1,11 +1,11 @@
 //! `SLOWLOG`: the slow requests of all cores, the newest first.
 
+use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::runtime::core::Core;
 use crate::telemetry::request_trace::Times;
 use crate::telemetry::slowlog::SlowRequest;
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::number;
 use shards::wire::Reply;
 
@@ -13,17 +13,17 @@ use shards::wire::Reply;
 const COUNT_DEFAULT: usize = 10;
 
 /// `SLOWLOG GET [count]`; -1 for all.
-pub(super) fn get<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
-    list(core, id, request, out, tell);
+pub(super) fn get<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    list(ctx, request, out, tell);
 }
 
 /// `SLOWLOG TIMES [count]`: the same with where their time went. Apart from `GET`, because clients read what that answers by position, and one
 /// field more puts some of them out of step.
-pub(super) fn times<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
-    list(core, id, request, out, tell_times);
+pub(super) fn times<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    list(ctx, request, out, tell_times);
 }
 
-fn list<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>, tell: fn(&SlowRequest, &mut Reply<'_>)) {
+fn list<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>, tell: fn(&SlowRequest, &mut Reply<'_>)) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let count_max = match args.len() {
@@ -39,11 +39,10 @@ fn list<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut 
         }
     };
     // Every core keeps as many as are shown of all, because the newest may all be of one.
-    let count_max = count_max.min(core.executor.settings.slowlog_entries_max);
-    core.scatter(
-        id,
+    let count_max = count_max.min(ctx.settings().slowlog_entries_max);
+    ctx.scatter(
         ShardQuery::Slowlog { count_max },
-        Box::new(move |_, _, findings, reply| {
+        Box::new(move |_, findings, reply| {
             let mut all: Vec<SlowRequest> = Vec::new();
             for finding in findings {
                 if let ShardResponse::Slowlog(some) = finding {
@@ -88,16 +87,15 @@ fn tell_times(slow: &SlowRequest, reply: &mut Reply<'_>) {
 }
 
 /// `SLOWLOG LEN`
-pub(super) fn len<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
-    let entries_max = core.executor.settings.slowlog_entries_max as u64;
-    core.scatter(
-        id,
+pub(super) fn len<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+    let entries_max = ctx.settings().slowlog_entries_max as u64;
+    ctx.scatter(
         ShardQuery::SlowlogLen,
-        Box::new(move |_, _, findings, reply| reply.integer(super::sum_of(&findings).min(entries_max) as i64)),
+        Box::new(move |_, findings, reply| reply.integer(super::sum_of(&findings).min(entries_max) as i64)),
     );
 }
 
 /// `SLOWLOG RESET`
-pub(super) fn reset<K: Kernel>(core: &mut Core<K>, id: ConnId, _request: &Request, _out: &mut Vec<u8>) {
-    core.scatter(id, ShardQuery::SlowlogReset, Box::new(|_, _, _, reply| reply.ok()));
+pub(super) fn reset<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+    ctx.scatter(ShardQuery::SlowlogReset, Box::new(|_, _, reply| reply.ok()));
 }

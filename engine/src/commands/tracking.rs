@@ -1,42 +1,41 @@
 //! `CLIENT TRACKING`, `CACHING`, `TRACKINGINFO`, `GETREDIR`: how a client wants to hear of keys it has copies of.
 
+use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
-use crate::pubsub::tracking::{TrackingClient, TrackingOptions};
-use crate::runtime::core::Core;
+use crate::pubsub::tracking::{TrackingClient, TrackingOptions, redirect_of};
 use crate::txn::locks::Request;
-use netio::{ConnId, Kernel};
+use netio::Kernel;
 use shards::command::errors;
 use shards::number;
 use shards::wire::{Args, Reply};
 
 /// `CLIENT TRACKING (ON | OFF) [REDIRECT client-id] [PREFIX prefix ...] [BCAST] [OPTIN] [OPTOUT] [NOLOOP]`
-pub(super) fn tracking<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn tracking<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let Some((wish, redirect)) = parse(args, &mut reply) else { return };
     if args.get(2).eq_ignore_ascii_case(b"off") {
-        core.stop_tracking(id);
+        ctx.stop_tracking();
         return reply.ok();
     }
     if !args.get(2).eq_ignore_ascii_case(b"on") {
         return reply.error(errors::SYNTAX);
     }
-    let Some(client_id) = redirect else { return begin(core, id, wish, &mut reply) };
+    let Some(client_id) = redirect else { return begin(ctx, wish, &mut reply) };
     // Clients' numbers tell where they are connected.
     let Some(number) = u64::try_from(client_id).ok().and_then(|client_id| client_id.checked_sub(1)) else {
         return reply.error(NO_CLIENT);
     };
-    let owner = CoreId((number % u64::from(core.placement.core_count())) as u16);
-    core.scatter_to(
-        id,
+    let owner = CoreId((number % u64::from(ctx.slot_map().core_count())) as u16);
+    ctx.scatter_to(
         &[owner],
         ShardQuery::FindClient(number + 1),
-        Box::new(move |core, id, findings, reply| match findings.into_iter().next() {
+        Box::new(move |ctx, findings, reply| match findings.into_iter().next() {
             Some(ShardResponse::Client(Some(conn))) => {
                 let mut wish = wish;
                 wish.redirect = Some((number + 1, TrackingClient { core: owner, conn }));
-                begin(core, id, wish, reply);
+                begin(ctx, wish, reply);
             }
             _ => reply.error(NO_CLIENT),
         }),
@@ -83,13 +82,13 @@ fn parse(args: Args<'_>, reply: &mut Reply<'_>) -> Option<(TrackingOptions, Opti
 }
 
 /// Begins or changes a client's tracking, if that can be. Answers now, or when every core knows.
-fn begin<K: Kernel>(core: &mut Core<K>, id: ConnId, mut wish: TrackingOptions, reply: &mut Reply<'_>) {
-    let Some(conn) = core.connection(id) else { return };
+fn begin<K: Kernel>(ctx: &mut CommandContext<'_, K>, mut wish: TrackingOptions, reply: &mut Reply<'_>) {
+    let Some(conn) = ctx.connection() else { return };
     if let Err(text) = check(&wish, conn.caching.as_deref()) {
         return reply.error_bytes(&text);
     }
     if !wish.is_broadcast {
-        core.start_tracking(id, wish);
+        ctx.start_tracking(wish);
         return reply.ok();
     }
     if wish.prefixes.is_empty() && conn.caching.is_none() {
@@ -99,9 +98,9 @@ fn begin<K: Kernel>(core: &mut Core<K>, id: ConnId, mut wish: TrackingOptions, r
     wish.prefixes.extend(known);
     wish.prefixes.sort_unstable();
     let prefixes = wish.prefixes.clone();
-    core.start_tracking(id, wish);
-    let cacher = TrackingClient { core: core.id, conn: id };
-    core.scatter(id, ShardQuery::Listen(cacher, prefixes), Box::new(|_, _, _, reply| reply.ok()));
+    ctx.start_tracking(wish);
+    let cacher = TrackingClient { core: ctx.core_id(), conn: ctx.conn_id() };
+    ctx.scatter(ShardQuery::Listen(cacher, prefixes), Box::new(|_, _, reply| reply.ok()));
 }
 
 /// What is wrong with a wish, given what holds now.
@@ -147,9 +146,9 @@ fn check(wish: &TrackingOptions, now: Option<&TrackingOptions>) -> Result<(), Ve
 }
 
 /// `CLIENT CACHING (YES | NO)`
-pub(super) fn caching<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn caching<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
-    let caching = core.connection(id).and_then(|conn| conn.caching.as_mut()).filter(|caching| caching.opts_in || caching.opts_out);
+    let caching = ctx.connection().and_then(|conn| conn.caching.as_mut()).filter(|caching| caching.opts_in || caching.opts_out);
     let Some(caching) = caching else {
         return reply.error("ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode enabled");
     };
@@ -164,9 +163,9 @@ pub(super) fn caching<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Reque
 }
 
 /// `CLIENT TRACKINGINFO`
-pub(super) fn trackinginfo<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
+pub(super) fn trackinginfo<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
-    let caching = core.connection(id).and_then(|conn| conn.caching.as_deref());
+    let caching = ctx.connection().and_then(|conn| conn.caching.as_deref());
     let flags: Vec<&str> = match caching {
         None => vec!["off"],
         Some(caching) => [
@@ -196,12 +195,7 @@ pub(super) fn trackinginfo<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &
 }
 
 /// `CLIENT GETREDIR`
-pub(super) fn getredir<K: Kernel>(core: &mut Core<K>, id: ConnId, request: &Request, out: &mut Vec<u8>) {
-    let redirect = redirect_of(core.connection(id).and_then(|conn| conn.caching.as_deref()));
+pub(super) fn getredir<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    let redirect = redirect_of(ctx.connection().and_then(|conn| conn.caching.as_deref()));
     Reply::new(out, request.proto).integer(redirect);
-}
-
-/// The number of whoever is told instead: 0 for nobody, -1 if nothing is tracked.
-pub(super) fn redirect_of(caching: Option<&TrackingOptions>) -> i64 {
-    caching.map_or(-1, |caching| caching.redirect.map_or(0, |(client_id, _)| client_id as i64))
 }

@@ -1,6 +1,8 @@
 //! The general way of a request: whatever it is, whoever asks. The fast way in [`crate::exec::pipeline`] is a shortcut through it.
 
+use crate::commands::CommandContext;
 use crate::exec::blocking::may_wait;
+use crate::exec::commit_queue::{CommitWaiter, DeferredResponse};
 use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY, TOO_FEW_REPLICAS, first_word_of_error};
 use crate::exec::pipeline::{Route, first_key, held_key};
 use crate::mesh::channels::Channel;
@@ -8,10 +10,9 @@ use crate::mesh::message::{ForwardedRequest, MeshMessage, MessageBatch, ReplyHan
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Modes, Stalls};
-use crate::persistence::wal::DeferredResponse;
-use crate::persistence::wal::commit_wait::CommitWaiter;
+use crate::persistence::commit::CommitLog;
 use crate::pubsub::tracking::{TrackingClient, keys_read};
-use crate::runtime::core::Core;
+use crate::runtime::core::{Core, context};
 use crate::telemetry::request_trace::{Departure, Times, TraceSample};
 use crate::txn::locks::{Request, Waiter};
 use crate::txn::multi::reaches_far;
@@ -61,7 +62,8 @@ impl<K: Kernel> Core<K> {
         }
         let span = self.begin_span(id, command);
         self.executor.noticed = None;
-        let is_told = route != Route::Unresolved && self.begin_audit(id, &request);
+        let is_told =
+            route != Route::Unresolved && self.clients.get(id).is_some_and(|conn| self.audit.begin(&context!(self), conn, &request));
         let skip_before = self.connection(id).is_some_and(|conn| conn.modes.has(Modes::REPLY_SKIP));
         let mut reply = Vec::new();
         let mut until = Lsn(0);
@@ -85,7 +87,7 @@ impl<K: Kernel> Core<K> {
         } else if self.queue_in_multi(id, &request, &mut Reply::new(&mut reply, request.proto)) {
             // It runs with `EXEC`.
         } else {
-            if self.monitored {
+            if self.monitors.is_active() {
                 self.queued_by(id, &request).iter().for_each(|queued| self.show_monitors(id, queued));
                 self.show_monitors(id, &request);
             }
@@ -93,14 +95,14 @@ impl<K: Kernel> Core<K> {
                 Route::Own => until = self.run_own_request(id, request, hash, slot, &mut reply),
                 Route::Hop(to) => {
                     if span.is_some() {
-                        self.peers.put(to, Channel::Ask, MeshMessage::Notice);
+                        self.mesh.put(to, Channel::Ask, MeshMessage::Notice);
                     }
                     self.forward(id, to, request, hash, slot);
                 }
                 Route::Joint if reaches_far(&request) => self.begin_far_reaching(id, request, &mut reply),
                 Route::Joint => self.begin_cross_shard(id, request),
                 Route::Wait(to) => self.begin_wait(id, to, request, hash, slot),
-                Route::Everywhere => self.ask_everywhere(id, request),
+                Route::Everywhere => CommandContext::new(self, id).ask_everywhere(request),
                 Route::Engine => {
                     self.serve(id, request, &mut reply);
                     until = self.executor.take_depends();
@@ -110,8 +112,8 @@ impl<K: Kernel> Core<K> {
         }
         // It may have run elsewhere, or not at all.
         self.executor.notices_next = false;
-        if is_told {
-            self.continue_audit(id, command, &reply);
+        if is_told && let Some(conn) = self.clients.get(id) {
+            self.audit.executed(&context!(self), conn, command, &reply);
         }
         let Some(conn) = self.connection(id) else { return };
         // Answers to subscriptions are messages themselves.
@@ -167,13 +169,13 @@ impl<K: Kernel> Core<K> {
     /// Follows what has been run, or begun, for a client: its reply is the newest of those that it has not been sent.
     #[cold]
     fn trace_request(&mut self, id: ConnId, command: u16, until: Lsn, span: Option<&Span>, reply: &[u8]) {
-        let Core { connections, kernel, executor, journeys, arrival, .. } = self;
-        let Some(conn) = connections[id.index as usize].as_deref().filter(|conn| conn.id == id) else { return };
+        let Core { clients, kernel, executor, traces, arrival, .. } = self;
+        let Some(conn) = clients.get(id) else { return };
         let noticed = executor.noticed.take();
         // What has no reply here may have been answered already, or its client does not want to hear of it.
         let is_away = reply.is_empty() && conn.newest_reply().is_some_and(|sequence| conn.owes(sequence));
         let mut follow = |parent: &str, noticed: TraceSample| {
-            if is_away { journeys.send_off(conn, parent, noticed) } else { journeys.follow(conn, until, parent, noticed) }
+            if is_away { traces.send_off(conn, parent, noticed) } else { traces.follow(conn, until, parent, noticed) }
         };
         let Some(Span { parent, began_ns }) = span else {
             if let Some(noticed) = noticed {
@@ -222,7 +224,7 @@ impl<K: Kernel> Core<K> {
         {
             return reply.error(why);
         }
-        if self.loading.is_some() && !command.flags.has(Flags::LOADING) {
+        if self.is_loading() && !command.flags.has(Flags::LOADING) {
             return reply.error("LOADING Corewheel is loading the dataset in memory");
         }
         if self.connection(id).is_some_and(|conn| conn.modes.has(Modes::CONFINED)) && !ALLOWED_TO_LISTENERS.contains(&command.full_name) {
@@ -234,7 +236,7 @@ impl<K: Kernel> Core<K> {
         // What other cores have is not touched by a script on this one's keys.
         let is_about_all = self.placement.core_count() == 1 && !command.flags.has(Flags::ALLOW_BUSY);
         let is_ours = matches!(route, Route::Own | Route::Everywhere) || route == Route::Wait(Some(self.id));
-        if self.lending.is_busy() && (is_about_all || is_ours) {
+        if self.transfer.is_busy() && (is_about_all || is_ours) {
             return reply.raw(BUSY);
         }
         if command.flags.has(Flags::WRITE)
@@ -295,7 +297,7 @@ impl<K: Kernel> Core<K> {
                 self.mark_tracked(self.id, ticket);
             }
             self.executor.holds.wait(db, &key, Waiter::Own(ticket, hash, slot, request));
-            self.stall(id, Stalls::JOINT);
+            self.clients.stall(id, Stalls::JOINT);
             return Lsn(0);
         }
         let until = self.execute(&request, hash, slot, reply);
@@ -336,7 +338,7 @@ impl<K: Kernel> Core<K> {
             self.mark_tracked(to, ticket);
         }
         let Request { command, db, proto, no_touch, bytes, spans } = request;
-        self.peers.outbox(to, Channel::Ask).put_request(&bytes, &spans, |request, spans| ForwardedRequest {
+        self.mesh.outbox(to, Channel::Ask).put_request(&bytes, &spans, |request, spans| ForwardedRequest {
             ticket,
             command,
             proto,
@@ -351,7 +353,7 @@ impl<K: Kernel> Core<K> {
 
     /// Takes what other cores answered.
     pub(crate) fn poll_responses(&mut self) {
-        while let Some((from, mut parcel)) = self.peers.next_answers() {
+        while let Some((from, mut parcel)) = self.mesh.next_answers() {
             let mut items = parcel.take_items();
             for item in items.drain(..) {
                 match item {
@@ -360,15 +362,15 @@ impl<K: Kernel> Core<K> {
                     other => self.on_message(from, other, None),
                 }
             }
-            self.peers.recycle(parcel, items);
+            self.mesh.recycle(parcel, items);
         }
     }
 
     /// Takes what other cores ask, as long as they can be answered.
     pub(crate) fn poll_requests(&mut self) {
         // What a line waits for must go on, or what waits for the line never would.
-        while !self.waits_for_disk() || self.lines.is_paused() {
-            let Some((from, mut parcel)) = self.peers.next_asks() else { return };
+        while !self.waits_for_disk() || self.txn.is_at_barrier() {
+            let Some((from, mut parcel)) = self.mesh.next_asks() else { return };
             if let Some(Departure { sent_ns, .. }) = parcel.departure
                 && self.executor.settings.latency_tracking
             {
@@ -390,13 +392,13 @@ impl<K: Kernel> Core<K> {
             for item in items.drain(..) {
                 self.on_message(from, item, Some(&parcel));
             }
-            self.peers.recycle(parcel, items);
+            self.mesh.recycle(parcel, items);
         }
     }
 
     /// Puts a message for a core, which may be this one.
     pub(crate) fn send_message(&mut self, to: CoreId, way: Channel, item: MeshMessage) {
-        if to == self.id { self.on_message(to, item, None) } else { self.peers.put(to, way, item) }
+        if to == self.id { self.on_message(to, item, None) } else { self.mesh.put(to, way, item) }
     }
 
     fn on_message(&mut self, from: CoreId, item: MeshMessage, parcel: Option<&MessageBatch>) {
@@ -437,7 +439,7 @@ impl<K: Kernel> Core<K> {
         let args = parcel.args(&ask);
         // One that has to wait is not to leave it to the next.
         let is_traced = std::mem::take(&mut self.executor.notices_next);
-        if self.lending.is_busy() {
+        if self.transfer.is_busy() {
             return self.answer_busy(from, ask.ticket);
         }
         if !self.executor.holds.is_empty() {
@@ -456,7 +458,7 @@ impl<K: Kernel> Core<K> {
         }
         let key = first_key(ask.command, args, ask.hash, ask.slot);
         let job = Job { command: ask.command, args, key, db: ask.db, proto: ask.proto, now: self.now.wall.0, no_touch: ask.no_touch };
-        let Core { kernel, executor, peers, parking, .. } = self;
+        let Core { kernel, executor, mesh, commit_queue, .. } = self;
         (executor.noticed, executor.notices_next) = (None, is_traced);
         let mut is_syncing = false;
         if executor.journal.is_on() {
@@ -464,14 +466,14 @@ impl<K: Kernel> Core<K> {
             let mut reply = Vec::new();
             executor.run(&job, &mut reply, kernel.stamp_ns(), || kernel.stamp_ns());
             match executor.take_depends() {
-                Lsn(0) => peers.outbox(from, Channel::Answer).put_answer(ask.ticket, |out| out.extend_from_slice(&reply)),
+                Lsn(0) => mesh.outbox(from, Channel::Answer).put_answer(ask.ticket, |out| out.extend_from_slice(&reply)),
                 until => {
                     is_syncing = true;
-                    parking.park(until, CommitWaiter::Answer(from, ask.ticket, reply));
+                    commit_queue.park(&mut executor.journal, until, CommitWaiter::Answer(from, ask.ticket, reply));
                 }
             }
         } else {
-            peers.outbox(from, Channel::Answer).put_answer(ask.ticket, |out| {
+            mesh.outbox(from, Channel::Answer).put_answer(ask.ticket, |out| {
                 executor.run(&job, out, kernel.stamp_ns(), || kernel.stamp_ns());
             });
         }
@@ -481,7 +483,7 @@ impl<K: Kernel> Core<K> {
                 None => *noticed,
             };
             let noticed = TraceSample { is_syncing, ..noticed };
-            peers.put(from, Channel::Answer, MeshMessage::Noticed(ask.ticket, Box::new(noticed)));
+            mesh.put(from, Channel::Answer, MeshMessage::Noticed(ask.ticket, Box::new(noticed)));
         }
         self.end_tracked(from, ask.ticket, || {
             keys_of(COMMANDS_BY_NUMBER[usize::from(ask.command)], args).map(|index| args.get(index).into()).collect()
@@ -491,19 +493,19 @@ impl<K: Kernel> Core<K> {
 
     /// Answers a question that every core is asked, when what it tells of is durable.
     pub(crate) fn on_query(&mut self, from: CoreId, ticket: ReplyHandle, question: &ShardQuery) {
-        if !self.lending.is_at_hand() && !matches!(question, ShardQuery::KillScript { .. } | ShardQuery::RunningScript) {
-            if self.lending.is_busy() && question.only_looks() {
+        if !self.transfer.is_at_hand() && !matches!(question, ShardQuery::KillScript { .. } | ShardQuery::RunningScript) {
+            if self.transfer.is_busy() && question.only_looks() {
                 return self.send_response(from, ticket, Box::new(ShardResponse::Busy), Lsn(0));
             }
-            return self.lending.ask_later(from, ticket, question.clone());
+            return self.transfer.ask_later(from, ticket, question.clone());
         }
         let finding = Box::new(self.answer_query(question));
         let until = self.executor.take_depends();
         // No hold stands in the way of who looks at all keys.
         let sees_parts = matches!(question, ShardQuery::Run(..)) && self.executor.journal.ladder().parks_reads();
-        if sees_parts && !self.open_parts.is_empty() {
-            let parts = self.open_parts.keys().copied().collect();
-            return self.findings_behind_parts.push(DeferredResponse { parts, from, ticket, finding, until });
+        let parts = if sees_parts { self.wal.open_parts() } else { Vec::new() };
+        if !parts.is_empty() {
+            return self.commit_queue.defer(DeferredResponse { parts, from, ticket, finding, until });
         }
         self.send_response(from, ticket, finding, until);
     }
@@ -535,7 +537,7 @@ impl<K: Kernel> Core<K> {
                     let mut reply = Vec::new();
                     match self.execute(&request, hash, slot, &mut reply) {
                         Lsn(0) => self.complete_reply(ticket, &reply),
-                        until => self.parking.park(until, CommitWaiter::Reply(ticket, reply)),
+                        until => self.after_commit(until, CommitWaiter::Reply(ticket, reply)),
                     }
                     self.end_tracked(self.id, ticket, || keys_read(&request));
                     self.unstall(ticket.conn, Stalls::JOINT);
@@ -556,8 +558,8 @@ impl<K: Kernel> Core<K> {
                     }
                     let mut reply = Vec::new();
                     match self.execute(&request, ask.hash, ask.slot, &mut reply) {
-                        Lsn(0) => self.peers.outbox(from, Channel::Answer).put_answer(ask.ticket, |out| out.extend_from_slice(&reply)),
-                        until => self.parking.park(until, CommitWaiter::Answer(from, ask.ticket, reply)),
+                        Lsn(0) => self.mesh.outbox(from, Channel::Answer).put_answer(ask.ticket, |out| out.extend_from_slice(&reply)),
+                        until => self.after_commit(until, CommitWaiter::Answer(from, ask.ticket, reply)),
                     }
                     self.end_tracked(from, ask.ticket, || keys_read(&request));
                     self.run_key_hooks_for(from, ask.ticket.conn);
@@ -571,13 +573,15 @@ impl<K: Kernel> Core<K> {
 
     /// Gives a connection a reply it was owed.
     pub(crate) fn complete_reply(&mut self, ticket: ReplyHandle, reply: &[u8]) {
-        if !self.trail.is_empty() {
-            self.finish_audit(ticket, reply);
+        if !self.audit.is_empty()
+            && let Some(conn) = self.clients.get(ticket.conn)
+        {
+            self.audit.replied(&context!(self), conn, ticket, reply);
         }
-        if !self.journeys.is_empty() {
-            self.journeys.answered(ticket, reply, self.kernel.stamp_ns());
+        if !self.traces.is_empty() {
+            self.traces.answered(ticket, reply, self.kernel.stamp_ns());
         }
-        let safe = self.executor.journal.safe();
+        let safe = self.executor.journal.committed();
         let Some(conn) = self.connection(ticket.conn) else { return };
         conn.settle_reply(ticket.sequence, reply, safe);
         self.park_connection(ticket.conn);
@@ -585,7 +589,7 @@ impl<K: Kernel> Core<K> {
         let Some(conn) = self.connection(ticket.conn) else { return };
         let waits = conn.stalls.has(Stalls::WAIT);
         if !conn.stalls.has(Stalls::OUTPUT) || !conn.output.is_empty() {
-            self.dirty.push(ticket.conn);
+            self.clients.mark_dirty(ticket.conn);
         }
         if waits {
             self.end_blocked(ticket);

@@ -12,10 +12,10 @@ use shards::events::Classes;
 impl<K: Kernel> Core<K> {
     /// An onlooker came or went. While there is none a command pays for one branch.
     pub(crate) fn update_key_hooks(&mut self) {
-        if !self.lending.is_out() {
+        if !self.transfer.is_out() {
             let classes = self.executor.notices.classes();
             let tells = classes.tells();
-            self.executor.shard.note_touched(tells || !self.watches.is_empty() || self.blocked.listens() || !self.copies.is_idle());
+            self.executor.shard.note_touched(tells || !self.watches.is_empty() || self.blocked.listens() || !self.tracking.is_idle());
             self.executor.shard.note_news(tells && classes.has(Classes::NEW), tells && classes.has(Classes::MISSED));
         }
     }
@@ -24,7 +24,7 @@ impl<K: Kernel> Core<K> {
     #[inline]
     pub(crate) fn run_key_hooks(&mut self) {
         if self.executor.shard.has_touched() {
-            self.notify_key_observers();
+            self.notify_key_observers(None);
         }
     }
 
@@ -32,15 +32,13 @@ impl<K: Kernel> Core<K> {
     #[inline]
     pub(crate) fn run_key_hooks_for(&mut self, core: CoreId, conn: ConnId) {
         if self.executor.shard.has_touched() {
-            self.author = Some(TrackingClient { core, conn });
-            self.notify_key_observers();
+            self.notify_key_observers(Some(TrackingClient { core, conn }));
         }
     }
 
     #[cold]
-    fn notify_key_observers(&mut self) {
+    fn notify_key_observers(&mut self, author: Option<TrackingClient>) {
         let now = self.now_ms();
-        let author = self.author.take();
         while self.executor.shard.has_touched() {
             if self.executor.notices.is_on() {
                 // What no command did: the clock, or the want of room.

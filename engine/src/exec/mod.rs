@@ -1,7 +1,12 @@
 //! The request path: parsing, routing and execution on a shard.
 
+mod authorize;
 pub(crate) mod blocking;
+pub(crate) mod commit_queue;
+pub(crate) mod context;
 pub(crate) mod dispatch;
+pub(crate) mod engine_commands;
 pub mod executor;
 pub(crate) mod key_hooks;
+mod pause;
 pub(crate) mod pipeline;

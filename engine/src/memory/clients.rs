@@ -49,7 +49,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn account_all_clients(&mut self) {
         self.client_memory = ClientMemory::default();
         self.shared.publish_client_bytes(self.id, 0);
-        let all: Vec<ConnId> = self.connections.iter().flatten().map(|conn| conn.id).collect();
+        let all: Vec<ConnId> = self.clients.iter().map(|conn| conn.id).collect();
         all.into_iter().for_each(|id| self.account_client(id));
         self.evict_clients();
     }
@@ -58,8 +58,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn evict_clients(&mut self) {
         let bytes_max = self.executor.settings.client_bytes_max();
         while bytes_max > 0 && self.shared.client_bytes() > bytes_max {
-            let may_go =
-                self.connections.iter().flatten().filter(|conn| !conn.modes.has(Modes::NO_EVICT) && !conn.modes.has(Modes::UNWEIGHED));
+            let may_go = self.clients.iter().filter(|conn| !conn.modes.has(Modes::NO_EVICT) && !conn.modes.has(Modes::UNWEIGHED));
             let weighed = may_go.map(|conn| (self.client_memory.weights.get(conn.id.index as usize).copied().unwrap_or(0), conn.id));
             let (bytes, largest) = weighed.max_by_key(|(bytes, _)| *bytes).filter(|(bytes, _)| *bytes > 0).unzip();
             self.shared.publish_largest_client(self.id, bytes.unwrap_or(0));
@@ -68,7 +67,7 @@ impl<K: Kernel> Core<K> {
                     self.executor.metrics.closed_for_memory += 1;
                     self.close(id);
                 }
-                (Some(core), _) if core != self.id => return self.peers.put(core, Channel::Ask, MeshMessage::Relieve),
+                (Some(core), _) if core != self.id => return self.mesh.put(core, Channel::Ask, MeshMessage::Relieve),
                 _ => return,
             }
         }

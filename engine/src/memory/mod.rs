@@ -139,21 +139,21 @@ pub(crate) struct MemoryBudget {
 impl<K: Kernel> Core<K> {
     /// Tells the others how much memory this core holds, and takes its part of what is left.
     pub(crate) fn share_memory(&mut self) {
-        self.share.overhead_bytes = self.memory_usage().limited() as usize;
+        self.memory.overhead_bytes = self.memory_usage().limited() as usize;
         self.take_share();
     }
 
     /// What this core holds beside its shard.
     pub(crate) fn memory_usage(&self) -> MemoryUsage {
-        let (mut connections, mut replicas) = (self.connections.capacity() * size_of::<usize>(), self.replication.waiting_bytes());
-        for conn in self.connections.iter().flatten() {
+        let (mut connections, mut replicas) = (self.clients.table_bytes(), self.replication.waiting_bytes());
+        for conn in self.clients.iter() {
             *if conn.modes.has(Modes::REPLICA) { &mut replicas } else { &mut connections } += conn.memory_bytes();
         }
         MemoryUsage {
             connections: (connections + self.pubsub.memory_bytes()) as u64,
             kernel: self.kernel_bytes() as u64,
-            lanes: self.peers.memory_bytes() as u64,
-            log: self.log_bytes() as u64,
+            lanes: self.mesh.memory_bytes() as u64,
+            log: (self.wal.memory_bytes(&self.executor.journal) + self.commit_queue.memory_bytes()) as u64,
             backlog: (self.executor.effects.memory_bytes() + self.replication.backlog_bytes()) as u64,
             replicas: replicas as u64,
         }
@@ -161,14 +161,14 @@ impl<K: Kernel> Core<K> {
 
     /// What the kernel interface holds. A rest of output on its way is counted with its client.
     pub(crate) fn kernel_bytes(&self) -> usize {
-        let rests: usize = self.connections.iter().flatten().map(|conn| conn.sending_bytes).sum();
+        let rests: usize = self.clients.iter().map(|conn| conn.sending_bytes).sum();
         self.kernel.memory_bytes().saturating_sub(rests)
     }
 
     /// Before keys go because there is no room: somebody may have given some back since the last round.
     #[inline]
     pub(crate) fn check_memory(&mut self) {
-        if self.executor.shard.is_over_budget() && self.now.monotonic.since(self.share.taken) >= SHARE_NS {
+        if self.executor.shard.is_over_budget() && self.now.monotonic.since(self.memory.taken) >= SHARE_NS {
             self.take_share();
         }
     }
@@ -176,18 +176,18 @@ impl<K: Kernel> Core<K> {
     /// A client has gone that held so much.
     pub(crate) fn give_back(&mut self, bytes: usize) {
         if bytes >= CLIENT_BYTES_LARGE {
-            self.share.overhead_bytes = self.share.overhead_bytes.saturating_sub(bytes);
+            self.memory.overhead_bytes = self.memory.overhead_bytes.saturating_sub(bytes);
             self.take_share();
         }
     }
 
     fn take_share(&mut self) {
-        if !self.lending.is_at_hand() {
+        if !self.transfer.is_at_hand() {
             return;
         }
-        self.share.taken = self.now.monotonic;
+        self.memory.taken = self.now.monotonic;
         let shard = self.executor.shard.used_bytes();
-        let total = self.shared.publish_memory(self.id, (shard + self.share.overhead_bytes) as u64);
+        let total = self.shared.publish_memory(self.id, (shard + self.memory.overhead_bytes) as u64);
         // Who follows holds what its leader holds, and removes nothing by itself.
         let max = if self.executor.settings.origin.is_none() { self.executor.settings.memory_bytes_max } else { 0 };
         // What nobody uses is divided evenly; what is used stays where it is. So skewed keys do not waste memory.

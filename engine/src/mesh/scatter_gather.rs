@@ -1,6 +1,5 @@
 //! Questions that every core answers: clients, counts, settings. Control rate; never on the way of a key.
 
-use crate::commands::scripting::Killed;
 use crate::config::settings::Settings;
 use crate::exec::blocking::{BlockedStats, UnblockReason};
 use crate::memory::MemoryUsage;
@@ -431,4 +430,17 @@ pub struct LogStats {
     pub is_low: bool,
     /// Writes are refused, because the disk is full.
     pub refuses: bool,
+}
+
+/// What a core can say of `SCRIPT KILL`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Killed {
+    /// It has no script that takes long.
+    None,
+    /// What takes long is a function, and a script was meant, or the other way round.
+    Other,
+    /// That has written already.
+    HasWritten,
+    /// It ends now.
+    Yes,
 }

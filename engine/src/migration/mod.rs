@@ -8,7 +8,6 @@
 mod pool;
 mod sender;
 
-use crate::commands::watched_of;
 use crate::exec::pipeline::held_key;
 use crate::mesh::message::ReplyHandle;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
@@ -16,6 +15,7 @@ use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Stalls;
 use crate::runtime::core::Core;
 use crate::txn::locks::{DbKey, LockScope, Request, TxnId};
+use crate::txn::multi::session::watched_of;
 use crate::txn::watch::Watched;
 use netio::{ConnId, Kernel};
 use sender::{Outcome, send};
@@ -73,7 +73,7 @@ pub struct Packed {
 }
 
 /// Keys of a client of this core that are on their way, or will be looked at again.
-pub(crate) struct Migration {
+struct Migration {
     ticket: ReplyHandle,
     plan: Plan,
     /// Those that are still to be sent.
@@ -86,10 +86,21 @@ struct Sending {
     outcome: Arc<OnceLock<Outcome>>,
 }
 
+/// This core's `MIGRATE` commands in progress.
+#[derive(Default)]
+pub(crate) struct Migrations(Vec<Migration>);
+
+impl Migrations {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+}
+
 impl<K: Kernel> Core<K> {
     /// Sends keys away. The connection is answered when they have arrived.
     pub(crate) fn migrate(&mut self, id: ConnId, plan: Plan, keys: Vec<DbKey>, reply: &mut Reply<'_>) {
-        if self.departures.len() >= UNDER_WAY_MAX {
+        if self.migrations.0.len() >= UNDER_WAY_MAX {
             return reply.error("ERR too many clients of this core send keys away already");
         }
         if keys.is_empty() {
@@ -125,18 +136,18 @@ impl<K: Kernel> Core<K> {
     fn depart(&mut self, id: ConnId, plan: Plan, packed: Vec<Packed>, left: Vec<DbKey>) {
         let Some(conn) = self.connection(id) else { return self.send_unwatch(packed.into_iter().map(|packed| packed.watched).collect()) };
         let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
-        self.stall(id, Stalls::JOINT);
+        self.clients.stall(id, Stalls::JOINT);
         let watched: Vec<Watched> = packed.iter().map(|packed| packed.watched.clone()).collect();
         let sending = (!packed.is_empty()).then(|| {
             let requests = requests_of(&packed, |key| plan.replaces || plan.sent.contains(key));
             Sending { watched, outcome: send(self.shared.clone(), plan.target.clone(), requests, packed.len()) }
         });
-        self.departures.push(Migration { ticket, plan, left, sending });
+        self.migrations.0.push(Migration { ticket, plan, left, sending });
     }
 
     /// Goes on with those whose keys have arrived, or will not.
     pub(crate) fn poll_migrations(&mut self) {
-        for departure in std::mem::take(&mut self.departures) {
+        for departure in std::mem::take(&mut self.migrations.0) {
             let Migration { ticket, mut plan, mut left, sending } = departure;
             let id = ticket.conn;
             let Some(Sending { watched, outcome }) = sending else {
@@ -145,7 +156,7 @@ impl<K: Kernel> Core<K> {
                 continue;
             };
             let Some(outcome) = outcome.get() else {
-                self.departures.push(Migration { ticket, plan, left, sending: Some(Sending { watched, outcome }) });
+                self.migrations.0.push(Migration { ticket, plan, left, sending: Some(Sending { watched, outcome }) });
                 continue;
             };
             let mut answer = Vec::new();
@@ -258,8 +269,7 @@ impl<K: Kernel> Core<K> {
 
     /// Holds one key of this core until it is watched no longer. `false` if somebody wants the whole core first.
     fn hold_packed(&mut self, watched: &mut Watched) -> bool {
-        let hold = TxnId { core: self.id, number: self.joint_next };
-        self.joint_next += 1;
+        let hold = TxnId { core: self.id, number: self.txn.next_number() };
         let is_held = self.executor.holds.hold(hold, &LockScope::Keys(vec![watched.key.clone()])).is_ok();
         watched.hold = is_held.then_some(hold);
         is_held

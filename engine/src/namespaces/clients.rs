@@ -20,7 +20,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn limit_namespaces(&mut self) {
         let settings = self.executor.settings.clone();
         let follows = settings.origin.is_some();
-        let clients = |db: Db| self.connections.iter().flatten().filter(|conn| conn.db == db && conn.is_tenant()).count() as u64;
+        let clients = |db: Db| self.clients.iter().filter(|conn| conn.db == db && conn.is_tenant()).count() as u64;
         let free = self.executor.quotas.configure(&settings.namespaces.quotas(follows), clients);
         self.executor.quotas.set_rules(!follows && settings.namespaces.iter().any(|namespace| namespace.rules_writes()));
         free.into_iter().for_each(|id| self.unstall(id, Stalls::RATE));
@@ -45,7 +45,7 @@ impl<K: Kernel> Core<K> {
     /// A connection selects a namespace. `false`, and it stays where it is, if that has as many clients as it may.
     pub(crate) fn enter_namespace(&mut self, id: ConnId, db: Db) -> bool {
         let quotas = &mut self.executor.quotas;
-        let Some(conn) = self.connections.get_mut(id.index as usize).and_then(Option::as_deref_mut).filter(|conn| conn.id == id) else {
+        let Some(conn) = self.clients.get_mut(id) else {
             return false;
         };
         if conn.db == db || !conn.is_tenant() {

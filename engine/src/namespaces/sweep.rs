@@ -69,18 +69,18 @@ impl<K: Kernel> Core<K> {
         if settings.origin.is_some() || self.executor.journal.refuses_all() {
             return;
         }
-        let Some(namespace) = rules(self.retaining.db).or_else(|| rules(Db(0))) else { return };
-        if namespace.db != self.retaining.db {
-            self.retaining = RetentionScan { db: namespace.db, next: Cursor::default() };
+        let Some(namespace) = rules(self.retention.db).or_else(|| rules(Db(0))) else { return };
+        if namespace.db != self.retention.db {
+            self.retention = RetentionScan { db: namespace.db, next: Cursor::default() };
         }
         let (now, db) = (self.now_ms(), namespace.db);
         let mut found = Vec::new();
-        let next = self.executor.shard.scan(db, self.retaining.next, KEYS_PER_STEP, now, &mut |record| {
+        let next = self.executor.shard.scan(db, self.retention.next, KEYS_PER_STEP, now, &mut |record| {
             // Whatever else is wanted, nobody has written it now.
             let deadline = namespace.deadline_of(record.key, Before::Lasting, record.deadline, true, now);
             found.extend(deadline.map(|deadline| (record.key.to_vec(), deadline)));
         });
-        self.retaining = if next == Cursor::default() { RetentionScan { db: Db(db.0 + 1), next } } else { RetentionScan { db, next } };
+        self.retention = if next == Cursor::default() { RetentionScan { db: Db(db.0 + 1), next } } else { RetentionScan { db, next } };
         for (key, deadline) in found {
             if !self.executor.holds.is_held(db, &key) {
                 self.executor.give_deadline(db, &key, deadline, now);

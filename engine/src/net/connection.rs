@@ -1,13 +1,13 @@
 //! One client: what it said of itself, what it has not yet been told, and why it waits.
 
 use crate::auth::User;
-use crate::commands::multi::Multi;
 use crate::config::settings::{ClientClass, OutputLimit, Settings};
 use crate::net::read_buffer::ReadBuffer;
 use crate::net::tls::Session;
 use crate::pubsub::tracking::TrackingOptions;
 use crate::pubsub::{Message, Subscriber};
-use netio::{ConnId, ListenerId, MonotonicNs};
+use crate::txn::multi::session::Multi;
+use netio::{ConnId, Kernel, ListenerId, MonotonicNs};
 use shards::Db;
 use shards::wal::Lsn;
 use shards::wire::{Partial, Proto};
@@ -606,6 +606,31 @@ impl Connection {
     }
 }
 const _: () = assert!(size_of::<Connection>() <= 384, "ten thousand idle connections must fit in little memory");
+
+impl Connection {
+    /// The client's address as Redis writes it.
+    pub(crate) fn peer_text(&self, kernel: &impl Kernel, settings: &Settings) -> String {
+        match self.origin() {
+            Some(origin) => origin.to_owned(),
+            None => kernel.peer_addr(self.id).map_or_else(|| self.unix_text(settings), |addr| addr.to_string()),
+        }
+    }
+
+    /// The server's address on this connection.
+    pub(crate) fn local_text(&self, kernel: &impl Kernel, settings: &Settings) -> String {
+        kernel.local_addr(self.id).map_or_else(|| self.unix_text(settings), |addr| addr.to_string())
+    }
+
+    fn unix_text(&self, settings: &Settings) -> String {
+        match &settings.unix_socket {
+            _ if self.modes.has(Modes::SOURCE) => {
+                settings.origin.as_ref().map_or_else(String::new, |origin| format!("{}:{}", origin.host, origin.port))
+            }
+            Some(path) if self.modes.has(Modes::UNIX) => format!("{}:0", path.display()),
+            _ => "?:0".to_owned(),
+        }
+    }
+}
 
 #[cfg(test)]
 mod tests {

@@ -3,10 +3,7 @@
 //! It comes through a socket of its own, proves with a secret that it is the one that this server started, and says before each request
 //! for whom it asks. From there on a request is one like any other: the same commands, rights, limits and counts.
 
-use crate::auth::Origin;
 use crate::net::connection::{Connection, Modes};
-use crate::runtime::core::Core;
-use netio::{ConnId, Kernel};
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
 use std::net::SocketAddr;
@@ -126,29 +123,6 @@ impl Connection {
     /// For whom the gateway asks: where that client is.
     pub(crate) fn origin(&self) -> Option<&str> {
         self.names.as_ref().map(|names| names.origin.as_str()).filter(|origin| self.is_gateway() && !origin.is_empty())
-    }
-}
-
-impl<K: Kernel> Core<K> {
-    /// From now on the gateway asks for nobody, whatever it said before.
-    pub(crate) fn forget_caller(&mut self, id: ConnId) {
-        let default = self.users.default_user().clone();
-        if let Some(conn) = self.connection(id) {
-            conn.belong_to(default);
-            conn.authenticated = false;
-        }
-    }
-
-    /// Where a client is, for those who count what comes from there; of the gateway's, whom it asks for.
-    pub(crate) fn place_of(&mut self, id: ConnId) -> Origin {
-        let asked_for = self.connection(id).and_then(|conn| conn.origin()?.parse::<SocketAddr>().ok());
-        Origin::new(asked_for.or_else(|| self.kernel.peer_addr(id)).map(|peer| peer.ip()))
-    }
-
-    /// Whether protected mode turns away somebody at this address, who needs no password.
-    pub(crate) fn is_shut_to_origin(&self, origin: &str) -> bool {
-        let is_near = origin.parse::<SocketAddr>().is_ok_and(|peer| peer.ip().to_canonical().is_loopback());
-        self.executor.settings.protected_mode && self.users.default_user().needs_no_password && !is_near
     }
 }
 

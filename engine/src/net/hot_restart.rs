@@ -12,8 +12,9 @@ use crate::net::connection::{Connection, Modes, Names};
 use crate::psync::replica::Stage;
 use crate::psync::upstream::Peer;
 use crate::runtime::core::Core;
+use crate::runtime::core::context;
 use crate::shared_state::SharedState;
-use netio::{ConnId, FdChannel, Kernel, inherited_listeners};
+use netio::{ConnId, FdChannel, Kernel};
 use serde::{Deserialize, Serialize};
 use shards::Db;
 use shards::wire::Proto;
@@ -217,18 +218,18 @@ pub(crate) enum AcceptState {
 impl<K: Kernel> Core<K> {
     /// The part of a server that takes another's place, ten times a second.
     pub(crate) fn poll_hot_restart(&mut self) {
-        match self.entrance {
+        match self.listeners.state() {
             AcceptState::Open => {}
             AcceptState::Aside if self.shared.succession.is_aside.load(Ordering::Acquire) => {}
             AcceptState::Aside => {
-                self.entrance = AcceptState::Opened;
-                self.sync_listeners();
+                self.listeners.set_state(AcceptState::Opened);
+                self.listeners.sync(&mut context!(self));
                 self.adopt_clients();
             }
             AcceptState::Opened => {
-                self.entrance = AcceptState::Open;
+                self.listeners.set_state(AcceptState::Open);
                 if self.id == CoreId(0) {
-                    self.take_sockets_left();
+                    self.listeners.open_inherited(&mut context!(self));
                 }
                 self.shared.succession.settled.fetch_add(1, Ordering::Release);
             }
@@ -250,12 +251,12 @@ impl<K: Kernel> Core<K> {
         let guests: Vec<_> = lock(&shared.succession.guests).extract_if(.., is_mine).collect();
         for (guest, socket) in guests {
             // Whoever is not known any more has to say who it is, on a connection of its own.
-            let user = guest.user.as_ref().map(|name| self.users.get(name.as_bytes()).filter(|user| user.is_on).cloned());
+            let user = guest.user.as_ref().map(|name| self.auth.users().get(name.as_bytes()).filter(|user| user.is_on).cloned());
             if matches!(user, Some(None)) || guest.db >= self.executor.settings.db_count {
                 continue;
             }
             let Some(mut conn) = self.adopt_socket(socket) else { continue };
-            conn.belong_to_anybody(self.users.default_user().clone());
+            conn.belong_to_anybody(self.auth.users().default_user().clone());
             if let Some(user) = user.flatten() {
                 conn.authenticated = true;
                 conn.belong_to(user);
@@ -265,26 +266,13 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// The server before this one had more cores than this, and a listening socket for each: clients may wait in any.
-    fn take_sockets_left(&mut self) {
-        let settings = self.executor.settings.clone();
-        for (at, modes) in self.wanted_listeners(&settings) {
-            while inherited_listeners::is_left(&at) {
-                if let Err(error) = self.open_listener(at.clone(), modes) {
-                    tracing::error!("{error}");
-                }
-            }
-        }
-        inherited_listeners::refuse_rest();
-    }
-
     /// Passes on every client that was answered, if there is somebody to take them. Whether some will be ready after a turn.
     pub(crate) fn transfer_clients(&mut self) -> bool {
         let shared = self.shared.clone();
         let Some(heir) = shared.succession.heir() else { return false };
         let mut is_any_left = false;
         let mut guests: Vec<(ConnId, TransferredClient)> = Vec::new();
-        for conn in self.connections.iter().flatten().filter(|conn| conn.is_plain()) {
+        for conn in self.clients.iter().filter(|conn| conn.is_plain()) {
             match self.transferable_client(conn) {
                 Some(guest) => guests.push((conn.id, guest)),
                 // It was about to be passed on when more came from it.
@@ -316,7 +304,7 @@ impl<K: Kernel> Core<K> {
             return None;
         }
         let user = conn.user.as_ref()?;
-        let has_said_so = conn.authenticated && !(Arc::ptr_eq(user, self.users.default_user()) && user.is_open());
+        let has_said_so = conn.authenticated && !(Arc::ptr_eq(user, self.auth.users().default_user()) && user.is_open());
         let names = conn.names.as_deref().cloned().unwrap_or_default();
         Some(TransferredClient {
             core: self.id.0,

@@ -1,5 +1,7 @@
 //! Client connections, listeners and TLS.
 
+mod client_list;
+pub(crate) mod clients;
 pub mod connection;
 pub mod gateway_socket;
 pub mod hot_restart;

@@ -3,14 +3,15 @@
 //! A connection that cannot go on is stalled, for one reason or several, and keeps what it receives meanwhile, up to a bound; when the last
 //! reason ends it is made ready. One that does not read, or is idle for too long, is closed.
 
-use crate::commands::PROTECTED;
+use crate::auth::session::PROTECTED;
 use crate::config::settings::ClientClass;
 use crate::exec::blocking::UnblockReason;
 use crate::net::connection::{AHEAD_BYTES_MAX, Connection, Modes, Stalls};
 use crate::net::read_buffer::ReadBuffer;
 use crate::net::tls::Opened;
-use crate::runtime::core::{Core, Stop};
+use crate::runtime::core::{Core, Stop, context};
 use netio::{BufferId, ConnId, Event, Kernel, ListenerId};
+use shards::Db;
 use std::os::fd::OwnedFd;
 
 /// Connections beyond `maxclients` for whoever looks after the server.
@@ -47,7 +48,7 @@ impl<K: Kernel> Core<K> {
     }
 
     fn accept(&mut self, listener: ListenerId, id: ConnId) {
-        let Some(modes) = self.modes_from(listener) else { return self.kernel.close(id) };
+        let Some(modes) = self.listeners.modes_from(listener) else { return self.kernel.close(id) };
         self.executor.metrics.connections_total += 1;
         // Who looks after the server must get in when clients do not.
         let more = if modes.has(Modes::DOOR) { DOOR_CLIENTS_MAX } else { 0 };
@@ -68,14 +69,15 @@ impl<K: Kernel> Core<K> {
         if tls.is_none() && (is_sealed || (is_own_port && !may_be_plain)) {
             return self.reject_connection(id, modes, b"");
         }
-        let mut conn = Connection::new(id, self.client_id_next, listener, self.now.monotonic);
-        if !modes.has(Modes::DOOR) && !self.executor.quotas.enter(conn.db) {
+
+        if !modes.has(Modes::DOOR) && !self.executor.quotas.enter(Db(0)) {
             return self.reject_connection(id, modes, NAMESPACE_FULL);
         }
+        let client_id = self.clients.next_id(self.id, self.placement.core_count());
+        let mut conn = Connection::new(id, client_id, listener, self.now.monotonic);
         conn.tls = tls.map(Box::new);
-        self.client_id_next += u64::from(self.placement.core_count());
         conn.modes = modes;
-        conn.belong_to_anybody(self.users.default_user().clone());
+        conn.belong_to_anybody(self.auth.users().default_user().clone());
         self.keep_connection(conn);
     }
 
@@ -90,19 +92,13 @@ impl<K: Kernel> Core<K> {
     /// A connection that came through no listener.
     pub(crate) fn adopt_socket(&mut self, socket: OwnedFd) -> Option<Connection> {
         let id = self.kernel.adopt(socket)?;
-        let client_id = self.client_id_next;
-        self.client_id_next += u64::from(self.placement.core_count());
+        let client_id = self.clients.next_id(self.id, self.placement.core_count());
         Some(Connection::new(id, client_id, ListenerId(u32::MAX), self.now.monotonic))
     }
 
     pub(crate) fn keep_connection(&mut self, conn: Connection) {
-        let index = conn.id.index as usize;
-        if index >= self.connections.len() {
-            self.connections.resize_with(index + 1, || None);
-        }
-        self.connections[index] = Some(Box::new(conn));
-        self.connection_count += 1;
-        self.shared.publish_clients(self.id, self.connection_count);
+        self.clients.insert(conn);
+        self.shared.publish_clients(self.id, self.clients.count());
     }
 
     fn reject_connection(&mut self, id: ConnId, modes: Modes, why: &[u8]) {
@@ -117,8 +113,7 @@ impl<K: Kernel> Core<K> {
 
     fn receive(&mut self, id: ConnId, buffer: netio::BufferId) {
         let now = self.now.monotonic;
-        let Some(conn) = self.connections.get_mut(id.index as usize).and_then(|slot| slot.as_deref_mut()).filter(|conn| conn.id == id)
-        else {
+        let Some(conn) = self.clients.get_mut(id) else {
             self.kernel.release(buffer);
             return;
         };
@@ -145,33 +140,34 @@ impl<K: Kernel> Core<K> {
 
     /// Takes what a TLS client has sent: first out of its seal, then as from anybody.
     fn receive_tls(&mut self, id: ConnId, buffer: BufferId) {
-        let mut plain = std::mem::take(&mut self.opened);
-        let Core { connections, kernel, dirty, users, .. } = self;
-        let conn = connections[id.index as usize].as_deref_mut().expect("whoever receives is there");
+        let mut plain = std::mem::take(&mut self.tls_buffer);
+        let Core { clients, kernel, auth, .. } = self;
+        let conn = clients.get_mut(id).expect("whoever receives is there");
         let tls = conn.tls.as_deref_mut().expect("it speaks TLS");
         let opened = tls.open(kernel.bytes(buffer), &mut plain);
         kernel.release(buffer);
         let mut is_new = false;
         // Whoever is nobody's user stays a stranger, and may still say a password.
-        if let Some(user) = tls.take_user_name().and_then(|name| users.get(name.as_bytes())).filter(|user| user.is_on).cloned() {
+        if let Some(user) = tls.take_user_name().and_then(|name| auth.users().get(name.as_bytes())).filter(|user| user.is_on).cloned() {
             conn.authenticated = true;
             conn.belong_to(user);
             is_new = true;
         }
         let known = conn.user.as_ref().filter(|_| is_new).map(|user| user.name.to_vec());
         let tls = conn.tls.as_deref_mut().expect("it speaks TLS");
-        if tls.has_word() {
-            dirty.push(id);
-        }
+        let has_output = tls.has_word();
         let is_heard = !conn.modes.has(Modes::CLOSE_AFTER_REPLY);
         if is_heard && !plain.is_empty() {
             conn.input.came(self.turn_ns);
             conn.input.extend(&plain);
         }
+        if has_output {
+            clients.mark_dirty(id);
+        }
         let came = is_heard && !plain.is_empty();
         plain.clear();
         plain.shrink_to(OUTPUT_BYTES_KEPT);
-        self.opened = plain;
+        self.tls_buffer = plain;
         if let Some(name) = known.filter(|_| self.shared.audit.is_on()) {
             self.audit_event(
                 id,
@@ -200,8 +196,8 @@ impl<K: Kernel> Core<K> {
 
     /// [`Core::flush`] for TLS clients: everything in one piece, sealed.
     fn flush_tls(&mut self, id: ConnId, more: &mut Vec<u8>) {
-        let Core { connections, kernel, executor, .. } = self;
-        let Some(conn) = connections.get_mut(id.index as usize).and_then(|slot| slot.as_deref_mut()).filter(|conn| conn.id == id) else {
+        let Core { clients, kernel, executor, .. } = self;
+        let Some(conn) = clients.get_mut(id) else {
             return more.clear();
         };
         conn.output.append(more);
@@ -241,7 +237,7 @@ impl<K: Kernel> Core<K> {
             conn.input.shrink();
         }
         if !conn.stalls.any() && !conn.queued {
-            self.ready.push(id);
+            self.clients.mark_ready(id);
         }
         if piled {
             self.kernel.pause_receive(id);
@@ -259,7 +255,7 @@ impl<K: Kernel> Core<K> {
         let has_runs = conn.queued;
         self.leave_wait(id, UnblockReason::Gone);
         // What it sent before is still answered; the runs of this turn come first.
-        self.dirty.push(id);
+        self.clients.mark_dirty(id);
         if !has_runs {
             // One that has nothing under way is gone before anybody asks who is here.
             self.flush(id, &mut Vec::new());
@@ -281,12 +277,12 @@ impl<K: Kernel> Core<K> {
             bytes.clear();
             conn.output = bytes;
         }
-        self.dirty.push(id);
+        self.clients.mark_dirty(id);
     }
 
     pub(crate) fn run_ready(&mut self) {
         // Those that become ready meanwhile have their next turn, so that nobody starves the sockets.
-        for id in std::mem::take(&mut self.ready) {
+        for id in self.clients.take_ready() {
             let Some(conn) = self.connection(id) else { continue };
             // More than one thing may have made it ready. The second time its input is in the batch, which is not to have none.
             if conn.stalls.any() || conn.queued {
@@ -307,35 +303,15 @@ impl<K: Kernel> Core<K> {
                 let db = conn.db;
                 self.batch.take_input(id, db, input);
             } else {
-                self.dirty.push(id);
+                self.clients.mark_dirty(id);
             }
         }
         self.run_batch();
     }
 
     pub(crate) fn retry_stalled(&mut self) {
-        if self.lane_stalled.is_empty() {
-            return;
-        }
-        for id in std::mem::take(&mut self.lane_stalled) {
-            let congested = self.peers.any_congested() || self.waits_for_disk();
-            let Some(conn) = self.connection(id) else { continue };
-            if congested || !conn.window_is_open() {
-                self.lane_stalled.push(id);
-            } else {
-                self.unstall(id, Stalls::LANE);
-            }
-        }
-    }
-
-    /// Stops running a connection's requests for one more reason.
-    pub(crate) fn stall(&mut self, id: ConnId, reason: Stalls) {
-        let Some(conn) = self.connection(id) else { return };
-        if !conn.stalls.has(reason) {
-            conn.stalls.set(reason, true);
-            if reason == Stalls::LANE {
-                self.lane_stalled.push(id);
-            }
+        if self.clients.has_backpressured() && !self.mesh.any_congested() && !self.waits_for_disk() {
+            self.clients.resume_backpressured();
         }
     }
 
@@ -344,15 +320,11 @@ impl<K: Kernel> Core<K> {
         if reason == Stalls::JOINT && self.resume_exec(id) {
             return;
         }
-        let Some(conn) = self.connection(id) else { return };
-        conn.stalls.set(reason, false);
-        if !conn.stalls.any() {
-            self.ready.push(id);
-        }
+        self.clients.unstall(id, reason);
     }
 
     pub(crate) fn flush_dirty(&mut self) {
-        for id in std::mem::take(&mut self.dirty) {
+        for id in self.clients.take_dirty() {
             let mut none = Vec::new();
             self.flush(id, &mut none);
             self.close_if_finished(id);
@@ -362,15 +334,14 @@ impl<K: Kernel> Core<K> {
     /// Sends a connection's output, `more` after what it already had; keeps what the socket does not take.
     pub(crate) fn flush(&mut self, id: ConnId, more: &mut Vec<u8>) {
         self.send_output(id, more);
-        if !self.journeys.is_empty() {
+        if !self.traces.is_empty() {
             self.finish_traces(id);
         }
         self.account_client(id);
     }
 
     fn send_output(&mut self, id: ConnId, more: &mut Vec<u8>) {
-        let Some(conn) = self.connections.get_mut(id.index as usize).and_then(|slot| slot.as_deref_mut()).filter(|conn| conn.id == id)
-        else {
+        let Some(conn) = self.clients.get_mut(id) else {
             more.clear();
             return;
         };
@@ -385,7 +356,7 @@ impl<K: Kernel> Core<K> {
         }
         if conn.sending {
             if conn.modes.has(Modes::AHEAD) && conn.output_bytes() >= AHEAD_BYTES_MAX {
-                self.stall(id, Stalls::OUTPUT);
+                self.clients.stall(id, Stalls::OUTPUT);
             }
             return;
         }
@@ -446,7 +417,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn close_if_finished(&mut self, id: ConnId) {
         let Some(conn) = self.connection(id) else { return };
         let answered = !conn.sending && conn.output.is_empty() && conn.pending.is_empty();
-        let waiting = conn.stalls.any() || (!conn.input.is_empty() && self.ready.contains(&id));
+        let waiting = conn.stalls.any() || (!conn.input.is_empty() && self.clients.is_ready(id));
         let Some(conn) = self.connection(id) else { return };
         if answered && (conn.modes.has(Modes::CLOSE_AFTER_REPLY) || (conn.ended && !waiting)) {
             self.close(id);
@@ -459,13 +430,13 @@ impl<K: Kernel> Core<K> {
         if self.connection(id).is_none() {
             return;
         }
-        self.abandon_audit(id);
+        self.audit.abandon(&context!(self), id);
         self.unsubscribe_all(id);
         self.stop_tracking(id);
-        if !self.journeys.is_empty() {
-            self.journeys.forget(id);
+        if !self.traces.is_empty() {
+            self.traces.forget(id);
         }
-        let mut closed = self.connections[id.index as usize].take();
+        let mut closed = self.clients.remove(id);
         if let Some(conn) = &mut closed
             && !conn.sending
             && let Some(tls) = &mut conn.tls
@@ -479,16 +450,12 @@ impl<K: Kernel> Core<K> {
         if let Some(conn) = closed.as_ref().filter(|conn| conn.is_tenant()) {
             self.executor.quotas.leave(conn.db);
         }
-        self.connection_count -= 1;
-        self.shared.publish_clients(self.id, self.connection_count);
+        self.shared.publish_clients(self.id, self.clients.count());
         self.account_client(id);
         // Before its socket may be another's.
         self.forget_blocked(id, true);
         self.kernel.close(id);
-        if let Some(position) = self.monitors.iter().position(|monitor| *monitor == id) {
-            self.monitors.swap_remove(position);
-            self.shared.publish_monitors(self.id, self.monitors.len());
-        }
+        self.monitors.remove(id, self.id, &self.shared);
         self.forget_replica(id);
         if let Some(multi) = closed.and_then(|conn| conn.multi) {
             self.drop_multi(*multi);
@@ -501,7 +468,7 @@ impl<K: Kernel> Core<K> {
         let share_bytes = self.executor.settings.memory_bytes_max / AHEAD_SHARE / u64::from(self.placement.core_count());
         let clients_max = (share_bytes as usize / (2 * AHEAD_BYTES_MAX)).max(AHEAD_CLIENTS_MIN);
         let (mut ahead, mut waiting) = (0, Vec::new());
-        for conn in self.connections.iter_mut().flatten() {
+        for conn in self.clients.iter_mut() {
             if conn.modes.has(Modes::AHEAD) {
                 let is_done = !conn.sending && conn.output.is_empty();
                 conn.modes.set(Modes::AHEAD, !is_done);
@@ -526,51 +493,6 @@ impl<K: Kernel> Core<K> {
             if has_room {
                 self.unstall(id, Stalls::OUTPUT);
             }
-        }
-    }
-
-    /// Looks at some connections: who was idle too long, who does not read or not fast enough, whose token is over. Each is seen about once a second.
-    pub(crate) fn sweep_connections(&mut self) {
-        let idle_ns = u64::from(self.executor.settings.idle_timeout_s) * 1_000_000_000;
-        let stuck_ns = u64::from(self.executor.settings.stuck_timeout_s) * 1_000_000_000;
-        let now = self.now.monotonic;
-        let step = self.connections.len().div_ceil(10);
-        let from = if self.sweep_at >= self.connections.len() { 0 } else { self.sweep_at };
-        let to = (from + step).min(self.connections.len());
-        self.sweep_at = to;
-        if from == 0 {
-            self.connection_bytes = std::mem::take(&mut self.connection_bytes_swept);
-        }
-        let mut idle = Vec::new();
-        let mut stuck = Vec::new();
-        let mut over = Vec::new();
-        let (mut outdated, now_s) = (Vec::new(), self.now_ms() / 1000);
-        for conn in self.connections[from..to].iter_mut().flatten() {
-            self.connection_bytes_swept += conn.memory_bytes();
-            if !conn.modes.has(Modes::UNWEIGHED) && conn.is_over_soft_limit(self.executor.settings.output_limit(conn.class()), now) {
-                over.push(conn.id);
-                continue;
-            }
-            if conn.is_over(now_s) {
-                outdated.push(conn.id);
-            } else if stuck_ns > 0 && conn.sending && now.since(conn.progress) > stuck_ns {
-                stuck.push(conn.id);
-            } else if idle_ns > 0
-                && now.since(conn.active) > idle_ns
-                && !conn.modes.has(Modes::LISTENS)
-                && !conn.is_gateway()
-                && !conn.modes.has(Modes::SOURCE)
-                && conn.pending.is_empty()
-                && !conn.sending
-            {
-                idle.push(conn.id);
-            }
-        }
-        self.executor.metrics.closed_stuck += stuck.len() as u64;
-        self.executor.metrics.closed_idle += idle.len() as u64;
-        self.executor.metrics.closed_output_over_limit += over.len() as u64;
-        for id in stuck.into_iter().chain(idle).chain(over).chain(outdated) {
-            self.close(id);
         }
     }
 }

@@ -2,6 +2,7 @@
 
 pub mod archive;
 pub mod codec;
+pub(crate) mod commit;
 pub mod data_dir;
 pub mod keyring;
 pub mod recovery;

@@ -25,13 +25,16 @@ pub(crate) use subscriptions::{ChannelKind, Name, Subscriptions};
 #[doc(hidden)]
 pub use crate::compat::in_pubsub::*;
 use crate::config::settings::ClientClass;
+use crate::exec::commit_queue::CommitWaiter;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::scatter_gather::LISTENED_MAX;
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Modes};
-use crate::persistence::wal::commit_wait::CommitWaiter;
+use crate::persistence::commit::CommitLog;
 use crate::runtime::core::Core;
 use netio::{ConnId, Kernel, Sent};
+use shards::Shard;
 use shards::wal::Lsn;
 use shards::wire::{Proto, Reply};
 use std::collections::{BTreeSet, HashMap, VecDeque};
@@ -51,18 +54,18 @@ const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// One core's part of it.
 #[derive(Default)]
 pub(crate) struct Pubsub {
-    pub(crate) audience: Subscriptions,
+    audience: Subscriptions,
     /// Clients that have been told something and not been sent it.
     listeners: VecDeque<ConnId>,
     /// Publishers that wait to know how many have heard them on other cores.
     tallies: HashMap<ReplyHandle, ReceiverCount>,
     /// Bytes of messages that somebody has still to be sent.
-    pub(crate) message_bytes: Arc<AtomicUsize>,
+    message_bytes: Arc<AtomicUsize>,
     told_in_turn: usize,
     /// Where messages are put together for one send.
     room: Vec<u8>,
     /// Messages that were dropped because a core did not keep up.
-    pub(crate) dropped: u64,
+    dropped: u64,
 }
 
 struct ReceiverCount {
@@ -123,6 +126,49 @@ impl<'a> EncodedMessage<'a> {
 }
 
 impl Pubsub {
+    /// Wraps encoded bytes in a message that counts toward this core's pub/sub memory.
+    pub(crate) fn message(&self, bytes: Vec<u8>) -> Arc<Message> {
+        Message::new(bytes, &self.message_bytes)
+    }
+
+    /// Messages dropped because another core did not keep up.
+    pub(crate) fn dropped(&self) -> u64 {
+        self.dropped
+    }
+
+    /// What somebody on this core listens to, of what matches.
+    pub(crate) fn names_listened(&self, space: ChannelKind, pattern: Option<&[u8]>) -> Vec<Vec<u8>> {
+        let matches = |name: &[u8]| pattern.is_none_or(|pattern| shards::glob::matches(pattern, name));
+        self.audience.names(space).filter(|name| matches(name)).map(|name| name.to_vec()).collect()
+    }
+
+    /// Hashes of what somebody on this core listens to, if there are not too many, and how many there are.
+    pub(crate) fn hashes_listened(&self, shard: &Shard, space: ChannelKind) -> (Vec<u32>, u64) {
+        let names = || self.audience.names(space);
+        let count = names().count();
+        let hashes = if count > LISTENED_MAX { Vec::new() } else { names().map(|name| shard.key(name).hash).collect() };
+        (hashes, count as u64)
+    }
+
+    /// How many on this core listen to each of these names.
+    pub(crate) fn count_listeners(&self, space: ChannelKind, names: &[Vec<u8>]) -> Vec<u64> {
+        names.iter().map(|name| self.audience.of(space, name).map_or(0, |listeners| listeners.len() as u64)).collect()
+    }
+
+    /// How many subscriptions on this core a message would reach.
+    pub(crate) fn count_subscribers(&self, publication: &Publication) -> u64 {
+        let audience = &self.audience;
+        let exact = audience.of(publication.space(), publication.channel()).map_or(0, BTreeSet::len);
+        let matching: usize =
+            if publication.is_shard { 0 } else { audience.matching(publication.channel()).map(|(_, listeners)| listeners.len()).sum() };
+        (exact + matching) as u64
+    }
+
+    /// Whether this turn has told so much that a publisher should wait for the next.
+    pub(crate) fn has_told_enough(&self) -> bool {
+        self.told_in_turn >= TOLD_PER_TURN_MAX
+    }
+
     /// Bytes of messages that somebody has still to be sent.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.message_bytes.load(Ordering::Relaxed) + self.room.capacity()
@@ -156,16 +202,16 @@ impl<K: Kernel> Core<K> {
         let key = self.executor.shard.key(publication.channel());
         let bucket = subscriptions::bucket_of(publication.space(), &key);
         let heard = self.deliver_locally(&publication);
-        let Core { shared, peers, pubsub, id, .. } = self;
+        let Core { shared, mesh, pubsub, id, .. } = self;
         let (bytes, patterned) = (publication.bytes.len(), !publication.is_shard);
         let (mut publication, mut travelling, mut cores) = (Some(publication), None, 0);
         for core in shared.interest.cores(*id, bucket, patterned) {
-            if ticket.is_none() && peers.outbox(core, Channel::Ask).weight_bytes() > WAITING_BYTES_MAX {
+            if ticket.is_none() && mesh.outbox(core, Channel::Ask).weight_bytes() > WAITING_BYTES_MAX {
                 pubsub.dropped += 1;
                 continue;
             }
             let publication = travelling.get_or_insert_with(|| Arc::new(publication.take().expect("taken once")));
-            peers.outbox(core, Channel::Ask).put_heavy(MeshMessage::Publication(ticket, publication.clone()), bytes);
+            mesh.outbox(core, Channel::Ask).put_heavy(MeshMessage::Publication(ticket, publication.clone()), bytes);
             cores += 1;
         }
         if let Some(ticket) = ticket {
@@ -180,20 +226,11 @@ impl<K: Kernel> Core<K> {
 
     /// [`Core::publish`] for who does not wait for it, when the log is durable up to `until`.
     pub(crate) fn publish_after(&mut self, until: Lsn, publication: Publication) {
-        if until > self.executor.journal.safe() {
-            self.parking.park(until, CommitWaiter::Publication(None, publication));
+        if until > self.executor.journal.committed() {
+            self.after_commit(until, CommitWaiter::Publication(None, publication));
         } else {
             self.publish(publication, None);
         }
-    }
-
-    /// How many subscriptions on this core a message would reach.
-    pub(crate) fn count_subscribers(&self, publication: &Publication) -> u64 {
-        let audience = &self.pubsub.audience;
-        let exact = audience.of(publication.space(), publication.channel()).map_or(0, BTreeSet::len);
-        let matching: usize =
-            if publication.is_shard { 0 } else { audience.matching(publication.channel()).map(|(_, listeners)| listeners.len()).sum() };
-        (exact + matching) as u64
     }
 
     /// Whether anybody may hear what is said on this ordinary channel.
@@ -208,16 +245,11 @@ impl<K: Kernel> Core<K> {
         self.shared.interest.cores(self.id, bucket, !is_shard).next().is_some()
     }
 
-    /// Whether this turn has told so much that a publisher should wait for the next.
-    pub(crate) fn has_told_enough(&self) -> bool {
-        self.pubsub.told_in_turn >= TOLD_PER_TURN_MAX
-    }
-
     /// Another core's publication.
     pub(crate) fn on_publication(&mut self, from: CoreId, ticket: Option<ReplyHandle>, publication: &Publication) {
         let heard = self.deliver_locally(publication);
         if let Some(ticket) = ticket {
-            self.peers.put(from, Channel::Answer, MeshMessage::Heard(ticket, heard));
+            self.mesh.put(from, Channel::Answer, MeshMessage::Heard(ticket, heard));
         }
     }
 
@@ -246,14 +278,14 @@ impl<K: Kernel> Core<K> {
         }
         let (channel, message) = (publication.channel(), publication.message());
         let bytes_max = self.executor.settings.output_limit(ClientClass::Pubsub).hard_bytes;
-        let Core { connections, pubsub, .. } = self;
+        let Core { clients, pubsub, .. } = self;
         let audience = std::mem::take(&mut pubsub.audience);
         let total = pubsub.message_bytes.clone();
         let (mut heard, mut over) = (0, Vec::new());
         let mut tell = |listeners: &BTreeSet<ConnId>, words: &[&[u8]]| {
             let mut wording = EncodedMessage::new(words, &total);
             for id in listeners {
-                let conn = connections[id.index as usize].as_deref_mut().expect("who goes stops listening");
+                let conn = clients.get_mut(*id).expect("who goes stops listening");
                 let message = wording.in_dialect(conn.proto);
                 if !pubsub.tell(conn, message, bytes_max) {
                     over.push(*id);
@@ -324,8 +356,8 @@ impl<K: Kernel> Core<K> {
 
     /// Lets a client listen, if it does not already. The count for the answer.
     pub(crate) fn subscribe(&mut self, id: ConnId, space: ChannelKind, name: &[u8]) -> usize {
-        let Core { connections, pubsub, shared, executor, id: me, .. } = self;
-        let conn = connections[id.index as usize].as_deref_mut().expect("whoever asks is there");
+        let Core { clients, pubsub, shared, executor, id: me, .. } = self;
+        let conn = clients.get_mut(id).expect("whoever asks is there");
         let ear = conn.ear.get_or_insert_default();
         if !ear.names(space).contains(name) {
             let name = pubsub.audience.join(space, &executor.shard.key(name), id, &shared.interest, *me);
@@ -338,8 +370,8 @@ impl<K: Kernel> Core<K> {
 
     /// Lets a client listen no longer, if it does. The count for the answer.
     pub(crate) fn unsubscribe(&mut self, id: ConnId, space: ChannelKind, name: &[u8]) -> usize {
-        let Core { connections, pubsub, shared, executor, id: me, .. } = self;
-        let conn = connections[id.index as usize].as_deref_mut().expect("whoever asks is there");
+        let Core { clients, pubsub, shared, executor, id: me, .. } = self;
+        let conn = clients.get_mut(id).expect("whoever asks is there");
         let Some(ear) = conn.ear.as_deref_mut() else { return 0 };
         if ear.names_mut(space).remove(name) {
             pubsub.audience.leave(space, &executor.shard.key(name), id, &shared.interest, *me);

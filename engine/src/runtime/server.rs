@@ -219,7 +219,7 @@ fn run_core<K: Kernel>(
     let mut core = Core::new(id, placement, kernel, settings, shared, peers);
     match core.listen() {
         Ok(()) => {
-            let _ = words.send(WorkerEvent::Listening(id, core.main_port(), core.ground()));
+            let _ = words.send(WorkerEvent::Listening(id, core.listeners.main_port(&core.kernel), core.ground()));
         }
         Err(error) => {
             let is_own = matches!(&error.at, Listen::Tcp(addr) if Some(addr.port()) == own_port);

@@ -4,11 +4,11 @@
 //! log, and when the log says that no crash takes it back it is on the shelf that all cores share (see [`crate::scripting::host`]). From there
 //! each core takes the libraries that it runs. So nobody sees or calls a function that could be gone after a crash.
 
+use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::OUT_OF_MEMORY;
 use crate::mesh::scatter_gather::ShardResponse;
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::wal::buffer::{COMMAND_BYTES_MAX, TOO_LARGE};
-use crate::persistence::wal::commit_wait::CommitWaiter;
 use crate::runtime::core::Core;
 use crate::scripting::host::Listener;
 use crate::txn::locks::Request;
@@ -143,7 +143,7 @@ impl<K: Kernel> Core<K> {
             reply.raw(OUT_OF_MEMORY);
             return ShardResponse::Reply { bytes, keys: 0 };
         }
-        let mut runtime = self.librarian.runtime.take().unwrap_or_else(|| self.new_runtime());
+        let mut runtime = self.functions.runtime.take().unwrap_or_else(|| self.new_runtime());
         let changed = change.apply(&mut runtime);
         match &changed {
             Ok(None) => reply.ok(),
@@ -153,10 +153,10 @@ impl<K: Kernel> Core<K> {
         if changed.is_ok() {
             self.keep_libraries(&runtime, request, now);
         }
-        self.librarian.runtime = Some(runtime);
+        self.functions.runtime = Some(runtime);
         // Also an error tells of what is there.
         let journal = &self.executor.journal;
-        self.executor.depends = journal.park_until(journal.ladder().strongest(), self.librarian.newest);
+        self.executor.depends = journal.park_until(journal.ladder().strongest(), self.functions.newest);
         ShardResponse::Reply { bytes, keys: 0 }
     }
 
@@ -164,7 +164,7 @@ impl<K: Kernel> Core<K> {
     fn keep_libraries(&mut self, runtime: &Runtime, request: &Request, now: u64) {
         let wanted: BTreeMap<&[u8], &[u8]> = runtime.libraries().map(|(name, library)| (name, library.code())).collect();
         let crate::exec::executor::Executor { shard, journal, effects, .. } = &mut self.executor;
-        let left_out = &mut self.librarian.left_out;
+        let left_out = &mut self.functions.left_out;
         if COMMANDS_BY_NUMBER[usize::from(request.command)].full_name == "function|flush" {
             left_out.clear();
         }
@@ -186,18 +186,18 @@ impl<K: Kernel> Core<K> {
         }
         if logs {
             journal.end_group();
-            self.librarian.newest = journal.last();
+            self.functions.newest = journal.last();
         }
         effects.record_libraries(request.args(), || {
             let mut payload = Vec::new();
             encode_functions(shard.libraries().iter().map(|(_, code)| &code[..]), &mut payload);
             payload
         });
-        self.librarian.edition += 1;
-        let (edition, sources) = (self.librarian.edition, shard.libraries().iter().map(|(_, code)| code.clone()).collect());
-        match journal.park_until(journal.ladder().strongest(), self.librarian.newest) {
+        self.functions.edition += 1;
+        let (edition, sources) = (self.functions.edition, shard.libraries().iter().map(|(_, code)| code.clone()).collect());
+        match journal.park_until(journal.ladder().strongest(), self.functions.newest) {
             Lsn(0) => self.shared.scripts.put_libraries(edition, sources),
-            until => self.parking.park(until, CommitWaiter::Libraries(edition, sources)),
+            until => self.after_commit(until, CommitWaiter::Libraries(edition, sources)),
         }
     }
 
@@ -209,16 +209,16 @@ impl<K: Kernel> Core<K> {
         let mut runtime = self.new_runtime();
         for (name, code) in self.executor.shard.libraries().iter() {
             if let Err(why) = runtime.library_load(code, false, &mut Listener) {
-                self.librarian.left_out.insert(name.into());
+                self.functions.left_out.insert(name.into());
                 tracing::error!(
                     "the library of functions {} cannot be loaded by this version, and is left out: {why}",
                     String::from_utf8_lossy(name)
                 );
             }
         }
-        self.librarian.edition += 1;
+        self.functions.edition += 1;
         let sources = runtime.libraries().map(|(_, library)| library.code().into()).collect();
-        self.shared.scripts.put_libraries(self.librarian.edition, sources);
-        self.librarian.runtime = Some(runtime);
+        self.shared.scripts.put_libraries(self.functions.edition, sources);
+        self.functions.runtime = Some(runtime);
     }
 }

@@ -5,6 +5,7 @@
 //! share: one that came to one core can be called by its digest on every other.
 
 use crate::auth::Caller;
+use crate::auth::audit::events::record_script_call;
 use crate::auth::audit::is_told;
 use crate::commands::{debug_in_script, tell_time};
 use crate::exec::blocking::may_wait;
@@ -140,12 +141,23 @@ pub(crate) struct LocalScripts {
     /// Used again for each command of a script.
     request: Option<Request>,
     /// The last script ended with an error that was counted when the command failed that it comes from.
-    pub(crate) error_is_counted: bool,
+    error_is_counted: bool,
+    /// `DEBUG SET-DISABLE-DENY-SCRIPTS`: scripts may call `DEBUG`.
+    may_debug: bool,
     /// A script has read something.
     pub(crate) has_read: bool,
 }
 
 impl LocalScripts {
+    pub(crate) fn allow_debug(&mut self, allowed: bool) {
+        self.may_debug = allowed;
+    }
+
+    /// Whether the last script's error is already in the error statistics. Resets the flag.
+    pub(crate) fn take_error_counted(&mut self) -> bool {
+        std::mem::take(&mut self.error_is_counted)
+    }
+
     /// Forgets all scripts, if the common shelf was emptied since this core last looked.
     fn heed_flushes(&mut self, runtime: &mut Runtime, shelf: &ScriptCache) {
         let flushes = shelf.flushes.load(Ordering::Acquire);
@@ -228,10 +240,10 @@ impl Progress {
 impl<K: Kernel> Core<K> {
     /// Whether a script of this digest can be run here.
     pub(crate) fn knows_script(&mut self, digest: &[u8]) -> bool {
-        let Some(mut runtime) = self.script_shelf.runtime.take() else { return self.shared.scripts.get(digest).is_some() };
-        self.script_shelf.heed_flushes(&mut runtime, &self.shared.scripts);
+        let Some(mut runtime) = self.scripts.runtime.take() else { return self.shared.scripts.get(digest).is_some() };
+        self.scripts.heed_flushes(&mut runtime, &self.shared.scripts);
         let is_known = runtime.find(digest).is_some();
-        self.script_shelf.runtime = Some(runtime);
+        self.scripts.runtime = Some(runtime);
         is_known || self.shared.scripts.get(digest).is_some()
     }
 
@@ -239,12 +251,12 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn learn_script(&mut self, text: &[u8], stays: bool) -> Result<Digest, String> {
         let mut runtime = self.take_runtime();
         let learnt = self.learn_script_with(&mut runtime, text, stays);
-        self.script_shelf.runtime = Some(runtime);
+        self.scripts.runtime = Some(runtime);
         learnt.map(|script| *script.digest())
     }
 
     fn learn_script_with(&mut self, runtime: &mut Runtime, text: &[u8], stays: bool) -> Result<Script, String> {
-        self.script_shelf.heed_flushes(runtime, &self.shared.scripts);
+        self.scripts.heed_flushes(runtime, &self.shared.scripts);
         let known = runtime.scripts_count();
         let script = if stays { runtime.load(text) } else { runtime.script(text) }?;
         if runtime.scripts_count() != known || stays {
@@ -258,7 +270,7 @@ impl<K: Kernel> Core<K> {
         let mut runtime = self.take_runtime();
         self.look_at_libraries(&mut runtime);
         show(&runtime.libraries().collect::<Vec<_>>());
-        self.script_shelf.runtime = Some(runtime);
+        self.scripts.runtime = Some(runtime);
     }
 
     /// What a function says of itself; `None` if there is no such function.
@@ -266,7 +278,7 @@ impl<K: Kernel> Core<K> {
         let mut runtime = self.take_runtime();
         self.look_at_libraries(&mut runtime);
         let flags = runtime.function(name).map(|function| scripts::Flags { declared: true, ..function.flags() });
-        self.script_shelf.runtime = Some(runtime);
+        self.scripts.runtime = Some(runtime);
         flags
     }
 
@@ -277,7 +289,7 @@ impl<K: Kernel> Core<K> {
             self.function_flags(named).unwrap_or_default()
         } else if command.starts_with("evalsha") {
             // Most are known here: the shelf of all cores has a lock.
-            let known = self.script_shelf.runtime.as_mut().and_then(|runtime| runtime.find(named)).map(|script| script.flags());
+            let known = self.scripts.runtime.as_mut().and_then(|runtime| runtime.find(named)).map(|script| script.flags());
             known.or_else(|| self.shared.scripts.get(named).map(|text| scripts::Flags::of(&text))).unwrap_or_default()
         } else {
             scripts::Flags::of(named)
@@ -306,14 +318,14 @@ impl<K: Kernel> Core<K> {
     /// Takes over the libraries if they were changed elsewhere.
     fn look_at_libraries(&mut self, runtime: &mut Runtime) {
         let shelf = &self.shared.scripts;
-        if shelf.edition.load(Ordering::Acquire) != self.script_shelf.edition {
+        if shelf.edition.load(Ordering::Acquire) != self.scripts.edition {
             let libraries = shelf.libraries.lock().expect("nobody panics with it");
-            self.script_shelf.take_edition(runtime, shelf, &libraries);
+            self.scripts.take_edition(runtime, shelf, &libraries);
         }
     }
 
     fn take_runtime(&mut self) -> Runtime {
-        self.script_shelf.runtime.take().unwrap_or_else(|| self.new_runtime())
+        self.scripts.runtime.take().unwrap_or_else(|| self.new_runtime())
     }
 
     /// An empty runtime.
@@ -326,7 +338,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn run_script(&mut self, progress: &mut Progress, request: &Request) -> Pause {
         let mut runtime = self.take_runtime();
         let pause = self.run_script_with(&mut runtime, progress, request);
-        self.script_shelf.runtime = Some(runtime);
+        self.scripts.runtime = Some(runtime);
         pause
     }
 
@@ -392,7 +404,7 @@ impl<K: Kernel> Core<K> {
         let ScriptScope { db, is_killed, has_written, flags, error, .. } = &mut progress.footing;
         (*db, *is_killed, *has_written, *flags) = (None, false, false, scripts::Flags::default());
         let error = std::mem::take(error);
-        self.script_shelf.error_is_counted = !error.is_empty() && reply[reply_from..].starts_with(error.trim_ascii_end());
+        self.scripts.error_is_counted = !error.is_empty() && reply[reply_from..].starts_with(error.trim_ascii_end());
         for publication in std::mem::take(&mut progress.footing.said) {
             self.publish_after(progress.until, publication);
         }
@@ -408,7 +420,7 @@ impl<K: Kernel> Core<K> {
         if !command.starts_with("evalsha") {
             return self.learn_script_with(runtime, named, false).map(Named::Script);
         }
-        self.script_shelf.heed_flushes(runtime, &self.shared.scripts);
+        self.scripts.heed_flushes(runtime, &self.shared.scripts);
         if let Some(script) = runtime.find(named) {
             return Ok(Named::Script(script));
         }
@@ -470,7 +482,7 @@ impl<K: Kernel> Host for ScriptHost<'_, K> {
     fn call(&mut self, words: &[&[u8]], resp3: bool, reply: &mut Vec<u8>) -> Answer {
         let proto = if resp3 { Proto::Resp3 } else { Proto::Resp2 };
         let db = self.footing.db.expect("a script is under way");
-        let mut request = self.core.script_shelf.request.take().unwrap_or_else(|| Request::of(0, db, proto, std::iter::empty()));
+        let mut request = self.core.scripts.request.take().unwrap_or_else(|| Request::of(0, db, proto, std::iter::empty()));
         request.fill(words);
         (request.db, request.proto) = (db, proto);
         let from = reply.len();
@@ -489,9 +501,9 @@ impl<K: Kernel> Host for ScriptHost<'_, K> {
         };
         // What has to run again elsewhere is told there.
         if self.core.shared.audit.is_on() && matches!(answer, Answer::Done) && is_told(request.command) {
-            self.core.audit_script_call(self.caller, &request, &reply[from..]);
+            record_script_call(&self.core.shared, self.core.now_ms(), self.caller, &request, &reply[from..]);
         }
-        self.core.script_shelf.request = Some(request).filter(|request| request.bytes.capacity() <= REQUEST_BYTES_KEPT);
+        self.core.scripts.request = Some(request).filter(|request| request.bytes.capacity() <= REQUEST_BYTES_KEPT);
         answer
     }
 
@@ -536,7 +548,7 @@ impl<K: Kernel> ScriptHost<'_, K> {
         }
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         let flags = command.flags;
-        if flags.has(Flags::NOSCRIPT) && !(command.name == "debug" && self.core.scripts_may_debug) {
+        if flags.has(Flags::NOSCRIPT) && !(command.name == "debug" && self.core.scripts.may_debug) {
             return Err("ERR This Redis command is not allowed from script".into());
         }
         if self.is_read_only && (flags.has(Flags::WRITE) || flags.has(Flags::MAY_REPLICATE)) {
@@ -566,8 +578,8 @@ impl<K: Kernel> ScriptHost<'_, K> {
 
     fn run(&mut self, request: &Request, reply: &mut Vec<u8>) -> Answer {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
-        if self.core.monitored {
-            self.core.show_of_script(request);
+        if self.core.monitors.is_active() {
+            self.core.monitors.record(self.core.now, "lua", request);
         }
         let from = reply.len();
         if !matches!(command.handler, Handler::Shard(_)) {
@@ -591,7 +603,7 @@ impl<K: Kernel> ScriptHost<'_, K> {
         }
         // One that has written is not left half done for want of memory.
         let granted = self.footing.flags.allow_oom || self.footing.has_written;
-        self.core.script_shelf.has_read |= command.flags.has(Flags::READONLY);
+        self.core.scripts.has_read |= command.flags.has(Flags::READONLY);
         if self.loans.is_empty() {
             let Core { executor, kernel, .. } = &mut *self.core;
             executor.granted = granted;
@@ -659,7 +671,7 @@ impl<K: Kernel> ScriptHost<'_, K> {
             "publish" | "spublish" => {
                 // A script waits for nobody: it learns who listens on this core.
                 let publication = Publication::new(name == "spublish", args.get(1), args.get(2));
-                reply.integer(self.core.count_subscribers(&publication) as i64);
+                reply.integer(self.core.pubsub.count_subscribers(&publication) as i64);
                 self.footing.said.push(publication);
             }
             _ if tells_of_server(name) => self.core.serve_script(request, out),
@@ -696,4 +708,9 @@ impl Request {
             self.bytes.extend_from_slice(word);
         }
     }
+}
+
+/// Whether a request calls a function.
+pub(crate) fn is_function(request: &Request) -> bool {
+    COMMANDS_BY_NUMBER[usize::from(request.command)].name.starts_with("fcall")
 }

@@ -5,5 +5,6 @@ pub mod hotkeys;
 pub mod latency;
 pub mod logging;
 pub mod metrics;
+pub(crate) mod monitor;
 pub mod request_trace;
 pub mod slowlog;

@@ -3,12 +3,11 @@
 //! A request is noticed when it has run. From there its reply is followed until the socket has it, on the core whose client waits for it;
 //! another core that ran it sends what it knows behind the answer. All others cost one look at whether there is anything to follow.
 
+use crate::exec::context::WorkerContext;
 use crate::exec::executor::first_word_of_error;
-use crate::mesh::channels::Channel;
-use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Connection;
-use crate::runtime::core::Core;
 use crate::telemetry::slowlog::SlowlogRef;
 use netio::{ConnId, Kernel};
 use shards::Db;
@@ -214,7 +213,7 @@ impl ActiveTraces {
     }
 
     /// Another core tells of a request that it has run. Its answer came before this, or waits there for the log.
-    fn hear(&mut self, conn: &Connection, sequence: u32, noticed: TraceSample, now_ns: u64) {
+    pub(crate) fn hear(&mut self, conn: &Connection, sequence: u32, noticed: TraceSample, now_ns: u64) {
         let is_it = |journey: &ActiveTrace| journey.conn == conn.id && journey.place == Some(sequence);
         if !self.under_way.iter().any(is_it) {
             self.put(conn.id, Some(sequence), Stage::Away, "", TraceSample::default());
@@ -269,6 +268,42 @@ impl ActiveTraces {
         there
     }
 
+    /// Ends the traces of replies that were sent. Returns the timings that belong in each core's slow log.
+    #[cold]
+    pub(crate) fn finish<K: Kernel>(
+        &mut self,
+        cx: &WorkerContext<'_, K>,
+        conn: &Connection,
+        turn_ns: u64,
+    ) -> Vec<(CoreId, TraceCompletion)> {
+        if !self.under_way.iter().any(|journey| journey.conn == conn.id) {
+            return Vec::new();
+        }
+        if conn.sending || !conn.output.is_empty() {
+            return Vec::new();
+        }
+        let now_ns = cx.kernel.stamp_ns();
+        let ended = self.sent(conn, now_ns);
+        if ended.is_empty() {
+            return Vec::new();
+        }
+        let (client_addr, client_name) =
+            (conn.peer_text(cx.kernel, &cx.executor.settings), conn.names.as_ref().map_or_else(String::new, |names| names.name.clone()));
+        let now_unix_ns = (cx.now.wall.0 * 1000 + u64::from(cx.now.wall_us_part)) * 1000 + now_ns.saturating_sub(turn_ns);
+        let mut completions = Vec::new();
+        for ActiveTrace { parent, noticed: TraceSample { slow, is_traced, command, db, error, times, .. }, .. } in ended {
+            if let Some(slow) = slow {
+                let fate = TraceCompletion { slow: slow.id, times, client_addr: client_addr.clone(), client_name: client_name.clone() };
+                completions.push((slow.core, fate));
+            }
+            if is_traced && self.finished.len() < FINISHED_MAX {
+                let came_unix_ns = now_unix_ns.saturating_sub(times.total_ns());
+                self.finished.push(Trace { parent, command, db, error, core: cx.id, came_unix_ns, times });
+            }
+        }
+        completions
+    }
+
     /// A client is gone.
     #[cold]
     pub(crate) fn forget(&mut self, conn: ConnId) {
@@ -288,48 +323,6 @@ impl ActiveTrace {
             let TraceSample { times, is_syncing, .. } = &mut self.noticed;
             *(if *is_syncing { &mut times.sync_ns } else { &mut times.hop_ns }) += now_ns.saturating_sub(self.since_ns);
             (self.stage, self.since_ns) = (Stage::Sending, now_ns);
-        }
-    }
-}
-
-impl<K: Kernel> Core<K> {
-    /// A request of a client of this core was noticed by the core that ran it.
-    pub(crate) fn on_trace_sample(&mut self, ticket: ReplyHandle, noticed: TraceSample) {
-        let now_ns = self.kernel.stamp_ns();
-        let conn = self.connections.get(ticket.conn.index as usize).and_then(|slot| slot.as_deref()).filter(|conn| conn.id == ticket.conn);
-        if let Some(conn) = conn {
-            self.journeys.hear(conn, ticket.sequence, noticed, now_ns);
-        }
-    }
-
-    /// Ends the journeys of replies that a connection's socket has taken.
-    #[cold]
-    pub(crate) fn finish_traces(&mut self, id: ConnId) {
-        if !self.journeys.under_way.iter().any(|journey| journey.conn == id) {
-            return;
-        }
-        let Some(conn) = self.connections.get(id.index as usize).and_then(|slot| slot.as_deref()).filter(|conn| conn.id == id) else {
-            return self.journeys.forget(id);
-        };
-        if conn.sending || !conn.output.is_empty() {
-            return;
-        }
-        let now_ns = self.kernel.stamp_ns();
-        let ended = self.journeys.sent(conn, now_ns);
-        if ended.is_empty() {
-            return;
-        }
-        let (client_addr, client_name) = (self.peer_text(conn), conn.names.as_ref().map_or_else(String::new, |names| names.name.clone()));
-        let now_unix_ns = (self.now.wall.0 * 1000 + u64::from(self.now.wall_us_part)) * 1000 + now_ns.saturating_sub(self.turn_ns);
-        for ActiveTrace { parent, noticed: TraceSample { slow, is_traced, command, db, error, times, .. }, .. } in ended {
-            if let Some(slow) = slow {
-                let fate = TraceCompletion { slow: slow.id, times, client_addr: client_addr.clone(), client_name: client_name.clone() };
-                self.send_message(slow.core, Channel::Answer, MeshMessage::Fate(Box::new(fate)));
-            }
-            if is_traced && self.journeys.finished.len() < FINISHED_MAX {
-                let came_unix_ns = now_unix_ns.saturating_sub(times.total_ns());
-                self.journeys.finished.push(Trace { parent, command, db, error, core: self.id, came_unix_ns, times });
-            }
         }
     }
 }

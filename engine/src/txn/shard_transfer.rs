@@ -170,9 +170,9 @@ impl<K: Kernel> Core<K> {
     fn lend_with(&mut self, transcript: WalBuffer) -> Box<TransferredShard> {
         let config =
             ShardConfig { key_seed: KeySeed::new(self.shared.key_seed), chance_seed: 0, db_count: self.executor.settings.db_count };
-        let stand_in = self.lending.stand_in.take().unwrap_or_else(|| Shard::new(config));
-        assert!(!std::mem::replace(&mut self.lending.is_out, true), "who holds a core whole is alone");
-        self.lending.since = self.now.monotonic;
+        let stand_in = self.transfer.stand_in.take().unwrap_or_else(|| Shard::new(config));
+        assert!(!std::mem::replace(&mut self.transfer.is_out, true), "who holds a core whole is alone");
+        self.transfer.since = self.now.monotonic;
         Box::new(TransferredShard {
             shard: std::mem::replace(&mut self.executor.shard, stand_in),
             transcript,
@@ -197,12 +197,12 @@ impl<K: Kernel> Core<K> {
 
     fn take_shard_back(&mut self, lent: TransferredShard) -> WalBuffer {
         let TransferredShard { shard, transcript, effects, is_spoiled, has_moved } = lent;
-        assert!(std::mem::take(&mut self.lending.is_out), "it was lent once");
-        self.lending.is_busy = false;
-        self.lending.stand_in = Some(std::mem::replace(&mut self.executor.shard, shard));
+        assert!(std::mem::take(&mut self.transfer.is_out), "it was lent once");
+        self.transfer.is_busy = false;
+        self.transfer.stand_in = Some(std::mem::replace(&mut self.executor.shard, shard));
         self.executor.effects = effects;
         if is_spoiled {
-            self.lending.is_spoiled = true;
+            self.transfer.is_spoiled = true;
             self.refuse_waiters();
         }
         if has_moved {
@@ -215,17 +215,17 @@ impl<K: Kernel> Core<K> {
     /// If a script has this core's shard for too long: whoever waits for it is told so, and so is everybody from now on.
     pub(crate) fn look_at_loan(&mut self) {
         let limit_ns = u64::from(self.executor.settings.busy_ms) * 1_000_000;
-        if !self.lending.is_out || self.lending.is_busy || self.now.monotonic.since(self.lending.since) < limit_ns {
+        if !self.transfer.is_out || self.transfer.is_busy || self.now.monotonic.since(self.transfer.since) < limit_ns {
             return;
         }
-        self.lending.is_busy = true;
+        self.transfer.is_busy = true;
         self.refuse_waiters();
     }
 
     fn refuse_waiters(&mut self) {
         let (refused, waiting): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.lending.questions).into_iter().partition(|(_, _, question)| question.only_looks());
-        self.lending.questions = waiting;
+            std::mem::take(&mut self.transfer.questions).into_iter().partition(|(_, _, question)| question.only_looks());
+        self.transfer.questions = waiting;
         for (from, ticket, _) in refused {
             self.send_response(from, ticket, Box::new(ShardResponse::Busy), Lsn(0));
         }
@@ -233,7 +233,7 @@ impl<K: Kernel> Core<K> {
             match waiter {
                 Waiter::Own(ticket, ..) => {
                     // It has read nothing that its client could keep.
-                    self.copies.take_mark(self.id, ticket);
+                    self.tracking.take_mark(self.id, ticket);
                     self.complete_reply(ticket, BUSY);
                     self.unstall(ticket.conn, Stalls::JOINT);
                 }
@@ -248,20 +248,20 @@ impl<K: Kernel> Core<K> {
 
     /// Answers a request of another core that nothing can be done for it.
     pub(crate) fn answer_busy(&mut self, from: CoreId, ticket: ReplyHandle) {
-        self.copies.take_mark(from, ticket);
-        self.peers.outbox(from, Channel::Answer).put_answer(ticket, |out| out.extend_from_slice(BUSY));
+        self.tracking.take_mark(from, ticket);
+        self.mesh.outbox(from, Channel::Answer).put_answer(ticket, |out| out.extend_from_slice(BUSY));
     }
 
     /// Goes on with what came while the shard was away. Before the next one may borrow it: else, where somebody always waits for it, this
     /// would for ever.
     pub(crate) fn take_late(&mut self) {
-        if std::mem::take(&mut self.lending.is_behind) {
+        if std::mem::take(&mut self.transfer.is_behind) {
             self.use_shard();
         }
-        for (from, note) in std::mem::take(&mut self.lending.notes) {
+        for (from, note) in std::mem::take(&mut self.transfer.notes) {
             self.on_psync(from, note);
         }
-        for (from, ticket, question) in std::mem::take(&mut self.lending.questions) {
+        for (from, ticket, question) in std::mem::take(&mut self.transfer.questions) {
             self.on_query(from, ticket, &question);
         }
     }
@@ -319,7 +319,7 @@ impl<K: Kernel> Core<K> {
             };
             records.extend(keys.iter().map(record_of));
         }
-        let (reply, changed) = self.scratch.run(&mut self.executor, &self.kernel, self.shared.key_seed, request, records, now);
+        let (reply, changed) = self.txn.scratch.run(&mut self.executor, &self.kernel, self.shared.key_seed, request, records, now);
         for Portion { core, .. } in &portions {
             let mine: Vec<_> = changed.iter().filter(|changed| self.placement.core_of(Slot::of(&changed.key)) == *core).cloned().collect();
             if !mine.is_empty() {
@@ -382,8 +382,7 @@ impl<K: Kernel> Core<K> {
     /// Runs a command on everything, which is lent.
     fn run_on_all(&mut self, request: &Request, loans: &mut [(CoreId, Box<TransferredShard>)], now: u64, out: &mut Vec<u8>) {
         let name = COMMANDS_BY_NUMBER[usize::from(request.command)].full_name;
-        let (joint, count) = (TxnId { core: self.id, number: self.joint_next }, loans.len());
-        self.joint_next += 1;
+        let (joint, count) = (TxnId { core: self.id, number: self.txn.next_number() }, loans.len());
         let core_count = usize::from(self.placement.core_count());
         if let [(_, lent)] = loans
             && core_count > 1

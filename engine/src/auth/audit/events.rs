@@ -2,9 +2,12 @@
 
 use crate::auth::Caller;
 use crate::auth::audit::{WORDS_MAX, cut, is_told};
-use crate::commands::audited;
+use crate::auth::redaction::audited;
+use crate::config::settings::Settings;
+use crate::exec::context::WorkerContext;
 use crate::mesh::message::ReplyHandle;
-use crate::runtime::core::Core;
+use crate::net::connection::Connection;
+use crate::shared_state::SharedState;
 use crate::txn::locks::Request;
 use crate::txn::multi::Outcome;
 use netio::{ConnId, Kernel};
@@ -14,7 +17,7 @@ use shards::command::{COMMANDS_BY_NUMBER, keys_of};
 const EXEC: &str = "EXEC";
 
 /// Something that was begun, until it is known what came of it.
-pub(crate) struct PendingEvent {
+struct PendingEvent {
     /// The place of its answer.
     ticket: ReplyHandle,
     user: Vec<u8>,
@@ -24,120 +27,133 @@ pub(crate) struct PendingEvent {
     what: Vec<String>,
 }
 
-impl<K: Kernel> Core<K> {
-    /// To be called before a request runs: remembers it if it is one that is told. Whether it is.
-    pub(crate) fn begin_audit(&mut self, id: ConnId, request: &Request) -> bool {
-        let what = if self.shared.audit.is_on() { self.audited_args(id, request) } else { Vec::new() };
-        let of_keys = if self.shared.accesses.is_on() { self.keys_reviewed(request) } else { None };
-        let entries = [(!what.is_empty()).then_some((None, what)), of_keys.map(|(db, what)| (Some(db), what))];
-        let begun: Vec<PendingEvent> = entries.into_iter().flatten().filter_map(|(db, what)| self.begun(id, db, what)).collect();
-        let is_told = !begun.is_empty();
-        self.trail.extend(begun);
-        is_told
+impl PendingEvent {
+    fn new<K: Kernel>(cx: &WorkerContext<'_, K>, conn: &Connection, db: Option<u16>, what: Vec<String>) -> PendingEvent {
+        let ticket = ReplyHandle { conn: conn.id, sequence: conn.sequence_next() };
+        // The process sends itself commands only when a signal makes it reload its settings.
+        let is_own = conn.is_gateway() && conn.origin().is_none();
+        let (user, from) = if is_own {
+            (Vec::new(), "a signal".to_owned())
+        } else {
+            (conn.user_name().to_vec(), conn.peer_text(cx.kernel, &cx.executor.settings))
+        };
+        PendingEvent { ticket, user, from, db, what }
     }
 
-    /// To be called after it ran, with its answer. If there is none yet, somebody else will have it, or nobody.
-    pub(crate) fn continue_audit(&mut self, id: ConnId, command: u16, reply: &[u8]) {
-        // What is answered later has a place in the order of answers by now; who ends the server is owed nothing.
+    fn write<K>(self, cx: &WorkerContext<'_, K>, reply: &[u8]) {
+        let log = if self.db.is_some() { &cx.shared.accesses } else { &cx.shared.audit };
+        log.tell(cx.now.wall.0, &self.user, self.from, self.db, self.what, result(reply));
+    }
+}
+
+/// One core's audited requests whose result is not known yet.
+#[derive(Default)]
+pub(crate) struct AuditEvents {
+    pending: Vec<PendingEvent>,
+}
+
+impl AuditEvents {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// Call before a request runs. Returns whether it is audited, in which case [`AuditEvents::executed`] must follow.
+    pub(crate) fn begin<K: Kernel>(&mut self, cx: &WorkerContext<'_, K>, conn: &Connection, request: &Request) -> bool {
+        let known = self.pending.len();
+        let what = if cx.shared.audit.is_on() { audited_args(conn, request) } else { Vec::new() };
+        if !what.is_empty() {
+            self.pending.push(PendingEvent::new(cx, conn, None, what));
+        }
+        if cx.shared.accesses.is_on()
+            && let Some((db, what)) = keys_reviewed(&cx.executor.settings, request)
+        {
+            self.pending.push(PendingEvent::new(cx, conn, Some(db), what));
+        }
+        self.pending.len() > known
+    }
+
+    /// Call after the request ran. `reply` is empty if it comes later, or never.
+    pub(crate) fn executed<K>(&mut self, cx: &WorkerContext<'_, K>, conn: &Connection, command: u16, reply: &[u8]) {
+        // A deferred reply has reserved its sequence number by now. SHUTDOWN gets no reply.
         let is_last = COMMANDS_BY_NUMBER[usize::from(command)].full_name == "shutdown";
-        let sequence_next = self.connection(id).map(|conn| conn.sequence_next());
-        let Some(ticket) = self.trail.iter().rev().map(|begun| begun.ticket).find(|ticket| ticket.conn == id) else { return };
-        if !reply.is_empty() || is_last || sequence_next == Some(ticket.sequence) {
-            self.tell_ended(|begun| begun.ticket == ticket, reply);
+        let Some(ticket) = self.pending.iter().rev().map(|event| event.ticket).find(|ticket| ticket.conn == conn.id) else { return };
+        if !reply.is_empty() || is_last || conn.sequence_next() == ticket.sequence {
+            self.finish(cx, |event| event.ticket == ticket, reply);
         }
     }
 
-    /// A connection is given an answer that it was owed.
-    pub(crate) fn finish_audit(&mut self, ticket: ReplyHandle, reply: &[u8]) {
-        // A command of several steps reserves a new place in each, and says nothing in the one before.
-        let newest = self.connection(ticket.conn).map(|conn| conn.sequence_next().wrapping_sub(1));
-        match newest.filter(|newest| reply.is_empty() && *newest != ticket.sequence) {
-            Some(sequence) => {
-                let its = self.trail.iter_mut().filter(|begun| begun.ticket == ticket);
-                its.for_each(|begun| begun.ticket.sequence = sequence);
-            }
-            None => self.tell_ended(|begun| begun.ticket == ticket, reply),
+    /// Call when a deferred reply arrives.
+    pub(crate) fn replied<K>(&mut self, cx: &WorkerContext<'_, K>, conn: &Connection, ticket: ReplyHandle, reply: &[u8]) {
+        // A multi-step command reserves a new reply in each step and leaves the previous one empty.
+        let newest = conn.sequence_next().wrapping_sub(1);
+        if reply.is_empty() && newest != ticket.sequence {
+            self.pending.iter_mut().filter(|event| event.ticket == ticket).for_each(|event| event.ticket.sequence = newest);
+        } else {
+            self.finish(cx, |event| event.ticket == ticket, reply);
         }
     }
 
-    /// Tells of those that are over, in the order in which they were begun.
-    fn tell_ended(&mut self, is_over: impl Fn(&PendingEvent) -> bool, reply: &[u8]) {
-        let over: Vec<PendingEvent> = self.trail.extract_if(.., |begun| is_over(begun)).collect();
-        over.into_iter().for_each(|begun| self.end_told(begun, reply));
-    }
-
-    /// An `EXEC` has run, or not. Its answer comes in pieces, none of which says that.
-    pub(crate) fn finish_exec_audit(&mut self, id: ConnId, outcome: &Outcome) {
+    /// Records the outcome of an `EXEC`, which its piecewise reply does not show.
+    pub(crate) fn exec_ended<K>(&mut self, cx: &WorkerContext<'_, K>, id: ConnId, outcome: &Outcome) {
         let reply: &[u8] = match outcome {
             Outcome::Refused(why) => why,
             Outcome::Changed => b"-a key that was watched has changed",
             _ => b"+OK",
         };
-        self.tell_ended(|begun| begun.ticket.conn == id && begun.what[0] == EXEC, reply);
+        self.finish(cx, |event| event.ticket.conn == id && event.what[0] == EXEC, reply);
     }
 
-    /// A connection is closed: nobody hears what came of what it began.
-    pub(crate) fn abandon_audit(&mut self, id: ConnId) {
-        self.tell_ended(|begun| begun.ticket.conn == id, b"");
+    /// Records the pending requests of a closed connection, without a result.
+    pub(crate) fn abandon<K>(&mut self, cx: &WorkerContext<'_, K>, id: ConnId) {
+        self.finish(cx, |event| event.ticket.conn == id, b"");
     }
 
-    /// Tells what a connection did at once, and what came of it.
-    #[cold]
-    pub(crate) fn audit_event(&mut self, id: ConnId, what: Vec<String>, reply: &[u8]) {
-        if let Some(begun) = self.begun(id, None, what) {
-            self.end_told(begun, reply);
-        }
+    /// Writes the matching events in the order in which they began.
+    fn finish<K>(&mut self, cx: &WorkerContext<'_, K>, matches: impl Fn(&PendingEvent) -> bool, reply: &[u8]) {
+        self.pending.extract_if(.., |event| matches(event)).for_each(|event| event.write(cx, reply));
     }
+}
 
-    /// The same of a command that a script has run for somebody.
-    #[cold]
-    pub(crate) fn audit_script_call(&mut self, caller: Option<&Caller>, request: &Request, reply: &[u8]) {
-        let user = caller.map_or_else(Vec::new, |caller| caller.user.name.to_vec());
-        let from = caller.and_then(|caller| caller.client.split(' ').find_map(|field| field.strip_prefix("addr=")));
-        let what = std::iter::once("script".to_owned()).chain(words(request)).collect();
-        self.shared.audit.tell(self.now.wall.0, &user, from.unwrap_or_default().to_owned(), None, what, result(reply));
-    }
+/// Records an action whose result is already known.
+pub(crate) fn record_event<K: Kernel>(cx: &WorkerContext<'_, K>, conn: &Connection, what: Vec<String>, reply: &[u8]) {
+    PendingEvent::new(cx, conn, None, what).write(cx, reply);
+}
 
-    /// The name of a request with those of its keys that are under review, and their database; `None` if there are none.
-    #[cold]
-    fn keys_reviewed(&self, request: &Request) -> Option<(u16, Vec<String>)> {
-        let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
-        let keys = keys_of(command, args).map(|index| args.get(index));
-        let keys = keys.filter(|key| self.executor.settings.access_prefixes.cover(key));
-        let words: Vec<String> = std::iter::once(command.full_name.to_uppercase()).chain(keys.map(cut)).take(WORDS_MAX).collect();
-        (words.len() > 1).then_some((request.db.0, words))
-    }
+/// Records a command that a script ran on behalf of `caller`.
+#[cold]
+pub(crate) fn record_script_call(shared: &SharedState, now_ms: u64, caller: Option<&Caller>, request: &Request, reply: &[u8]) {
+    let user = caller.map_or_else(Vec::new, |caller| caller.user.name.to_vec());
+    let from = caller.and_then(|caller| caller.client.split(' ').find_map(|field| field.strip_prefix("addr=")));
+    let what = std::iter::once("script".to_owned()).chain(words(request)).collect();
+    shared.audit.tell(now_ms, &user, from.unwrap_or_default().to_owned(), None, what, result(reply));
+}
 
-    /// A request in words, if it is told; for `EXEC` the names of what it runs.
-    fn audited_args(&mut self, id: ConnId, request: &Request) -> Vec<String> {
-        let name = COMMANDS_BY_NUMBER[usize::from(request.command)].full_name;
-        // Whoever reads settings again looks at those there are first.
-        let only_looks = name == "gateway|config" && request.args().get(2).eq_ignore_ascii_case(b"get");
-        if is_told(request.command) && !only_looks {
-            return words(request).collect();
-        }
-        if name != "exec" {
-            return Vec::new();
-        }
-        let queued = self.connection(id).and_then(|conn| conn.multi.as_ref()).map_or(&[][..], |multi| multi.queued());
-        let names = queued.iter().filter(|queued| is_told(queued.command)).map(|queued| COMMANDS_BY_NUMBER[usize::from(queued.command)]);
-        let names: Vec<String> = names.take(WORDS_MAX).map(|command| command.full_name.replace('|', " ")).collect();
-        if names.is_empty() { names } else { std::iter::once(EXEC.to_owned()).chain(names).collect() }
-    }
+/// The name of a request with those of its keys that are under review, and their database; `None` if there are none.
+#[cold]
+fn keys_reviewed(settings: &Settings, request: &Request) -> Option<(u16, Vec<String>)> {
+    let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
+    let keys = keys_of(command, args).map(|index| args.get(index));
+    let keys = keys.filter(|key| settings.access_prefixes.cover(key));
+    let words: Vec<String> = std::iter::once(command.full_name.to_uppercase()).chain(keys.map(cut)).take(WORDS_MAX).collect();
+    (words.len() > 1).then_some((request.db.0, words))
+}
 
-    fn begun(&mut self, id: ConnId, db: Option<u16>, what: Vec<String>) -> Option<PendingEvent> {
-        let conn = self.connections.get(id.index as usize).and_then(|slot| slot.as_deref()).filter(|conn| conn.id == id)?;
-        let ticket = ReplyHandle { conn: id, sequence: conn.sequence_next() };
-        // What this process does to itself is its operator's: a signal made it read its settings again.
-        let is_own = conn.is_gateway() && conn.origin().is_none();
-        let (user, from) = if is_own { (Vec::new(), "a signal".to_owned()) } else { (conn.user_name().to_vec(), self.peer_text(conn)) };
-        Some(PendingEvent { ticket, user, from, db, what })
+/// A request in words, if it is told; for `EXEC` the names of what it runs.
+fn audited_args(conn: &Connection, request: &Request) -> Vec<String> {
+    let name = COMMANDS_BY_NUMBER[usize::from(request.command)].full_name;
+    // Whoever reads settings again looks at those there are first.
+    let only_looks = name == "gateway|config" && request.args().get(2).eq_ignore_ascii_case(b"get");
+    if is_told(request.command) && !only_looks {
+        return words(request).collect();
     }
-
-    fn end_told(&self, PendingEvent { user, from, db, what, .. }: PendingEvent, reply: &[u8]) {
-        let log = if db.is_some() { &self.shared.accesses } else { &self.shared.audit };
-        log.tell(self.now.wall.0, &user, from, db, what, result(reply));
+    if name != "exec" {
+        return Vec::new();
     }
+    let queued = conn.multi.as_ref().map_or(&[][..], |multi| multi.queued());
+    let names = queued.iter().filter(|queued| is_told(queued.command)).map(|queued| COMMANDS_BY_NUMBER[usize::from(queued.command)]);
+    let names: Vec<String> = names.take(WORDS_MAX).map(|command| command.full_name.replace('|', " ")).collect();
+    if names.is_empty() { names } else { std::iter::once(EXEC.to_owned()).chain(names).collect() }
 }
 
 /// A request as the audit log shows it: without secrets, and not all of what is long.

@@ -59,7 +59,7 @@ impl<K: Kernel> Core<K> {
         }
         let Some(conn) = self.connection(id) else { return };
         let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
-        self.stall(id, Stalls::WAIT);
+        self.clients.stall(id, Stalls::WAIT);
         if to != Some(self.id) {
             self.shared.waiting_sockets.put(self.id, id, self.kernel.descriptor(id));
         }

@@ -22,12 +22,12 @@ mod clients;
 mod sockets;
 mod waitlist;
 
-use crate::commands::NEVER;
+use crate::clock::NEVER;
+use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::pipeline::held_key;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
-use crate::persistence::wal::commit_wait::CommitWaiter;
 use crate::runtime::core::Core;
 use crate::txn::locks::{DbKey, Request};
 use crate::txn::split::drop_repeats;
@@ -35,8 +35,7 @@ use clients::BlockedClient;
 pub(crate) use clients::Ended;
 use netio::{ConnId, Kernel, MonotonicNs};
 use shards::command::blocking::Patience;
-use shards::command::streams;
-use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, keys_of};
+use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, keys_of, streams};
 use shards::modified_keys::Touch;
 use shards::wal::Lsn;
 use shards::wire::{Args, Proto, Reply};
@@ -251,9 +250,9 @@ impl<K: Kernel> Core<K> {
         let Client { home, ticket } = client;
         match (home == self.id, until) {
             (true, Lsn(0)) => self.complete_reply(ticket, reply),
-            (true, _) => self.parking.park(until, CommitWaiter::Reply(ticket, reply.to_vec())),
-            (false, Lsn(0)) => self.peers.outbox(home, Channel::Answer).put_answer(ticket, |out| out.extend_from_slice(reply)),
-            (false, _) => self.parking.park(until, CommitWaiter::Answer(home, ticket, reply.to_vec())),
+            (true, _) => self.after_commit(until, CommitWaiter::Reply(ticket, reply.to_vec())),
+            (false, Lsn(0)) => self.mesh.outbox(home, Channel::Answer).put_answer(ticket, |out| out.extend_from_slice(reply)),
+            (false, _) => self.after_commit(until, CommitWaiter::Answer(home, ticket, reply.to_vec())),
         }
     }
 
@@ -261,13 +260,13 @@ impl<K: Kernel> Core<K> {
     /// copy that its client keeps has to come in front of the news that it is out of date, which travel with answers.
     fn answer_served(&mut self, client: Client, request: &Request, reply: Vec<u8>, until: Lsn) {
         let Client { home, ticket } = client;
-        let may_be_copy = COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::READONLY) && !self.copies.is_idle();
+        let may_be_copy = COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::READONLY) && !self.tracking.is_idle();
         if home == self.id || may_be_copy {
             self.answer(client, &reply, until);
         } else if until > Lsn(0) {
-            self.parking.park(until, CommitWaiter::Served(home, ticket, reply));
+            self.after_commit(until, CommitWaiter::Served(home, ticket, reply));
         } else {
-            self.peers.outbox(home, Channel::Ask).put_answer(ticket, |out| out.extend_from_slice(&reply));
+            self.mesh.outbox(home, Channel::Ask).put_answer(ticket, |out| out.extend_from_slice(&reply));
         }
     }
 

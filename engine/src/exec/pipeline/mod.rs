@@ -161,10 +161,8 @@ impl Batch {
     fn parse_run<K: Kernel>(&mut self, core: &mut Core<K>, run: &mut Run) {
         run.requests = self.requests.len()..self.requests.len();
         let now = core.now.monotonic;
-        let Core { connections, kernel, executor, placement, id, .. } = core;
-        let Some(conn) =
-            connections.get_mut(run.conn.index as usize).and_then(|slot| slot.as_deref_mut()).filter(|conn| conn.id == run.conn)
-        else {
+        let Core { clients, kernel, executor, placement, id, .. } = core;
+        let Some(conn) = clients.get_mut(run.conn) else {
             return;
         };
         let mut limits = if conn.is_known() { Limits::OPEN } else { Limits::UNAUTHENTICATED };
@@ -323,7 +321,7 @@ impl Batch {
             conn.queued = false;
             conn.catch_up();
         }
-        let mut output = std::mem::take(&mut core.output);
+        let mut output = std::mem::take(&mut core.reply_buffer);
         let mut next = run.requests.start;
         let mut stamp_ns = core.kernel.stamp_ns();
         core.arrival.came_ns = run.came_ns;
@@ -335,7 +333,7 @@ impl Batch {
             match self.run_own(core, &run, &mut next, &mut output, &mut stamp_ns) {
                 Pause::Done => break,
                 Pause::Output => core.flush(id, &mut output),
-                Pause::Stall(reason) => core.stall(id, reason),
+                Pause::Stall(reason) => core.clients.stall(id, reason),
                 Pause::Touched(reason) => {
                     // What this client is told of it stands behind what it was answered.
                     if let Some(conn) = core.connection(id) {
@@ -346,7 +344,7 @@ impl Batch {
                         conn.catch_up();
                     }
                     if let Some(reason) = reason {
-                        core.stall(id, reason);
+                        core.clients.stall(id, reason);
                     }
                     if core.connection(id).is_some_and(|conn| conn.output.len() >= OUTPUT_BURST_BYTES) {
                         core.flush(id, &mut output);
@@ -357,7 +355,7 @@ impl Batch {
                     let request = self.request(core, &run, next);
                     let ParsedRequest { route, hash, slot, .. } = self.requests[next];
                     if (route == Route::Engine && core.waits_for_pause(id, &request)) || core.waits_for_load(id, &request) {
-                        core.stall(id, Stalls::PAUSE);
+                        core.clients.stall(id, Stalls::PAUSE);
                         break;
                     }
                     next += 1;
@@ -390,14 +388,14 @@ impl Batch {
         core.flush(id, &mut output);
         core.close_if_finished(id);
         output.clear();
-        core.output = output;
+        core.reply_buffer = output;
     }
 
     /// Keeps what was not run, and gives the buffer back.
     fn keep_rest<K: Kernel>(&self, core: &mut Core<K>, run: &mut Run, from: usize, all_ran: bool) {
         let id = run.conn;
-        let Core { connections, kernel, ready, .. } = core;
-        let conn = connections.get_mut(id.index as usize).and_then(|slot| slot.as_deref_mut()).filter(|conn| conn.id == id);
+        let Core { clients, kernel, .. } = core;
+        let conn = clients.get_mut(id);
         if let Some(conn) = conn
             && !conn.modes.has(Modes::CLOSE_AFTER_REPLY)
         {
@@ -421,13 +419,13 @@ impl Batch {
             }
             if !conn.stalls.any() {
                 let waits = conn.input.is_empty() || (all_ran && run.incomplete && !more_came);
-                if !waits {
-                    ready.push(id);
-                }
                 // Nothing more can be run without more bytes, or most of what had piled up was run.
                 if conn.paused && (waits || conn.input.len() <= conn.input_bytes_piled_max()) {
                     conn.paused = false;
                     kernel.resume_receive(id);
+                }
+                if !waits {
+                    clients.mark_ready(id);
                 }
             }
         }
@@ -440,13 +438,14 @@ impl Batch {
     fn run_own<K: Kernel>(&self, core: &mut Core<K>, run: &Run, next: &mut usize, output: &mut Vec<u8>, stamp_ns: &mut u64) -> Pause {
         let now = core.now.wall.0;
         // Somebody has to look at every request: those who watch, or whoever says that nothing is served yet.
-        let mut observed = core.monitored || core.loading.is_some() || core.lending.is_busy() || core.lacks_replicas();
+        let mut observed = core.monitors.is_active() || core.is_loading() || core.transfer.is_busy() || core.lacks_replicas();
         let (mut is_read_only, is_veiled) = (core.is_read_only(), core.read_restriction().is_some());
         let is_audited = core.shared.audit.is_on();
         let reviews = core.shared.accesses.is_on();
-        let Core { connections, kernel, executor, peers, pause, parking, journeys, arrival, .. } = core;
+        let pause = core.clients.pause();
+        let Core { clients, kernel, executor, mesh, commit_queue, traces, arrival, .. } = core;
         executor.noticed = None;
-        let Some(conn) = connections.get_mut(run.conn.index as usize).and_then(|slot| slot.as_deref_mut()) else { return Pause::Done };
+        let Some(conn) = clients.get_mut(run.conn) else { return Pause::Done };
         let bytes: &[u8] = match &run.source {
             Source::Buffer(buffer) => kernel.bytes(*buffer),
             Source::Input(input) => input.as_slice(),
@@ -467,7 +466,7 @@ impl Batch {
             self.ahead.look(&executor.shard, *next);
             let request = &self.requests[*next];
             if let Route::Hop(to) = request.route
-                && (peers.is_congested(to) || !conn.window_is_open())
+                && (mesh.is_congested(to) || !conn.window_is_open())
             {
                 executor.metrics.lane_pushbacks += 1;
                 break Pause::Stall(Stalls::LANE);
@@ -523,19 +522,19 @@ impl Batch {
                         until = executor.take_depends();
                         conn.queue_reply(until, &output[from..], executor.journal.taken());
                         output.truncate(from);
-                        parking.park_connection(conn);
+                        commit_queue.park_connection(&mut executor.journal, conn);
                         disk_is_behind = executor.journal.is_full();
                     }
                     if executor.noticed.is_some()
                         && let Some(noticed) = executor.noticed.take()
                     {
-                        journeys.follow(conn, until, "", noticed.arrived(*arrival));
+                        traces.follow(conn, until, "", noticed.arrived(*arrival));
                     }
                 }
                 Route::Hop(to) => {
                     executor.metrics.hops += 1;
                     let ticket = ReplyHandle { conn: conn.id, sequence: conn.reserve_reply() };
-                    peers.outbox(to, Channel::Ask).put_request(&bytes[request.start..request.end], spans, |at, spans| ForwardedRequest {
+                    mesh.outbox(to, Channel::Ask).put_request(&bytes[request.start..request.end], spans, |at, spans| ForwardedRequest {
                         ticket,
                         command: request.command,
                         proto: conn.proto,
@@ -578,9 +577,8 @@ impl Batch {
             Source::Buffer(buffer) => core.kernel.bytes(*buffer),
             Source::Input(input) => input.as_slice(),
         };
-        let (db, proto, no_touch) = core.connections[run.conn.index as usize]
-            .as_deref()
-            .map_or_else(Default::default, |conn| (conn.db, conn.proto, conn.modes.has(Modes::NO_TOUCH)));
+        let (db, proto, no_touch) =
+            core.clients.get(run.conn).map_or_else(Default::default, |conn| (conn.db, conn.proto, conn.modes.has(Modes::NO_TOUCH)));
         Request {
             command: request.command,
             db,
@@ -669,7 +667,7 @@ enum Gate {
 }
 
 impl Connection {
-    fn gate(&self, route: Route, command: u16, args: Args<'_>, pause: Option<&crate::runtime::core::Pause>, observed: bool) -> Gate {
+    fn gate(&self, route: Route, command: u16, args: Args<'_>, pause: Option<&crate::net::clients::Pause>, observed: bool) -> Gate {
         let flags = COMMANDS_BY_NUMBER[usize::from(command)].flags;
         if route == Route::Engine && flags.has(Flags::PUBSUB | Flags::MAY_REPLICATE) && self.awaits_effects() {
             return Gate::Stall(Stalls::ORDER);

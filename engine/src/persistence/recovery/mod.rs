@@ -23,26 +23,22 @@ pub use log_scan::cut_text;
 pub use plan::{History, Missing, RequiredStream, generation_of};
 
 use crate::config::args::human_bytes;
-use crate::config::settings::Settings;
+use crate::exec::context::WorkerContext;
 use crate::exec::executor::Executor;
 use crate::fault_injection::{Bug, planted};
 use crate::mesh::slot_map::{CoreId, SlotMap};
-use crate::net::connection::Modes;
 use crate::persistence::data_dir::DataDir;
 use crate::persistence::keyring::Keyring;
 use crate::persistence::snapshot::Snapshotter;
 use crate::persistence::task::{Outcome, Rest, Task, TaskContext};
 use crate::persistence::wal::FileOwner;
-use crate::runtime::core::{Core, Stop};
 use crate::shared_state::SharedState;
-use crate::txn::locks::Request;
 use coordination::{Decision, Refused};
 use inventory::{Inventory, refuse_missing};
 use log_scan::{Reader, ScanResult, Torn};
-use netio::{ConnId, Kernel, MonotonicNs};
+use netio::{Kernel, MonotonicNs};
 use replay::ReplayScope;
 use shards::Db;
-use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wal::{Generation, GenerationManifest, Lsn, Manifest, NodeId, Plan, StreamId};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -333,77 +329,62 @@ impl Decision {
     }
 }
 
-impl<K: Kernel> Core<K> {
-    /// Begins to recover the directory, if there is one.
-    pub(crate) fn begin_recovery(&mut self, settings: &Settings) {
-        let Some(dir) = &settings.dir else { return };
-        self.shared.loading.begin();
-        let chance = (u128::from(self.kernel.entropy()) << 64 | u128::from(self.kernel.entropy())).to_le_bytes();
-        self.loading =
-            Some(Recovery::new(self.id, self.placement, self.shared.clone(), DataDir::new(dir), settings.keys.clone(), chance, self.now));
-    }
+/// The result of [`Recovery::step`].
+pub(crate) enum RecoveryStep {
+    /// Nothing new.
+    Pending,
+    /// The shard is loaded. The caller must now open the WAL under this identity.
+    Loaded(NodeIdentity, Box<Snapshotter>),
+    /// This core or another one failed; the reason is in [`RecoveryState`].
+    Failed,
+}
 
-    /// Whether recovery is under way: nobody is served yet.
-    pub fn is_loading(&self) -> bool {
-        self.loading.is_some()
-    }
-
-    /// Why the directory is not served, if it is not.
-    pub fn refusal(&self) -> Option<RecoveryError> {
-        self.shared.loading.refusal()
-    }
-
-    /// Goes on with recovery. Once every core is through, this one serves.
-    pub(crate) fn poll_recovery(&mut self) {
-        // A core that refused has ended its recovery, and serves nobody for the rest of its turn.
-        let Some(mut load) = self.loading.take_if(|_| self.stop != Stop::Stopped) else { return };
-        if load.birth.is_none() {
-            match load.task.step(&mut self.kernel, &mut self.executor, self.now.wall.0) {
-                Some(Ok(Recovered { birth, changes_placed })) => {
-                    self.begin_log(birth.node, birth.generation, birth.clock_ms);
-                    let log_bytes = self.shared.loading.log_bytes();
-                    let directory = DataDir::new(self.executor.settings.dir.clone().expect("it was recovered"));
-                    self.saving = Some(Snapshotter::new(directory, birth.clone(), log_bytes, changes_placed, self.now.monotonic));
-                    load.birth = Some(birth);
-                    self.open_libraries();
-                }
-                // Another core's reason, or this one's, is on the board.
-                Some(Err(Refused)) => self.stop = Stop::Stopped,
-                None => {}
+impl Recovery {
+    /// Loads the next slice of this core's data.
+    pub(crate) fn step<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>) -> RecoveryStep {
+        if self.birth.is_some() {
+            return RecoveryStep::Pending;
+        }
+        match self.task.step(cx.kernel, cx.executor, cx.now.wall.0) {
+            Some(Ok(Recovered { birth, changes_placed })) => {
+                let directory = DataDir::new(cx.executor.settings.dir.clone().expect("recovery needs a directory"));
+                let snapshotter =
+                    Snapshotter::new(directory, birth.clone(), cx.shared.loading.log_bytes(), changes_placed, cx.now.monotonic);
+                self.birth = Some(birth.clone());
+                RecoveryStep::Loaded(birth, Box::new(snapshotter))
             }
-        }
-        if load.birth.is_some() && !load.is_ready && self.log_is_open() {
-            load.is_ready = true;
-            let shard = &self.executor.shard;
-            let keys = (0..shard.db_count()).map(|db| shard.len(Db(db)) as u64).sum();
-            self.shared.loading.tell_ready(self.id, keys, self.placement);
-        }
-        let is_over = self.shared.loading.is_over();
-        if self.id == CoreId(0) && (is_over || self.now.monotonic >= load.line_next) {
-            load.line_next = MonotonicNs(self.now.monotonic.0 + LINE_NS);
-            self.tell_load(&load, is_over);
-        }
-        let is_short = !is_over && self.now.monotonic.since(load.started) < WAIT_NS_MAX && self.shared.loading.is_short();
-        let lets_go = load.makes_wait && !is_short;
-        load.makes_wait &= is_short;
-        self.loading = Some(load).filter(|_| !is_over);
-        if lets_go && self.pause.is_none() {
-            self.end_pause();
+            Some(Err(Refused)) => RecoveryStep::Failed,
+            None => RecoveryStep::Pending,
         }
     }
 
-    /// Whether a request waits for the end of recovery. Who starts a new server and its application together is not refused for that moment.
-    pub(crate) fn waits_for_load(&mut self, id: ConnId, request: &Request) -> bool {
-        self.loading.as_ref().is_some_and(|load| load.makes_wait)
-            && !COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::LOADING)
-            && self.connection(id).is_some_and(|conn| conn.authenticated && !conn.modes.has(Modes::SOURCE))
+    /// Reports this core as ready once its WAL is open. Returns whether all cores are ready.
+    pub(crate) fn poll_ready<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>, wal_is_open: bool) -> bool {
+        if self.birth.is_some() && !self.is_ready && wal_is_open {
+            self.is_ready = true;
+            let shard = &cx.executor.shard;
+            let keys = (0..shard.db_count()).map(|db| shard.len(Db(db)) as u64).sum();
+            cx.shared.loading.tell_ready(cx.id, keys, cx.placement);
+        }
+        let is_over = cx.shared.loading.is_over();
+        if cx.id == CoreId(0) && (is_over || cx.now.monotonic >= self.line_next) {
+            self.line_next = MonotonicNs(cx.now.monotonic.0 + LINE_NS);
+            self.log_progress(cx, is_over);
+        }
+        self.makes_wait &= !is_over && cx.now.monotonic.since(self.started) < WAIT_NS_MAX && cx.shared.loading.is_short();
+        is_over
+    }
+
+    /// Whether recovery is expected to be so short that requests wait for it instead of getting `LOADING`.
+    pub(crate) fn delays_requests(&self) -> bool {
+        self.makes_wait
     }
 
     /// One line that says how far all cores are.
-    fn tell_load(&self, load: &Recovery, is_over: bool) {
-        let loading = &self.shared.loading;
+    fn log_progress<K: Kernel>(&self, cx: &mut WorkerContext<'_, K>, is_over: bool) {
+        let loading = &cx.shared.loading;
         let (done, total) = loading.progress();
-        let seconds = self.now.monotonic.since(load.started) as f64 / 1e9;
+        let seconds = cx.now.monotonic.since(self.started) as f64 / 1e9;
         let entries = loading.entries_done();
         if is_over {
             tracing::info!("serving: {entries} entries of {} were applied in {seconds:.1} s", human_bytes(done));
@@ -415,19 +396,16 @@ impl<K: Kernel> Core<K> {
     }
 
     /// How long a turn may wait while recovery is under way, in nanoseconds.
-    pub(crate) fn wait_loading_ns(&self) -> Option<u64> {
-        let load = self.loading.as_ref()?;
-        Some(match (load.birth.is_some(), load.task.rest()) {
+    pub(crate) fn wait_ns(&self) -> u64 {
+        match (self.birth.is_some(), self.task.rest()) {
             (false, Rest::Turn) => 0,
-            (false, Rest::Files) if load.makes_wait => WAIT_NS_MAX,
+            (false, Rest::Files) if self.makes_wait => WAIT_NS_MAX,
             (false, Rest::Files) => u64::MAX,
             (true, _) | (_, Rest::Others) => OTHERS_NS,
-        })
+        }
     }
-}
 
-impl Recovery {
-    /// A file request of recovery ended.
+    /// Takes the completion of a file request.
     pub(crate) fn take_file(&mut self, number: u64, outcome: Outcome) {
         self.task.take(number, outcome);
     }

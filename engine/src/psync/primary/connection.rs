@@ -138,7 +138,7 @@ impl<K: Kernel> Core<K> {
     fn say_to_replica(&mut self, conn: ConnId, text: &str) {
         if let Some(known) = self.connection(conn) {
             known.output.extend_from_slice(text.as_bytes());
-            self.dirty.push(conn);
+            self.clients.mark_dirty(conn);
         }
     }
 
@@ -161,7 +161,7 @@ impl<K: Kernel> Core<K> {
         };
         if let Some(known) = self.connection(conn) {
             known.output.extend_from_slice(&head);
-            self.dirty.push(conn);
+            self.clients.mark_dirty(conn);
         }
         tracing::info!("a replica is given the keys: {}", self.replica_text(conn));
     }
@@ -211,9 +211,9 @@ impl<K: Kernel> Core<K> {
     /// Makes output for this core's replicas, as much as their sockets take.
     pub(super) fn feed_replicas(&mut self) {
         for index in 0..self.replication.replicas.len() {
-            let Core { replication, connections, dirty, .. } = self;
+            let Core { replication, clients, .. } = self;
             let Some(replica) = replication.replicas.get_mut(index) else { return };
-            let conn = connections.get_mut(replica.conn.index as usize).and_then(|slot| slot.as_deref_mut());
+            let conn = clients.get_mut(replica.conn);
             let Some(conn) = conn.filter(|conn| conn.id == replica.conn) else { continue };
             let (before, mut taken, mut outcome) = (conn.output.len(), Vec::new(), None);
             while conn.output_bytes() < OUTPUT_BYTES_AHEAD {
@@ -257,10 +257,10 @@ impl<K: Kernel> Core<K> {
                     _ => break,
                 }
             }
-            if conn.output.len() > before {
-                dirty.push(conn.id);
-            }
             let id = conn.id;
+            if conn.output.len() > before {
+                clients.mark_dirty(id);
+            }
             for (core, number, bytes) in taken {
                 self.send_psync(core, PsyncMessage::Taken(number, bytes));
             }
@@ -280,7 +280,7 @@ impl<K: Kernel> Core<K> {
         let (soft_ns, silent_ns) = (u64::from(limit.soft_s) * 1_000_000_000, u64::from(settings.replica_timeout_s) * 1_000_000_000);
         let (mut dropped, mut hailed) = (Vec::new(), Vec::new());
         for replica in &mut self.replication.replicas {
-            let Some(conn) = self.connections.get(replica.conn.index as usize).and_then(|slot| slot.as_deref()) else { continue };
+            let Some(conn) = self.clients.get(replica.conn) else { continue };
             let is_over = limit.soft_bytes > 0 && replica.stream_bytes > limit.soft_bytes && matches!(replica.step, Step::Following);
             replica.over_soft_since = is_over.then(|| replica.over_soft_since.unwrap_or(now));
             if replica.over_soft_since.is_some_and(|since| now.since(since) > soft_ns) {
@@ -314,14 +314,14 @@ impl<K: Kernel> Core<K> {
     /// Whether all that was said is with the sockets of this core's replicas, as far as they follow.
     pub(super) fn replicas_are_fed(&self) -> bool {
         self.replication.replicas.iter().all(|replica| {
-            let conn = self.connections.get(replica.conn.index as usize).and_then(|slot| slot.as_deref());
+            let conn = self.clients.get(replica.conn);
             let is_sent = conn.is_none_or(|conn| !conn.sending && conn.output.is_empty());
             !matches!(replica.step, Step::Following) || (replica.stream.is_empty() && is_sent)
         })
     }
 
     pub(super) fn replica_text(&self, conn: ConnId) -> String {
-        let conn = self.connections.get(conn.index as usize).and_then(|slot| slot.as_deref()).filter(|known| known.id == conn);
-        conn.map_or_else(String::new, |conn| self.peer_text(conn))
+        let conn = self.clients.get(conn);
+        conn.map_or_else(String::new, |conn| conn.peer_text(&self.kernel, &self.executor.settings))
     }
 }

@@ -57,7 +57,7 @@ impl FullSync {
 impl<K: Kernel> Core<K> {
     /// Goes on with this core's share, if it has one.
     pub(super) fn walk_share(&mut self) {
-        if !self.lending.is_at_hand() {
+        if !self.transfer.is_at_hand() {
             return;
         }
         let Some(mut share) = self.replication.share.take() else { return };

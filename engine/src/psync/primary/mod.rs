@@ -151,7 +151,7 @@ pub(crate) struct Replication {
     keeper: Option<Box<Coordinator>>,
     share: Option<FullSync>,
     /// What clients have said of themselves that may become replicas.
-    pub(crate) introductions: HashMap<ConnId, Handshake>,
+    introductions: HashMap<ConnId, Handshake>,
     replicas: Vec<Replica>,
     /// Clients that wait for replicas.
     waiting: Vec<ReplyHandle>,
@@ -171,6 +171,15 @@ enum ShutdownPhase {
 }
 
 impl Replication {
+    /// What a connection has announced with `REPLCONF`.
+    pub(crate) fn handshake(&self, id: ConnId) -> Handshake {
+        self.introductions.get(&id).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn set_handshake(&mut self, id: ConnId, handshake: Handshake) {
+        self.introductions.insert(id, handshake);
+    }
+
     pub(crate) fn new(id: CoreId, core_count: u16, stream_id: String, now: MonotonicNs, settings: &Settings) -> Replication {
         let keeper = (id == KEEPER).then(|| Box::new(Coordinator::new(core_count, stream_id, now, terms(settings))));
         Replication {
@@ -288,7 +297,7 @@ impl<K: Kernel> Core<K> {
     }
 
     fn has_room_for_note(&mut self, to: CoreId) -> bool {
-        to == self.id || self.peers.has_room(to)
+        to == self.id || self.mesh.has_room(to)
     }
 
     /// Sends what the keeper has to say, as far as lanes have room.
@@ -303,8 +312,8 @@ impl<K: Kernel> Core<K> {
 
     /// Another core, or this one, has something to tell.
     pub(crate) fn on_psync(&mut self, from: CoreId, note: PsyncMessage) {
-        if self.lending.is_out() {
-            return self.lending.note_later(from, note);
+        if self.transfer.is_out() {
+            return self.transfer.note_later(from, note);
         }
         match note {
             PsyncMessage::Prepare(number) => {
@@ -331,7 +340,7 @@ impl<K: Kernel> Core<K> {
                 self.executor.effects.turn_off();
                 self.executor.shard.note_expired(false);
                 // A log still wants to know who was evicted.
-                self.executor.shard.note_victims(self.writer.is_some());
+                self.executor.shard.note_victims(self.wal.exists());
             }
             PsyncMessage::Begin { conn, id, offset } => self.begin_keys(conn, &id, offset),
             PsyncMessage::Continue { conn, id, chunks } => self.continue_stream(conn, &id, chunks),
@@ -375,7 +384,7 @@ impl<K: Kernel> Core<K> {
     /// The keeper need not remember those that wait no more.
     fn forget_waits(&mut self) {
         let mut waiting = std::mem::take(&mut self.replication.waiting);
-        let over: Vec<ReplyHandle> = waiting.extract_if(.., |ticket| !self.surveys.contains_key(ticket)).collect();
+        let over: Vec<ReplyHandle> = waiting.extract_if(.., |ticket| !self.commands.is_gathering(ticket)).collect();
         self.replication.waiting = waiting;
         over.into_iter().for_each(|ticket| self.send_psync(KEEPER, PsyncMessage::Unwait(ticket)));
     }

@@ -1,7 +1,9 @@
 //! One core's part in following another server, see [`crate::psync::replica`]: what its clients may do meanwhile, and what becomes of its keys.
 
+use super::Release;
 use crate::config::settings::{Origin, Settings};
 use crate::exec::blocking::UnblockReason;
+use crate::mesh::message::ReplyHandle;
 use crate::mesh::scatter_gather::ShardQuery;
 use crate::mesh::slot_map::CoreId;
 use crate::runtime::core::Core;
@@ -37,6 +39,21 @@ impl ReadRestriction {
             ReadRestriction::Half => !command.flags.has(Flags::LOADING) && !matches!(command.name, "replicaof" | "slaveof"),
             ReadRestriction::Stale => !command.flags.has(Flags::STALE),
         }
+    }
+}
+
+/// `REPLICAOF NO ONE` commands that wait until nothing more can arrive from the former primary.
+#[derive(Default)]
+pub(crate) struct Promotions(Vec<(ReplyHandle, Release)>);
+
+impl Promotions {
+    pub(crate) fn add(&mut self, handle: ReplyHandle, release: Release) {
+        self.0.push((handle, release));
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 }
 
@@ -92,9 +109,9 @@ impl<K: Kernel> Core<K> {
         if self.promotions.is_empty() {
             return;
         }
-        for (ticket, release) in std::mem::take(&mut self.promotions) {
+        for (ticket, release) in std::mem::take(&mut self.promotions.0) {
             let Some(released) = release.get() else {
-                self.promotions.push((ticket, release));
+                self.promotions.add(ticket, release);
                 continue;
             };
             if self.connection(ticket.conn).is_none() {

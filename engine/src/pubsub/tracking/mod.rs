@@ -12,11 +12,12 @@ pub(crate) use table::TrackingTable;
 pub use table::{KeysRead, TrackingClient};
 
 use crate::config::settings::ClientClass;
+use crate::exec::commit_queue::CommitWaiter;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
-use crate::persistence::wal::commit_wait::CommitWaiter;
+use crate::persistence::commit::CommitLog;
 use crate::pubsub::{Message, Name};
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
@@ -110,21 +111,21 @@ impl<K: Kernel> Core<K> {
 
     /// Another core's request, or one of this core, will read for a copy.
     pub(crate) fn take_tracked(&mut self, from: CoreId, ticket: ReplyHandle) {
-        self.copies.mark(from, ticket);
+        self.tracking.mark(from, ticket);
     }
 
     /// A request has run that may have been marked.
     #[inline]
     pub(crate) fn end_tracked(&mut self, from: CoreId, ticket: ReplyHandle, request: impl FnOnce() -> Vec<Box<[u8]>>) {
-        if self.copies.take_mark(from, ticket) {
+        if self.tracking.take_mark(from, ticket) {
             self.remember_keys(TrackingClient { core: from, conn: ticket.conn }, &request());
         }
     }
 
     /// A client has read keys of this core.
     pub(crate) fn remember_keys(&mut self, cacher: TrackingClient, keys: &[Box<[u8]>]) {
-        let was_idle = self.copies.is_idle();
-        keys.iter().for_each(|key| self.copies.remember(key, cacher));
+        let was_idle = self.tracking.is_idle();
+        keys.iter().for_each(|key| self.tracking.remember(key, cacher));
         if was_idle {
             self.update_key_hooks();
         }
@@ -135,7 +136,7 @@ impl<K: Kernel> Core<K> {
         let keys_max = self.executor.settings.tracked_keys_max;
         // Each core has its part, and more than nothing.
         let keys_max = if keys_max == 0 { 0 } else { keys_max.div_ceil(usize::from(self.placement.core_count())) };
-        while let Some((name, keepers)) = self.copies.give_up(keys_max) {
+        while let Some((name, keepers)) = self.tracking.give_up(keys_max) {
             let keys: Arc<[Name]> = Arc::new([name]);
             keepers.into_iter().for_each(|cacher| self.send_invalidation(cacher, Some(keys.clone()), Concern::Read { is_own: false }));
         }
@@ -143,7 +144,7 @@ impl<K: Kernel> Core<K> {
 
     /// Tells those who listen to keys that begin in some way what has changed: once a turn, in one message for each way.
     pub(crate) fn broadcast_invalidations(&mut self) {
-        for news in self.copies.take_news() {
+        for news in self.tracking.take_news() {
             self.send_invalidation(news.cacher, Some(news.keys.into_iter().collect()), Concern::Listens { is_own: news.is_own });
         }
     }
@@ -156,14 +157,14 @@ impl<K: Kernel> Core<K> {
         let [early, late] = split_read(requests, |command| caching.counts(command));
         self.remember_keys(cacher, &early);
         if !late.is_empty() {
-            self.copies.late.push((cacher, late));
+            self.tracking.late.push((cacher, late));
         }
     }
 
     /// What was touched has been told.
     #[inline]
     pub(crate) fn remember_late(&mut self) {
-        while let Some((cacher, keys)) = self.copies.late.pop() {
+        while let Some((cacher, keys)) = self.tracking.late.pop() {
             self.remember_keys(cacher, &keys);
         }
     }
@@ -195,7 +196,7 @@ impl<K: Kernel> Core<K> {
         if self.connection(id).and_then(|conn| conn.caching.as_ref()).is_some_and(|caching| caching.counts_reads()) {
             let keys = requests.iter().filter(|request| is_script(request)).flat_map(keys_read).collect();
             if late {
-                self.copies.late.push((TrackingClient { core: self.id, conn: id }, keys));
+                self.tracking.late.push((TrackingClient { core: self.id, conn: id }, keys));
             } else {
                 self.remember_on_owners(id, keys);
             }
@@ -215,12 +216,12 @@ impl<K: Kernel> Core<K> {
     /// what it wrote.
     pub(crate) fn remember_transaction(&mut self, cacher: TrackingClient, transaction: &Transaction) {
         let reads = |request: &&Request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::READONLY) || is_script(request);
-        self.copies.late.push((cacher, transaction.requests.iter().filter(reads).flat_map(keys_read).collect()));
+        self.tracking.late.push((cacher, transaction.requests.iter().filter(reads).flat_map(keys_read).collect()));
     }
 
     /// Tells those who have copies what was touched; `author` did it.
     pub(crate) fn invalidate_key(&mut self, touched: &ModifiedKeys, author: Option<TrackingClient>) {
-        if self.copies.is_idle() {
+        if self.tracking.is_idle() {
             return;
         }
         let mut is_emptied = false;
@@ -229,29 +230,28 @@ impl<K: Kernel> Core<K> {
                 Touch::Database(_) => is_emptied = true,
                 Touch::Key(_, _, Fate::Made | Fate::Missed | Fate::Joined | Fate::Kept | Fate::Trimmed | Fate::FieldsEnded) => {}
                 Touch::Key(_, key, _) => {
-                    if let Some((name, keepers)) = self.copies.forget(key) {
+                    if let Some((name, keepers)) = self.tracking.forget(key) {
                         let keys: Arc<[Name]> = Arc::new([name]);
                         for cacher in keepers {
                             self.send_invalidation(cacher, Some(keys.clone()), Concern::Read { is_own: author == Some(cacher) });
                         }
                     }
-                    self.copies.match_prefixes(key, author);
+                    self.tracking.match_prefixes(key, author);
                 }
             }
         }
         if is_emptied {
             self.invalidate_all();
         }
-        if self.copies.is_idle() {
+        if self.tracking.is_idle() {
             self.update_key_hooks();
         }
     }
 
     /// Tells this core's clients that they have to forget everything. Every core does so that has emptied a database.
     pub(crate) fn invalidate_all(&mut self) {
-        self.copies.clear();
-        let cachers: Vec<ConnId> =
-            self.connections.iter().flatten().filter(|conn| conn.modes.has(Modes::CACHES)).map(|conn| conn.id).collect();
+        self.tracking.clear();
+        let cachers: Vec<ConnId> = self.clients.iter().filter(|conn| conn.modes.has(Modes::CACHES)).map(|conn| conn.id).collect();
         cachers.into_iter().for_each(|id| self.on_invalidation(id, None, Concern::Read { is_own: false }));
     }
 
@@ -260,11 +260,11 @@ impl<K: Kernel> Core<K> {
             return self.on_invalidation(cacher.conn, keys, concern);
         }
         let item = MeshMessage::Stale(cacher.conn, keys, concern);
-        if self.parking.is_empty() {
-            self.peers.put(cacher.core, Channel::Answer, item);
+        if self.commit_queue.is_empty() {
+            self.mesh.put(cacher.core, Channel::Answer, item);
         } else {
             // The answer that brings the copy may still wait.
-            self.parking.park(self.parking.wanted(), CommitWaiter::Stale(cacher.core, Box::new(item)));
+            self.after_commit(self.executor.journal.requested(), CommitWaiter::Stale(cacher.core, Box::new(item)));
         }
     }
 
@@ -331,8 +331,8 @@ impl<K: Kernel> Core<K> {
             hard_bytes => hard_bytes,
         };
         let message = Message::new(bytes, &self.pubsub.message_bytes);
-        let Core { connections, pubsub, .. } = self;
-        let conn = connections[id.index as usize].as_deref_mut().expect("just seen");
+        let Core { clients, pubsub, .. } = self;
+        let conn = clients.get_mut(id).expect("just seen");
         if !pubsub.tell(conn, &message, bytes_max) {
             self.close_over_limit(vec![id]);
         }
@@ -343,7 +343,7 @@ impl<K: Kernel> Core<K> {
         let Some(conn) = self.connection(id) else { return };
         let Some(caching) = conn.caching.take() else { return };
         conn.modes.set(Modes::CACHES, false);
-        self.copies.clients -= 1;
+        self.tracking.clients -= 1;
         if caching.is_broadcast {
             let cacher = TrackingClient { core: self.id, conn: id };
             for core in self.placement.cores() {
@@ -358,16 +358,16 @@ impl<K: Kernel> Core<K> {
         let Some(conn) = self.connection(id) else { return };
         let is_new = conn.caching.replace(Box::new(caching)).is_none();
         conn.modes.set(Modes::CACHES, true);
-        self.copies.clients += usize::from(is_new);
+        self.tracking.clients += usize::from(is_new);
         self.update_key_hooks();
     }
 
     /// A client of some core listens to keys that begin like this; to none any more, if there is no way.
     pub(crate) fn on_broadcast_prefixes(&mut self, cacher: TrackingClient, prefixes: &[Box<[u8]>]) {
         if prefixes.is_empty() {
-            self.copies.listen_no_longer(cacher);
+            self.tracking.listen_no_longer(cacher);
         } else {
-            self.copies.listen(cacher, prefixes);
+            self.tracking.listen(cacher, prefixes);
         }
         self.update_key_hooks();
     }
@@ -420,6 +420,11 @@ fn names(keys: &Invalidation, reply: &mut Reply<'_>) {
             keys.iter().for_each(|key| reply.bulk(key));
         }
     }
+}
+
+/// The number of whoever is told instead: 0 for nobody, -1 if nothing is tracked.
+pub(crate) fn redirect_of(caching: Option<&TrackingOptions>) -> i64 {
+    caching.map_or(-1, |caching| caching.redirect.map_or(0, |(client_id, _)| client_id as i64))
 }
 
 #[cfg(test)]

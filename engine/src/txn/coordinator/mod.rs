@@ -11,6 +11,7 @@
 
 mod single_element;
 
+use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY};
 use crate::fault_injection::{Bug, planted};
 use crate::mesh::channels::Channel;
@@ -19,7 +20,6 @@ use crate::mesh::slot_map::CoreId;
 use crate::namespaces::rules::adds_to;
 use crate::net::connection::{Modes, Stalls};
 use crate::persistence::wal::buffer::{COMMAND_BYTES_MAX, DISK_FULL, PartTag, TOO_LARGE, WalBuffer};
-use crate::persistence::wal::commit_wait::CommitWaiter;
 use crate::persistence::wal::policy::Level;
 use crate::pubsub::keyspace_events::KeyspaceEvent;
 use crate::pubsub::tracking::{KeysRead, TrackingClient};
@@ -126,7 +126,7 @@ impl<K: Kernel> Core<K> {
             Spread::Everywhere => self.placement.cores().map(Portion::whole).collect(),
             _ => Portion::all(&request, self.placement, self.executor.settings.db_count),
         };
-        self.stall(id, Stalls::JOINT);
+        self.clients.stall(id, Stalls::JOINT);
         self.begin_errand(ticket, Operation::Command(request), parts);
     }
 
@@ -140,11 +140,10 @@ impl<K: Kernel> Core<K> {
     fn begin_errand(&mut self, ticket: ReplyHandle, errand: Operation, portions: Vec<Portion>) {
         let parts: Vec<Part> = portions.into_iter().map(Part::of).collect();
         self.executor.metrics.joints += 1;
-        let number = self.joint_next;
-        self.joint_next += 1;
+        let number = self.txn.next_number();
         let now = self.now_ms();
         let cores: Vec<CoreId> = parts.iter().map(|part| part.portion.core).collect();
-        self.joints.insert(
+        self.txn.operations.insert(
             number,
             CrossShardOp {
                 ticket,
@@ -167,7 +166,7 @@ impl<K: Kernel> Core<K> {
     }
 
     fn ask_hold(&mut self, number: u64, index: usize, core: CoreId, wait: bool) {
-        let Some(joint) = self.joints.get(&number) else { return };
+        let Some(joint) = self.txn.operations.get(&number) else { return };
         let (joint_id, now, portion) = (TxnId { core: self.id, number }, joint.now, &joint.parts[index].portion);
         let ticket = joint.ticket;
         let hold = match &joint.errand {
@@ -206,7 +205,7 @@ impl<K: Kernel> Core<K> {
 
     /// Another core's command wants keys of this one, or all of it.
     pub(crate) fn on_lock_request(&mut self, hold: LockRequest) {
-        if self.lending.is_busy() && (!hold.patient || self.is_draining()) {
+        if self.transfer.is_busy() && (!hold.patient || self.is_draining()) {
             return self.answer_hold(hold.joint, LockOutcome::InScript, Lsn(0));
         }
         match self.executor.holds.hold(hold.joint, &hold.extent) {
@@ -277,7 +276,7 @@ impl<K: Kernel> Core<K> {
         let held = Box::new(LockReply { joint, core: self.id, outcome });
         if until > Lsn(0) {
             // What it shows may end up in another core's log, which must not be ahead of this one.
-            return self.parking.park(until, CommitWaiter::Held(held));
+            return self.after_commit(until, CommitWaiter::Held(held));
         }
         self.send_message(joint.core, Channel::Answer, MeshMessage::Held(held));
     }
@@ -330,7 +329,7 @@ impl<K: Kernel> Core<K> {
     /// A core says whether it holds its keys.
     pub(crate) fn on_lock_reply(&mut self, held: LockReply) {
         let number = held.joint.number;
-        let joint = self.joints.get_mut(&number).expect("a hold is answered before its command ends");
+        let joint = self.txn.operations.get_mut(&number).expect("a hold is answered before its command ends");
         let index = joint.parts.iter().position(|part| part.portion.core == held.core).expect("only parts are asked");
         joint.parts[index].outcome = Some(held.outcome);
         match joint.phase {
@@ -363,7 +362,7 @@ impl<K: Kernel> Core<K> {
     }
 
     fn order(&mut self, number: u64, index: usize) {
-        let joint = self.joints.get_mut(&number).expect("under way");
+        let joint = self.txn.operations.get_mut(&number).expect("under way");
         joint.phase = Phase::Ordering(index);
         let core = joint.parts[index].portion.core;
         self.ask_hold(number, index, core, true);
@@ -371,7 +370,7 @@ impl<K: Kernel> Core<K> {
 
     /// Lets go of what is held, with nothing done.
     fn let_go(&mut self, number: u64) {
-        let joint = self.joints.get_mut(&number).expect("under way");
+        let joint = self.txn.operations.get_mut(&number).expect("under way");
         let now = joint.now;
         let mut held = Vec::new();
         for part in &mut joint.parts {
@@ -390,7 +389,7 @@ impl<K: Kernel> Core<K> {
 
     fn give_up(&mut self, number: u64, why: Abort) {
         self.let_go(number);
-        let joint = self.joints.remove(&number).expect("finished once");
+        let joint = self.txn.operations.remove(&number).expect("finished once");
         let end = match (joint.errand, why) {
             (Operation::Command(_), Abort::Words(why)) => {
                 self.executor.metrics.count_error(why);
@@ -405,7 +404,7 @@ impl<K: Kernel> Core<K> {
     /// All keys are held: does the work.
     fn work(&mut self, number: u64) {
         self.remember_joint(number);
-        let joint = self.joints.get_mut(&number).expect("under way");
+        let joint = self.txn.operations.get_mut(&number).expect("under way");
         joint.phase = Phase::Settling;
         let ticket = joint.ticket;
         let Operation::Command(request) = &joint.errand else { return self.work_on_loans(number) };
@@ -413,10 +412,10 @@ impl<K: Kernel> Core<K> {
         if command.patience.is_some() && (self.connection(ticket.conn).is_none() || self.is_over(ticket)) {
             // Whoever waited is gone, or has waited long enough: what came for it stays for others.
             self.let_go(number);
-            self.joints.remove(&number);
+            self.txn.operations.remove(&number);
             return self.finish(ticket, End::Reply(NOTHING.to_vec()));
         }
-        let joint = self.joints.get_mut(&number).expect("under way");
+        let joint = self.txn.operations.get_mut(&number).expect("under way");
         let Operation::Command(request) = &joint.errand else { unreachable!("just seen") };
         match command.spread {
             Spread::Sum | Spread::Gather | Spread::Read if !command.flags.has(Flags::WRITE) => {
@@ -427,7 +426,7 @@ impl<K: Kernel> Core<K> {
                 }
                 let reply = join(request, joint.parts.iter().map(|part| (&part.portion, part.reply.as_deref())));
                 self.let_go(number);
-                let joint = self.joints.remove(&number).expect("finished once");
+                let joint = self.txn.operations.remove(&number).expect("finished once");
                 self.finish(joint.ticket, End::Reply(reply));
             }
             Spread::Sum | Spread::Gather | Spread::Read | Spread::Each | Spread::Everywhere => {
@@ -442,11 +441,11 @@ impl<K: Kernel> Core<K> {
 
     /// If the client keeps copies, the cores remember what it reads before they let go.
     fn remember_joint(&mut self, number: u64) {
-        let id = self.joints[&number].ticket.conn;
+        let id = self.txn.operations[&number].ticket.conn;
         if self.connection(id).is_none_or(|conn| !conn.modes.has(Modes::CACHES)) {
             return;
         }
-        let requests = match &self.joints[&number].errand {
+        let requests = match &self.txn.operations[&number].errand {
             Operation::Command(request) => vec![request.clone()],
             Operation::Transaction(transaction) => transaction.requests.to_vec(),
         };
@@ -455,7 +454,7 @@ impl<K: Kernel> Core<K> {
 
     /// What a transaction's client has read in it and keeps copies of, by the core that has it.
     fn read_in_transaction(&mut self, number: u64) -> HashMap<CoreId, KeysRead> {
-        let joint = &self.joints[&number];
+        let joint = &self.txn.operations[&number];
         let Operation::Transaction(transaction) = &joint.errand else { return HashMap::new() };
         let (id, requests) = (joint.ticket.conn, transaction.requests.clone());
         let mut read = HashMap::new();
@@ -470,7 +469,7 @@ impl<K: Kernel> Core<K> {
 
     /// Brings the records here, runs the command on them, sends back what changed.
     fn work_on_scratch(&mut self, number: u64) {
-        let joint = self.joints.get_mut(&number).expect("under way");
+        let joint = self.txn.operations.get_mut(&number).expect("under way");
         let mut records: Vec<Replacement> = Vec::new();
         for part in &mut joint.parts {
             let Some(LockOutcome::Granted(KeyView::Records(found))) = &mut part.outcome else { unreachable!("records were asked for") };
@@ -478,7 +477,7 @@ impl<K: Kernel> Core<K> {
             records.extend(found.map(|((db, key), record)| Replacement { db: *db, key: key.clone(), record, is_kept: false }));
         }
         let Operation::Command(request) = &joint.errand else { unreachable!("transactions run on loans") };
-        let (reply, changed) = self.scratch.run(&mut self.executor, &self.kernel, self.shared.key_seed, request, records, joint.now);
+        let (reply, changed) = self.txn.scratch.run(&mut self.executor, &self.kernel, self.shared.key_seed, request, records, joint.now);
         joint.notices = self.executor.notices.take();
         if changed.iter().flat_map(|changed| &changed.record).map(Vec::len).sum::<usize>() > COMMAND_BYTES_MAX {
             return self.give_up(number, Abort::Words(TOO_LARGE));
@@ -498,7 +497,7 @@ impl<K: Kernel> Core<K> {
 
     /// Runs a transaction on the shards that were lent.
     fn work_on_loans(&mut self, number: u64) {
-        let joint = self.joints.get_mut(&number).expect("under way");
+        let joint = self.txn.operations.get_mut(&number).expect("under way");
         let mut loans = Vec::with_capacity(joint.parts.len());
         for part in &mut joint.parts {
             let Some(LockOutcome::Granted(KeyView::Loan(lent))) = part.outcome.take() else { unreachable!("a shard was asked for") };
@@ -513,7 +512,7 @@ impl<K: Kernel> Core<K> {
 
     /// A transaction has run on the shards that were lent, or was cut off: gives them back.
     pub(crate) fn settle_loans(&mut self, number: u64, loans: Vec<(CoreId, Box<TransferredShard>)>, replies: Option<Replies>) {
-        let joint = self.joints.get_mut(&number).expect("under way");
+        let joint = self.txn.operations.get_mut(&number).expect("under way");
         joint.replies = replies;
         joint.notices = self.executor.notices.take();
         let works = loans.iter().map(|_| Work::Store(Vec::new())).collect();
@@ -524,7 +523,7 @@ impl<K: Kernel> Core<K> {
     }
 
     pub(crate) fn settle_parts(&mut self, number: u64, works: Vec<Work>) {
-        let joint = self.joints.get_mut(&number).expect("under way");
+        let joint = self.txn.operations.get_mut(&number).expect("under way");
         let now = joint.now;
         let cores: Vec<CoreId> = joint.parts.iter().map(|part| part.portion.core).collect();
         let count = cores.len();
@@ -537,10 +536,10 @@ impl<K: Kernel> Core<K> {
         if part.as_ref().is_some_and(|part| part.mode == PartMode::Cut) {
             let Some(begun) = self.begin_cut(number, works) else { return };
             works = begun;
-            self.joints.get_mut(&number).expect("under way").cut = true;
+            self.txn.operations.get_mut(&number).expect("under way").cut = true;
         }
         let mut loans: Vec<Option<Box<TransferredShard>>> =
-            self.joints.get_mut(&number).expect("under way").parts.iter_mut().map(|part| part.loan.take()).collect();
+            self.txn.operations.get_mut(&number).expect("under way").parts.iter_mut().map(|part| part.loan.take()).collect();
         let mut read = self.read_in_transaction(number);
         for (index, (core, work)) in cores.into_iter().zip(works).enumerate() {
             let part = part.clone().filter(|_| !matches!(work, Work::Nothing));
@@ -553,7 +552,7 @@ impl<K: Kernel> Core<K> {
     /// How the log keeps the parts of a command together; `None` if only one core writes, or nothing is logged.
     fn part_tag(&mut self, id: TxnId) -> Option<PartTag> {
         let journal = &self.executor.journal;
-        let joint = self.joints.get_mut(&id.number).expect("under way");
+        let joint = self.txn.operations.get_mut(&id.number).expect("under way");
         let is_logged = match &joint.errand {
             Operation::Command(request) => {
                 let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
@@ -573,7 +572,7 @@ impl<K: Kernel> Core<K> {
         }
         joint.logged = participants.clone();
         let mode = if journal.ladder().parks_reads() { PartMode::Held } else { PartMode::Cut };
-        Some(PartTag { joint: id, mode, participants, line: self.lines.drawn() })
+        Some(PartTag { joint: id, mode, participants, line: self.txn.barriers.drawn() })
     }
 
     /// The work of a command over several cores on this one. Ends the hold, unless it is kept until other cores' parts are durable.
@@ -602,7 +601,7 @@ impl<K: Kernel> Core<K> {
         };
         if part_mode.is_some() {
             let last = self.executor.journal.end_part(now);
-            self.open_parts.insert(joint, last);
+            self.wal.open_part(joint, last);
             if held {
                 until = self.executor.journal.park_until(Level::Batch, last);
             }
@@ -627,7 +626,7 @@ impl<K: Kernel> Core<K> {
         }
         let Some(reply) = reply else { return };
         if until > Lsn(0) && !cut {
-            return self.parking.park(until, CommitWaiter::Settled(joint, reply));
+            return self.after_commit(until, CommitWaiter::Settled(joint, reply));
         }
         // A line waits until all parts are made: that must not wait for a line.
         self.send_message(joint.core, Channel::Answer, MeshMessage::Settled { joint, reply, late: until > Lsn(0) });
@@ -685,14 +684,14 @@ impl<K: Kernel> Core<K> {
 
     /// All parts of a command are as durable as they must be, on every core.
     pub(crate) fn on_release(&mut self, joint: TxnId) {
-        self.open_parts.remove(&joint);
+        self.wal.close_part(joint);
         self.wake_waiters(joint);
         self.release_responses(joint);
     }
 
     /// A core has done its part.
     pub(crate) fn on_committed(&mut self, id: TxnId, from: CoreId, reply: Vec<u8>, late: bool) {
-        let joint = self.joints.get_mut(&id.number).expect("a command ends after its parts");
+        let joint = self.txn.operations.get_mut(&id.number).expect("a command ends after its parts");
         let part = joint.parts.iter_mut().find(|part| part.portion.core == from).expect("only parts answer");
         part.settles = false;
         if part.reply.is_none() {
@@ -703,12 +702,12 @@ impl<K: Kernel> Core<K> {
     }
 
     fn finish_if_settled(&mut self, number: u64) {
-        let Some(joint) = self.joints.get_mut(&number) else { return };
+        let Some(joint) = self.txn.operations.get_mut(&number) else { return };
         if joint.parts.iter().any(|part| part.settles) {
             return;
         }
         let CrossShardOp { ticket, errand, parts, logged, cut, late, replies, notices, .. } =
-            self.joints.remove(&number).expect("just seen");
+            self.txn.operations.remove(&number).expect("just seen");
         if let Operation::Command(request) = &errand
             && parts.len() == 1
         {
@@ -735,7 +734,7 @@ impl<K: Kernel> Core<K> {
     /// anything, and clients of other cores have copies too.
     pub(crate) fn tell_others_emptied(&mut self, request: &Request) {
         if request.empties() {
-            self.peers.others().for_each(|core| self.peers.put(core, Channel::Ask, MeshMessage::Emptied));
+            self.mesh.others().for_each(|core| self.mesh.put(core, Channel::Ask, MeshMessage::Emptied));
         }
     }
 

@@ -32,7 +32,7 @@ fn has_source(portion: &Portion, apart: &MoveApart<'_>) -> bool {
 impl<K: Kernel> Core<K> {
     /// The first key that is there decides which core runs the command.
     pub(super) fn work_on_first(&mut self, number: u64) {
-        let joint = self.joints.get(&number).expect("under way");
+        let joint = self.txn.operations.get(&number).expect("under way");
         let Operation::Command(request) = &joint.errand else { unreachable!("a command's way") };
         let mut there: HashMap<&[u8], usize> = HashMap::new();
         for (index, part) in joint.parts.iter().enumerate() {
@@ -50,7 +50,7 @@ impl<K: Kernel> Core<K> {
 
     /// One core gives the element, the other takes it.
     pub(super) fn work_on_move(&mut self, number: u64) {
-        let joint = self.joints.get_mut(&number).expect("under way");
+        let joint = self.txn.operations.get_mut(&number).expect("under way");
         let Operation::Command(request) = &joint.errand else { unreachable!("a command's way") };
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         // One that may wait and does not say how long will be refused.
@@ -78,17 +78,17 @@ impl<K: Kernel> Core<K> {
 
     /// None of the keys is there: the answer, or the refusal, is that of a shard with nothing in it.
     fn end_without_keys(&mut self, number: u64) {
-        let joint = self.joints.get(&number).expect("under way");
+        let joint = self.txn.operations.get(&number).expect("under way");
         let Operation::Command(request) = &joint.errand else { unreachable!("a command's way") };
         self.executor.may_wait = may_wait(COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
-        let (reply, _) = self.scratch.run(&mut self.executor, &self.kernel, self.shared.key_seed, request, Vec::new(), joint.now);
+        let (reply, _) = self.txn.scratch.run(&mut self.executor, &self.kernel, self.shared.key_seed, request, Vec::new(), joint.now);
         self.executor.may_wait = false;
         self.end_with(number, reply);
     }
 
     fn end_with(&mut self, number: u64, reply: Vec<u8>) {
         self.let_go(number);
-        let joint = self.joints.remove(&number).expect("finished once");
+        let joint = self.txn.operations.remove(&number).expect("finished once");
         self.finish(joint.ticket, End::Reply(reply));
     }
 }

@@ -9,19 +9,20 @@
 //! can turn ([`progress`]).
 
 mod progress;
+pub(crate) mod session;
 mod undo;
 
 pub(crate) use progress::{CUT_OFF, Pause, Progress, ReplyTarget, Suspended};
 pub(crate) use undo::Image;
 
 use crate::auth::Caller;
+use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY};
 use crate::exec::pipeline::held_key;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::persistence::wal::buffer::DISK_FULL;
-use crate::persistence::wal::commit_wait::CommitWaiter;
 use crate::pubsub::tracking::TrackingClient;
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
@@ -153,7 +154,7 @@ impl Transaction {
         let placement = core.placement;
         let cores = self.cores_declared(placement);
         // A script on several cores' keys, or one among other commands, could reach for any.
-        let is_open = self.has_script() && (cores.len() > 1 || self.requests.len() > 1 || core.script_shelf.roams(&self.requests[0]));
+        let is_open = self.has_script() && (cores.len() > 1 || self.requests.len() > 1 || core.scripts.roams(&self.requests[0]));
         if is_open { placement.cores().collect() } else { cores }
     }
 
@@ -232,7 +233,7 @@ impl<K: Kernel> Core<K> {
         match self.run_transaction(transaction) {
             Ran::Through(Outcome::Busy, _) => None,
             Ran::Through(Outcome::Roams, _) => {
-                self.script_shelf.note_roamer(&transaction.requests[0]);
+                self.scripts.note_roamer(&transaction.requests[0]);
                 None
             }
             ran => Some(ran),
@@ -247,7 +248,7 @@ impl<K: Kernel> Core<K> {
                     self.mark_tracked(core, ticket);
                 }
                 self.executor.metrics.hops += 1;
-                self.peers.put(core, Channel::Ask, MeshMessage::Transaction(ticket, Box::new(transaction)));
+                self.mesh.put(core, Channel::Ask, MeshMessage::Transaction(ticket, Box::new(transaction)));
             }
             _ => self.send_cross_shard_multi(ticket, transaction),
         }
@@ -261,7 +262,7 @@ impl<K: Kernel> Core<K> {
 
     /// Runs a transaction of another core's connection, all of whose keys are here.
     pub(crate) fn on_transaction(&mut self, from: CoreId, ticket: ReplyHandle, transaction: &Transaction) {
-        let is_marked = self.copies.take_mark(from, ticket);
+        let is_marked = self.tracking.take_mark(from, ticket);
         // A request that this connection sent before may still wait here.
         if self.executor.holds.is_asking(from, ticket.conn) {
             return self.tell_home(from, ticket, Outcome::Busy, Lsn(0));
@@ -280,7 +281,7 @@ impl<K: Kernel> Core<K> {
     /// Tells a connection's core what came of its transaction, when the log is durable up to `until`.
     pub(crate) fn tell_home(&mut self, home: CoreId, ticket: ReplyHandle, outcome: Outcome, until: Lsn) {
         if until > Lsn(0) {
-            return self.parking.park(until, CommitWaiter::Outcome(home, ticket, Box::new(outcome)));
+            return self.after_commit(until, CommitWaiter::Outcome(home, ticket, Box::new(outcome)));
         }
         self.send_message(home, Channel::Answer, MeshMessage::Outcome(ticket, Box::new(outcome)));
     }
@@ -288,8 +289,8 @@ impl<K: Kernel> Core<K> {
     /// Runs a transaction on this core's shard, unless somebody holds one of its keys.
     fn run_transaction(&mut self, transaction: &Transaction) -> Ran {
         let now = self.now_ms();
-        let Core { executor, watches, lending, .. } = self;
-        if transaction.is_held(executor) || lending.is_busy() {
+        let Core { executor, watches, transfer, .. } = self;
+        if transaction.is_held(executor) || transfer.is_busy() {
             return Ran::Through(Outcome::Busy, Lsn(0));
         }
         if transaction.is_disturbed(executor, watches, |_| true, now) {

@@ -86,8 +86,7 @@ impl<K: Kernel> Core<K> {
                 Ran::Through(Outcome::Roams, Lsn(0))
             }
             Pause::Suspended => {
-                let hold = TxnId { core: self.id, number: self.joint_next };
-                self.joint_next += 1;
+                let hold = TxnId { core: self.id, number: self.txn.next_number() };
                 self.executor.holds.hold(hold, &LockScope::Whole).expect("it was asked before whether anything is held");
                 progress.loans.push((self.id, self.lend_in_group()));
                 Ran::Partly(Box::new(Suspended { progress, hold: Some(hold), teller: ReplyTarget::Joint(0) }))
@@ -105,12 +104,12 @@ impl<K: Kernel> Core<K> {
     /// A script that takes long goes on with the next turn.
     pub(crate) fn keep_suspended(&mut self, mut suspended: Suspended, teller: ReplyTarget) {
         suspended.teller = teller;
-        self.suspended.push(suspended);
+        self.txn.suspended.push(suspended);
     }
 
     /// Goes on with every script that takes long, for a slice each.
     pub(crate) fn resume_scripts(&mut self) {
-        for suspended in std::mem::take(&mut self.suspended) {
+        for suspended in std::mem::take(&mut self.txn.suspended) {
             self.go_on(suspended);
         }
     }
@@ -128,7 +127,7 @@ impl<K: Kernel> Core<K> {
         }
         let pause = self.advance(&mut suspended.progress);
         if pause == Pause::Suspended {
-            return self.suspended.push(suspended);
+            return self.txn.suspended.push(suspended);
         }
         let Suspended { progress, hold, teller, .. } = suspended;
         let Progress { replies, now, until, mut loans, footing, .. } = progress;

@@ -9,6 +9,7 @@ mod group;
 use crate::exec::executor::Job;
 use crate::fault_injection::{Bug, planted};
 use crate::mesh::slot_map::CoreId;
+use crate::persistence::commit::CommitLog;
 use crate::persistence::wal::barrier::line_after_ns;
 use crate::persistence::wal::policy::{DurabilityPolicy, Level};
 use crate::txn::locks::TxnId;
@@ -95,6 +96,8 @@ struct Gaps {
 
 /// One core's entries that are not yet durable.
 pub struct WalBuffer {
+    /// See [`CommitLog::requested`].
+    requested: Lsn,
     /// The log is open and some namespace is logged.
     on: bool,
     muted: bool,
@@ -138,6 +141,7 @@ pub struct WalBuffer {
 impl Default for WalBuffer {
     fn default() -> WalBuffer {
         WalBuffer {
+            requested: Lsn(0),
             on: false,
             muted: false,
             open: false,
@@ -166,6 +170,33 @@ impl Default for WalBuffer {
             words: Vec::new(),
             cores: Vec::new(),
         }
+    }
+}
+
+impl CommitLog for WalBuffer {
+    #[inline]
+    fn appended(&self) -> Lsn {
+        self.last()
+    }
+
+    #[inline]
+    fn committed(&self) -> Lsn {
+        self.safe()
+    }
+
+    #[inline]
+    fn request_commit(&mut self, lsn: Lsn) {
+        self.requested = self.requested.max(lsn);
+    }
+
+    #[inline]
+    fn requested(&self) -> Lsn {
+        self.requested
+    }
+
+    #[inline]
+    fn is_backlogged(&self) -> bool {
+        self.is_full()
     }
 }
 

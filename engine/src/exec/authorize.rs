@@ -1,107 +1,25 @@
 //! Whose connection it is, and whether its requests may run: what asks [`shards::acl::Permissions::check`] for every request of a
 //! connection that is not allowed everything, and remembers what was refused.
 
+use crate::auth::Origin;
 use crate::auth::audit::cut;
-use crate::auth::{AclDenial, Caller, Context, User, Verdict, VerifiedIdentity, read_token};
+use crate::auth::session::WRONG_PASS;
+use crate::auth::{AclDenial, Caller, Context, User, read_token};
 use crate::mesh::message::ReplyHandle;
-use crate::net::connection::{Connection, Modes, Stalls};
-use crate::pubsub::ChannelKind;
-use crate::runtime::core::Core;
+use crate::net::connection::{Modes, Stalls};
+use crate::runtime::core::{Core, context};
 use crate::txn::locks::Request;
 use netio::{ConnId, Kernel};
 use shards::Db;
-use shards::acl::{Denial, Find, by_number};
-use shards::command::{COMMANDS_BY_NUMBER, Flags, Resolved, resolve};
+use shards::acl::Denial;
+use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wire::Args;
+use std::net::SocketAddr;
 use std::sync::Arc;
-
-/// What a client of another machine is told in protected mode. Clients look for the first word.
-pub(crate) const PROTECTED: &[u8] =
-    b"-DENIED This server is in protected mode: it takes clients of other machines only when the default user \
-needs a password. Set one (requirepass), or set protected-mode to no.\r\n";
-
-/// A login that failed, whatever was wrong with it: nobody learns which names exist.
-pub(crate) const WRONG_PASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 
 /// What whoever has failed too often is told, without a look at what they say.
 fn locked_out(wait_s: u64) -> String {
     format!("LOCKED too many failed logins, try again in {wait_s} seconds")
-}
-
-/// Requests to log in whose password or token takes long to look at.
-#[derive(Default)]
-pub(crate) struct Logins {
-    waiting: Vec<(ReplyHandle, Request, Verdict)>,
-    /// What was found about the one that is served again.
-    found: Option<Option<VerifiedIdentity>>,
-}
-
-impl Logins {
-    /// Whether nobody waits.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
-    }
-}
-
-impl Connection {
-    /// From now on it is this user's.
-    pub(crate) fn belong_to(&mut self, user: Arc<User>) {
-        self.modes.set(Modes::CHECKED, !user.rights.is_all());
-        self.user = Some(user);
-    }
-
-    /// It has not said whose it is: it is the default user's, and may run commands if that needs no password.
-    pub(crate) fn belong_to_anybody(&mut self, default: Arc<User>) {
-        self.hold_until(None);
-        self.authenticated = default.is_open() && !self.is_at_the_door();
-        self.modes.set(Modes::GUEST, false);
-        self.belong_to(default);
-    }
-
-    /// Until when it may go on as it is, in seconds since 1970; without a word for as long as it likes.
-    pub(crate) fn hold_until(&mut self, until_s: Option<u64>) {
-        if until_s.is_some() || self.names.is_some() {
-            self.names.get_or_insert_default().until_s = until_s;
-        }
-    }
-
-    /// Whether it logged in with a token that does not hold any more. The gateway's clients show theirs with each request.
-    pub(crate) fn is_over(&self, now_s: u64) -> bool {
-        self.names.as_ref().and_then(|names| names.until_s).is_some_and(|until_s| until_s <= now_s) && !self.is_gateway()
-    }
-
-    /// Whether its user may run this on that database, and on others that it means, as [`Rights::check`](shards::acl::Rights::check). Costs one
-    /// bit for who may do everything.
-    #[inline]
-    pub(crate) fn check(&self, command: u16, args: Args<'_>, db: Db, find: Find<'_>) -> Result<(), Denial> {
-        if !self.modes.has(Modes::CHECKED) {
-            return Ok(());
-        }
-        self.user.as_ref().map_or(Err(Denial::Command), |user| user.rights.check(command, args, db, find))
-    }
-
-    /// Whether it is told what its user may not hear any more.
-    fn hears_too_much(&self) -> bool {
-        let Some(user) = &self.user else { return false };
-        let may_ask = |words: &[&[u8]]| {
-            let request = Request::of(0, self.db, self.proto, words.iter().copied());
-            matches!(resolve(request.args()), Resolved::Command(command) if user.rights.check(command, request.args(), self.db, &by_number).is_ok())
-        };
-        if (self.modes.has(Modes::MONITOR) && !may_ask(&[b"MONITOR"]))
-            || (self.modes.has(Modes::REPLICA) && !may_ask(&[b"PSYNC", b"?", b"-1"]))
-            || (self.caching.as_ref().is_some_and(|caching| caching.is_broadcast) && !may_ask(&[b"CLIENT", b"TRACKING", b"ON", b"BCAST"]))
-        {
-            return true;
-        }
-        let Some(ear) = &self.ear else { return false };
-        let spaces = [(ChannelKind::Channel, false), (ChannelKind::Pattern, true), (ChannelKind::Shard, false)];
-        spaces.into_iter().any(|(space, is_pattern)| ear.names(space).iter().any(|name| !user.rights.may_listen(name, is_pattern)))
-    }
-
-    /// The name of its user.
-    pub(crate) fn user_name(&self) -> &[u8] {
-        self.user.as_ref().map_or(crate::auth::DEFAULT_USER, |user| &user.name)
-    }
 }
 
 impl<K: Kernel> Core<K> {
@@ -111,26 +29,27 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn log_in(&mut self, id: ConnId, request: &Request, name: Option<&[u8]>, word: &[u8]) -> Option<Result<(), String>> {
         let (limits, now_ms, origin) = (self.executor.settings.login_limits, self.now_ms(), self.place_of(id));
         let tried = name.unwrap_or_default();
-        let found = match self.logins.found.take() {
+        let found = match self.auth.take_verified() {
             Some(found) => found,
             None => {
                 if let Some(wait_s) = self.shared.access.lockout().wait_s(origin, tried, limits, now_ms) {
                     self.executor.metrics.auth_failures += 1;
                     return Some(Err(locked_out(wait_s)));
                 }
-                match self.recognise(name, word) {
+                match self.auth.recognise(&context!(self), name, word) {
                     Ok(found) => found,
                     Err(verdict) => {
                         let ticket = ReplyHandle { conn: id, sequence: self.connection(id)?.reserve_reply() };
-                        self.stall(id, Stalls::JOINT);
-                        self.logins.waiting.push((ticket, request.clone(), verdict));
+                        self.clients.stall(id, Stalls::JOINT);
+                        self.auth.defer(ticket, request.clone(), verdict);
                         return None;
                     }
                 }
             }
         };
         let proven = found.filter(|proven| name.is_none_or(|name| *proven.user == *name));
-        let known = proven.and_then(|proven| Some((self.users.get(&proven.user).filter(|user| user.is_on)?.clone(), proven.until_s)));
+        let known =
+            proven.and_then(|proven| Some((self.auth.users().get(&proven.user).filter(|user| user.is_on)?.clone(), proven.until_s)));
         let Some((user, until_s)) = known else {
             self.tell_login(id, tried, b"-wrong password or token, or no such user");
             self.note_refusal(id, "auth", Context::TopLevel, request.args().get(0), tried);
@@ -153,23 +72,6 @@ impl<K: Kernel> Core<K> {
         Some(Ok(()))
     }
 
-    /// Whom a word proves somebody to be, as far as that is quick to tell; or who will tell.
-    fn recognise(&self, name: Option<&[u8]>, word: &[u8]) -> Result<Option<VerifiedIdentity>, Verdict> {
-        let (users, verifier, now_s) = (&self.users, &self.shared.access.verifier, self.now_ms() / 1000);
-        if let Some(user) = name.and_then(|name| users.log_in(name, word)) {
-            return Ok(Some(VerifiedIdentity { user: user.name.clone(), until_s: None }));
-        }
-        if let Some(proven) = users.by_token(word, now_s) {
-            return Ok(Some(proven));
-        }
-        if let Some(trust) = self.executor.settings.jwt.trust(word) {
-            return verifier.recall_token(trust, word, now_s).map(Some).ok_or_else(|| verifier.ask_token(trust, word, now_s));
-        }
-        let (Some(name), Some(decoy)) = (name, users.slow_example()) else { return Ok(None) };
-        let user = users.get(name).map(|user| &**user);
-        user.and_then(|user| verifier.recall_password(user, word)).map(Some).ok_or_else(|| verifier.ask_password(user, decoy, word))
-    }
-
     /// Whether somebody who says this and nothing else says who they are.
     pub(crate) fn is_token(&self, word: &[u8]) -> bool {
         read_token(word).is_some() || self.executor.settings.jwt.trust(word).is_some()
@@ -181,31 +83,47 @@ impl<K: Kernel> Core<K> {
         }
     }
 
+    /// From now on the gateway asks for nobody, whatever it said before.
+    pub(crate) fn forget_caller(&mut self, id: ConnId) {
+        let default = self.auth.users().default_user().clone();
+        if let Some(conn) = self.connection(id) {
+            conn.belong_to(default);
+            conn.authenticated = false;
+        }
+    }
+
+    /// Where a client is, for those who count what comes from there; of the gateway's, whom it asks for.
+    pub(crate) fn place_of(&mut self, id: ConnId) -> Origin {
+        let asked_for = self.connection(id).and_then(|conn| conn.origin()?.parse::<SocketAddr>().ok());
+        Origin::new(asked_for.or_else(|| self.kernel.peer_addr(id)).map(|peer| peer.ip()))
+    }
+
+    /// Whether protected mode turns away somebody at this address, who needs no password.
+    pub(crate) fn is_shut_to_origin(&self, origin: &str) -> bool {
+        let is_near = origin.parse::<SocketAddr>().is_ok_and(|peer| peer.ip().to_canonical().is_loopback());
+        self.executor.settings.protected_mode && self.auth.users().default_user().needs_no_password && !is_near
+    }
+
     /// Whether protected mode turns away whoever has just connected.
     pub(crate) fn is_shut_to(&self, id: ConnId) -> bool {
         self.executor.settings.protected_mode
-            && self.users.default_user().needs_no_password
+            && self.auth.users().default_user().needs_no_password
             && self.kernel.peer_addr(id).is_some_and(|peer| !peer.ip().to_canonical().is_loopback())
     }
 
     /// Serves those again whose passwords were compared.
     pub(crate) fn poll_logins(&mut self) {
-        if self.logins.is_empty() {
+        if !self.auth.is_verifying() {
             return;
         }
-        for (ticket, request, verdict) in std::mem::take(&mut self.logins.waiting) {
-            let Some(found) = verdict.get().cloned() else {
-                self.logins.waiting.push((ticket, request, verdict));
-                continue;
-            };
+        while let Some((ticket, request)) = self.auth.next_verified() {
             if self.connection(ticket.conn).is_none() {
                 continue;
             }
-            self.logins.found = Some(found);
-            let serve = self.serves[usize::from(request.command)].expect("it was served before");
             let mut reply = Vec::new();
-            serve(self, ticket.conn, &request, &mut reply);
-            self.logins.found = None;
+            self.call_handler(ticket.conn, &request, &mut reply);
+            // The verdict must not reach a login that runs when the connection resumes.
+            self.auth.take_verified();
             self.complete_reply(ticket, &reply);
             self.unstall(ticket.conn, Stalls::JOINT);
         }
@@ -243,7 +161,7 @@ impl<K: Kernel> Core<K> {
 
     fn denied(&mut self, id: ConnId, command: u16, args: Args<'_>, db: Db, context: Context) -> Option<Denial> {
         let settings = &self.executor.settings;
-        let conn = self.connections.get(id.index as usize)?.as_deref().filter(|conn| conn.id == id)?;
+        let conn = self.clients.get(id)?;
         let denial = conn.check(command, args, db, &|word| settings.db_meant(word)).err()?;
         let user = conn.user_name().to_vec();
         if !matches!(denial, Denial::Lookup(_)) {
@@ -310,11 +228,11 @@ impl<K: Kernel> Core<K> {
     /// is closed, as is who listens to what it may not hear any more.
     pub(crate) fn refresh_users(&mut self) {
         let users = self.shared.access.users(&self.executor.settings);
-        if Arc::ptr_eq(&users, &self.users) {
+        if Arc::ptr_eq(&users, self.auth.users()) {
             return;
         }
         let mut orphans = Vec::new();
-        for conn in self.connections.iter_mut().flatten() {
+        for conn in self.clients.iter_mut() {
             let Some(user) = &conn.user else { continue };
             match users.successor(user) {
                 Some(now) if Arc::ptr_eq(now, user) => {}
@@ -337,7 +255,7 @@ impl<K: Kernel> Core<K> {
                 conn.modes.set(Modes::GUEST, conn.authenticated);
             }
         }
-        self.users = users;
+        self.auth.set_users(users);
         for id in orphans {
             self.close_orphan(id);
         }
@@ -345,7 +263,7 @@ impl<K: Kernel> Core<K> {
 
     /// Closes a connection whose user is gone. One that is owed the answer to what it asked, such as the end of its own user, gets it.
     fn close_orphan(&mut self, id: ConnId) {
-        let default = self.users.default_user().clone();
+        let default = self.auth.users().default_user().clone();
         let Some(conn) = self.connection(id) else { return };
         if conn.stalls.has(Stalls::JOINT) {
             conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);

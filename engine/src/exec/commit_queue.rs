@@ -1,12 +1,12 @@
-//! What waits for the log: replies, and answers to other cores, that tell of something a crash could still take back.
+//! Replies and messages that wait for a commit, because they reveal a write that a crash could still lose.
 //!
-//! Everything here leaves when the log is durable up to where it says, and nothing else holds it up. A connection's own replies
-//! wait in the connection (see [`crate::net::connection::Pending`]), whose name is here while the first of them waits.
+//! A connection's own replies wait in the connection (see [`Pending`]); the queue holds its ID while the first of them waits.
 
 use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::scatter_gather::ShardResponse;
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Pending};
+use crate::persistence::commit::CommitLog;
 use crate::pubsub::Publication;
 use crate::scripting::functions::Sources;
 use crate::txn::locks::{LockReply, TxnId};
@@ -49,37 +49,47 @@ pub(crate) enum CommitWaiter {
 pub(crate) struct CommitQueue {
     waiting: Vec<(Lsn, CommitWaiter)>,
     answer_bytes: usize,
-    /// The furthest that anybody waits for.
-    wanted: Lsn,
+    /// Responses that also wait for other cores to log their parts of cross-shard writes.
+    deferred: Vec<DeferredResponse>,
+}
+
+/// An answer that has seen parts of commands over several cores, of which other cores may not have theirs yet.
+pub(crate) struct DeferredResponse {
+    pub(crate) parts: Vec<TxnId>,
+    pub(crate) from: CoreId,
+    pub(crate) ticket: ReplyHandle,
+    pub(crate) finding: Box<ShardResponse>,
+    pub(crate) until: Lsn,
 }
 
 impl CommitQueue {
     /// Waits until the log is durable up to `until`.
-    pub(crate) fn park(&mut self, until: Lsn, parked: CommitWaiter) {
-        self.want(until);
+    pub(crate) fn park(&mut self, log: &mut impl CommitLog, until: Lsn, parked: CommitWaiter) {
+        log.request_commit(until);
         self.answer_bytes += parked.answer_bytes();
         self.waiting.push((until, parked));
     }
 
-    /// Somebody whose name is here already waits for this too.
-    pub(crate) fn want(&mut self, until: Lsn) {
-        self.wanted = self.wanted.max(until);
-    }
-
     /// Takes a connection's name if its first pending reply waits for the log.
-    pub(crate) fn park_connection(&mut self, conn: &mut Connection) {
+    pub(crate) fn park_connection(&mut self, log: &mut impl CommitLog, conn: &mut Connection) {
         if let Some(Pending::Parked(until, _)) = conn.pending.back() {
-            self.want(*until);
+            log.request_commit(*until);
         }
         if let Some(until) = conn.waits_until().filter(|_| !conn.parked) {
             conn.parked = true;
-            self.park(until, CommitWaiter::Conn(conn.id));
+            self.park(log, until, CommitWaiter::Conn(conn.id));
         }
     }
 
-    /// The furthest that anybody waits for.
-    pub(crate) fn wanted(&self) -> Lsn {
-        self.wanted
+    /// Holds a response until every cross-shard write that it has seen is complete.
+    pub(crate) fn defer(&mut self, response: DeferredResponse) {
+        self.deferred.push(response);
+    }
+
+    /// Takes the responses for which `txn` was the last incomplete write.
+    pub(crate) fn release_deferred(&mut self, txn: TxnId) -> Vec<DeferredResponse> {
+        self.deferred.iter_mut().for_each(|response| response.parts.retain(|part| *part != txn));
+        self.deferred.extract_if(.., |response| response.parts.is_empty()).collect()
     }
 
     /// Whether nothing waits.
@@ -103,13 +113,14 @@ impl CommitQueue {
     }
 
     /// Takes out what waits no longer, in the order in which it came. Looks at everything: each sync ends about half of the waiting.
-    pub(crate) fn release(&mut self, safe: Lsn) -> Vec<CommitWaiter> {
+    pub(crate) fn release(&mut self, log: &impl CommitLog) -> Vec<CommitWaiter> {
+        let committed = log.committed();
         let mut released = Vec::new();
         if self.waiting.is_empty() {
             return released;
         }
         for (until, parked) in std::mem::take(&mut self.waiting) {
-            if until <= safe {
+            if until <= committed {
                 self.answer_bytes -= parked.answer_bytes();
                 released.push(parked);
             } else {

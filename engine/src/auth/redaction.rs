@@ -78,7 +78,7 @@ fn shortened(arg: &[u8]) -> Cow<'_, [u8]> {
 }
 
 /// An argument in quotes, with everything that is not plain text escaped.
-pub(super) fn quote(arg: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn quote(arg: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
     for byte in arg {
         match byte {

@@ -1,0 +1,153 @@
+//! Per-core authentication state, and the user that a connection is logged in as.
+
+use crate::auth::{User, Users, Verdict, VerifiedIdentity};
+use crate::exec::context::WorkerContext;
+use crate::mesh::message::ReplyHandle;
+use crate::net::connection::{Connection, Modes};
+use crate::pubsub::ChannelKind;
+use crate::txn::locks::Request;
+use shards::Db;
+use shards::acl::{Denial, Find, by_number};
+use shards::command::{Resolved, resolve};
+use shards::wire::Args;
+use std::sync::Arc;
+
+/// What a client of another machine is told in protected mode. Clients look for the first word.
+pub(crate) const PROTECTED: &[u8] =
+    b"-DENIED This server is in protected mode: it takes clients of other machines only when the default user \
+needs a password. Set one (requirepass), or set protected-mode to no.\r\n";
+
+/// A login that failed, whatever was wrong with it: nobody learns which names exist.
+pub(crate) const WRONG_PASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
+
+/// One core's view of the users, and its logins in progress.
+pub(crate) struct Auth {
+    users: Arc<Users>,
+    /// Login requests whose password or token the verifier thread is checking.
+    waiting: Vec<(ReplyHandle, Request, Verdict)>,
+    /// The verifier's result for the request that is being run again.
+    verified: Option<Option<VerifiedIdentity>>,
+}
+
+impl Auth {
+    pub(crate) fn new(users: Arc<Users>) -> Auth {
+        Auth { users, waiting: Vec::new(), verified: None }
+    }
+
+    pub(crate) fn users(&self) -> &Arc<Users> {
+        &self.users
+    }
+
+    pub(crate) fn set_users(&mut self, users: Arc<Users>) {
+        self.users = users;
+    }
+
+    /// Whether a login waits for the verifier thread.
+    #[inline]
+    pub(crate) fn is_verifying(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Holds a login request until `verdict` is known.
+    pub(crate) fn defer(&mut self, handle: ReplyHandle, request: Request, verdict: Verdict) {
+        self.waiting.push((handle, request, verdict));
+    }
+
+    /// The next login whose verdict is known. The caller runs it again, and it finds the verdict in [`Auth::take_verified`].
+    /// Call until it returns `None`, which discards an unused verdict.
+    pub(crate) fn next_verified(&mut self) -> Option<(ReplyHandle, Request)> {
+        self.verified = None;
+        let position = self.waiting.iter().position(|(_, _, verdict)| verdict.get().is_some())?;
+        let (handle, request, verdict) = self.waiting.remove(position);
+        self.verified = verdict.get().cloned();
+        Some((handle, request))
+    }
+
+    /// The verdict for the login that is being run again, if this is one.
+    pub(crate) fn take_verified(&mut self) -> Option<Option<VerifiedIdentity>> {
+        self.verified.take()
+    }
+
+    /// Whom a word proves somebody to be, as far as that is quick to tell; or who will tell.
+    pub(crate) fn recognise<K>(
+        &self,
+        cx: &WorkerContext<'_, K>,
+        name: Option<&[u8]>,
+        word: &[u8],
+    ) -> Result<Option<VerifiedIdentity>, Verdict> {
+        let (users, verifier, now_s) = (&self.users, &cx.shared.access.verifier, cx.now.wall.0 / 1000);
+        if let Some(user) = name.and_then(|name| users.log_in(name, word)) {
+            return Ok(Some(VerifiedIdentity { user: user.name.clone(), until_s: None }));
+        }
+        if let Some(proven) = users.by_token(word, now_s) {
+            return Ok(Some(proven));
+        }
+        if let Some(trust) = cx.executor.settings.jwt.trust(word) {
+            return verifier.recall_token(trust, word, now_s).map(Some).ok_or_else(|| verifier.ask_token(trust, word, now_s));
+        }
+        let (Some(name), Some(decoy)) = (name, users.slow_example()) else { return Ok(None) };
+        let user = users.get(name).map(|user| &**user);
+        user.and_then(|user| verifier.recall_password(user, word)).map(Some).ok_or_else(|| verifier.ask_password(user, decoy, word))
+    }
+}
+
+impl Connection {
+    /// From now on it is this user's.
+    pub(crate) fn belong_to(&mut self, user: Arc<User>) {
+        self.modes.set(Modes::CHECKED, !user.rights.is_all());
+        self.user = Some(user);
+    }
+
+    /// It has not said whose it is: it is the default user's, and may run commands if that needs no password.
+    pub(crate) fn belong_to_anybody(&mut self, default: Arc<User>) {
+        self.hold_until(None);
+        self.authenticated = default.is_open() && !self.is_at_the_door();
+        self.modes.set(Modes::GUEST, false);
+        self.belong_to(default);
+    }
+
+    /// Until when it may go on as it is, in seconds since 1970; without a word for as long as it likes.
+    pub(crate) fn hold_until(&mut self, until_s: Option<u64>) {
+        if until_s.is_some() || self.names.is_some() {
+            self.names.get_or_insert_default().until_s = until_s;
+        }
+    }
+
+    /// Whether it logged in with a token that does not hold any more. The gateway's clients show theirs with each request.
+    pub(crate) fn is_over(&self, now_s: u64) -> bool {
+        self.names.as_ref().and_then(|names| names.until_s).is_some_and(|until_s| until_s <= now_s) && !self.is_gateway()
+    }
+
+    /// Whether its user may run this on that database, and on others that it means, as [`Rights::check`](shards::acl::Rights::check). Costs one
+    /// bit for who may do everything.
+    #[inline]
+    pub(crate) fn check(&self, command: u16, args: Args<'_>, db: Db, find: Find<'_>) -> Result<(), Denial> {
+        if !self.modes.has(Modes::CHECKED) {
+            return Ok(());
+        }
+        self.user.as_ref().map_or(Err(Denial::Command), |user| user.rights.check(command, args, db, find))
+    }
+
+    /// Whether it is told what its user may not hear any more.
+    pub(crate) fn hears_too_much(&self) -> bool {
+        let Some(user) = &self.user else { return false };
+        let may_ask = |words: &[&[u8]]| {
+            let request = Request::of(0, self.db, self.proto, words.iter().copied());
+            matches!(resolve(request.args()), Resolved::Command(command) if user.rights.check(command, request.args(), self.db, &by_number).is_ok())
+        };
+        if (self.modes.has(Modes::MONITOR) && !may_ask(&[b"MONITOR"]))
+            || (self.modes.has(Modes::REPLICA) && !may_ask(&[b"PSYNC", b"?", b"-1"]))
+            || (self.caching.as_ref().is_some_and(|caching| caching.is_broadcast) && !may_ask(&[b"CLIENT", b"TRACKING", b"ON", b"BCAST"]))
+        {
+            return true;
+        }
+        let Some(ear) = &self.ear else { return false };
+        let spaces = [(ChannelKind::Channel, false), (ChannelKind::Pattern, true), (ChannelKind::Shard, false)];
+        spaces.into_iter().any(|(space, is_pattern)| ear.names(space).iter().any(|name| !user.rights.may_listen(name, is_pattern)))
+    }
+
+    /// The name of its user.
+    pub(crate) fn user_name(&self) -> &[u8] {
+        self.user.as_ref().map_or(crate::auth::DEFAULT_USER, |user| &user.name)
+    }
+}

@@ -1,0 +1,238 @@
+//! What a command handler may see and do.
+//!
+//! Handlers get read access to the server's state, their own connection, and the operations listed here. They cannot reach the
+//! shard, other connections or a subsystem's state, so this file is the complete interface between commands and the engine.
+
+use super::GatherCallback;
+use crate::auth::{Caller, User, Users};
+use crate::config::settings::{Origin, Settings};
+use crate::exec::commit_queue::CommitWaiter;
+use crate::exec::engine_commands::OnGathered;
+use crate::mesh::message::ReplyHandle;
+use crate::mesh::scatter_gather::ShardQuery;
+use crate::mesh::slot_map::{CoreId, SlotMap};
+use crate::migration::Plan;
+use crate::net::connection::{Connection, Modes, Stalls};
+use crate::persistence::wal::buffer::WalBuffer;
+use crate::psync::primary::{Handshake, SyncRequest};
+use crate::psync::replica::Release;
+use crate::pubsub::tracking::TrackingOptions;
+use crate::pubsub::{ChannelKind, Publication};
+use crate::runtime::core::Core;
+use crate::shared_state::SharedState;
+use crate::txn::locks::{DbKey, Request};
+use crate::txn::multi::session::RunningExec;
+use crate::txn::watch::Watched;
+use netio::{ConnId, Kernel, MonotonicNs, Now};
+use scripts::{Digest, Library};
+use shards::Db;
+use shards::acl::Denial;
+use shards::wal::Lsn;
+use shards::wire::{Args, Reply};
+use std::sync::Arc;
+
+/// The context of one engine command: the calling connection on its core.
+pub(crate) struct CommandContext<'a, K: Kernel> {
+    core: &'a mut Core<K>,
+    conn: ConnId,
+}
+
+/// Exposes the [`Core`] methods of the same names. With `conn`, the calling connection is passed as their first argument.
+macro_rules! forward {
+    ($($conn:ident)? {}) => {};
+    ($($conn:ident)? { fn $name:ident(&self $(, $arg:ident: $ty:ty)*) $(-> $result:ty)?; $($rest:tt)* }) => {
+        pub(crate) fn $name(&self $(, $arg: $ty)*) $(-> $result)? {
+            self.core.$name($(self.$conn,)? $($arg),*)
+        }
+        forward!($($conn)? { $($rest)* });
+    };
+    ($($conn:ident)? { fn $name:ident$(<$generic:ident>)?(&mut self $(, $arg:ident: $ty:ty)*) $(-> $result:ty)?; $($rest:tt)* }) => {
+        pub(crate) fn $name$(<$generic>)?(&mut self $(, $arg: $ty)*) $(-> $result)? {
+            self.core.$name($(self.$conn,)? $($arg),*)
+        }
+        forward!($($conn)? { $($rest)* });
+    };
+}
+
+impl<'a, K: Kernel> CommandContext<'a, K> {
+    pub(crate) fn new(core: &'a mut Core<K>, conn: ConnId) -> CommandContext<'a, K> {
+        CommandContext { core, conn }
+    }
+
+    /// The calling connection's ID. During a call from a script it names no connection.
+    pub(super) fn conn_id(&self) -> ConnId {
+        self.conn
+    }
+
+    /// The core that runs the command.
+    pub(super) fn core_id(&self) -> CoreId {
+        self.core.id
+    }
+
+    pub(super) fn slot_map(&self) -> SlotMap {
+        self.core.placement
+    }
+
+    pub(super) fn settings(&self) -> &Arc<Settings> {
+        &self.core.executor.settings
+    }
+
+    pub(super) fn shared(&self) -> &Arc<SharedState> {
+        &self.core.shared
+    }
+
+    pub(super) fn users(&self) -> &Arc<Users> {
+        self.core.auth.users()
+    }
+
+    pub(super) fn wal(&self) -> &WalBuffer {
+        &self.core.executor.journal
+    }
+
+    pub(super) fn kernel(&self) -> &K {
+        &self.core.kernel
+    }
+
+    /// The time of this event-loop iteration.
+    pub(super) fn now(&self) -> Now {
+        self.core.now
+    }
+
+    /// When this core started.
+    pub(super) fn started(&self) -> MonotonicNs {
+        self.core.started
+    }
+
+    /// 64 random bits.
+    pub(super) fn entropy(&mut self) -> u64 {
+        self.core.kernel.entropy()
+    }
+
+    /// False while another core has this core's shard for a transaction.
+    pub(super) fn has_shard(&self) -> bool {
+        !self.core.transfer.is_out()
+    }
+
+    /// The port that all cores share.
+    pub(super) fn main_port(&self) -> Option<u16> {
+        self.core.listeners.main_port(&self.core.kernel)
+    }
+
+    /// Stops running the caller's requests until `reason` is cleared.
+    pub(super) fn stall(&mut self, reason: Stalls) {
+        self.core.clients.stall(self.conn, reason);
+    }
+
+    /// Charges one request to the rate limit of `db`. Returns false if it is used up.
+    pub(super) fn take_rate_token(&mut self, db: Db) -> bool {
+        self.core.executor.quotas.take_one(db, self.core.now.monotonic)
+    }
+
+    /// Turns on per-stage timing of requests on this core.
+    pub(super) fn time_requests(&mut self) {
+        self.core.executor.times_requests = true;
+    }
+
+    /// The LSN that must commit before all earlier writes of this core may be revealed; zero if they may now.
+    pub(super) fn take_uncommitted_lsn(&mut self) -> Lsn {
+        self.core.depend_on_all();
+        self.core.executor.take_depends()
+    }
+
+    /// Whether a publisher should wait for the next event-loop iteration.
+    pub(super) fn is_publishing_backlogged(&mut self) -> bool {
+        self.core.pubsub.has_told_enough() || self.core.mesh.any_congested()
+    }
+
+    pub(super) fn start_monitoring(&mut self) {
+        self.core.monitors.add(self.conn, self.core.id, &self.core.shared);
+    }
+
+    pub(super) fn stop_monitoring(&mut self) {
+        self.core.monitors.remove(self.conn, self.core.id, &self.core.shared);
+        if let Some(conn) = self.connection() {
+            conn.modes.set(Modes::MONITOR, false);
+        }
+    }
+
+    /// What the caller has announced with `REPLCONF`.
+    pub(super) fn handshake(&self) -> Handshake {
+        self.core.replication.handshake(self.conn)
+    }
+
+    pub(super) fn set_handshake(&mut self, handshake: Handshake) {
+        self.core.replication.set_handshake(self.conn, handshake);
+    }
+
+    /// Completes `handle` and makes this server a primary once the link to the former primary is released.
+    pub(super) fn wait_for_promotion(&mut self, handle: ReplyHandle, release: Release) {
+        self.core.promotions.add(handle, release);
+    }
+
+    /// Sends `query` to every core; `then` builds the reply. The connection runs nothing else meanwhile.
+    pub(super) fn scatter(&mut self, query: ShardQuery, then: GatherCallback<K>) {
+        let cores: Vec<CoreId> = self.slot_map().cores().collect();
+        self.scatter_to(&cores, query, then);
+    }
+
+    /// [`CommandContext::scatter`] for some cores.
+    pub(super) fn scatter_to(&mut self, cores: &[CoreId], query: ShardQuery, then: GatherCallback<K>) {
+        let then: OnGathered<K> = Box::new(|core, conn, responses, reply| then(&mut CommandContext::new(core, conn), responses, reply));
+        self.core.scatter_to(self.conn, cores, query, then);
+    }
+
+    // Operations on behalf of the calling connection.
+    forward!(conn {
+        fn take_replica_ack(&mut self, offset: u64);
+        fn admit_replica(&mut self, introduction: Handshake);
+        fn log_in(&mut self, request: &Request, name: Option<&[u8]>, word: &[u8]) -> Option<Result<(), String>>;
+        fn forget_caller(&mut self);
+        fn denial(&mut self, command: u16, args: Args<'_>) -> Option<Vec<u8>>;
+        fn caller(&mut self) -> Option<Arc<Caller>>;
+        fn set_gather_timeout(&mut self, until: MonotonicNs, reply: Vec<u8>);
+        fn wait_for_timeout(&mut self, until: MonotonicNs, reply: Vec<u8>);
+        fn gather_of(&self) -> Option<ReplyHandle>;
+        fn migrate(&mut self, plan: Plan, keys: Vec<DbKey>, reply: &mut Reply<'_>);
+        fn enter_namespace(&mut self, db: Db) -> bool;
+        fn client_line(&self) -> Option<String>;
+        fn lead_by(&mut self, origin: Option<Origin>);
+        fn subscribe(&mut self, space: ChannelKind, name: &[u8]) -> usize;
+        fn unsubscribe(&mut self, space: ChannelKind, name: &[u8]) -> usize;
+        fn unsubscribe_all(&mut self);
+        fn stop_tracking(&mut self);
+        fn start_tracking(&mut self, caching: TrackingOptions);
+        fn connection(&mut self) -> Option<&mut Connection>;
+        fn node_address(&mut self, core: CoreId) -> (String, u16);
+        fn audit_event(&mut self, what: Vec<String>, reply: &[u8]);
+        fn begin_cross_shard(&mut self, request: Request);
+        fn exec(&mut self, request: &Request, out: &mut Vec<u8>);
+        fn begin_transaction(&mut self, under_way: RunningExec, out: &mut Vec<u8>);
+        fn forget_multi(&mut self);
+        fn note_watched(&mut self, watched: Vec<Watched>);
+    });
+
+    // Operations on this core.
+    forward!({
+        fn is_token(&self, word: &[u8]) -> bool;
+        fn is_shut_to_origin(&self, origin: &str) -> bool;
+        fn judge(&self, user: &User, command: u16, args: Args<'_>, db: Db) -> Result<(), Denial>;
+        fn wait_for_replicas(&mut self, ticket: ReplyHandle, replicas: u64);
+        fn wish(&mut self, wish: SyncRequest);
+        fn publish(&mut self, publication: Publication, ticket: Option<ReplyHandle>) -> u64;
+        fn has_remote_subscribers(&self, is_shard: bool, channel: &[u8]) -> bool;
+        fn after_commit(&mut self, until: Lsn, waiter: CommitWaiter);
+        fn now_ms(&self) -> u64;
+        fn begin_stop(&mut self);
+        fn is_loading(&self) -> bool;
+        fn wait_for_snapshot(&mut self, handle: ReplyHandle, number: u64);
+        fn flush_monitor_feed(&mut self);
+        fn knows_script(&mut self, digest: &[u8]) -> bool;
+        fn learn_script(&mut self, text: &[u8], stays: bool) -> Result<Digest, String>;
+        fn with_libraries(&mut self, show: impl FnOnce(&[(&[u8], &Library)]));
+        fn function_flags(&mut self, name: &[u8]) -> Option<scripts::Flags>;
+        fn script_flags(&mut self, request: &Request) -> scripts::Flags;
+        fn script_error(&mut self, flags: scripts::Flags) -> Option<&'static [u8]>;
+        fn watch_own(&mut self, keys: &[DbKey]) -> Vec<Watched>;
+        fn send_unwatch(&mut self, watched: Vec<Watched>);
+    });
+}

@@ -1,0 +1,238 @@
+//! Runs the commands that the engine answers itself, and the scatter-gather queries that they start.
+
+use crate::auth::redaction;
+use crate::clock::NEVER;
+use crate::commands::{CommandContext, CommandHandler};
+use crate::mesh::channels::Channel;
+use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::slot_map::CoreId;
+use crate::net::connection::Stalls;
+use crate::runtime::core::Core;
+use crate::telemetry::request_trace::{Times, TraceSample};
+use crate::txn::locks::Request;
+use crate::txn::multi::session::watched_of;
+use crate::txn::shard_transfer::BUSY;
+use netio::{ConnId, Kernel, MonotonicNs};
+use shards::wire::{Proto, Reply};
+use std::collections::HashMap;
+
+/// The handler table and this core's pending scatter-gather queries.
+pub(crate) struct EngineCommands<K: Kernel> {
+    /// Indexed by command number.
+    handlers: Vec<Option<CommandHandler<K>>>,
+    gathers: HashMap<ReplyHandle, Gather<K>>,
+    timeout_next: MonotonicNs,
+    /// Collects the reply while a script calls an engine command. See [`Core::serve_script`].
+    script_reply: Option<(Proto, Vec<u8>)>,
+}
+
+/// Builds the reply from all responses, which arrive in any order. It writes nothing if it starts another query.
+pub(crate) type OnGathered<K> = Box<dyn FnOnce(&mut Core<K>, ConnId, Vec<ShardResponse>, &mut Reply<'_>) + Send>;
+
+impl<K: Kernel> EngineCommands<K> {
+    pub(crate) fn new() -> EngineCommands<K> {
+        EngineCommands { handlers: crate::commands::table(), gathers: HashMap::new(), timeout_next: NEVER, script_reply: None }
+    }
+
+    /// The earliest timeout of a pending query.
+    pub(crate) fn timeout_next(&self) -> MonotonicNs {
+        self.timeout_next
+    }
+
+    /// Whether the query that will complete `handle` is still pending.
+    pub(crate) fn is_gathering(&self, handle: &ReplyHandle) -> bool {
+        self.gathers.contains_key(handle)
+    }
+}
+
+/// A question that was put to every core, at the core that asked.
+struct Gather<K: Kernel> {
+    waiting: usize,
+    findings: Vec<ShardResponse>,
+    /// None if the reply was given without waiting any longer.
+    then: Option<OnGathered<K>>,
+    /// When, and with what reply, that happens.
+    timeout: Option<(MonotonicNs, Vec<u8>)>,
+}
+
+/// The connection of a script that is answered.
+const NO_CONNECTION: ConnId = ConnId { index: u32::MAX, generation: 0 };
+
+impl<K: Kernel> Core<K> {
+    /// Answers a command of the engine.
+    pub(crate) fn serve(&mut self, id: ConnId, request: Request, reply: &mut Vec<u8>) {
+        let started_ns = self.kernel.stamp_ns();
+        self.scripts.take_error_counted();
+        self.call_handler(id, &request, reply);
+        let ns = self.kernel.stamp_ns().saturating_sub(started_ns);
+        let tracking = self.executor.settings.latency_tracking;
+        self.executor.metrics.count_run(request.command, ns, tracking);
+        if reply.first() == Some(&b'-') {
+            self.executor.metrics.commands[usize::from(request.command)].failed += 1;
+            if !self.scripts.take_error_counted() {
+                self.executor.metrics.count_error(reply);
+            }
+        }
+        if self.executor.is_slow(ns) {
+            self.note_slow(id, &request, ns);
+        }
+    }
+
+    /// Answers a command of the engine that a script has called. A script waits for nobody: what every core would be asked, only this one is.
+    #[cold]
+    pub(crate) fn serve_script(&mut self, request: &Request, reply: &mut Vec<u8>) {
+        self.commands.script_reply = Some((request.proto, Vec::new()));
+        self.call_handler(NO_CONNECTION, request, reply);
+        if let Some((_, told)) = self.commands.script_reply.take() {
+            reply.extend_from_slice(&told);
+        }
+    }
+
+    /// Remembers a slow command of the engine, without its secrets.
+    #[cold]
+    fn note_slow(&mut self, id: ConnId, request: &Request, ns: u64) {
+        let words = redaction::shown(request.command, request.args());
+        let shown = Request::of(request.command, request.db, request.proto, words.iter().map(|word| &**word));
+        let now = self.now_ms();
+        let addr = self.clients.get(id).map_or_else(String::new, |conn| conn.peer_text(&self.kernel, &self.executor.settings));
+        let name = self.connection(id).and_then(|conn| conn.names.as_ref()).map_or_else(String::new, |names| names.name.clone());
+        let Some(kept) = self.executor.note_slow(request.command, shown.args(), ns, now) else { return };
+        if let Some(slow) = self.executor.slowlog.newest() {
+            (slow.client_addr, slow.client_name) = (addr, name);
+        }
+        let (times, ended_ns) = (Times { apply_ns: ns, ..Times::default() }, self.kernel.stamp_ns());
+        let noticed = TraceSample { slow: Some(kept), command: request.command, db: request.db, times, ended_ns, ..TraceSample::default() };
+        self.executor.noticed = Some(Box::new(noticed));
+    }
+
+    /// Calls the handler of an engine command, without counting or timing it.
+    pub(crate) fn call_handler(&mut self, id: ConnId, request: &Request, reply: &mut Vec<u8>) {
+        let handler = self.commands.handlers[usize::from(request.command)].expect("every engine command has a handler");
+        handler(&mut CommandContext::new(self, id), request, reply);
+    }
+
+    /// Puts a question to every core, this one included; `then` makes the connection's reply when all have answered.
+    /// The connection runs nothing else until then.
+    pub(crate) fn scatter(&mut self, id: ConnId, question: ShardQuery, then: OnGathered<K>) {
+        let cores: Vec<CoreId> = self.placement.cores().collect();
+        self.scatter_to(id, &cores, question, then);
+    }
+
+    /// Puts a question to some cores.
+    pub(crate) fn scatter_to(&mut self, id: ConnId, cores: &[CoreId], question: ShardQuery, then: OnGathered<K>) {
+        if let Some((proto, mut told)) = self.commands.script_reply.take() {
+            let finding = self.answer_query(&question);
+            then(self, id, vec![finding], &mut Reply::new(&mut told, proto));
+            self.commands.script_reply = Some((proto, told));
+            return;
+        }
+        let Some(conn) = self.connection(id) else { return };
+        let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
+        self.clients.stall(id, Stalls::JOINT);
+        self.commands.gathers.insert(ticket, Gather { waiting: cores.len(), findings: Vec::new(), then: Some(then), timeout: None });
+        let mut own = false;
+        for core in cores {
+            if *core == self.id {
+                own = true;
+            } else {
+                self.mesh.put(*core, Channel::Ask, MeshMessage::Question(ticket, Box::new(question.clone())));
+            }
+        }
+        if own {
+            self.on_query(self.id, ticket, &question);
+        }
+    }
+
+    /// The connection's gather is answered with `reply` at `until`, should it not have come to its end; or before, if nobody is
+    /// left to hear it.
+    pub(crate) fn set_gather_timeout(&mut self, id: ConnId, until: MonotonicNs, reply: Vec<u8>) {
+        if let Some(gather) = self.gather_of(id).and_then(|ticket| self.commands.gathers.get_mut(&ticket)) {
+            gather.timeout = Some((until, reply));
+            self.commands.timeout_next = self.commands.timeout_next.min(until);
+        }
+    }
+
+    /// Lets the connection wait for what cannot come: it is answered with `reply` at `until`, and runs nothing else before.
+    pub(crate) fn wait_for_timeout(&mut self, id: ConnId, until: MonotonicNs, reply: Vec<u8>) {
+        self.scatter_to(id, &[], ShardQuery::Sync, Box::new(|_, _, _, _| unreachable!("nobody was asked")));
+        self.set_gather_timeout(id, until, reply);
+    }
+
+    /// The connection's gather, if it is still under way, and will not come to its end by itself: from now on the answer is `reply`
+    /// when the time is over, or at once.
+    pub(crate) fn set_timeout_reply(&mut self, ticket: ReplyHandle, reply: Vec<u8>, at_once: bool) {
+        let Some(gather) = self.commands.gathers.get_mut(&ticket).filter(|gather| gather.timeout.is_some()) else { return };
+        if let Some((until, last)) = &mut gather.timeout {
+            *last = reply;
+            if at_once {
+                *until = MonotonicNs(0);
+                self.commands.timeout_next = MonotonicNs(0);
+            }
+        }
+    }
+
+    /// The gather of this connection that has not been answered; the last one, where a transaction began several.
+    pub(crate) fn gather_of(&self, id: ConnId) -> Option<ReplyHandle> {
+        let waiting = self.commands.gathers.iter().filter(|(ticket, gather)| ticket.conn == id && gather.then.is_some());
+        waiting.map(|(ticket, _)| *ticket).max_by_key(|ticket| ticket.sequence)
+    }
+
+    /// Lets a connection go on, unless it has another gather under way.
+    pub(crate) fn end_gather_stall(&mut self, id: ConnId) {
+        if self.gather_of(id).is_none() {
+            self.unstall(id, Stalls::JOINT);
+        }
+    }
+
+    /// Answers those who have waited long enough, who are about to be closed, or who do not listen any more.
+    pub(crate) fn expire_gathers(&mut self) {
+        let now = if self.is_draining() { NEVER } else { self.now.monotonic };
+        let waiting = self.commands.gathers.iter().filter_map(|(ticket, gather)| Some((*ticket, gather.timeout.as_ref()?.0)));
+        let (ended, lasting): (Vec<_>, Vec<_>) = waiting.partition(|(ticket, until)| *until <= now || !self.listens(ticket.conn));
+        self.commands.timeout_next = lasting.iter().map(|(_, until)| *until).min().unwrap_or(NEVER);
+        for (ticket, _) in ended {
+            let gather = self.commands.gathers.get_mut(&ticket).expect("it was seen a moment ago");
+            let (_, reply) = gather.timeout.take().expect("it was seen a moment ago");
+            gather.then = None;
+            if gather.waiting == 0 {
+                self.commands.gathers.remove(&ticket);
+            }
+            self.complete_reply(ticket, &reply);
+            self.end_gather_stall(ticket.conn);
+        }
+    }
+
+    /// Whether the connection is there, and its client has not closed its side.
+    fn listens(&self, id: ConnId) -> bool {
+        self.clients.get(id).is_some_and(|conn| conn.id == id && !conn.ended)
+    }
+
+    /// Another core's answer, or this one's own.
+    pub(crate) fn on_response(&mut self, ticket: ReplyHandle, finding: ShardResponse) {
+        let gather = self.commands.gathers.get_mut(&ticket).expect("a gather ends with its last finding");
+        gather.findings.push(finding);
+        gather.waiting -= 1;
+        if gather.waiting > 0 {
+            return;
+        }
+        let Gather { findings, then, .. } = self.commands.gathers.remove(&ticket).expect("just seen");
+        let Some(then) = then else { return };
+        let Some(conn) = self.connection(ticket.conn) else { return self.send_unwatch(watched_of(findings)) };
+        let proto = conn.proto;
+        let mut reply = Vec::new();
+        if findings.iter().any(|finding| matches!(finding, ShardResponse::Busy)) {
+            self.send_unwatch(watched_of(findings));
+            reply.extend_from_slice(BUSY);
+        } else {
+            then(self, ticket.conn, findings, &mut Reply::new(&mut reply, proto));
+        }
+        if reply.first() == Some(&b'-') {
+            self.executor.metrics.count_error(&reply);
+        }
+        self.complete_reply(ticket, &reply);
+        if !reply.is_empty() {
+            self.end_gather_stall(ticket.conn);
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! Decides which engine commands wait during `CLIENT PAUSE`.
+
+use crate::net::clients::Pause;
+use crate::net::connection::Modes;
+use crate::runtime::core::Core;
+use crate::txn::locks::Request;
+use crate::txn::multi::is_script;
+use netio::{ConnId, Kernel};
+use shards::command::{COMMANDS_BY_NUMBER, Flags};
+
+impl<K: Kernel> Core<K> {
+    /// Whether a command of the engine has to wait for the end of a pause: if only writes do, one that runs others that write, or tells
+    /// replicas something.
+    pub(crate) fn waits_for_pause(&mut self, id: ConnId, request: &Request) -> bool {
+        let Some(Pause { writes_only, .. }) = self.clients.pause() else { return false };
+        if self.connection(id).is_none_or(|conn| !conn.authenticated || conn.modes.has(Modes::SOURCE)) {
+            return false;
+        }
+        if COMMANDS_BY_NUMBER[usize::from(request.command)].full_name == "exec" {
+            let queued = self.queued_by(id, request);
+            return !queued.is_empty() && (!writes_only || queued.iter().any(|queued| self.may_write(queued)));
+        }
+        if writes_only { self.may_write(request) } else { !is_for_operators(request) }
+    }
+
+    /// Whether a request may change keys, or tells replicas something.
+    fn may_write(&mut self, request: &Request) -> bool {
+        let flags = COMMANDS_BY_NUMBER[usize::from(request.command)].flags;
+        if is_script(request) { !self.script_flags(request).no_writes } else { flags.has(Flags::WRITE) || flags.has(Flags::MAY_REPLICATE) }
+    }
+}
+
+/// Whether a command goes on while all others are paused.
+fn is_for_operators(request: &Request) -> bool {
+    let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+    let flags = command.flags;
+    flags.has(Flags::ADMIN) || flags.has(Flags::NO_AUTH) || command.full_name == "info" || command.full_name.starts_with("client|")
+}

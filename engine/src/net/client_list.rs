@@ -1,0 +1,161 @@
+//! This core's share of `CLIENT LIST`, `CLIENT KILL` and `CLIENT UNBLOCK`.
+
+use crate::exec::blocking::{Ended, UnblockReason};
+use crate::mesh::scatter_gather::{ClientFilter, ClientKind, ShardResponse};
+use crate::net::connection::{Connection, Modes, Stalls};
+use crate::pubsub::ChannelKind;
+use crate::pubsub::tracking::redirect_of;
+use crate::runtime::core::Core;
+use netio::{ConnId, Kernel, MonotonicNs};
+use shards::command::COMMANDS_BY_NUMBER;
+use shards::wire::Proto;
+use std::fmt::Write;
+use std::time::Duration;
+
+impl<K: Kernel> Core<K> {
+    /// Lines of this core's clients that match, with their numbers.
+    pub(crate) fn client_lines(&mut self, filter: &ClientFilter) -> Vec<(u64, String)> {
+        let ids = self.matching_clients(filter);
+        ids.into_iter()
+            .filter_map(|id| {
+                let client_id = self.connection(id)?.client_id;
+                Some((client_id, self.client_line(id)?))
+            })
+            .collect()
+    }
+
+    /// Closes this core's clients that match. One that waits for a command on several cores, such as whoever asks, gets its
+    /// reply first: it comes at once. So does one that waits for a key, should something have been taken for it already. The gateway's are
+    /// no client's own: others would lose their answers with them.
+    pub(crate) fn close_clients(&mut self, filter: &ClientFilter, connected_by: MonotonicNs) -> u64 {
+        let mut closed = 0;
+        for id in self.matching_clients(filter) {
+            let Some(conn) = self.connection(id).filter(|conn| conn.since <= connected_by && !conn.is_gateway()) else { continue };
+            closed += 1;
+            if conn.modes.has(Modes::SOURCE) {
+                // The connection to the other server is meant. What came of it is still taken.
+                self.shared.following.cut();
+                continue;
+            }
+            if conn.stalls.has(Stalls::JOINT) || conn.stalls.has(Stalls::WAIT) {
+                conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
+                self.leave_wait(id, UnblockReason::Gone);
+            } else {
+                self.close(id);
+            }
+        }
+        closed
+    }
+
+    /// One that hung up while it waited for a key is not here any more, though the key's core may not know it yet.
+    fn matching_clients(&self, filter: &ClientFilter) -> Vec<ConnId> {
+        let now = self.now.monotonic;
+        self.clients
+            .iter()
+            .filter(|conn| {
+                !(conn.ended && conn.stalls.has(Stalls::WAIT))
+                    && (filter.ids.is_empty() || filter.ids.contains(&conn.client_id))
+                    && filter.skip != Some(conn.client_id)
+                    && filter.kind.is_none_or(|kind| kind == kind_of(conn))
+                    && filter.user.as_ref().is_none_or(|user| user == conn.user_name())
+                    && filter.age_s_min.is_none_or(|age| now.since(conn.since) / 1_000_000_000 >= age)
+                    && filter.addr.as_ref().is_none_or(|addr| *addr == conn.peer_text(&self.kernel, &self.executor.settings))
+                    && filter.laddr.as_ref().is_none_or(|laddr| *laddr == conn.local_text(&self.kernel, &self.executor.settings))
+            })
+            .map(|conn| conn.id)
+            .collect()
+    }
+
+    /// Ends the wait of one of this core's clients, or says where that is decided.
+    pub(crate) fn unblock_client(&mut self, client_id: u64, ending: UnblockReason) -> ShardResponse {
+        let id = self.clients.iter().find(|conn| conn.client_id == client_id).map(|conn| conn.id);
+        match id.map(|id| self.end_early(id, ending)) {
+            Some(Ended::AskedOf(at, ticket)) => ShardResponse::Waits(at, ticket),
+            Some(Ended::Decided(ended)) => ShardResponse::Count(u64::from(ended)),
+            None => ShardResponse::Count(0),
+        }
+    }
+
+    /// One line of `CLIENT LIST`, its end included.
+    pub(crate) fn client_line(&self, id: ConnId) -> Option<String> {
+        let conn = self.clients.get(id)?;
+        let now = self.now.monotonic;
+        let seconds = |since: MonotonicNs| Duration::from_nanos(now.since(since)).as_secs();
+        let names = conn.names.as_deref();
+        let listens = |space| conn.ear.as_ref().map_or(0, |ear| ear.names(space).len());
+        let understood = conn.partial.as_ref().map_or(0, |partial| partial.understood_bytes(conn.input.as_slice()));
+        let output = conn.output_bytes() + conn.pending_bytes;
+        let command = conn.last_command.map_or("NULL", |number| COMMANDS_BY_NUMBER[usize::from(number)].full_name);
+        let mut line = String::new();
+        let _ = writeln!(
+            line,
+            "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub={} multi=-1 watch=0 qbuf={} qbuf-free={} \
+             argv-mem=0 multi-mem=0 rbs={} rbp=0 obl={} oll={} omem={} tot-mem={} events={} cmd={} user={} redir={} resp={} lib-name={} \
+             lib-ver={} durability={}",
+            conn.client_id,
+            conn.peer_text(&self.kernel, &self.executor.settings),
+            conn.local_text(&self.kernel, &self.executor.settings),
+            self.kernel.descriptor(id),
+            names.map_or("", |names| &names.name),
+            seconds(conn.since),
+            seconds(conn.active),
+            flags_text(conn),
+            conn.db.0,
+            listens(ChannelKind::Channel),
+            listens(ChannelKind::Pattern),
+            listens(ChannelKind::Shard),
+            // As Redis has it: what is not understood yet.
+            conn.input.len().saturating_sub(understood),
+            conn.input.capacity() - conn.input.len(),
+            conn.output.capacity(),
+            conn.output.len(),
+            conn.pending.len() + usize::from(conn.sending),
+            output,
+            conn.weight_bytes(),
+            if conn.sending { "rw" } else { "r" },
+            command,
+            String::from_utf8_lossy(conn.user_name()),
+            redirect_of(conn.caching.as_deref()),
+            if conn.proto == Proto::Resp3 { 3 } else { 2 },
+            names.map_or("", |names| &names.lib_name),
+            names.map_or("", |names| &names.lib_version),
+            self.executor.journal.ladder().level(conn.db),
+        );
+        Some(line)
+    }
+}
+
+fn kind_of(conn: &Connection) -> ClientKind {
+    if conn.modes.has(Modes::SOURCE) {
+        ClientKind::Master
+    } else if conn.modes.has(Modes::REPLICA) {
+        ClientKind::Replica
+    } else if conn.modes.has(Modes::LISTENER) {
+        ClientKind::Pubsub
+    } else {
+        ClientKind::Normal
+    }
+}
+
+fn flags_text(conn: &Connection) -> String {
+    let has = |mode| conn.modes.has(mode);
+    let caching = conn.caching.as_deref();
+    let marks = [
+        (has(Modes::SOURCE), 'M'),
+        (has(Modes::REPLICA), 'S'),
+        (has(Modes::MONITOR), 'O'),
+        (has(Modes::LISTENER), 'P'),
+        (has(Modes::MULTI), 'x'),
+        (conn.stalls.has(Stalls::WAIT), 'b'),
+        (caching.is_some(), 't'),
+        (caching.is_some_and(|caching| caching.redirect_lost), 'R'),
+        (caching.is_some_and(|caching| caching.is_broadcast), 'B'),
+        (has(Modes::CLOSE_AFTER_REPLY), 'c'),
+        (has(Modes::UNIX), 'U'),
+        (has(Modes::READONLY), 'r'),
+        (has(Modes::NO_EVICT), 'e'),
+        (has(Modes::NO_TOUCH), 'T'),
+    ];
+    let text: String = marks.iter().filter(|(is_set, _)| *is_set).map(|(_, mark)| *mark).collect();
+    if text.is_empty() { "N".to_owned() } else { text }
+}

@@ -1,0 +1,187 @@
+//! One core's WAL as the event loop sees it: when to write, and which cross-shard writes are still incomplete.
+
+use super::disk_space::DiskSpace;
+use super::writer::{Identity, Writer};
+use crate::config::settings::Settings;
+use crate::exec::context::WorkerContext;
+use crate::exec::executor::Executor;
+use crate::mesh::scatter_gather::LogStats;
+use crate::persistence::commit::CommitLog;
+use crate::persistence::data_dir::DataDir;
+use crate::persistence::wal::buffer::WalBuffer;
+use crate::txn::locks::TxnId;
+use netio::{FileDone, FileFailure, Kernel, MonotonicNs};
+use shards::Db;
+use shards::wal::{Generation, Lsn, NodeId, StreamId};
+use std::collections::HashMap;
+
+/// One core's WAL. It does nothing until [`Wal::open`], which a server without a data directory never calls.
+#[derive(Default)]
+pub(crate) struct Wal {
+    writer: Option<Writer>,
+    /// The last LSN of each cross-shard write that this core has logged and other cores may not have.
+    open_parts: HashMap<TxnId, Lsn>,
+    /// The shard's expiry count when the clock was last logged.
+    expired_logged: u64,
+    /// Why the WAL cannot continue.
+    failure: Option<String>,
+}
+
+impl Wal {
+    /// Starts this core's WAL for a new generation. No entry gets a clock below `clock_floor_ms`.
+    pub(crate) fn open<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>, node: NodeId, generation: Generation, clock_floor_ms: u64) {
+        let settings = &cx.executor.settings;
+        let identity = Identity {
+            directory: DataDir::new(settings.dir.as_ref().expect("a WAL needs a directory")),
+            node,
+            stream: StreamId { generation, core: cx.id.0 },
+            core_count: cx.placement.core_count(),
+            partitions: cx.placement.partitions_of(cx.id),
+        };
+        let mut writer = Writer::new(identity, settings.log_segment_bytes);
+        writer.set_sealing(settings.log_compression, &settings.keys);
+        self.writer = Some(writer);
+        cx.executor.shard.note_victims(true);
+        cx.executor.journal.open(clock_floor_ms);
+    }
+
+    /// Whether [`Wal::open`] was called.
+    pub(crate) fn exists(&self) -> bool {
+        self.writer.is_some()
+    }
+
+    /// Whether the first segment is ready for writes.
+    pub(crate) fn is_open(&self) -> bool {
+        self.writer.as_ref().is_some_and(Writer::is_open)
+    }
+
+    /// Whether [`Wal::close`] was called.
+    pub(crate) fn is_closing(&self) -> bool {
+        self.writer.as_ref().is_some_and(Writer::is_ending)
+    }
+
+    /// Ends the WAL cleanly. Call again until it returns true; nothing may be appended meanwhile.
+    pub(crate) fn close(&mut self) -> bool {
+        self.writer.as_mut().is_none_or(|writer| {
+            writer.end();
+            writer.is_closed()
+        })
+    }
+
+    /// Applies new settings. Returns the databases that were not logged before and are now (`None`: all of them).
+    pub(crate) fn configure(&mut self, buffer: &mut WalBuffer, settings: &Settings) -> Vec<Option<Db>> {
+        if let Some(writer) = &mut self.writer {
+            writer.set_segment_bytes(settings.log_segment_bytes);
+            writer.set_sealing(settings.log_compression, &settings.keys);
+        }
+        let (before, policy) = (buffer.ladder(), settings.ladder());
+        if policy == *before {
+            return Vec::new();
+        }
+        let mut gaps: Vec<_> = before.newly_logged(&policy, settings.db_count).map(Some).collect();
+        if !before.logs() && !gaps.is_empty() {
+            gaps = vec![None];
+        }
+        buffer.set_ladder(policy);
+        gaps
+    }
+
+    /// Starts the write that is due, if any.
+    pub(crate) fn flush<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>) {
+        if let Some(writer) = &mut self.writer {
+            let requested = cx.executor.journal.requested();
+            writer.pump(cx.kernel, &mut cx.executor.journal, requested, cx.now);
+        }
+    }
+
+    /// When the next write is due; `None` if there is none or it waits for I/O.
+    pub(crate) fn due(&self, buffer: &WalBuffer) -> Option<MonotonicNs> {
+        self.writer.as_ref()?.due(buffer, buffer.requested())
+    }
+
+    /// Periodic maintenance of the segment files.
+    pub(crate) fn tick<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>) {
+        if let Some(writer) = &mut self.writer {
+            writer.round(cx.kernel, &cx.executor.journal, cx.now);
+        }
+    }
+
+    /// Logs the clock if a key or field has expired since it was last logged.
+    pub(crate) fn log_expiry(&mut self, executor: &mut Executor, now_ms: u64) {
+        let counts = executor.shard.counts();
+        let expired = counts.expired + counts.expired_fields;
+        if executor.journal.is_on() && expired != self.expired_logged && executor.journal.tick(now_ms) {
+            self.expired_logged = expired;
+        }
+    }
+
+    /// Takes the completion of a file request. Returns whether more entries are synced than before.
+    pub(crate) fn on_file_done<K: Kernel>(
+        &mut self,
+        cx: &mut WorkerContext<'_, K>,
+        number: u64,
+        outcome: Result<FileDone, FileFailure>,
+    ) -> bool {
+        let synced = cx.executor.journal.synced();
+        let writer = self.writer.as_mut().expect("only the writer makes these requests");
+        if let Err(why) = writer.take(number, outcome, cx.kernel, &mut cx.executor.journal, cx.now.wall.0) {
+            self.failure = Some(why);
+            return false;
+        }
+        cx.executor.journal.synced() > synced
+    }
+
+    /// The I/O error that must stop the worker, if there was one.
+    pub(crate) fn take_failure(&mut self) -> Option<String> {
+        self.failure.take()
+    }
+
+    /// Records that this core has logged its part of a cross-shard write, ending at `last`.
+    pub(crate) fn open_part(&mut self, txn: TxnId, last: Lsn) {
+        self.open_parts.insert(txn, last);
+    }
+
+    /// Records that every core has its part of a cross-shard write.
+    pub(crate) fn close_part(&mut self, txn: TxnId) {
+        self.open_parts.remove(&txn);
+    }
+
+    /// The cross-shard writes that other cores may not have logged yet.
+    pub(crate) fn open_parts(&self) -> Vec<TxnId> {
+        self.open_parts.keys().copied().collect()
+    }
+
+    /// Whether every cross-shard write logged before `from` is complete on all cores.
+    pub(crate) fn parts_have_ended(&self, from: Lsn) -> bool {
+        self.open_parts.values().all(|last| *last >= from)
+    }
+
+    /// Gives up the segments that end before `start`. The caller deletes or archives them.
+    pub(crate) fn take_segments_before(&mut self, start: Lsn) -> Vec<u64> {
+        self.writer.as_mut().map_or_else(Vec::new, |writer| writer.take_segments_before(start))
+    }
+
+    /// Bytes written in this generation.
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.writer.as_ref().map_or(0, |writer| writer.counts.bytes)
+    }
+
+    /// Memory held by the writer and `buffer`.
+    pub(crate) fn memory_bytes(&self, buffer: &WalBuffer) -> usize {
+        self.writer.as_ref().map_or(0, |writer| writer.memory_bytes() + buffer.memory_bytes())
+    }
+
+    /// Statistics for `INFO`, given the number of commit waiters.
+    pub(crate) fn stats(&self, buffer: &WalBuffer, waiters: usize) -> Option<LogStats> {
+        let writer = self.writer.as_ref()?;
+        Some(LogStats {
+            counts: writer.counts,
+            lsn: buffer.last().0,
+            synced_lsn: buffer.committed().0,
+            waiting_bytes: buffer.waiting_bytes() as u64,
+            parked: waiters as u64,
+            is_low: writer.room() != DiskSpace::Enough,
+            refuses: buffer.refuses_all(),
+        })
+    }
+}

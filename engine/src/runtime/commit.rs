@@ -1,0 +1,98 @@
+//! Holds output back until its LSN is committed, and delivers it afterwards.
+
+use crate::exec::commit_queue::CommitWaiter;
+use crate::mesh::channels::Channel;
+use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::scatter_gather::ShardResponse;
+use crate::mesh::slot_map::CoreId;
+use crate::persistence::commit::CommitLog;
+use crate::runtime::core::Core;
+use crate::txn::locks::TxnId;
+use netio::{ConnId, Kernel};
+use shards::wal::Lsn;
+
+impl<K: Kernel> Core<K> {
+    /// Delivers `waiter` once the log has committed `until`.
+    pub(crate) fn after_commit(&mut self, until: Lsn, waiter: CommitWaiter) {
+        self.commit_queue.park(&mut self.executor.journal, until, waiter);
+    }
+
+    /// Queues a connection if its first pending reply waits for a commit.
+    pub(crate) fn park_connection(&mut self, id: ConnId) {
+        if let Some(conn) = self.clients.get_mut(id) {
+            self.commit_queue.park_connection(&mut self.executor.journal, conn);
+        }
+    }
+
+    /// Sends the responses that waited only for the cross-shard write `txn`.
+    pub(crate) fn release_responses(&mut self, txn: TxnId) {
+        for response in self.commit_queue.release_deferred(txn) {
+            self.send_response(response.from, response.ticket, response.finding, response.until);
+        }
+    }
+
+    /// Answers a shard query once `until` is committed.
+    pub(crate) fn send_response(&mut self, to: CoreId, handle: ReplyHandle, response: Box<ShardResponse>, until: Lsn) {
+        if until > self.executor.journal.committed() {
+            return self.after_commit(until, CommitWaiter::Finding(to, handle, response));
+        }
+        self.send_message(to, Channel::Answer, MeshMessage::Finding(handle, response));
+    }
+
+    /// Whether nothing more should be run, because too much waits for the disk already.
+    pub(crate) fn waits_for_disk(&self) -> bool {
+        self.commit_queue.is_full() || self.executor.journal.is_backlogged()
+    }
+
+    /// What is answered next is told when all that was logged is durable.
+    pub(crate) fn depend_on_all(&mut self) {
+        let journal = &self.executor.journal;
+        if journal.appended() > journal.committed() {
+            self.executor.depends = journal.appended();
+        }
+    }
+
+    /// Lets go what has waited for the log long enough.
+    pub(crate) fn release_committed(&mut self) {
+        let safe = self.executor.journal.committed();
+        if !self.traces.is_empty() {
+            self.traces.synced(safe, self.kernel.stamp_ns());
+        }
+        for parked in self.commit_queue.release(&self.executor.journal) {
+            match parked {
+                CommitWaiter::Conn(id) => self.release_connection(id, safe),
+                CommitWaiter::Reply(ticket, reply) => self.complete_reply(ticket, &reply),
+                CommitWaiter::Served(home, ticket, reply) => {
+                    self.mesh.outbox(home, Channel::Ask).put_answer(ticket, |out| out.extend_from_slice(&reply));
+                }
+                CommitWaiter::Outcome(from, ticket, outcome) => {
+                    self.send_message(from, Channel::Answer, MeshMessage::Outcome(ticket, outcome))
+                }
+                CommitWaiter::Answer(from, ticket, reply) => {
+                    self.mesh.outbox(from, Channel::Answer).put_answer(ticket, |out| out.extend_from_slice(&reply));
+                }
+                CommitWaiter::Finding(from, ticket, finding) => {
+                    self.send_message(from, Channel::Answer, MeshMessage::Finding(ticket, finding))
+                }
+                CommitWaiter::Publication(ticket, publication) => {
+                    self.publish(publication, ticket);
+                }
+                CommitWaiter::Stale(core, item) => self.mesh.put(core, Channel::Answer, *item),
+                CommitWaiter::Libraries(edition, sources) => self.shared.scripts.put_libraries(edition, sources),
+                CommitWaiter::Held(held) => self.send_message(held.joint.core, Channel::Answer, MeshMessage::Held(held)),
+                CommitWaiter::Settled(joint, reply) => {
+                    self.send_message(joint.core, Channel::Answer, MeshMessage::Settled { joint, reply, late: false })
+                }
+            }
+        }
+    }
+
+    fn release_connection(&mut self, id: ConnId, safe: Lsn) {
+        let Some(conn) = self.connection(id) else { return };
+        conn.parked = false;
+        conn.release_ready(safe);
+        self.clients.mark_dirty(id);
+        self.park_connection(id);
+        self.end_order(id);
+    }
+}

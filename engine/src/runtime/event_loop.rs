@@ -1,0 +1,296 @@
+//! The event loop: the order in which one iteration visits the subsystems, and how long it may sleep.
+
+use crate::exec::executor::Executor;
+use crate::mesh::slot_map::CoreId;
+use crate::persistence::recovery::Recovery;
+use crate::persistence::snapshot::Snapshotter;
+use crate::runtime::core::{Core, Stop, context};
+use crate::runtime::fatal::FatalError;
+use crate::telemetry::latency::LatencyEventKind;
+use crate::telemetry::request_trace::Arrival;
+use netio::{Kernel, MonotonicNs, Wait};
+use std::time::Duration;
+
+/// Records the wheel may remove in one turn. At about 100 ns each this is a tenth of a millisecond.
+const WHEEL_BUDGET: usize = 1024;
+
+/// How often a core looks whether a thread has compared a password or sent keys away, while somebody waits for it.
+const THREAD_POLL_NS: u64 = 1_000_000;
+
+/// How often a core looks after what has no event of its own: rates, idle clients, the memory budget.
+const PERIODIC_TICK_NS: u64 = 100_000_000;
+
+/// The event loop's own deadlines.
+pub(super) struct Timers {
+    tick_next: MonotonicNs,
+    tick_last: MonotonicNs,
+    /// When the hot-key counters decay next.
+    decay_next: MonotonicNs,
+    /// When there last was work. The loop spins for `spin-us` after that.
+    worked_at: MonotonicNs,
+}
+
+impl Timers {
+    pub(super) fn new(now: MonotonicNs) -> Timers {
+        Timers { tick_next: now, tick_last: now, decay_next: now, worked_at: now }
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// Runs the event loop until the server stops.
+    pub fn run(&mut self) -> Result<(), FatalError> {
+        while self.stop != Stop::Stopped {
+            let wait = self.wait();
+            self.turn(wait)?;
+        }
+        Ok(())
+    }
+
+    /// Runs one iteration. Each stage drains its queues and fills those of later stages; only the first may block.
+    pub fn turn(&mut self, wait: Wait) -> Result<(), FatalError> {
+        let worked = self.poll_io(wait)?;
+        self.poll_recovery();
+        if let Some(why) = self.wal.take_failure() {
+            return Err(FatalError::Log(why));
+        }
+        self.execute_requests();
+        self.resume_waiting_clients();
+        self.flush_monitor_feed();
+        self.persist_and_replicate();
+        self.send_all_output();
+        self.tick();
+        if worked {
+            self.timers.worked_at = self.now.monotonic;
+            self.count_iteration();
+        }
+        Ok(())
+    }
+
+    /// Waits for I/O, reads the clock and handles the completions. Returns whether there were any.
+    fn poll_io(&mut self, wait: Wait) -> Result<bool, FatalError> {
+        let mut events = std::mem::take(&mut self.events);
+        self.kernel.turn(wait, &mut events)?;
+        self.mesh.awake();
+        self.now = self.entry_clock.advance(self.kernel.now());
+        self.executor.journal.begin_turn(self.now.monotonic);
+        self.blocked.begin_turn();
+        let worked = !events.is_empty();
+        self.turn_ns = self.kernel.stamp_ns();
+        self.arrival = Arrival { came_ns: self.turn_ns, parse_ns: 0 };
+        self.on_io_events(&mut events);
+        self.events = events;
+        Ok(worked)
+    }
+
+    /// Handles messages from other cores, then this core's clients, then a slice of each long-running script.
+    fn execute_requests(&mut self) {
+        self.check_memory();
+        self.poll_responses();
+        self.poll_requests();
+        self.run_batch();
+        self.run_ready();
+        self.resume_scripts();
+    }
+
+    /// Resumes clients that waited for backpressure, a rate limit, a timeout or a background thread.
+    fn resume_waiting_clients(&mut self) {
+        self.retry_stalled();
+        self.resume_throttled();
+        if self.now.monotonic >= self.blocked.due() {
+            self.expire_waits();
+        }
+        if self.now.monotonic >= self.commands.timeout_next() {
+            self.expire_gathers();
+        }
+        self.poll_logins();
+        self.poll_migrations();
+        self.poll_promotions();
+    }
+
+    /// Passes this iteration's writes to replicas and the WAL, and advances a snapshot.
+    fn persist_and_replicate(&mut self) {
+        if self.transfer.is_out() {
+            self.transfer.fall_behind();
+        } else {
+            self.replicate();
+            self.poll_snapshot();
+        }
+        self.flush_wal();
+    }
+
+    /// Sends invalidations, replies and published messages, then one message batch to each other core.
+    fn send_all_output(&mut self) {
+        self.evict_tracked_keys();
+        self.broadcast_invalidations();
+        self.flush_dirty();
+        self.flush_subscribers();
+        self.evict_clients();
+        let arrival = self.executor.times_requests.then_some(Arrival { came_ns: self.turn_ns, ..self.arrival });
+        self.mesh.publish(&mut self.kernel, arrival);
+    }
+
+    /// How long the next turn may wait.
+    pub fn wait(&mut self) -> Wait {
+        if self.clients.has_work()
+            || self.pubsub.has_work()
+            || self.tracking.has_news()
+            || (self.may_expire_keys() && self.executor.metrics.wheel_backlog > 0)
+            || self.mesh.has_work()
+            || self.has_replica_work()
+            || self.txn.has_suspended()
+            || (self.is_draining() && self.executor.effects.is_heard())
+        {
+            return Wait::Poll;
+        }
+        let mut until_ns = self.timers.tick_next.min(self.commands.timeout_next()).min(self.blocked.due()).since(self.now.monotonic);
+        if let Some(ns) = self.recovery.as_ref().map(Recovery::wait_ns) {
+            until_ns = until_ns.min(ns);
+        } else if self.may_expire_keys()
+            && let Some(deadline) = self.executor.shard.next_deadline()
+        {
+            // One past the deadline's millisecond, else the turn would find nothing due and come back at once.
+            let ms = deadline.0.saturating_sub(self.now.wall.0);
+            until_ns = until_ns.min(ms.saturating_mul(1_000_000).saturating_sub(u64::from(self.now.wall_us_part) * 1000));
+        }
+        if self.auth.is_verifying() || !self.migrations.is_empty() || !self.promotions.is_empty() {
+            until_ns = until_ns.min(THREAD_POLL_NS);
+        }
+        if let Some(ns) = self.snapshotter.as_deref().and_then(Snapshotter::wait_ns) {
+            until_ns = until_ns.min(ns);
+        }
+        if let Some(due) = self.log_due().into_iter().chain(self.executor.quotas.due()).min() {
+            until_ns = until_ns.min(due.since(self.now.monotonic));
+        }
+        let spin_ns = u64::from(self.executor.settings.spin_us) * 1000;
+        let spins = spin_ns > 0 && self.now.monotonic.since(self.timers.worked_at) < spin_ns;
+        if until_ns == 0 || spins || !self.mesh.may_sleep() {
+            return Wait::Poll;
+        }
+        Wait::AtMost(Duration::from_nanos(until_ns))
+    }
+
+    pub(crate) fn run_batch(&mut self) {
+        if self.batch.is_empty() {
+            return;
+        }
+        let mut batch = std::mem::take(&mut self.batch);
+        let began_ns = self.executor.times_requests.then(|| self.kernel.stamp_ns());
+        batch.parse(self);
+        let parse_ns = began_ns.map_or(0, |began_ns| self.kernel.stamp_ns().saturating_sub(began_ns));
+        self.arrival = Arrival { came_ns: self.turn_ns, parse_ns };
+        batch.run(self);
+        self.batch = batch;
+    }
+
+    /// What every turn does with the shard, for turns that ended without it.
+    pub(crate) fn use_shard(&mut self) {
+        self.replicate();
+        self.poll_snapshot();
+        if self.may_expire_keys() {
+            self.expire();
+        }
+    }
+
+    fn tick(&mut self) {
+        if self.may_expire_keys() {
+            self.expire();
+        }
+        if self.now.monotonic >= self.timers.tick_next {
+            self.periodic_tick();
+        }
+        if let Stop::Draining(until) = self.stop {
+            self.drain(until);
+        }
+    }
+
+    /// Whether keys go by themselves: not any more when the log is ending, else they would be back after the next start; nor in the moment
+    /// in which a replica begins to listen, because a long hash would have to be said anew with every slice of its fields that goes.
+    fn may_expire_keys(&self) -> bool {
+        self.active_expire
+            && self.clients.pause().is_none()
+            && !self.executor.effects.awaits_listener()
+            && self.transfer.is_at_hand()
+            && self.recovery.is_none()
+            && !self.wal.is_closing()
+    }
+
+    /// Removes what is due.
+    fn expire(&mut self) {
+        let watched = self.executor.latency.is_on();
+        let started_ns = if watched { self.kernel.stamp_ns() } else { 0 };
+        self.executor.metrics.wheel_backlog = self.executor.shard.tick(self.now_ms(), WHEEL_BUDGET) as u64;
+        if watched {
+            let ns = self.kernel.stamp_ns().saturating_sub(started_ns);
+            let now = self.now_ms();
+            self.executor.latency.note(LatencyEventKind::ExpireCycle, ns, now);
+        }
+        let now = self.now_ms();
+        self.executor.tell_removed(now);
+        self.wal.log_expiry(&mut self.executor, now);
+        self.run_key_hooks();
+    }
+
+    /// What has no event of its own, ten times a second.
+    fn periodic_tick(&mut self) {
+        let elapsed_ns = self.now.monotonic.since(self.timers.tick_last);
+        self.timers.tick_last = self.now.monotonic;
+        self.timers.tick_next = MonotonicNs(self.now.monotonic.0 + PERIODIC_TICK_NS);
+        let metrics = &mut self.executor.metrics;
+        metrics.rate.sample(metrics.commands_total, elapsed_ns);
+        metrics.rate_in.sample(metrics.bytes_in, elapsed_ns);
+        metrics.rate_out.sample(metrics.bytes_out, elapsed_ns);
+        metrics.rate_busy.sample(metrics.busy_ns, elapsed_ns);
+        self.monitors.set_active(self.shared.monitor_count() > 0);
+        self.let_ahead();
+        self.clients.sweep(&mut context!(self)).into_iter().for_each(|id| self.close(id));
+        self.blocked.note_time();
+        self.wal.tick(&mut context!(self));
+        self.expire_gathers();
+        self.look_at_loan();
+        if self.transfer.is_at_hand() {
+            self.share_memory();
+            self.share_quotas(elapsed_ns);
+            self.key_stats_tick();
+            self.snapshot_tick();
+            self.replica_tick();
+        }
+        if self.may_expire_keys() {
+            self.retain_some();
+        }
+        if let Some(pause) = self.clients.pause()
+            && pause.until <= self.now.monotonic
+        {
+            self.clients.end_pause();
+        }
+        if self.id == CoreId(0) && self.recovery.is_none() && self.stop == Stop::Running {
+            self.adopt_source();
+            self.take_callers();
+            self.shared.migrations.let_go(self.now.monotonic);
+        }
+        if self.stop == Stop::Running {
+            self.poll_hot_restart();
+            if self.shared.is_stopping() {
+                self.begin_stop();
+            }
+        }
+    }
+
+    /// Looks a little further for keys that are large, and lets those cool that were hot.
+    fn key_stats_tick(&mut self) {
+        let now = self.now_ms();
+        let Executor { heat, shard, .. } = &mut self.executor;
+        heat.stroll(shard, now);
+        if self.now.monotonic >= self.timers.decay_next {
+            heat.cool();
+            self.timers.decay_next = MonotonicNs(self.now.monotonic.0 + 1_000_000_000);
+        }
+    }
+
+    fn count_iteration(&mut self) {
+        let ns = self.kernel.stamp_ns().saturating_sub(self.turn_ns);
+        let metrics = &mut self.executor.metrics;
+        metrics.turns += 1;
+        metrics.busy_ns += ns;
+        metrics.turn_ns_max = metrics.turn_ns_max.max(ns);
+    }
+}

@@ -1,0 +1,171 @@
+//! Drives recovery, the WAL and snapshots from the event loop.
+
+use super::core::context;
+use crate::config::settings::Settings;
+use crate::fault_injection::{Bug, planted};
+use crate::mesh::message::ReplyHandle;
+use crate::net::connection::{Modes, Stalls};
+use crate::persistence::data_dir::DataDir;
+use crate::persistence::recovery::{Recovery, RecoveryError, RecoveryStep};
+use crate::persistence::snapshot::Snapshotter;
+use crate::persistence::wal::FileOwner;
+use crate::runtime::core::{Core, Stop};
+use crate::txn::locks::Request;
+use netio::{ConnId, FileDone, FileFailure, Kernel, MonotonicNs};
+use shards::command::{COMMANDS_BY_NUMBER, Flags};
+use shards::wal::{Generation, NodeId};
+
+impl<K: Kernel> Core<K> {
+    /// Begins to recover the directory, if there is one.
+    pub(crate) fn begin_recovery(&mut self, settings: &Settings) {
+        let Some(dir) = &settings.dir else { return };
+        self.shared.loading.begin();
+        let chance = (u128::from(self.kernel.entropy()) << 64 | u128::from(self.kernel.entropy())).to_le_bytes();
+        self.recovery =
+            Some(Recovery::new(self.id, self.placement, self.shared.clone(), DataDir::new(dir), settings.keys.clone(), chance, self.now));
+    }
+
+    /// Whether recovery is under way: nobody is served yet.
+    pub fn is_loading(&self) -> bool {
+        self.recovery.is_some()
+    }
+
+    /// Why the directory is not served, if it is not.
+    pub fn refusal(&self) -> Option<RecoveryError> {
+        self.shared.loading.refusal()
+    }
+
+    /// Whether a request waits for the end of recovery. Who starts a new server and its application together is not refused for that moment.
+    pub(crate) fn waits_for_load(&mut self, id: ConnId, request: &Request) -> bool {
+        self.recovery.as_ref().is_some_and(Recovery::delays_requests)
+            && !COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::LOADING)
+            && self.connection(id).is_some_and(|conn| conn.authenticated && !conn.modes.has(Modes::SOURCE))
+    }
+
+    /// Advances recovery. This core starts serving once every core has finished.
+    pub(crate) fn poll_recovery(&mut self) {
+        // After a failure `recovery` stays set, so that the rest of the iteration serves no requests.
+        let Some(mut recovery) = self.recovery.take_if(|_| self.stop != Stop::Stopped) else { return };
+        match recovery.step(&mut context!(self)) {
+            RecoveryStep::Loaded(identity, snapshotter) => {
+                self.begin_log(identity.node, identity.generation, identity.clock_ms);
+                self.snapshotter = Some(snapshotter);
+                self.open_libraries();
+            }
+            RecoveryStep::Failed => self.stop = Stop::Stopped,
+            RecoveryStep::Pending => {}
+        }
+        let delayed = recovery.delays_requests();
+        let is_over = recovery.poll_ready(&mut context!(self), self.wal.is_open());
+        let releases = delayed && !recovery.delays_requests();
+        self.recovery = Some(recovery).filter(|_| !is_over);
+        if releases && self.clients.pause().is_none() {
+            self.clients.end_pause();
+        }
+    }
+
+    /// Opens the WAL and raises the clock to the highest value in the recovered data.
+    fn begin_log(&mut self, node: NodeId, generation: Generation, clock_floor_ms: u64) {
+        let clock_floor_ms = if planted(Bug::ClockFloorForgotten) { 0 } else { clock_floor_ms };
+        self.entry_clock.raise(clock_floor_ms, self.kernel.now());
+        self.now = self.entry_clock.advance(self.kernel.now());
+        self.wal.open(&mut context!(self), node, generation, clock_floor_ms);
+        self.flush_wal();
+    }
+
+    /// Applies the durability settings.
+    pub(crate) fn apply_durability(&mut self, settings: &Settings) {
+        let gaps = self.wal.configure(&mut self.executor.journal, settings);
+        if let Some(snapshotter) = &mut self.snapshotter {
+            gaps.into_iter().for_each(|db| snapshotter.open_gap(&mut context!(self), db));
+        }
+    }
+
+    /// Starts the WAL write and the durability barrier that are due.
+    pub(crate) fn flush_wal(&mut self) {
+        self.poll_barriers();
+        self.wal.flush(&mut context!(self));
+        if planted(Bug::AckedBeforeSync) {
+            self.release_committed();
+        }
+    }
+
+    /// When the next WAL write or durability barrier is due.
+    pub(crate) fn log_due(&self) -> Option<MonotonicNs> {
+        if !self.wal.exists() {
+            return None;
+        }
+        self.wal.due(&self.executor.journal).into_iter().chain(self.barrier_due()).min()
+    }
+
+    /// Closes the WAL once no core will append to it any more. Returns whether it is closed.
+    pub(crate) fn end_log(&mut self) -> bool {
+        if !self.wal.exists() {
+            // A core that stops during recovery may have no WAL while others do, and those wait for it.
+            self.shared.publish_quiet(self.id);
+            return true;
+        }
+        // Parts logged for other cores end with the operations that those cores coordinate.
+        if self.txn.is_coordinating() || !self.barriers_are_settled() || !self.shared.publish_quiet(self.id) {
+            return false;
+        }
+        let is_idle = self.wal.open_parts().is_empty() && self.executor.holds.is_empty() && self.commit_queue.is_empty();
+        is_idle && !self.mesh.has_work() && self.wal.close()
+    }
+
+    /// Routes the completion of a file request to the subsystem that made it.
+    pub(crate) fn on_file_done(&mut self, token: u64, outcome: Result<FileDone, FileFailure>) {
+        let (owner, number) = FileOwner::of(token);
+        match owner {
+            FileOwner::Snapshot | FileOwner::Keeper => {
+                if let Some(snapshotter) = &mut self.snapshotter {
+                    snapshotter.take_file(owner, number, outcome);
+                }
+            }
+            FileOwner::Log => {
+                if self.wal.on_file_done(&mut context!(self), number, outcome) {
+                    self.release_committed();
+                }
+            }
+            // A request that recovery abandoned may complete after recovery has ended.
+            FileOwner::Load => {
+                if let Some(recovery) = &mut self.recovery {
+                    recovery.take_file(number, outcome);
+                }
+            }
+        }
+    }
+
+    /// Advances the snapshot in progress and answers finished `SAVE` commands.
+    pub(crate) fn poll_snapshot(&mut self) {
+        let Some(snapshotter) = &mut self.snapshotter else { return };
+        let may_run = self.stop == Stop::Running && self.transfer.is_at_hand();
+        let replies = if may_run { snapshotter.poll(&mut context!(self), &mut self.wal) } else { snapshotter.abandon_waiters() };
+        for (handle, reply) in replies {
+            if self.connection(handle.conn).is_some() {
+                self.complete_reply(handle, reply.as_bytes());
+                self.unstall(handle.conn, Stalls::JOINT);
+            }
+        }
+    }
+
+    /// Completes `handle` when snapshot `number` has ended.
+    pub(crate) fn wait_for_snapshot(&mut self, handle: ReplyHandle, number: u64) {
+        if let Some(snapshotter) = &mut self.snapshotter {
+            snapshotter.add_waiter(handle, number);
+        }
+    }
+
+    /// Publishes this core's unsaved work, and on core 0 starts a snapshot if one is due.
+    pub(crate) fn snapshot_tick(&mut self) {
+        self.shared.publish_log(self.id, self.wal.written_bytes(), self.changes_unsaved());
+        if let Some(snapshotter) = &mut self.snapshotter {
+            snapshotter.tick(&mut context!(self));
+        }
+    }
+
+    /// Changes to this core's shard since the last snapshot.
+    pub(crate) fn changes_unsaved(&self) -> u64 {
+        self.executor.shard.changes() - self.snapshotter.as_deref().map_or(0, Snapshotter::changes_saved)
+    }
+}

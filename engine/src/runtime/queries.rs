@@ -1,0 +1,259 @@
+//! Answers scatter-gather queries from this core's subsystems.
+
+use crate::exec::executor::{Executor, Job};
+use crate::mesh::scatter_gather::{CoreStats, DbStats, Population, ShardQuery, ShardResponse};
+use crate::mesh::slot_map::CoreId;
+use crate::net::connection::{Modes, Stalls};
+use crate::pubsub::ChannelKind;
+use crate::runtime::core::{Core, context};
+use crate::txn::locks::Request;
+use netio::{ConnId, Kernel, MonotonicNs};
+use shards::command::{COMMANDS_BY_NUMBER, find, object};
+use shards::wire::{Args, Proto, Reply};
+use shards::{Db, Slot};
+use std::time::Duration;
+
+impl<K: Kernel> Core<K> {
+    /// This core's answer to a question put to all.
+    pub(crate) fn answer_query(&mut self, question: &ShardQuery) -> ShardResponse {
+        match question {
+            ShardQuery::Run(request, now) => return self.run_everywhere(request, *now),
+            ShardQuery::Stats => return ShardResponse::Stats(Box::new(self.stats())),
+            ShardQuery::ResetStats => {
+                self.executor.metrics.reset();
+                self.executor.quotas.reset_counts();
+                self.executor.shard.reset_counts();
+            }
+            ShardQuery::Clients(filter) => return ShardResponse::Clients(self.client_lines(filter)),
+            ShardQuery::Kill(filter, connected_by) => return ShardResponse::Killed(self.close_clients(filter, *connected_by)),
+            ShardQuery::Unblock(client_id, ending) => return self.unblock_client(*client_id, *ending),
+            ShardQuery::EndWait { home, ticket, ending } => {
+                return ShardResponse::Count(u64::from(self.end_wait_of(*home, *ticket, *ending)));
+            }
+            ShardQuery::Slowlog { count_max } => {
+                return ShardResponse::Slowlog(self.executor.slowlog.requests().take(*count_max).cloned().collect());
+            }
+            ShardQuery::HotKeys { count_max } => return ShardResponse::HotKeys(self.executor.heat.hottest(*count_max)),
+            ShardQuery::BigKeys { count_max } => {
+                let Executor { heat, shard, .. } = &self.executor;
+                return ShardResponse::BigKeys(heat.biggest(shard, self.now.wall.0, *count_max));
+            }
+            ShardQuery::Traces => return ShardResponse::Traces(self.traces.take_finished()),
+            ShardQuery::SlowlogLen => return ShardResponse::Count(self.executor.slowlog.requests().len() as u64),
+            ShardQuery::SlowlogReset => self.executor.slowlog.clear(),
+            ShardQuery::Latency => return ShardResponse::Latency(self.executor.latency.events().to_vec()),
+            ShardQuery::LatencyReset(names) => return ShardResponse::Count(self.executor.latency.reset(names) as u64),
+            ShardQuery::Sync => self.depend_on_all(),
+            ShardQuery::OpenListeners(settings) => {
+                if let Err(error) = self.listeners.open_all(&mut context!(self), settings) {
+                    return ShardResponse::Failed(error.to_string());
+                }
+            }
+            ShardQuery::CloseListeners => self.listeners.close_unwanted(&mut context!(self)),
+            ShardQuery::Settings(told) => {
+                // Somebody may have changed them again since that was said.
+                let settings = self.shared.settings.get(told);
+                // Whoever asks for more safety is told that it holds when it holds for what was there before, too.
+                if settings.ladder() != *self.executor.journal.ladder() {
+                    self.depend_on_all();
+                }
+                self.apply_settings(settings);
+                self.listeners.sync(&mut context!(self));
+                self.account_all_clients();
+            }
+            ShardQuery::Users => self.refresh_users(),
+            ShardQuery::Pause { until_ns, .. } if *until_ns <= self.now.monotonic.0 => self.clients.end_pause(),
+            ShardQuery::Pause { until_ns, writes_only } => self.clients.extend_pause(MonotonicNs(*until_ns), *writes_only),
+            ShardQuery::Monitored => {
+                self.monitors.set_active(true);
+                self.flush_monitor_feed();
+            }
+            ShardQuery::CountInSlot(slot) => {
+                let now = self.now_ms();
+                return ShardResponse::Count(self.executor.shard.count_in_slot(*slot, now) as u64);
+            }
+            ShardQuery::Pin(request) => {
+                let pinned = self.pin(request);
+                return ShardResponse::Pinned(self.id, pinned.args().iter_from(0).map(<[u8]>::to_vec).collect());
+            }
+            ShardQuery::ChangeLibraries(request) => return self.change_libraries(request),
+            ShardQuery::Pack { keys, holds } => return self.pack(keys, *holds),
+            ShardQuery::LetGo(watched) => return self.remove_unchanged(watched),
+            ShardQuery::KillScript { functions } => return ShardResponse::Killing(self.txn.kill_scripts(*functions)),
+            ShardQuery::RunningScript => return ShardResponse::Running(self.txn.running_script(self.now_ms()).map(Box::new)),
+            ShardQuery::Watch(keys) => {
+                let (placement, id) = (self.placement, self.id);
+                let mine = keys.iter().filter(|(_, key)| placement.core_of(Slot::of(key)) == id).cloned();
+                return ShardResponse::Watched(self.watch_own(&mine.collect::<Vec<_>>()));
+            }
+            ShardQuery::Digest => return ShardResponse::Count(self.digest()),
+            ShardQuery::DigestValues(db, keys) => {
+                let now = self.now_ms();
+                let shard = &self.executor.shard;
+                return ShardResponse::Counts(keys.iter().map(|key| shard.digest_of_value(*db, &shard.key(key), now)).collect());
+            }
+            ShardQuery::Reload => {
+                let now = self.now_ms();
+                if let Err(error) = self.executor.shard.reload(now) {
+                    return ShardResponse::Failed(error.text().to_owned());
+                }
+            }
+            ShardQuery::Populate(population) => {
+                self.populate(population);
+                self.depend_on_all();
+            }
+            ShardQuery::Standing => return ShardResponse::Standing(self.replication.standing().map(Box::new)),
+            ShardQuery::Erase { db, prefix, places } => {
+                let (_, from) = places.iter().find(|(core, _)| *core == self.id).expect("who is asked has a place");
+                return ShardResponse::Erased(Box::new(self.erase_some(*db, prefix, *from)));
+            }
+            ShardQuery::KeysInSlot { slot, count_max } => return ShardResponse::Keys(self.keys_in_slot(*slot, *count_max)),
+            ShardQuery::Sleep { ns } => std::thread::sleep(Duration::from_nanos(*ns)),
+            ShardQuery::ActiveExpire(on) => self.active_expire = *on,
+            ShardQuery::DebugInScripts(on) => self.scripts.allow_debug(*on),
+            ShardQuery::DebugObject(request, now) => return self.run_debug_object(request, *now),
+            ShardQuery::FindClient(client_id) => {
+                let found = self.clients.iter().find(|conn| conn.client_id == *client_id);
+                return ShardResponse::Client(found.map(|conn| conn.id));
+            }
+            ShardQuery::Listen(cacher, prefixes) => self.on_broadcast_prefixes(*cacher, prefixes),
+            ShardQuery::Listened { space, pattern } => return ShardResponse::Keys(self.pubsub.names_listened(*space, pattern.as_deref())),
+            ShardQuery::Listeners { space, names } => return ShardResponse::Counts(self.pubsub.count_listeners(*space, names)),
+        }
+        ShardResponse::Done
+    }
+
+    /// What this core has counted and holds.
+    fn stats(&mut self) -> CoreStats {
+        let now = self.now_ms();
+        let shard = &self.executor.shard;
+        let conns = || self.clients.iter();
+        let mut clients = vec![0; usize::from(shard.db_count())];
+        conns().filter(|conn| conn.is_tenant()).for_each(|conn| clients[usize::from(conn.db.0)] += 1);
+        let dbs = (0..shard.db_count()).map(Db).zip(shard.bytes_by_db()).zip(clients).map(|((db, bytes), clients)| {
+            let felt = self.executor.quotas.counts(db);
+            DbStats {
+                keys: shard.len(db) as u64,
+                timed: shard.len_with_deadline(db) as u64,
+                hashes_timed: shard.len_with_field_deadlines(db) as u64,
+                ttl_ms_mean: shard.ttl_ms_mean(db, now),
+                bytes: bytes as u64,
+                clients,
+                commands: self.executor.metrics.commands_by_db.get(usize::from(db.0)).copied().unwrap_or(0),
+                waits: felt.waits,
+                refusals: felt.refusals,
+            }
+        });
+        let dbs = dbs.collect();
+        CoreStats {
+            core: self.id,
+            metrics: self.executor.metrics.clone(),
+            counts: *shard.counts(),
+            dbs,
+            clients: self.clients.count() as u64,
+            cluster_clients: conns().filter(|conn| conn.modes.has(Modes::CLUSTER_PORT)).count() as u64,
+            monitors: self.monitors.connections().len() as u64,
+            listeners: conns().filter(|conn| conn.modes.has(Modes::LISTENER)).count() as u64,
+            listened: [ChannelKind::Channel, ChannelKind::Pattern, ChannelKind::Shard]
+                .map(|space| self.pubsub.hashes_listened(shard, space)),
+            trackers: conns().filter(|conn| conn.modes.has(Modes::CACHES)).count() as u64,
+            copies: (self.tracking.counts().0 as u64, self.tracking.counts().1 as u64),
+            prefixes: self.tracking.prefix_count() as u64,
+            messages_dropped: self.pubsub.dropped(),
+            blocked: self.blocked.stats(),
+            paused: conns().filter(|conn| conn.stalls.has(Stalls::PAUSE)).count() as u64,
+            stalled: conns().filter(|conn| conn.stalls.any()).count() as u64,
+            waiting: self.executor.holds.waiters() as u64,
+            memory: shard.memory(),
+            removed_large: shard.removed_large_now() as u64,
+            held: self.memory_usage(),
+            client_input_max: conns().map(|conn| conn.input.capacity() as u64).max().unwrap_or(0),
+            client_output_max: conns().map(|conn| conn.output.capacity() as u64).max().unwrap_or(0),
+            monitor_lines_dropped: self.monitors.lines_dropped(),
+            log: self.wal.stats(&self.executor.journal, self.commit_queue.len()),
+            replication: self.replication.standing().map(Box::new),
+            changes_unsaved: self.changes_unsaved(),
+            clock_ahead_ms: self.entry_clock.ahead_ms(),
+            age_ns: self.now.monotonic.since(self.started),
+        }
+    }
+
+    /// Keys of one slot of database 0, at most so many; none if the slot is another core's.
+    fn keys_in_slot(&mut self, slot: Slot, count_max: usize) -> Vec<Vec<u8>> {
+        let now = self.now_ms();
+        let mut keys = Vec::new();
+        if count_max > 0 {
+            self.executor.shard.visit_slot(slot, now, &mut |found| {
+                keys.push(found.key.to_vec());
+                keys.len() < count_max
+            });
+        }
+        keys
+    }
+
+    /// A number that two servers share exactly when all their databases hold the same.
+    fn digest(&self) -> u64 {
+        let now = self.now.wall.0;
+        let shard = &self.executor.shard;
+        // Turned by the database's number, so that the same key in another database is another thing.
+        (0..shard.db_count()).fold(0, |all, db| all ^ shard.digest(Db(db), now).rotate_left(u32::from(db)))
+    }
+
+    /// The address at which this connection's client reaches a core.
+    pub(crate) fn node_address(&mut self, id: ConnId, core: CoreId) -> (String, u16) {
+        let host = self.kernel.local_addr(id).map_or_else(|| "127.0.0.1".to_owned(), |addr| addr.ip().to_string());
+        let settings = &self.executor.settings;
+        let port = settings.cluster_port_first.map_or(settings.port, |first| first + core.0);
+        (host, port)
+    }
+
+    /// Runs a request of every core on this one's shard.
+    fn run_everywhere(&mut self, request: &Request, now: u64) -> ShardResponse {
+        let mut bytes = Vec::new();
+        let key = self.executor.shard.key(b"");
+        let job = Job {
+            command: request.command,
+            args: request.args(),
+            key,
+            db: request.db,
+            proto: request.proto,
+            now: now.max(self.now_ms()),
+            no_touch: request.no_touch,
+        };
+        let Core { kernel, executor, .. } = self;
+        executor.run(&job, &mut bytes, kernel.stamp_ns(), || kernel.stamp_ns());
+        ShardResponse::Reply { bytes, keys: self.executor.shard.len(request.db) as u64 }
+    }
+
+    /// Makes this core's share of many keys, as if a client had set each.
+    fn populate(&mut self, population: &Population) {
+        let (set, _) = find(b"set").expect("there is a SET");
+        let mut reply = Vec::new();
+        for number in 0..population.count {
+            let key = [&population.prefix[..], b":", number.to_string().as_bytes()].concat();
+            if self.placement.core_of(shards::Slot::of(&key)) != self.id {
+                continue;
+            }
+            let mut value = format!("value:{number}").into_bytes();
+            if population.value_bytes > 0 {
+                value.resize(population.value_bytes, 0);
+            }
+            let request = Request::of(set, population.db, Proto::Resp2, [&b"SET"[..], &key, &value, b"NX"].into_iter());
+            let hashed = self.executor.shard.key(&key);
+            self.execute(&request, hashed.hash, hashed.slot, &mut reply);
+            reply.clear();
+        }
+    }
+
+    /// Runs `DEBUG OBJECT` on this core's shard.
+    fn run_debug_object(&mut self, request: &Request, now: u64) -> ShardResponse {
+        debug_assert_eq!(COMMANDS_BY_NUMBER[usize::from(request.command)].full_name, "debug");
+        let mut bytes = Vec::new();
+        let args: Args<'_> = request.args();
+        let shard = &mut self.executor.shard;
+        let key = shard.key(args.get(2));
+        let reply = Reply::new(&mut bytes, request.proto);
+        object::debug_object(shard, &mut shards::command::Call { args, key, db: request.db, now, reply });
+        ShardResponse::Reply { bytes, keys: 0 }
+    }
+}

@@ -1,0 +1,71 @@
+//! Connects request traces, `MONITOR` and the audit log to this core's connections.
+
+use crate::auth::audit::events::record_event;
+use crate::mesh::channels::Channel;
+use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::net::connection::Modes;
+use crate::runtime::core::{Core, context};
+use crate::telemetry::request_trace::TraceSample;
+use crate::txn::locks::Request;
+use netio::{ConnId, Kernel};
+
+impl<K: Kernel> Core<K> {
+    /// A request of a client of this core was noticed by the core that ran it.
+    pub(crate) fn on_trace_sample(&mut self, ticket: ReplyHandle, noticed: TraceSample) {
+        let now_ns = self.kernel.stamp_ns();
+        let conn = self.clients.get(ticket.conn);
+        if let Some(conn) = conn {
+            self.traces.hear(conn, ticket.sequence, noticed, now_ns);
+        }
+    }
+
+    /// Ends the traces of the replies that a connection has sent.
+    #[cold]
+    pub(crate) fn finish_traces(&mut self, id: ConnId) {
+        let Some(conn) = self.clients.get(id) else { return self.traces.forget(id) };
+        for (core, completion) in self.traces.finish(&context!(self), conn, self.turn_ns) {
+            self.send_message(core, Channel::Answer, MeshMessage::Fate(Box::new(completion)));
+        }
+    }
+
+    /// Writes a connection's action and its result to the audit log.
+    #[cold]
+    pub(crate) fn audit_event(&mut self, id: ConnId, what: Vec<String>, reply: &[u8]) {
+        if let Some(conn) = self.clients.get(id) {
+            record_event(&context!(self), conn, what, reply);
+        }
+    }
+
+    /// Sends the collected `MONITOR` lines to all monitors.
+    pub(crate) fn flush_monitor_feed(&mut self) {
+        if let Some(feed) = self.monitors.broadcast(&mut self.mesh, &self.shared) {
+            self.on_monitor_feed(&feed);
+        }
+    }
+
+    /// Shows a request to those who watch.
+    #[cold]
+    pub(crate) fn show_monitors(&mut self, id: ConnId, request: &Request) {
+        let Some(conn) = self.clients.get(id) else { return };
+        let addr = match &self.executor.settings.unix_socket {
+            Some(path) if conn.modes.has(Modes::UNIX) => format!("unix:{}", path.display()),
+            _ => conn.peer_text(&self.kernel, &self.executor.settings),
+        };
+        self.monitors.record(self.now, &addr, request);
+    }
+
+    /// Gives lines to this core's watchers.
+    pub(crate) fn on_monitor_feed(&mut self, feed: &[u8]) {
+        for id in self.monitors.connections().iter().copied() {
+            // Who has not been answered yet would take the first line for the answer.
+            let Some(conn) = self.clients.get_mut(id).filter(|conn| conn.modes.has(Modes::MONITOR)) else { continue };
+            if conn.modes.has(Modes::ANSWERING) {
+                // Nor may a line come between the parts of a reply.
+                conn.hear(&self.pubsub.message(feed.to_vec()));
+                continue;
+            }
+            conn.output.extend_from_slice(feed);
+            self.clients.mark_dirty(id);
+        }
+    }
+}
