@@ -4,7 +4,7 @@
     python3 ci/durable/full.py --server "target/release/corewheel server"
 
 Writes must be refused in so many words before anything is lost, reads must go on, writes must go on when there is room again, and
-nothing that was acknowledged may be gone after SIGKILL. Needs root for mounting; where that is refused it says so and passes.
+nothing that was acknowledged may be gone after SIGKILL. Needs root for mounting.
 """
 
 import argparse
@@ -137,8 +137,7 @@ def main():
     report = Report("full disk")
     with tempfile.TemporaryDirectory(prefix="corewheel-full-") as scratch, SmallDisk(scratch) as disk:
         if disk.reason:
-            print(f"full disk: SKIPPED, no small file system can be made here: {disk.reason}")
-            return 0
+            sys.exit(f"full disk: cannot create a small file system: {disk.reason}")
         run(chosen, disk, report)
     return report.finish(chosen.json)
 

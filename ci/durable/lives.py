@@ -77,3 +77,4 @@ def run(chosen, level, folder, report, what, on_death=lambda: None):
     report.row(f"{what}: acknowledged writes lost", witness.lost, "0" if level == "batch" else "within the level",
                witness.lost == 0 if level == "batch" else None)
     report.row(f"{what}: slowest load", f"{max(loads):.2f} s", "told", None)
+    return witness.complaints
