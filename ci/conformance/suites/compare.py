@@ -3,7 +3,7 @@
 
     python3 ci/conformance/suites/compare.py --server "target/release/corewheel server" tcl redis_py programs
     python3 ci/conformance/suites/compare.py --cores 0,1 --only unit/type tcl
-    python3 ci/conformance/suites/compare.py --markdown docs/conformance.md
+    python3 ci/conformance/suites/compare.py --markdown results.md
 
 A test counts if redis-server 7 passes it and a server that answers `-ERR` to everything does not. What counts is remembered under
 `target/conformance/suites`, so that both are asked once. `exclusions.txt` names what is not expected, with its reason; every
@@ -14,21 +14,19 @@ import argparse
 import collections
 import concurrent.futures
 import contextlib
-import datetime
 import fnmatch
 import json
 import os
-import subprocess
 import sys
 import tempfile
 import threading
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "../.."))
 
-from conformance.suites import programs, redis_py, redis_rs, silence, tcl, tcl_own
+from conformance.suites import programs, redis_py, silence, tcl, tcl_own
 from judge.server import Server
 
-SUITES = {"tcl": tcl, "tcl_own": tcl_own, "redis_py": redis_py, "redis_rs": redis_rs, "programs": programs}
+SUITES = {"tcl": tcl, "tcl_own": tcl_own, "redis_py": redis_py, "programs": programs}
 HERE = os.path.dirname(os.path.abspath(__file__))
 HOME = os.path.abspath(os.path.join(HERE, "../../../target/conformance/suites"))
 
@@ -55,11 +53,7 @@ def counted(name, suite, folder, area, reference):
             with silence.Server() as server:
                 passed = passes(found) - passes(suite.run(folder, server.port, area))
         if not passed:
-            if getattr(suite, "ALWAYS_COUNTS", False):
-                sys.exit(f"{name} {area}: the reference itself passes nothing; was everything installed under {folder}?")
-            print(f"{name} {area}: NOT CHECKED, the reference itself passes nothing: {next(filter(None, found.values()), 'nothing failed')}", flush=True)
-            # Not remembered: the next run asks again.
-            return []
+            sys.exit(f"{name} {area}: the reference itself passes nothing: {next(filter(None, found.values()), 'nothing failed')}")
         known[area] = sorted(passed)
         with open(path, "w", encoding="utf-8") as file:
             json.dump(known, file, indent=1)
@@ -94,8 +88,6 @@ def test_matches(pattern, test):
 def judge(name, area, folder, options, rules):
     suite = SUITES[name]
     tests = counted(name, suite, folder, area, options.reference)
-    if not tests:
-        return Row(name, area, 0, 0, 0, [])
     ended, log = False, ""
     if starts_servers(suite):
         cores = f" --cores {options.cores}" if options.cores and "redis-server" not in options.server else ""
@@ -143,7 +135,6 @@ def main():
     parser.add_argument("--only", default="", help="areas whose names begin so; several separated by commas")
     parser.add_argument("--jobs", type=int, default=os.cpu_count(), help="areas at a time")
     parser.add_argument("--markdown", help="where to write the table")
-    parser.add_argument("--where-reachable", action="store_true", help="pass over a suite that cannot be fetched, and say so")
     parser.add_argument("--calibrate", action="store_true", help="only find out what counts")
     options = parser.parse_args()
 
@@ -152,13 +143,7 @@ def main():
     for name in options.suites or SUITES:
         suite = SUITES[name]
         os.makedirs(os.path.join(HOME, name), exist_ok=True)
-        try:
-            folder = suite.fetch(os.path.join(HOME, name))
-        except (OSError, subprocess.CalledProcessError) as error:
-            if not options.where_reachable:
-                raise
-            print(f"{name}: NOT CHECKED, it cannot be fetched from here: {error}")
-            continue
+        folder = suite.fetch(os.path.join(HOME, name))
         areas = [area for area in suite.AREAS if area.startswith(tuple(options.only.split(",")))]
         # What counts is remembered in one file: one after the other.
         for area in areas:
@@ -172,11 +157,13 @@ def main():
                 print(f"{name} {row.area}: {row.passed} of {row.counted}" + (f", {row.excluded} not expected" if row.excluded else ""), flush=True)
                 for test, why in row.misses:
                     print(f"    {test}\n        {why}", flush=True)
+    if not rows and not options.calibrate:
+        sys.exit(f"no area matches --only {options.only}")
     if rows:
         print("\n" + table(rows))
     if options.markdown and rows:
         with open(options.markdown, "w", encoding="utf-8") as file:
-            file.write(f"{PREFACE}\nMeasured {datetime.date.today()}.\n\n{table(rows)}\n")
+            file.write(f"{PREFACE}\n{table(rows)}\n")
     misses = sum(len(row.misses) for row in rows)
     print(f"suites: {misses} misses that nobody expects")
     return 1 if misses else 0

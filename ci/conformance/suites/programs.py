@@ -14,10 +14,8 @@ SECONDS_MAX = 90
 HERE = os.path.join(os.path.dirname(os.path.abspath(__file__)), "programs")
 
 # Celery without its own choice of a Redis client, which is older.
-PYTHON = ["celery==5.4.0", "django==5.1.4", "packaging", "redis==6.4.0", "rq==2.1.0"]
+PYTHON = ["celery==5.4.0", "django==5.1.4", "packaging==24.2", "redis==6.4.0", "rq==2.1.0"]
 PACKAGES = {"sidekiq": "ruby-sidekiq", "php": "php-cli php-redis"}
-# An area where the reference passes nothing was not installed.
-ALWAYS_COUNTS = True
 AREAS = {
     "ioredis": "node ioredis.mjs", "node-redis": "node node_redis.mjs", "BullMQ": "node bullmq.mjs", "Django cache": "python django_cache.py",
     "Celery": "python celery_tasks.py", "RQ": "python rq_jobs.py", "Sidekiq": "ruby sidekiq_jobs.rb", "phpredis": "php phpredis.php",

@@ -7,11 +7,11 @@ import os
 import re
 import shutil
 import subprocess
-import tarfile
-import urllib.request
+
+from conformance.suites import sources
 
 VERSION = "7.0.15"
-SOURCE = f"https://deb.debian.org/debian/pool/main/r/redis/redis_{VERSION}.orig.tar.gz"
+SHA256 = "4b1dc4ee6d622a09fff9c6777191209750fb5e5a725ef78ea012d6eef4c22982"
 UNIT_SECONDS_MAX = 150
 
 # Units with something for an external server.
@@ -52,10 +52,7 @@ def fetch(home, words=WORDS):
         subprocess.run(["apt-get", "-qq", "install", "-y", "--no-install-recommends", "tcl"], check=True, stdout=subprocess.DEVNULL)
     folder = os.path.join(home, f"redis-{VERSION}")
     if not os.path.isdir(folder):
-        archive, _ = urllib.request.urlretrieve(SOURCE)
-        with tarfile.open(archive) as source:
-            source.extractall(home, filter="data")
-        os.remove(archive)
+        sources.from_debian("redis", "bookworm", SHA256, home)
     for name, changes in words.items():
         path = os.path.join(folder, "tests", name)
         with open(path, encoding="utf-8") as file:
