@@ -132,6 +132,8 @@ CONVERSATIONS = {
 # Words with which a command is tried, where that is more than it needs. Of a `PFMERGE` without sources Redis finds no key, and so lets
 # everybody write it who may run the command; Valkey 8.0.1 was asked, and does the same. We do not.
 WORDS_MIN = {"pfmerge": 3}
+# Valkey 9 gave these optional arguments that Redis does not have. They are tried with the arity that they have in Redis.
+FIXED_ARITY = {"cluster|replicate", "script|debug"}
 
 
 def kind_of(text):
@@ -159,9 +161,14 @@ def comparable(value):
         if "selectors" in fields or {"commands", "keys"} <= fields.keys():
             # The rules of commands are put in other words by 7.0, and it does not tell what is the default.
             fields.pop("commands")
+            # Valkey 9.1 lists a user's databases even when they are unrestricted. Redis has no such field.
+            if fields.get("databases") == "alldbs":
+                del fields["databases"]
             fields["flags"] = [flag for flag in fields.get("flags", []) if flag != "sanitize-payload"]
             return fields
         if "version" in fields:
+            # Valkey 9.1 reports its built-in Lua engine as a module.
+            fields["modules"] = [module for module in fields["modules"] if module[:2] != ["name", "lua"]]
             return {name: fields[name] for name in fields if name not in ("version", "id")}
         if "client-info" in fields:
             return {name: fields[name] for name in ("count", "reason", "context", "object", "username")}
@@ -248,7 +255,8 @@ def shared_commands(ours, theirs):
     if "@blocking" not in str(reference["wait"][6]):
         # Only since 7.2 it is among the commands that block.
         names.remove("wait")
-    return {name: (max(abs(reference[name][1]), WORDS_MIN.get(name, 0)), reference[name][1] > 0, not reference[name][9]) for name in names}
+    return {name: (max(abs(reference[name][1]), WORDS_MIN.get(name, 0)), reference[name][1] > 0 or name in FIXED_ARITY, not reference[name][9])
+            for name in names}
 
 
 def random_rules(chance, commands, categories):

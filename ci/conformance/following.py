@@ -109,10 +109,7 @@ def case_live(place):
 
 
 def case_relative(place):
-    """Valkey as the leader, where it was built."""
-    if not os.access(place.relative, os.X_OK):
-        print(f"  no {place.relative} here: NOT CHECKED")
-        return
+    """Valkey as the leader."""
     follows("valkey", place.leader(place.relative), place.ours("0,0"))
 
 

@@ -206,8 +206,6 @@ def case_roles(place):
 
 def case_methods(place):
     """The same for every method of gRPC."""
-    if not has_grpc():
-        return
     import grpc
 
     denied, unknown = grpc.StatusCode.PERMISSION_DENIED, grpc.StatusCode.UNAUTHENTICATED
@@ -664,16 +662,6 @@ def case_audit(place):
         assert all(line["from"].startswith("127.0.0.1:") for line in lines if line["user"]), lines
 
 
-def has_grpc():
-    """Whether there is a client for gRPC here."""
-    try:
-        import grpc_tools  # noqa: F401
-        return True
-    except ImportError:
-        print("  no grpcio-tools here: NOT CHECKED")
-        return False
-
-
 def credentials(word):
     """What a call says of who makes it."""
     return [("authorization", "Basic " + base64.b64encode(word.encode()).decode())]
@@ -691,8 +679,6 @@ def stubs(place, folder):
 
 def case_grpc(place):
     """`kvstore.v1.KVStore`: names, numbers, rules and codes."""
-    if not has_grpc():
-        return
     import grpc
 
     with tempfile.TemporaryDirectory() as folder, Gateway(place) as at, at.server.client() as client:

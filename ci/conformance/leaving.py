@@ -362,10 +362,7 @@ def case_follow(place):
 
 
 def case_relative(place):
-    """Valkey as a replica, where it was built."""
-    if not os.access(place.relative, os.X_OK):
-        print(f"  no {place.relative} here: NOT CHECKED")
-        return
+    """Valkey as a replica."""
     follows(place, "valkey", "0,1,0", program=place.relative)
 
 

@@ -31,11 +31,13 @@ def documents():
         yield from (os.path.join(folder, name) for name in files if name.endswith(".md"))
 
 
-def run(snippet, port):
+def run(snippet, port, binaries):
     language, text = snippet["language"], snippet["text"]
+    text = re.sub(r"(\$PWD/|\./)?target/release", lambda _: binaries, text)
     python = os.path.join(ROOT, "target", "conformance", "venv", "bin", "python")
     words = {"sh": ["bash", "-euo", "pipefail", "-c", text], "python": [python if os.path.exists(python) else sys.executable, "-c", text]}[language]
     environment = dict(os.environ, PORT=str(port), HTTP_PORT=str(port + 2000)) if port else dict(os.environ)
+    environment["PATH"] = binaries + os.pathsep + environment["PATH"]
     return subprocess.run(words, cwd=ROOT, env=environment, capture_output=True, text=True, timeout=SECONDS_MAX, check=False)
 
 
@@ -56,6 +58,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--server", default=os.path.join(ROOT, "target", "release", "corewheel") + " server")
     options = parser.parse_args()
+    binaries = os.path.dirname(os.path.abspath(options.server.split()[0]))
     count = failed = 0
     for path in sorted(documents()):
         with open(path, encoding="utf-8") as file:
@@ -66,9 +69,9 @@ def main():
             if match["what"] == "server":
                 with Server(options.server) as server:
                     wait_for_http(server)
-                    done = run(match, server.port)
+                    done = run(match, server.port, binaries)
             else:
-                done = run(match, None)
+                done = run(match, None, binaries)
             if done.returncode:
                 failed += 1
                 print(f"FAIL  {where} ended with {done.returncode}\n{match['text']}\n{done.stdout[-2000:]}{done.stderr[-2000:]}")

@@ -5,6 +5,8 @@ import time
 
 def run_cases(title, cases, only, subject):
     """Gives `subject` to each case, or to those named in `only`. Returns the exit code."""
+    if unknown := set(only or ()) - {case.__name__.removeprefix("case_") for case in cases}:
+        raise SystemExit(f"{title}: unknown cases: {', '.join(sorted(unknown))}")
     failed = []
     for case in cases:
         name = case.__name__.removeprefix("case_")

@@ -4,7 +4,7 @@
     python3 ci/package/chart.py [--program target/release/corewheel]
     python3 ci/package/chart.py --write      packaging/kubernetes/corewheel.yaml anew, for those who do without Helm
 
-What it needs is installed from PyPI into target/chart. The program, if there is one, says whether it knows the settings that the chart gives it.
+What it needs is installed from PyPI into target/chart. The program says whether it knows the settings that the chart gives it.
 """
 
 import argparse
@@ -102,8 +102,7 @@ def judge(found, program):
     (whole,) = of_kind("StatefulSet")
     volumes = {volume["name"] for volume in pods["spec"]["volumes"]} | {claim["metadata"]["name"] for claim in whole["spec"].get("volumeClaimTemplates", [])}
     assert {mount["name"] for mount in container["volumeMounts"]} == volumes
-    if os.path.exists(program):
-        understood(container, program)
+    understood(container, program)
 
 
 def understood(container, program):

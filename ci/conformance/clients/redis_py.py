@@ -351,6 +351,7 @@ def main():
         r = redis.Redis(port=PORT, protocol=protocol)
         for function in CHECKS:
             if function.__name__ in skipped:
+                print(f"SKIP redis-py-{function.__name__}: named in $SKIP")
                 continue
             r.flushall()
             try:

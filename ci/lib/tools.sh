@@ -1,0 +1,76 @@
+# shellcheck shell=bash
+# Installs the tools and peer servers that the checks need. Source it from the repository root.
+
+export DEBIAN_FRONTEND=noninteractive PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_ROOT_USER_ACTION=ignore CARGO_TERM_COLOR=never
+TOOLS=$PWD/target/tools
+
+die() {
+    echo "error: $*" >&2
+    exit 1
+}
+
+apt_install() {
+    local package missing=()
+    for package in "$@"; do
+        [ "$(dpkg-query -W -f '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] || missing+=("$package")
+    done
+    [ "${#missing[@]}" -gt 0 ] || return 0
+    # An unreachable third-party source fails the update, but not necessarily the installation.
+    apt-get -qq update || true
+    apt-get -qq install -y --no-install-recommends "${missing[@]}"
+}
+
+# conda_install NAME VERSION: installs a conda-forge package into $TOOLS/NAME.
+conda_install() {
+    if compgen -G "$TOOLS/$1/conda-meta/$1-$2-*.json" >/dev/null; then return; fi
+    command -v micromamba >/dev/null || die "micromamba is required to install $1 from conda-forge"
+    micromamba create -y -q -p "$TOOLS/$1" -c conda-forge "$1==$2"
+}
+
+# pip_install NAME REQUIREMENT...: installs into the virtual environment $TOOLS/NAME.
+pip_install() {
+    [ -x "$TOOLS/$1/bin/pip" ] || python3 -m venv "$TOOLS/$1"
+    "$TOOLS/$1/bin/pip" install --quiet "${@:2}"
+}
+
+# Redis 7.0 from Debian is the reference server. Redis 8 and Valkey stay off PATH because both provide a `redis-server`.
+install_peers() {
+    apt_install redis-server redis-tools
+    [ -n "${REDIS8_SERVER:-}" ] || conda_install redis-server 8.8.0
+    [ -n "${VALKEY_SERVER:-}" ] || conda_install valkey-server 9.1.0
+    export REDIS7_SERVER=${REDIS7_SERVER:-/usr/bin/redis-server}
+    export REDIS8_SERVER=${REDIS8_SERVER:-$TOOLS/redis-server/bin/redis-server}
+    export VALKEY_SERVER=${VALKEY_SERVER:-$TOOLS/valkey-server/bin/valkey-server}
+    mkdir -p target/peers/bin
+    ln -sf "$(dirname "$VALKEY_SERVER")"/valkey-{server,cli,benchmark} target/peers/bin/
+}
+
+# Sets up the machine, and sets COREWHEEL and SERVER to the binary under test.
+prepare() {
+    command -v cargo >/dev/null || PATH=$HOME/.cargo/bin:$PATH
+    command -v cargo >/dev/null || die "cargo is required; install Rust first"
+    apt_install build-essential curl e2fsprogs libseccomp2 openssl pkg-config python3-venv shellcheck
+    install_peers
+    # These only pay off across builds. Local runs keep them, so that they share artifacts with a plain `cargo test`.
+    if [ -n "${CI:-}" ]; then export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false; fi
+
+    PREBUILT=${COREWHEEL:-}
+    COREWHEEL=$PWD/target/release/corewheel
+    if [ -n "$PREBUILT" ]; then
+        [ -x "$PREBUILT" ] || die "COREWHEEL=$PREBUILT is not an executable file"
+        # The checks expect the name `corewheel`, and a copy is not replaced by a later build.
+        COREWHEEL=$PWD/target/ci/bin/corewheel
+        install -C -D "$PREBUILT" "$COREWHEEL"
+    fi
+    export COREWHEEL SERVER="$COREWHEEL server"
+    echo "$(rustc --version), $(uname -sr), $(nproc) CPUs"
+}
+
+# Builds with the README's command, so that both share their artifacts.
+build_release() {
+    if [ -n "$PREBUILT" ]; then
+        echo "SKIP release-build: testing $PREBUILT"
+    else
+        cargo run --release --locked -- --version
+    fi
+}
