@@ -10,19 +10,21 @@ What it needs is installed from PyPI into target/chart. The program says whether
 import argparse
 import json
 import os
+import re
 import subprocess
 import sys
 import tempfile
 
 ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", ".."))
 CHART = os.path.join(ROOT, "packaging", "kubernetes", "chart")
+ALERTS = os.path.join(ROOT, "packaging", "observe", "alerts.yaml")
 PLAIN = os.path.join(ROOT, "packaging", "kubernetes", "corewheel.yaml")
 WANTED = ["helm-python-sdk==0.2.2", "kubernetes-validate==1.37.0", "PyYAML==6.0.3"]
 # The oldest that Chart.yaml names, and one of today.
 VERSIONS = ("1.25", "1.34")
 
 HEAD = """\
-# Made of the chart beside it by `python3 ci/package/chart.py --write`, for those who do without Helm.
+# Generated from the chart by `python3 ci/package/chart.py --write`, for use without Helm.
 #
 # kubectl create secret generic corewheel --from-literal=password="$(openssl rand -hex 24)"
 # kubectl apply -f packaging/kubernetes/corewheel.yaml
@@ -31,7 +33,7 @@ HEAD = """\
 ALL = {
     "image": {"repository": "registry.example/corewheel", "tag": "9.9.9", "pullSecrets": [{"name": "pull"}]},
     "auth": {"existingSecret": "ours", "key": "redis"},
-    "settings": {"maxmemory-policy": "allkeys-lfu", "timeout": 300, "protected-mode": False},
+    "settings": {"maxmemory-policy": "allkeys-lfu", "timeout": 300, "maxmemory": 1073741824, "protected-mode": False},
     "tls": {"secret": "certificate"},
     "persistence": {"enabled": True, "size": "1Ti", "storageClass": "fast"},
     "service": {"type": "LoadBalancer", "annotations": {"a.example/b": "true"}},
@@ -99,6 +101,11 @@ def judge(found, program):
     for monitor in of_kind("ServiceMonitor"):
         (seen,) = (service for service in of_kind("Service") if monitor["spec"]["selector"]["matchLabels"].items() <= service["metadata"]["labels"].items())
         assert {end["port"] for end in monitor["spec"]["endpoints"]} <= {port["name"] for port in seen["spec"]["ports"]}
+        # The operator takes `job` from the Service label that jobLabel names, or else from the Service's name.
+        job = seen["metadata"]["labels"].get(monitor["spec"].get("jobLabel"), seen["metadata"]["name"])
+        with open(ALERTS, encoding="utf-8") as file:
+            patterns = re.findall(r'job=~?"([^"]+)"', file.read())
+        assert patterns and all(re.fullmatch(pattern, job) for pattern in patterns), f"the alerts do not select job {job}"
     (whole,) = of_kind("StatefulSet")
     volumes = {volume["name"] for volume in pods["spec"]["volumes"]} | {claim["metadata"]["name"] for claim in whole["spec"].get("volumeClaimTemplates", [])}
     assert {mount["name"] for mount in container["volumeMounts"]} == volumes

@@ -14,7 +14,7 @@ services:
       COREWHEEL_REQUIREPASS_FILE: /run/secrets/corewheel_password
     secrets:
       - corewheel_password
-    # Docker's own profile refuses io_uring; without this line epoll serves, at a little more processor time.
+    # Docker's default profile blocks io_uring. Without this one the server falls back to epoll, which uses slightly more CPU.
     security_opt:
       - seccomp=./seccomp.json
     ulimits:

@@ -1,4 +1,4 @@
-# Made of the chart beside it by `python3 ci/package/chart.py --write`, for those who do without Helm.
+# Generated from the chart by `python3 ci/package/chart.py --write`, for use without Helm.
 #
 # kubectl create secret generic corewheel --from-literal=password="$(openssl rand -hex 24)"
 # kubectl apply -f packaging/kubernetes/corewheel.yaml
@@ -35,7 +35,7 @@ spec:
   ingress:
     - ports:
         - {port: resp}
-    # Health and metrics; keys are served there too, with the same password.
+    # Health, metrics and the key API, which uses the same password.
     - ports:
         - {port: http}
 ---
@@ -66,7 +66,7 @@ metadata:
     app.kubernetes.io/component: nodes
 spec:
   clusterIP: None
-  # Whoever looks after it must get in before it is ready.
+  # Monitoring and operators need access while the server is loading.
   publishNotReadyAddresses: true
   selector:
     app.kubernetes.io/name: corewheel
@@ -100,7 +100,7 @@ spec:
         prometheus.io/scrape: "true"
         prometheus.io/port: "8379"
     spec:
-      # The service's name is ours as well: without this its address would stand in the environment beside our settings.
+      # Service links would add COREWHEEL_* variables, which the server would read as settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 65
@@ -110,7 +110,7 @@ spec:
         runAsGroup: 999
         fsGroup: 999
         fsGroupChangePolicy: OnRootMismatch
-        # It refuses io_uring, and epoll serves at a little more processor time.
+        # This profile blocks io_uring, so the server uses epoll.
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: corewheel

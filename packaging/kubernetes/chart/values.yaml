@@ -1,34 +1,35 @@
-# One server: replicas would have keys of their own, and so there are none. Every value is described in values.schema.json as well, and checked.
+# The chart runs a single server, because additional pods would not share its data. Values are validated by values.schema.json.
 
 image:
   repository: corewheel
-  # The chart's appVersion unless something stands here.
+  # Defaults to the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
 auth:
-  # A secret with the password under `key`. Without one the chart makes a password and keeps it.
+  # A Secret with the password under `key`. If empty, the chart generates a password and keeps it across upgrades.
   existingSecret: ""
   key: password
 
-# Settings by their names in CONFIG GET, such as maxmemory-policy: allkeys-lfu.
+# Server settings, named as in CONFIG GET. Example: maxmemory-policy: allkeys-lfu
 settings: {}
 
-# Whole processors, equal in both: then the kubelet's static policy gives each core one for itself. The server takes 80 % of the memory for keys.
+# With equal requests and limits in whole CPUs, the kubelet's static policy assigns exclusive cores.
+# maxmemory defaults to 80% of the memory limit.
 resources:
   requests: {cpu: "2", memory: 2Gi}
   limits: {cpu: "2", memory: 2Gi}
 
 persistence:
-  # Without it keys go with the pod.
+  # If false, data is lost when the pod is deleted.
   enabled: true
   size: 10Gi
-  # The cluster's own default if empty.
+  # Defaults to the cluster's default storage class.
   storageClass: ""
 
 tls:
-  # A secret of the type kubernetes.io/tls. Clients that speak TLS come to port 6380 then.
+  # A Secret of type kubernetes.io/tls. Enables TLS on port 6380.
   secret: ""
 
 service:
@@ -36,30 +37,30 @@ service:
   annotations: {}
 
 seccomp:
-  # The runtime's own profile refuses io_uring, and epoll serves at a little more processor time. To have it, put packaging/docker/seccomp.json
-  # below the kubelet's folder for profiles on every node, and write its name there, such as corewheel.json.
+  # The runtime's default profile blocks io_uring, so the server uses epoll and slightly more CPU. To use io_uring, copy
+  # packaging/docker/seccomp.json into the kubelet's seccomp directory on every node and name it here, for example corewheel.json.
   localhostProfile: ""
 
 probes:
-  # Loading the data may take so long; then the pod is started again.
+  # Time allowed for loading data before the pod is restarted.
   startupSeconds: 3600
 
-# So many seconds a pod that is to go serves on, while it says that it is not ready: services and load balancers need them to notice.
+# How long a terminating pod keeps serving while it reports not ready, so that load balancers can stop routing to it.
 drainSeconds: 5
 
 podDisruptionBudget:
   enabled: true
-  # 0 holds up whoever drains the node until this is changed.
+  # 0 blocks node drains.
   maxUnavailable: 1
 
 networkPolicy:
   enabled: true
-  # Who may connect, as `from` of a policy has it; everybody in the cluster if empty.
+  # Peers allowed to connect, in the format of a NetworkPolicy's `from`. Empty allows all.
   clients: []
-  # Who may ask for health, metrics and keys by HTTP.
+  # Peers allowed to reach the HTTP port (health, metrics and the key API).
   monitoring: []
 
-# For clusters with the Prometheus operator.
+# Requires the Prometheus Operator.
 serviceMonitor:
   enabled: false
   interval: 15s

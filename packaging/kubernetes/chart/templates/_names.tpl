@@ -1,4 +1,4 @@
-{{/* The release's name, and the chart's behind it unless that says it already. */}}
+{{/* The release name, followed by the chart name unless it already contains it. */}}
 {{- define "corewheel.name" -}}
 {{- if contains .Chart.Name .Release.Name -}}
 {{- .Release.Name | trunc 50 | trimSuffix "-" -}}
@@ -7,7 +7,7 @@
 {{- end -}}
 {{- end -}}
 
-{{/* What selects the pod; it must not change while the release lives. */}}
+{{/* Selector labels. They are immutable for the lifetime of a release. */}}
 {{- define "corewheel.selector" -}}
 app.kubernetes.io/name: {{ .Chart.Name }}
 app.kubernetes.io/instance: {{ .Release.Name }}

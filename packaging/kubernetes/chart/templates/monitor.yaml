@@ -8,6 +8,8 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
+  # Sets job="corewheel", which the alerting rules select.
+  jobLabel: app.kubernetes.io/name
   selector:
     matchLabels: {{- include "corewheel.selector" . | nindent 6 }}
       app.kubernetes.io/component: nodes

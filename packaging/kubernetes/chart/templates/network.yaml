@@ -17,7 +17,7 @@ spec:
       {{- with .Values.networkPolicy.clients }}
       from: {{- toYaml . | nindent 8 }}
       {{- end }}
-    # Health and metrics; keys are served there too, with the same password.
+    # Health, metrics and the key API, which uses the same password.
     - ports:
         - {port: http}
       {{- with .Values.networkPolicy.monitoring }}

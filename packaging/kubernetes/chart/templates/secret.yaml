@@ -7,6 +7,6 @@ metadata:
   name: {{ $name }}
   labels: {{- include "corewheel.labels" . | nindent 4 }}
 data:
-  # Made once: an upgrade finds it and leaves it.
+  # Generated on install and kept across upgrades.
   {{ .Values.auth.key }}: {{ get $known .Values.auth.key | default (randAlphaNum 48 | b64enc) }}
 {{- end }}

@@ -23,7 +23,7 @@ metadata:
     app.kubernetes.io/component: nodes
 spec:
   clusterIP: None
-  # Whoever looks after it must get in before it is ready.
+  # Monitoring and operators need access while the server is loading.
   publishNotReadyAddresses: true
   selector: {{- include "corewheel.selector" . | nindent 4 }}
   ports:

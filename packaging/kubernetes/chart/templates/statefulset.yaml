@@ -18,7 +18,7 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      # The service's name is ours as well: without this its address would stand in the environment beside our settings.
+      # Service links would add COREWHEEL_* variables, which the server would read as settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: {{ add .Values.drainSeconds 60 }}
@@ -34,7 +34,7 @@ spec:
         {{- if .Values.seccomp.localhostProfile }}
         seccompProfile: {type: Localhost, localhostProfile: {{ .Values.seccomp.localhostProfile | quote }}}
         {{- else }}
-        # It refuses io_uring, and epoll serves at a little more processor time.
+        # This profile blocks io_uring, so the server uses epoll.
         seccompProfile: {type: RuntimeDefault}
         {{- end }}
       containers:
@@ -51,7 +51,7 @@ spec:
             - {name: COREWHEEL_TLS_KEY_FILE, value: /run/secrets/tls/tls.key}
             {{- end }}
             {{- range $name, $value := .Values.settings }}
-            - {name: COREWHEEL_{{ $name | upper | replace "-" "_" }}, value: {{ kindIs "bool" $value | ternary (ternary "yes" "no" (eq (toString $value) "true")) (toString $value) | quote }}}
+            - {name: COREWHEEL_{{ $name | upper | replace "-" "_" }}, value: {{ include "corewheel.setting" $value | quote }}}
             {{- end }}
           ports:
             - {name: resp, containerPort: 6379}
