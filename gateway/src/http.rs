@@ -19,6 +19,7 @@ mod openmetrics;
 mod slowlog;
 mod snapshots;
 mod status;
+mod strict;
 mod users;
 
 use crate::backups::Backups;
@@ -56,29 +57,31 @@ pub(crate) fn router(shards: Pool, backups: Arc<Backups>) -> Router {
 
 /// What is in the description, because it is routed by it.
 fn described_routes() -> OpenApiRouter<Pool> {
-    OpenApiRouter::with_openapi(openapi::opening())
-        .routes(routes!(health::live))
-        .routes(routes!(health::ready))
-        .routes(routes!(health::metrics))
-        .routes(routes!(keys::list))
-        .routes(routes!(keys::read, keys::write, keys::remove).layer(DefaultBodyLimit::max(BODY_BYTES_MAX)))
-        .routes(routes!(counters::add))
-        .routes(routes!(batch::run).layer(DefaultBodyLimit::max(BODY_BYTES_MAX)))
-        .routes(routes!(status::tell))
-        .routes(routes!(namespaces::list, namespaces::create))
-        .routes(routes!(namespaces::read, namespaces::change, namespaces::remove))
-        .routes(routes!(namespaces::erase))
-        .routes(routes!(config::read, config::change))
-        .routes(routes!(users::list))
-        .routes(routes!(users::read, users::replace, users::change, users::remove))
-        .routes(routes!(clients::list))
-        .routes(routes!(clients::remove))
-        .routes(routes!(slowlog::list, slowlog::clear))
-        .routes(routes!(hotkeys::hot))
-        .routes(routes!(hotkeys::big))
-        .routes(routes!(snapshots::read, snapshots::begin))
-        .routes(routes!(backups::list, backups::create))
-        .routes(routes!(backups::verify))
+    let routes = [
+        routes!(health::live),
+        routes!(health::ready),
+        routes!(health::metrics),
+        routes!(keys::list),
+        routes!(keys::read, keys::write, keys::remove).layer(DefaultBodyLimit::max(BODY_BYTES_MAX)),
+        routes!(counters::add),
+        routes!(batch::run).layer(DefaultBodyLimit::max(BODY_BYTES_MAX)),
+        routes!(status::tell),
+        routes!(namespaces::list, namespaces::create),
+        routes!(namespaces::read, namespaces::change, namespaces::remove),
+        routes!(namespaces::erase),
+        routes!(config::read, config::change),
+        routes!(users::list),
+        routes!(users::read, users::replace, users::change, users::remove),
+        routes!(clients::list),
+        routes!(clients::remove),
+        routes!(slowlog::list, slowlog::clear),
+        routes!(hotkeys::hot),
+        routes!(hotkeys::big),
+        routes!(snapshots::read, snapshots::begin),
+        routes!(backups::list, backups::create),
+        routes!(backups::verify),
+    ];
+    routes.into_iter().map(strict::enforce).fold(OpenApiRouter::with_openapi(openapi::opening()), OpenApiRouter::routes)
 }
 
 async fn unknown() -> ApiError {

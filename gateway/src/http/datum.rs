@@ -4,7 +4,9 @@ use super::error::ApiError;
 use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use serde::{Deserialize, Serialize};
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
 /// Base64 as anybody writes it, with or without its end.
@@ -14,8 +16,8 @@ const LENIENT: GeneralPurpose = GeneralPurpose::new(
 );
 
 /// Bytes: as text where they are UTF-8, else as `{"base64": "…"}`. Both are understood.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(untagged, expecting = "expected text, or bytes as {\"base64\": \"...\"}")]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
+#[serde(untagged)]
 pub(super) enum Datum {
     /// Text.
     Text(String),
@@ -25,6 +27,36 @@ pub(super) enum Datum {
         #[schema(pattern = "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$")]
         base64: String,
     },
+}
+
+// The derived implementation for an untagged enum cannot name an unknown field.
+impl<'de> Deserialize<'de> for Datum {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Datum, D::Error> {
+        deserializer.deserialize_any(DatumVisitor)
+    }
+}
+
+struct DatumVisitor;
+
+impl<'de> Visitor<'de> for DatumVisitor {
+    type Value = Datum;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(r#"text, or bytes as {"base64": "..."}"#)
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Datum, E> {
+        Ok(Datum::Text(text.to_owned()))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Datum, A::Error> {
+        #[derive(Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Encoded {
+            base64: String,
+        }
+        Encoded::deserialize(MapAccessDeserializer::new(map)).map(|Encoded { base64 }| Datum::Bytes { base64 })
+    }
 }
 
 impl Datum {
@@ -56,6 +88,6 @@ mod tests {
         assert_eq!(serde_json::to_string(&Datum::from(b"\xff".to_vec())).unwrap(), r#"{"base64":"/w=="}"#);
         assert!(Datum::Bytes { base64: "!".to_owned() }.into_bytes().is_err());
         let error = serde_json::from_str::<Datum>("1").unwrap_err().to_string();
-        assert!(error.starts_with("expected text"), "{error}");
+        assert!(error.starts_with("invalid type: integer `1`, expected text"), "{error}");
     }
 }
