@@ -1,4 +1,4 @@
-//! Makes the service of `proto/kvstore.proto`, and its description for clients that ask for one.
+//! Generates the gRPC service and its reflection descriptors from `proto/kvstore.proto`.
 
 use protox::prost::Message;
 use std::error::Error;

@@ -1,4 +1,4 @@
-//! What the cores answered, taken apart. An answer of another shape than was expected is trouble, never a panic.
+//! Conversions from RESP replies. A reply of an unexpected type is an error, never a panic.
 
 use crate::pool::PoolError;
 use shards::wire::Value;
@@ -12,7 +12,7 @@ pub(crate) fn integer(value: Value) -> Result<i64, PoolError> {
     }
 }
 
-/// Bytes; `None` where there is nothing.
+/// A string, or `None` for a null reply.
 pub(crate) fn bytes(value: Value) -> Result<Option<Vec<u8>>, PoolError> {
     match value {
         Value::Bulk(bytes) => Ok(Some(bytes)),
@@ -22,12 +22,12 @@ pub(crate) fn bytes(value: Value) -> Result<Option<Vec<u8>>, PoolError> {
     }
 }
 
-/// Text. What is not UTF-8 in it is replaced.
+/// A string, with invalid UTF-8 replaced.
 pub(crate) fn text(value: Value) -> Result<String, PoolError> {
     Ok(String::from_utf8_lossy(&bytes(value)?.ok_or(PoolError::Odd)?).into_owned())
 }
 
-/// Several values.
+/// The elements of an array.
 pub(crate) fn parts(value: Value) -> Result<Vec<Value>, PoolError> {
     match value {
         Value::Array(parts) => Ok(parts),
@@ -35,7 +35,7 @@ pub(crate) fn parts(value: Value) -> Result<Vec<Value>, PoolError> {
     }
 }
 
-/// Names, each with its value behind it.
+/// A flat array of alternating names and values.
 pub(crate) fn pairs(value: Value) -> Result<Vec<(String, Value)>, PoolError> {
     let mut parts = parts(value)?.into_iter();
     let mut pairs = Vec::new();
@@ -45,26 +45,26 @@ pub(crate) fn pairs(value: Value) -> Result<Vec<(String, Value)>, PoolError> {
     Ok(pairs)
 }
 
-/// Fields of text: `name=value` between `gap`s, or the lines of `INFO`.
+/// Named fields parsed from `INFO` or from a `name=value` list.
 pub(crate) struct Fields<'a>(HashMap<&'a str, &'a str>);
 
 impl<'a> Fields<'a> {
-    /// Of one line, such as `keys=1,expires=0`.
+    /// Parses a line such as `keys=1,expires=0`.
     pub(crate) fn of_line(line: &'a str, gap: char) -> Fields<'a> {
         Fields(line.trim_end().split(gap).filter_map(|field| field.split_once('=')).collect())
     }
 
-    /// Of `INFO`.
+    /// Parses an `INFO` reply.
     pub(crate) fn of_info(text: &'a str) -> Fields<'a> {
         Fields(text.lines().filter_map(|line| line.split_once(':')).collect())
     }
 
-    /// What stands there, empty if nothing does.
+    /// The field's value; empty if missing.
     pub(crate) fn text(&self, name: &str) -> String {
         self.0.get(name).copied().unwrap_or_default().to_owned()
     }
 
-    /// A number, zero if none stands there.
+    /// The field as a number; zero if missing or invalid.
     pub(crate) fn number<T: std::str::FromStr + Default>(&self, name: &str) -> T {
         self.0.get(name).and_then(|text| text.parse().ok()).unwrap_or_default()
     }

@@ -1,7 +1,7 @@
-//! Backups by HTTP: this program's own `corewheel backup`, run for whoever may have it. Into which store is the operator's word alone.
+//! Runs `corewheel backup` for HTTP clients. Only the server's configuration chooses the store.
 //!
-//! It runs in a process of its own, because a backup takes minutes, and reads and compresses on a thread that would serve nobody meanwhile. One at a
-//! time writes or verifies, one at a time lists. They end with the gateway; a backup that was interrupted is none.
+//! A backup is slow and CPU-bound, so it runs in a subprocess. At most one backup or verification and one listing run at a time.
+//! Subprocesses are killed with the gateway; an interrupted backup is never listed.
 
 use serde::{Deserialize, Serialize};
 use std::process::Stdio;
@@ -12,16 +12,16 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use utoipa::ToSchema;
 
-/// How long a list may take: a store may be far away.
+/// Timeout for listing a store.
 const LIST_WITHIN: Duration = Duration::from_secs(30);
 
-/// How long a backup or a verification may take. Whatever takes longer hangs.
+/// Timeout for a backup or verification.
 const WORK_WITHIN: Duration = Duration::from_secs(24 * 3600);
 
-/// How long a client waits for one; less than any request may take.
+/// How long a client waits before it gets 202. Shorter than the request timeout.
 const ANSWER_WITHIN: Duration = Duration::from_secs(45);
 
-/// What is copied, and where to.
+/// Source directory and destination of backups.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Source {
     /// The server's directory.
@@ -30,45 +30,45 @@ pub struct Source {
     pub store: String,
 }
 
-/// A backup, as `corewheel backup --json` tells it.
+/// A backup, as reported by `corewheel backup --json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub(crate) struct Backup {
-    /// Its name. The greater, the later.
+    /// Backup ID. IDs sort chronologically.
     pub(crate) id: String,
-    /// Whose directory it shows: that of a server, whatever it was called.
+    /// Identity of the server that was backed up.
     node: String,
-    /// Whether it needs nothing of other backups.
+    /// Whether this is a full backup, independent of all others.
     is_full: bool,
-    /// When it was begun: milliseconds since 1970.
+    /// Start time, in Unix milliseconds.
     created_ms: u64,
-    /// Everything that was acknowledged until then is in it.
+    /// The backup contains every write acknowledged up to this time.
     until_ms: u64,
     files: u64,
-    /// Bytes of those files, and of what the store has for them.
+    /// Total size of the files; `stored_bytes` is their size in the store.
     bytes: u64,
     stored_bytes: u64,
-    /// Files that are not what was written. Only where that was looked at.
+    /// Number of corrupt files. Present only after verification.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     files_damaged: Option<u64>,
 }
 
-/// Why there is no answer.
+/// A failed backup request.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Trouble {
-    /// The operator has named no store.
+pub(crate) enum BackupError {
+    /// No store is configured.
     NoStore,
-    /// One is being made or verified.
+    /// A backup or verification is in progress.
     UnderWay,
-    /// What the command said last.
+    /// The subprocess's last error message.
     Failed(String),
 }
 
-/// Who has them made.
+/// Runs backup subprocesses and limits their concurrency.
 pub(crate) struct Backups {
     source: Option<Source>,
     work: Arc<Semaphore>,
     lists: Semaphore,
-    /// What came of the last work, if it was not well.
+    /// Error from the last backup or verification, if it failed.
     failure: Mutex<Option<String>>,
 }
 
@@ -77,45 +77,45 @@ impl Backups {
         Arc::new(Backups { source, work: Arc::new(Semaphore::new(1)), lists: Semaphore::new(1), failure: Mutex::default() })
     }
 
-    /// Whether one is being made or verified.
+    /// Whether a backup or verification is in progress.
     pub(crate) fn is_under_way(&self) -> bool {
         self.work.available_permits() == 0
     }
 
-    /// Why the last could not be made or verified, if so.
+    /// Error from the last backup or verification, if it failed.
     pub(crate) fn failure(&self) -> Option<String> {
         self.failure.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// All that are in the store, the oldest first, and what is wrong with others.
-    pub(crate) async fn list(&self) -> Result<(Vec<Backup>, Option<String>), Trouble> {
-        let source = self.source.as_ref().ok_or(Trouble::NoStore)?;
+    /// Lists readable backups, oldest first, with an error message if some are unreadable.
+    pub(crate) async fn list(&self) -> Result<(Vec<Backup>, Option<String>), BackupError> {
+        let source = self.source.as_ref().ok_or(BackupError::NoStore)?;
         let _turn = self.lists.acquire().await;
         run(&["list", "--from", &source.store], LIST_WITHIN).await
     }
 
-    /// Makes one. `None` if that takes longer than a client waits: it goes on.
-    pub(crate) async fn create(self: &Arc<Self>) -> Result<Option<Backup>, Trouble> {
-        let Source { dir, store } = self.source.clone().ok_or(Trouble::NoStore)?;
+    /// Creates a backup. Returns `None` if it is still running after [`ANSWER_WITHIN`].
+    pub(crate) async fn create(self: &Arc<Self>) -> Result<Option<Backup>, BackupError> {
+        let Source { dir, store } = self.source.clone().ok_or(BackupError::NoStore)?;
         self.begin(vec!["create".to_owned(), "--dir".to_owned(), dir, "--to".to_owned(), store]).await
     }
 
-    /// Reads one again and compares it with what was written. It must be one of the list. `None` if that takes longer than a client waits.
-    pub(crate) async fn verify(self: &Arc<Self>, id: &str) -> Result<Option<Backup>, Trouble> {
-        let Source { store, .. } = self.source.clone().ok_or(Trouble::NoStore)?;
+    /// Verifies a backup; `id` must come from [`Self::list`]. Returns `None` if it is still running.
+    pub(crate) async fn verify(self: &Arc<Self>, id: &str) -> Result<Option<Backup>, BackupError> {
+        let Source { store, .. } = self.source.clone().ok_or(BackupError::NoStore)?;
         self.begin(vec!["verify".to_owned(), "--from".to_owned(), store, "--backup".to_owned(), id.to_owned()]).await
     }
 
-    /// Begins work that goes on whether or not anybody waits for it.
-    async fn begin(self: &Arc<Self>, words: Vec<String>) -> Result<Option<Backup>, Trouble> {
-        let place = self.work.clone().try_acquire_owned().map_err(|_| Trouble::UnderWay)?;
+    /// Starts a job that continues even if the client disconnects.
+    async fn begin(self: &Arc<Self>, words: Vec<String>) -> Result<Option<Backup>, BackupError> {
+        let place = self.work.clone().try_acquire_owned().map_err(|_| BackupError::UnderWay)?;
         let all = self.clone();
         let work = tokio::spawn(async move {
             let words: Vec<&str> = words.iter().map(String::as_str).collect();
             let done = run(&words, WORK_WITHIN).await;
             let failure = match &done {
                 Ok((_, failure)) => failure.clone(),
-                Err(Trouble::Failed(why)) => Some(why.clone()),
+                Err(BackupError::Failed(why)) => Some(why.clone()),
                 Err(_) => None,
             };
             if let Some(why) = &failure {
@@ -127,34 +127,34 @@ impl Backups {
         });
         match timeout(ANSWER_WITHIN, work).await {
             Ok(Ok(done)) => done.map(|(mut told, _)| told.pop()),
-            Ok(Err(_)) => Err(Trouble::Failed("it was interrupted".to_owned())),
+            Ok(Err(_)) => Err(BackupError::Failed("the backup task was interrupted".to_owned())),
             Err(_) => Ok(None),
         }
     }
 }
 
-/// Runs `corewheel backup`: what it told, and what it complained of in the end. Trouble if it told nothing.
-async fn run(words: &[&str], within: Duration) -> Result<(Vec<Backup>, Option<String>), Trouble> {
+/// Runs `corewheel backup` and returns its results and last error. A failure without results is an error.
+async fn run(words: &[&str], within: Duration) -> Result<(Vec<Backup>, Option<String>), BackupError> {
     let mut command = Command::new("/proc/self/exe");
     command.arg0("corewheel").arg("backup").args(words).arg("--json").stdin(Stdio::null()).kill_on_drop(true);
     let output = match timeout(within, command.output()).await {
         Ok(Ok(output)) => output,
-        Ok(Err(error)) => return Err(Trouble::Failed(format!("it cannot be started: {error}"))),
-        Err(_) => return Err(Trouble::Failed(format!("it took more than {} s and was ended", within.as_secs()))),
+        Ok(Err(error)) => return Err(BackupError::Failed(format!("cannot start the backup process: {error}"))),
+        Err(_) => return Err(BackupError::Failed(format!("the backup process timed out after {} s", within.as_secs()))),
     };
     read(&output.stdout, &output.stderr, output.status.success())
 }
 
-fn read(told: &[u8], complaints: &[u8], is_well: bool) -> Result<(Vec<Backup>, Option<String>), Trouble> {
+fn read(told: &[u8], complaints: &[u8], is_well: bool) -> Result<(Vec<Backup>, Option<String>), BackupError> {
     let lines = told.split(|byte| *byte == b'\n').filter(|line| !line.is_empty());
     let backups = lines.map(serde_json::from_slice).collect::<Result<Vec<Backup>, _>>();
-    let backups = backups.map_err(|error| Trouble::Failed(format!("what it says makes no sense: {error}")))?;
+    let backups = backups.map_err(|error| BackupError::Failed(format!("invalid output from the backup process: {error}")))?;
     if is_well {
         return Ok((backups, None));
     }
     let complaints = String::from_utf8_lossy(complaints);
-    let last = complaints.lines().last().unwrap_or("it was ended").trim_start_matches("corewheel: ").to_owned();
-    if backups.is_empty() { Err(Trouble::Failed(last)) } else { Ok((backups, Some(last))) }
+    let last = complaints.lines().last().unwrap_or("the backup process was killed").trim_start_matches("corewheel: ").to_owned();
+    if backups.is_empty() { Err(BackupError::Failed(last)) } else { Ok((backups, Some(last))) }
 }
 
 #[cfg(test)]
@@ -170,7 +170,7 @@ mod tests {
         let (some, why) = read(&[LINE, b"\n", LINE, b"\n"].concat(), b"first\ncorewheel: 1 of 3 cannot be read\n", false).unwrap();
         assert_eq!((some.len(), why.as_deref()), (2, Some("1 of 3 cannot be read")));
         assert_eq!(read(b"", b"", true), Ok((vec![], None)));
-        assert_eq!(read(b"", b"corewheel: no room\n", false), Err(Trouble::Failed("no room".to_owned())));
-        assert!(matches!(read(b"{}", b"", true), Err(Trouble::Failed(_))));
+        assert_eq!(read(b"", b"corewheel: no room\n", false), Err(BackupError::Failed("no room".to_owned())));
+        assert!(matches!(read(b"{}", b"", true), Err(BackupError::Failed(_))));
     }
 }

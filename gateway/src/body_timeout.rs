@@ -1,4 +1,4 @@
-//! Bodies that have to arrive at a pace: whoever sends one for ever, a byte now and then, keeps a place that others wait for.
+//! Enforces a minimum transfer rate on request bodies, so that slow senders cannot hold resources indefinitely.
 
 use axum::body::{Body, HttpBody};
 use axum::http::Request;
@@ -14,28 +14,28 @@ use tokio::time::{Instant, Sleep, sleep};
 /// How far a sender may fall behind.
 const BEHIND_MAX: Duration = Duration::from_secs(10);
 
-/// Bytes a second that it must keep up.
+/// Minimum average transfer rate.
 const BYTES_PER_SECOND_MIN: u32 = 16 * 1024;
 
-/// A body, and by when it has to go on.
+/// A body with a deadline for its next frame.
 struct Paced {
     body: Body,
-    /// Since somebody first waited for it: until then it is we who are late.
+    /// Armed by the first pending read, so that the gateway's own queueing does not count against the client.
     due: Option<Pin<Box<Sleep>>>,
     is_late: Late,
 }
 
-/// Whether a body was given up because it came too slowly.
+/// Set when a body times out.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Late(Arc<AtomicBool>);
 
 impl Late {
-    pub(crate) fn is_so(&self) -> bool {
+    pub(crate) fn is_set(&self) -> bool {
         self.0.load(Relaxed)
     }
 }
 
-/// Sees to it that the body of a request arrives, or fails.
+/// Applies the minimum rate to the request's body.
 pub(crate) fn pace(request: Request<Body>) -> (Request<Body>, Late) {
     let late = Late::default();
     let is_late = late.clone();
@@ -59,7 +59,7 @@ impl HttpBody for Paced {
         }
         ready!(due.get_or_insert_with(|| Box::pin(sleep(BEHIND_MAX))).as_mut().poll(context));
         is_late.0.store(true, Relaxed);
-        Poll::Ready(Some(Err("the body arrives too slowly".into())))
+        Poll::Ready(Some(Err("timed out receiving the request body".into())))
     }
 
     fn is_end_stream(&self) -> bool {
@@ -96,7 +96,7 @@ mod tests {
         });
         let begun = Instant::now();
         let is_whole = to_bytes(request.into_body(), usize::MAX).await.is_ok_and(|all| all.len() == pieces * bytes);
-        (is_whole, late.is_so(), begun.elapsed().as_secs())
+        (is_whole, late.is_set(), begun.elapsed().as_secs())
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,4 +1,4 @@
-//! For whom the gateway asks.
+//! Identity and credentials of a gateway client.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -8,57 +8,57 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
-/// A client of the gateway, as the cores are told of it.
+/// The client on whose behalf the gateway sends commands.
 #[derive(Clone, Debug)]
 pub struct Caller {
-    /// Where it is.
+    /// Peer address.
     pub origin: SocketAddr,
-    /// The namespace that it asks about, by name or number.
+    /// Selected namespace, by name or number.
     pub namespace: String,
-    /// How it says who it is.
+    /// Client credentials.
     pub proof: Proof,
-    /// In which span it asks, if that is traced: see [`crate::traces::parent_of`].
+    /// The W3C `traceparent` header, if the request is traced.
     pub trace: Option<String>,
-    /// When it stops waiting for an answer, whatever it has asked by then.
+    /// Deadline for the whole request.
     pub until: Instant,
 }
 
-/// How a client says who it is.
+/// Client credentials.
 #[derive(Clone)]
 pub enum Proof {
-    /// It does not: it is the default user, if that needs no password.
+    /// No credentials: the default user, if it has no password.
     None,
-    /// By a password, which the cores compare.
+    /// A password, which the server verifies.
     Password {
-        /// Whose; the default user's if empty.
+        /// Username; empty for the default user.
         user: String,
         /// The password.
         password: Zeroizing<String>,
     },
-    /// By a certificate that was checked when it connected: it is this user.
+    /// The user named by a verified client certificate.
     Certificate(Arc<str>),
-    /// By a token, of the server's own or signed by somebody whom it trusts, which says whose it is.
+    /// An API token or JWT, which identifies its user.
     Token(Zeroizing<String>),
 }
 
-/// What a connection has shown before its first request.
+/// TLS properties of a connection.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Shown {
-    /// It speaks TLS.
-    pub(crate) is_sealed: bool,
-    /// Whom its certificate says it is, where that counts.
+pub(crate) struct TlsInfo {
+    /// Whether the connection uses TLS.
+    pub(crate) is_tls: bool,
+    /// The user named by the client certificate, if certificate login is enabled.
     pub(crate) user: Option<Arc<str>>,
 }
 
-impl Shown {
-    /// How a client says who it is that says nothing more.
+impl TlsInfo {
+    /// Credentials for a request without an `Authorization` header.
     pub(crate) fn proof(&self) -> Proof {
         self.user.clone().map_or(Proof::None, Proof::Certificate)
     }
 }
 
 impl Proof {
-    /// What a header `Authorization` says; `None` if it is neither Basic with a user and a password nor Bearer with a token.
+    /// Parses a Basic or Bearer `Authorization` header.
     pub fn read(header: &str) -> Option<Proof> {
         let (scheme, word) = header.split_once(' ')?;
         if scheme.eq_ignore_ascii_case("bearer") {
@@ -76,16 +76,16 @@ impl Proof {
 impl std::fmt::Debug for Proof {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Proof::None => f.write_str("nobody"),
+            Proof::None => f.write_str("anonymous"),
             Proof::Password { user, .. } => f.write_str(user),
             Proof::Certificate(user) => f.write_str(user),
-            Proof::Token(_) => f.write_str("the owner of a token"),
+            Proof::Token(_) => f.write_str("bearer token"),
         }
     }
 }
 
 impl Caller {
-    /// Appends the request that says so.
+    /// Appends the `GATEWAY AS` command that identifies this caller.
     pub(crate) fn introduce(&self, out: &mut Vec<u8>) {
         let origin = self.origin.to_string();
         let mut words: Vec<&[u8]> = vec![b"GATEWAY", b"AS", self.namespace.as_bytes(), origin.as_bytes()];
@@ -95,7 +95,7 @@ impl Caller {
                 words.extend([if user.is_empty() { b"default" } else { user.as_bytes() }, password.as_bytes()]);
             }
             Proof::Certificate(user) => words.push(user.as_bytes()),
-            // Nobody is named.
+            // An empty username marks a token.
             Proof::Token(token) => words.extend([&b""[..], token.as_bytes()]),
         }
         put_request(out, &words);

@@ -1,4 +1,4 @@
-//! Certificates: the gateway shows those that the cores show, and asks them for each connection whether there are newer ones.
+//! The gateway uses the server's TLS configuration and checks for a newer one on each connection.
 
 use crate::answer;
 use crate::pool::{Pool, PoolError};
@@ -10,32 +10,32 @@ use tokio::time::timeout;
 use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
-/// How long a connection waits for the cores to say so; after that it is shown what was last known.
+/// Timeout for that check, after which the cached configuration is used.
 const ASK_WITHIN: Duration = Duration::from_secs(1);
 
-/// What a client may choose to speak inside.
+/// ALPN protocols.
 const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
 
-/// How connections are served that speak TLS.
+/// TLS configuration for incoming connections.
 #[derive(Clone)]
 pub struct Tls {
-    /// Certificates, versions, and who must show one.
+    /// Certificates, protocol versions and client authentication.
     pub config: Arc<ServerConfig>,
-    /// Whom a client's certificate says it is, if that counts.
+    /// Maps a client certificate to a username, if certificate login is enabled.
     pub user_of: Option<fn(&CertificateDer<'_>) -> Option<String>>,
 }
 
-/// Makes that of the server's settings, as the cores do: whoever starts a gateway knows how. `None` if there is no certificate.
+/// Builds a TLS configuration from server settings. Returns `None` if no certificate is configured.
 pub type Certify = fn(&[(String, String)]) -> Result<Option<Tls>, String>;
 
-/// See the head of this file.
+/// Cache of the server's TLS configuration.
 pub(crate) struct Certificates {
-    shards: Pool,
+    pool: Pool,
     certify: Certify,
     known: Mutex<Known>,
 }
 
-/// What was last said, and by which number the cores know it.
+/// The cached configuration and its version.
 #[derive(Default)]
 struct Known {
     reading: String,
@@ -43,31 +43,31 @@ struct Known {
 }
 
 impl Certificates {
-    pub(crate) fn new(shards: Pool, certify: Certify) -> Certificates {
-        Certificates { shards, certify, known: Mutex::default() }
+    pub(crate) fn new(pool: Pool, certify: Certify) -> Certificates {
+        Certificates { pool, certify, known: Mutex::default() }
     }
 
-    /// For a connection that begins now.
+    /// Returns the configuration for a new connection.
     pub(crate) async fn newest(&self) -> Option<Tls> {
         let mut known = self.known.lock().await;
-        let asked = timeout(ASK_WITHIN, self.shards.ask_as_gateway(&["GATEWAY", "TLS", &known.reading])).await;
+        let asked = timeout(ASK_WITHIN, self.pool.ask_as_gateway(&["GATEWAY", "TLS", &known.reading])).await;
         match asked.map_or(Err(PoolError::Late), |told| told.and_then(read)) {
             Ok(None) => {}
             Ok(Some((reading, settings))) => match (self.certify)(&settings) {
                 Ok(tls) => *known = Known { reading, tls: tls.map(with_protocols) },
-                // Next time perhaps: somebody may be replacing the files just now.
-                Err(why) => tracing::warn!("the gateway cannot use the new certificate, and shows the one before: {why}"),
+                // The files may be in the middle of a rotation. The next connection retries.
+                Err(why) => tracing::warn!("gateway cannot load the new certificate; keeping the previous one: {why}"),
             },
-            Err(trouble) => tracing::debug!(%trouble, "whether there is a newer certificate is not known"),
+            Err(error) => tracing::debug!(%error, "cannot check for a new certificate"),
         }
         known.tls.clone()
     }
 }
 
-/// The number of a reading, and the settings that it was made of.
+/// A configuration version and its settings.
 type Reading = (String, Vec<(String, String)>);
 
-/// `None` if it is the one that is known.
+/// Returns `None` if the cached version is current.
 fn read(told: Value) -> Result<Option<Reading>, PoolError> {
     if matches!(told, Value::NullBulk | Value::NullArray | Value::Null) {
         return Ok(None);

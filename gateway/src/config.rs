@@ -1,47 +1,47 @@
-//! What the server tells its gateway when it starts it, and what it hears back.
+//! Startup messages between the server and its gateway.
 
 use crate::backups::Source;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::SocketAddr;
 
-/// What to serve, and where the cores are.
+/// Gateway configuration.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Config {
-    /// The socket that the cores listen on for this; its name begins with `@`, for it is in no file system.
+    /// The server's internal socket, an abstract Unix socket name starting with `@`.
     pub door: String,
-    /// What opens it. Never shown.
+    /// Secret that authenticates the gateway on that socket. Never logged.
     pub secret: String,
-    /// Where to speak HTTP. Port 0 takes any that is free.
+    /// HTTP listen addresses. Port 0 picks a free port.
     pub http: Vec<SocketAddr>,
-    /// Where to speak gRPC.
+    /// gRPC listen addresses.
     pub grpc: Vec<SocketAddr>,
-    /// The gateway of a server whose place ours takes is there still, and will go.
+    /// Set during a hot restart, while the previous gateway still holds the ports.
     pub takes_over: bool,
-    /// Whether whoever speaks no TLS is hung up on.
+    /// Whether plaintext connections are rejected.
     pub only_tls: bool,
-    /// Who gets traces, if anybody does.
+    /// Destination of traces, if enabled.
     pub collector: Option<Collector>,
-    /// What backups are made of and where they go, if clients may have them made.
+    /// Backup configuration, if backups over HTTP are enabled.
     pub backups: Option<Source>,
 }
 
-/// A collector of OpenTelemetry.
+/// An OpenTelemetry collector.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Collector {
-    /// Where it takes OTLP by HTTP, without `/v1/traces`.
+    /// OTLP/HTTP base URL, to which `/v1/traces` is appended.
     pub endpoint: String,
-    /// Where clients find the server, which spans tell.
+    /// Server address to report in spans.
     pub server: Option<SocketAddr>,
 }
 
 impl fmt::Debug for Config {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "HTTP at {:?}, gRPC at {:?}, by way of {}", self.http, self.grpc, self.door)
+        write!(f, "HTTP at {:?}, gRPC at {:?}, via {}", self.http, self.grpc, self.door)
     }
 }
 
-/// Where the gateway can be reached.
+/// The addresses that the gateway has bound.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listening {
     /// For HTTP.

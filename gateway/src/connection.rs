@@ -1,4 +1,4 @@
-//! One connection to the cores: takes calls from the queue, sends them one after the other, and gives each its replies.
+//! One pooled connection to the server: pipelines calls from the queue and matches replies to them.
 
 use crate::config::Config;
 use crate::pool::{Call, PoolError};
@@ -12,26 +12,26 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
-/// Calls under way on one connection.
+/// Maximum calls in flight per connection.
 const CALLS_UNDER_WAY_MAX: usize = 64;
 
-/// Between two attempts to reach the server.
+/// Delay between connection attempts.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Bytes read at once.
 const READ_BYTES: usize = 64 * 1024;
 
-/// Room for replies that a connection keeps.
+/// Read buffer capacity retained between replies.
 const KEPT_BYTES_MAX: usize = 1024 * 1024;
 
-/// Bytes of one call's replies.
+/// Size limit for the replies to one call.
 const REPLY_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// Carries until the queue is closed, on one connection after another.
-pub(crate) async fn run(plan: Arc<Config>, calls: flume::Receiver<Call>) {
+/// Forwards calls until the queue closes, reconnecting as needed.
+pub(crate) async fn run(config: Arc<Config>, calls: flume::Receiver<Call>) {
     let mut unsent = None;
     loop {
-        // A connection is made when there is something to carry.
+        // Connect lazily.
         let first = match unsent.take() {
             Some(call) => call,
             None => match calls.recv_async().await {
@@ -42,10 +42,10 @@ pub(crate) async fn run(plan: Arc<Config>, calls: flume::Receiver<Call>) {
         if first.answer.is_closed() {
             continue;
         }
-        match connect(&plan).await {
+        match connect(&config).await {
             Ok(stream) => unsent = carry(stream, first, &calls).await,
             Err(error) => {
-                tracing::debug!(%error, "the cores cannot be reached");
+                tracing::debug!(%error, "cannot connect to the server");
                 let _ = first.answer.send(Err(PoolError::Away));
                 tokio::time::sleep(PAUSE).await;
             }
@@ -53,25 +53,24 @@ pub(crate) async fn run(plan: Arc<Config>, calls: flume::Receiver<Call>) {
     }
 }
 
-async fn connect(plan: &Config) -> io::Result<UnixStream> {
-    let name = plan.door.strip_prefix('@').unwrap_or(&plan.door);
+async fn connect(config: &Config) -> io::Result<UnixStream> {
+    let name = config.door.strip_prefix('@').unwrap_or(&config.door);
     let stream = StdStream::connect_addr(&SocketAddr::from_abstract_name(name)?)?;
     stream.set_nonblocking(true)?;
     let mut stream = UnixStream::from_std(stream)?;
     let mut opening = Vec::new();
-    put_request(&mut opening, &[b"GATEWAY", b"OPEN", plan.secret.as_bytes()]);
+    put_request(&mut opening, &[b"GATEWAY", b"OPEN", config.secret.as_bytes()]);
     stream.write_all(&opening).await?;
     let mut reply = [0; 5];
     stream.read_exact(&mut reply).await?;
     if reply == *b"+OK\r\n" { Ok(stream) } else { Err(io::ErrorKind::PermissionDenied.into()) }
 }
 
-/// Carries `first` and whatever comes after it, until the connection breaks or the queue is closed. Gives back a call of which nothing was
-/// sent.
+/// Forwards calls until the connection fails or the queue closes. Returns a call that was dequeued but not sent.
 async fn carry(stream: UnixStream, first: Call, calls: &flume::Receiver<Call>) -> Option<Call> {
     let (mut from, mut to) = stream.into_split();
     let (sent, under_way) = mpsc::channel::<Call>(CALLS_UNDER_WAY_MAX);
-    // Apart, because a server that cannot get rid of its replies takes no more requests.
+    // Read in a separate task: the server applies backpressure when its replies are not read.
     let mut replies = tokio::spawn(async move { take_replies(&mut from, under_way).await });
     let mut next = Some(first);
     loop {
@@ -85,7 +84,7 @@ async fn carry(stream: UnixStream, first: Call, calls: &flume::Receiver<Call>) -
                 _ = &mut replies => return None,
             },
         };
-        // Whoever asked has gone: nothing was sent yet, so nothing need happen.
+        // The caller has gone, so the call can be skipped.
         if call.answer.is_closed() {
             continue;
         }
@@ -101,7 +100,7 @@ async fn carry(stream: UnixStream, first: Call, calls: &flume::Receiver<Call>) -
     None
 }
 
-/// Gives calls their replies, in the order in which they were sent. When the connection breaks, those that are left are lost.
+/// Delivers replies in request order. If the connection fails, all pending calls fail.
 async fn take_replies(from: &mut (impl AsyncReadExt + Unpin), mut under_way: mpsc::Receiver<Call>) {
     let mut received = Vec::new();
     while let Some(call) = under_way.recv().await {
@@ -111,11 +110,11 @@ async fn take_replies(from: &mut (impl AsyncReadExt + Unpin), mut under_way: mps
             match next_reply(from, &mut received).await {
                 Ok((reply, length)) => {
                     bytes += length;
-                    // They have to be read, and need not be kept.
+                    // Oversized replies must still be consumed.
                     if bytes > REPLY_BYTES_MAX { replies.clear() } else { replies.push(reply) }
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "the connection to the cores broke");
+                    tracing::debug!(%error, "lost the connection to the server");
                     under_way.close();
                     let _ = call.answer.send(Err(PoolError::Lost));
                     while let Some(lost) = under_way.recv().await {
@@ -137,7 +136,7 @@ async fn next_reply(from: &mut (impl AsyncReadExt + Unpin), received: &mut Vec<u
         if let Some(length) = extent.find(received).map_err(garbled)? {
             let (value, _) = Value::take(&received[..length]).map_err(garbled)?.ok_or(io::ErrorKind::InvalidData)?;
             received.drain(..length);
-            // One large value does not leave its room behind.
+            // Release the capacity left by a large reply.
             received.shrink_to(KEPT_BYTES_MAX);
             return Ok((value, length));
         }

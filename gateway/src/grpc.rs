@@ -1,17 +1,17 @@
-//! gRPC: `kvstore.v1.KVStore` of `proto/kvstore.proto`, with the services by which clients learn what there is and whether it is well.
+//! The gRPC API: `kvstore.v1.KVStore`, reflection and health checking.
 
 mod health;
 mod store;
 
 use crate::body_timeout::{Late, pace};
-use crate::caller::{Caller, Proof, Shown};
+use crate::caller::{Caller, Proof, TlsInfo};
 use crate::pool::{Pool, PoolError, TIMEOUT};
 use crate::traces::parent_of;
 use axum::Router;
 use axum::extract::{ConnectInfo, State};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
-use health::Wellbeing;
+use health::HealthService;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,35 +23,35 @@ use tonic::service::Routes;
 use tonic::{Code, Request, Status};
 use tonic_health::pb::health_server::HealthServer;
 
-/// Bytes of one message to the server.
+/// Size limit for a request message.
 const MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Requests under way. More wait.
+/// Maximum requests in flight. Further requests wait.
 const REQUESTS_MAX: usize = 128;
 
 /// How long a request may take to arrive and begin to be answered.
 const REQUEST_WITHIN: Duration = Duration::from_secs(60);
 
-/// Everything that is served by gRPC.
-pub(crate) fn router(shards: Pool) -> Router {
+/// Builds the gRPC router.
+pub(crate) fn router(pool: Pool) -> Router {
     let describe = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(wire::FILES)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
     };
-    let store = wire::kv_store_server::KvStoreServer::new(Store(shards.clone())).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let store = wire::kv_store_server::KvStoreServer::new(Store(pool.clone())).max_decoding_message_size(MESSAGE_BYTES_MAX);
     Routes::new(store)
-        .add_service(HealthServer::new(Wellbeing(shards)))
-        .add_service(describe().build_v1().expect("the descriptions are our own"))
-        // Most tools still ask by the older name.
-        .add_service(describe().build_v1alpha().expect("the descriptions are our own"))
+        .add_service(HealthServer::new(HealthService(pool)))
+        .add_service(describe().build_v1().expect("the built-in descriptors are valid"))
+        // Most tools still use v1alpha.
+        .add_service(describe().build_v1alpha().expect("the built-in descriptors are valid"))
         .into_axum_router()
-        .layer(from_fn_with_state(Arc::new(Semaphore::new(REQUESTS_MAX)), keep))
+        .layer(from_fn_with_state(Arc::new(Semaphore::new(REQUESTS_MAX)), enforce_limits))
 }
 
-/// Keeps a request within its bounds.
-async fn keep(State(places): State<Arc<Semaphore>>, request: axum::extract::Request, next: Next) -> Response {
-    // Whoever asks what there is may go on asking when they like.
+/// Middleware that enforces the concurrency limit and timeouts.
+async fn enforce_limits(State(places): State<Arc<Semaphore>>, request: axum::extract::Request, next: Next) -> Response {
+    // Reflection streams may stay idle.
     let is_store = request.uri().path().starts_with("/kvstore.");
     let (request, late) = if is_store { pace(request) } else { (request, Late::default()) };
     let served = timeout(REQUEST_WITHIN, async {
@@ -59,35 +59,35 @@ async fn keep(State(places): State<Arc<Semaphore>>, request: axum::extract::Requ
         next.run(request).await
     });
     match served.await {
-        Ok(response) if !late.is_so() => response,
-        _ => Status::deadline_exceeded("the request took too long to arrive").into_http(),
+        Ok(response) if !late.is_set() => response,
+        _ => Status::deadline_exceeded("timed out receiving the request").into_http(),
     }
 }
 
-/// Who asks, and until when.
+/// Reads credentials, namespace and deadline from the request metadata.
 fn caller_of<T>(request: &Request<T>) -> Result<Caller, Status> {
     let Some(ConnectInfo(origin)) = request.extensions().get::<ConnectInfo<SocketAddr>>() else { return Err(PoolError::Odd.into()) };
     let said = |name| said(request.metadata(), name);
     let proof = match said("authorization")? {
-        None => request.extensions().get::<Shown>().map_or(Proof::None, Shown::proof),
+        None => request.extensions().get::<TlsInfo>().map_or(Proof::None, TlsInfo::proof),
         Some(word) => Proof::read(word)
-            .ok_or_else(|| Status::unauthenticated("authorization: write Bearer and a token, or Basic and user:password in base64"))?,
+            .ok_or_else(|| Status::unauthenticated("authorization: expected Bearer with a token, or Basic with base64 of user:password"))?,
     };
     let namespace = said("namespace")?.unwrap_or("0").to_owned();
-    let patience = match said("grpc-timeout")? {
+    let time_limit = match said("grpc-timeout")? {
         None => TIMEOUT,
-        Some(word) => patience_of(word).ok_or_else(|| Status::invalid_argument("grpc-timeout: write up to 8 digits and a unit"))?,
+        Some(word) => parse_timeout(word).ok_or_else(|| Status::invalid_argument("grpc-timeout: expected up to 8 digits and a unit"))?,
     };
     let trace = said("traceparent").ok().flatten().and_then(parent_of);
-    Ok(Caller { origin: *origin, namespace, proof, trace, until: Instant::now() + patience.min(REQUEST_WITHIN) })
+    Ok(Caller { origin: *origin, namespace, proof, trace, until: Instant::now() + time_limit.min(REQUEST_WITHIN) })
 }
 
 fn said<'a>(metadata: &'a MetadataMap, name: &'static str) -> Result<Option<&'a str>, Status> {
-    metadata.get(name).map(|value| value.to_str().map_err(|_| Status::invalid_argument(format!("{name}: this is no text")))).transpose()
+    metadata.get(name).map(|value| value.to_str().map_err(|_| Status::invalid_argument(format!("{name}: expected ASCII text")))).transpose()
 }
 
-/// What `grpc-timeout` says: digits and a unit.
-fn patience_of(word: &str) -> Option<Duration> {
+/// Parses a `grpc-timeout` value.
+fn parse_timeout(word: &str) -> Option<Duration> {
     let (digits, unit) = word.split_at_checked(word.len().checked_sub(1)?)?;
     let count: u64 = digits.parse().ok().filter(|_| digits.len() <= 8)?;
     Some(match unit {
@@ -102,8 +102,8 @@ fn patience_of(word: &str) -> Option<Duration> {
 }
 
 impl From<PoolError> for Status {
-    fn from(trouble: PoolError) -> Status {
-        let code = match &trouble {
+    fn from(error: PoolError) -> Status {
+        let code = match &error {
             PoolError::Refused(why) => match why.split(' ').next().unwrap_or_default() {
                 "NOAUTH" | "WRONGPASS" => Code::Unauthenticated,
                 "NOPERM" | "DENIED" => Code::PermissionDenied,
@@ -114,12 +114,12 @@ impl From<PoolError> for Status {
             },
             PoolError::Busy | PoolError::Away => Code::Unavailable,
             PoolError::Late => Code::DeadlineExceeded,
-            // It may have happened: whoever tries again must know that it may happen twice.
+            // Not `Unavailable`: the command may have run, so a retry is unsafe.
             PoolError::Lost => Code::Unknown,
             PoolError::Large => Code::ResourceExhausted,
             PoolError::Odd => Code::Internal,
         };
-        Status::new(code, trouble.to_string())
+        Status::new(code, error.to_string())
     }
 }
 
@@ -128,10 +128,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patience_is_digits_and_a_unit() {
-        assert_eq!((patience_of("250m"), patience_of("2M")), (Some(Duration::from_millis(250)), Some(Duration::from_secs(120))));
+    fn timeout_is_digits_and_a_unit() {
+        assert_eq!((parse_timeout("250m"), parse_timeout("2M")), (Some(Duration::from_millis(250)), Some(Duration::from_secs(120))));
         for wrong in ["", "m", "5", "5x", "-5S", "123456789S", "5µ"] {
-            assert_eq!(patience_of(wrong), None, "{wrong}");
+            assert_eq!(parse_timeout(wrong), None, "{wrong}");
         }
     }
 }

@@ -1,5 +1,4 @@
-//! HTTP: whether the server is well, its keys, and what its operators ask and change. Every route is one command or a few, and the cores
-//! decide who may.
+//! The HTTP API: health, keys and administration. Each route maps to RESP commands, and the server enforces the ACL.
 
 mod backups;
 mod batch;
@@ -32,30 +31,30 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
 use error::ApiError;
-use limits::{BODY_BYTES_MAX, Keeper};
+use limits::{BODY_BYTES_MAX, Limiter};
 use std::sync::Arc;
 use utoipa_axum::router::{OpenApiRouter, UtoipaMethodRouterExt};
 use utoipa_axum::routes;
 
-/// Bytes of a body that holds words and no values.
-const WORDS_BYTES_MAX: usize = 1024 * 1024;
+/// Size limit for request bodies that carry no values.
+const ADMIN_BODY_BYTES_MAX: usize = 1024 * 1024;
 
-/// Everything that is served by HTTP.
-pub(crate) fn router(shards: Pool, backups: Arc<Backups>) -> Router {
+/// Builds the HTTP router with its middleware.
+pub(crate) fn router(pool: Pool, backups: Arc<Backups>) -> Router {
     let (router, described) = described_routes().split_for_parts();
-    let description = openapi::finish(described).to_json().expect("it is made of names and text");
+    let description = openapi::finish(described).to_json().expect("the OpenAPI document serializes to JSON");
     router
         .route("/openapi.json", get(move || async move { ([(CONTENT_TYPE, "application/json")], description) }))
         .route("/", get(openapi::page))
         .fallback(unknown)
-        .method_not_allowed_fallback(not_for)
+        .method_not_allowed_fallback(method_not_allowed)
         .layer(Extension(backups))
-        .layer(DefaultBodyLimit::max(WORDS_BYTES_MAX))
-        .layer(from_fn_with_state(Keeper::new(shards.clone()), limits::keep))
-        .with_state(shards)
+        .layer(DefaultBodyLimit::max(ADMIN_BODY_BYTES_MAX))
+        .layer(from_fn_with_state(Limiter::new(pool.clone()), limits::enforce_limits))
+        .with_state(pool)
 }
 
-/// What is in the description, because it is routed by it.
+/// The API routes. The OpenAPI document is generated from this list.
 fn described_routes() -> OpenApiRouter<Pool> {
     let routes = [
         routes!(health::live),
@@ -85,14 +84,14 @@ fn described_routes() -> OpenApiRouter<Pool> {
 }
 
 async fn unknown() -> ApiError {
-    ApiError::new(StatusCode::NOT_FOUND, "no_such_route", "there is nothing at this address; GET / shows what there is")
+    ApiError::new(StatusCode::NOT_FOUND, "no_such_route", "no such route; GET / lists the available routes")
 }
 
-/// A method that an address does not know. What it knows is in `Allow`, which is all that `OPTIONS` asks for.
-async fn not_for(method: Method) -> Response {
+/// Handles an unsupported method, and `OPTIONS`. Axum adds the `Allow` header.
+async fn method_not_allowed(method: Method) -> Response {
     if method == Method::OPTIONS {
         return StatusCode::NO_CONTENT.into_response();
     }
-    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "no_such_method", format!("{method} means nothing here; Allow names what does"))
+    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "no_such_method", format!("{method} is not allowed on this route; see the Allow header"))
         .into_response()
 }

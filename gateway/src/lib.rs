@@ -1,10 +1,9 @@
-//! The gateway: HTTP and gRPC for a server's keys and its operators.
+//! The HTTP and gRPC gateway.
 //!
-//! It runs in a process of its own beside the server, so that nothing that happens here touches the cores: a flood fills its own queues, a
-//! defect ends it, and the server starts it again. To the cores it is a client like any other. It speaks RESP through a door that only it can
-//! open, and says before each request for whom it asks: whether that one may is decided there, and nowhere here.
+//! It runs as a separate process, so overload or a crash here does not affect the workers; the server restarts it. The gateway is a RESP
+//! client on an authenticated internal socket. It identifies the caller before each request, and the server makes all access decisions.
 //!
-//! One thread does everything: a processor is the most that it can take from the cores.
+//! It is single-threaded, so it takes at most one CPU from the workers.
 
 #![forbid(unsafe_code)]
 
@@ -33,7 +32,7 @@ pub use pool::{Pool, PoolError};
 
 use backups::Backups;
 use certificates::Certificates;
-use listener::Face;
+use listener::Endpoint;
 use socket2::{Domain, Socket, Type};
 use std::io;
 use std::net::SocketAddr;
@@ -43,10 +42,10 @@ use tokio::net::TcpListener;
 /// Connections that may wait to be accepted.
 const BACKLOG: i32 = 1024;
 
-/// Why the gateway does not run.
+/// A gateway startup error.
 #[derive(Debug)]
 pub enum Failure {
-    /// The runtime could not be made.
+    /// The async runtime could not be created.
     Runtime(io::Error),
     /// An address could not be listened on.
     Listen(SocketAddr, io::Error),
@@ -63,48 +62,48 @@ impl std::fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// Serves until `until_orphaned` returns, which has a thread of its own to wait for the end of whoever started this process. `certify` reads certificates, `tell` hears the addresses that were
-/// taken.
+/// Serves until `until_orphaned`, which runs on its own thread and waits for the parent to exit, returns. `certify` loads certificates, and
+/// `tell` receives the bound addresses.
 ///
 /// # Errors
-/// If it cannot begin to serve.
+/// If startup fails.
 pub fn run(
-    plan: Config,
+    config: Config,
     until_orphaned: impl FnOnce() + Send + 'static,
     certify: Certify,
     tell: impl FnOnce(&Listening),
 ) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::Runtime)?;
     runtime.block_on(async {
-        let shards = Pool::connect(&plan);
-        if let Some(collector) = plan.collector.clone() {
-            tokio::spawn(traces::export(shards.clone(), collector));
+        let pool = Pool::connect(&config);
+        if let Some(collector) = config.collector.clone() {
+            tokio::spawn(traces::export(pool.clone(), collector));
         }
-        let certificates = Arc::new(Certificates::new(shards.clone(), certify));
-        let face = |router| Arc::new(Face::new(router, certificates.clone(), plan.only_tls));
-        let http = listen(&plan.http, plan.takes_over, &face(http::router(shards.clone(), Backups::new(plan.backups.clone()))))?;
-        let listening = Listening { http, grpc: listen(&plan.grpc, plan.takes_over, &face(grpc::router(shards)))? };
+        let certificates = Arc::new(Certificates::new(pool.clone(), certify));
+        let endpoint = |router| Arc::new(Endpoint::new(router, certificates.clone(), config.only_tls));
+        let http = listen(&config.http, config.takes_over, &endpoint(http::router(pool.clone(), Backups::new(config.backups.clone()))))?;
+        let listening = Listening { http, grpc: listen(&config.grpc, config.takes_over, &endpoint(grpc::router(pool)))? };
         tell(&listening);
         end_of(until_orphaned).await;
         Ok(())
     })
 }
 
-/// Begins to serve all of these addresses. Where they are.
-fn listen(wanted: &[SocketAddr], takes_over: bool, face: &Arc<Face>) -> Result<Vec<SocketAddr>, Failure> {
+/// Starts listeners and returns their addresses.
+fn listen(wanted: &[SocketAddr], takes_over: bool, endpoint: &Arc<Endpoint>) -> Result<Vec<SocketAddr>, Failure> {
     let mut taken: Vec<SocketAddr> = Vec::new();
     for addr in wanted {
-        // The first tells which port it is, if any would do.
+        // With port 0, all addresses share the port picked for the first.
         let addr = SocketAddr::new(addr.ip(), taken.first().map_or(addr.port(), SocketAddr::port));
         let listener = bind(addr, takes_over).map_err(|error| Failure::Listen(addr, error))?;
         taken.push(listener.local_addr().map_err(|error| Failure::Listen(addr, error))?);
-        tokio::spawn(listener::serve(listener, face.clone()));
+        tokio::spawn(listener::serve(listener, endpoint.clone()));
     }
     Ok(taken)
 }
 
-/// Each family by itself, so that `0.0.0.0` and `::` go side by side, as the cores have them. The port is shared with the gateway that
-/// takes over from this one, and with nobody else: only if we take over may there be another.
+/// Binds one address family, so that `0.0.0.0` and `::` can coexist. `SO_REUSEPORT` allows a hot restart; otherwise an exclusive trial bind
+/// checks that the port is free.
 fn bind(addr: SocketAddr, takes_over: bool) -> io::Result<TcpListener> {
     let open = |shares: bool| {
         let socket = Socket::new(Domain::for_address(addr), Type::STREAM, None)?;
@@ -125,7 +124,7 @@ fn bind(addr: SocketAddr, takes_over: bool) -> io::Result<TcpListener> {
     TcpListener::from_std(socket.into())
 }
 
-/// Lets something wait that blocks, and waits for it.
+/// Runs a blocking function on a thread and awaits it.
 async fn end_of(wait: impl FnOnce() + Send + 'static) {
     let (gone, is_gone) = tokio::sync::oneshot::channel::<()>();
     std::thread::spawn(move || {

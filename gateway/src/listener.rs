@@ -1,6 +1,6 @@
-//! Connections: only so many at a time, each with a time by which it has said what it wants; in TLS if it begins so.
+//! Accepts connections, detects TLS, and enforces connection limits and timeouts.
 
-use crate::caller::Shown;
+use crate::caller::TlsInfo;
 use crate::certificates::{Certificates, Tls};
 use axum::Router;
 use axum::extract::{ConnectInfo, Extension};
@@ -22,80 +22,80 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tower::Layer;
 
-/// Connections of one listener. More wait in the kernel's queue.
+/// Maximum connections per listener. Further connections wait in the accept queue.
 const CONNECTIONS_MAX: usize = 1024;
 
-/// How long the head of a request may take, and how long a client may be silent between two. A handshake may take as long before.
+/// Timeout for the TLS handshake, for request headers and for idle connections.
 const HEAD_WITHIN: Duration = Duration::from_secs(30);
 
-/// How long a client may take nothing of what it is sent before it is hung up on.
+/// How long a client may leave output unread before it is disconnected.
 const STUCK_MAX: Duration = Duration::from_secs(60);
 
-/// Requests at a time on one connection that carries several.
+/// Maximum concurrent HTTP/2 streams per connection.
 const STREAMS_MAX: u32 = 64;
 
-/// Between two attempts to accept, where there are no descriptors left.
+/// Delay after a failed accept, such as when file descriptors run out.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// How every connection begins that speaks TLS, and none that speaks HTTP.
+/// First byte of a TLS handshake. No HTTP request starts with it.
 const HANDSHAKE: u8 = 0x16;
 
-/// What the connections of a listener are served with.
-pub(crate) struct Face {
+/// Router and protocol settings shared by a listener's connections.
+pub(crate) struct Endpoint {
     router: Router,
     certificates: Arc<Certificates>,
-    /// Whoever speaks no TLS is hung up on.
+    /// Whether plaintext connections are rejected.
     only_tls: bool,
     http: Builder<TokioExecutor>,
 }
 
-/// A connection of which it is known what it speaks.
+/// A connection after TLS detection.
 enum Opened {
     Plain(TcpStream),
-    Sealed(Box<TlsStream<TcpStream>>, Shown),
+    Tls(Box<TlsStream<TcpStream>>, TlsInfo),
 }
 
-/// Serves a socket for ever.
-pub(crate) async fn serve(listener: TcpListener, face: Arc<Face>) {
+/// The accept loop.
+pub(crate) async fn serve(listener: TcpListener, endpoint: Arc<Endpoint>) {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         let place = places.clone().acquire_owned().await.expect("it is never closed");
         let (stream, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::debug!(%error, "a connection could not be accepted");
+                tracing::debug!(%error, "cannot accept a connection");
                 tokio::time::sleep(PAUSE).await;
                 continue;
             }
         };
         let socket = socket2::SockRef::from(&stream);
-        // Without these it works too, later and for longer.
+        // Both options are best effort.
         let _ = stream.set_nodelay(true).and_then(|()| socket.set_tcp_user_timeout(Some(STUCK_MAX)));
-        let face = face.clone();
+        let endpoint = endpoint.clone();
         tokio::spawn(async move {
-            face.converse(stream, peer).await;
+            endpoint.converse(stream, peer).await;
             drop(place);
         });
     }
 }
 
-impl Face {
-    pub(crate) fn new(router: Router, certificates: Arc<Certificates>, only_tls: bool) -> Face {
+impl Endpoint {
+    pub(crate) fn new(router: Router, certificates: Arc<Certificates>, only_tls: bool) -> Endpoint {
         let mut http = Builder::new(TokioExecutor::new());
         http.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_WITHIN);
         http.http2().timer(TokioTimer::new()).keep_alive_interval(HEAD_WITHIN).max_concurrent_streams(STREAMS_MAX);
-        Face { router, certificates, only_tls, http }
+        Endpoint { router, certificates, only_tls, http }
     }
 
     async fn converse(&self, stream: TcpStream, peer: SocketAddr) {
         match timeout(HEAD_WITHIN, self.open(stream)).await {
-            Ok(Some(Opened::Plain(stream))) => self.answer(stream, peer, Shown::default()).await,
-            Ok(Some(Opened::Sealed(stream, shown))) => self.answer(*stream, peer, shown).await,
+            Ok(Some(Opened::Plain(stream))) => self.answer(stream, peer, TlsInfo::default()).await,
+            Ok(Some(Opened::Tls(stream, shown))) => self.answer(*stream, peer, shown).await,
             Ok(None) | Err(_) => {}
         }
     }
 
-    /// Finds out what a client speaks; `None` if nothing that is served here.
+    /// Detects TLS and completes the handshake. Returns `None` if the connection is rejected.
     async fn open(&self, stream: TcpStream) -> Option<Opened> {
         let mut first = [0];
         let has_spoken = stream.peek(&mut first).await.ok()? > 0;
@@ -106,11 +106,11 @@ impl Face {
         let stream = TlsAcceptor::from(config).accept(stream).await.ok()?;
         let shown = stream.get_ref().1.peer_certificates().and_then(|certificates| certificates.first());
         let user = user_of.zip(shown).and_then(|(user_of, certificate)| user_of(certificate)).map(Arc::from);
-        Some(Opened::Sealed(Box::new(stream), Shown { is_sealed: true, user }))
+        Some(Opened::Tls(Box::new(stream), TlsInfo { is_tls: true, user }))
     }
 
-    /// Speaks HTTP/1.1 or HTTP/2 with a client, as it likes.
-    async fn answer(&self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, peer: SocketAddr, shown: Shown) {
+    /// Serves HTTP/1.1 or HTTP/2.
+    async fn answer(&self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, peer: SocketAddr, shown: TlsInfo) {
         let service = TowerToHyperService::new(Extension(ConnectInfo(peer)).layer(Extension(shown).layer(self.router.clone())));
         let has_asked = Arc::new(AtomicBool::new(false));
         let asked = has_asked.clone();
@@ -119,7 +119,7 @@ impl Face {
             service.call(request)
         });
         let mut served = pin!(self.http.serve_connection(TokioIo::new(stream), service));
-        // Before it is known which HTTP a client speaks, nobody else looks at the time.
+        // Hyper applies no timeout until it has detected the HTTP version.
         if timeout(HEAD_WITHIN, &mut served).await.is_err() && has_asked.load(Relaxed) {
             let _ = served.await;
         }

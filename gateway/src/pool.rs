@@ -1,4 +1,4 @@
-//! The way to the cores: requests go into one bounded queue, carriers take them from there, and nobody waits longer than until a deadline.
+//! Connection pool: a bounded queue of calls with deadlines, drained by a fixed number of connections.
 
 use crate::answer;
 use crate::caller::Caller;
@@ -11,48 +11,48 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-/// Requests that wait for a carrier. More are refused once their deadline has come.
+/// Queue capacity. Further calls wait for space until their deadline.
 const CALLS_WAITING_MAX: usize = 1024;
 
-/// Connections to the cores. A slow request holds up only those behind it on the same one.
-const CARRIERS: usize = 8;
+/// Pool size. A slow command delays only the calls behind it on the same connection.
+const CONNECTIONS: usize = 8;
 
-/// How long a client waits where it has not said.
+/// Default request timeout.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The cores, as the gateway's handlers see them. Cheap to clone.
+/// Handle to the connection pool. Cheap to clone.
 #[derive(Clone)]
 pub struct Pool {
     calls: flume::Sender<Call>,
-    /// For the gateway's own questions, which must not wait behind clients': whoever looks whether the server lives would end one that is busy.
+    /// A separate queue for the gateway's own commands, so that client load cannot make a liveness probe fail.
     own: flume::Sender<Call>,
-    /// Somebody takes traces.
+    /// Whether trace export is enabled.
     traces: bool,
 }
 
-/// One client's requests on their way: bytes that are answered by so many replies.
+/// Encoded commands from one client, and the number of replies to expect.
 pub(crate) struct Call {
     pub(crate) bytes: Vec<u8>,
     pub(crate) replies: usize,
     pub(crate) answer: oneshot::Sender<Result<Vec<Value>, PoolError>>,
 }
 
-/// Why there is no reply.
+/// A failed call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PoolError {
-    /// The cores refused it: an error of theirs, its code first.
+    /// An error reply from the server, starting with its prefix.
     Refused(String),
-    /// It never left: too many are waiting.
+    /// The queue was full. The command was not sent.
     Busy,
-    /// It left, and no answer came in time: it may have happened.
+    /// The call timed out. The command may have run.
     Late,
-    /// The connection to the cores broke while it was under way: it may have happened.
+    /// The connection was lost. The command may have run.
     Lost,
-    /// The server cannot be reached: it did not happen.
+    /// The server is unreachable. The command was not sent.
     Away,
-    /// It happened, and the answer is larger than the gateway takes.
+    /// The command ran, but its reply exceeds the size limit.
     Large,
-    /// It happened, and the gateway does not understand the answer.
+    /// The command ran, but its reply has an unexpected type.
     Odd,
 }
 
@@ -60,12 +60,12 @@ impl fmt::Display for PoolError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             PoolError::Refused(why) => why,
-            PoolError::Busy => "too many requests are waiting; nothing was done",
-            PoolError::Late => "no answer in time; it may have been done all the same",
-            PoolError::Lost => "the connection to the server broke; it may have been done all the same",
-            PoolError::Away => "the server cannot be reached; nothing was done",
-            PoolError::Large => "the answer is too large for the gateway; ask for less at once, or by RESP",
-            PoolError::Odd => "the gateway does not understand what it was answered",
+            PoolError::Busy => "too many pending requests; the request was not executed",
+            PoolError::Late => "timed out waiting for the server; the request may have been executed",
+            PoolError::Lost => "lost the connection to the server; the request may have been executed",
+            PoolError::Away => "the server is unreachable; the request was not executed",
+            PoolError::Large => "the reply is too large for the gateway; request less data or use RESP",
+            PoolError::Odd => "unexpected reply from the server",
         })
     }
 }
@@ -73,20 +73,20 @@ impl fmt::Display for PoolError {
 impl std::error::Error for PoolError {}
 
 impl Pool {
-    /// Begins to carry requests. Must be called on the runtime.
-    pub fn connect(plan: &Config) -> Pool {
+    /// Starts the pool. Must be called inside the Tokio runtime.
+    pub fn connect(config: &Config) -> Pool {
         let (calls, taken) = flume::bounded(CALLS_WAITING_MAX);
-        let traces = plan.collector.is_some();
-        let plan = Arc::new(plan.clone());
-        for _ in 0..CARRIERS {
-            tokio::spawn(connection::run(plan.clone(), taken.clone()));
+        let traces = config.collector.is_some();
+        let config = Arc::new(config.clone());
+        for _ in 0..CONNECTIONS {
+            tokio::spawn(connection::run(config.clone(), taken.clone()));
         }
         let (own, taken) = flume::bounded(CALLS_WAITING_MAX);
-        tokio::spawn(connection::run(plan, taken));
+        tokio::spawn(connection::run(config, taken));
         Pool { calls, own, traces }
     }
 
-    /// One request for a client. An error that the cores answer is trouble.
+    /// Runs one command on behalf of `caller`.
     ///
     /// # Errors
     /// If there is no reply, or it is an error.
@@ -94,10 +94,10 @@ impl Pool {
         only(self.ask_all(caller, &[words]).await?)
     }
 
-    /// Several requests for a client, one right after the other: a reply for each, errors included. Those of others may come between them.
+    /// Pipelines commands and returns one reply each, including error replies. Other clients' commands may interleave.
     ///
     /// # Errors
-    /// If there are none, because the client is not let in or the way to the cores fails.
+    /// If authentication or the connection fails.
     pub async fn ask_all<W: AsRef<[u8]>, R: AsRef<[W]>>(&self, caller: &Caller, requests: &[R]) -> Result<Vec<Value>, PoolError> {
         let mut bytes = Vec::new();
         caller.introduce(&mut bytes);
@@ -117,16 +117,16 @@ impl Pool {
         }
     }
 
-    /// The same as one transaction: others see all of it or nothing. If one of them may not run, none does.
+    /// Runs commands in `MULTI`/`EXEC`.
     ///
     /// # Errors
-    /// The same, and if nothing was run.
+    /// If authentication or the connection fails, or the transaction is aborted.
     pub async fn ask_as_one(&self, caller: &Caller, mut requests: Vec<Vec<Vec<u8>>>) -> Result<Vec<Value>, PoolError> {
         requests.insert(0, vec![b"MULTI".to_vec()]);
         requests.push(vec![b"EXEC".to_vec()]);
         let mut ran = Value::Null;
         for reply in self.ask_all(caller, &requests).await? {
-            // The first that was refused says why; the end only says that something was.
+            // Report the first error, which is more specific than `EXECABORT`.
             match reply {
                 Value::Error(why) => return Err(PoolError::Refused(why)),
                 reply => ran = reply,
@@ -135,7 +135,7 @@ impl Pool {
         answer::parts(ran)
     }
 
-    /// A request of the gateway's own.
+    /// Runs a command as the gateway itself.
     ///
     /// # Errors
     /// If there is no reply, or it is an error.

@@ -1,4 +1,4 @@
-//! Keys by how they begin, a page at a time. However many there are, a core looks at a thousand or so in one turn.
+//! Paginated key listing by prefix, built on `SCAN`.
 
 use crate::answer;
 use crate::caller::Caller;
@@ -6,40 +6,40 @@ use crate::pool::{Pool, PoolError};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 
-/// Keys that a core looks at in one step.
+/// Maximum `COUNT` of one `SCAN`.
 const STEP_KEYS_MAX: usize = 1000;
 
-/// Steps of one page: a page of few keys among many others ends after so many looks, and says where to go on.
+/// Maximum `SCAN` calls per page. A sparse prefix yields a short page and a cursor.
 const STEPS_MAX: usize = 200;
 
-/// Bytes of keys that a cursor holds, which has to fit into an address.
+/// Size limit for keys carried in a cursor, which must fit in a URL.
 const REST_BYTES_MAX: usize = 4096;
 
-/// Which keys are wanted.
+/// Scan parameters.
 pub(crate) struct KeyScan<'a> {
-    /// How they begin.
+    /// Key prefix.
     pub(crate) prefix: &'a [u8],
-    /// Of which type, as `TYPE` says it.
+    /// Data type filter, as reported by `TYPE`.
     pub(crate) kind: Option<&'a str>,
-    /// How many on a page.
+    /// Page size.
     pub(crate) keys_max: usize,
 }
 
-/// Some of them.
+/// One page of keys.
 pub(crate) struct Page {
     pub(crate) keys: Vec<Vec<u8>>,
-    /// Where to go on; `None` on the last page.
+    /// Cursor for the next page; `None` on the last page.
     pub(crate) next: Option<String>,
 }
 
-/// Where a page begins: keys that the one before had no room for, and the server's cursor, if that has not come to its end.
+/// A decoded cursor: keys left over from the previous page, and the `SCAN` cursor unless the scan has finished.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Start {
     rest: Vec<Vec<u8>>,
     cursor: Option<u64>,
 }
 
-/// What a page has said about the next; the first begins at an empty one. `None` if none has said that.
+/// Decodes a cursor. The empty string starts a scan.
 pub(crate) fn start_of(next: &str) -> Option<Start> {
     if next.is_empty() {
         return Some(Start { rest: Vec::new(), cursor: Some(0) });
@@ -62,8 +62,7 @@ impl Start {
 }
 
 impl Pool {
-    /// A page of keys. It has as many as are wanted, or ends where the keys do, or after much looking. Only keys too long for a cursor may
-    /// make it a few more.
+    /// Returns one page. It exceeds the page size only if the leftover keys are too long for a cursor.
     ///
     /// # Errors
     /// If there is no reply, or it is an error.
@@ -76,7 +75,7 @@ impl Pool {
             let missing = walk.keys_max - keys.len();
             let (next, found) = self.step(caller, walk.kind, &pattern, at, look_at).await?;
             if found.len() > missing && look_at > missing {
-                // More than there is room for: the same step again, shorter.
+                // Too many keys: repeat the step with a smaller count.
                 look_at = missing;
                 continue;
             }
@@ -114,7 +113,7 @@ impl Pool {
     }
 }
 
-/// The pattern of `SCAN` for everything that begins so.
+/// Escapes a prefix into a `SCAN` pattern.
 fn pattern_of(prefix: &[u8]) -> Vec<u8> {
     let mut pattern = Vec::with_capacity(prefix.len() + 1);
     for byte in prefix {

@@ -1,7 +1,7 @@
-//! Traces for a collector of OpenTelemetry: what the cores have traced, once a second, by OTLP over HTTP in JSON.
+//! Exports request traces to an OpenTelemetry collector once a second, using OTLP/HTTP with JSON.
 //!
-//! Of each request there is a span, and below it one for each part of its time: see `engine::telemetry::request_trace`. The names are those of OpenTelemetry's
-//! conventions for databases. What the collector does not take is dropped: nothing waits for it.
+//! Each request is a span with one child per latency phase, named by OpenTelemetry's database conventions. Spans that the collector does
+//! not accept are dropped.
 
 use crate::answer::{integer, parts, text};
 use crate::config::Collector;
@@ -13,20 +13,20 @@ use shards::wire::Value;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-/// Between two questions to the cores.
+/// Polling interval.
 const EVERY: Duration = Duration::from_secs(1);
 /// How long the collector may take.
-const PATIENCE: Duration = Duration::from_secs(5);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The parts of a request's time, in the order in which the cores tell them.
+/// Latency phases, in the order of the server's reply.
 const PARTS: [&str; 6] = ["parse", "queue", "hop", "apply", "sync", "send"];
 
-/// OpenTelemetry's numbers for what a span is to its parent, and for one that failed.
+/// OTLP span kinds and status code.
 const KIND_INTERNAL: u8 = 1;
 const KIND_SERVER: u8 = 2;
 const STATUS_ERROR: u8 = 2;
 
-/// In which span somebody asks, as the header `traceparent` says; `None` if it is not to be traced, or makes no sense, which W3C wants ignored.
+/// Validates a `traceparent` header. Returns `None` if it is unsampled or invalid, which W3C requires to be ignored.
 pub(crate) fn parent_of(header: &str) -> Option<String> {
     let header = header.trim();
     let (trace, span, flags) = split(header)?;
@@ -42,24 +42,24 @@ fn split(header: &str) -> Option<(&str, &str, &str)> {
     let mut words = head.split('-');
     let (version, trace, span, flags) = (words.next()?, words.next()?, words.next()?, words.next()?);
     let is_whole = version.len() == 2 && trace.len() == 32 && span.len() == 16 && flags.len() == 2;
-    // Only later versions may say more.
+    // Only later versions may have extra fields.
     (is_whole && (rest.is_empty() || (version != "00" && rest.starts_with('-')))).then_some((trace, span, flags))
 }
 
-/// Carries traces until the gateway ends.
-pub(crate) async fn export(shards: Pool, collector: Collector) {
-    // Whoever links other users of it may have installed one.
+/// The export loop.
+pub(crate) async fn export(pool: Pool, collector: Collector) {
+    // A provider may already be installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let client = match reqwest::Client::builder().timeout(PATIENCE).default_headers(headers()).build() {
+    let client = match reqwest::Client::builder().timeout(EXPORT_TIMEOUT).default_headers(headers()).build() {
         Ok(client) => client,
-        Err(error) => return tracing::error!(%error, "no traces: there is no way to speak to the collector"),
+        Err(error) => return tracing::error!(%error, "trace export is disabled: cannot create the HTTP client"),
     };
     let url = format!("{}/v1/traces", collector.endpoint.trim_end_matches('/'));
     let writer = Writer::new(&collector);
     let mut is_failing = false;
     loop {
         tokio::time::sleep(EVERY).await;
-        let Ok(Ok(spans)) = shards.ask_as_gateway(&["GATEWAY", "TRACES"]).await.map(|told| writer.spans(told)) else { continue };
+        let Ok(Ok(spans)) = pool.ask_as_gateway(&["GATEWAY", "TRACES"]).await.map(|told| writer.spans(told)) else { continue };
         if spans.is_empty() {
             continue;
         }
@@ -69,14 +69,14 @@ pub(crate) async fn export(shards: Pool, collector: Collector) {
             Ok(_) => is_failing = false,
             Err(error) if !is_failing => {
                 is_failing = true;
-                tracing::warn!(%error, "the collector does not take traces; they are dropped until it does");
+                tracing::warn!(%error, "trace export failed; dropping traces until the collector recovers");
             }
             Err(_) => {}
         }
     }
 }
 
-/// What `OTEL_EXPORTER_OTLP_HEADERS` says: names and values, encoded as in addresses.
+/// Parses the percent-encoded `name=value` list in the OTLP headers variable.
 fn headers() -> HeaderMap {
     let said = std::env::var("OTEL_EXPORTER_OTLP_HEADERS").unwrap_or_default();
     let pairs = said.split(',').filter_map(|pair| {
@@ -88,24 +88,24 @@ fn headers() -> HeaderMap {
     pairs.collect()
 }
 
-/// Makes spans of what the cores tell.
+/// Converts the server's traces to OTLP spans.
 struct Writer {
     service: String,
     collector: Collector,
-    /// Ids that nobody can guess and none of which comes twice.
-    chance: RandomState,
+    /// Keyed hash of a counter, for unpredictable IDs.
+    id_hasher: RandomState,
     drawn: std::cell::Cell<u64>,
 }
 
 impl Writer {
     fn new(collector: &Collector) -> Writer {
         let service = std::env::var("OTEL_SERVICE_NAME").unwrap_or_else(|_| "corewheel".to_owned());
-        Writer { service, collector: collector.clone(), chance: RandomState::new(), drawn: 0.into() }
+        Writer { service, collector: collector.clone(), id_hasher: RandomState::new(), drawn: 0.into() }
     }
 
     fn id(&self) -> String {
         self.drawn.set(self.drawn.get() + 1);
-        format!("{:016x}", self.chance.hash_one(self.drawn.get()).max(1))
+        format!("{:016x}", self.id_hasher.hash_one(self.drawn.get()).max(1))
     }
 
     /// The body of a request to the collector.
@@ -124,7 +124,7 @@ impl Writer {
         Ok(spans)
     }
 
-    /// A request, and below it the parts of its time that there were. They follow each other; the way back from another core is told with the way there.
+    /// Appends a request span and consecutive child spans for its nonzero phases. `hop` covers both directions.
     fn put(&self, told: Vec<Value>, spans: &mut Vec<Json>) -> Result<(), PoolError> {
         let Ok([parent, command, db, error, core, came, times @ ..]) = <[Value; 12]>::try_from(told) else { return Err(PoolError::Odd) };
         let (parent, error) = (text(parent)?, text(error)?);
@@ -173,7 +173,7 @@ fn said(key: &str, value: &str) -> Json {
     json!({"key": key, "value": {"stringValue": value}})
 }
 
-/// Whole numbers are text in this format, because JSON's have 53 bits.
+/// OTLP encodes 64-bit integers as JSON strings.
 fn number(key: &str, value: i64) -> Json {
     json!({"key": key, "value": {"intValue": value.to_string()}})
 }

@@ -1,4 +1,4 @@
-//! `KVStore`: each call is one command or a few. What it promises stands in `proto/kvstore.proto`.
+//! The `KVStore` service defined in `proto/kvstore.proto`.
 
 use super::caller_of;
 use crate::answer;
@@ -13,24 +13,24 @@ use wire::{
     KeyValuePair, ListRequest, ListResponse, SetManyRequest, SetManyResponse, SetRequest, SetResponse,
 };
 
-/// What goes over the wire, made from `proto/kvstore.proto`.
+/// Code generated from `proto/kvstore.proto`.
 #[allow(missing_docs, unreachable_pub, clippy::all)]
 pub(super) mod wire {
     tonic::include_proto!("kvstore.v1");
-    /// The same for clients that ask for a description.
+    /// File descriptors for reflection.
     pub(crate) const FILES: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/kvstore.bin"));
 }
 
-/// Keys of one call.
+/// Maximum keys per call.
 const KEYS_MAX: usize = 10_000;
 
 /// Keys that are read at a time for a list.
 const PAGE_KEYS: usize = 1000;
 
-/// Bytes of a list that is asked for without a limit.
+/// Size limit for a `List` response.
 const LIST_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The keys, by way of the cores.
+/// Implements `KVStore` with RESP commands.
 pub(super) struct Store(pub(super) Pool);
 
 #[tonic::async_trait]
@@ -66,13 +66,14 @@ impl KvStore for Store {
         let mut pairs = Vec::new();
         let mut bytes = 0;
         while pairs.len() < limit {
-            let start = start_of(&next_page_token).ok_or_else(|| Status::invalid_argument("page_token: no answer has named this one"))?;
+            let start = start_of(&next_page_token)
+                .ok_or_else(|| Status::invalid_argument("page_token: expected a token from a previous response"))?;
             let walk = KeyScan { prefix: prefix.as_bytes(), kind: Some("string"), keys_max: PAGE_KEYS.min(limit - pairs.len()) };
             let page = self.0.walk(&caller, &walk, start).await?;
             let some = self.with_values(&caller, page.keys).await?;
             bytes += some.iter().map(|pair| pair.key.len() + pair.value.len()).sum::<usize>();
             if bytes > LIST_BYTES_MAX {
-                return Err(Status::resource_exhausted("these are too many for one answer; set a limit, and go on with next_page_token"));
+                return Err(Status::resource_exhausted("the response is too large; set limit and continue with next_page_token"));
             }
             pairs.extend(some);
             next_page_token = page.next.unwrap_or_default();
@@ -112,7 +113,7 @@ impl KvStore for Store {
             Some(expected) => words.extend([b"IFEQ".to_vec(), expected.clone().into_bytes()]),
             None => words.push(b"NX".to_vec()),
         }
-        // It answers what was there before, whether that was the expected or not.
+        // `SET ... GET` returns the old value whether or not the condition held.
         let GetResponse { value, found } = found_of(self.0.ask(&caller, &words).await?)?;
         let before = found.then_some(value);
         let success = before == expected;
@@ -121,7 +122,7 @@ impl KvStore for Store {
 }
 
 impl Store {
-    /// Those of these keys that still have a value, and are text like it.
+    /// Fetches values, skipping keys that have disappeared and pairs that are not UTF-8.
     async fn with_values(&self, caller: &Caller, keys: Vec<Vec<u8>>) -> Result<Vec<KeyValuePair>, Status> {
         let keys: Vec<String> = keys.into_iter().filter_map(|key| String::from_utf8(key).ok()).collect();
         if keys.is_empty() {
@@ -133,7 +134,7 @@ impl Store {
         for (key, value) in keys.into_iter().zip(values) {
             match value {
                 Value::Bulk(value) => pairs.extend(String::from_utf8(value).ok().map(|value| KeyValuePair { key, value })),
-                // It was there as a string, and is something else by now.
+                // The key changed type after the scan.
                 Value::Error(why) if why.starts_with("WRONGTYPE") => {}
                 other => refused(&other)?,
             }
@@ -149,7 +150,7 @@ fn named(key: String) -> Result<String, Status> {
 fn check_count(count: usize) -> Result<(), Status> {
     match count {
         1..=KEYS_MAX => Ok(()),
-        _ => Err(Status::invalid_argument(format!("write 1 to {KEYS_MAX} keys"))),
+        _ => Err(Status::invalid_argument(format!("expected 1 to {KEYS_MAX} keys"))),
     }
 }
 
@@ -173,6 +174,6 @@ fn found_of(reply: Value) -> Result<GetResponse, Status> {
     match answer::bytes(reply)?.map(String::from_utf8) {
         None => Ok(GetResponse { value: String::new(), found: false }),
         Some(Ok(value)) => Ok(GetResponse { value, found: true }),
-        Some(Err(_)) => Err(Status::failed_precondition("the value is not UTF-8 text; ask for it by HTTP or RESP")),
+        Some(Err(_)) => Err(Status::failed_precondition("the value is not UTF-8 text; use HTTP or RESP")),
     }
 }

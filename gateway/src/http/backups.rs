@@ -1,8 +1,8 @@
-//! `/v1/backups`: what is in the store that the operator has named, and the way to put more into it. For those who may make snapshots.
+//! `/v1/backups`: list, create and verify backups in the configured store. Requires permission to take snapshots.
 
 use super::error::ApiError;
 use super::input::Name;
-use crate::backups::{Backup, Backups, Trouble};
+use crate::backups::{Backup, BackupError, Backups};
 use crate::caller::Caller;
 use crate::pool::Pool;
 use axum::extract::State;
@@ -13,83 +13,79 @@ use serde::Serialize;
 use std::sync::Arc;
 use utoipa::ToSchema;
 
-/// What is in the store.
+/// Contents of the backup store.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Stored {
-    /// Whether one is being made or verified for a client of HTTP.
+    /// Whether a backup or verification requested over HTTP is in progress.
     is_under_way: bool,
-    /// Why the last of those was not made, or is not whole.
+    /// Error from the last backup or verification, if it failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     failure: Option<String>,
-    /// What is wrong with backups that cannot be read, and are not among these.
+    /// Error for unreadable backups, which are omitted from the list.
     #[serde(skip_serializing_if = "Option::is_none")]
     unreadable: Option<String>,
-    /// The oldest first, by server.
+    /// Backups grouped by server, oldest first.
     backups: Vec<Backup>,
 }
 
-impl From<Trouble> for ApiError {
-    fn from(trouble: Trouble) -> ApiError {
-        match trouble {
-            Trouble::NoStore => ApiError::new(
-                StatusCode::CONFLICT,
-                "no_store",
-                "this server has no store for backups: its operator names one with --backup-to",
-            ),
-            Trouble::UnderWay => {
-                ApiError::new(StatusCode::CONFLICT, "under_way", "a backup is being made or verified; try again when it is done")
+impl From<BackupError> for ApiError {
+    fn from(error: BackupError) -> ApiError {
+        match error {
+            BackupError::NoStore => {
+                ApiError::new(StatusCode::CONFLICT, "no_store", "no backup store is configured; start the server with --backup-to")
             }
-            Trouble::Failed(why) => ApiError::new(StatusCode::BAD_GATEWAY, "backup_failed", why),
+            BackupError::UnderWay => ApiError::new(StatusCode::CONFLICT, "under_way", "a backup or verification is already in progress"),
+            BackupError::Failed(why) => ApiError::new(StatusCode::BAD_GATEWAY, "backup_failed", why),
         }
     }
 }
 
-/// All backups in the store.
-#[utoipa::path(get, path = "/v1/backups", tag = "operators", responses((status = 200, description = "So.", body = Stored)))]
+/// List backups.
+#[utoipa::path(get, path = "/v1/backups", tag = "operators", responses((status = 200, description = "The contents of the store.", body = Stored)))]
 pub(super) async fn list(
-    State(shards): State<Pool>,
+    State(pool): State<Pool>,
     Extension(all): Extension<Arc<Backups>>,
     caller: Caller,
 ) -> Result<Json<Stored>, ApiError> {
-    shards.ask(&caller, &["GATEWAY", "BACKUP", "list"]).await?;
+    pool.ask(&caller, &["GATEWAY", "BACKUP", "list"]).await?;
     let (backups, unreadable) = all.list().await?;
     Ok(Json(Stored { is_under_way: all.is_under_way(), failure: all.failure(), unreadable, backups }))
 }
 
-/// Makes one now, of everything that was acknowledged until now.
+/// Create a backup of all writes acknowledged so far.
 #[utoipa::path(
     post, path = "/v1/backups", tag = "operators",
     responses(
-        (status = 201, description = "It is in the store.", body = Backup),
-        (status = 202, description = "It takes longer, and goes on; GET tells when it is there."),
+        (status = 201, description = "The backup was created.", body = Backup),
+        (status = 202, description = "The backup is still running; poll GET /v1/backups."),
     )
 )]
 pub(super) async fn create(
-    State(shards): State<Pool>,
+    State(pool): State<Pool>,
     Extension(all): Extension<Arc<Backups>>,
     caller: Caller,
 ) -> Result<Response, ApiError> {
-    shards.ask(&caller, &["GATEWAY", "BACKUP", "create"]).await?;
+    pool.ask(&caller, &["GATEWAY", "BACKUP", "create"]).await?;
     Ok(done(StatusCode::CREATED, all.create().await?))
 }
 
-/// Reads a backup again and compares it with what was written: whole if no file is damaged.
+/// Verify the checksums of a backup.
 #[utoipa::path(
     post, path = "/v1/backups/{id}/verify", tag = "operators", params(("id" = String, Path)),
     responses(
-        (status = 200, description = "It was read to its end.", body = Backup),
-        (status = 202, description = "It takes longer, and goes on; GET tells if something is wrong."),
+        (status = 200, description = "Verification finished; see `files_damaged`.", body = Backup),
+        (status = 202, description = "Verification is still running; poll GET /v1/backups."),
     )
 )]
 pub(super) async fn verify(
-    State(shards): State<Pool>,
+    State(pool): State<Pool>,
     Extension(all): Extension<Arc<Backups>>,
     caller: Caller,
     Name(name): Name,
 ) -> Result<Response, ApiError> {
-    shards.ask(&caller, &["GATEWAY", "BACKUP", "verify"]).await?;
+    pool.ask(&caller, &["GATEWAY", "BACKUP", "verify"]).await?;
     let id = name.strip_suffix(b"/verify").unwrap_or(&name);
-    // Only what the store itself has named becomes a word of a command.
+    // Only an ID listed by the store is passed to the subprocess.
     let (known, _) = all.list().await?;
     let found = known.into_iter().find(|backup| backup.id.as_bytes() == id).ok_or_else(|| ApiError::not_found("backup"))?;
     Ok(done(StatusCode::OK, all.verify(&found.id).await?))

@@ -1,9 +1,9 @@
-//! `/v1/batch`: several operations in one request, in order; on request seen by others whole or not at all.
+//! `/v1/batch`: several operations in one request, optionally atomic.
 
 use super::counters::one;
 use super::datum::Datum;
 use super::error::{ApiError, Problem};
-use super::input::{Scope, Sent};
+use super::input::{JsonBody, Scope};
 use super::keys::seconds;
 use crate::answer;
 use crate::caller::Caller;
@@ -14,41 +14,41 @@ use serde::{Deserialize, Serialize};
 use shards::wire::Value;
 use utoipa::ToSchema;
 
-/// Operations of one batch.
+/// Maximum number of operations per batch.
 const OPERATIONS_MAX: usize = 1000;
 
-/// What is to be done.
+/// A batch of operations.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Batch {
-    /// In this order.
+    /// Operations to run, in order.
     #[schema(min_items = 1, max_items = 1000)]
     operations: Vec<Operation>,
-    /// Whether others see all of it or nothing. If one of them may not run, then none does.
+    /// Run the batch as a transaction. If any operation is rejected before execution, none runs.
     #[serde(default)]
     atomic: bool,
 }
 
-/// One thing to do.
+/// One operation in a batch.
 #[derive(Deserialize, ToSchema)]
 #[serde(tag = "op", rename_all = "lowercase", deny_unknown_fields)]
 enum Operation {
     /// Reads a value.
     Get {
-        /// Of this key.
+        /// The key.
         key: Datum,
     },
-    /// Gives a key a value.
+    /// Sets a value.
     Set {
         /// The key.
         key: Datum,
         /// The value.
         value: Datum,
-        /// Seconds until the key is gone; for ever if not said.
+        /// Time to live in seconds. By default the key does not expire.
         #[serde(default)]
         #[schema(minimum = 1, maximum = 1_000_000_000)]
         ttl: Option<u64>,
-        /// On what it depends.
+        /// Set the value only if this condition holds.
         #[serde(default, rename = "if")]
         condition: Option<Condition>,
     },
@@ -57,24 +57,24 @@ enum Operation {
         /// The key.
         key: Datum,
     },
-    /// Adds to the number that a key holds.
+    /// Increments an integer value.
     Increment {
         /// The key.
         key: Datum,
-        /// How much; may be negative.
+        /// Amount to add; may be negative.
         #[serde(default = "one")]
         #[schema(default = 1)]
         by: i64,
     },
 }
 
-/// On what setting a value depends.
+/// Precondition of a `set` operation.
 #[derive(Clone, Copy, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 enum Condition {
-    /// There is no value yet.
+    /// The key does not exist.
     Absent,
-    /// There is one.
+    /// The key exists.
     Present,
 }
 
@@ -96,31 +96,31 @@ impl Operation {
     }
 }
 
-/// What came of it.
+/// Results of a batch.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Outcomes {
     /// One for each operation, in the same order.
     results: Vec<Outcome>,
 }
 
-/// What came of one operation.
+/// Result of one operation.
 #[derive(Default, Serialize, ToSchema)]
 struct Outcome {
-    /// Whether it did something: there was a value to read or remove, the condition was met.
+    /// False if the key was missing, the condition did not hold, or the operation failed.
     done: bool,
     /// The value that was read.
     #[serde(skip_serializing_if = "Option::is_none")]
     value: Option<Datum>,
-    /// The sum, after an addition.
+    /// The value after the increment.
     #[serde(skip_serializing_if = "Option::is_none")]
     sum: Option<i64>,
-    /// Why it was not done, if it was refused.
+    /// The error, if the operation failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<Problem>,
 }
 
 impl Outcome {
-    /// Of an operation that asked with this command.
+    /// Converts the reply to `command`.
     fn of(command: &[u8], reply: Value) -> Result<Outcome, PoolError> {
         Ok(match reply {
             Value::Error(why) => Outcome { error: Some(ApiError::from(PoolError::Refused(why)).into_problem()), ..Outcome::default() },
@@ -135,20 +135,20 @@ impl Outcome {
     }
 }
 
-/// Does several things in one request.
+/// Run several operations in one request.
 ///
-/// Without `atomic` each is done by itself and those of others may come between them; one that is refused holds up none of the others.
+/// Without `atomic`, other clients' commands may interleave, and a failed operation does not stop the rest.
 #[utoipa::path(
     post, path = "/v1/batch", tag = "keys", params(Scope), request_body = Batch,
-    responses((status = 200, description = "What came of each.", body = Outcomes))
+    responses((status = 200, description = "One result per operation.", body = Outcomes))
 )]
-pub(super) async fn run(State(shards): State<Pool>, caller: Caller, Sent(batch): Sent<Batch>) -> Result<Json<Outcomes>, ApiError> {
+pub(super) async fn run(State(pool): State<Pool>, caller: Caller, JsonBody(batch): JsonBody<Batch>) -> Result<Json<Outcomes>, ApiError> {
     if !(1..=OPERATIONS_MAX).contains(&batch.operations.len()) {
-        return Err(ApiError::malformed(format!("operations: write 1 to {OPERATIONS_MAX}")));
+        return Err(ApiError::malformed(format!("operations: expected 1 to {OPERATIONS_MAX} items")));
     }
     let requests = batch.operations.into_iter().map(Operation::into_request).collect::<Result<Vec<_>, _>>()?;
     let commands: Vec<Vec<u8>> = requests.iter().map(|words| words[0].clone()).collect();
-    let replies = if batch.atomic { shards.ask_as_one(&caller, requests).await? } else { shards.ask_all(&caller, &requests).await? };
+    let replies = if batch.atomic { pool.ask_as_one(&caller, requests).await? } else { pool.ask_all(&caller, &requests).await? };
     let results = commands.iter().zip(replies).map(|(command, reply)| Outcome::of(command, reply)).collect::<Result<_, _>>()?;
     Ok(Json(Outcomes { results }))
 }

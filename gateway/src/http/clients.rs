@@ -1,7 +1,7 @@
-//! `/v1/clients`: who is connected, and the way to end that.
+//! `/v1/clients`: list and close client connections.
 
 use super::error::ApiError;
-use super::input::{Asked, Name};
+use super::input::{Name, QueryParams};
 use crate::answer::{self, Fields};
 use crate::caller::Caller;
 use crate::pool::Pool;
@@ -11,7 +11,7 @@ use axum::http::StatusCode;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-/// Clients in one answer, and how many if nobody says.
+/// Maximum and default value of `limit`.
 const CLIENTS_MAX: usize = 10_000;
 const CLIENTS_DEFAULT: usize = 1000;
 
@@ -19,28 +19,28 @@ const CLIENTS_DEFAULT: usize = 1000;
 #[derive(Serialize, ToSchema)]
 pub(super) struct Client {
     id: u64,
-    /// Where it comes from. Those of the gateway show whom they last asked for.
+    /// Peer address. A gateway connection shows the address of its most recent caller.
     address: String,
-    /// What it calls itself.
+    /// Name set with `CLIENT SETNAME`.
     name: String,
     user: String,
     namespace: u16,
     age_s: u64,
-    /// Seconds since it last asked something.
+    /// Seconds since the last command.
     idle_s: u64,
-    /// Bytes that it takes.
+    /// Memory used by the connection, in bytes.
     memory: u64,
-    /// What it last asked.
+    /// The last command.
     command: String,
-    /// Its library, if that says so.
+    /// Client library name, if reported.
     library: String,
 }
 
-/// How many.
+/// Query parameters.
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Wanted {
-    /// At most.
+    /// Maximum number of results.
     #[serde(default = "clients_default")]
     #[param(minimum = 1, maximum = 10_000, default = 1000)]
     limit: usize,
@@ -50,16 +50,20 @@ fn clients_default() -> usize {
     CLIENTS_DEFAULT
 }
 
-/// Who is connected, those first who came first.
+/// List client connections, oldest first.
 #[utoipa::path(
     get, path = "/v1/clients", tag = "operators", params(Wanted),
-    responses((status = 200, description = "All, or as many as were wanted.", body = Vec<Client>))
+    responses((status = 200, description = "Up to `limit` connections.", body = Vec<Client>))
 )]
-pub(super) async fn list(State(shards): State<Pool>, caller: Caller, Asked(wanted): Asked<Wanted>) -> Result<Json<Vec<Client>>, ApiError> {
+pub(super) async fn list(
+    State(pool): State<Pool>,
+    caller: Caller,
+    QueryParams(wanted): QueryParams<Wanted>,
+) -> Result<Json<Vec<Client>>, ApiError> {
     if !(1..=CLIENTS_MAX).contains(&wanted.limit) {
-        return Err(ApiError::malformed(format!("limit: write a number from 1 to {CLIENTS_MAX}")));
+        return Err(ApiError::malformed(format!("limit: expected a number from 1 to {CLIENTS_MAX}")));
     }
-    let lines = answer::text(shards.ask(&caller, &["CLIENT", "LIST"]).await?)?;
+    let lines = answer::text(pool.ask(&caller, &["CLIENT", "LIST"]).await?)?;
     let clients = lines.lines().take(wanted.limit).map(|line| {
         let fields = Fields::of_line(line, ' ');
         Client {
@@ -78,13 +82,13 @@ pub(super) async fn list(State(shards): State<Pool>, caller: Caller, Asked(wante
     Ok(Json(clients.collect()))
 }
 
-/// Closes a connection.
+/// Close a connection.
 #[utoipa::path(
     delete, path = "/v1/clients/{id}", tag = "operators", params(("id" = u64, Path)),
-    responses((status = 204, description = "It is closed."))
+    responses((status = 204, description = "The connection was closed."))
 )]
-pub(super) async fn remove(State(shards): State<Pool>, caller: Caller, Name(id): Name) -> Result<StatusCode, ApiError> {
-    let killed = shards.ask(&caller, &[&b"CLIENT"[..], b"KILL", b"ID", &id]).await?;
+pub(super) async fn remove(State(pool): State<Pool>, caller: Caller, Name(id): Name) -> Result<StatusCode, ApiError> {
+    let killed = pool.ask(&caller, &[&b"CLIENT"[..], b"KILL", b"ID", &id]).await?;
     match answer::integer(killed)? {
         0 => Err(ApiError::not_found("client")),
         _ => Ok(StatusCode::NO_CONTENT),

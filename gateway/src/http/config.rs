@@ -1,7 +1,7 @@
-//! `/v1/config`: settings, read and changed while the server runs. Those that are secrets are never told.
+//! `/v1/config`: read and change settings at runtime. Secrets are redacted.
 
 use super::error::ApiError;
-use super::input::{Asked, Sent};
+use super::input::{JsonBody, QueryParams};
 use crate::answer;
 use crate::caller::Caller;
 use crate::pool::Pool;
@@ -12,11 +12,11 @@ use serde::Deserialize;
 use std::collections::BTreeMap;
 use utoipa::IntoParams;
 
-/// Which settings.
+/// Query parameters.
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Wanted {
-    /// A name, or a pattern such as `maxmemory*`; all if not said.
+    /// A setting name or a glob pattern such as `maxmemory*`.
     #[serde(default = "every")]
     #[param(default = "*")]
     name: String,
@@ -26,34 +26,34 @@ fn every() -> String {
     "*".to_owned()
 }
 
-/// Settings by name.
+/// Get settings.
 #[utoipa::path(
     get, path = "/v1/config", tag = "operators", params(Wanted),
-    responses((status = 200, description = "As `CONFIG GET` tells them.", body = BTreeMap<String, String>))
+    responses((status = 200, description = "Names and values, as in `CONFIG GET`.", body = BTreeMap<String, String>))
 )]
 pub(super) async fn read(
-    State(shards): State<Pool>,
+    State(pool): State<Pool>,
     caller: Caller,
-    Asked(wanted): Asked<Wanted>,
+    QueryParams(wanted): QueryParams<Wanted>,
 ) -> Result<Json<BTreeMap<String, String>>, ApiError> {
-    let pairs = answer::pairs(shards.ask(&caller, &["CONFIG", "GET", &wanted.name]).await?)?;
+    let pairs = answer::pairs(pool.ask(&caller, &["CONFIG", "GET", &wanted.name]).await?)?;
     Ok(Json(pairs.into_iter().map(|(name, value)| Ok((name, answer::text(value)?))).collect::<Result<_, ApiError>>()?))
 }
 
-/// Changes settings: all of those named, or none.
+/// Change settings atomically.
 #[utoipa::path(
     patch, path = "/v1/config", tag = "operators", request_body = BTreeMap<String, String>,
-    responses((status = 204, description = "They hold on every core."))
+    responses((status = 204, description = "The settings were applied on every core."))
 )]
 pub(super) async fn change(
-    State(shards): State<Pool>,
+    State(pool): State<Pool>,
     caller: Caller,
-    Sent(changes): Sent<BTreeMap<String, String>>,
+    JsonBody(changes): JsonBody<BTreeMap<String, String>>,
 ) -> Result<StatusCode, ApiError> {
     if changes.is_empty() {
         return Ok(StatusCode::NO_CONTENT);
     }
     let words = ["CONFIG", "SET"].into_iter().chain(changes.iter().flat_map(|(name, value)| [name.as_str(), value]));
-    shards.ask(&caller, &words.collect::<Vec<&str>>()).await?;
+    pool.ask(&caller, &words.collect::<Vec<&str>>()).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,7 +1,7 @@
-//! `/v1/counters`: numbers that many may add to at once.
+//! `/v1/counters`: atomic counters.
 
 use super::error::ApiError;
-use super::input::{Asked, Name, Scope};
+use super::input::{Name, QueryParams, Scope};
 use crate::answer;
 use crate::caller::Caller;
 use crate::pool::Pool;
@@ -10,11 +10,11 @@ use axum::extract::State;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
-/// How much is added.
+/// Query parameters.
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Step {
-    /// May be negative.
+    /// Amount to add; may be negative.
     #[serde(default = "one")]
     #[param(default = 1)]
     by: i64,
@@ -24,25 +24,25 @@ pub(super) fn one() -> i64 {
     1
 }
 
-/// A number.
+/// A counter value.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Count {
-    /// After the addition.
+    /// The value after the increment.
     value: i64,
 }
 
-/// Adds to the number that a key holds; one that does not exist holds zero.
+/// Increment a counter. A missing key starts at zero.
 #[utoipa::path(
     post, path = "/v1/counters/{*key}", tag = "keys",
     params(("key" = String, Path, description = "The key."), Step, Scope),
-    responses((status = 200, description = "The sum.", body = Count))
+    responses((status = 200, description = "The new value.", body = Count))
 )]
 pub(super) async fn add(
-    State(shards): State<Pool>,
+    State(pool): State<Pool>,
     caller: Caller,
     Name(key): Name,
-    Asked(step): Asked<Step>,
+    QueryParams(step): QueryParams<Step>,
 ) -> Result<Json<Count>, ApiError> {
-    let sum = shards.ask(&caller, &[&b"INCRBY"[..], &key, step.by.to_string().as_bytes()]).await?;
+    let sum = pool.ask(&caller, &[&b"INCRBY"[..], &key, step.by.to_string().as_bytes()]).await?;
     Ok(Json(Count { value: answer::integer(sum)? }))
 }

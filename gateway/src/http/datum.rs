@@ -1,4 +1,4 @@
-//! Keys and values in JSON, which knows text only.
+//! JSON representation of binary keys and values.
 
 use super::error::ApiError;
 use base64::Engine;
@@ -9,13 +9,13 @@ use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use utoipa::ToSchema;
 
-/// Base64 as anybody writes it, with or without its end.
+/// Base64 with optional padding.
 const LENIENT: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent).with_decode_allow_trailing_bits(true),
 );
 
-/// Bytes: as text where they are UTF-8, else as `{"base64": "…"}`. Both are understood.
+/// A key or value: a string if it is valid UTF-8, otherwise `{"base64": "…"}`. Requests may use either form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(untagged)]
 pub(super) enum Datum {

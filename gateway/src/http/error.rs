@@ -1,4 +1,4 @@
-//! Why a request was not done: a status that programs understand, and a sentence for people, as RFC 9457 has it.
+//! HTTP errors as RFC 9457 problem details.
 
 use crate::pool::PoolError;
 use axum::Json;
@@ -8,10 +8,10 @@ use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// The type of such an answer.
+/// Media type of an error response.
 pub(super) const PROBLEM: &str = "application/problem+json";
 
-/// What is answered instead.
+/// An error response.
 #[derive(Debug)]
 pub struct ApiError {
     status: StatusCode,
@@ -19,16 +19,16 @@ pub struct ApiError {
     detail: String,
 }
 
-/// Why a request was not done.
+/// Problem details (RFC 9457).
 #[derive(Debug, Serialize, ToSchema)]
 pub(super) struct Problem {
-    /// What the status means.
+    /// HTTP reason phrase.
     title: String,
-    /// The status.
+    /// HTTP status code.
     status: u16,
-    /// A word for programs: the first of the server's error, such as `wrongtype`, or one of the gateway's.
+    /// Machine-readable code: the server's error prefix in lower case, such as `wrongtype`, or a gateway code.
     code: String,
-    /// A sentence for people.
+    /// Human-readable explanation.
     detail: String,
 }
 
@@ -42,14 +42,14 @@ impl ApiError {
     }
 
     pub(super) fn not_found(what: &str) -> ApiError {
-        ApiError::new(StatusCode::NOT_FOUND, "not_found", format!("there is no such {what}"))
+        ApiError::new(StatusCode::NOT_FOUND, "not_found", format!("no such {what}"))
     }
 
     pub(super) fn internal() -> ApiError {
         PoolError::Odd.into()
     }
 
-    /// The same with another status, where the cores' error says less than the request.
+    /// Replaces a generic status with one that is specific to the route.
     pub(super) fn or(mut self, instead_of: StatusCode, status: StatusCode) -> ApiError {
         if self.status == instead_of {
             self.status = status;
@@ -63,7 +63,7 @@ impl ApiError {
     }
 }
 
-/// The status that stands for an error of the cores, by its first word.
+/// Maps a RESP error prefix to an HTTP status.
 fn status_of(code: &str) -> StatusCode {
     match code {
         "NOAUTH" | "WRONGPASS" => StatusCode::UNAUTHORIZED,
@@ -78,8 +78,8 @@ fn status_of(code: &str) -> StatusCode {
 }
 
 impl From<PoolError> for ApiError {
-    fn from(trouble: PoolError) -> ApiError {
-        let (status, code) = match &trouble {
+    fn from(error: PoolError) -> ApiError {
+        let (status, code) = match &error {
             PoolError::Refused(why) => {
                 let (code, text) = why.split_once(' ').unwrap_or((why, why));
                 return ApiError::new(status_of(code), &code.to_lowercase(), text);
@@ -91,7 +91,7 @@ impl From<PoolError> for ApiError {
             PoolError::Large => (StatusCode::UNPROCESSABLE_ENTITY, "too_large"),
             PoolError::Odd => (StatusCode::INTERNAL_SERVER_ERROR, "internal"),
         };
-        ApiError::new(status, code, trouble.to_string())
+        ApiError::new(status, code, error.to_string())
     }
 }
 

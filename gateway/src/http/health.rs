@@ -1,4 +1,4 @@
-//! Whether the server is well: for those who restart it, send it clients, and draw curves.
+//! Liveness, readiness and metrics endpoints.
 
 use super::error::ApiError;
 use super::openmetrics;
@@ -9,31 +9,31 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
 use shards::wire::Value;
 
-/// Whether the cores answer at all. One that loads its data lives.
-#[utoipa::path(get, path = "/livez", tag = "health", responses((status = 200, description = "They do.", body = String)))]
-pub(super) async fn live(State(shards): State<Pool>) -> Result<&'static str, ApiError> {
-    shards.ask_as_gateway(&["GATEWAY", "STATE"]).await?;
+/// Liveness probe. Also succeeds while the data set is loading.
+#[utoipa::path(get, path = "/livez", tag = "health", responses((status = 200, description = "The server is responding.", body = String)))]
+pub(super) async fn live(State(pool): State<Pool>) -> Result<&'static str, ApiError> {
+    pool.ask_as_gateway(&["GATEWAY", "STATE"]).await?;
     Ok("ok\n")
 }
 
-/// Whether clients are served; if not, why.
-#[utoipa::path(get, path = "/readyz", tag = "health", responses((status = 200, description = "They are.", body = String)))]
-pub(super) async fn ready(State(shards): State<Pool>) -> Result<&'static str, ApiError> {
-    match shards.ask_as_gateway(&["GATEWAY", "STATE"]).await? {
+/// Readiness probe. Returns 503 with the reason if the server is not ready.
+#[utoipa::path(get, path = "/readyz", tag = "health", responses((status = 200, description = "The server is ready.", body = String)))]
+pub(super) async fn ready(State(pool): State<Pool>) -> Result<&'static str, ApiError> {
+    match pool.ask_as_gateway(&["GATEWAY", "STATE"]).await? {
         Value::Status(state) if state == "OK" => Ok("ok\n"),
         Value::Status(why) => Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "not_ready", why)),
         _ => Err(ApiError::internal()),
     }
 }
 
-/// Everything that is counted, for Prometheus.
+/// Get Prometheus metrics.
 #[utoipa::path(
     get, path = "/metrics", tag = "health",
-    responses((status = 200, description = "Its text format, or that of OpenMetrics for those who accept it.", body = String))
+    responses((status = 200, description = "Prometheus text format, or OpenMetrics if the Accept header lists it.", body = String))
 )]
-pub(super) async fn metrics(State(shards): State<Pool>, headers: HeaderMap) -> Result<impl IntoResponse, ApiError> {
+pub(super) async fn metrics(State(pool): State<Pool>, headers: HeaderMap) -> Result<impl IntoResponse, ApiError> {
     let accepts = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok()).any(|value| value.contains(openmetrics::TYPE));
-    match shards.ask_as_gateway(&["GATEWAY", "METRICS"]).await? {
+    match pool.ask_as_gateway(&["GATEWAY", "METRICS"]).await? {
         Value::Bulk(text) if accepts => {
             let text = openmetrics::of_text(&String::from_utf8_lossy(&text));
             Ok(([(CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text.into_bytes()))

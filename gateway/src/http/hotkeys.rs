@@ -1,8 +1,8 @@
-//! `/v1/hotkeys` and `/v1/bigkeys`: keys that are asked for often, and keys that take much memory.
+//! `/v1/hotkeys` and `/v1/bigkeys`: the most accessed and the largest keys.
 
 use super::datum::Datum;
 use super::error::ApiError;
-use super::input::Asked;
+use super::input::QueryParams;
 use crate::answer;
 use crate::caller::Caller;
 use crate::pool::{Pool, PoolError};
@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 use shards::wire::Value;
 use utoipa::{IntoParams, ToSchema};
 
-/// Keys in one answer, and how many if nobody says.
+/// Maximum and default value of `limit`.
 const KEYS_MAX: usize = 1000;
 const KEYS_DEFAULT: usize = 10;
 
-/// A key that is asked for often. Estimated by a sample of the requests of about the last eight seconds.
+/// A frequently accessed key. Rates are estimated from requests sampled over roughly the last eight seconds.
 #[derive(Serialize, ToSchema)]
 pub(super) struct HotKey {
     key: Datum,
@@ -25,22 +25,22 @@ pub(super) struct HotKey {
     writes_per_second: i64,
 }
 
-/// A key that takes much memory.
+/// A large key.
 #[derive(Serialize, ToSchema)]
 pub(super) struct BigKey {
     key: Datum,
     namespace: i64,
-    /// What it is, such as `string` or `hash`.
+    /// Data type, such as `string` or `hash`.
     #[serde(rename = "type")]
     kind: String,
     bytes: i64,
 }
 
-/// How many.
+/// Query parameters.
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Wanted {
-    /// At most.
+    /// Maximum number of results.
     #[serde(default = "keys_default")]
     #[param(minimum = 1, maximum = 1000, default = 10)]
     limit: usize,
@@ -50,12 +50,16 @@ fn keys_default() -> usize {
     KEYS_DEFAULT
 }
 
-/// The keys that are asked for most.
+/// List the most accessed keys.
 #[utoipa::path(
     get, path = "/v1/hotkeys", tag = "operators", params(Wanted),
-    responses((status = 200, description = "Who is asked for most comes first.", body = Vec<HotKey>))
+    responses((status = 200, description = "Keys by descending access rate.", body = Vec<HotKey>))
 )]
-pub(super) async fn hot(State(shards): State<Pool>, caller: Caller, Asked(wanted): Asked<Wanted>) -> Result<Json<Vec<HotKey>>, ApiError> {
+pub(super) async fn hot(
+    State(pool): State<Pool>,
+    caller: Caller,
+    QueryParams(wanted): QueryParams<Wanted>,
+) -> Result<Json<Vec<HotKey>>, ApiError> {
     let read = |[key, db, reads, writes]: [Value; 4]| {
         Ok(HotKey {
             key: datum(key)?,
@@ -64,32 +68,36 @@ pub(super) async fn hot(State(shards): State<Pool>, caller: Caller, Asked(wanted
             writes_per_second: answer::integer(writes)?,
         })
     };
-    Ok(Json(list(&shards, &caller, "HOTKEYS", &wanted, read).await?))
+    Ok(Json(list(&pool, &caller, "HOTKEYS", &wanted, read).await?))
 }
 
-/// The keys that take most memory.
+/// List the largest keys.
 #[utoipa::path(
     get, path = "/v1/bigkeys", tag = "operators", params(Wanted),
-    responses((status = 200, description = "The largest comes first.", body = Vec<BigKey>))
+    responses((status = 200, description = "Keys by descending memory usage.", body = Vec<BigKey>))
 )]
-pub(super) async fn big(State(shards): State<Pool>, caller: Caller, Asked(wanted): Asked<Wanted>) -> Result<Json<Vec<BigKey>>, ApiError> {
+pub(super) async fn big(
+    State(pool): State<Pool>,
+    caller: Caller,
+    QueryParams(wanted): QueryParams<Wanted>,
+) -> Result<Json<Vec<BigKey>>, ApiError> {
     let read = |[key, db, kind, bytes]: [Value; 4]| {
         Ok(BigKey { key: datum(key)?, namespace: answer::integer(db)?, kind: answer::text(kind)?, bytes: answer::integer(bytes)? })
     };
-    Ok(Json(list(&shards, &caller, "BIGKEYS", &wanted, read).await?))
+    Ok(Json(list(&pool, &caller, "BIGKEYS", &wanted, read).await?))
 }
 
 async fn list<T>(
-    shards: &Pool,
+    pool: &Pool,
     caller: &Caller,
     command: &str,
     wanted: &Wanted,
     read: impl Fn([Value; 4]) -> Result<T, PoolError>,
 ) -> Result<Vec<T>, ApiError> {
     if !(1..=KEYS_MAX).contains(&wanted.limit) {
-        return Err(ApiError::malformed(format!("limit: write a number from 1 to {KEYS_MAX}")));
+        return Err(ApiError::malformed(format!("limit: expected a number from 1 to {KEYS_MAX}")));
     }
-    let found = answer::parts(shards.ask(caller, &[command, "COUNT", &wanted.limit.to_string()]).await?)?;
+    let found = answer::parts(pool.ask(caller, &[command, "COUNT", &wanted.limit.to_string()]).await?)?;
     let values = |told| answer::pairs(told).map(|pairs| pairs.into_iter().map(|(_, value)| value).collect::<Vec<_>>());
     let each = found.into_iter().map(|told| read(values(told)?.try_into().map_err(|_| PoolError::Odd)?));
     Ok(each.collect::<Result<_, PoolError>>()?)

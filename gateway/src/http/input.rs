@@ -1,7 +1,7 @@
-//! What a request says: in its address, its headers and its body. What cannot be understood is refused in the one way.
+//! Request extractors that report failures as problem details.
 
 use super::error::ApiError;
-use crate::caller::{Caller, Proof, Shown};
+use crate::caller::{Caller, Proof, TlsInfo};
 use crate::pool::TIMEOUT;
 use crate::traces::parent_of;
 use axum::body::Bytes;
@@ -16,11 +16,11 @@ use std::net::SocketAddr;
 use tokio::time::Instant;
 use utoipa::IntoParams;
 
-/// Where keys are looked for.
+/// The namespace query parameter.
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Scope {
-    /// The namespace, which Redis calls a database: its number, or its name.
+    /// Namespace (Redis database) number or name.
     #[serde(default = "first")]
     #[param(default = "0")]
     namespace: String,
@@ -35,14 +35,14 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Caller, ApiError> {
         let ConnectInfo(origin) = ConnectInfo::<SocketAddr>::from_request_parts(parts, state).await.map_err(|_| ApiError::internal())?;
-        let Asked(Scope { namespace }) = Asked::from_request_parts(parts, state).await?;
+        let QueryParams(Scope { namespace }) = QueryParams::from_request_parts(parts, state).await?;
         let proof = match parts.headers.get(AUTHORIZATION) {
-            None => parts.extensions.get::<Shown>().map_or(Proof::None, Shown::proof),
+            None => parts.extensions.get::<TlsInfo>().map_or(Proof::None, TlsInfo::proof),
             Some(value) => value.to_str().ok().and_then(Proof::read).ok_or_else(|| {
                 ApiError::new(
                     StatusCode::UNAUTHORIZED,
                     "malformed",
-                    "Authorization: write Bearer and a token, or Basic and user:password in base64",
+                    "Authorization: expected Bearer with a token, or Basic with base64 of user:password",
                 )
             })?,
         };
@@ -51,25 +51,25 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
     }
 }
 
-/// What stands behind `?`.
-pub(super) struct Asked<T>(pub(super) T);
+/// Extracts the query string.
+pub(super) struct QueryParams<T>(pub(super) T);
 
-impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for Asked<T> {
+impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for QueryParams<T> {
     type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Asked<T>, ApiError> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<QueryParams<T>, ApiError> {
         let Query(asked) = Query::try_from_uri(&parts.uri).map_err(|rejection| ApiError::malformed(rejection.body_text()))?;
-        Ok(Asked(asked))
+        Ok(QueryParams(asked))
     }
 }
 
-/// One value behind `?`, of any bytes.
-pub(super) fn asked_bytes(query: &str, name: &str) -> Option<Vec<u8>> {
+/// Percent-decodes one query parameter, which may be binary.
+pub(super) fn query_bytes(query: &str, name: &str) -> Option<Vec<u8>> {
     let value = query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))?;
     Some(percent_decode_str(&value.replace('+', " ")).collect())
 }
 
-/// The last name in an address, of any bytes: whatever follows `/v1/keys/` and the like.
+/// Extracts the percent-decoded path after `/v1/RESOURCE/`, which may be binary.
 pub(super) struct Name(pub(super) Vec<u8>);
 
 impl<S: Send + Sync> FromRequestParts<S> for Name {
@@ -81,7 +81,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Name {
     }
 }
 
-/// A body, as it is.
+/// Extracts the raw body.
 pub(super) struct Body(pub(super) Bytes);
 
 impl<S: Send + Sync> FromRequest<S> for Body {
@@ -93,19 +93,19 @@ impl<S: Send + Sync> FromRequest<S> for Body {
     }
 }
 
-/// A body in JSON.
-pub(super) struct Sent<T>(pub(super) T);
+/// Extracts a JSON body.
+pub(super) struct JsonBody<T>(pub(super) T);
 
-impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Sent<T> {
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for JsonBody<T> {
     type Rejection = ApiError;
 
-    async fn from_request(request: Request, state: &S) -> Result<Sent<T>, ApiError> {
+    async fn from_request(request: Request, state: &S) -> Result<JsonBody<T>, ApiError> {
         let kind = request.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
         if !kind.split(';').next().unwrap_or_default().trim().eq_ignore_ascii_case("application/json") {
-            return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "not_json", "send JSON, with Content-Type: application/json"));
+            return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "not_json", "expected Content-Type: application/json"));
         }
         let Body(bytes) = Body::from_request(request, state).await?;
-        serde_json::from_slice(&bytes).map(Sent).map_err(|error| ApiError::malformed(error.to_string()))
+        serde_json::from_slice(&bytes).map(JsonBody).map_err(|error| ApiError::malformed(error.to_string()))
     }
 }
 
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn what_is_asked_for_may_be_any_bytes() {
-        assert_eq!(asked_bytes("a=1&prefix=x%ff+y%2B&b", "prefix").as_deref(), Some(&b"x\xff y+"[..]));
-        assert_eq!((asked_bytes("prefixes=1", "prefix"), asked_bytes("", "prefix")), (None, None));
+        assert_eq!(query_bytes("a=1&prefix=x%ff+y%2B&b", "prefix").as_deref(), Some(&b"x\xff y+"[..]));
+        assert_eq!((query_bytes("prefixes=1", "prefix"), query_bytes("", "prefix")), (None, None));
     }
 }

@@ -1,7 +1,7 @@
-//! `/v1/namespaces`: databases with a name, limits and rules for their keys. `/v1/erasures`: what has to go because somebody asks for it.
+//! `/v1/namespaces`: named databases with quotas and retention rules. `/v1/erasures`: deletion by key prefix.
 
 use super::error::ApiError;
-use super::input::{Name, Sent};
+use super::input::{JsonBody, Name};
 use crate::answer;
 use crate::caller::Caller;
 use crate::pool::Pool;
@@ -13,29 +13,29 @@ use shards::wire::Value;
 use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
-/// What one is called, may take and uses.
+/// A namespace with its settings and usage.
 #[derive(Default, Serialize, ToSchema)]
 pub(super) struct Namespace {
-    /// Its number.
+    /// Database number.
     namespace: u16,
-    /// Its name, empty if it has none.
+    /// Name; empty if unnamed.
     name: String,
     keys: u64,
-    /// Of those, keys with a deadline.
+    /// Number of keys with an expiry time.
     expiring: u64,
-    /// How long those have left, on average.
+    /// Mean remaining TTL of those keys.
     ttl_ms_mean: u64,
     /// Memory of keys and their values.
     memory_bytes: u64,
     /// Connections that have selected it.
     clients: u64,
-    /// Requests for it since the start.
+    /// Commands since startup.
     commands: u64,
-    /// Times that its clients had to wait because it had run as much as it may in a second.
+    /// Times a client was throttled by the rate limit.
     waits: u64,
-    /// Writes and connections that were refused because it is full.
+    /// Writes and connections rejected by a quota.
     refusals: u64,
-    /// Limits and rules, as `NAMESPACE CONFIG` takes them.
+    /// Settings, as in `NAMESPACE CONFIG`.
     settings: BTreeMap<String, String>,
 }
 
@@ -64,119 +64,119 @@ impl Namespace {
     }
 }
 
-/// Namespaces that have a name, limits or keys.
-#[utoipa::path(get, path = "/v1/namespaces", tag = "operators", responses((status = 200, description = "By number.", body = Vec<Namespace>)))]
-pub(super) async fn list(State(shards): State<Pool>, caller: Caller) -> Result<Json<Vec<Namespace>>, ApiError> {
-    let told = answer::parts(shards.ask(&caller, &["NAMESPACE", "LIST"]).await?)?;
+/// List namespaces that have a name, limits or keys.
+#[utoipa::path(get, path = "/v1/namespaces", tag = "operators", responses((status = 200, description = "Namespaces in numeric order.", body = Vec<Namespace>)))]
+pub(super) async fn list(State(pool): State<Pool>, caller: Caller) -> Result<Json<Vec<Namespace>>, ApiError> {
+    let told = answer::parts(pool.ask(&caller, &["NAMESPACE", "LIST"]).await?)?;
     Ok(Json(told.into_iter().map(Namespace::of).collect::<Result<_, _>>()?))
 }
 
-/// A namespace to be made.
+/// Definition of a new namespace.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Wanted {
     name: String,
-    /// Which database it is to be; the first that is free if not said.
+    /// Database number. Defaults to the first unused one.
     #[serde(default)]
     namespace: Option<u16>,
-    /// Limits and rules, as `NAMESPACE CONFIG` takes them.
+    /// Settings, as in `NAMESPACE CONFIG`.
     #[serde(default)]
     settings: BTreeMap<String, String>,
 }
 
-/// Makes a namespace of a database.
+/// Create a namespace.
 #[utoipa::path(
     post, path = "/v1/namespaces", tag = "operators", request_body = Wanted,
-    responses((status = 201, description = "It can be selected by its name on every core.", body = Namespace))
+    responses((status = 201, description = "The namespace was created.", body = Namespace))
 )]
 pub(super) async fn create(
-    State(shards): State<Pool>,
+    State(pool): State<Pool>,
     caller: Caller,
-    Sent(wanted): Sent<Wanted>,
+    JsonBody(wanted): JsonBody<Wanted>,
 ) -> Result<(StatusCode, Json<Namespace>), ApiError> {
     let number = wanted.namespace.map(|number| number.to_string());
     let place = number.iter().flat_map(|number| ["DB", number]);
     let settings = wanted.settings.iter().flat_map(|(name, value)| [name.as_str(), value]);
     let words: Vec<&str> = ["NAMESPACE", "CREATE", &wanted.name].into_iter().chain(place).chain(settings).collect();
-    let number = answer::integer(shards.ask(&caller, &words).await?)?.to_string();
-    let made = Namespace::of(shards.ask(&caller, &["NAMESPACE", "INFO", &number]).await?)?;
+    let number = answer::integer(pool.ask(&caller, &words).await?)?.to_string();
+    let made = Namespace::of(pool.ask(&caller, &["NAMESPACE", "INFO", &number]).await?)?;
     Ok((StatusCode::CREATED, Json(made)))
 }
 
-/// A namespace, by its name or number.
+/// Get a namespace by name or number.
 #[utoipa::path(
     get, path = "/v1/namespaces/{*namespace}", tag = "operators", params(("namespace" = String, Path)),
-    responses((status = 200, description = "So.", body = Namespace))
+    responses((status = 200, description = "The namespace.", body = Namespace))
 )]
-pub(super) async fn read(State(shards): State<Pool>, caller: Caller, Name(name): Name) -> Result<Json<Namespace>, ApiError> {
-    let told = shards.ask(&caller, &[&b"NAMESPACE"[..], b"INFO", &name]).await.map_err(missing)?;
+pub(super) async fn read(State(pool): State<Pool>, caller: Caller, Name(name): Name) -> Result<Json<Namespace>, ApiError> {
+    let told = pool.ask(&caller, &[&b"NAMESPACE"[..], b"INFO", &name]).await.map_err(missing)?;
     Ok(Json(Namespace::of(told)?))
 }
 
-/// Changes limits and rules: all of those named, or none.
+/// Change namespace settings atomically.
 #[utoipa::path(
     patch, path = "/v1/namespaces/{*namespace}", tag = "operators", params(("namespace" = String, Path)),
-    request_body = BTreeMap<String, String>, responses((status = 204, description = "They hold on every core."))
+    request_body = BTreeMap<String, String>, responses((status = 204, description = "The settings were applied on every core."))
 )]
 pub(super) async fn change(
-    State(shards): State<Pool>,
+    State(pool): State<Pool>,
     caller: Caller,
     Name(name): Name,
-    Sent(changes): Sent<BTreeMap<String, String>>,
+    JsonBody(changes): JsonBody<BTreeMap<String, String>>,
 ) -> Result<StatusCode, ApiError> {
     if !changes.is_empty() {
         let changes = changes.iter().flat_map(|(setting, value)| [setting.as_bytes(), value.as_bytes()]);
         let words: Vec<&[u8]> = [&b"NAMESPACE"[..], b"CONFIG", &name].into_iter().chain(changes).collect();
-        shards.ask(&caller, &words).await?;
+        pool.ask(&caller, &words).await?;
     }
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Removes a namespace with all of its keys.
+/// Delete a namespace and all its keys.
 #[utoipa::path(
     delete, path = "/v1/namespaces/{*namespace}", tag = "operators", params(("namespace" = String, Path)),
-    responses((status = 204, description = "Its number is an empty database without a name or limits."))
+    responses((status = 204, description = "The database is now empty and has no name or limits."))
 )]
-pub(super) async fn remove(State(shards): State<Pool>, caller: Caller, Name(name): Name) -> Result<StatusCode, ApiError> {
-    shards.ask(&caller, &[&b"NAMESPACE"[..], b"DROP", &name]).await.map_err(missing)?;
+pub(super) async fn remove(State(pool): State<Pool>, caller: Caller, Name(name): Name) -> Result<StatusCode, ApiError> {
+    pool.ask(&caller, &[&b"NAMESPACE"[..], b"DROP", &name]).await.map_err(missing)?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// A name that means none, if that is what was wrong.
-fn missing(trouble: crate::pool::PoolError) -> ApiError {
-    ApiError::from(trouble).or(StatusCode::BAD_REQUEST, StatusCode::NOT_FOUND)
+/// Maps the error for an unknown namespace to 404.
+fn missing(error: crate::pool::PoolError) -> ApiError {
+    ApiError::from(error).or(StatusCode::BAD_REQUEST, StatusCode::NOT_FOUND)
 }
 
-/// Which keys are to go.
+/// Selects the keys to erase.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Erasure {
-    /// How they begin.
+    /// Key prefix.
     #[schema(min_length = 1)]
     prefix: String,
 }
 
-/// What was erased.
+/// Erasure report.
 #[derive(Default, Serialize, ToSchema)]
 pub(super) struct Erased {
     keys: u64,
-    /// Memory that they took.
+    /// Memory freed.
     memory_bytes: u64,
-    /// Whether a last look at every key found none that begins like this.
+    /// Whether the final scan found no key with the prefix.
     is_complete: bool,
-    /// Snapshots that must be made until none shows them any more. Backups are yours to look after.
+    /// Number of new snapshots after which no retained snapshot contains the keys. Backups are not affected.
     snapshots_until_gone: u64,
-    /// By kind of value.
+    /// Erased keys by data type.
     kinds: BTreeMap<String, u64>,
 }
 
-/// Removes every key of the namespace that begins in a certain way, and reports.
+/// Erase all keys with a prefix from a namespace.
 #[utoipa::path(
     post, path = "/v1/erasures", tag = "operators", params(super::input::Scope), request_body = Erasure,
-    responses((status = 200, description = "They are gone, as durably as the namespace wants.", body = Erased))
+    responses((status = 200, description = "The keys were erased, at the namespace's durability level.", body = Erased))
 )]
-pub(super) async fn erase(State(shards): State<Pool>, caller: Caller, Sent(wanted): Sent<Erasure>) -> Result<Json<Erased>, ApiError> {
-    let told = shards.ask(&caller, &["NAMESPACE", "ERASE", &caller.namespace, &wanted.prefix]).await?;
+pub(super) async fn erase(State(pool): State<Pool>, caller: Caller, JsonBody(wanted): JsonBody<Erasure>) -> Result<Json<Erased>, ApiError> {
+    let told = pool.ask(&caller, &["NAMESPACE", "ERASE", &caller.namespace, &wanted.prefix]).await?;
     let mut erased = Erased::default();
     for (name, value) in answer::pairs(told)? {
         let Value::Integer(count) = value else { continue };

@@ -1,4 +1,4 @@
-//! What there is, for programs and for people: OpenAPI made of the routes themselves, and a page that shows it.
+//! The OpenAPI document, generated from the routes, and the page that displays it.
 
 use super::error::{PROBLEM, Problem};
 use axum::http::header::CONTENT_SECURITY_POLICY;
@@ -11,31 +11,35 @@ use utoipa::{OpenApi as _, PartialSchema};
 
 const REFUSAL: &str = "Refusal";
 
-/// How the description begins. Routes add themselves.
+/// The document's metadata. The router adds the paths.
 pub(super) fn opening() -> OpenApi {
     #[derive(utoipa::OpenApi)]
     #[openapi(
-        info(title = "Corewheel", description = "Keys by HTTP, and what operators ask. Whoever may run a command may use its route."),
+        info(
+            title = "Corewheel",
+            description = "Key-value and administration API. A route requires the ACL permissions of the commands it runs. \
+                Requests that change data reject unknown parameters."
+        ),
         tags(
-            (name = "keys", description = "Values, one at a time and many"),
-            (name = "operators", description = "The server itself"),
-            (name = "health", description = "For those who restart it, send it clients, and draw curves"),
+            (name = "keys", description = "Read and write keys"),
+            (name = "operators", description = "Server administration"),
+            (name = "health", description = "Health probes and metrics"),
         )
     )]
     struct Opening;
     Opening::openapi()
 }
 
-/// Adds what is the same of every route: how it refuses, and how a client says who it is.
+/// Adds the error response and the authentication schemes that all routes share.
 pub(super) fn finish(mut api: OpenApi) -> OpenApi {
     let problem = ContentBuilder::new().schema(Some(Ref::from_schema_name("Problem"))).build();
-    let refusal = ResponseBuilder::new().description("It was not done, for this reason.").content(PROBLEM, problem).build();
+    let rejection = ResponseBuilder::new().description("The request failed.").content(PROBLEM, problem).build();
     let components = api.components.get_or_insert_default();
     components.schemas.insert("Problem".to_owned(), Problem::schema());
-    components.responses.insert(REFUSAL.to_owned(), RefOr::T(refusal));
+    components.responses.insert(REFUSAL.to_owned(), RefOr::T(rejection));
     components.add_security_scheme("password", SecurityScheme::Http(Http::new(HttpAuthScheme::Basic)));
     components.add_security_scheme("token", SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer)));
-    // Nobody, where the default user needs no password.
+    // The empty requirement covers servers whose default user has no password.
     api.security = Some(vec![
         SecurityRequirement::default(),
         SecurityRequirement::new("password", [""; 0]),
@@ -43,13 +47,13 @@ pub(super) fn finish(mut api: OpenApi) -> OpenApi {
     ]);
     let paths = std::mem::take(&mut api.paths.paths);
     let paths = paths.into_iter().map(|(path, mut item)| {
-        // What a generated client calls it: `list_keys`, `read_users`.
+        // Method names for generated clients: `list_keys`, `read_users`.
         let noun = path.split('/').nth(2).map_or_else(String::new, |noun| format!("_{noun}"));
         for operation in operations(&mut item) {
             operation.operation_id = operation.operation_id.take().map(|verb| verb + &noun);
             operation.responses.responses.insert("default".to_owned(), RefOr::Ref(Ref::from_response_name(REFUSAL)));
         }
-        // A star lets slashes through, and means nothing in OpenAPI.
+        // Axum's wildcard marker is not valid in OpenAPI.
         (path.replace("{*", "{"), item)
     });
     api.paths.paths = paths.collect::<BTreeMap<_, _>>();
@@ -60,7 +64,7 @@ fn operations(item: &mut PathItem) -> impl Iterator<Item = &mut Operation> {
     [&mut item.get, &mut item.put, &mut item.post, &mut item.delete, &mut item.patch].into_iter().flatten()
 }
 
-/// `GET /`: a page that shows it. It asks nobody but this server.
+/// `GET /`: the API overview page. It loads no third-party resources.
 pub(super) async fn page() -> impl IntoResponse {
     let policy = "default-src 'none'; connect-src 'self'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; frame-ancestors 'none'";
     ([(CONTENT_SECURITY_POLICY, policy)], Html(include_str!("description.html")))

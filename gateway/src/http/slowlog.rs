@@ -1,8 +1,8 @@
-//! `/v1/slowlog`: requests that took long.
+//! `/v1/slowlog`: the slow log.
 
 use super::datum::Datum;
 use super::error::ApiError;
-use super::input::Asked;
+use super::input::QueryParams;
 use crate::answer;
 use crate::caller::Caller;
 use crate::pool::{Pool, PoolError};
@@ -14,53 +14,53 @@ use shards::wire::Value;
 use std::collections::HashMap;
 use utoipa::{IntoParams, ToSchema};
 
-/// Requests in one answer, and how many if nobody says.
+/// Maximum and default value of `limit`.
 const REQUESTS_MAX: usize = 1000;
 const REQUESTS_DEFAULT: usize = 100;
 
-/// A request that took long.
+/// A slow log entry.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Slow {
     id: i64,
-    /// When: seconds since 1970.
+    /// Unix time in seconds.
     at: i64,
-    /// How long it ran.
+    /// Execution time.
     took_us: i64,
-    /// Where its time went.
+    /// Latency breakdown.
     times: Times,
-    /// What was asked, cut where it is long.
+    /// The command and its arguments, truncated if long.
     words: Vec<Datum>,
-    /// Who asked.
+    /// Client address.
     address: String,
-    /// What that client calls itself.
+    /// Name set with `CLIENT SETNAME`.
     name: String,
 }
 
-/// Microseconds from the arrival of a request until its reply was sent. What comes after it ran is zero until it is known, and where many were slow
-/// at once.
+/// Latency from request arrival to reply, in microseconds. Phases after execution are zero until they are measured, and stay zero if many
+/// requests were slow at once.
 #[derive(Serialize, ToSchema)]
 struct Times {
-    /// All of these.
+    /// Sum of all phases.
     total_us: i64,
-    /// Reading it, and what came with it.
+    /// Parsing the request and its pipeline batch.
     parse_us: i64,
-    /// In line before it ran, or left for another core.
+    /// Queued before execution or forwarding.
     queue_us: i64,
-    /// To another core, in line there, and back.
+    /// Round trip to another core, including queueing there.
     hop_us: i64,
-    /// Running.
+    /// Execution.
     apply_us: i64,
-    /// Until the log had on the disk what its reply tells of.
+    /// Waiting for the WAL to be durable.
     sync_us: i64,
-    /// Behind the replies before it, until the socket had it.
+    /// Waiting for earlier replies and the socket write.
     send_us: i64,
 }
 
-/// How many.
+/// Query parameters.
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Wanted {
-    /// At most.
+    /// Maximum number of results.
     #[serde(default = "requests_default")]
     #[param(minimum = 1, maximum = 1000, default = 100)]
     limit: usize,
@@ -70,16 +70,20 @@ fn requests_default() -> usize {
     REQUESTS_DEFAULT
 }
 
-/// Requests that took longer than `slowlog-log-slower-than`, the newest first.
+/// List commands slower than `slowlog-log-slower-than`, newest first.
 #[utoipa::path(
     get, path = "/v1/slowlog", tag = "operators", params(Wanted),
-    responses((status = 200, description = "Some of them.", body = Vec<Slow>))
+    responses((status = 200, description = "Up to `limit` entries.", body = Vec<Slow>))
 )]
-pub(super) async fn list(State(shards): State<Pool>, caller: Caller, Asked(wanted): Asked<Wanted>) -> Result<Json<Vec<Slow>>, ApiError> {
+pub(super) async fn list(
+    State(pool): State<Pool>,
+    caller: Caller,
+    QueryParams(wanted): QueryParams<Wanted>,
+) -> Result<Json<Vec<Slow>>, ApiError> {
     if !(1..=REQUESTS_MAX).contains(&wanted.limit) {
-        return Err(ApiError::malformed(format!("limit: write a number from 1 to {REQUESTS_MAX}")));
+        return Err(ApiError::malformed(format!("limit: expected a number from 1 to {REQUESTS_MAX}")));
     }
-    let found = answer::parts(shards.ask(&caller, &["SLOWLOG", "TIMES", &wanted.limit.to_string()]).await?)?;
+    let found = answer::parts(pool.ask(&caller, &["SLOWLOG", "TIMES", &wanted.limit.to_string()]).await?)?;
     Ok(Json(found.into_iter().map(slow_of).collect::<Result<_, _>>()?))
 }
 
@@ -108,9 +112,9 @@ fn slow_of(told: Value) -> Result<Slow, PoolError> {
     })
 }
 
-/// Forgets them.
-#[utoipa::path(delete, path = "/v1/slowlog", tag = "operators", responses((status = 204, description = "They are forgotten.")))]
-pub(super) async fn clear(State(shards): State<Pool>, caller: Caller) -> Result<StatusCode, ApiError> {
-    shards.ask(&caller, &["SLOWLOG", "RESET"]).await?;
+/// Clear the slow log.
+#[utoipa::path(delete, path = "/v1/slowlog", tag = "operators", responses((status = 204, description = "The slow log was cleared.")))]
+pub(super) async fn clear(State(pool): State<Pool>, caller: Caller) -> Result<StatusCode, ApiError> {
+    pool.ask(&caller, &["SLOWLOG", "RESET"]).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -1,4 +1,4 @@
-//! `/v1/snapshots`: when the last was made, and the way to make one.
+//! `/v1/snapshots`: snapshot status and background saves.
 
 use super::error::ApiError;
 use crate::answer::{self, Fields};
@@ -10,23 +10,23 @@ use axum::http::StatusCode;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// What is known of snapshots.
+/// Snapshot status.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Snapshots {
-    /// Whether one is being made.
+    /// Whether a snapshot is in progress.
     is_under_way: bool,
-    /// How many were made since the server was started.
+    /// Snapshots completed since startup.
     made: u64,
-    /// When the last was made, or else when the server was started: seconds since 1970.
+    /// Unix time in seconds of the last snapshot, or of startup if there is none.
     last_at: u64,
     /// Whether the last attempt succeeded.
     last_is_whole: bool,
 }
 
-/// How it stands with snapshots.
-#[utoipa::path(get, path = "/v1/snapshots", tag = "operators", responses((status = 200, description = "So.", body = Snapshots)))]
-pub(super) async fn read(State(shards): State<Pool>, caller: Caller) -> Result<Json<Snapshots>, ApiError> {
-    let text = answer::text(shards.ask(&caller, &["INFO", "persistence"]).await?)?;
+/// Get the snapshot status.
+#[utoipa::path(get, path = "/v1/snapshots", tag = "operators", responses((status = 200, description = "The snapshot status.", body = Snapshots)))]
+pub(super) async fn read(State(pool): State<Pool>, caller: Caller) -> Result<Json<Snapshots>, ApiError> {
+    let text = answer::text(pool.ask(&caller, &["INFO", "persistence"]).await?)?;
     let info = Fields::of_info(&text);
     Ok(Json(Snapshots {
         is_under_way: info.text("rdb_bgsave_in_progress") == "1",
@@ -36,12 +36,12 @@ pub(super) async fn read(State(shards): State<Pool>, caller: Caller) -> Result<J
     }))
 }
 
-/// Begins to make one. Nobody waits for it.
-#[utoipa::path(post, path = "/v1/snapshots", tag = "operators", responses((status = 202, description = "It is being made.")))]
-pub(super) async fn begin(State(shards): State<Pool>, caller: Caller) -> Result<StatusCode, ApiError> {
-    match shards.ask(&caller, &["BGSAVE"]).await {
+/// Start a background snapshot.
+#[utoipa::path(post, path = "/v1/snapshots", tag = "operators", responses((status = 202, description = "The snapshot was started.")))]
+pub(super) async fn begin(State(pool): State<Pool>, caller: Caller) -> Result<StatusCode, ApiError> {
+    match pool.ask(&caller, &["BGSAVE"]).await {
         Ok(_) => Ok(StatusCode::ACCEPTED),
-        // One is being made, or there is nowhere to put it: nothing is wrong with the request.
-        Err(trouble) => Err(ApiError::from(trouble).or(StatusCode::BAD_REQUEST, StatusCode::CONFLICT)),
+        // The request is valid, but a snapshot is in progress or there is no data directory.
+        Err(error) => Err(ApiError::from(error).or(StatusCode::BAD_REQUEST, StatusCode::CONFLICT)),
     }
 }

@@ -1,4 +1,4 @@
-//! `/v1/status`: how the server is, in what an operator looks at first. Everything else is in `/metrics`.
+//! `/v1/status`: a summary of the server's state. `/metrics` has the details.
 
 use super::error::ApiError;
 use crate::answer::{self, Fields};
@@ -9,40 +9,40 @@ use axum::extract::State;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// How the server is.
+/// Server status.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Status {
     /// Corewheel's version.
     version: String,
-    /// Which Redis its answers are those of.
+    /// The Redis version that the server is compatible with.
     redis_version: String,
-    /// Seconds since it was started.
+    /// Seconds since startup.
     uptime_s: u64,
-    /// Its process.
+    /// Process ID.
     pid: u32,
-    /// How it talks to the kernel: io_uring or epoll.
+    /// I/O backend: io_uring or epoll.
     io: String,
-    /// What a crash may take back, by namespace.
+    /// Durability policy, with per-namespace overrides.
     durability: String,
-    /// Whether it still loads its data.
+    /// Whether the data set is still loading.
     is_loading: bool,
-    /// Keys of all namespaces.
+    /// Number of keys in all namespaces.
     keys: u64,
     clients: Clients,
     memory: Memory,
     traffic: Traffic,
     replicas: u32,
-    /// One each.
+    /// Per-core statistics.
     cores: Vec<Core>,
 }
 
-/// Who is connected.
+/// Connection counts.
 #[derive(Serialize, ToSchema)]
 struct Clients {
     connected: u64,
-    /// Of those, clients that wait for a key or the end of a pause.
+    /// Clients waiting in a blocking command or for the end of `CLIENT PAUSE`.
     blocked: u64,
-    /// How many there may be.
+    /// The `maxclients` limit.
     max: u64,
 }
 
@@ -50,27 +50,27 @@ struct Clients {
 #[derive(Serialize, ToSchema)]
 struct Memory {
     used: u64,
-    /// Where the server begins to refuse or remove.
+    /// The `maxmemory` limit.
     max: u64,
-    /// What the kernel counts.
+    /// Resident set size.
     resident: u64,
-    /// What happens when it is full.
+    /// Eviction policy.
     policy: String,
 }
 
-/// What is asked, since the start where nothing else is said.
+/// Command statistics. Counts are totals since startup.
 #[derive(Serialize, ToSchema)]
 struct Traffic {
     commands: u64,
-    /// Now.
+    /// Current rate.
     commands_per_s: u64,
     errors: u64,
     /// Reads that found a key.
     hits: u64,
     misses: u64,
-    /// Keys whose time had come.
+    /// Keys deleted by expiry.
     expired: u64,
-    /// Keys removed to make room.
+    /// Keys evicted by the memory limit.
     evicted: u64,
 }
 
@@ -78,19 +78,19 @@ struct Traffic {
 #[derive(Serialize, ToSchema)]
 struct Core {
     core: u16,
-    /// The processor that it has.
+    /// The CPU that the worker is pinned to.
     cpu: u32,
-    /// The part of its time that it works: 0 to 1.
+    /// Fraction of time spent busy, from 0 to 1.
     utilisation: f64,
     keys: u64,
     memory: u64,
     clients: u64,
 }
 
-/// How the server is.
-#[utoipa::path(get, path = "/v1/status", tag = "operators", responses((status = 200, description = "So.", body = Status)))]
-pub(super) async fn tell(State(shards): State<Pool>, caller: Caller) -> Result<Json<Status>, ApiError> {
-    let text = answer::text(shards.ask(&caller, &["INFO"]).await?)?;
+/// Get the server status.
+#[utoipa::path(get, path = "/v1/status", tag = "operators", responses((status = 200, description = "The server status.", body = Status)))]
+pub(super) async fn tell(State(pool): State<Pool>, caller: Caller) -> Result<Json<Status>, ApiError> {
+    let text = answer::text(pool.ask(&caller, &["INFO"]).await?)?;
     let info = Fields::of_info(&text);
     let cores = info.numbered("core").into_iter().map(|(core, fields)| Core {
         core,

@@ -1,7 +1,7 @@
-//! `/v1/users`: who there is and what each may do. Passwords and what is kept of them are never told.
+//! `/v1/users`: ACL users. Passwords and their hashes are never returned.
 
 use super::error::ApiError;
-use super::input::{Name, Sent};
+use super::input::{JsonBody, Name};
 use crate::answer;
 use crate::caller::Caller;
 use crate::pool::Pool;
@@ -15,36 +15,36 @@ use utoipa::ToSchema;
 #[derive(Default, Serialize, ToSchema)]
 pub(super) struct User {
     name: String,
-    /// Whether anybody may log in as this user.
+    /// Whether the user is enabled.
     is_on: bool,
-    /// Whether any password will do.
+    /// Whether any password is accepted.
     needs_no_password: bool,
-    /// How many passwords there are.
+    /// Number of passwords.
     passwords: usize,
-    /// Rules for commands.
+    /// Command rules.
     commands: String,
-    /// Patterns of keys.
+    /// Key patterns.
     keys: String,
-    /// Patterns of channels.
+    /// Channel patterns.
     channels: String,
-    /// How many further sets of rules there are. `ACL GETUSER` tells them.
+    /// Number of additional selectors; see `ACL GETUSER`.
     selectors: usize,
 }
 
-/// Names of all users.
-#[utoipa::path(get, path = "/v1/users", tag = "operators", responses((status = 200, description = "In order.", body = Vec<String>)))]
-pub(super) async fn list(State(shards): State<Pool>, caller: Caller) -> Result<Json<Vec<String>>, ApiError> {
-    let names = answer::parts(shards.ask(&caller, &["ACL", "USERS"]).await?)?;
+/// List user names.
+#[utoipa::path(get, path = "/v1/users", tag = "operators", responses((status = 200, description = "Sorted user names.", body = Vec<String>)))]
+pub(super) async fn list(State(pool): State<Pool>, caller: Caller) -> Result<Json<Vec<String>>, ApiError> {
+    let names = answer::parts(pool.ask(&caller, &["ACL", "USERS"]).await?)?;
     Ok(Json(names.into_iter().map(answer::text).collect::<Result<_, _>>()?))
 }
 
-/// A user and its rights.
+/// Get a user and its permissions.
 #[utoipa::path(
     get, path = "/v1/users/{*name}", tag = "operators", params(("name" = String, Path)),
-    responses((status = 200, description = "So.", body = User))
+    responses((status = 200, description = "The user.", body = User))
 )]
-pub(super) async fn read(State(shards): State<Pool>, caller: Caller, Name(name): Name) -> Result<Json<User>, ApiError> {
-    let told = shards.ask(&caller, &[&b"ACL"[..], b"GETUSER", &name]).await?;
+pub(super) async fn read(State(pool): State<Pool>, caller: Caller, Name(name): Name) -> Result<Json<User>, ApiError> {
+    let told = pool.ask(&caller, &[&b"ACL"[..], b"GETUSER", &name]).await?;
     if matches!(told, shards::wire::Value::NullBulk | shards::wire::Value::NullArray) {
         return Err(ApiError::not_found("user"));
     }
@@ -67,7 +67,7 @@ pub(super) async fn read(State(shards): State<Pool>, caller: Caller, Name(name):
     Ok(Json(user))
 }
 
-/// Rules as `ACL SETUSER` takes them, one each: `on`, `>password`, `~cache:*`, `+@read`.
+/// `ACL SETUSER` rules, one per element: `on`, `>password`, `~cache:*`, `+@read`.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Rules {
@@ -75,26 +75,36 @@ pub(super) struct Rules {
     rules: Vec<String>,
 }
 
-/// Makes a user that has these rules and no others.
+/// Create or replace a user.
 #[utoipa::path(
     put, path = "/v1/users/{*name}", tag = "operators", params(("name" = String, Path)), request_body = Rules,
-    responses((status = 204, description = "They hold on every core."))
+    responses((status = 204, description = "The rules were applied on every core."))
 )]
-pub(super) async fn replace(shards: State<Pool>, caller: Caller, name: Name, Sent(rules): Sent<Rules>) -> Result<StatusCode, ApiError> {
-    set(shards, caller, name, &["reset"], rules).await
+pub(super) async fn replace(
+    pool: State<Pool>,
+    caller: Caller,
+    name: Name,
+    JsonBody(rules): JsonBody<Rules>,
+) -> Result<StatusCode, ApiError> {
+    set(pool, caller, name, &["reset"], rules).await
 }
 
-/// Adds rules to those that a user has; makes the user if there is none.
+/// Add rules to a user, creating the user if necessary.
 #[utoipa::path(
     patch, path = "/v1/users/{*name}", tag = "operators", params(("name" = String, Path)), request_body = Rules,
-    responses((status = 204, description = "They hold on every core."))
+    responses((status = 204, description = "The rules were applied on every core."))
 )]
-pub(super) async fn change(shards: State<Pool>, caller: Caller, name: Name, Sent(rules): Sent<Rules>) -> Result<StatusCode, ApiError> {
-    set(shards, caller, name, &[], rules).await
+pub(super) async fn change(
+    pool: State<Pool>,
+    caller: Caller,
+    name: Name,
+    JsonBody(rules): JsonBody<Rules>,
+) -> Result<StatusCode, ApiError> {
+    set(pool, caller, name, &[], rules).await
 }
 
 async fn set(
-    State(shards): State<Pool>,
+    State(pool): State<Pool>,
     caller: Caller,
     Name(name): Name,
     first: &[&str],
@@ -102,17 +112,17 @@ async fn set(
 ) -> Result<StatusCode, ApiError> {
     let rules = first.iter().copied().chain(rules.iter().map(String::as_str)).map(str::as_bytes);
     let words: Vec<&[u8]> = [&b"ACL"[..], b"SETUSER", &name].into_iter().chain(rules).collect();
-    shards.ask(&caller, &words).await?;
+    pool.ask(&caller, &words).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Removes a user, and closes its connections.
+/// Delete a user and close its connections.
 #[utoipa::path(
     delete, path = "/v1/users/{*name}", tag = "operators", params(("name" = String, Path)),
-    responses((status = 204, description = "It is gone."))
+    responses((status = 204, description = "The user was deleted."))
 )]
-pub(super) async fn remove(State(shards): State<Pool>, caller: Caller, Name(name): Name) -> Result<StatusCode, ApiError> {
-    match answer::integer(shards.ask(&caller, &[&b"ACL"[..], b"DELUSER", &name]).await?)? {
+pub(super) async fn remove(State(pool): State<Pool>, caller: Caller, Name(name): Name) -> Result<StatusCode, ApiError> {
+    match answer::integer(pool.ask(&caller, &[&b"ACL"[..], b"DELUSER", &name]).await?)? {
         0 => Err(ApiError::not_found("user")),
         _ => Ok(StatusCode::NO_CONTENT),
     }
