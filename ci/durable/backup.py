@@ -455,7 +455,7 @@ def trouble_on_the_way(story, relay):
     for racer in racers:
         out, err = racer.communicate(timeout=SECONDS_MAX)
         told.append((racer.returncode, out, err))
-    clean = all(code == 0 or "another is at work" in err for code, _, err in told) and any(code == 0 for code, _, _ in told)
+    clean = all(code == 0 or "locked by another process" in err for code, _, err in told) and any(code == 0 for code, _, _ in told)
     row("of two at once one goes first", [code for code, _, _ in told], "both through, or one told so", clean, "" if clean else str(told))
     story.corewheel("backup", "verify", "--from", story.store)
     said = story.corewheel("backup", "list", "--from", "s3://no-such-bucket/x", code=1)
@@ -475,7 +475,7 @@ def refuse(story):
         os.environ.clear()
         os.environ.update(kept)
     secret = os.environ["AWS_SECRET_ACCESS_KEY"]
-    story.report.row("wrong credentials", said.strip(), "refused, without the secret", "refuses the credentials" in said and secret not in said)
+    story.report.row("wrong credentials", said.strip(), "refused, without the secret", "access denied" in said and secret not in said)
     os.environ["AWS_ENDPOINT_URL"] = f"http://127.0.0.1:{strict.port}"
     said = story.corewheel("backup", "list", "--from", story.store, code=1)
     os.environ["AWS_ALLOW_HTTP"] = "false"

@@ -1,46 +1,74 @@
-//! From an address and the environment to a store that can be asked.
+//! Builds a client from an `s3://` address and environment variables.
 
+use super::transport::Connector;
 use super::{Bucket, Inner, RETRY_FOR, StoreError};
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::path::Path;
 use object_store::{BackoffConfig, ClientOptions, RetryConfig};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Builder;
 
-/// How long an answer may say nothing. A whole object may take any time.
-const SILENCE: Duration = Duration::from_secs(30);
-const CONNECT: Duration = Duration::from_secs(5);
+/// The default of `AWS_READ_TIMEOUT`. A whole transfer has no time limit unless `AWS_TIMEOUT` sets one.
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// The default of `AWS_CONNECT_TIMEOUT`.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Repeated so often, each time after a little longer and with chance in it: a quarter of a minute in all.
+/// Retries use exponential backoff with jitter, about 15 seconds in total.
 const RETRIES: usize = 8;
 const RETRY_FIRST: Duration = Duration::from_millis(300);
 const RETRY_LAST: Duration = Duration::from_secs(5);
 
-pub(super) fn open(address: &str) -> Result<Bucket, StoreError> {
+type Environment = BTreeMap<String, String>;
+
+pub(super) fn open(address: &str, environment: &Environment) -> Result<Bucket, StoreError> {
     let (bucket, prefix) = parse(address)?;
-    // Whoever came first has chosen; both choices are ring's.
+    // This fails only if the provider is already installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let retry = RetryConfig {
         backoff: BackoffConfig { init_backoff: RETRY_FIRST, max_backoff: RETRY_LAST, base: 3.0 },
         max_retries: RETRIES,
         retry_timeout: RETRY_FOR,
     };
-    let builder = AmazonS3Builder::from_env().with_bucket_name(&bucket).with_retry(retry);
-    // The environment's word on plain HTTP is a client's option, and survives only beside those that are set here.
-    let allow_http = ["AWS_ALLOW_HTTP", "ALLOW_HTTP"].iter().find_map(|name| std::env::var(name).ok());
-    let allow_http = allow_http.is_some_and(|value| matches!(value.to_ascii_lowercase().as_str(), "1" | "true" | "yes" | "on"));
-    let options = ClientOptions::new().with_allow_http(allow_http).with_connect_timeout(CONNECT).with_read_timeout(SILENCE);
-    let store = builder.with_client_options(options.with_timeout_disabled()).build();
+    let store = builder(environment)?.with_bucket_name(&bucket).with_retry(retry).build();
     let store = store.map_err(|error| StoreError::of("open", address, &bucket, &error))?;
     let runtime = Builder::new_multi_thread().worker_threads(1).thread_name("objects").enable_io().enable_time().build();
-    let runtime = runtime.map_err(|error| StoreError::new(format!("no thread for the store {address}: {error}")))?;
+    let runtime = runtime.map_err(|error| StoreError::new(format!("cannot start the client thread for {address}: {error}")))?;
     Ok(Bucket { inner: Arc::new(Inner { store, bucket, prefix, runtime }) })
 }
 
-/// The bucket and the prefix.
+/// Applies the environment on top of our defaults. `AmazonS3Builder::from_env` allows only the opposite order.
+fn builder(environment: &Environment) -> Result<AmazonS3Builder, StoreError> {
+    let defaults = ClientOptions::new().with_connect_timeout(CONNECT_TIMEOUT).with_timeout_disabled();
+    let mut builder = AmazonS3Builder::new().with_client_options(defaults);
+    for (name, value) in environment.iter().filter(|(name, _)| name.starts_with("AWS_")) {
+        match name.to_ascii_lowercase().parse() {
+            Ok(AmazonS3ConfigKey::Client(_)) if value.is_empty() => {}
+            Ok(key) => builder = builder.with_config(key, value),
+            Err(_) => {}
+        }
+    }
+    let allow_http = ["AWS_ALLOW_HTTP", "ALLOW_HTTP"].iter().find_map(|name| environment.get(*name));
+    let allow_http = allow_http.is_some_and(|value| matches!(value.to_ascii_lowercase().as_str(), "1" | "true" | "yes" | "on"));
+    // `object_store` parses these two itself, but its error does not name the variable.
+    duration(environment, "AWS_TIMEOUT")?;
+    duration(environment, "AWS_CONNECT_TIMEOUT")?;
+    let read_timeout = duration(environment, "AWS_READ_TIMEOUT")?.unwrap_or(READ_TIMEOUT);
+    Ok(builder.with_allow_http(allow_http).with_http_connector(Connector { read_timeout }))
+}
+
+fn duration(environment: &Environment, name: &str) -> Result<Option<Duration>, StoreError> {
+    let Some(value) = environment.get(name).filter(|value| !value.is_empty()) else { return Ok(None) };
+    match humantime::parse_duration(value) {
+        Ok(duration) if !duration.is_zero() => Ok(Some(duration)),
+        _ => Err(StoreError::new(format!("invalid {name} `{value}`: expected a positive duration such as 30s or 2m"))),
+    }
+}
+
+/// Splits an address into bucket and prefix.
 fn parse(address: &str) -> Result<(String, Path), StoreError> {
-    let wrong = || StoreError::new(format!("`{address}` is no address of a bucket: give s3://BUCKET or s3://BUCKET/PREFIX"));
+    let wrong = || StoreError::new(format!("`{address}` is not a bucket address: expected s3://BUCKET or s3://BUCKET/PREFIX"));
     let rest = address.strip_prefix("s3://").ok_or_else(wrong)?;
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     let is_name = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_');
@@ -54,6 +82,80 @@ fn parse(address: &str) -> Result<(String, Path), StoreError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::io::{self, BufRead, BufReader, Read, Write};
+    use std::net::TcpListener;
+    use std::thread;
+
+    fn mock() -> (TcpListener, String) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        (listener, url)
+    }
+
+    fn open_with(endpoint: &str, variables: &[(&str, &str)]) -> Result<Bucket, StoreError> {
+        let base = [
+            ("AWS_ACCESS_KEY_ID", "dummy"),
+            ("AWS_SECRET_ACCESS_KEY", "dummy"),
+            ("AWS_ALLOW_HTTP", "true"),
+            ("AWS_ENDPOINT_URL", endpoint),
+        ];
+        open("s3://things/a", &base.iter().chain(variables).map(|&(name, value)| (name.to_owned(), value.to_owned())).collect())
+    }
+
+    /// Serves one PUT, pausing before each 64 KiB of its body. Returns the request line.
+    fn serve_put(listener: &TcpListener, chunks: usize, pause: Duration) -> String {
+        let mut stream = BufReader::new(listener.accept().unwrap().0);
+        let head: Vec<String> = stream.by_ref().lines().map(Result::unwrap).take_while(|line| !line.is_empty()).collect();
+        for _ in 0..chunks {
+            thread::sleep(pause);
+            stream.read_exact(&mut vec![0; 64 << 10]).unwrap();
+        }
+        stream.get_mut().write_all(b"HTTP/1.1 200 OK\r\nETag: \"1\"\r\nContent-Length: 0\r\n\r\n").unwrap();
+        head[0].clone()
+    }
+
+    fn put(bucket: &Bucket, chunks: usize) {
+        let body = vec![0; chunks * (64 << 10)];
+        bucket.write("object", body.len() as u64, |out| out.write_all(&body).map_err(|error| StoreError::new(error.to_string()))).unwrap();
+    }
+
+    #[test]
+    fn an_upload_may_take_longer_than_the_read_timeout() {
+        let (listener, url) = mock();
+        let server = thread::spawn(move || serve_put(&listener, 16, Duration::from_millis(50)));
+        put(&open_with(&url, &[("AWS_READ_TIMEOUT", "100ms")]).unwrap(), 16);
+        assert_eq!(server.join().unwrap(), "PUT /things/a/object HTTP/1.1");
+    }
+
+    #[test]
+    fn an_unanswered_request_times_out_and_is_retried() {
+        let (listener, url) = mock();
+        let server = thread::spawn(move || {
+            io::copy(&mut listener.accept().unwrap().0, &mut io::sink()).unwrap();
+            serve_put(&listener, 0, Duration::ZERO)
+        });
+        put(&open_with(&url, &[("AWS_READ_TIMEOUT", "3s")]).unwrap(), 0);
+        assert_eq!(server.join().unwrap(), "PUT /things/a/object HTTP/1.1");
+    }
+
+    #[test]
+    fn requests_go_through_the_configured_proxy() {
+        let ((_store, url), (proxy, proxy_url)) = (mock(), mock());
+        let server = thread::spawn(move || serve_put(&proxy, 1, Duration::ZERO));
+        put(&open_with(&url, &[("AWS_PROXY_URL", &proxy_url)]).unwrap(), 1);
+        assert_eq!(server.join().unwrap(), format!("PUT {url}/things/a/object HTTP/1.1"));
+    }
+
+    #[test]
+    fn an_invalid_timeout_is_named_and_an_empty_one_is_unset() {
+        let (_store, url) = mock();
+        for name in ["AWS_TIMEOUT", "AWS_CONNECT_TIMEOUT", "AWS_READ_TIMEOUT"] {
+            assert!(open_with(&url, &[(name, "")]).is_ok());
+            for value in ["30", "0s", "soon"] {
+                assert!(open_with(&url, &[(name, value)]).is_err_and(|error| error.to_string().contains(name)), "{name}={value}");
+            }
+        }
+    }
 
     #[test]
     fn an_address_is_a_bucket_and_perhaps_a_prefix() {
@@ -65,6 +167,6 @@ mod tests {
         for wrong in ["things", "s3:/things", "s3://", "s3:///a", "s3://user:word@things/a", "s3://things/a//b", "gs://things"] {
             assert_eq!(parts(wrong), None, "{wrong}");
         }
-        assert_eq!(open("s3://things/a").unwrap().to_string(), "s3://things/a");
+        assert_eq!(open_with(&mock().1, &[]).unwrap().to_string(), "s3://things/a");
     }
 }

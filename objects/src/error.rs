@@ -1,16 +1,16 @@
-//! Why a store did not do what it was asked, in words somebody can act on.
+//! Turns object store errors into actionable messages.
 
 use std::error::Error;
 use std::fmt;
 
-/// What went wrong, and where. Never a key or a token.
+/// A failed operation, with its object and cause. Credentials are redacted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreError {
     text: String,
 }
 
-/// What the environment holds that no message may show.
-const SECRETS: [&str; 2] = ["AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
+/// Environment variables whose values are redacted. A proxy URL may contain a password.
+const SECRETS: [&str; 3] = ["AWS_PROXY_URL", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
 
 impl StoreError {
     pub(crate) fn new(text: impl Into<String>) -> StoreError {
@@ -21,29 +21,30 @@ impl StoreError {
         StoreError { text }
     }
 
-    /// What came of asking a store to `what` the object at `place`.
+    /// Describes the failure of operation `what` on the object at `place`.
     pub(crate) fn of(what: &str, place: &str, bucket: &str, error: &object_store::Error) -> StoreError {
         let text = chain(error);
-        let said = answer(&text);
+        let response = answer(&text);
         StoreError::new(match error {
-            _ if said.contains("NoSuchBucket") => format!("cannot {what} {place}: there is no bucket {bucket}; make it first"),
-            object_store::Error::NotFound { .. } => format!("cannot {what} {place}: it is not there"),
+            _ if response.contains("NoSuchBucket") => format!("cannot {what} {place}: there is no bucket {bucket}; create it first"),
+            object_store::Error::NotFound { .. } => format!("cannot {what} {place}: no such object"),
             object_store::Error::PermissionDenied { .. } | object_store::Error::Unauthenticated { .. } => {
-                format!("cannot {what} {place}: the store refuses the credentials, or does not allow them this: {said}")
+                format!("cannot {what} {place}: access denied; check the credentials and their permissions: {response}")
             }
             _ if text.contains("URL scheme is not allowed") => {
-                format!(
-                    "cannot {what} {place}: its endpoint speaks http, which shows everybody what is sent: allow it with AWS_ALLOW_HTTP=true"
-                )
+                format!("cannot {what} {place}: the endpoint uses unencrypted HTTP; set AWS_ALLOW_HTTP=true to allow it")
+            }
+            _ if text.contains("No CA certificates") => {
+                format!("cannot {what} {place}: no CA certificates found; install ca-certificates or set SSL_CERT_FILE")
             }
             _ if text.contains("169.254.169.254") => format!(
                 "cannot {what} {place}: there are no credentials in the environment (AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY), and no \
-                 instance role answers"
+                 instance role is available"
             ),
-            _ if said == text && text.contains("HTTP error") => {
+            _ if response == text && text.contains("HTTP error") => {
                 format!("cannot {what} {place}: the store cannot be reached: {}", reason(error))
             }
-            _ => format!("cannot {what} {place}: {said}"),
+            _ => format!("cannot {what} {place}: {response}"),
         })
     }
 }
@@ -56,7 +57,7 @@ impl fmt::Display for StoreError {
 
 impl Error for StoreError {}
 
-/// A store's own code and message, if it gave an answer; else all there is.
+/// The code and message of an S3 error response, or the whole text if it contains none.
 fn answer(text: &str) -> String {
     let between = |tag: &str| {
         let (_, rest) = text.split_once(&format!("<{tag}>"))?;
@@ -69,12 +70,12 @@ fn answer(text: &str) -> String {
     }
 }
 
-/// An error and all it came from, outermost first.
+/// An error and its sources, outermost first.
 fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     std::iter::successors(Some(error), |error| (*error).source())
 }
 
-/// All that is said; what repeats what it came from is left out.
+/// Joins the messages of an error and its sources, omitting repeats.
 fn chain(error: &(dyn Error + 'static)) -> String {
     let mut text = error.to_string();
     for cause in causes(error).map(ToString::to_string) {
@@ -85,7 +86,7 @@ fn chain(error: &(dyn Error + 'static)) -> String {
     text
 }
 
-/// The innermost reason.
+/// The root cause.
 fn reason(error: &(dyn Error + 'static)) -> String {
     causes(error).last().map(ToString::to_string).unwrap_or_default()
 }
@@ -99,14 +100,14 @@ mod tests {
     }
 
     #[test]
-    fn a_stores_answer_is_told_in_its_own_words() {
+    fn messages_include_the_response_of_the_store() {
         let text = "Server returned non-2xx status code: 403 Forbidden: <Error><Code>InvalidAccessKeyId</Code>\
                     <Message>no such key</Message><AWSAccessKeyId>AKIA</AWSAccessKeyId></Error>";
-        let told = StoreError::of("write", "s3://b/o", "b", &refused(text)).to_string();
-        assert!(told.ends_with("does not allow them this: InvalidAccessKeyId: no such key"), "{told}");
+        let message = StoreError::of("write", "s3://b/o", "b", &refused(text)).to_string();
+        assert!(message.ends_with("their permissions: InvalidAccessKeyId: no such key"), "{message}");
         let missing = object_store::Error::NotFound { path: "p".into(), source: "<Code>NoSuchBucket</Code>".into() };
-        assert!(StoreError::of("list", "s3://b", "b", &missing).to_string().contains("there is no bucket b; make it first"));
+        assert!(StoreError::of("list", "s3://b", "b", &missing).to_string().contains("there is no bucket b; create it first"));
         let absent = object_store::Error::NotFound { path: "p".into(), source: "<Code>NoSuchKey</Code>".into() };
-        assert_eq!(StoreError::of("read", "s3://b/o", "b", &absent).to_string(), "cannot read s3://b/o: it is not there");
+        assert_eq!(StoreError::of("read", "s3://b/o", "b", &absent).to_string(), "cannot read s3://b/o: no such object");
     }
 }

@@ -1,15 +1,15 @@
-//! Whole objects in an S3-compatible store, for programs that block: written, read, listed, deleted, and a [`Lease`] over them.
+//! A blocking client for S3-compatible object stores: write, read, list, delete, and a [`Lease`] for mutual exclusion.
 //!
-//! A [`Bucket`] is one prefix of one bucket. An object is there whole or not at all: a large one comes in parts that the store puts
-//! together when the last has come. Requests are signed, repeated where that may help for no longer than [`RETRY_FOR`], and answered in
-//! words if they fail. It knows nothing of what the objects hold; keys and tokens come from the environment and are in no message.
+//! A [`Bucket`] is one prefix of one bucket. Writes are atomic; large objects use multipart upload. Transient failures are retried for up
+//! to [`RETRY_FOR`]. Credentials come from the environment and never appear in error messages.
 //!
-//! Costs one thread per [`Bucket`], which sleeps between requests.
+//! Each [`Bucket`] owns one thread, which is idle between requests.
 
 mod compat;
 mod config;
 mod error;
 mod lock;
+mod transport;
 mod upload;
 
 #[doc(hidden)]
@@ -28,10 +28,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
-/// How long a request that fails is repeated.
+/// How long a failing request is retried.
 pub const RETRY_FOR: Duration = Duration::from_secs(60);
 
-/// A prefix of a bucket, ready for requests.
+/// A client for one prefix of a bucket.
 #[derive(Clone)]
 pub struct Bucket {
     inner: Arc<Inner>,
@@ -44,34 +44,34 @@ struct Inner {
     runtime: Runtime,
 }
 
-/// One object.
+/// An entry of a listing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
-    /// Its name below the prefix, with `/` between the parts.
+    /// The name relative to the prefix, with `/` as separator.
     pub name: String,
-    /// Its length.
+    /// The size in bytes.
     pub bytes: u64,
 }
 
 impl Bucket {
-    /// What `s3://BUCKET/PREFIX` names, reached as the environment says (`AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`,
-    /// `AWS_SESSION_TOKEN`, `AWS_REGION`, `AWS_ENDPOINT_URL`, `AWS_ALLOW_HTTP` and whatever else `object_store` reads). Asks the store
-    /// nothing yet.
+    /// Opens `s3://BUCKET/PREFIX`, configured by `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, `AWS_REGION`, `AWS_ENDPOINT_URL` and the
+    /// other `AWS_*` variables that `object_store` supports. Sends no request.
     ///
     /// # Errors
-    /// If the address is none, or the environment contradicts itself.
+    /// If the address or a variable is invalid.
     pub fn open(address: &str) -> Result<Bucket, StoreError> {
-        config::open(address)
+        let variables = std::env::vars_os().filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+        config::open(address, &variables.collect())
     }
 
-    /// Every whole object, sorted by name. Costs one request for every thousand of them.
+    /// Lists all objects, sorted by name. Sends one request per thousand objects.
     ///
     /// # Errors
-    /// If the store does not answer, refuses, or has no such bucket.
+    /// If the store is unreachable, denies access or has no such bucket.
     pub fn list(&self) -> Result<Vec<Object>, StoreError> {
         let Inner { store, prefix, runtime, .. } = &*self.inner;
         let listed = runtime.block_on(store.list(Some(prefix)).try_collect::<Vec<_>>());
-        let listed = listed.map_err(|error| self.trouble("list", "", &error))?;
+        let listed = listed.map_err(|error| self.error("list", "", &error))?;
         let mut objects: Vec<Object> = listed
             .into_iter()
             .filter_map(|meta| {
@@ -83,21 +83,21 @@ impl Bucket {
         Ok(objects)
     }
 
-    /// An object, to be read from the front. What is not read is not fetched, but for what is on its way.
+    /// Opens an object for streaming.
     ///
     /// # Errors
-    /// As [`Bucket::list`], and if there is no such object. While it is read, what the reader says is the same in words.
+    /// As [`Bucket::list`], and if the object does not exist. The reader wraps later errors in [`io::Error`].
     pub fn read(&self, name: &str) -> Result<impl Read + use<>, StoreError> {
         let Inner { store, runtime, .. } = &*self.inner;
-        let got = runtime.block_on(store.get(&self.path(name))).map_err(|error| self.trouble("read", name, &error))?;
+        let got = runtime.block_on(store.get(&self.path(name))).map_err(|error| self.error("read", name, &error))?;
         Ok(Download { bucket: self.clone(), name: name.to_owned(), chunks: got.into_stream(), chunk: Bytes::new() })
     }
 
-    /// Makes an object of what `fill` writes, no more than `bytes_max`. When this returns it is durable and whole; before, and if `fill`
-    /// fails, it is not there. Holds one part of it in memory: 8 MiB, or a thousandth of `bytes_max` if that is more.
+    /// Creates an object from what `fill` writes, which must not exceed `bytes_max`. The object becomes visible and durable only on
+    /// success. Buffers one part: 8 MiB, or a thousandth of `bytes_max` if that is more.
     ///
     /// # Errors
-    /// What `fill` says; else as [`Bucket::list`].
+    /// The error of `fill`, or as [`Bucket::list`].
     pub fn write<T, E: From<StoreError>>(
         &self,
         name: &str,
@@ -107,22 +107,22 @@ impl Bucket {
         upload::write(self, name, bytes_max, fill)
     }
 
-    /// Removes an object. One that is not there is removed already.
+    /// Deletes an object. Succeeds if it does not exist.
     ///
     /// # Errors
     /// As [`Bucket::list`].
     pub fn delete(&self, name: &str) -> Result<(), StoreError> {
         match self.inner.runtime.block_on(self.inner.store.delete(&self.path(name))) {
-            Err(error) if !is_absent(&error) => Err(self.trouble("delete", name, &error)),
+            Err(error) if !is_absent(&error) => Err(self.error("delete", name, &error)),
             _ => Ok(()),
         }
     }
 
-    /// Takes the lock that the object `name` is, for as long as the [`Lease`] lives. Where another has it this waits until it is known
-    /// whether that one is alive: `waits` is told then, once.
+    /// Acquires the lock stored in the object `name` until the [`Lease`] is dropped. If the lock is held, calls `waits` and blocks until
+    /// the owner releases it, renews it or lets it expire.
     ///
     /// # Errors
-    /// As [`Bucket::list`], and if another has it.
+    /// As [`Bucket::list`], and if a live owner holds the lock.
     pub fn lock(&self, name: &str, waits: impl FnOnce()) -> Result<Lease, StoreError> {
         Lease::take(self, name, waits)
     }
@@ -131,14 +131,14 @@ impl Bucket {
         name.split('/').fold(self.inner.prefix.clone(), |path, part| path.join(part))
     }
 
-    /// What a request came to, in words.
-    fn trouble(&self, what: &str, name: &str, error: &object_store::Error) -> StoreError {
+    /// Adds the operation and the object address to an error.
+    fn error(&self, what: &str, name: &str, error: &object_store::Error) -> StoreError {
         let place = if name.is_empty() { self.to_string() } else { format!("{self}/{name}") };
         StoreError::of(what, &place, &self.inner.bucket, error)
     }
 }
 
-/// Its address.
+/// Formats the `s3://` address.
 impl fmt::Display for Bucket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "s3://{}", self.inner.bucket)?;
@@ -146,12 +146,12 @@ impl fmt::Display for Bucket {
     }
 }
 
-/// Whether an object is not there, though its bucket is.
+/// Whether the error means a missing object, as opposed to a missing bucket.
 fn is_absent(error: &object_store::Error) -> bool {
     matches!(error, object_store::Error::NotFound { .. }) && !error.to_string().contains("NoSuchBucket")
 }
 
-/// An object on its way here.
+/// A streaming download.
 struct Download {
     bucket: Bucket,
     name: String,
@@ -165,7 +165,7 @@ impl Read for Download {
             match self.bucket.inner.runtime.block_on(self.chunks.next()) {
                 None => return Ok(0),
                 Some(Ok(chunk)) => self.chunk = chunk,
-                Some(Err(error)) => return Err(io::Error::other(self.bucket.trouble("read", &self.name, &error))),
+                Some(Err(error)) => return Err(io::Error::other(self.bucket.error("read", &self.name, &error))),
             }
         }
         let count = buffer.len().min(self.chunk.len());

@@ -1,11 +1,9 @@
-//! A lock in the store: an object that only one can make, and that its owner changes again and again as long as it lives.
+//! A lease lock: an object created with a conditional write and rewritten periodically by its owner.
 //!
-//! No clock is compared with another's: whoever finds the lock taken watches whether it changes. One that does not change for
-//! [`DEAD_AFTER`] was left by somebody who is gone, and is taken over by whoever changes it first. The owner asks before what must not be
-//! done by two whether it still is the owner.
+//! Clocks are never compared across machines. A contender polls the object, and takes it over with a conditional write if it does not
+//! change for [`DEAD_AFTER`]. The owner confirms the lease before each step that needs exclusivity.
 //!
-//! This needs a store that knows conditional writes (`If-None-Match`, `If-Match`). Where it does not the lock is none:
-//! [`Lease::is_exclusive`] says so.
+//! The store must support `If-None-Match` and `If-Match`. [`Lease::is_exclusive`] reports whether it does.
 
 use super::{Bucket, StoreError, is_absent};
 use object_store::{Error, GetResult, ObjectStore, ObjectStoreExt, PutMode, PutOptions, PutPayload, UpdateVersion};
@@ -15,25 +13,25 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// How often an owner shows that it lives, and how long a lock that does not change is respected. Several chances lie between.
+/// Several renewals may fail before the lease expires.
 const RENEW_EVERY: Duration = Duration::from_secs(5);
 const DEAD_AFTER: Duration = Duration::from_secs(20);
 const WATCH_EVERY: Duration = Duration::from_millis(500);
 
-/// A lock that is held. It is given back when this is dropped.
+/// A held lock, released on drop.
 pub struct Lease {
     held: Arc<Held>,
-    /// Ends the thread that renews it.
+    /// Stops the renewal thread.
     over: Option<(SyncSender<()>, JoinHandle<()>)>,
 }
 
 struct Held {
     bucket: Bucket,
     name: String,
-    /// Unlike any other's.
+    /// A random ID.
     owner: String,
     exclusive: bool,
-    /// How often it was written. A word that did not change would have the same version. Locked while it is being written.
+    /// A write counter, so that every renewal changes the ETag. Locked during a write.
     count: Mutex<u64>,
 }
 
@@ -50,31 +48,31 @@ impl Lease {
             waits();
             held.take_over()?;
         }
-        // A store that does not know the condition makes it a second time.
+        // A store that ignores conditions lets the second create succeed.
         held.exclusive = held.put(PutMode::Create)? == Put::Taken;
         let held = Arc::new(held);
         let (over, ended) = sync_channel(1);
         let renewing = held.clone();
         let renew = move || {
             while ended.recv_timeout(RENEW_EVERY) == Err(RecvTimeoutError::Timeout) {
-                // One that cannot be renewed is noticed by whoever asks before it does something.
+                // `confirm` reports a lost lease.
                 let _ = renewing.renew();
             }
         };
         let thread = thread::Builder::new().name("lease".into()).spawn(renew);
-        let thread = thread.map_err(|error| StoreError::new(format!("no thread to keep {bucket}/{name}: {error}")))?;
+        let thread = thread.map_err(|error| StoreError::new(format!("cannot start the thread that renews {bucket}/{name}: {error}")))?;
         Ok(Lease { held, over: Some((over, thread)) })
     }
 
-    /// Whether the store keeps others out. If not, whoever starts a second one must.
+    /// Whether the store enforces the lock. If not, the operator must prevent concurrent runs.
     pub fn is_exclusive(&self) -> bool {
         self.held.exclusive
     }
 
-    /// Asks the store whether this still is the owner. What is begun at once is finished before anybody may take it over.
+    /// Renews the lease, so that a short operation started now finishes before a takeover is possible.
     ///
     /// # Errors
-    /// If another has it, because this one did not show for long that it lives, or if the store does not answer.
+    /// If the lease expired and was taken over, or the store is unreachable.
     pub fn confirm(&self) -> Result<(), StoreError> {
         self.held.renew()
     }
@@ -86,14 +84,14 @@ impl Drop for Lease {
             drop(over);
             let _ = thread.join();
         }
-        // Whoever comes next finds a lock that does not change, if it cannot be given back.
+        // If the release fails, the lease expires.
         if self.held.found().is_ok_and(|found| found.is_some_and(|found| self.held.is_ours(&found))) {
             let _ = self.held.bucket.delete(&self.held.name);
         }
     }
 }
 
-/// What came of a conditional write.
+/// The result of a conditional write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Put {
     Done,
@@ -101,15 +99,15 @@ enum Put {
     Taken,
 }
 
-/// What the lock says, and the version of that.
+/// The contents and ETag of the lock object.
 type Found = (String, Option<String>);
 
 impl Held {
-    fn is_ours(&self, (said, _): &Found) -> bool {
-        said.split(' ').next() == Some(&self.owner)
+    fn is_ours(&self, (contents, _): &Found) -> bool {
+        contents.split(' ').next() == Some(&self.owner)
     }
 
-    /// Writes this one's name. An answer that was lost on its way is as good as one that came.
+    /// Writes the owner ID. A retry that conflicts with our own earlier write counts as success.
     fn claim(&self, mode: PutMode) -> Result<Put, StoreError> {
         match self.put(mode)? {
             Put::Taken if self.found()?.is_some_and(|found| self.is_ours(&found)) => Ok(Put::Done),
@@ -124,17 +122,17 @@ impl Held {
         let payload = PutPayload::from(format!("{} {count}", self.owner).into_bytes());
         let put = |mode| inner.runtime.block_on(inner.store.put_opts(&path, payload.clone(), PutOptions::from(mode)));
         let done = match put(mode) {
-            Err(error) if is_unknown(&error) => put(PutMode::Overwrite),
+            Err(error) if is_unsupported(&error) => put(PutMode::Overwrite),
             done => done,
         };
         match done {
             Ok(_) => Ok(Put::Done),
             Err(Error::AlreadyExists { .. } | Error::Precondition { .. } | Error::NotModified { .. }) => Ok(Put::Taken),
-            Err(error) => Err(self.bucket.trouble("lock", &self.name, &error)),
+            Err(error) => Err(self.bucket.error("lock", &self.name, &error)),
         }
     }
 
-    /// `None` if nobody has it.
+    /// Reads the lock object, if it exists.
     fn found(&self) -> Result<Option<Found>, StoreError> {
         let inner = &self.bucket.inner;
         let got = inner.runtime.block_on(async {
@@ -145,13 +143,13 @@ impl Held {
         match got {
             Ok(found) => Ok(Some(found)),
             Err(error) if is_absent(&error) => Ok(None),
-            Err(error) => Err(self.bucket.trouble("read", &self.name, &error)),
+            Err(error) => Err(self.bucket.error("read", &self.name, &error)),
         }
     }
 
-    /// Watches another's lock until it is gone, has changed, or must be nobody's.
+    /// Polls another owner's lock until it is released, renewed or expired.
     fn take_over(&self) -> Result<(), StoreError> {
-        let taken = || StoreError::new(format!("{}/{}: another is at work there", self.bucket, self.name));
+        let taken = || StoreError::new(format!("{}/{}: locked by another process", self.bucket, self.name));
         let claim = |mode| if self.claim(mode)? == Put::Done { Ok(()) } else { Err(taken()) };
         let seen = self.found()?;
         let since = Instant::now();
@@ -168,13 +166,12 @@ impl Held {
         claim(PutMode::Update(UpdateVersion { e_tag: seen.and_then(|(_, version)| version), version: None }))
     }
 
-    /// Changes what the lock says, if it still is this one's.
+    /// Rewrites the lock object if we still own it.
     fn renew(&self) -> Result<(), StoreError> {
-        let lost =
-            || StoreError::new(format!("{}/{}: another has taken it over, because this one was not heard of", self.bucket, self.name));
+        let lost = || StoreError::new(format!("{}/{}: the lock expired and another process took it over", self.bucket, self.name));
         match self.found()? {
             Some(found) if self.is_ours(&found) => {
-                // Where it changed between the two requests, the thread beside this one has renewed it.
+                // The renewal thread may write between these two requests; `claim` accepts that.
                 let put = self.claim(PutMode::Update(UpdateVersion { e_tag: found.1, version: None }))?;
                 if put == Put::Done { Ok(()) } else { Err(lost()) }
             }
@@ -184,7 +181,7 @@ impl Held {
     }
 }
 
-/// Whether the store does not know the condition it was given.
-fn is_unknown(error: &Error) -> bool {
+/// Whether the store does not support conditional writes.
+fn is_unsupported(error: &Error) -> bool {
     matches!(error, Error::NotImplemented { .. } | Error::NotSupported { .. }) || error.to_string().contains("NotImplemented")
 }
