@@ -1,65 +1,90 @@
-//! Moments as people write them: `2026-11-21T16:55:12.123Z`, or milliseconds since 1970.
-//!
-//! Days are counted as in Howard Hinnant's "chrono-Compatible Low-Level Date Algorithms".
+//! Parsing and formatting of timestamps, which are held as Unix milliseconds.
 
-use toml::value::{Datetime, Offset};
+use std::ops::Range;
+use time::format_description::BorrowedFormatItem;
+use time::format_description::well_known::{Iso8601, Rfc2822, Rfc3339};
+use time::macros::format_description;
+use time::{Duration, OffsetDateTime};
 
-const DAY_MS: i64 = 86_400_000;
+/// Bare numbers in this range are Unix seconds. As milliseconds they would be dates before 1974.
+const UNIX_SECONDS: Range<u64> = 1_000_000_000..100_000_000_000;
 
-/// Reads a moment, in milliseconds since 1970. A time without an offset is refused: it would be another one elsewhere.
+/// The spellings accepted beside the standard ones: SQL style, and the output of `date` in the C and English locales.
+const FORMATS: [&[BorrowedFormatItem<'_>]; 3] = [
+    format_description!(
+        version = 2,
+        "[year]-[month]-[day][first [T] [ ]][hour]:[minute][optional [:[second][optional [[first [.] [,]][subsecond]]]]][optional [ ]]\
+         [offset_hour sign:mandatory][optional [[optional [:]][offset_minute]]]"
+    ),
+    format_description!(
+        version = 2,
+        "[weekday repr:short] [first [[month repr:short] [day padding:none]] [[day padding:none] [month repr:short]]] \
+         [first [[hour repr:12]:[minute]:[second] [period]] [[hour]:[minute]:[second]]] \
+         [offset_hour sign:mandatory][optional [[offset_minute]]] [year]"
+    ),
+    format_description!(
+        version = 2,
+        "[weekday repr:short] [day padding:none] [month repr:short] [year] \
+         [first [[hour repr:12]:[minute]:[second] [period]] [[hour]:[minute]:[second]]] \
+         [offset_hour sign:mandatory][optional [[offset_minute]]]"
+    ),
+];
+
+/// Parses a date and time with a UTC offset, a Unix time, or an age such as `5 minutes ago`.
+///
+/// # Errors
+/// If the text is invalid or ambiguous. A time without an offset is ambiguous, and so is a zone abbreviation such as `CST`.
 pub fn parse(text: &str) -> Result<u64, String> {
-    if !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit()) {
-        return text.parse().map_err(|_| format!("{text} milliseconds since 1970 are more than there can be"));
+    parse_at(text.trim(), super::boot::now().wall.0).ok_or_else(|| {
+        format!(
+            "invalid or ambiguous time `{text}`: expected a time since 1970 with Z, UTC or a numeric offset (2026-11-21T16:55:12Z, \
+             2026-11-21 17:55:12 +01:00), Unix seconds or milliseconds, or an age (5 minutes ago)"
+        )
+    })
+}
+
+fn parse_at(text: &str, now_ms: u64) -> Option<u64> {
+    if text.bytes().all(|byte| byte.is_ascii_digit()) {
+        return text.parse().ok().map(|number| if UNIX_SECONDS.contains(&number) { number * 1000 } else { number });
     }
-    let unusable =
-        || format!("`{text}` is no moment: give 2026-11-21T16:55:12Z, with Z or an offset like +01:00, or milliseconds since 1970");
-    let read: Datetime = text.parse().map_err(|_| unusable())?;
-    let (Some(date), Some(time), Some(offset)) = (read.date, read.time, read.offset) else { return Err(unusable()) };
-    let minutes = match offset {
-        Offset::Z => 0,
-        Offset::Custom { minutes } => i64::from(minutes),
-    };
-    let seconds = i64::from(time.hour) * 3600 + i64::from(time.minute) * 60 + i64::from(time.second.unwrap_or(0)) - minutes * 60;
-    let days = days_from_civil(i64::from(date.year), i64::from(date.month), i64::from(date.day));
-    let ms = days * DAY_MS + seconds * 1000 + i64::from(time.nanosecond.unwrap_or(0) / 1_000_000);
-    u64::try_from(ms).map_err(|_| format!("{text} is before 1970"))
+    if let Some(age) = text.strip_suffix(" ago") {
+        return now_ms.checked_sub(parse_span(age)?);
+    }
+    let unix = format_description!(version = 2, "@[unix_timestamp][optional [.[subsecond]]]");
+    let mut spelled = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    if spelled.starts_with(|first: char| first.is_ascii_digit()) {
+        spelled.make_ascii_uppercase();
+    }
+    let spelled = ["UTC", "GMT", "Z"].iter().fold(spelled, |spelled, zone| spelled.replace(zone, "+0000"));
+    let parsed = (OffsetDateTime::parse(text, &Rfc3339).ok())
+        .or_else(|| FORMATS.iter().chain([&unix]).find_map(|format| OffsetDateTime::parse(&spelled, format).ok()))
+        .or_else(|| OffsetDateTime::parse(text, &Iso8601::PARSING).ok())
+        .or_else(|| OffsetDateTime::parse(&spelled, &Rfc2822).ok().filter(|_| spelled.ends_with(|last: char| last.is_ascii_digit())))?;
+    u64::try_from(parsed.unix_timestamp_nanos().div_euclid(1_000_000)).ok()
 }
 
-/// Writes a moment, in UTC.
+/// Formats a timestamp as RFC 3339 in UTC, with milliseconds. Saturates at the end of the year 9999.
 pub fn show(ms: u64) -> String {
-    let (year, month, day, rest) = civil(ms);
-    format!("{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}.{:03}Z", rest / 3_600_000, rest / 60_000 % 60, rest / 1000 % 60, rest % 1000)
+    let time = OffsetDateTime::UNIX_EPOCH.saturating_add(Duration::milliseconds(i64::try_from(ms).unwrap_or(i64::MAX)));
+    time.format(format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z")).expect("all components exist")
 }
 
-/// The same without what a file's name should not have. Sorts as the moments do.
+/// Formats a timestamp for use in a file name. The names sort chronologically.
 pub fn name(ms: u64) -> String {
     show(ms).replace([':', '-'], "").replace('.', "")
 }
 
-/// A length of time such as `7d`, `12h`, `30m` or `90s`, in milliseconds.
+/// Parses a duration such as `7d`, `12h`, `30m`, `90s` or `5 minutes` into milliseconds.
 pub fn parse_span(text: &str) -> Option<u64> {
-    const UNITS: [(char, u64); 4] = [('d', 86_400_000), ('h', 3_600_000), ('m', 60_000), ('s', 1000)];
-    UNITS.iter().find_map(|(unit, ms)| text.strip_suffix(*unit)?.parse::<u64>().ok()?.checked_mul(*ms))
-}
-
-fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let era = year.div_euclid(400);
-    let of_era = year.rem_euclid(400);
-    let of_year = (153 * (month + if month > 2 { -3 } else { 9 }) + 2) / 5 + day - 1;
-    era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + of_year - 719_468
-}
-
-/// Year, month, day, and the milliseconds of that day.
-fn civil(ms: u64) -> (u64, u64, u64, u64) {
-    let (days, rest) = (ms / DAY_MS as u64 + 719_468, ms % DAY_MS as u64);
-    let (era, of_era) = (days / 146_097, days % 146_097);
-    let year_of_era = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let of_year = of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted = (5 * of_year + 2) / 153;
-    let day = of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
-    (era * 400 + year_of_era + u64::from(month <= 2), month, day, rest)
+    let (count, unit) = text.split_at(text.find(char::is_alphabetic)?);
+    let unit_ms = match unit {
+        "d" | "day" | "days" => 86_400_000,
+        "h" | "hour" | "hours" => 3_600_000,
+        "m" | "min" | "minute" | "minutes" => 60_000,
+        "s" | "sec" | "second" | "seconds" => 1000,
+        _ => return None,
+    };
+    count.trim_end().parse::<u64>().ok()?.checked_mul(unit_ms)
 }
 
 #[cfg(test)]
@@ -81,8 +106,50 @@ mod tests {
         assert_eq!(name(1_795_280_112_123), "20261121T165512123Z");
         // Every day of four centuries, and the leap days among them.
         for day in 0..146_097 {
-            let ms = day * DAY_MS as u64 + 12_345_678;
+            let ms = day * 86_400_000 + 12_345_678;
             assert_eq!(parse(&show(ms)), Ok(ms));
+        }
+    }
+
+    const SPELLINGS: [&str; 16] = [
+        "2026-11-21 16:55:00 UTC",
+        "2026-11-21t16:55z",
+        "2026-11-21T17:55:00+0100",
+        "2026-11-21 11:55:00.000 -05",
+        "2026-11-21 22:25:00 +05:30",
+        "2026-11-21T16:55:00,000000000+00:00",
+        "20261121T165500Z",
+        "Sat Nov 21 16:55:00 UTC 2026",
+        "Sat Nov 21 04:55:00 PM UTC 2026",
+        "Sat 21 Nov 2026 04:55:00 PM UTC",
+        "Sat, 21 Nov 2026 17:55:00 +0100",
+        "Sat, 21 Nov 2026 16:55:00 GMT",
+        "@1795280100",
+        "1795280100",
+        "5 minutes ago",
+        "300s ago",
+    ];
+
+    #[test]
+    fn common_spellings_are_accepted() {
+        for text in SPELLINGS {
+            assert_eq!(parse_at(text, 1_795_280_400_000), Some(1_795_280_100_000), "{text}");
+        }
+        assert_eq!(parse("@1795280100.25"), Ok(1_795_280_100_250));
+        assert_eq!(parse("Sun Nov  1 04:00:00 UTC 2026"), parse("2026-11-01T04:00:00Z"));
+        for text in ["Sat Nov 21 16:55:00 CST 2026", "Sat, 21 Nov 2026 16:55:00 CST", "2026-11-21 16:55:00 UTC+1", "2026-02-30T00:00:00Z"] {
+            assert!(parse(text).is_err(), "{text}");
+        }
+        assert_eq!(show(u64::MAX), "9999-12-31T23:59:59.999Z");
+    }
+
+    #[test]
+    fn a_stray_character_is_rejected_at_any_position() {
+        for text in SPELLINGS {
+            for at in 0..=text.len() {
+                let mangled = format!("{}é{}", &text[..at], &text[at..]);
+                assert!(parse(&mangled).is_err(), "{mangled}");
+            }
         }
     }
 
