@@ -1,10 +1,14 @@
-//! What people type at a terminal: [`cli`] talks to a server, [`status`] says how it is, [`top`] shows it live, [`doctor`] examines it and
-//! the machine below, [`tune`] changes that machine.
+//! Command-line tools: [`cli`] runs commands, [`status`] and [`top`] monitor a server, [`doctor`] diagnoses it and its host, and
+//! [`tune`] adjusts kernel settings.
 //!
-//! All but the last are outside clients of a running server, of Redis and Valkey too as far as those can answer. Data goes to the standard
-//! output, everything else to the standard error; what ends a command is told by its exit code. None of it is part of a server.
+//! All but `tune` are ordinary clients and also work with Redis and Valkey. Results go to standard output and diagnostics to
+//! standard error.
 
 #![forbid(unsafe_code)]
+
+// Replaces the print macros with versions that tolerate a closed pipe.
+#[macro_use]
+extern crate client;
 
 pub mod cli;
 pub mod doctor;
@@ -21,75 +25,68 @@ pub mod top;
 pub mod tune;
 
 use std::fmt;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
-/// The server answered an error, or is not as it should be.
+/// The server returned an error or is unhealthy.
 const EXIT_WRONG: u8 = 1;
-/// The command line makes no sense.
+/// Invalid command line.
 const EXIT_USAGE: u8 = 2;
-/// No server answers there.
+/// The connection failed.
 const EXIT_UNREACHABLE: u8 = 6;
-/// Somebody pressed Ctrl-C; what a shell says of programs that end by it.
+/// Interrupted by Ctrl-C (128 + SIGINT).
 const EXIT_INTERRUPTED: u8 = 130;
 
-/// Why something could not be done, for people. Never holds a password.
-#[derive(Debug, PartialEq, Eq)]
-enum Trouble {
-    /// What was typed makes no sense.
+/// A failure that ends a command. Never contains a password.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+enum ToolError {
+    /// Invalid arguments or input.
+    #[error("{}", reply::harmless(.0))]
     Usage(String),
-    /// No server answers there, or no more.
+    /// The connection failed or was lost.
+    #[error("{}", reply::harmless(.0))]
     Unreachable(String),
-    /// The server answered an error.
+    /// The server returned an error.
+    #[error("{}", reply::harmless(.0))]
     Refused(String),
-    /// The machine refuses a file, a program, a terminal.
+    /// A local file, process or terminal operation failed.
+    #[error("{}", reply::harmless(.0))]
     Machine(String),
-    /// Somebody pressed Ctrl-C.
+    /// The user pressed Ctrl-C.
+    #[error("interrupted")]
     Interrupted,
-    /// Whoever read our output has had enough.
-    Unread,
+    /// The reader of standard output has exited.
+    #[error("broken pipe")]
+    BrokenPipe,
 }
 
-impl Trouble {
-    /// An error of the machine with the step it happened in.
-    fn step(what: impl fmt::Display) -> impl FnOnce(io::Error) -> Trouble {
+impl ToolError {
+    /// Adds context to an I/O error.
+    fn step(what: impl fmt::Display) -> impl FnOnce(io::Error) -> ToolError {
         move |error| match error.kind() {
-            io::ErrorKind::BrokenPipe => Trouble::Unread,
-            _ => Trouble::Machine(format!("{what}: {error}")),
+            io::ErrorKind::BrokenPipe => ToolError::BrokenPipe,
+            _ => ToolError::Machine(format!("{what}: {error}")),
         }
     }
 
-    /// Says it and gives the exit code that stands for it.
-    fn tell(&self) -> u8 {
+    /// Prints the error and returns its exit status.
+    fn report(&self) -> u8 {
         match self {
-            Trouble::Interrupted => return EXIT_INTERRUPTED,
-            Trouble::Unread => return 0,
-            // A terminal that is gone hears nothing, which is no reason to panic.
-            _ => drop(writeln!(io::stderr(), "corewheel: {self}")),
+            ToolError::Interrupted => return EXIT_INTERRUPTED,
+            ToolError::BrokenPipe => return 0,
+            _ => eprintln!("corewheel: {self}"),
         }
         match self {
-            Trouble::Usage(_) => EXIT_USAGE,
-            Trouble::Unreachable(_) => EXIT_UNREACHABLE,
+            ToolError::Usage(_) => EXIT_USAGE,
+            ToolError::Unreachable(_) => EXIT_UNREACHABLE,
             _ => EXIT_WRONG,
         }
     }
 }
 
-impl fmt::Display for Trouble {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Trouble::Usage(text) | Trouble::Unreachable(text) | Trouble::Refused(text) | Trouble::Machine(text) => {
-                f.write_str(&reply::harmless(text))
-            }
-            Trouble::Interrupted => f.write_str("interrupted"),
-            Trouble::Unread => f.write_str("nobody reads what is written"),
-        }
-    }
-}
-
-/// The exit code of a command that ended like this.
-fn ended(outcome: Result<u8, Trouble>) -> ExitCode {
-    ExitCode::from(outcome.unwrap_or_else(|trouble| trouble.tell()))
+/// Converts a command's result to an exit status.
+fn ended(outcome: Result<u8, ToolError>) -> ExitCode {
+    ExitCode::from(outcome.unwrap_or_else(|trouble| trouble.report()))
 }
 
 /// Output format for reports.
@@ -101,7 +98,7 @@ enum Output {
     Json,
 }
 
-/// Whether the standard output may be coloured: a terminal, and nobody said `NO_COLOR`.
+/// Whether standard output is a color terminal and `NO_COLOR` is unset.
 fn is_colourful() -> bool {
     let refused =
         std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty()) || std::env::var_os("TERM").is_some_and(|term| term == "dumb");

@@ -4,13 +4,12 @@ use crate::format::{bytes, count, micros, percent, span, strip};
 use crate::health::{Problem, problems};
 use crate::histogram::Histogram;
 use crate::info::Info;
-use crate::link::{Link, Patience};
+use crate::link::{Link, WaitPolicy};
 use crate::target::TargetOptions;
-use crate::{EXIT_WRONG, Output, Trouble, ended, is_colourful, reply};
+use crate::{EXIT_WRONG, Output, ToolError, ended, is_colourful, reply};
 use clap::Args;
 use serde::Serialize;
 use std::fmt::Write as _;
-use std::io::Write as _;
 use std::process::ExitCode;
 
 /// Show a summary of server health.
@@ -116,18 +115,18 @@ pub fn run(options: StatusOptions) -> ExitCode {
     ended(tell(&options))
 }
 
-fn tell(options: &StatusOptions) -> Result<u8, Trouble> {
-    let (place, login) = options.target.resolve()?;
-    let mut link = Link::connect(&place, &login, "corewheel-status", Patience::short())?;
+fn tell(options: &StatusOptions) -> Result<u8, ToolError> {
+    let (endpoint, login) = options.target.resolve()?;
+    let mut link = Link::connect(&endpoint, &login, "corewheel-status", WaitPolicy::short())?;
     let info = Info::parse(&reply::text(&link.ask("INFO everything")?).unwrap_or_default());
     // Redis has it since 7.0, and a user may have no right to it.
     let latency = link.ask("LATENCY HISTOGRAM").ok();
-    let status = Status::read(&info, latency.as_ref().and_then(latency_of), link.place().to_string());
+    let status = Status::read(&info, latency.as_ref().and_then(latency_of), link.endpoint().to_string());
     let text = match options.output {
         Output::Text => status.text(is_colourful()),
         Output::Json => serde_json::to_string_pretty(&status).expect("plain fields") + "\n",
     };
-    std::io::stdout().write_all(text.as_bytes()).map_err(Trouble::step("the standard output"))?;
+    print!("{text}");
     Ok(if status.healthy { 0 } else { EXIT_WRONG })
 }
 

@@ -17,9 +17,9 @@ mod secret;
 mod session;
 mod text;
 
-use crate::link::Patience;
+use crate::link::WaitPolicy;
 use crate::target::TargetOptions;
-use crate::{EXIT_WRONG, Trouble, ended, reply};
+use crate::{EXIT_WRONG, ToolError, ended, reply};
 use clap::Args;
 use confirm::{Danger, danger};
 use line::Request;
@@ -92,14 +92,14 @@ fn exit_code(went_well: bool) -> u8 {
 
 struct Client {
     session: Rc<RefCell<Session>>,
-    patience: Patience,
+    wait_policy: WaitPolicy,
     format: Format,
     follows: bool,
     is_sure: bool,
 }
 
 impl Client {
-    fn open(options: CliOptions) -> Result<(Client, Vec<Vec<u8>>), Trouble> {
+    fn open(options: CliOptions) -> Result<(Client, Vec<Vec<u8>>), ToolError> {
         let format = match options.output {
             Some(format) => format,
             None if options.json => Format::Json,
@@ -107,18 +107,19 @@ impl Client {
             None => Format::Text,
         };
         let (place, login) = options.target.resolve()?;
-        let patience = Patience::default();
-        let session = Session::open(place, login, options.cluster, patience.clone())?;
-        let client = Client { session: Rc::new(RefCell::new(session)), patience, format, follows: options.cluster, is_sure: options.yes };
+        let wait_policy = WaitPolicy::default();
+        let session = Session::open(place, login, options.cluster, wait_policy.clone())?;
+        let client =
+            Client { session: Rc::new(RefCell::new(session)), wait_policy, format, follows: options.cluster, is_sure: options.yes };
         Ok((client, options.command.into_iter().map(OsString::into_vec).collect()))
     }
 
     /// Requests from the standard input, a line each. Errors are told with their line, and the rest goes on.
-    fn read_commands(&self) -> Result<u8, Trouble> {
+    fn read_commands(&self) -> Result<u8, ToolError> {
         let mut all_well = true;
         for (index, line) in io::stdin().lock().split(b'\n').enumerate() {
-            let line = line.map_err(Trouble::step("cannot read standard input"))?;
-            let words = split_words(&line).ok_or_else(|| Trouble::Usage(format!("line {}: unbalanced quotes", index + 1)))?;
+            let line = line.map_err(ToolError::step("cannot read standard input"))?;
+            let words = split_words(&line).ok_or_else(|| ToolError::Usage(format!("line {}: unbalanced quotes", index + 1)))?;
             if words.is_empty() {
                 continue;
             }
@@ -131,7 +132,7 @@ impl Client {
     }
 
     /// Asks if need be, sends, and shows what comes back; says whether it was no error.
-    fn run(&self, request: &Request) -> Result<bool, Trouble> {
+    fn run(&self, request: &Request) -> Result<bool, ToolError> {
         if !self.may_run(&request.words)? {
             return Ok(false);
         }
@@ -141,7 +142,7 @@ impl Client {
                     "{} streams its output and cannot be piped from the prompt; pipe `corewheel cli` in your shell instead",
                     request.name().to_uppercase()
                 );
-                return Err(Trouble::Usage(what));
+                return Err(ToolError::Usage(what));
             }
             return self.listen(&request.words).map(|()| true);
         }
@@ -149,7 +150,7 @@ impl Client {
     }
 
     /// Sends and shows what comes back, without any question.
-    fn ask(&self, request: &Request) -> Result<bool, Trouble> {
+    fn ask(&self, request: &Request) -> Result<bool, ToolError> {
         let reply = self.session.borrow_mut().call(&request.words)?;
         match &request.pipe {
             Some(command) => pipe(&reply, self.format, command)?,
@@ -163,7 +164,7 @@ impl Client {
     }
 
     /// Shows what comes unasked. In text, a message is its channel and what was said.
-    fn listen(&self, words: &[Vec<u8>]) -> Result<(), Trouble> {
+    fn listen(&self, words: &[Vec<u8>]) -> Result<(), ToolError> {
         let format = self.format;
         self.session.borrow_mut().listen(words, |value| match (format, reply::parts(value)) {
             (Format::Text, [kind, channel, payload]) if matches!(text_of(kind).as_str(), "message" | "smessage") => {
@@ -181,12 +182,12 @@ impl Client {
     }
 
     /// Whether a request that cannot be taken back is meant. Where nobody can be asked, the command line has to say so.
-    fn may_run(&self, words: &[Vec<u8>]) -> Result<bool, Trouble> {
+    fn may_run(&self, words: &[Vec<u8>]) -> Result<bool, ToolError> {
         let Some(danger) = danger(words).filter(|_| !self.is_sure) else { return Ok(true) };
         if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
             return match danger {
                 Danger::Keys | Danger::ManyKeys(_) => Ok(true),
-                _ => Err(Trouble::Usage(format!(
+                _ => Err(ToolError::Usage(format!(
                     "{} cannot be undone and requires --yes in non-interactive mode",
                     String::from_utf8_lossy(&words[0]).to_uppercase()
                 ))),
@@ -208,9 +209,9 @@ fn text_of(value: &Value) -> String {
     reply::text(value).unwrap_or_default()
 }
 
-fn unusable(error: ReadlineError) -> Trouble {
+fn unusable(error: ReadlineError) -> ToolError {
     match error {
-        ReadlineError::Interrupted | ReadlineError::Eof => Trouble::Interrupted,
-        error => Trouble::Machine(format!("terminal error: {error}")),
+        ReadlineError::Interrupted | ReadlineError::Eof => ToolError::Interrupted,
+        error => ToolError::Machine(format!("terminal error: {error}")),
     }
 }

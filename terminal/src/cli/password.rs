@@ -1,7 +1,7 @@
 //! A password that is typed and not shown.
 
 use super::unusable;
-use crate::Trouble;
+use crate::ToolError;
 use rustyline::completion::Completer;
 use rustyline::highlight::{CmdKind, Highlighter};
 use rustyline::hint::Hinter;
@@ -12,9 +12,9 @@ use std::borrow::Cow;
 use std::io::{self, IsTerminal};
 
 /// Asks for a password without showing it.
-pub(crate) fn ask_password() -> Result<Vec<u8>, Trouble> {
+pub(crate) fn ask_password() -> Result<Vec<u8>, ToolError> {
     if !io::stdin().is_terminal() {
-        return Err(Trouble::Usage("--askpass requires a terminal; use --password-file or COREWHEEL_PASSWORD".to_owned()));
+        return Err(ToolError::Usage("--askpass requires a terminal; use --password-file or COREWHEEL_PASSWORD".to_owned()));
     }
     // Hidden by its colouring, so colour is needed whatever the environment says.
     let config = Config::builder().color_mode(ColorMode::Forced).build();

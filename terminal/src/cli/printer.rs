@@ -1,7 +1,7 @@
 //! Where replies go, and what they look like there.
 
 use super::{json, text};
-use crate::Trouble;
+use crate::ToolError;
 use shards::wire::Value;
 use std::io::{self, Write};
 use std::process::{Command, Stdio};
@@ -32,22 +32,22 @@ impl Format {
 }
 
 /// Writes a reply to the standard output. An error goes to the standard error, so that no program takes it for data.
-pub(super) fn print(value: &Value, format: Format) -> Result<(), Trouble> {
+pub(super) fn print(value: &Value, format: Format) -> Result<(), ToolError> {
     if let Value::Error(_) = value {
         eprint!("{}", text::show(value));
         return Ok(());
     }
     let mut out = io::stdout().lock();
-    out.write_all(&format.show(value)).and_then(|()| out.flush()).map_err(Trouble::step("cannot write to standard output"))
+    out.write_all(&format.show(value)).and_then(|()| out.flush()).map_err(ToolError::step("cannot write to standard output"))
 }
 
 /// Gives a reply to a shell's command, as bytes unless JSON is wanted.
-pub(super) fn pipe(value: &Value, format: Format, command: &str) -> Result<(), Trouble> {
+pub(super) fn pipe(value: &Value, format: Format, command: &str) -> Result<(), ToolError> {
     if let Value::Error(_) = value {
         return print(value, format);
     }
     let format = if format == Format::Json { format } else { Format::Raw };
-    let failed = || Trouble::step(format!("cannot run `{command}`"));
+    let failed = || ToolError::step(format!("cannot run `{command}`"));
     let mut child = Command::new("sh").args(["-c", command]).stdin(Stdio::piped()).spawn().map_err(failed())?;
     let written = child.stdin.take().expect("it was asked for").write_all(&format.show(value));
     child.wait().map_err(failed())?;

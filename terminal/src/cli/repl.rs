@@ -6,7 +6,7 @@ use super::history::{History, LINES_MAX};
 use super::line::{Line, Request};
 use super::session::is_endless;
 use super::{Client, unusable};
-use crate::Trouble;
+use crate::ToolError;
 use crate::format::micros;
 use rustyline::error::ReadlineError;
 use rustyline::history::MemHistory;
@@ -33,9 +33,9 @@ pub(super) struct Repl {
 }
 
 impl Repl {
-    pub(super) fn begin(client: Client) -> Result<Repl, Trouble> {
-        signal_hook::flag::register(signal_hook::consts::SIGINT, client.patience.interrupted.clone())
-            .map_err(Trouble::step("cannot install the SIGINT handler"))?;
+    pub(super) fn begin(client: Client) -> Result<Repl, ToolError> {
+        signal_hook::flag::register(signal_hook::consts::SIGINT, client.wait_policy.interrupted.clone())
+            .map_err(ToolError::step("cannot install the SIGINT handler"))?;
         let catalog = Rc::new(catalog(&client));
         let config = Config::builder().completion_type(CompletionType::List).max_history_size(LINES_MAX).map_err(unusable)?.build();
         let memory = MemHistory::with_config(&config);
@@ -45,22 +45,22 @@ impl Repl {
         for line in history.load() {
             editor.add_history_entry(line).map_err(unusable)?;
         }
-        eprintln!("connected to {}; type `help` for help", client.session.borrow().place());
+        eprintln!("connected to {}; type `help` for help", client.session.borrow().endpoint());
         Ok(Repl { client, editor, history, catalog, tells_time: false })
     }
 
     /// Runs until Ctrl-D. A failed command does not end the session.
-    pub(super) fn hold(mut self) -> Result<u8, Trouble> {
+    pub(super) fn hold(mut self) -> Result<u8, ToolError> {
         while let Some(typed) = self.next_line()? {
             let done = match Line::parse(&typed) {
                 Ok(Line::Quit) => break,
                 Ok(line) => self.obey(line),
-                Err(wrong) => Err(Trouble::Usage(wrong)),
+                Err(wrong) => Err(ToolError::Usage(wrong)),
             };
             match done {
                 Ok(()) => {}
-                Err(Trouble::Unread) => break,
-                Err(Trouble::Interrupted) => eprintln!(),
+                Err(ToolError::BrokenPipe) => break,
+                Err(ToolError::Interrupted) => eprintln!(),
                 Err(trouble) => eprintln!("{trouble}"),
             }
         }
@@ -68,10 +68,10 @@ impl Repl {
     }
 
     /// Returns `None` at end of input.
-    fn next_line(&mut self) -> Result<Option<String>, Trouble> {
+    fn next_line(&mut self) -> Result<Option<String>, ToolError> {
         let typed = loop {
             let prompt = self.client.session.borrow().prompt();
-            self.client.patience.interrupted.store(false, Ordering::SeqCst);
+            self.client.wait_policy.interrupted.store(false, Ordering::SeqCst);
             match self.editor.readline(&prompt) {
                 Ok(typed) => break typed.trim().to_owned(),
                 Err(ReadlineError::Interrupted) => {}
@@ -85,7 +85,7 @@ impl Repl {
         Ok(Some(typed))
     }
 
-    fn obey(&mut self, line: Line) -> Result<(), Trouble> {
+    fn obey(&mut self, line: Line) -> Result<(), ToolError> {
         match line {
             Line::Nothing | Line::Quit => {}
             Line::Timing => {
@@ -109,16 +109,16 @@ impl Repl {
     }
 
     /// Repeats a request until Ctrl-C. A destructive command is confirmed once.
-    fn watch(&self, every: Duration, request: &Request) -> Result<(), Trouble> {
+    fn watch(&self, every: Duration, request: &Request) -> Result<(), ToolError> {
         if is_endless(&request.words) {
-            return Err(Trouble::Usage(format!("{} streams its output and cannot be repeated", request.name().to_uppercase())));
+            return Err(ToolError::Usage(format!("{} streams its output and cannot be repeated", request.name().to_uppercase())));
         }
         if !self.client.may_run(&request.words)? {
             return Ok(());
         }
         loop {
             self.client.ask(request)?;
-            self.client.patience.wait(every)?;
+            self.client.wait_policy.wait(every)?;
         }
     }
 }

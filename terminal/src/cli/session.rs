@@ -1,14 +1,14 @@
-//! A conversation that outlives its connection: it connects again when the server was away, remembers who is talking and about which
-//! database, and goes where a cluster says.
+//! A session that survives reconnects: it restores the login and database, and follows cluster redirects.
 //!
-//! A request that was under way when a connection broke is never sent again: it may have run.
+//! A request that was in flight when the connection failed is never resent, because it may have been executed.
 
 use super::confirm::{BYTES_BIG, Danger, KEYS_WEIGHED_MAX};
 use crate::format::{bytes, count};
 use crate::info::Info;
-use crate::link::{Link, Patience};
-use crate::target::{Login, Place};
-use crate::{Trouble, reply};
+use crate::link::{Link, WaitPolicy};
+use crate::target::Login;
+use crate::{ToolError, reply};
+use client::Endpoint;
 use shards::wire::Value;
 use std::time::{Duration, Instant};
 
@@ -20,10 +20,10 @@ const CONNECT_AGAIN: Duration = Duration::from_secs(1);
 
 /// The conversation.
 pub(super) struct Session {
-    place: Place,
+    endpoint: Endpoint,
     login: Login,
     follows: bool,
-    patience: Patience,
+    wait_policy: WaitPolicy,
     link: Option<Link>,
     /// Whether the server was out of reach when it was last wanted.
     is_away: bool,
@@ -35,57 +35,57 @@ pub(super) struct Session {
 
 impl Session {
     /// Begins with a connection, so that a wrong address is told at once.
-    pub(super) fn open(place: Place, login: Login, follows: bool, patience: Patience) -> Result<Session, Trouble> {
+    pub(super) fn open(endpoint: Endpoint, login: Login, follows: bool, wait_policy: WaitPolicy) -> Result<Session, ToolError> {
         let mut session =
-            Session { place, login, follows, patience, link: None, is_away: false, took: Duration::ZERO, is_in_transaction: false };
+            Session { endpoint, login, follows, wait_policy, link: None, is_away: false, took: Duration::ZERO, is_in_transaction: false };
         session.link()?;
         Ok(session)
     }
 
     /// What stands before the cursor: where, which database, whether in a transaction.
     pub(super) fn prompt(&self) -> String {
-        let place = if self.is_away { format!("{} (not connected)", self.place) } else { self.place.to_string() };
+        let endpoint = if self.is_away { format!("{} (not connected)", self.endpoint) } else { self.endpoint.to_string() };
         let db = if self.login.db > 0 { format!("[{}]", self.login.db) } else { String::new() };
-        format!("{place}{db}{}> ", if self.is_in_transaction { "(tx)" } else { "" })
+        format!("{endpoint}{db}{}> ", if self.is_in_transaction { "(tx)" } else { "" })
     }
 
-    pub(super) fn place(&self) -> &Place {
-        &self.place
+    pub(super) fn endpoint(&self) -> &Endpoint {
+        &self.endpoint
     }
 
     /// The connection; a new one where there is none, or where the server has hung up meanwhile.
-    fn link(&mut self) -> Result<&mut Link, Trouble> {
-        if self.link.as_mut().is_some_and(Link::is_over) {
+    pub(super) fn link(&mut self) -> Result<&mut Link, ToolError> {
+        if self.link.as_mut().is_some_and(Link::is_closed) {
             self.link = None;
             if std::mem::take(&mut self.is_in_transaction) {
-                return Err(Trouble::Unreachable(
+                return Err(ToolError::Unreachable(
                     "connection lost: the transaction was discarded and this command was not sent".to_owned(),
                 ));
             }
         }
         if self.link.is_none() {
             self.is_away = true;
-            self.link = Some(Link::connect(&self.place, &self.login, NAME, self.patience.clone())?);
+            self.link = Some(Link::connect(&self.endpoint, &self.login, NAME, self.wait_policy.clone())?);
             self.is_away = false;
         }
         Ok(self.link.as_mut().expect("it was just made"))
     }
 
     /// A request and its reply, which may be an error.
-    pub(super) fn call(&mut self, words: &[Vec<u8>]) -> Result<Value, Trouble> {
+    pub(super) fn call(&mut self, words: &[Vec<u8>]) -> Result<Value, ToolError> {
         let began = Instant::now();
         let mut value = self.call_here(words)?;
         for _ in 0..REDIRECTIONS_MAX {
             let Value::Error(text) = &value else { break };
             let Some((asks, to)) = redirection(text).filter(|_| self.follows) else { break };
-            let Some(place) = self.place.redirected(to) else { break };
+            let Some(endpoint) = self.endpoint.redirected(to) else { break };
             value = if asks {
                 // For this one request: the slot has not moved yet.
-                let mut link = Link::connect(&place, &Login { db: 0, ..self.login.clone() }, NAME, self.patience.clone())?;
+                let mut link = Link::connect(&endpoint, &Login { db: 0, ..self.login.clone() }, NAME, self.wait_policy.clone())?;
                 link.ask("ASKING")?;
                 link.call(words)?
             } else {
-                self.place = place;
+                self.endpoint = endpoint;
                 self.link = None;
                 self.call_here(words)?
             };
@@ -95,7 +95,7 @@ impl Session {
         Ok(value)
     }
 
-    fn call_here(&mut self, words: &[Vec<u8>]) -> Result<Value, Trouble> {
+    fn call_here(&mut self, words: &[Vec<u8>]) -> Result<Value, ToolError> {
         let name = words[0].to_ascii_lowercase();
         let is_unsubscribing = name.ends_with(b"unsubscribe");
         let link = self.link()?;
@@ -109,7 +109,7 @@ impl Session {
             }
         });
         match answer {
-            Err(Trouble::Unreachable(_)) if name == b"shutdown" => {
+            Err(ToolError::Unreachable(_)) if name == b"shutdown" => {
                 self.link = None;
                 Ok(Value::Status("OK".to_owned()))
             }
@@ -117,8 +117,8 @@ impl Session {
                 self.link = None;
                 self.is_in_transaction = false;
                 Err(match trouble {
-                    Trouble::Unreachable(why) => {
-                        Trouble::Unreachable(format!("{why}; the command may have been executed and was not retried"))
+                    ToolError::Unreachable(why) => {
+                        ToolError::Unreachable(format!("{why}; the command may have been executed and was not retried"))
                     }
                     other => other,
                 })
@@ -157,7 +157,7 @@ impl Session {
 
     /// Sends a request that has no end, and hands on what comes until somebody presses Ctrl-C. Once it has worked, a server that goes is
     /// waited for and asked again.
-    pub(super) fn listen(&mut self, words: &[Vec<u8>], mut heard: impl FnMut(&Value) -> Result<(), Trouble>) -> Result<(), Trouble> {
+    pub(super) fn listen(&mut self, words: &[Vec<u8>], mut heard: impl FnMut(&Value) -> Result<(), ToolError>) -> Result<(), ToolError> {
         let mut has_heard = false;
         loop {
             let ended = self.listen_once(words, &mut |value| {
@@ -167,16 +167,16 @@ impl Session {
             // Whatever this connection still wants to tell is told to nobody.
             self.link = None;
             match ended {
-                Err(Trouble::Unreachable(why)) if has_heard => {
+                Err(ToolError::Unreachable(why)) if has_heard => {
                     eprintln!("{why}; reconnecting");
-                    self.patience.wait(CONNECT_AGAIN)?;
+                    self.wait_policy.wait(CONNECT_AGAIN)?;
                 }
                 ended => return ended,
             }
         }
     }
 
-    fn listen_once(&mut self, words: &[Vec<u8>], heard: &mut dyn FnMut(&Value) -> Result<(), Trouble>) -> Result<(), Trouble> {
+    fn listen_once(&mut self, words: &[Vec<u8>], heard: &mut dyn FnMut(&Value) -> Result<(), ToolError>) -> Result<(), ToolError> {
         let link = self.link()?;
         link.send(words)?;
         loop {
@@ -199,21 +199,21 @@ impl Session {
 
     /// What to ask before a dangerous request, with what would be lost; `None` if it is not worth a question.
     pub(super) fn question(&mut self, danger: Danger, words: &[Vec<u8>]) -> Option<String> {
-        let place = self.place.clone();
+        let endpoint = self.endpoint.clone();
         Some(match danger {
             Danger::Everything => {
                 let info = self.look(&["INFO", "keyspace"]).and_then(|told| reply::text(&told)).unwrap_or_default();
                 let info = Info::parse(&info);
                 let keys: Vec<f64> = info.numbered("db").filter_map(|(_, row)| row.number("keys")).collect();
-                format!("This deletes all {} keys in {} databases on {place}.", count(keys.iter().sum()), keys.len())
+                format!("This deletes all {} keys in {} databases on {endpoint}.", count(keys.iter().sum()), keys.len())
             }
             Danger::Database => {
                 let keys = self.look(&["DBSIZE"]).and_then(|told| reply::number(&told));
                 let keys = keys.map_or_else(|| "all keys".to_owned(), |keys| format!("all {} keys", count(keys as f64)));
-                format!("This deletes {keys} in database {} on {place}.", self.login.db)
+                format!("This deletes {keys} in database {} on {endpoint}.", self.login.db)
             }
-            Danger::Stop => format!("This stops the server at {place}."),
-            Danger::ManyKeys(keys) => format!("This deletes {keys} keys on {place}."),
+            Danger::Stop => format!("This stops the server at {endpoint}."),
+            Danger::ManyKeys(keys) => format!("This deletes {keys} keys on {endpoint}."),
             Danger::Keys => {
                 if self.is_in_transaction {
                     return None;
@@ -226,7 +226,7 @@ impl Session {
                 if total < BYTES_BIG {
                     return None;
                 }
-                format!("This deletes {} of data on {place}.", bytes(total))
+                format!("This deletes {} of data on {endpoint}.", bytes(total))
             }
         })
     }

@@ -2,13 +2,14 @@
 //!
 //! Of the machine only what concerns the server: a remote one is known by its own words alone.
 
-use crate::Trouble;
+use crate::ToolError;
 use crate::host::Host;
 use crate::info::Info;
-use crate::link::{Link, Patience};
+use crate::link::{Link, WaitPolicy};
 use crate::reply::{pairs, text};
-use crate::target::{Login, Place};
+use crate::target::Login;
 use crate::tune::{self, Matter, Needs};
+use client::Endpoint;
 use serde::Serialize;
 use shards::wire::Value;
 use std::collections::BTreeMap;
@@ -56,7 +57,7 @@ pub(super) struct Disk {
 }
 
 impl Facts {
-    pub(super) fn gather(link: &mut Link, place: &Place, login: &Login) -> Result<Facts, Trouble> {
+    pub(super) fn gather(link: &mut Link, endpoint: &Endpoint, login: &Login) -> Result<Facts, ToolError> {
         let info = Info::parse(&text(&link.ask("INFO everything")?).unwrap_or_default());
         // A user may have no right to it, and a provider may have taken it away.
         let config = link.ask("CONFIG GET *").unwrap_or(Value::Null);
@@ -65,15 +66,15 @@ impl Facts {
             (name, value)
         });
         let config: BTreeMap<String, String> = config.collect();
-        let machine = place.is_local().then(|| Machine::read(&info, config.get("dir").map(String::as_str)));
-        Ok(Facts { asks_for_password: asks_for_password(place, login), is_local: place.is_local(), machine, info, config })
+        let machine = endpoint.is_local().then(|| Machine::read(&info, config.get("dir").map(String::as_str)));
+        Ok(Facts { asks_for_password: asks_for_password(endpoint, login), is_local: endpoint.is_local(), machine, info, config })
     }
 }
 
 /// Tried rather than read: users, files and settings all have a say in it.
-fn asks_for_password(place: &Place, login: &Login) -> Option<bool> {
-    let nobody = Login { user: None, password: None, db: 0 };
-    let mut link = Link::connect(place, &nobody, NAME, Patience::short()).ok()?;
+fn asks_for_password(endpoint: &Endpoint, login: &Login) -> Option<bool> {
+    let nobody = Login { user: None, password: None, tls: login.tls.clone(), db: 0 };
+    let mut link = Link::connect(endpoint, &nobody, NAME, WaitPolicy::short()).ok()?;
     match link.call(&["PING"]).ok()? {
         Value::Error(text) if text.starts_with("NOAUTH") => Some(true),
         // Another reason than a missing password.

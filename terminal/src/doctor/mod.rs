@@ -7,14 +7,13 @@ mod checks;
 mod facts;
 mod redaction;
 
-use crate::link::{Link, Patience};
+use crate::link::{Link, WaitPolicy};
 use crate::target::TargetOptions;
-use crate::{EXIT_WRONG, Output, Trouble, ended, is_colourful, reply};
+use crate::{EXIT_WRONG, Output, ToolError, ended, is_colourful, reply};
 use checks::{Finding, Verdict, examine};
 use clap::Args;
 use facts::Facts;
 use serde::Serialize;
-use std::io::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -56,13 +55,13 @@ pub fn run(options: DoctorOptions) -> ExitCode {
     ended(tell(&options))
 }
 
-fn tell(options: &DoctorOptions) -> Result<u8, Trouble> {
-    let (place, login) = options.target.resolve()?;
-    let mut link = Link::connect(&place, &login, "corewheel-doctor", Patience::short())?;
-    let facts = Facts::gather(&mut link, &place, &login)?;
+fn tell(options: &DoctorOptions) -> Result<u8, ToolError> {
+    let (endpoint, login) = options.target.resolve()?;
+    let mut link = Link::connect(&endpoint, &login, "corewheel-doctor", WaitPolicy::short())?;
+    let facts = Facts::gather(&mut link, &endpoint, &login)?;
     let (server, version) = facts.info.server();
     let report =
-        Report { address: place.to_string(), server, version, machine_examined: facts.machine.is_some(), findings: examine(&facts) };
+        Report { address: endpoint.to_string(), server, version, machine_examined: facts.machine.is_some(), findings: examine(&facts) };
     let json = serde_json::to_string_pretty(&report).expect("plain fields") + "\n";
     if let Some(path) = &options.bundle {
         let now_s = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
@@ -70,16 +69,16 @@ fn tell(options: &DoctorOptions) -> Result<u8, Trouble> {
         eprintln!("wrote {}; review it before sharing", path.display());
     }
     let text = if options.output == Output::Json { json } else { report.text(is_colourful()) };
-    std::io::stdout().write_all(text.as_bytes()).map_err(Trouble::step("the standard output"))?;
+    print!("{text}");
     let is_bad = report.findings.iter().any(|finding| finding.verdict == Verdict::Bad);
     Ok(if is_bad { EXIT_WRONG } else { 0 })
 }
 
 /// What goes into a bundle.
-fn files(link: &mut Link, facts: &Facts, report: &Report, json: &str) -> Result<Vec<(&'static str, String)>, Trouble> {
+fn files(link: &mut Link, facts: &Facts, report: &Report, json: &str) -> Result<Vec<(&'static str, String)>, ToolError> {
     // What this server does not know is said in its place.
     let mut ask = |line: &str| match link.ask(line) {
-        Err(Trouble::Refused(why)) => Ok(shards::wire::Value::Error(why)),
+        Err(ToolError::Refused(why)) => Ok(shards::wire::Value::Error(why)),
         answer => answer,
     };
     let latency = [ask("LATENCY LATEST")?, ask("LATENCY HISTOGRAM")?].map(|told| told.to_string()).join("\n");

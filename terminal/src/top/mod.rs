@@ -6,9 +6,9 @@ mod sample;
 mod screen;
 
 use crate::format::read_span;
-use crate::link::{Link, Patience};
+use crate::link::{Link, WaitPolicy};
 use crate::target::TargetOptions;
-use crate::{EXIT_INTERRUPTED, Trouble, ended, is_colourful};
+use crate::{EXIT_INTERRUPTED, ToolError, ended, is_colourful};
 use clap::Args;
 use ratatui::DefaultTerminal;
 use ratatui::crossterm::event::{self, Event, KeyCode, KeyEventKind, KeyModifiers};
@@ -51,17 +51,17 @@ pub fn run(options: TopOptions) -> ExitCode {
     ended(show(&options))
 }
 
-fn show(options: &TopOptions) -> Result<u8, Trouble> {
+fn show(options: &TopOptions) -> Result<u8, ToolError> {
     if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
-        return Err(Trouble::Usage("top requires a terminal; use `corewheel status -o json` in scripts".to_owned()));
+        return Err(ToolError::Usage("top requires a terminal; use `corewheel status -o json` in scripts".to_owned()));
     }
-    let (place, login) = options.target.resolve()?;
-    let link = Link::connect(&place, &login, NAME, Patience::short())?;
-    let address = link.place().to_string();
-    let samples = watch(link, place, login, NAME, options.interval);
+    let (endpoint, login) = options.target.resolve()?;
+    let link = Link::connect(&endpoint, &login, NAME, WaitPolicy::short())?;
+    let address = link.endpoint().to_string();
+    let samples = watch(link, endpoint, login, NAME, options.interval);
     let stop = Arc::new(AtomicBool::new(false));
     for signal in [SIGHUP, SIGINT, SIGQUIT, SIGTERM] {
-        signal_hook::flag::register(signal, stop.clone()).map_err(Trouble::step("cannot install signal handlers"))?;
+        signal_hook::flag::register(signal, stop.clone()).map_err(ToolError::step("cannot install signal handlers"))?;
     }
     end_where_stuck(stop.clone());
     let mut terminal = Taken::take()?;
@@ -115,8 +115,8 @@ fn end_where_stuck(stop: Arc<AtomicBool>) {
     });
 }
 
-fn failed() -> impl FnOnce(io::Error) -> Trouble {
-    Trouble::step("terminal error")
+fn failed() -> impl FnOnce(io::Error) -> ToolError {
+    ToolError::step("terminal error")
 }
 
 /// A terminal with a screen of ours on it, which goes with this. Never dropped by itself: it would say on the standard error that it cannot show
@@ -125,7 +125,7 @@ struct Taken(ManuallyDrop<DefaultTerminal>);
 
 impl Taken {
     /// A panic, too, puts the terminal back before it is told.
-    fn take() -> Result<Taken, Trouble> {
+    fn take() -> Result<Taken, ToolError> {
         ratatui::try_init().map(ManuallyDrop::new).map(Taken).map_err(|error| {
             let _ = ratatui::try_restore();
             failed()(error)

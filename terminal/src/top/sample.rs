@@ -1,11 +1,12 @@
 //! What a server is doing now: the difference between two looks at it, and a thread that looks.
 
-use crate::Trouble;
+use crate::ToolError;
 use crate::histogram::Histogram;
 use crate::info::{Info, Row};
-use crate::link::{Link, Patience};
+use crate::link::{Link, WaitPolicy};
 use crate::reply::{field, number, parts, text};
-use crate::target::{Login, Place};
+use crate::target::Login;
+use client::Endpoint;
 use shards::wire::Value;
 use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -103,11 +104,11 @@ pub(super) struct Client {
 }
 
 impl Look {
-    fn take(link: &mut Link) -> Result<Look, Trouble> {
+    fn take(link: &mut Link) -> Result<Look, ToolError> {
         let info = Info::parse(&text(&link.ask("INFO everything")?).unwrap_or_default());
         // What an older server does not know, or the user has no right to, is empty.
         let mut ask = |line: &str| match link.ask(line) {
-            Err(Trouble::Refused(_)) => Ok(Value::Null),
+            Err(ToolError::Refused(_)) => Ok(Value::Null),
             answer => answer,
         };
         let latencies = Histogram::read_all(&ask("LATENCY HISTOGRAM")?);
@@ -223,7 +224,13 @@ fn commands(before: &Look, now: &Look, seconds: f64) -> Vec<Command> {
 
 /// Looks at a server every so often on a thread of its own, so that a server that is slow to answer does not hold up the screen. A message is
 /// a sample, or why there is none; then it connects again.
-pub(super) fn watch(mut link: Link, place: Place, login: Login, name: &'static str, every: Duration) -> Receiver<Result<Sample, String>> {
+pub(super) fn watch(
+    mut link: Link,
+    endpoint: Endpoint,
+    login: Login,
+    name: &'static str,
+    every: Duration,
+) -> Receiver<Result<Sample, String>> {
     let (send, samples) = sync_channel(1);
     thread::spawn(move || {
         loop {
@@ -234,7 +241,7 @@ pub(super) fn watch(mut link: Link, place: Place, login: Login, name: &'static s
             }
             link = loop {
                 thread::sleep(every);
-                match Link::connect(&place, &login, name, Patience::short()) {
+                match Link::connect(&endpoint, &login, name, WaitPolicy::short()) {
                     Ok(link) => break link,
                     Err(trouble) if send.send(Err(trouble.to_string())).is_err() => return,
                     Err(_) => {}

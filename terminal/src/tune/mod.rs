@@ -9,7 +9,7 @@ mod tuners;
 pub(crate) use tuners::Needs;
 
 use crate::host::Host;
-use crate::{EXIT_WRONG, Output, Trouble, ended};
+use crate::{EXIT_WRONG, Output, ToolError, ended};
 use clap::{Args, Subcommand};
 use record::{Change, Record};
 use serde::Serialize;
@@ -90,7 +90,7 @@ pub fn run(options: TuneOptions) -> ExitCode {
     ended(tell(&options, &mut std::io::stdout()))
 }
 
-fn tell(options: &TuneOptions, out: &mut impl Write) -> Result<u8, Trouble> {
+fn tell(options: &TuneOptions, out: &mut impl Write) -> Result<u8, ToolError> {
     let host = Host::at(&options.root);
     let chosen = chosen(&options.only)?;
     let what = options.what.unwrap_or(What::Plan);
@@ -128,8 +128,12 @@ fn tell(options: &TuneOptions, out: &mut impl Write) -> Result<u8, Trouble> {
     }
 }
 
-fn say(out: &mut impl Write, text: impl AsRef<str>) -> Result<(), Trouble> {
-    out.write_all(text.as_ref().as_bytes()).map_err(Trouble::step("cannot write output"))
+fn say(out: &mut impl Write, text: impl AsRef<str>) -> Result<(), ToolError> {
+    match out.write_all(text.as_ref().as_bytes()).map_err(ToolError::step("cannot write output")) {
+        // A closed pipe must not cut `apply` short or hide the exit status of `verify`.
+        Err(ToolError::BrokenPipe) => Ok(()),
+        result => result,
+    }
 }
 
 /// How everything stands, whoever may change it.
@@ -144,10 +148,10 @@ fn look(host: &Host, needs: Needs, chosen: &[&Tuner]) -> Vec<Matter> {
 }
 
 /// What is named, or all.
-fn chosen(only: &[String]) -> Result<Vec<&'static Tuner>, Trouble> {
+fn chosen(only: &[String]) -> Result<Vec<&'static Tuner>, ToolError> {
     if let Some(unknown) = only.iter().find(|name| !TUNERS.iter().any(|tuner| tuner.name == **name)) {
         let known = TUNERS.map(|tuner| tuner.name).join(", ");
-        return Err(Trouble::Usage(format!("--only: unknown tuner {unknown}; expected one of {known}")));
+        return Err(ToolError::Usage(format!("--only: unknown tuner {unknown}; expected one of {known}")));
     }
     Ok(TUNERS.iter().filter(|tuner| only.is_empty() || only.iter().any(|name| name == tuner.name)).collect())
 }
@@ -189,7 +193,7 @@ fn plan_text(matters: &[Matter]) -> String {
     text
 }
 
-fn apply(host: &Host, matters: &[Matter], out: &mut impl Write) -> Result<u8, Trouble> {
+fn apply(host: &Host, matters: &[Matter], out: &mut impl Write) -> Result<u8, ToolError> {
     Record::load(host)?.note(matters)?;
     let knobs: Vec<&Knob> = matters.iter().flat_map(|matter| &matter.changes).collect();
     let failures = set_all(host, knobs.iter().map(|knob| (knob.path.as_str(), knob.wanted.as_str())), out)?;
@@ -200,7 +204,7 @@ fn apply(host: &Host, matters: &[Matter], out: &mut impl Write) -> Result<u8, Tr
 }
 
 /// Changes all that can be changed. The files of those that could not.
-fn set_all<'a>(host: &Host, wanted: impl Iterator<Item = (&'a str, &'a str)>, out: &mut impl Write) -> Result<Vec<&'a str>, Trouble> {
+fn set_all<'a>(host: &Host, wanted: impl Iterator<Item = (&'a str, &'a str)>, out: &mut impl Write) -> Result<Vec<&'a str>, ToolError> {
     let mut failures = Vec::new();
     for (path, value) in wanted {
         if let Err(error) = host.set(path, value) {
@@ -213,7 +217,7 @@ fn set_all<'a>(host: &Host, wanted: impl Iterator<Item = (&'a str, &'a str)>, ou
 }
 
 /// Makes everything as it was before the first change, but for what somebody else has changed since.
-fn revert(host: &Host, chosen: &[&Tuner], out: &mut impl Write) -> Result<u8, Trouble> {
+fn revert(host: &Host, chosen: &[&Tuner], out: &mut impl Write) -> Result<u8, ToolError> {
     let mut record = Record::load(host)?;
     let is_chosen = |change: &Change| chosen.iter().any(|tuner| tuner.name == change.matter);
     let (changes, mut kept): (Vec<Change>, Vec<Change>) = record.changes().iter().cloned().partition(is_chosen);
@@ -399,6 +403,6 @@ mod tests {
         let (code, told) = fake.run(What::Apply, &[]);
         assert!(code == 0 && told.contains("run this on the host") && fake.read("proc/sys/net/core/somaxconn") == "128\n", "{told}");
         let options = TuneOptions { what: None, only: vec!["speed".into()], for_redis: false, output: Output::Text, root: fake.0.clone() };
-        assert!(matches!(tell(&options, &mut Vec::new()), Err(Trouble::Usage(why)) if why.contains("one of huge-pages, ")));
+        assert!(matches!(tell(&options, &mut Vec::new()), Err(ToolError::Usage(why)) if why.contains("one of huge-pages, ")));
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Matter;
 use super::tuners::Knob;
-use crate::Trouble;
+use crate::ToolError;
 use crate::host::Host;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
@@ -37,9 +37,9 @@ struct Saved {
 }
 
 impl Record {
-    pub(super) fn load(host: &Host) -> Result<Record, Trouble> {
+    pub(super) fn load(host: &Host) -> Result<Record, ToolError> {
         let path = host.path(RECORD);
-        let failed = |why: &dyn std::fmt::Display| Trouble::Machine(format!("{}: {why}", path.display()));
+        let failed = |why: &dyn std::fmt::Display| ToolError::Machine(format!("{}: {why}", path.display()));
         let boot = host.value("/proc/sys/kernel/random/boot_id").unwrap_or_default();
         let saved: Saved = match fs::read(&path) {
             Ok(text) => serde_json::from_slice(&text).map_err(|error| failed(&error))?,
@@ -55,7 +55,7 @@ impl Record {
     }
 
     /// Remembers what is about to be changed. What it was before an earlier change stays.
-    pub(super) fn note(&mut self, matters: &[Matter]) -> Result<(), Trouble> {
+    pub(super) fn note(&mut self, matters: &[Matter]) -> Result<(), ToolError> {
         for (matter, Knob { path, now, wanted }) in matters.iter().flat_map(|matter| matter.changes.iter().map(|knob| (matter.name, knob)))
         {
             match self.saved.changes.iter_mut().find(|change| change.path == *path) {
@@ -70,15 +70,15 @@ impl Record {
     }
 
     /// Leaves only these; none, and the file goes.
-    pub(super) fn keep(&mut self, left: Vec<Change>) -> Result<(), Trouble> {
+    pub(super) fn keep(&mut self, left: Vec<Change>) -> Result<(), ToolError> {
         self.saved.changes = left;
         if self.saved.changes.is_empty() {
-            return fs::remove_file(&self.path).map_err(Trouble::step(self.path.display()));
+            return fs::remove_file(&self.path).map_err(ToolError::step(self.path.display()));
         }
         self.save()
     }
 
-    fn save(&self) -> Result<(), Trouble> {
+    fn save(&self) -> Result<(), ToolError> {
         let folder = self.path.parent().unwrap_or(Path::new("/"));
         let aside = self.path.with_extension("tmp");
         let text = serde_json::to_vec_pretty(&self.saved).expect("plain fields");
@@ -89,6 +89,6 @@ impl Record {
             fs::rename(&aside, &self.path)?;
             File::open(folder)?.sync_all()
         });
-        written.map_err(Trouble::step(format!("cannot record the original values in {}", self.path.display())))
+        written.map_err(ToolError::step(format!("cannot record the original values in {}", self.path.display())))
     }
 }
