@@ -2,7 +2,9 @@
 
 use std::net::SocketAddr;
 
-use crate::control::{Control, Tree};
+use shards::wire::Value;
+
+use crate::control::Control;
 
 /// How many slots a cluster has. Fixed by the protocol.
 pub(crate) const SLOT_COUNT: usize = 16384;
@@ -32,24 +34,26 @@ impl Layout {
         Layout::read(&reply, home)
     }
 
-    fn read(reply: &Tree, home: SocketAddr) -> Result<Layout, String> {
-        let Tree::List(ranges) = reply else {
+    fn read(reply: &Value, home: SocketAddr) -> Result<Layout, String> {
+        let Value::Array(ranges) = reply else {
             return Err(match reply {
-                Tree::Refused(text) => format!("the target is not a cluster: CLUSTER SLOTS returned '{text}'"),
+                Value::Error(text) => format!("the target is not a cluster: CLUSTER SLOTS returned '{text}'"),
                 _ => "CLUSTER SLOTS did not return an array".to_string(),
             });
         };
         let mut layout = Layout { nodes: Vec::new(), owner: vec![u16::MAX; SLOT_COUNT] };
         for range in ranges {
             let unreadable = || "CLUSTER SLOTS returned an invalid slot range".to_string();
-            let Tree::List(parts) = range else { return Err(unreadable()) };
-            let (Some(Tree::Number(first)), Some(Tree::Number(last)), Some(Tree::List(node))) = (parts.first(), parts.get(1), parts.get(2))
+            let Value::Array(parts) = range else { return Err(unreadable()) };
+            let (Some(Value::Integer(first)), Some(Value::Integer(last)), Some(Value::Array(node))) =
+                (parts.first(), parts.get(1), parts.get(2))
             else {
                 return Err(unreadable());
             };
-            let (Some(host), Some(Tree::Number(port))) = (node.first(), node.get(1)) else { return Err(unreadable()) };
+            let (Some(host), Some(Value::Integer(port))) = (node.first(), node.get(1)) else { return Err(unreadable()) };
             let host = match host {
-                Tree::Text(host) => String::from_utf8_lossy(host).into_owned(),
+                Value::Status(host) => host.clone(),
+                Value::Bulk(host) => String::from_utf8_lossy(host).into_owned(),
                 _ => String::new(),
             };
             let port = u16::try_from(*port).map_err(|_| unreadable())?;
@@ -170,22 +174,22 @@ mod tests {
         }
     }
 
-    fn range(first: i64, last: i64, host: &str, port: i64) -> Tree {
-        let node = Tree::List(vec![Tree::Text(host.into()), Tree::Number(port), Tree::Text(b"id".to_vec())]);
-        Tree::List(vec![Tree::Number(first), Tree::Number(last), node])
+    fn range(first: i64, last: i64, host: &str, port: i64) -> Value {
+        let node = Value::Array(vec![Value::Bulk(host.into()), Value::Integer(port), Value::Bulk(b"id".to_vec())]);
+        Value::Array(vec![Value::Integer(first), Value::Integer(last), node])
     }
 
     #[test]
     fn a_layout_is_read_or_refused() {
         let home = HOME.parse().unwrap();
-        let whole = Tree::List(vec![range(0, 8191, "", 7000), range(8192, 16383, "127.0.0.1", 7001)]);
+        let whole = Value::Array(vec![range(0, 8191, "", 7000), range(8192, 16383, "127.0.0.1", 7001)]);
         let layout = Layout::read(&whole, home).unwrap();
-        assert_eq!(layout.nodes, [HOME.parse().unwrap(), "127.0.0.1:7001".parse().unwrap()]);
+        assert_eq!(layout.nodes, [HOME.parse::<SocketAddr>().unwrap(), "127.0.0.1:7001".parse().unwrap()]);
         assert_eq!((layout.owner[8191], layout.owner[8192]), (0, 1));
-        let holed = Tree::List(vec![range(0, 100, "127.0.0.1", 7000)]);
+        let holed = Value::Array(vec![range(0, 100, "127.0.0.1", 7000)]);
         assert!(Layout::read(&holed, home).unwrap_err().contains("slot 101"));
-        let refused = Tree::Refused("ERR This instance has cluster support disabled".into());
+        let refused = Value::Error("ERR This instance has cluster support disabled".into());
         assert!(Layout::read(&refused, home).unwrap_err().contains("not a cluster"));
-        assert!(Layout::read(&Tree::List(vec![range(5, 99_999, "", 1)]), home).is_err());
+        assert!(Layout::read(&Value::Array(vec![range(5, 99_999, "", 1)]), home).is_err());
     }
 }

@@ -1,11 +1,14 @@
 //! Where and against what a result was measured: without it a number means nothing.
 
 use std::net::SocketAddr;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use shards::wire::Value;
+use time::UtcDateTime;
+use time::format_description::well_known::Rfc3339;
 
-use crate::control::{Control, Tree};
+use crate::control::Control;
 use crate::machine;
 use crate::plan::{Plan, cpu_text};
 use crate::request::Protocol;
@@ -169,8 +172,10 @@ fn facts(control: &mut Control, protocol: Protocol) -> Result<Facts, String> {
             Ok(lines.iter().filter_map(|line| line.strip_prefix("STAT ")?.split_once(' ')).map(pair).collect())
         }
         Protocol::Resp => match control.command(&["INFO"])? {
-            Tree::Text(text) => Ok(String::from_utf8_lossy(&text).lines().filter_map(|line| line.split_once(':')).map(pair).collect()),
-            Tree::Refused(text) if ["NOAUTH", "WRONGPASS", "DENIED"].iter().any(|word| text.starts_with(word)) => {
+            Value::Bulk(text) | Value::Verbatim(text) => {
+                Ok(String::from_utf8_lossy(&text).lines().filter_map(|line| line.split_once(':')).map(pair).collect())
+            }
+            Value::Error(text) if ["NOAUTH", "WRONGPASS", "DENIED"].iter().any(|word| text.starts_with(word)) => {
                 Err(format!("the target requires a password ({text}); use --password-file"))
             }
             _ => Ok(Vec::new()),
@@ -180,22 +185,8 @@ fn facts(control: &mut Control, protocol: Protocol) -> Result<Facts, String> {
 
 /// Now, as `2026-11-21T13:04:05Z`.
 pub(crate) fn now_utc() -> String {
-    utc(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs())
-}
-
-fn utc(seconds: u64) -> String {
-    // Days to a date by Howard Hinnant's method: years begin in March, eras have 400 of them.
-    let days = (seconds / 86_400) as i64 + 719_468;
-    let era = days / 146_097;
-    let day_of_era = days % 146_097;
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month_from_march = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month_from_march + 2) / 5 + 1;
-    let month = if month_from_march < 10 { month_from_march + 3 } else { month_from_march - 9 };
-    let year = year_of_era + era * 400 + i64::from(month <= 2);
-    let (hour, minute, second) = (seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
+    let now = UtcDateTime::now().truncate_to_second();
+    now.format(&Rfc3339).unwrap_or_else(|_| now.to_string())
 }
 
 #[cfg(test)]
@@ -203,11 +194,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dates_are_right() {
-        assert_eq!(utc(0), "1970-01-01T00:00:00Z");
-        assert_eq!(utc(951_827_696), "2000-02-29T12:34:56Z");
-        assert_eq!(utc(1_795_266_245), "2026-11-21T13:04:05Z");
-        assert_eq!(utc(4_107_542_399), "2100-02-28T23:59:59Z");
+    fn timestamps_are_utc_with_whole_seconds() {
+        assert_eq!(now_utc().replace(|char: char| char.is_ascii_digit(), "0"), "0000-00-00T00:00:00Z");
     }
 
     #[test]

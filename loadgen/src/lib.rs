@@ -1,8 +1,8 @@
-//! The load generator: an outside client that tells the truth about time.
+//! An open-loop load generator that avoids coordinated omission.
 //!
 //! `corewheel bench` asks a server for keys on a schedule that the server cannot slow down, and counts response time from
 //! the moment a request was meant to start. It speaks RESP and memcached's text protocol, so that a server and its peers
-//! are measured with the same eyes. It links nothing of the server it measures.
+//! are measured the same way. The measured path shares no code with the server.
 //!
 //! ```text
 //! options ── plan ── session ── pass ── worker ─┬─ arrivals   when
@@ -16,6 +16,10 @@
 //! one has room, and is charged for the wait; one that is never answered is charged up to where waiting ended.
 
 #![deny(unsafe_code)] // Allowed in `port::ring`, `port::poll` and `machine`, which talk to the kernel.
+
+// Replaces the print macros with versions that tolerate a closed pipe.
+#[macro_use]
+extern crate client;
 
 mod arrivals;
 mod cluster;
@@ -45,6 +49,7 @@ mod source;
 mod table;
 mod tally;
 mod target;
+mod transport;
 mod worker;
 mod workload;
 

@@ -66,6 +66,9 @@ pub(crate) struct Load {
     /// Unix socket path, instead of host and port
     #[arg(long, value_name = "PATH", conflicts_with = "port", help_heading = TARGET)]
     pub(crate) socket: Option<PathBuf>,
+    /// Server URL: redis://user@host:port/db, or rediss:// for TLS
+    #[arg(long, short, value_name = "URL", conflicts_with_all = ["host", "port", "socket", "database"], help_heading = TARGET)]
+    pub(crate) url: Option<String>,
     /// Wire protocol
     #[arg(long, value_enum, default_value_t = Protocol::Resp, help_heading = TARGET)]
     pub(crate) protocol: Protocol,
@@ -87,6 +90,8 @@ pub(crate) struct Load {
     /// Allow a target outside the loopback and private address ranges
     #[arg(long, help_heading = TARGET)]
     pub(crate) i_own_target: bool,
+    #[command(flatten)]
+    pub(crate) tls: client::TlsOptions,
 
     /// Target operations per second [default: 70% of the maximum found by a short closed-loop run]
     #[arg(long, short, value_name = "RATE", value_parser = quantity::rate, conflicts_with_all = ["closed", "ramp"], help_heading = PACE)]
@@ -234,6 +239,8 @@ Examples:
       corewheel bench --protocol memcached --load --rate 50k
   Compare two results:
       corewheel bench compare before.json after.json
+
+The benchmark overwrites keys under --key-prefix and does not delete them. Use a spare --db, or --ttl.
 
 Exit status: 0 success, 1 the run or most operations failed, 2 usage error, 3 --slo missed, 4 --verify found a mismatch.";
 

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use client::Url;
+
 use crate::arrivals::{Slope, Spacing};
 use crate::cluster::Layout;
 use crate::keys::KeyShape;
@@ -82,9 +84,10 @@ impl Plan {
     /// Everything that can be refused without asking the target.
     pub(crate) fn new(load: &Load) -> Result<Plan, String> {
         let protocol = load.protocol;
-        let endpoint = endpoint(load)?;
+        let url = url(load)?;
+        let endpoint = endpoint(load, &url)?;
         endpoint.check_private(load.i_own_target)?;
-        let greeting = greeting(load)?;
+        let greeting = greeting(load, url)?;
         let workload = workload(load)?;
         let key_name = key_name(load, &workload)?;
         check_pace(load)?;
@@ -134,45 +137,56 @@ impl Plan {
     }
 }
 
-fn endpoint(load: &Load) -> Result<Endpoint, String> {
+fn endpoint(load: &Load, url: &Url) -> Result<Endpoint, String> {
     if let Some(path) = &load.socket {
         if load.cluster {
             return Err("--cluster requires TCP and cannot be used with --socket".to_string());
         }
         return Ok(Endpoint::Unix(path.clone()));
     }
-    let port = load.port.unwrap_or(match load.protocol {
-        Protocol::Resp => 6379,
-        Protocol::Memcached => 11211,
-    });
-    Endpoint::resolve(&load.host, port)
+    Endpoint::resolve(&url.host, url.port)
 }
 
-fn greeting(load: &Load) -> Result<Greeting, String> {
+/// The target as given by `--url` or by the equivalent flags.
+fn url(load: &Load) -> Result<Url, String> {
+    if let Some(url) = &load.url {
+        return url.parse().map_err(|error| format!("--url: {error}"));
+    }
+    let port = load.port.unwrap_or(match load.protocol {
+        Protocol::Resp => client::DEFAULT_PORT,
+        Protocol::Memcached => 11211,
+    });
+    Ok(Url { host: load.host.trim_matches(['[', ']']).to_owned(), port, db: load.database, ..Url::default() })
+}
+
+fn greeting(load: &Load, url: Url) -> Result<Greeting, String> {
     let password = match &load.password_file {
-        None => None,
+        None => url.password,
         Some(path) => {
-            let text = std::fs::read_to_string(path).map_err(|error| format!("cannot read --password-file {}: {error}", path.display()))?;
-            let password = text.trim_end_matches(['\n', '\r']).to_string();
-            if password.is_empty() {
-                return Err(format!("--password-file {} is empty", path.display()));
-            }
-            Some(password)
+            let text = std::fs::read(path).map_err(|error| format!("cannot read --password-file {}: {error}", path.display()))?;
+            Some(client::password_in(&text).ok_or_else(|| format!("--password-file {} is empty", path.display()))?.to_vec())
         }
     };
-    if load.user.is_some() && password.is_none() {
-        return Err("--user needs a --password-file".to_string());
+    let password = password.map(String::from_utf8).transpose().map_err(|_| "the password is not valid UTF-8")?;
+    let user = load.user.clone().or(url.user);
+    if user.is_some() && password.is_none() {
+        return Err("a username requires --password-file".to_string());
+    }
+    let mut tls = load.tls.resolve(url.tls).map_err(|error| error.to_string())?;
+    if url.host.parse::<std::net::IpAddr>().is_err() {
+        // Connections use resolved addresses, but certificates are issued for the hostname.
+        tls = tls.map(|tls| tls.or_server_name(&url.host));
     }
     if load.protocol == Protocol::Memcached {
         for (given, flag) in
-            [(password.is_some(), "--password-file"), (load.resp3, "--resp3"), (load.database != 0, "--db"), (load.cluster, "--cluster")]
+            [(password.is_some(), "--password-file"), (load.resp3, "--resp3"), (url.db != 0, "--db"), (load.cluster, "--cluster")]
         {
             if given {
                 return Err(format!("{flag} is not part of memcached's text protocol"));
             }
         }
     }
-    Ok(Greeting { user: load.user.clone(), password, resp3: load.resp3, database: load.database })
+    Ok(Greeting { tls, user, password, resp3: load.resp3, database: url.db })
 }
 
 fn workload(load: &Load) -> Result<Workload, String> {

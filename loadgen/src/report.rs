@@ -85,6 +85,8 @@ pub(crate) struct Settings {
     pub(crate) threads: usize,
     pub(crate) cluster: bool,
     pub(crate) resp3: bool,
+    #[serde(default)]
+    pub(crate) tls: bool,
     pub(crate) mix: String,
     /// What `command` in the mix stands for.
     pub(crate) command: Option<String>,
@@ -318,6 +320,7 @@ fn settings(plan: &Plan, pass: &PassPlan) -> Settings {
         threads: plan.threads,
         cluster: plan.cluster.is_some(),
         resp3: plan.greeting.resp3,
+        tls: plan.greeting.tls.is_some(),
         mix: plan.workload.mix.to_string(),
         command: plan.encoder.command().map(ToString::to_string),
         keys: plan.workload.keys,
@@ -414,6 +417,7 @@ pub(crate) mod tests {
                 threads: 1,
                 cluster: false,
                 resp3: false,
+                tls: false,
                 mix: "get=100".into(),
                 command: None,
                 keys: 100,

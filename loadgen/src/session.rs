@@ -1,6 +1,5 @@
 //! The whole life of one `bench`: check, connect, write keys, find a rate, measure, report, judge.
 
-use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -15,9 +14,11 @@ use crate::plan::{Pace, PassPlan, Plan};
 use crate::progress::Progress;
 use crate::quantity::{count_text, micros_text};
 use crate::report::{Knee, Report, Step, judged};
+use crate::request::{COUNTER_PREFIX, Protocol};
 use crate::slo::Slo;
 use crate::tally::quantile_us;
 use crate::target::Endpoint;
+use crate::workload::Kind;
 use crate::{compare, interval_log, knee, machine, plot, table};
 
 const EXIT_FAILED: u8 = 1;
@@ -122,7 +123,23 @@ impl<'a> Session<'a> {
         }
         report.knee = found;
         self.write(&report, &measured)?;
+        self.note_remaining_keys();
         Ok(status(&report, &measured.outcome))
+    }
+
+    /// Reports the keys that stay on the target. They are not deleted: later runs reuse them, and some may have existed before.
+    fn note_remaining_keys(&self) {
+        let kinds = self.plan.workload.mix.kinds();
+        let writes = self.load.load || kinds.iter().any(|kind| kind.writes() && *kind != Kind::Command);
+        let prefixes = [writes.then_some(self.load.key_prefix.as_str()), kinds.contains(&Kind::Incr).then_some(COUNTER_PREFIX)];
+        for prefix in prefixes.into_iter().flatten() {
+            let database =
+                if self.plan.protocol == Protocol::Resp { format!(" in database {}", self.plan.greeting.database) } else { String::new() };
+            self.say(&format!("note: the benchmark's keys ({prefix}<number>) remain on the target{database}"));
+        }
+        if kinds.contains(&Kind::Command) {
+            self.say("note: any keys written by --command remain on the target");
+        }
     }
 
     /// Writes every key once, as fast as the target takes it.
@@ -140,7 +157,7 @@ impl<'a> Session<'a> {
         };
         let measured = self.pass(pass)?;
         let mut tally = measured.outcome.tally;
-        let row = tally.row(crate::workload::Kind::Set);
+        let row = tally.row(Kind::Set);
         let seconds = measured.outcome.measured.as_secs_f64();
         let (ops, errors) = (row.ops, row.errors);
         if errors > 0 {
@@ -376,7 +393,8 @@ fn status(report: &Report, outcome: &Outcome) -> u8 {
 
 fn put(path: &Path, bytes: &[u8]) -> Result<(), String> {
     if path == Path::new("-") {
-        return std::io::stdout().write_all(bytes).map_err(|error| format!("cannot write to standard output: {error}"));
+        print!("{}", String::from_utf8_lossy(bytes));
+        return Ok(());
     }
     std::fs::write(path, bytes).map_err(|error| format!("cannot write {}: {error}", path.display()))
 }

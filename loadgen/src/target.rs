@@ -1,10 +1,10 @@
-//! Where the target is, whether it may be loaded, and how a connection to it begins.
+//! The target's address, the check against load-testing public hosts, and the connection handshake.
 
-use std::net::{IpAddr, SocketAddr, TcpStream, ToSocketAddrs};
-use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream;
+use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
+
+use client::{Connector, Stream, TlsConfig};
 
 use crate::control::Control;
 use crate::request::Protocol;
@@ -48,77 +48,19 @@ impl Endpoint {
         }
     }
 
-    /// Connects; the socket is blocking and does not wait to fill segments.
-    pub(crate) fn connect(&self, timeout: Duration) -> Result<Stream, String> {
-        let failed = |error: std::io::Error| format!("cannot connect to {self}: {error}");
-        match self {
-            Endpoint::Tcp(address) => {
-                let stream = TcpStream::connect_timeout(address, timeout).map_err(failed)?;
-                stream.set_nodelay(true).map_err(failed)?;
-                stream.set_read_timeout(Some(timeout)).map_err(failed)?;
-                stream.set_write_timeout(Some(timeout)).map_err(failed)?;
-                Ok(Stream::Tcp(stream))
-            }
-            Endpoint::Unix(path) => {
-                let stream = UnixStream::connect(path).map_err(failed)?;
-                stream.set_read_timeout(Some(timeout)).map_err(failed)?;
-                stream.set_write_timeout(Some(timeout)).map_err(failed)?;
-                Ok(Stream::Unix(stream))
-            }
-        }
+    fn connect(&self, connector: Connector<'_>) -> Result<Stream, String> {
+        let stream = match self {
+            Endpoint::Tcp(address) => connector.connect_address(*address),
+            Endpoint::Unix(path) => connector.connect(&client::Endpoint::Unix(path.clone())),
+        };
+        stream.map_err(|error| format!("cannot connect to {self}: {error}"))
     }
 }
 
-/// A blocking stream of either kind.
-#[derive(Debug)]
-pub(crate) enum Stream {
-    /// TCP.
-    Tcp(TcpStream),
-    /// Unix.
-    Unix(UnixStream),
-}
-
-impl Stream {
-    /// The descriptor, non-blocking from here on.
-    pub(crate) fn into_fd(self) -> std::io::Result<OwnedFd> {
-        match self {
-            Stream::Tcp(stream) => {
-                stream.set_nonblocking(true)?;
-                Ok(stream.into())
-            }
-            Stream::Unix(stream) => {
-                stream.set_nonblocking(true)?;
-                Ok(stream.into())
-            }
-        }
-    }
-}
-
-impl std::io::Read for Stream {
-    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
-        match self {
-            Stream::Tcp(stream) => stream.read(buffer),
-            Stream::Unix(stream) => stream.read(buffer),
-        }
-    }
-}
-
-impl std::io::Write for Stream {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        match self {
-            Stream::Tcp(stream) => stream.write(bytes),
-            Stream::Unix(stream) => stream.write(bytes),
-        }
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
-
-/// What a connection says first.
+/// The handshake of each connection: TLS, authentication, protocol version and database.
 #[derive(Clone, Default)]
 pub(crate) struct Greeting {
+    pub(crate) tls: Option<TlsConfig>,
     /// User of `AUTH`, where the target has users.
     pub(crate) user: Option<String>,
     /// Password of `AUTH`. Never printed, never reported.
@@ -138,7 +80,7 @@ impl std::fmt::Debug for Greeting {
 impl Greeting {
     /// Connects to `endpoint` and says it all. Every refusal is an error.
     pub(crate) fn open(&self, endpoint: &Endpoint, protocol: Protocol, timeout: Duration) -> Result<Control, String> {
-        let mut control = Control::new(endpoint.connect(timeout)?, endpoint.to_string());
+        let mut control = Control::new(endpoint.connect(Connector::new(timeout, self.tls.as_ref()))?, endpoint.to_string());
         if protocol == Protocol::Memcached {
             return Ok(control);
         }

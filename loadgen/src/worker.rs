@@ -23,6 +23,7 @@ use crate::request::Op;
 use crate::source::Source;
 use crate::tally::{Interval, Tally, histogram};
 use crate::target::{CONNECT_TIMEOUT, Endpoint};
+use crate::transport::Transport;
 use crate::workload::Kind;
 
 /// Batches begun in one turn: replies are looked at in between, so that encoding never delays reading for long.
@@ -64,7 +65,7 @@ pub(crate) struct Harvest {
 
 /// One thread's part of a pass, connected and ready to start.
 pub(crate) struct Worker<P: Port> {
-    port: P,
+    port: Transport<P>,
     plan: Arc<Plan>,
     pass: PassPlan,
     shared: Arc<Shared>,
@@ -161,7 +162,7 @@ impl<P: Port> Worker<P> {
             kinds,
         });
         let mut worker = Worker {
-            port,
+            port: Transport::new(port),
             layout: plan.cluster.clone(),
             record_from_ns: warmup_ns,
             end_ns: pass.duration.map_or(u64::MAX, |duration| warmup_ns + duration.as_nanos() as u64),
@@ -199,7 +200,7 @@ impl<P: Port> Worker<P> {
         };
         endpoint.check_private(self.plan.own_target)?;
         let control = self.plan.greeting.open(&endpoint, self.plan.protocol, timeout)?;
-        self.port.add(slot, control.into_fd()?);
+        self.port.add(slot, control.into_stream()?);
         self.flight.opened(slot, node, now_ns);
         Ok(())
     }

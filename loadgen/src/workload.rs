@@ -66,7 +66,7 @@ impl Kind {
             return Ok(kind);
         }
         let names: Vec<&str> = Kind::ALL.iter().map(|kind| kind.name()).collect();
-        let near = names.iter().min_by_key(|name| distance(name, wanted)).filter(|name| distance(name, wanted) <= 2);
+        let near = names.iter().min_by_key(|name| strsim::levenshtein(name, wanted)).filter(|name| strsim::levenshtein(name, wanted) <= 2);
         Err(match near {
             Some(near) => format!("unknown operation '{text}'; did you mean '{near}'?"),
             None => format!("unknown operation '{text}'; expected one of {}", names.join(", ")),
@@ -313,22 +313,6 @@ impl Ycsb {
 fn weight_of(text: &str) -> Result<f64, String> {
     let bare = text.trim().trim_end_matches('%');
     quantity::number(bare).map_err(|_| format!("invalid weight '{text}': expected a non-negative number"))
-}
-
-/// Edits between two short words, for "did you mean".
-fn distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, ca) in a.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, cb) in b.iter().enumerate() {
-            let cost = diagonal + usize::from(ca != *cb);
-            diagonal = row[j + 1];
-            row[j + 1] = cost.min(diagonal + 1).min(row[j] + 1);
-        }
-    }
-    row[b.len()]
 }
 
 #[cfg(test)]
