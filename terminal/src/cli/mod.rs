@@ -1,9 +1,9 @@
-//! `corewheel cli`: a client for people and for scripts.
+//! `corewheel cli`: an interactive and scriptable client.
 //!
-//! A request on the command line, requests from the standard input, or a conversation with a line editor. What was typed is sent as it is,
-//! once: only what cannot be taken back is asked about first.
+//! Commands come from the arguments, standard input or a prompt. They are never retried, and destructive ones need confirmation.
 
 mod argument;
+mod bulk;
 mod catalog;
 mod completion;
 mod confirm;
@@ -13,6 +13,7 @@ mod line;
 mod password;
 mod printer;
 mod repl;
+mod scan;
 mod secret;
 mod session;
 mod text;
@@ -20,7 +21,7 @@ mod text;
 use crate::link::WaitPolicy;
 use crate::target::TargetOptions;
 use crate::{EXIT_WRONG, ToolError, ended, reply};
-use clap::Args;
+use clap::{ArgGroup, Args};
 use confirm::{Danger, danger};
 use line::Request;
 pub(crate) use password::ask_password;
@@ -29,18 +30,20 @@ use repl::Repl;
 use rustyline::error::ReadlineError;
 use rustyline::history::MemHistory;
 use rustyline::{Config, Editor};
+use scan::Scan;
 use session::{Session, is_endless, redirection};
-use shards::wire::{Value, split_words};
+use shards::wire::{REQUEST_BYTES_MAX, Value, split_words};
 use std::cell::RefCell;
 use std::ffi::OsString;
-use std::io::{self, BufRead, IsTerminal};
-use std::os::unix::ffi::OsStringExt;
+use std::io::{self, BufRead, IsTerminal, Read};
 use std::process::ExitCode;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// Run commands from the command line, standard input or an interactive prompt.
 #[derive(Args)]
 #[command(disable_help_flag = true, after_help = EXAMPLES)]
+#[command(group(ArgGroup::new("scanning").args(["scan", "bigkeys", "memkeys"]).conflicts_with_all(["command", "pipe"])))]
 pub struct CliOptions {
     #[command(flatten)]
     target: TargetOptions,
@@ -59,31 +62,76 @@ pub struct CliOptions {
     /// Skip confirmation of FLUSHALL, FLUSHDB, SHUTDOWN and large deletions
     #[arg(long)]
     yes: bool,
+    /// Read the last argument from standard input
+    #[arg(short = 'x', requires = "command")]
+    stdin_argument: bool,
+    /// Run the command this many times; -1 repeats until interrupted
+    #[arg(long, short, value_name = "COUNT", requires = "command", allow_negative_numbers = true)]
+    repeat: Option<i64>,
+    /// Delay between repetitions or SCAN calls, such as 0.1
+    #[arg(long, short, value_name = "SECONDS", default_value = "0", value_parser = seconds)]
+    interval: Duration,
+    /// Bulk load: pipeline RESP or inline commands from standard input
+    #[arg(long, conflicts_with_all = ["command", "cluster"], help_heading = MODES)]
+    pipe: bool,
+    /// With --pipe: time to wait for a reply; 0 waits indefinitely
+    #[arg(long, value_name = "SECONDS", default_value = "30", value_parser = seconds, help_heading = MODES)]
+    pipe_timeout: Duration,
+    /// List keys with SCAN
+    #[arg(long, help_heading = MODES)]
+    scan: bool,
+    /// Find the biggest key of each type, by element count or string length
+    #[arg(long, help_heading = MODES)]
+    bigkeys: bool,
+    /// Find the key of each type that uses the most memory
+    #[arg(long, help_heading = MODES)]
+    memkeys: bool,
+    /// Only scan keys that match this glob pattern
+    #[arg(long, default_value = "*", requires = "scanning", conflicts_with = "command", help_heading = MODES)]
+    pattern: OsString,
+    /// Keys per SCAN call, at most 10000
+    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=10_000), help_heading = MODES)]
+    count: u32,
     /// Command and arguments; omit for an interactive prompt
     #[arg(value_name = "COMMAND", trailing_var_arg = true)]
     command: Vec<OsString>,
 }
 
+const MODES: &str = "Bulk loading and scanning";
+
 const EXAMPLES: &str = "Examples:
   corewheel cli                              interactive prompt
   corewheel cli SET greeting hello EX 60
   corewheel cli --json HGETALL user:7 | jq .name
-  corewheel cli < commands.txt
+  corewheel cli --pipe < commands.txt
+  corewheel cli --scan --pattern 'user:*'
+  corewheel cli -u rediss://cache-1.example:6380 --cacert ca.pem PING
   corewheel cli -h cache-1.example --user app --password-file /run/secrets/app SUBSCRIBE news
 
 Exit status: 0 success, 1 error reply, 2 usage error, 6 connection failed.";
 
 /// Runs `corewheel cli`.
 pub fn run(options: CliOptions) -> ExitCode {
-    ended(Client::open(options).and_then(|(client, command)| {
-        if !command.is_empty() {
-            client.run(&Request { words: command, pipe: None }).map(exit_code)
+    ended(Client::open(&options).and_then(|client| {
+        let scan = Scan { pattern: options.pattern.as_encoded_bytes(), count: options.count, interval: options.interval };
+        if options.pipe {
+            bulk::load(client.session.borrow_mut().link()?, options.yes).map(exit_code)
+        } else if options.scan {
+            scan.list(client.session.borrow_mut().link()?, client.format).map(|()| 0)
+        } else if options.bigkeys || options.memkeys {
+            scan.biggest(client.session.borrow_mut().link()?, options.memkeys, client.format).map(|()| 0)
+        } else if !options.command.is_empty() {
+            client.run_arguments(&options).map(exit_code)
         } else if io::stdin().is_terminal() {
             Repl::begin(client)?.hold()
         } else {
             client.read_commands()
         }
     }))
+}
+
+fn seconds(text: &str) -> Result<Duration, &'static str> {
+    text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()).ok_or("expected a non-negative number of seconds")
 }
 
 fn exit_code(went_well: bool) -> u8 {
@@ -99,7 +147,7 @@ struct Client {
 }
 
 impl Client {
-    fn open(options: CliOptions) -> Result<(Client, Vec<Vec<u8>>), ToolError> {
+    fn open(options: &CliOptions) -> Result<Client, ToolError> {
         let format = match options.output {
             Some(format) => format,
             None if options.json => Format::Json,
@@ -107,11 +155,35 @@ impl Client {
             None => Format::Text,
         };
         let (place, login) = options.target.resolve()?;
-        let wait_policy = WaitPolicy::default();
+        let timeout = Some(options.pipe_timeout).filter(|timeout| options.pipe && !timeout.is_zero());
+        let wait_policy = WaitPolicy { timeout, ..WaitPolicy::default() };
         let session = Session::open(place, login, options.cluster, wait_policy.clone())?;
-        let client =
-            Client { session: Rc::new(RefCell::new(session)), wait_policy, format, follows: options.cluster, is_sure: options.yes };
-        Ok((client, options.command.into_iter().map(OsString::into_vec).collect()))
+        Ok(Client { session: Rc::new(RefCell::new(session)), wait_policy, format, follows: options.cluster, is_sure: options.yes })
+    }
+
+    /// Runs the command given as arguments, applying `-x`, `--repeat` and `--interval`. Stops at the first error reply.
+    fn run_arguments(&self, options: &CliOptions) -> Result<bool, ToolError> {
+        let mut request = Request { words: options.command.iter().map(|arg| arg.as_encoded_bytes().to_vec()).collect(), pipe: None };
+        if options.stdin_argument {
+            let mut argument = Vec::new();
+            io::stdin().take(REQUEST_BYTES_MAX as u64).read_to_end(&mut argument).map_err(ToolError::step("cannot read standard input"))?;
+            if argument.len() == REQUEST_BYTES_MAX {
+                return Err(ToolError::Usage("-x: standard input must be smaller than 1 GiB".to_owned()));
+            }
+            request.words.push(argument);
+        }
+        for index in 0..u64::try_from(options.repeat.unwrap_or(1)).unwrap_or(u64::MAX) {
+            let succeeded = if index == 0 {
+                self.run(&request)?
+            } else {
+                std::thread::sleep(options.interval);
+                self.ask(&request)?
+            };
+            if !succeeded {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Requests from the standard input, a line each. Errors are told with their line, and the rest goes on.
@@ -119,7 +191,8 @@ impl Client {
         let mut all_well = true;
         for (index, line) in io::stdin().lock().split(b'\n').enumerate() {
             let line = line.map_err(ToolError::step("cannot read standard input"))?;
-            let words = split_words(&line).ok_or_else(|| ToolError::Usage(format!("line {}: unbalanced quotes", index + 1)))?;
+            let words = split_words(if index == 0 { client::without_bom(&line) } else { &line })
+                .ok_or_else(|| ToolError::Usage(format!("line {}: unbalanced quotes", index + 1)))?;
             if words.is_empty() {
                 continue;
             }
