@@ -2,6 +2,7 @@
 
 use crate::commands::CommandContext;
 use crate::migration::{Plan, Target, in_db};
+use crate::net::tls::TlsSettings;
 use crate::txn::locks::Request;
 use netio::Kernel;
 use shards::command::{COMMANDS_BY_NUMBER, errors, keys_of};
@@ -17,7 +18,7 @@ const TIMEOUT_MS: u64 = 1000;
 pub(super) fn migrate<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    match plan_of(args) {
+    match plan_of(args, &ctx.settings().tls) {
         Ok(plan) => {
             let keys = keys_of(COMMANDS_BY_NUMBER[usize::from(request.command)], args).map(|index| args.get(index));
             ctx.migrate(plan, in_db(request.db, keys), &mut reply);
@@ -26,7 +27,7 @@ pub(super) fn migrate<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     }
 }
 
-fn plan_of(args: Args<'_>) -> Result<Plan, &'static str> {
+fn plan_of(args: Args<'_>, tls: &TlsSettings) -> Result<Plan, &'static str> {
     let (mut copies, mut replaces, mut login) = (false, false, Vec::new());
     let mut index = 6;
     while index < args.len() {
@@ -66,6 +67,7 @@ fn plan_of(args: Args<'_>) -> Result<Plan, &'static str> {
         port: port.unwrap_or(0),
         db: u64::try_from(db).map_err(|_| "ERR Target instance replied with error: ERR DB index is out of range")?,
         timeout: Duration::from_millis(timeout_ms),
+        tls: tls.outgoing(tls.cluster)?,
         login,
     };
     Ok(Plan::new(target, copies, replaces))

@@ -1,16 +1,15 @@
-//! Connections to other servers that `MIGRATE` has used, for the next one: tools that move many keys send a few at a time.
+//! Connection pool for `MIGRATE`. Resharding tools issue many small migrations to the same target.
 
 use super::Target;
+use client::{Stream, TlsConfig};
 use netio::MonotonicNs;
-use std::io::ErrorKind;
-use std::net::TcpStream;
 use std::sync::{Mutex, MutexGuard};
 
-/// How long one is kept that nobody uses.
+/// Idle connections are closed after this time.
 const IDLE_NS_MAX: u64 = 10_000_000_000;
 const CONNECTIONS_MAX: usize = 64;
 
-/// See the head of this file. For the threads that send, and for core 0, which lets old ones go.
+/// Idle connections, shared by the sender threads. Core 0 expires them.
 #[derive(Debug, Default)]
 pub struct Idle(Mutex<Vec<Connection>>);
 
@@ -18,53 +17,39 @@ pub struct Idle(Mutex<Vec<Connection>>);
 struct Connection {
     host: String,
     port: u16,
-    stream: TcpStream,
-    /// When core 0 first saw it here.
+    tls: Option<TlsConfig>,
+    stream: Stream,
+    /// When core 0 first saw the connection in the pool.
     since: Option<MonotonicNs>,
 }
 
 impl Idle {
     fn lock(&self) -> MutexGuard<'_, Vec<Connection>> {
-        self.0.lock().expect("nobody panics with it")
+        self.0.lock().expect("the pool lock is not poisoned")
     }
 
-    /// One to this server that the other side has not closed.
-    pub(super) fn take(&self, target: &Target) -> Option<TcpStream> {
-        let is_same = |kept: &Connection| (&kept.host, kept.port) == (&target.host, target.port);
-        loop {
-            let mut kept = self.lock();
-            let place = kept.iter().rposition(is_same)?;
-            let stream = kept.swap_remove(place).stream;
-            drop(kept);
-            if is_open(&stream).unwrap_or(false) {
-                return Some(stream);
-            }
-        }
+    /// Takes a connection to the same server with the same TLS configuration. It may have been closed by the server.
+    pub(super) fn take(&self, target: &Target) -> Option<Stream> {
+        let mut pool = self.lock();
+        let index = pool.iter().rposition(|idle| (&idle.host, idle.port, &idle.tls) == (&target.host, target.port, &target.tls))?;
+        Some(pool.swap_remove(index).stream)
     }
 
-    /// Keeps one that has answered everything, and has not said who it is: the next to use it may be somebody else.
-    pub(super) fn keep(&self, target: &Target, stream: TcpStream) {
+    /// Returns a connection to the pool. Authenticated ones are dropped, because the next user may have other credentials.
+    pub(super) fn keep(&self, target: &Target, stream: Stream) {
         let mut kept = self.lock();
         if target.login.is_empty() && kept.len() < CONNECTIONS_MAX {
-            kept.push(Connection { host: target.host.clone(), port: target.port, stream, since: None });
+            kept.push(Connection { host: target.host.clone(), port: target.port, tls: target.tls.clone(), stream, since: None });
         }
     }
 
-    /// Closes those that nobody has used for long.
+    /// Closes connections that have been idle too long.
     pub(crate) fn let_go(&self, now: MonotonicNs) {
         self.lock().retain_mut(|kept| now.since(*kept.since.get_or_insert(now)) < IDLE_NS_MAX);
     }
 
-    /// How many there are.
+    /// The number of pooled connections.
     pub(crate) fn count(&self) -> usize {
         self.lock().len()
     }
-}
-
-/// Whether nothing has come on it, not even its end.
-fn is_open(stream: &TcpStream) -> std::io::Result<bool> {
-    stream.set_nonblocking(true)?;
-    let found = stream.peek(&mut [0]);
-    stream.set_nonblocking(false)?;
-    Ok(found.is_err_and(|error| error.kind() == ErrorKind::WouldBlock))
 }

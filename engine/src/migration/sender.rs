@@ -1,27 +1,32 @@
-//! The thread that talks to the server that keys go to.
+//! Sends the keys of a `MIGRATE` command to the target server, on a background thread.
 
 use super::pool::Idle;
 use crate::shared_state::SharedState;
+use client::{Connection, Connector, Endpoint, Error, TlsConfig};
 use shards::number::Digits;
-use shards::wire::put_request;
-use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use shards::wire::{Value, put_request};
+use std::io::ErrorKind;
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
-/// The longest line that the other server may answer with.
-const LINE_BYTES_MAX: u64 = 64 * 1024;
+/// The target only sends status and error replies.
+const REPLY_BYTES_MAX: usize = 64 * 1024;
+// The steps of a transfer, as Redis words them.
+const CONNECTING: &str = "connecting to the client";
+const WRITING: &str = "writing to target instance";
+const READING: &str = "reading to target instance";
 
-/// Where to.
+/// The destination of a migration.
 pub(crate) struct Target {
     pub(crate) host: String,
     pub(crate) port: u16,
     pub(crate) db: u64,
-    /// Of each step: to connect, to write, to read.
+    pub(crate) tls: Option<TlsConfig>,
+    /// Applies separately to connecting and to each read and write.
     pub(crate) timeout: Duration,
-    /// The words behind `AUTH`.
+    /// The arguments of `AUTH`.
     pub(crate) login: Vec<Zeroizing<Vec<u8>>>,
 }
 
@@ -31,87 +36,75 @@ impl std::fmt::Debug for Target {
     }
 }
 
-/// What the other server said of each key, none if it took it; or why nothing is known of any.
-pub(super) type Outcome = Result<Vec<Option<String>>, &'static str>;
+/// The target's error for each key (`None` if it was stored), or an encoded `IOERR` reply if the result is unknown.
+pub(super) type Outcome = Result<Vec<Option<String>>, String>;
 
-/// Sends requests for so many keys on a thread of its own.
-pub(super) fn send(board: Arc<SharedState>, target: Arc<Target>, requests: Vec<u8>, keys: usize) -> Arc<OnceLock<Outcome>> {
+/// Starts a thread that sends `requests`, one per key, and stores the outcome.
+pub(super) fn send(shared: Arc<SharedState>, target: Arc<Target>, requests: Vec<u8>, keys: usize) -> Arc<OnceLock<Outcome>> {
     let outcome = Arc::new(OnceLock::new());
-    let told = outcome.clone();
-    let work = move || drop(told.set(talk(&board.migrations, &target, &requests, keys)));
+    let result = outcome.clone();
+    let work = move || drop(result.set(transfer(&shared.migrations, &target, &requests, keys)));
     if thread::Builder::new().name("migrate".into()).spawn(work).is_err() {
-        let _ = outcome.set(Err("-IOERR no thread could be started to talk to the target instance\r\n"));
+        let _ = outcome.set(Err("-IOERR cannot start a thread for MIGRATE\r\n".to_owned()));
     }
     outcome
 }
 
-fn talk(idle: &Idle, target: &Target, requests: &[u8], keys: usize) -> Outcome {
-    const UNREACHABLE: &str = "-IOERR error or timeout connecting to the client\r\n";
-    const UNWRITTEN: &str = "-IOERR error or timeout writing to target instance\r\n";
-    const UNREAD: &str = "-IOERR error or timeout reading to target instance\r\n";
-    let stream = match idle.take(target).filter(|stream| is_alive(stream, target)) {
-        Some(stream) => stream,
-        // Redis finds out that nobody listens only when it writes, and its clients' tests know.
-        None => connect(target).map_err(|why| if why.kind() == io::ErrorKind::ConnectionRefused { UNWRITTEN } else { UNREACHABLE })?,
+fn transfer(pool: &Idle, target: &Target, requests: &[u8], keys: usize) -> Outcome {
+    let mut connection = match reuse(pool, target) {
+        Some(connection) => connection,
+        None => connect(target).map_err(|error| match &error {
+            // Redis only notices a refused connection when it writes, and client test suites expect that text.
+            Error::Io(cause) if cause.kind() == ErrorKind::ConnectionRefused => io_error(WRITING, &error),
+            _ => io_error(CONNECTING, &error),
+        })?,
     };
-    set_patience(&stream, target).map_err(|_| UNREACHABLE)?;
-    let mut input = BufReader::new(stream);
-    let mut head = Vec::new();
+    let mut preamble = Zeroizing::new(Vec::new());
     if !target.login.is_empty() {
-        let words: Vec<&[u8]> = std::iter::once(&b"AUTH"[..]).chain(target.login.iter().map(|word| &word[..])).collect();
-        put_request(&mut head, &words);
+        let args: Vec<&[u8]> = std::iter::once(&b"AUTH"[..]).chain(target.login.iter().map(|arg| &arg[..])).collect();
+        put_request(&mut preamble, &args);
     }
-    put_request(&mut head, &[b"SELECT", Digits::of_u64(target.db).as_bytes()]);
-    let mut head = Zeroizing::new(head);
-    let written = input.get_mut().write_all(&head).and_then(|()| input.get_mut().write_all(requests));
-    head.clear();
-    written.map_err(|_| UNWRITTEN)?;
-    let mut refusal = None;
+    put_request(&mut preamble, &[b"SELECT", Digits::of_u64(target.db).as_bytes()]);
+    connection.send_raw(&preamble).and_then(|()| connection.send_raw(requests)).map_err(|error| io_error(WRITING, &error))?;
+    let mut next_error = || match connection.reply() {
+        Ok(_) => Ok(None),
+        Err(Error::Server(text)) => Ok(Some(text)),
+        Err(error) => Err(io_error(READING, &error)),
+    };
+    let mut preamble_error = None;
     for _ in 0..1 + usize::from(!target.login.is_empty()) {
-        refusal = refusal.or(refusal_in(&mut input).map_err(|_| UNREAD)?);
+        preamble_error = preamble_error.or(next_error()?);
     }
-    let mut said = Vec::with_capacity(keys);
-    for _ in 0..keys {
-        let this = refusal_in(&mut input).map_err(|_| UNREAD)?;
-        // What was refused before its own turn was refused for everybody.
-        said.push(refusal.clone().or(this));
+    // A failed AUTH or SELECT fails every key.
+    let errors = (0..keys).map(|_| Ok(preamble_error.clone().or(next_error()?))).collect::<Outcome>()?;
+    if preamble_error.is_none()
+        && let Some(stream) = connection.into_stream()
+    {
+        pool.keep(target, stream);
     }
-    if refusal.is_none() && input.buffer().is_empty() {
-        idle.keep(target, input.into_inner());
-    }
-    Ok(said)
+    Ok(errors)
 }
 
-/// Whether a connection that was used before still answers: it is asked before any key goes over it, because of a key that got no answer
-/// nobody knows where it is.
-fn is_alive(mut stream: &TcpStream, target: &Target) -> bool {
-    let mut answer = [0; 7];
-    let asked = set_patience(stream, target).and_then(|()| stream.write_all(b"PING\r\n")).and_then(|()| stream.read_exact(&mut answer));
-    asked.is_ok() && answer == *b"+PONG\r\n"
+/// Takes a pooled connection and checks it with `PING`: a failure after keys were sent would leave their location unknown.
+fn reuse(pool: &Idle, target: &Target) -> Option<Connection> {
+    let stream = pool.take(target)?;
+    stream.set_timeout(target.timeout).ok()?;
+    let mut connection = Connection::with_reply_limit(stream, REPLY_BYTES_MAX);
+    matches!(connection.call(&["PING"]), Ok(Value::Status(text)) if text == "PONG").then_some(connection)
 }
 
-fn connect(target: &Target) -> io::Result<TcpStream> {
-    let mut failure = io::Error::from(io::ErrorKind::NotFound);
-    for address in (&*target.host, target.port).to_socket_addrs()? {
-        match TcpStream::connect_timeout(&address, target.timeout) {
-            Ok(stream) => return stream.set_nodelay(true).map(|()| stream),
-            Err(error) => failure = error,
-        }
-    }
-    Err(failure)
+fn connect(target: &Target) -> Result<Connection, Error> {
+    let endpoint = Endpoint::Tcp { host: target.host.clone(), port: target.port };
+    let stream = Connector::new(target.timeout, target.tls.as_ref()).connect(&endpoint)?;
+    Ok(Connection::with_reply_limit(stream, REPLY_BYTES_MAX))
 }
 
-fn set_patience(stream: &TcpStream, target: &Target) -> io::Result<()> {
-    stream.set_read_timeout(Some(target.timeout))?;
-    stream.set_write_timeout(Some(target.timeout))
-}
-
-/// The next reply's error without its `-`, if it is one.
-fn refusal_in(input: &mut BufReader<TcpStream>) -> io::Result<Option<String>> {
-    let mut line = Vec::new();
-    input.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
-    if !line.ends_with(b"\n") {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
-    Ok(line.strip_prefix(b"-").map(|why| String::from_utf8_lossy(why).trim_end().to_owned()))
+/// Encodes Redis's error reply for a failed step, adding the cause if it concerns TLS.
+fn io_error(step: &str, error: &Error) -> String {
+    let cause = match error {
+        Error::Tls(_) | Error::NoHandshake => format!(" ({error})").replace(['\r', '\n'], " "),
+        Error::TlsRequired => format!(" ({error}; set tls-cluster to yes)"),
+        _ => String::new(),
+    };
+    format!("-IOERR error or timeout {step}{cause}\r\n")
 }

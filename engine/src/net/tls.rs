@@ -1,74 +1,112 @@
-//! TLS on the way between a socket and its connection: what came is opened before anybody reads it, what leaves is sealed last.
+//! TLS settings, and the record layer between a client socket and its connection.
 //!
-//! Everything behind it is as without. A session belongs to its connection; certificates are read when an operator says so, and whoever is
-//! connected keeps what it began with.
+//! Input is decrypted before parsing and output is encrypted just before sending. Reloading certificates only affects new connections.
 
+use client::certificate::{load_identity, load_roots};
+use client::{TlsConfig, TlsOptions};
 use rustls::server::{NoClientAuth, WebPkiClientVerifier};
 use rustls::version::{TLS12, TLS13};
-use rustls::{RootCertStore, ServerConfig, ServerConnection, SupportedProtocolVersion};
-use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ServerConfig, ServerConnection, SupportedProtocolVersion};
+use rustls_pki_types::CertificateDer;
 use std::io::{self, Read, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// How TLS is spoken, as an operator says it.
+/// The `tls-*` settings and the configurations loaded from them.
 #[derive(Clone, Debug, Default)]
 pub struct TlsSettings {
-    /// The port for it, if there is one. Fixed at start.
+    /// The TLS port. Cannot be changed at runtime.
     pub port: Option<u16>,
-    /// This server's certificate, and those between it and its authority, in PEM.
+    /// Server certificate chain (PEM).
     pub cert_file: Option<PathBuf>,
-    /// Its key, in PEM.
+    /// Server private key (PEM).
     pub key_file: Option<PathBuf>,
-    /// Authorities whose certificates clients may show.
+    /// CA certificates for verifying clients and, on outgoing connections, servers.
     pub ca_file: Option<PathBuf>,
-    /// Whether clients must show one, if said; see [`TlsSettings::clients`].
+    /// The explicit value of `tls-auth-clients`; see [`TlsSettings::clients`].
     pub clients_said: Option<ClientCertificates>,
-    /// Whether a client is the user whose name its certificate has, without a password.
+    /// Whether a certificate's common name authenticates the client as that user.
     pub names_user: bool,
-    /// Whether versions before 1.3 are refused.
+    /// Whether TLS 1.2 is disabled.
     pub only_newest: bool,
-    /// What was made of it.
+    /// Whether `REPLICAOF` uses TLS.
+    pub replication: bool,
+    /// Whether `MIGRATE` uses TLS.
+    pub cluster: bool,
+    /// Certificate chain for outgoing connections (PEM); defaults to the server's.
+    pub client_cert_file: Option<PathBuf>,
+    /// Private key for outgoing connections (PEM).
+    pub client_key_file: Option<PathBuf>,
+    /// Whether outgoing connections accept a trusted certificate issued for another hostname.
+    pub skips_hostname: bool,
+    /// Configuration for outgoing connections.
+    outgoing: Option<TlsConfig>,
+    /// Configuration for incoming connections.
     config: Option<Arc<ServerConfig>>,
-    /// Different each time the files are read, so that whoever speaks TLS elsewhere can tell whether it has the newest.
+    /// Changes on every load, so the gateway can detect that its copy is stale.
     pub(crate) reading: u64,
 }
 
-/// Files read so far.
+/// The number of loads so far.
 static READINGS: AtomicU64 = AtomicU64::new(0);
 
-/// How every connection begins that speaks TLS, and no request.
+/// The first byte of a TLS handshake.
 const HANDSHAKE: u8 = 0x16;
 
-/// Whether clients show a certificate.
+/// Whether clients must present a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientCertificates {
-    /// They are not asked.
+    /// Not requested.
     No,
-    /// They may.
+    /// Verified if presented.
     Optional,
-    /// They must.
+    /// Required.
     Yes,
 }
 
 impl TlsSettings {
-    /// Whether clients show a certificate: what was said, or as soon as somebody says by whom it would be signed.
+    /// The client certificate policy. By default, certificates are required if a CA is configured.
     pub fn clients(&self) -> ClientCertificates {
         let default = if self.ca_file.is_some() { ClientCertificates::Yes } else { ClientCertificates::No };
         self.clients_said.unwrap_or(default)
     }
 
-    /// Reads the files again, as far as they are named. New connections are served with what they say; if it cannot be used, nothing changes.
+    /// Reloads the certificate files for new connections. On failure, the previous configuration stays in effect.
     ///
     /// # Errors
-    /// Says which file, and what is wrong with it; never what stands in it.
+    /// Names the file and the cause, without the file's contents.
     pub fn load(&mut self) -> Result<(), String> {
-        self.config = self.read()?;
+        (self.config, self.outgoing) = (self.read()?, self.read_outgoing()?);
         self.reading = READINGS.fetch_add(1, Relaxed) + 1;
         Ok(())
+    }
+
+    fn versions(&self) -> Vec<&'static SupportedProtocolVersion> {
+        if self.only_newest { vec![&TLS13] } else { vec![&TLS13, &TLS12] }
+    }
+
+    fn read_outgoing(&self) -> Result<Option<TlsConfig>, String> {
+        if !self.replication && !self.cluster {
+            return Ok(None);
+        }
+        let (cert, key) = match (self.client_cert_file.clone(), self.client_key_file.clone()) {
+            (None, None) => self.cert_file.clone().zip(self.key_file.clone()).unzip(),
+            pair @ (Some(_), Some(_)) => pair,
+            _ => return Err("tls-client-cert-file and tls-client-key-file must be set together".into()),
+        };
+        let options =
+            TlsOptions { cacert: self.ca_file.clone(), cert, key, no_verify_hostname: self.skips_hostname, ..TlsOptions::default() };
+        options.load(&self.versions()).map(Some).map_err(|error| error.to_string())
+    }
+
+    /// The configuration for an outgoing link, given its switch (`replication` or `cluster`).
+    ///
+    /// # Errors
+    /// If TLS is enabled but [`TlsSettings::load`] was not called. A link never falls back to plaintext.
+    pub(crate) fn outgoing(&self, is_enabled: bool) -> Result<Option<TlsConfig>, &'static str> {
+        is_enabled.then(|| self.outgoing.clone().ok_or("ERR the TLS configuration is not loaded")).transpose()
     }
 
     fn read(&self) -> Result<Option<Arc<ServerConfig>>, String> {
@@ -76,92 +114,82 @@ impl TlsSettings {
             return Ok(None);
         };
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let versions: &[&SupportedProtocolVersion] = if self.only_newest { &[&TLS13] } else { &[&TLS13, &TLS12] };
-        let builder =
-            ServerConfig::builder_with_provider(provider.clone()).with_protocol_versions(versions).map_err(|error| error.to_string())?;
+        let builder = ServerConfig::builder_with_provider(provider.clone())
+            .with_protocol_versions(&self.versions())
+            .map_err(|error| error.to_string())?;
         let verifier = match (self.clients(), &self.ca_file) {
             (ClientCertificates::No, _) => Arc::new(NoClientAuth),
-            (_, None) => return Err("clients are to show certificates, and tls-ca-cert-file does not say signed by whom".into()),
+            (_, None) => return Err("tls-auth-clients requires tls-ca-cert-file".into()),
             (clients, Some(ca_file)) => {
-                let mut roots = RootCertStore::empty();
-                for cert in certificates(ca_file)? {
-                    roots.add(cert).map_err(|error| format!("{}: {error}", ca_file.display()))?;
-                }
+                let roots = load_roots(ca_file).map_err(|error| error.to_string())?;
                 let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
                 let verifier = if clients == ClientCertificates::Optional { verifier.allow_unauthenticated() } else { verifier };
                 verifier.build().map_err(|error| format!("{}: {error}", ca_file.display()))?
             }
         };
-        let key = PrivateKeyDer::from_pem_file(key_file).map_err(|error| format!("{}: {error}", key_file.display()))?;
-        let config = builder.with_client_cert_verifier(verifier).with_single_cert(certificates(cert_file)?, key);
-        let mut config = config.map_err(|error| format!("{} and {}: {error}", cert_file.display(), key_file.display()))?;
-        // Who comes back need not do all of it again, and no core has to remember anybody.
+        let identity = load_identity(cert_file, key_file).map_err(|error| error.to_string())?;
+        let mut config = builder.with_client_cert_verifier(verifier).with_cert_resolver(identity);
+        // Stateless tickets allow session resumption without a cache shared between cores.
         config.ticketer = rustls::crypto::ring::Ticketer::new().map_err(|error| error.to_string())?;
         Ok(Some(Arc::new(config)))
     }
 
-    /// What new connections are served with; `None` if there is no certificate.
+    /// The configuration for incoming connections; `None` without a certificate.
     pub fn config(&self) -> Option<&Arc<ServerConfig>> {
         self.config.as_ref()
     }
 
-    /// Whether connections can be served.
+    /// Whether a server certificate is loaded.
     pub fn is_ready(&self) -> bool {
         self.config.is_some()
     }
 
-    /// The server's side of a new connection; `None` if there is no certificate. Where it may be plain as well, its first byte tells.
+    /// Starts a session; `None` without a certificate. With `may_be_plain`, the first byte decides whether TLS is used.
     pub(crate) fn accept(&self, may_be_plain: bool) -> Option<Session> {
         let mut tls = ServerConnection::new(self.config.clone()?).ok()?;
-        // What waits to be sent has its bounds outside.
+        // The connection's output buffer limits apply instead.
         tls.set_buffer_limit(None);
         Some(Session { tls, names_user: self.names_user, may_be_plain })
     }
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
-    let failed = |error: rustls_pki_types::pem::Error| format!("{}: {error}", path.display());
-    let found: Vec<_> = CertificateDer::pem_file_iter(path).map_err(failed)?.collect::<Result<_, _>>().map_err(failed)?;
-    if found.is_empty() { Err(format!("{}: there is no certificate in it", path.display())) } else { Ok(found) }
-}
-
-/// The common name in a certificate: who it says its owner is.
+/// The common name of a certificate's subject.
 pub fn common_name(cert: &CertificateDer<'_>) -> Option<String> {
     let (_, cert) = X509Certificate::from_der(cert).ok()?;
     let name = cert.subject().iter_common_name().next()?.as_str().ok()?;
     Some(name.to_owned())
 }
 
-/// The server's side of one connection.
+/// The server side of a TLS connection.
 pub(crate) struct Session {
     tls: ServerConnection,
-    /// It is still to be asked whose certificate the client has.
+    /// The client certificate's username has yet to be taken.
     names_user: bool,
-    /// It has said nothing yet, and may speak no TLS at all.
+    /// No data has arrived yet, and the client may use plaintext.
     may_be_plain: bool,
 }
 
-/// What came of received bytes.
+/// The state of a session after processing input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Opened {
-    /// The peer goes on.
+    /// The session continues.
     Open,
-    /// The peer has said that it sends nothing more.
+    /// The peer sent close_notify.
     Ended,
-    /// They are not what they should be: the peer is to be told, and the connection closed.
+    /// A TLS error occurred: send the pending alert and close.
     Broken,
 }
 
 impl Session {
-    /// Whether what came shows that the peer speaks no TLS; to be asked before anything is opened.
+    /// Whether the first bytes are plaintext. Call before [`Session::open`].
     pub(crate) fn is_plain(&mut self, received: &[u8]) -> bool {
         std::mem::take(&mut self.may_be_plain) && received.first() != Some(&HANDSHAKE)
     }
 
-    /// Opens what came, and appends what it says to `plain`.
+    /// Decrypts input and appends it to `plain`.
     pub(crate) fn open(&mut self, mut sealed: &[u8], plain: &mut Vec<u8>) -> Opened {
         while !sealed.is_empty() {
-            // Reading from memory fails only when too much was not taken out, which is done right below.
+            // This only fails if rustls's buffers are full, and they are drained below.
             if self.tls.read_tls(&mut sealed).is_err() {
                 return Opened::Broken;
             }
@@ -178,7 +206,7 @@ impl Session {
         Opened::Open
     }
 
-    /// The common name in the client's certificate, once, if that is to say who it is.
+    /// Returns the client certificate's common name once, if it is used for authentication.
     pub(crate) fn take_user_name(&mut self) -> Option<String> {
         if !self.names_user || self.tls.is_handshaking() {
             return None;
@@ -187,30 +215,30 @@ impl Session {
         common_name(self.tls.peer_certificates()?.first()?)
     }
 
-    /// Whether it has something of its own to send.
+    /// Whether handshake messages or alerts are waiting to be sent.
     pub(crate) fn has_word(&self) -> bool {
         self.tls.wants_write()
     }
 
-    /// Seals `plain` behind whatever it has to say itself, and appends both to `sealed`.
+    /// Appends pending records and the encryption of `plain` to `sealed`.
     pub(crate) fn seal(&mut self, plain: &[u8], sealed: &mut Vec<u8>) {
-        self.tls.writer().write_all(plain).expect("there is no limit to what it takes");
-        self.say(sealed);
+        self.tls.writer().write_all(plain).expect("the buffer is unlimited");
+        self.write_records(sealed);
     }
 
-    /// Appends the last word, if the peer would understand it.
+    /// Appends close_notify, unless the peer may not be using TLS.
     pub(crate) fn close(&mut self, sealed: &mut Vec<u8>) {
         if self.may_be_plain {
             return;
         }
         self.tls.send_close_notify();
-        self.say(sealed);
+        self.write_records(sealed);
     }
 
-    fn say(&mut self, sealed: &mut Vec<u8>) {
+    fn write_records(&mut self, sealed: &mut Vec<u8>) {
         while self.tls.wants_write() {
             let written: io::Result<usize> = self.tls.write_tls(sealed);
-            written.expect("memory takes everything");
+            written.expect("writing to a Vec cannot fail");
         }
     }
 }

@@ -1,19 +1,21 @@
-//! `corewheel demo`: something to look at within a second.
-//!
-//! A server in this process on a free port, filled with sample data by an ordinary client, which then keeps a gentle load
-//! going until the process is stopped. Nothing is kept.
+//! `corewheel demo`: an in-memory server on free ports, with sample data and a light background load.
 
+use crate::gateway_process::GatewayProcess;
 use crate::{EXIT_FAILED, EXIT_USAGE, complain, heed_signals, start};
 use clap::Args;
+use client::{Connection, Connector, Error};
 use engine::config::args::ServerOptions;
+use engine::net::gateway_socket::GatewayPort;
 use engine::runtime::banner::banner;
 use netio::signals::Signals;
-use std::io::{self, BufRead, BufReader, Write};
-use std::net::TcpStream;
+use shards::wire::put_request;
+use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Flags of `corewheel demo`.
 #[derive(Args)]
@@ -22,11 +24,11 @@ pub(crate) struct DemoOptions {
     #[arg(long, default_value_t = 0, value_name = "PORT")]
     port: u16,
 
-    /// Sample keys to fill in.
+    /// Number of sample keys.
     #[arg(long, default_value_t = 10_000, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     keys: u64,
 
-    /// Requests per second of the live load; 0 for none.
+    /// Background load in requests per second; 0 disables it.
     #[arg(long, default_value_t = 200, value_name = "RATE", value_parser = clap::value_parser!(u32).range(0..=10_000))]
     rate: u32,
 }
@@ -37,26 +39,38 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
         Ok(signals) => signals,
         Err(error) => return complain(EXIT_FAILED, &format!("cannot block signals: {error}")),
     };
-    let server = ServerOptions { port: Some(options.port), ..ServerOptions::default() };
+    let server = ServerOptions {
+        port: Some(options.port),
+        http_port: Some(GatewayPort::At(0)),
+        grpc_port: Some(GatewayPort::Off),
+        ..ServerOptions::default()
+    };
     let config = match server.into_config() {
         Ok(config) => config,
         Err(unusable) => return complain(EXIT_USAGE, &unusable),
     };
+    let gateway = config.gateway.clone();
     let machine = match start(config) {
         Ok(machine) => machine,
         Err(failure) => return complain(EXIT_FAILED, &failure),
     };
     let port = machine.settings.port;
-    print!("{}", banner(&machine, &[], &[]));
     let mut client = match Client::connect(port).and_then(|mut client| client.fill(options.keys).map(|()| client)) {
         Ok(client) => client,
         Err(error) => {
             machine.shared.stop();
             let _ = machine.join();
-            return complain(EXIT_FAILED, &format!("cannot fill in the sample data: {error}"));
+            return complain(EXIT_FAILED, &format!("cannot load the sample data: {error}"));
         }
     };
-    println!("{}", what_to_try(port, options.keys));
+    let gateway = gateway.as_ref().zip(machine.settings.door.as_ref()).and_then(|(config, socket)| {
+        GatewayProcess::begin(config, socket, &machine.settings, false)
+            .inspect_err(|error| tracing::warn!(%error, "cannot start the HTTP gateway"))
+            .ok()
+    });
+    let (gateway, listening) = gateway.unzip();
+    let http = listening.flatten().unwrap_or_default().http;
+    println!("{}{}", banner(&machine, &http, &[]), hints(port, http.first(), options.keys));
     heed_signals(&machine, signals, None);
     let shared = Arc::clone(&machine.shared);
     let load = thread::spawn(move || {
@@ -65,41 +79,46 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
     });
     let ended = machine.join();
     let _ = load.join();
+    if let Some(gateway) = gateway {
+        gateway.end();
+    }
     match ended {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => complain(EXIT_FAILED, &failure),
     }
 }
 
-fn what_to_try(port: u16, keys: u64) -> String {
+fn hints(port: u16, http: Option<&SocketAddr>, keys: u64) -> String {
+    let curl = http.map(|http| format!("  curl http://{http}/v1/keys/user:0:name\n  curl http://{http}/metrics\n")).unwrap_or_default();
     format!(
         "
-{keys} sample keys are in, and a client keeps them busy. From another terminal:
+Loaded {keys} sample keys. Try these in another terminal:
 
-  redis-cli -p {port} GET user:42:name
-  redis-cli -p {port} TTL session:7
-  redis-cli -p {port} --scan --pattern 'counter:*'
-  redis-cli -p {port} INFO commandstats
+  corewheel cli -p {port} GET user:0:name
+  corewheel cli -p {port} --scan --pattern 'counter:*'
+  corewheel status -p {port}
+  corewheel top -p {port}
+  corewheel bench -p {port} --rate 10k --duration 5s
   redis-cli -p {port} MONITOR
-  redis-benchmark -p {port} -t get,set -P 16 -q
-
-Ctrl-C ends it; nothing is kept."
+{curl}
+Press Ctrl-C to stop. No data is saved."
     )
 }
 
-/// A plain client; the demonstration must not need anything that a user does not have.
+/// Writes the sample data and generates the load, as an ordinary client.
 struct Client {
-    stream: BufReader<TcpStream>,
+    connection: Connection,
     beats: u64,
 }
 
 impl Client {
-    fn connect(port: u16) -> io::Result<Client> {
-        Ok(Client { stream: BufReader::new(TcpStream::connect(("127.0.0.1", port))?), beats: 0 })
+    fn connect(port: u16) -> Result<Client, Error> {
+        let stream = Connector::new(TIMEOUT, None).connect_address(SocketAddr::from(([127, 0, 0, 1], port)))?;
+        Ok(Client { connection: Connection::new(stream), beats: 0 })
     }
 
     /// Users, sessions that expire, counters.
-    fn fill(&mut self, keys: u64) -> io::Result<()> {
+    fn fill(&mut self, keys: u64) -> Result<(), Error> {
         const NAMES: [&str; 8] = ["Ada", "Grace", "Edsger", "Barbara", "Tony", "Leslie", "Nancy", "Butler"];
         let number = |index: u64| index.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40;
         for first in (0..keys).step_by(500) {
@@ -122,7 +141,7 @@ impl Client {
     }
 
     /// A tenth of a second of load.
-    fn beat(&mut self, rate: u32) -> io::Result<()> {
+    fn beat(&mut self, rate: u32) -> Result<(), Error> {
         let count = (rate / 10).max(1);
         let mut batch = Vec::new();
         for _ in 0..count {
@@ -139,30 +158,13 @@ impl Client {
         Ok(())
     }
 
-    /// Sends requests and reads as many replies, all of one line or one bulk.
-    fn exchange(&mut self, requests: &[u8], replies: usize) -> io::Result<()> {
-        self.stream.get_mut().write_all(requests)?;
-        let mut line = Vec::new();
-        for _ in 0..replies {
-            line.clear();
-            self.stream.read_until(b'\n', &mut line)?;
-            match line.first() {
-                None => return Err(io::ErrorKind::UnexpectedEof.into()),
-                Some(b'-') => return Err(io::Error::other(String::from_utf8_lossy(&line).trim().to_owned())),
-                Some(b'$') if line != b"$-1\r\n" => {
-                    line.clear();
-                    self.stream.read_until(b'\n', &mut line)?;
-                }
-                Some(_) => {}
-            }
-        }
-        Ok(())
+    /// Sends a pipeline and waits for its replies.
+    fn exchange(&mut self, requests: &[u8], replies: usize) -> Result<(), Error> {
+        self.connection.send_raw(requests)?;
+        (0..replies).try_for_each(|_| self.connection.reply().map(drop))
     }
 }
 
-fn request(batch: &mut Vec<u8>, words: &[&str]) {
-    let _ = write!(batch, "*{}\r\n", words.len());
-    for word in words {
-        let _ = write!(batch, "${}\r\n{word}\r\n", word.len());
-    }
+fn request(batch: &mut Vec<u8>, args: &[&str]) {
+    put_request(batch, &args.iter().map(|arg| arg.as_bytes()).collect::<Vec<_>>());
 }

@@ -1,48 +1,55 @@
-//! Where a server is, as people write it: `host:port`, `host`, `[::1]:6379` or `redis://user@host:port`. Passwords come from a file
-//! or the environment only: what stands on a command line is seen by every user of the machine.
+//! Server addresses for import and export: `host:port`, `host`, `[::1]:6379` or `redis[s]://user@host:port`.
+//!
+//! Passwords come only from a file or the environment, because command lines are visible to other users.
 
 use super::UpstreamError;
+use client::{DEFAULT_PORT, TlsConfig, TlsOptions};
 use std::fmt;
 use std::fs;
 use std::path::Path;
 
-const PORT_DEFAULT: u16 = 6379;
-
-/// The address of a server, and as whom to ask it.
+/// A server address and optional username.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address {
-    /// Its name or address.
+    /// Hostname or IP address.
     pub host: String,
-    /// Its port.
+    /// TCP port.
     pub port: u16,
-    /// Who asks, if not its default user.
+    /// Username; `None` for the default user.
     pub user: Option<String>,
 }
 
 impl Address {
-    /// Reads an address given for `flag`. What is wrong is said without repeating it: it may hold a password.
+    /// Like [`Address::parse`], but also accepts `rediss://` and returns the TLS configuration to connect with.
+    pub fn parse_with_tls(flag: &str, text: &str, tls: &TlsOptions) -> Result<(Address, Option<TlsConfig>), UpstreamError> {
+        let after_scheme = text.strip_prefix("rediss://");
+        let address = Address::parse(flag, after_scheme.unwrap_or(text))?;
+        Ok((address, tls.resolve(after_scheme.is_some()).map_err(|error| UpstreamError::usage(error.to_string()))?))
+    }
+
+    /// Parses a plaintext address given for `flag`. Errors do not quote the input, which may contain a password.
     pub fn parse(flag: &str, text: &str) -> Result<Address, UpstreamError> {
-        let wrong = |what: &str| UpstreamError::usage(format!("{flag}: {what}; an address is host:port or redis://user@host:port"));
+        let wrong = |what: &str| UpstreamError::usage(format!("{flag}: {what}; expected host:port or redis[s]://user@host:port"));
         if text.starts_with("rediss://") {
-            return Err(wrong("TLS is not spoken here; tunnel it"));
+            return Err(wrong("TLS is not supported for this address"));
         }
         let rest = text.strip_prefix("redis://").unwrap_or(text);
         let (user, place) = match rest.rsplit_once('@') {
             Some((user, _)) if user.contains(':') => {
-                return Err(wrong("a password does not belong on the command line; use the password file or the environment"));
+                return Err(wrong("passwords are not accepted on the command line; use a password file or the environment"));
             }
             Some((user, place)) => (Some(user.to_owned()).filter(|user| !user.is_empty()), place),
             None => (None, rest),
         };
         let place = place.strip_suffix('/').unwrap_or(place);
         if place.contains('/') {
-            return Err(wrong("nothing may follow the port: every database is meant"));
+            return Err(wrong("a database cannot be selected, since all are included"));
         }
         let (host, port) = match place.strip_prefix('[').and_then(|inside| inside.split_once(']')) {
             Some((host, "")) => (host, None),
             Some((host, port)) => (host, Some(port.strip_prefix(':').ok_or_else(|| wrong("a colon is missing before the port"))?)),
             None => match place.rsplit_once(':') {
-                Some((host, _)) if host.contains(':') => return Err(wrong("an IPv6 address belongs in brackets")),
+                Some((host, _)) if host.contains(':') => return Err(wrong("an IPv6 address must be in brackets")),
                 Some((host, port)) => (host, Some(port)),
                 None => (place, None),
             },
@@ -50,7 +57,7 @@ impl Address {
         if host.is_empty() {
             return Err(wrong("the host is missing"));
         }
-        let port = port.map_or(Ok(PORT_DEFAULT), str::parse).map_err(|_| wrong("the port is not a number up to 65535"))?;
+        let port = port.map_or(Ok(DEFAULT_PORT), str::parse).map_err(|_| wrong("invalid port"))?;
         Ok(Address { host: host.to_owned(), port, user })
     }
 }
@@ -61,23 +68,21 @@ impl fmt::Display for Address {
     }
 }
 
-/// A password. Shown to nobody.
+/// A password. Deliberately implements neither `Debug` nor `Display`.
 pub struct Password(pub Vec<u8>);
 
 impl Password {
-    /// The first line of `file`, or else what the environment holds under `variable`.
+    /// Reads the first line of `file`, or of the environment variable if there is no file.
     pub fn find(file: Option<&Path>, variable: &str) -> Result<Option<Password>, UpstreamError> {
         let text = match (file, std::env::var_os(variable)) {
             (Some(path), _) => fs::read(path).map_err(UpstreamError::step(format_args!("cannot read {}", path.display())))?,
             (None, Some(text)) => text.into_encoded_bytes(),
             (None, None) => return Ok(None),
         };
-        let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
-        let line = line.strip_suffix(b"\r").unwrap_or(line);
-        if line.is_empty() {
-            let place = file.map_or(variable.to_owned(), |path| path.display().to_string());
-            return Err(UpstreamError::usage(format!("{place}: the first line, which is the password, is empty")));
-        }
+        let Some(line) = client::password_in(&text) else {
+            let source = file.map_or(variable.to_owned(), |path| path.display().to_string());
+            return Err(UpstreamError::usage(format!("{source}: the password (first line) is empty")));
+        };
         Ok(Some(Password(line.to_vec())))
     }
 }
