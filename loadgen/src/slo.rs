@@ -153,7 +153,7 @@ mod tests {
             ("p99", "missing < or >"),
             ("p99>1ms", "requires the operator <"),
             ("rate<5", "requires the operator >"),
-            ("p101<1ms", "up to 100"),
+            ("p101<1ms", "at most 100"),
             ("q99<1ms", "unknown metric"),
             ("p99<1", "unit"),
             ("p99<0ms", "must be positive"),

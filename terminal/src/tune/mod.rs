@@ -364,7 +364,7 @@ mod tests {
         fake.write("proc/sys/net/core/somaxconn", "65535\n");
         assert!(fake.run(What::Revert, &["clock"]).1.starts_with("Nothing was changed"));
         let (code, told) = fake.run(What::Revert, &["accept-queue"]);
-        assert!(code == 0 && told.contains("/proc/sys/net/core/somaxconn is 65535 by now"), "{told}");
+        assert!(code == 0 && told.contains("/proc/sys/net/core/somaxconn: another program changed it to 65535"), "{told}");
         assert_eq!(fake.read("proc/sys/vm/swappiness"), "1", "it was not named");
         assert_eq!(fake.run(What::Revert, &[]), (0, "1 settings restored.\n".to_owned()));
         assert_eq!((fake.read("proc/sys/vm/swappiness"), fake.read("proc/sys/net/core/somaxconn")), ("60".into(), "65535\n".into()));
