@@ -328,7 +328,7 @@ fn a_full_disk_ends_a_snapshot_and_nothing_else() {
     let options = disk(&world).options();
     disk(&world).set_options(netio::sim::DiskOptions { capacity_bytes: used + 100_000, ..options.clone() });
     let said = world.ask(&mut client, "SAVE").to_string();
-    assert!(said.starts_with("-ERR the snapshot could not be made: cannot "), "{said}");
+    assert!(said.starts_with("-ERR snapshot failed: cannot "), "{said}");
     assert_eq!(info(&mut world, &mut client, "rdb_last_bgsave_status"), "err");
     assert_eq!((kept(&world), world.ask(&mut client, "GET k:1").to_string().len()), (vec![], 1002));
     assert!(!disk(&world).files().iter().any(|(path, _)| path.starts_with("/data/snap")), "its room was given back");
@@ -351,7 +351,7 @@ fn who_waits_for_a_snapshot_is_told_that_the_server_stops() {
         let (mut saver, mut stopper) = (world.client(), world.client());
         saver.send("SAVE");
         stopper.send("SHUTDOWN NOSAVE");
-        assert_eq!(world.reply(&mut saver).to_string(), "-ERR the server is stopping: the snapshot was given up");
+        assert_eq!(world.reply(&mut saver).to_string(), "-ERR the server is stopping: snapshot cancelled");
         world.closed(&mut saver);
     }
 }
