@@ -1,4 +1,4 @@
-//! Settings seen from outside a server: `corewheel config check|show|diff`, and what `SIGHUP` makes of a file that has changed.
+//! The `corewheel config` subcommands.
 
 use crate::admin_client::AdminClient;
 use crate::tools::running_settings;
@@ -20,22 +20,22 @@ pub(crate) struct ConfigOptions {
 
 #[derive(Subcommand)]
 enum What {
-    /// Say whether a server would start with this file, environment and flags.
+    /// Validate a configuration without starting a server.
     Check(Box<ServerOptions>),
-    /// Show every setting a server would have, and who says it.
+    /// Show the effective value and source of each setting.
     Show {
-        /// Only those that differ from the default.
+        /// Show only settings that differ from the default.
         #[arg(long)]
         changed: bool,
         #[command(flatten)]
         options: Box<ServerOptions>,
     },
-    /// Say what settings are for, what they may be and are by default, and whether they can change while a server runs.
+    /// Describe settings: purpose, accepted values, default, and whether they can change at runtime.
     Describe {
-        /// Their names; all of them if there is none.
+        /// Setting names. Default: all.
         names: Vec<String>,
     },
-    /// Compare a running server with what a restart would make of it.
+    /// Compare a running server's settings with a configuration.
     Diff {
         /// The running server: host:port, or redis://user@host:port. Its password is read from COREWHEEL_PASSWORD.
         #[arg(long, default_value = "127.0.0.1:6379", value_name = "ADDRESS")]
@@ -45,7 +45,7 @@ enum What {
     },
 }
 
-/// Does what `options` say. Exit status: 0 fine or the same, 1 different, 2 not usable.
+/// Exit status: 0 on success, 1 if `diff` finds differences, 2 on error.
 pub(crate) fn run(options: ConfigOptions) -> ExitCode {
     match options.what {
         What::Check(options) => match options.into_config() {

@@ -1,7 +1,6 @@
-//! The gateway's process: started beside the server, again whenever it ends by itself, and ended with it.
+//! Supervises the gateway process: starts it, restarts it if it exits, and stops it with the server.
 //!
-//! It is this same program, and learns what to do from a pipe that stays open for as long as the server lives: first what to serve, then each
-//! time how it is to log from now on.
+//! The gateway is this same binary. It reads its configuration, and later any logging changes, from a pipe, and exits when the pipe closes.
 
 use crate::{EXIT_FAILED, complain};
 use engine::config::settings::Settings;
@@ -18,25 +17,25 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// How long a server waits to say in its banner where the gateway is.
-const FIRST_WORD_WITHIN: Duration = Duration::from_secs(3);
+/// How long the startup banner waits for the gateway's addresses.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Between the end of one process and the start of the next; doubled each time, up to the second.
+/// Initial and maximum restart backoff.
 const PAUSE: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
 
-/// How long it may take to end when its pipe is closed.
+/// Grace period before the process is killed.
 const END_WITHIN: Duration = Duration::from_secs(1);
 
-/// The keeper of that process.
+/// Handle to the supervisor thread.
 pub(crate) struct GatewayProcess {
     stop: Sender<()>,
-    keeper: JoinHandle<()>,
+    supervisor: JoinHandle<()>,
 }
 
 impl GatewayProcess {
-    /// Starts it. Where it listens, if it says so soon; if not, the log tells why. If it `takes_over`, the gateway of another server listens there
-    /// as well for a moment.
+    /// Starts the gateway and returns its addresses if it reports them in time. With `takes_over`, it briefly shares its ports with the
+    /// previous server's gateway.
     pub(crate) fn begin(
         config: &GatewayConfig,
         door: &GatewaySocket,
@@ -50,45 +49,45 @@ impl GatewayProcess {
         let backups = backup_to.zip(settings.dir.as_ref()).map(|(store, dir)| Source { dir: dir.display().to_string(), store });
         let plan = Config { door, secret, http, grpc, only_tls, collector, backups, takes_over };
         let (stop, stopped) = channel();
-        let (tell, told) = channel();
-        let keeper = std::thread::Builder::new().name("gateway".to_owned()).spawn(move || keep(plan, &stopped, &tell))?;
-        let listening = told.recv_timeout(FIRST_WORD_WITHIN).ok();
-        Ok((GatewayProcess { stop, keeper }, listening))
+        let (notify, told) = channel();
+        let supervisor = std::thread::Builder::new().name("gateway".to_owned()).spawn(move || keep(plan, &stopped, &notify))?;
+        let listening = told.recv_timeout(STARTUP_TIMEOUT).ok();
+        Ok((GatewayProcess { stop, supervisor }, listening))
     }
 
-    /// Ends it.
+    /// Stops the gateway and waits for it.
     pub(crate) fn end(self) {
         drop(self.stop);
-        let _ = self.keeper.join();
+        let _ = self.supervisor.join();
     }
 }
 
-/// Starts one process after another until told to stop.
-fn keep(mut plan: Config, stopped: &Receiver<()>, tell: &Sender<Listening>) {
+/// Restarts the gateway until the server stops.
+fn keep(mut plan: Config, stopped: &Receiver<()>, notify: &Sender<Listening>) {
     let mut pause = PAUSE;
     loop {
-        // It shares the standard error, and is to look the same there.
-        let manner = LogConfig::now();
-        match start(&plan, &manner) {
+        // The gateway shares standard error, so it must use the same log format.
+        let log_config = LogConfig::now();
+        match start(&plan, &log_config) {
             Ok((mut child, mut pipe, Ok(listening))) => {
-                // Whoever comes back finds it where it was.
+                // Reuse the same ports after a restart.
                 plan.http.clone_from(&listening.http);
                 plan.grpc.clone_from(&listening.grpc);
                 plan.takes_over = false;
-                let _ = tell.send(listening);
+                let _ = notify.send(listening);
                 pause = PAUSE;
-                if is_ended_by_stop(&mut child, &mut pipe, manner, stopped) {
+                if is_ended_by_stop(&mut child, &mut pipe, log_config, stopped) {
                     drop(pipe);
                     return end(child);
                 }
-                tracing::warn!("the gateway has ended by itself and is started again; the cores were not touched");
+                tracing::warn!("the gateway exited unexpectedly; restarting it");
             }
             Ok((child, pipe, Err(why))) => {
                 drop(pipe);
                 end(child);
-                tracing::warn!("no HTTP and no gRPC: the gateway {why}; it is tried again in {} s", pause.as_secs_f32());
+                tracing::warn!("HTTP and gRPC are unavailable: the gateway {why}; retrying in {} s", pause.as_secs_f32());
             }
-            Err(error) => tracing::warn!(%error, "no HTTP and no gRPC: the gateway's process cannot be started"),
+            Err(error) => tracing::warn!(%error, "HTTP and gRPC are unavailable: cannot start the gateway process"),
         }
         if stopped.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
             return;
@@ -99,30 +98,29 @@ fn keep(mut plan: Config, stopped: &Receiver<()>, tell: &Sender<Listening>) {
 
 type Started = (Child, ChildStdin, Result<Listening, String>);
 
-fn start(plan: &Config, manner: &LogConfig) -> std::io::Result<Started> {
-    // In a group of its own, so that whoever interrupts the server in a terminal does not end it first.
+fn start(plan: &Config, log_config: &LogConfig) -> std::io::Result<Started> {
+    // A separate process group keeps Ctrl-C from stopping the gateway before the server.
     let mut command = Command::new("/proc/self/exe");
-    command.env(LEVELS_VARIABLE, manner.levels.to_string()).env(FORMAT_VARIABLE, if manner.is_json { "json" } else { "text" });
+    command.env(LEVELS_VARIABLE, log_config.levels.to_string()).env(FORMAT_VARIABLE, if log_config.is_json { "json" } else { "text" });
     let mut child = command.arg0("corewheel").arg("gateway").process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-    let mut pipe = child.stdin.take().expect("it was asked for");
+    let mut pipe = child.stdin.take().expect("stdin is piped");
     writeln!(pipe, "{}", serde_json::to_string(plan)?)?;
     let mut word = String::new();
-    BufReader::new(child.stdout.take().expect("it was asked for")).read_line(&mut word)?;
-    let listening =
-        serde_json::from_str(&word).map_err(|_| if word.is_empty() { "ended at once".to_owned() } else { word.trim_end().to_owned() });
+    BufReader::new(child.stdout.take().expect("stdout is piped")).read_line(&mut word)?;
+    let listening = serde_json::from_str(&word)
+        .map_err(|_| if word.is_empty() { "exited during startup".to_owned() } else { word.trim_end().to_owned() });
     Ok((child, pipe, listening))
 }
 
-/// Waits until the server stops, or the process ends by itself. Whether it was the first. Meanwhile it is told when the server begins to log in
-/// another `manner`.
-fn is_ended_by_stop(child: &mut Child, pipe: &mut ChildStdin, mut manner: LogConfig, stopped: &Receiver<()>) -> bool {
+/// Forwards logging changes until the server stops (true) or the gateway exits (false).
+fn is_ended_by_stop(child: &mut Child, pipe: &mut ChildStdin, mut log_config: LogConfig, stopped: &Receiver<()>) -> bool {
     loop {
         if stopped.recv_timeout(PAUSE) != Err(RecvTimeoutError::Timeout) {
             return true;
         }
         let now = LogConfig::now();
-        if now != manner && writeln!(pipe, "{now}").is_ok() {
-            manner = now;
+        if now != log_config && writeln!(pipe, "{now}").is_ok() {
+            log_config = now;
         }
         if !matches!(child.try_wait(), Ok(None)) {
             return false;
@@ -130,10 +128,10 @@ fn is_ended_by_stop(child: &mut Child, pipe: &mut ChildStdin, mut manner: LogCon
     }
 }
 
-/// Its pipe is closed: it ends by itself, or is ended.
+/// Waits for the process to exit after its pipe was closed, and kills it on timeout.
 fn end(mut child: Child) {
-    let patience = END_WITHIN.as_millis() / 10;
-    for _ in 0..patience {
+    let attempts = END_WITHIN.as_millis() / 10;
+    for _ in 0..attempts {
         if !matches!(child.try_wait(), Ok(None)) {
             return;
         }
@@ -143,13 +141,13 @@ fn end(mut child: Child) {
     let _ = child.wait();
 }
 
-/// What the server's settings make of connections that speak TLS: the same as on the cores.
+/// Builds the gateway's TLS configuration from the server's settings.
 fn certify(settings: &[(String, String)]) -> Result<Option<Tls>, String> {
     let tls = Settings::default().changed_now(settings)?.tls;
     Ok(tls.config().map(|config| Tls { config: config.clone(), user_of: tls.names_user.then_some(common_name) }))
 }
 
-/// What that process does: `corewheel gateway`.
+/// Entry point of `corewheel gateway`.
 pub(crate) fn serve() -> ExitCode {
     let mut parent = BufReader::new(std::io::stdin());
     let mut word = String::new();
@@ -157,21 +155,21 @@ pub(crate) fn serve() -> ExitCode {
     let plan = read.and_then(|_| serde_json::from_str::<Config>(&word).map_err(|error| error.to_string()));
     let plan = match plan {
         Ok(plan) => plan,
-        Err(_) => return complain(EXIT_FAILED, &"a server starts its gateway itself: see corewheel server --http-port"),
+        Err(_) => return complain(EXIT_FAILED, &"this is an internal command; use corewheel server --http-port"),
     };
-    let tell = |listening: &Listening| println!("{}", serde_json::to_string(listening).expect("addresses can be written"));
+    let notify = |listening: &Listening| println!("{}", serde_json::to_string(listening).expect("addresses can be written"));
     let until_orphaned = move || {
         for line in parent.lines().map_while(Result::ok) {
             match line.parse() {
-                Ok(manner) => {
-                    logging::switch(manner);
-                    tracing::debug!("the gateway logs from here on as the server does");
+                Ok(log_config) => {
+                    logging::switch(log_config);
+                    tracing::debug!("gateway log settings updated");
                 }
-                Err(why) => tracing::warn!("how to log was not understood: {why}"),
+                Err(why) => tracing::warn!("invalid log settings from the server: {why}"),
             }
         }
     };
-    match gateway::run(plan, until_orphaned, certify, tell) {
+    match gateway::run(plan, until_orphaned, certify, notify) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             println!("{failure}");

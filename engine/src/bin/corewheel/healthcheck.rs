@@ -1,4 +1,4 @@
-//! `corewheel healthcheck`: whether the server in the same container serves clients, for images that have nothing else to ask with.
+//! `corewheel healthcheck`: a readiness probe for container images that have no HTTP client.
 
 use crate::{EXIT_FAILED, complain};
 use clap::Args;
@@ -7,21 +7,21 @@ use std::net::TcpStream;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// How long the answer may take.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// Read timeout.
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub(crate) struct HealthcheckOptions {
-    /// Where the server speaks HTTP.
+    /// The server's HTTP address.
     #[arg(long, default_value = "127.0.0.1:8379", value_name = "HOST:PORT")]
     http: String,
 }
 
-/// Exit status 0 if clients are served, 1 if not; then it says why.
+/// Exits with 0 if the server is ready. Otherwise prints the reason and exits with 1.
 pub(crate) fn run(options: &HealthcheckOptions) -> ExitCode {
     let ask = || -> std::io::Result<String> {
         let mut stream = TcpStream::connect(&options.http)?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
         write!(stream, "GET /readyz HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", options.http)?;
         let mut answer = String::new();
         stream.take(64 * 1024).read_to_string(&mut answer)?;

@@ -1,4 +1,4 @@
-//! The `corewheel` program: reads what is wanted, starts it, says what happened.
+//! The `corewheel` binary: subcommand dispatch, and the server's startup, signal handling and shutdown.
 
 mod admin_client;
 mod config;
@@ -32,11 +32,11 @@ use tools::backup::archive::Archiver;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Exit codes: a wrong command line, and a server that could not start or failed.
+/// Exit codes for invalid usage and for runtime failure.
 const EXIT_USAGE: u8 = 2;
 const EXIT_FAILED: u8 = 1;
 
-/// A thread-per-core data engine that any Redis client can use.
+/// A thread-per-core, Redis-compatible data engine.
 #[derive(Parser)]
 #[command(name = "corewheel", version, arg_required_else_help = true, after_help = EXAMPLES)]
 struct Program {
@@ -45,60 +45,60 @@ struct Program {
 }
 
 const EXAMPLES: &str = "Examples:
-  corewheel server                         serve port 6379 on every core
-  corewheel server --cores 0-3 --maxmemory 4gb --maxmemory-policy allkeys-lfu
-  corewheel demo                           try it: a free port, sample data, a gentle load
-  corewheel cli SET greeting hello         talk to it; without a command, a conversation
-  corewheel status                         how is it, and is anything wrong
-  corewheel doctor                         what would make it better, and what to type
-  corewheel tune                           what this machine could do better; changes nothing yet
-  corewheel bench --rate 50k --duration 10s    how fast is it, told truthfully
-  corewheel import dump.rdb --to 127.0.0.1:6379    move here from Redis
-  corewheel export rdb dump.rdb --from 127.0.0.1:6379    and away
+  corewheel server                       Serve on port 6379 using all cores
+  corewheel server redis.conf            Start from a Redis configuration file
+  corewheel demo                         Try it with sample data
+  corewheel cli SET greeting hello       Run a command; omit it for a prompt
+  corewheel status                       Show the server's status
+  corewheel doctor                       Diagnose problems
+  corewheel tune                         Preview kernel tuning
+  corewheel bench --rate 50k --duration 10s
+  corewheel import dump.rdb --to 127.0.0.1:6379
+  corewheel export rdb dump.rdb --from 127.0.0.1:6379
   corewheel backup create --dir /var/lib/corewheel --to /mnt/backups
   corewheel completions bash > /etc/bash_completion.d/corewheel";
 
 #[derive(Subcommand)]
 enum Command {
-    /// Serve Redis clients until stopped.
+    /// Run the server.
     #[command(after_help = SERVER_EXAMPLES)]
     Server(Box<ServerOptions>),
     /// Check, show and compare settings.
     Config(config::ConfigOptions),
-    /// Try it: an in-memory server on a free port with sample data and a gentle load.
+    /// Run an in-memory demo server with sample data and a light load.
     Demo(demo::DemoOptions),
-    /// Talk to a server: one command, commands from the standard input, or a conversation.
+    /// Send commands to a server, interactively or from arguments or standard input.
     Cli(Box<terminal::cli::CliOptions>),
-    /// Say how a server is, on one screen.
+    /// Show a summary of a server's status.
     Status(Box<terminal::status::StatusOptions>),
-    /// Watch a server live: cores, commands, slow requests, clients, memory.
+    /// Monitor cores, commands, slow requests, clients and memory.
     Top(Box<terminal::top::TopOptions>),
-    /// Examine a server and the machine below it: what is wrong, why it matters, what to type.
+    /// Diagnose a server and its host, and suggest fixes.
     Doctor(Box<terminal::doctor::DoctorOptions>),
-    /// Make this machine as a server wants it: shows what would change, changes it, takes it back.
+    /// Preview, apply or revert kernel tuning.
     Tune(terminal::tune::TuneOptions),
-    /// Measure a server: this one, Redis, Valkey or memcached.
+    /// Benchmark Corewheel, Redis, Valkey or memcached.
     Bench(Box<loadgen::Options>),
-    /// Bring the data of a Redis or Valkey server into this one.
+    /// Import data from a file or from a Redis or Valkey server.
     Import(Box<tools::import::ImportOptions>),
-    /// Look through a server's directory: what is whole, what a crash tore, what is damaged. Changes nothing.
+    /// Check a data directory for corruption without modifying it.
     #[command(after_help = CHECK_HELP)]
     Check(tools::integrity::CheckOptions),
-    /// Decide about a damaged directory, so that a server starts on it again.
+    /// Repair a corrupt data directory.
     #[command(after_help = REPAIR_HELP)]
     Repair(tools::integrity::RepairOptions),
-    /// Write what a running server holds into a file.
+    /// Export a running server's data to a file.
     Export(Box<tools::export::ExportOptions>),
-    /// Take, list, verify and prune backups of a server's directory.
+    /// Create, list, verify and prune backups.
     Backup(tools::backup::BackupOptions),
-    /// Make a directory from a backup, as it was at any moment.
+    /// Restore a data directory from a backup, optionally to a point in time.
     Restore(tools::backup::restore::RestoreOptions),
-    /// Say by the exit status whether a server serves clients: for containers.
+    /// Exit with status 0 if the server is ready, for container health checks.
     Healthcheck(healthcheck::HealthcheckOptions),
-    /// What a server starts beside itself.
+    /// Internal: the HTTP and gRPC gateway process.
     #[command(hide = true)]
     Gateway,
-    /// What a server starts to be replaced.
+    /// Internal: starts the new process during a hot restart.
     #[command(hide = true)]
     Launch {
         /// The program and its arguments.
@@ -121,16 +121,21 @@ const SERVER_EXAMPLES: &str = "Examples:
   corewheel server --port 6380 --bind 0.0.0.0 --requirepass-file /etc/corewheel/password
   corewheel server --unixsocket /run/corewheel.sock --io epoll
   corewheel server --config /etc/corewheel/corewheel.toml --set timeout=300
+  corewheel server redis.conf --appendonly yes --save 60 1
 
-Every setting of CONFIG GET may be given by --set or in the file. SIGTERM and SIGINT stop gracefully; a second one at once.
-SIGHUP reads the settings again. SIGUSR2 starts the program that is installed now in this one's place; clients stay connected.";
+Any setting can be given as --NAME VALUE, as --set NAME=VALUE, in the environment as COREWHEEL_NAME, or in the file.
+Flags override the environment, which overrides the file. `corewheel config describe` lists the settings.
 
-const CHECK_HELP: &str = "No server may use the directory meanwhile.
-Exit status: 0 whole, 1 a crash tore a write that nobody was promised, 3 damaged, 2 cannot tell.";
+Signals:
+  SIGTERM, SIGINT  Shut down gracefully; repeat to exit immediately
+  SIGHUP           Reload the configuration
+  SIGUSR2          Restart into the installed binary without disconnecting clients";
 
-const REPAIR_HELP: &str =
-    "Copy the directory first. Nothing is deleted: files that are replaced stay, with .damaged behind their names. Says what is lost.
-Where a server starts by itself, nothing is changed.";
+const CHECK_HELP: &str = "The directory must not be in use by a server.
+Exit status: 0 intact, 1 an unacknowledged write was torn by a crash, 2 the check could not run, 3 corrupt.";
+
+const REPAIR_HELP: &str = "Copy the directory first. Replaced files are kept with the suffix .damaged, and any data loss is reported.
+A directory that the server can already open is left unchanged.";
 
 fn main() -> ExitCode {
     let program = Program::parse();
@@ -173,7 +178,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// The life of a server: start, banner, wait for a signal, drain, end.
+/// Runs the server from startup to shutdown.
 fn serve(config: ServerConfig, options: ServerOptions) -> ExitCode {
     let signals = match Signals::block() {
         Ok(signals) => signals,
@@ -202,7 +207,7 @@ fn serve(config: ServerConfig, options: ServerOptions) -> ExitCode {
         }
     }
     if let Err(error) = capacity_forecast::watch(machine.shared.clone(), &machine.settings) {
-        tracing::warn!(%error, "no thread that foretells when memory and the disk will be full");
+        tracing::warn!(%error, "cannot start the capacity forecast thread");
     }
     let archiver = match archive.map(|archive| Archiver::begin(archive, machine.shared.clone())).transpose() {
         Ok(archiver) => archiver,
@@ -213,11 +218,11 @@ fn serve(config: ServerConfig, options: ServerOptions) -> ExitCode {
         }
     };
     let begin = |(config, door)| GatewayProcess::begin(config, door, &machine.settings, predecessor.is_some());
-    let beside = gateway.as_ref().zip(machine.settings.door.as_ref()).map(begin).transpose();
-    let (beside, listening) = match beside {
+    let gateway_process = gateway.as_ref().zip(machine.settings.door.as_ref()).map(begin).transpose();
+    let (gateway_process, listening) = match gateway_process {
         Ok(begun) => begun.unzip(),
         Err(error) => {
-            tracing::warn!(%error, "no thread for the gateway: there is no HTTP and no gRPC");
+            tracing::warn!(%error, "cannot start the gateway supervisor; HTTP and gRPC are unavailable");
             (None, None)
         }
     };
@@ -226,7 +231,7 @@ fn serve(config: ServerConfig, options: ServerOptions) -> ExitCode {
         predecessor.dismiss();
     }
     print!("{}", banner(&machine, &listening.http, &listening.grpc));
-    sd_notify::tell_when_ready(machine.shared.clone());
+    sd_notify::notify_when_ready(machine.shared.clone());
     heed_signals(&machine, signals, Some(options));
     let ended = machine.join();
     shared.audit.end();
@@ -234,14 +239,14 @@ fn serve(config: ServerConfig, options: ServerOptions) -> ExitCode {
         archiver.end(ended.is_ok());
     }
     if let (Ok(()), Some(heir)) = (&ended, shared.succession.heir()) {
-        return hot_restart::end(&shared, heir, beside);
+        return hot_restart::end(&shared, heir, gateway_process);
     }
-    if let Some(beside) = beside {
-        beside.end();
+    if let Some(gateway_process) = gateway_process {
+        gateway_process.end();
     }
     match ended {
         Ok(()) => {
-            // The words that people look for in the logs of Redis.
+            // Scripts search for this Redis log message.
             tracing::info!("the server is now ready to exit, bye bye");
             ExitCode::SUCCESS
         }
@@ -249,7 +254,7 @@ fn serve(config: ServerConfig, options: ServerOptions) -> ExitCode {
     }
 }
 
-/// Starts the server on the kernel interface asked for, or on the best there is.
+/// Starts the workers on the selected I/O backend.
 pub(crate) fn start(config: ServerConfig) -> Result<Server, ServerError> {
     let ServerConfig { mut settings, io, may_lack_ports, .. } = config;
     fit_descriptors(&mut settings);
@@ -269,7 +274,7 @@ pub(crate) fn start(config: ServerConfig) -> Result<Server, ServerError> {
     }
 }
 
-/// Lets the cores do without ports of their own where another program has one: a second server on the next port would want some of the first one's.
+/// Disables the per-core ports if one is in use, as happens when two servers have adjacent main ports.
 fn fit_ports(settings: &mut Settings) {
     let Some(first) = settings.cluster_port_first else { return };
     let last = first + settings.cpus.len() as u16 - 1;
@@ -286,13 +291,11 @@ fn fit_ports(settings: &mut Settings) {
     };
     if !(0..=20).any(is_free) {
         settings.cluster_port_first = None;
-        tracing::warn!(
-            "another program has one of the ports {first} to {last}: cores have none of their own; --cluster-port-first gives them others"
-        );
+        tracing::warn!("per-core ports are disabled because one of {first} to {last} is in use; choose others with --cluster-port-first");
     }
 }
 
-/// Sees to it that every client can have a descriptor, or lowers the number of clients to what there are.
+/// Raises the open file limit to fit `maxclients`, or lowers `maxclients` to fit the limit.
 fn fit_descriptors(settings: &mut Settings) {
     /// For listeners, rings and eventfds: a few of each core.
     const OWN_EACH_CORE: u64 = 32;
@@ -302,44 +305,45 @@ fn fit_descriptors(settings: &mut Settings) {
         Ok(limit) if limit < wanted => {
             settings.clients_max = u32::try_from(limit.saturating_sub(own)).unwrap_or(u32::MAX).max(1);
             tracing::warn!(
-                "this process may have {limit} descriptors, which is enough for {} clients; raise `ulimit -n` to {wanted} for all",
+                "the open file limit is {limit}, so maxclients is reduced to {}; raise `ulimit -n` to {wanted}",
                 settings.clients_max
             );
         }
         Ok(_) => {}
-        Err(error) => tracing::warn!(%error, "cannot tell how many descriptors there may be"),
+        Err(error) => tracing::warn!(%error, "cannot read the open file limit"),
     }
 }
 
-/// The first signal to stop asks the cores to, after `drain-delay-s`; the next ends that delay, or does not wait for them. `SIGHUP` takes what
-/// `options` name as it is now, `SIGUSR2` lets another process of the same options take over.
+/// Starts the signal thread. Successive stop signals begin the drain delay, begin shutdown, and exit immediately. With a `reloader`,
+/// `SIGHUP` reloads the configuration and `SIGUSR2` starts a hot restart.
 pub(crate) fn heed_signals(machine: &Server, signals: Signals, options: Option<ServerOptions>) {
     let (shared, settings, door) = (machine.shared.clone(), machine.settings.clone(), machine.settings.door.clone());
     let waiter = std::thread::Builder::new().name("signals".into());
     let spawned = waiter.spawn(move || {
-        let mut giver: Option<JoinHandle<()>> = None;
+        let mut restart: Option<JoinHandle<()>> = None;
         let mut passwords = settings.said_passwords.clone();
         while let Ok(signal) = signals.wait() {
             match (signal, options.as_ref().zip(door.as_ref())) {
                 (Signal::Stop(name), _) if !shared.is_leaving() => leave(name, &shared, shared.settings.get(&settings).drain_delay_s),
                 (Signal::Stop(name), _) if !shared.is_stopping() => stop(name, &shared),
                 (Signal::Stop(_), _) => std::process::exit(i32::from(EXIT_FAILED)),
-                (Signal::GiveWay, None) => tracing::info!("SIGUSR2: no other process can take over from this one"),
-                (Signal::GiveWay, Some(_)) if giver.as_ref().is_some_and(|giver| !giver.is_finished()) => {
-                    tracing::info!("SIGUSR2: another process is about to take over already");
+                (Signal::GiveWay, None) => tracing::info!("SIGUSR2: hot restart is not available in this mode"),
+                (Signal::GiveWay, Some(_)) if restart.as_ref().is_some_and(|restart| !restart.is_finished()) => {
+                    tracing::info!("SIGUSR2: a hot restart is already in progress");
                 }
                 (Signal::GiveWay, Some(_)) => {
-                    // On a thread of its own, because this one must hear whoever wants the server to stop.
+                    // Use another thread, so that this one still handles stop signals.
                     let (shared, settings) = (shared.clone(), settings.clone());
-                    let spawned = std::thread::Builder::new().name("handover".into()).spawn(move || hot_restart::give(&shared, &settings));
-                    giver = spawned.inspect_err(|error| tracing::error!(%error, "SIGUSR2: no thread could be started")).ok();
+                    let spawned =
+                        std::thread::Builder::new().name("handover".into()).spawn(move || hot_restart::hand_over(&shared, &settings));
+                    restart = spawned.inspect_err(|error| tracing::error!(%error, "SIGUSR2: cannot start the hot restart thread")).ok();
                 }
-                (Signal::Reload, None) => tracing::info!("SIGHUP: there are no settings to read again"),
+                (Signal::Reload, None) => tracing::info!("SIGHUP: no configuration to reload"),
                 (Signal::Reload, Some((options, door))) => {
-                    // Whoever has moved them away waits for new ones.
+                    // Supports external log rotation.
                     [&shared.audit, &shared.accesses].iter().for_each(|log| log.reopen());
                     match config::reload(options, door, &mut passwords) {
-                        Ok(told) if told.is_empty() => tracing::info!("SIGHUP: settings were read again, and are as before"),
+                        Ok(told) if told.is_empty() => tracing::info!("SIGHUP: configuration reloaded; no changes"),
                         Ok(told) => told.iter().for_each(|what| tracing::info!("SIGHUP: {what}")),
                         Err(why) => tracing::error!("SIGHUP: nothing was changed: {why}"),
                     }
@@ -348,37 +352,37 @@ pub(crate) fn heed_signals(machine: &Server, signals: Signals, options: Option<S
         }
     });
     if let Err(error) = spawned {
-        tracing::warn!(%error, "no thread for signals; stop the server with SHUTDOWN");
+        tracing::warn!(%error, "cannot start the signal thread; stop the server with SHUTDOWN");
     }
 }
 
-/// Stops the server after `delay_s`. Until then it serves, and says to load balancers that it will not for long.
+/// Fails the readiness probe, keeps serving for `delay_s`, then stops.
 fn leave(signal: &'static str, shared: &Arc<SharedState>, delay_s: u32) {
-    sd_notify::tell("STOPPING=1");
+    sd_notify::notify("STOPPING=1");
     if delay_s == 0 {
         return stop(signal, shared);
     }
-    tracing::info!("{signal}: /readyz says so; clients are served for another {delay_s} s, or until the next signal");
+    tracing::info!("{signal}: draining; /readyz now fails, and shutdown begins in {delay_s} s or at the next signal");
     shared.drain();
-    let board = shared.clone();
+    let state = shared.clone();
     let wait = move || {
         std::thread::sleep(Duration::from_secs(delay_s.into()));
-        if !board.is_stopping() {
-            stop("drain-delay-s is over", &board);
+        if !state.is_stopping() {
+            stop("drain-delay-s elapsed", &state);
         }
     };
     if let Err(error) = std::thread::Builder::new().name("drain".into()).spawn(wait) {
-        tracing::warn!(%error, "no thread that waits for load balancers");
+        tracing::warn!(%error, "cannot start the drain timer; stopping now");
         stop(signal, shared);
     }
 }
 
 fn stop(why: &str, shared: &SharedState) {
-    tracing::info!("{why}: taking no more clients, answering what is under way");
+    tracing::info!("{why}: shutting down after in-flight requests complete");
     shared.stop();
 }
 
-/// Prints all of `text`, or as much as somebody reads, and gives the exit status back.
+/// Prints `text` and returns `status`. A closed pipe is not an error.
 pub(crate) fn print_out(text: &[u8], status: ExitCode) -> ExitCode {
     match std::io::stdout().write_all(text) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {

@@ -1,4 +1,4 @@
-//! What the service manager is told, if one listens: that the server serves, loads, or ends. See `sd_notify(3)`.
+//! Status notifications for systemd; see `sd_notify(3)`.
 
 use engine::shared_state::SharedState;
 use std::os::linux::net::SocketAddrExt;
@@ -6,11 +6,11 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How often it is looked whether the data is there.
-const LOOK: Duration = Duration::from_millis(100);
+/// Polling interval while the data set loads.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Says something, such as `STOPPING=1`. Nobody may listen, and nobody need care if it fails.
-pub(crate) fn tell(what: &str) {
+/// Sends a notification such as `STOPPING=1`, on a best-effort basis.
+pub(crate) fn notify(what: &str) {
     let Some(place) = std::env::var("NOTIFY_SOCKET").ok().filter(|place| !place.is_empty()) else { return };
     let address = match place.strip_prefix('@') {
         Some(name) => SocketAddr::from_abstract_name(name),
@@ -18,25 +18,25 @@ pub(crate) fn tell(what: &str) {
     };
     let sent = address.and_then(|address| UnixDatagram::unbound()?.send_to_addr(what.as_bytes(), &address));
     if let Err(error) = sent {
-        tracing::debug!(%error, "the service manager did not hear us");
+        tracing::debug!(%error, "cannot notify the service manager");
     }
 }
 
-/// Says when clients are served. Ends by itself.
-pub(crate) fn tell_when_ready(board: Arc<SharedState>) {
+/// Reports loading progress and then readiness from a background thread.
+pub(crate) fn notify_when_ready(shared: Arc<SharedState>) {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return;
     }
     let waiter = std::thread::Builder::new().name("supervisor".to_owned());
     let spawned = waiter.spawn(move || {
-        while !board.loading.is_over() && !board.is_stopping() {
-            let (done, total) = board.loading.progress();
-            tell(&format!("STATUS=loading the data set, {} % done", done.min(total) * 100 / total.max(1)));
-            std::thread::sleep(LOOK);
+        while !shared.loading.is_over() && !shared.is_stopping() {
+            let (done, total) = shared.loading.progress();
+            notify(&format!("STATUS=loading the data set, {} % done", done.min(total) * 100 / total.max(1)));
+            std::thread::sleep(POLL_INTERVAL);
         }
-        tell("READY=1\nSTATUS=serving");
+        notify("READY=1\nSTATUS=serving");
     });
     if spawned.is_err() {
-        tell("READY=1");
+        notify("READY=1");
     }
 }

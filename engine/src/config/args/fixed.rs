@@ -1,4 +1,4 @@
-//! Flags that hold until the server ends and that no core needs: kept only for those who ask what was said.
+//! Startup-only options that the workers do not need. They are recorded for `CONFIG GET`.
 
 use super::{CpuList, ServerOptions, ranges};
 use crate::config::settings::{HIDDEN, Kind};
@@ -6,16 +6,16 @@ use clap::ValueEnum;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-/// One of them. Its sentence for people is the flag's own.
+/// A startup-only option. Its description is the help text of its flag.
 pub struct Fixed {
     /// Its name, as a flag and in files.
     pub name: &'static str,
-    /// What it may be.
+    /// Accepted values.
     pub kind: Kind,
     said: fn(&ServerOptions) -> String,
 }
 
-/// All of them, in alphabetical order.
+/// All startup-only options, in alphabetical order.
 pub static FIXED: &[Fixed] = &[
     Fixed { name: "access-log", kind: Kind::Text("a path"), said: |o| path(o.access_log.as_ref()) },
     Fixed { name: "archive", kind: Kind::Text("a directory, or s3://BUCKET/PREFIX"), said: |o| text(o.archive.store.as_ref()) },
@@ -27,7 +27,7 @@ pub static FIXED: &[Fixed] = &[
     Fixed { name: "cluster-ports", kind: ON_OR_OFF, said: |o| word(o.cluster_ports.as_ref()) },
     Fixed {
         name: "cores",
-        kind: Kind::Text("numbers of processors, such as 0-3 or 0,2,4"),
+        kind: Kind::Text("a CPU list, such as 0-3 or 0,2,4"),
         said: |o| o.cores.as_ref().map_or_else(String::new, |CpuList(cpus)| ranges(cpus)),
     },
     Fixed { name: "grpc-port", kind: PORT_OR_OFF, said: |o| text(o.grpc_port.as_ref()) },
@@ -37,8 +37,8 @@ pub static FIXED: &[Fixed] = &[
     Fixed { name: "masterauth-file", kind: Kind::Text("a path"), said: |o| path(o.masterauth_file.as_ref()) },
     Fixed {
         name: "otlp-endpoint",
-        kind: Kind::Text("an address that begins with http:// or https://"),
-        // Whoever must log in there may have said how in the address.
+        kind: Kind::Text("an http:// or https:// URL"),
+        // The URL may contain credentials.
         said: |o| {
             let shown = |url: &String| url.rsplit_once('@').map_or(url.clone(), |(_, host)| format!("{HIDDEN}@{host}"));
             o.otlp_endpoint.as_ref().map_or_else(String::new, shown)
@@ -48,7 +48,7 @@ pub static FIXED: &[Fixed] = &[
 ];
 
 impl ServerOptions {
-    /// What was said of everything in [`FIXED`]; empty where nothing was.
+    /// The value of each option in [`FIXED`]; empty if unset.
     pub fn fixed(&self) -> BTreeMap<&'static str, String> {
         FIXED.iter().map(|fixed| (fixed.name, (fixed.said)(self))).collect()
     }
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
     use clap::{Args, Command};
 
-    /// The flag itself refuses what is wrong, so the two must say the same.
+    /// Clap validates the flags, so its rules must match the declared kinds.
     #[test]
     fn flags_take_what_is_told_of_them() {
         let takes = |name: &str, value: &str| {

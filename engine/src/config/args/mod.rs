@@ -1,4 +1,4 @@
-//! How a server is asked for: flags, and a configuration file of the same names. Flags win.
+//! Server flags, and their validation together with the configuration file and the environment.
 
 mod fixed;
 mod sources;
@@ -24,33 +24,33 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
-/// Where keys may stand instead of in a file.
+/// Environment variable that may hold the encryption keys.
 const KEY_VARIABLE: &str = "COREWHEEL_ENCRYPTION_KEY";
 
 /// Flags of `corewheel server`.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ServerOptions {
-    /// TCP port for every client; 0 picks a free one.
+    /// TCP port; 0 picks a free one. Default: 6379.
     #[arg(long, value_name = "PORT")]
     pub port: Option<u16>,
 
-    /// Address to listen on; may be given several times. Default: the loopback addresses.
+    /// Addresses to listen on; repeatable. Default: the loopback addresses.
     #[arg(long, value_name = "ADDR", value_parser = bind_word, allow_hyphen_values = true)]
     pub bind: Vec<String>,
 
-    /// Port for clients that speak TLS. With --port 0 there is no other.
+    /// TLS port. Add --port 0 to disable plaintext connections.
     #[arg(long, value_name = "PORT")]
     pub tls_port: Option<u16>,
 
-    /// This server's certificate, in PEM, with those between it and its authority.
+    /// Server certificate chain (PEM).
     #[arg(long, value_name = "FILE")]
     pub tls_cert_file: Option<String>,
 
-    /// The key of that certificate, in PEM.
+    /// Private key of the server certificate (PEM).
     #[arg(long, value_name = "FILE")]
     pub tls_key_file: Option<String>,
 
-    /// Authorities whose certificates clients have to show, in PEM. Without it they need none.
+    /// CA certificates (PEM). If set, TLS clients must present a certificate.
     #[arg(long, value_name = "FILE")]
     pub tls_ca_cert_file: Option<String>,
 
@@ -58,165 +58,165 @@ pub struct ServerOptions {
     #[arg(long, value_name = "PATH")]
     pub unixsocket: Option<PathBuf>,
 
-    /// Permission bits of the Unix socket, in octal, such as 770: whoever may write to it may connect. Default: as the umask says.
+    /// Unix socket permissions in octal, such as 770. Connecting requires write permission. Default: from the umask.
     #[arg(long, value_name = "MODE", value_parser = permission_bits)]
     pub unixsocketperm: Option<u32>,
 
-    /// Processors to use, one shard each, such as 0-3 or 0,2,4. Default: all this process may use.
+    /// CPUs to run on, one shard each, such as 0-3 or 0,2,4. Default: all available CPUs.
     #[arg(long, value_name = "LIST")]
     pub cores: Option<CpuList>,
 
-    /// Memory everything together may take, such as 4gb. Default: 80 % of the machine or the container.
+    /// Memory limit for data, buffers and connections, such as 4gb. Default: 80% of the machine's or container's memory.
     #[arg(long, value_name = "BYTES")]
     pub maxmemory: Option<String>,
 
-    /// What to remove when memory is full: noeviction, allkeys-lru, allkeys-lfu, allkeys-random, volatile-lru,
-    /// volatile-lfu, volatile-random, volatile-ttl.
+    /// Eviction policy: noeviction, allkeys-lru, allkeys-lfu, allkeys-random, volatile-lru, volatile-lfu, volatile-random or volatile-ttl.
     #[arg(long, value_name = "POLICY")]
     pub maxmemory_policy: Option<String>,
 
-    /// Directory for the log and the snapshots. Without it nothing is kept.
+    /// Data directory for the write-ahead log (WAL) and snapshots. Without it, nothing is persisted.
     #[arg(long, value_name = "PATH")]
     pub dir: Option<PathBuf>,
 
-    /// What a crash may take back of what was acknowledged: none (everything), periodic:MILLISECONDS, every:WRITES, batch
-    /// (nothing). NUMBER=LEVEL for namespaces that differ. Default with --dir: batch.
+    /// When the WAL is synced: batch (before each reply), every:WRITES, periodic:MILLISECONDS or none (no WAL). Add NUMBER=LEVEL to
+    /// override one namespace. Default with --dir: batch.
     #[arg(long, value_name = "LEVEL")]
     pub durability: Option<String>,
 
-    /// Bytes of one file of the log, such as 64mb.
+    /// WAL segment size, such as 64mb.
     #[arg(long, value_name = "BYTES")]
     pub log_segment_bytes: Option<String>,
 
-    /// How the log is compressed: none, lz4, zstd.
-    #[arg(long, value_name = "HOW")]
+    /// Compression of the WAL and snapshots: none, lz4 or zstd.
+    #[arg(long, value_name = "CODEC")]
     pub log_compression: Option<String>,
 
-    /// File of keys to encrypt what is kept with: lines of a number and 64 hexadecimal digits, the highest number for new files.
+    /// Keys for encryption at rest. Each line has a key number and 64 hex digits; the highest number encrypts new files.
     /// COREWHEEL_ENCRYPTION_KEY may hold the same lines instead.
     #[arg(long, value_name = "FILE")]
     pub encryption_key_file: Option<PathBuf>,
 
-    /// Bytes of log after which a snapshot is made by itself, such as 1gb; 0 for never.
+    /// Take a snapshot after this much WAL growth, such as 1gb; 0 disables.
     #[arg(long, value_name = "BYTES")]
     pub snapshot_log_bytes: Option<String>,
 
-    /// Seconds after which a snapshot is made if something was written; 0 for never.
+    /// Take a snapshot at this interval if data has changed; 0 disables.
     #[arg(long, value_name = "SECONDS")]
     pub snapshot_interval_s: Option<u32>,
 
-    /// Snapshots that are kept.
+    /// Number of snapshots to retain.
     #[arg(long, value_name = "COUNT")]
     pub snapshot_keep: Option<u32>,
 
-    /// Whether and where the log is archived.
+    /// WAL archiving.
     #[command(flatten)]
     pub archive: ArchiveOptions,
 
-    /// File that holds the password clients must give. Its first line counts.
+    /// File whose first line is the default user's password.
     #[arg(long, value_name = "FILE")]
     pub requirepass_file: Option<PathBuf>,
 
-    /// Server to follow: its keys replace what is here, and clients may only read. REPLICAOF NO ONE ends it.
+    /// Start as a read-only replica of this primary, replacing any local data.
     #[arg(long, value_name = "HOST PORT")]
     pub replicaof: Option<String>,
 
-    /// File that holds the password for that server. Its first line counts.
+    /// File whose first line is the password for the primary.
     #[arg(long, value_name = "FILE")]
     pub masterauth_file: Option<PathBuf>,
 
-    /// A user and its rules, such as "alice on #HASH ~cache:* +@all -@dangerous"; may be given several times.
+    /// Define an ACL user, such as "alice on #HASH ~cache:* +@all -@dangerous"; repeatable.
     #[arg(long, value_name = "RULES")]
     pub user: Vec<String>,
 
-    /// A role and its rules, such as "cache-reader %R~cache:* +@read"; may be given several times. Users have it by role=cache-reader.
+    /// Define a role, such as "cache-reader %R~cache:* +@read"; repeatable. Assign it with the rule role=cache-reader.
     #[arg(long, value_name = "RULES")]
     pub role: Vec<String>,
 
-    /// File of users and roles, one a line, instead of --user and --role. ACL LOAD reads it again, ACL SAVE writes it.
+    /// ACL file with one user or role per line, used by ACL LOAD and ACL SAVE. Cannot be combined with --user or --role.
     #[arg(long, value_name = "FILE")]
     pub aclfile: Option<PathBuf>,
 
-    /// Port for HTTP: health, metrics, keys and what operators ask; off for none. Default: the main port + 2000.
+    /// Port of the HTTP API, health probes and metrics, or off. Default: the main port + 2000.
     #[arg(long, value_name = "PORT")]
     pub http_port: Option<GatewayPort>,
 
-    /// Port for gRPC: keys; off for none. Default: the main port + 3000.
+    /// Port of the gRPC API, or off. Default: the main port + 3000.
     #[arg(long, value_name = "PORT")]
     pub grpc_port: Option<GatewayPort>,
 
-    /// Whether HTTP and gRPC are spoken without TLS too where there is a certificate. Default: on, unless clients have no port without it.
+    /// Allow HTTP and gRPC without TLS. Default: on, unless the RESP port is TLS-only.
     #[arg(long, value_enum, value_name = "on|off")]
     pub http_plain: Option<Switch>,
 
-    /// File for the audit log: who logged in, changed settings or users, or emptied the server. Turned over at 64 MB, eight are kept.
+    /// Audit log of logins, flushes, and changes to settings and users. Rotated at 64 MB; eight files are retained.
     #[arg(long, value_name = "FILE")]
     pub audit_log: Option<PathBuf>,
 
-    /// File for the access log: who read and wrote keys whose names begin as access-log-prefixes says. Turned over as the audit log is.
+    /// Log of reads and writes of keys that match access-log-prefixes. Rotated like the audit log.
     #[arg(long, value_name = "FILE")]
     pub access_log: Option<PathBuf>,
 
-    /// Collector of OpenTelemetry that gets traces by HTTP, such as http://127.0.0.1:4318.
+    /// OTLP/HTTP collector for traces, such as http://127.0.0.1:4318. Default: OTEL_EXPORTER_OTLP_TRACES_ENDPOINT or
+    /// OTEL_EXPORTER_OTLP_ENDPOINT.
     #[arg(long, value_name = "URL", env = "OTEL_EXPORTER_OTLP_ENDPOINT", value_parser = collector_url)]
     pub otlp_endpoint: Option<String>,
 
-    /// Store that clients of HTTP may have backups put into: a directory, or s3://BUCKET/PREFIX. Without it /v1/backups makes none.
+    /// Store for backups requested through /v1/backups: a directory or s3://BUCKET/PREFIX.
     #[arg(long, value_name = "STORE")]
     pub backup_to: Option<String>,
 
-    /// How to talk to the kernel.
+    /// I/O backend.
     #[arg(long, value_enum, value_name = "BACKEND")]
     pub io: Option<IoChoice>,
 
-    /// Whether every core also listens on its own port and shows itself as a cluster node. Default: on with several cores.
+    /// Give each core its own port, where it appears as a Redis Cluster node. Default: on with several cores.
     #[arg(long, value_enum, value_name = "on|off")]
     pub cluster_ports: Option<Switch>,
 
-    /// First of the cores' own ports. Default: the main port + 100.
+    /// First per-core port. Default: the main port + 100.
     #[arg(long, value_name = "PORT")]
     pub cluster_port_first: Option<u16>,
 
-    /// File with settings, in TOML, YAML or JSON; names as in CONFIG GET. The environment says them as COREWHEEL_MAXMEMORY and its like.
+    /// Configuration file in TOML, YAML, JSON or redis.conf format.
     #[arg(long, value_name = "FILE", env = "COREWHEEL_CONFIG")]
     pub config: Option<PathBuf>,
 
-    /// Said by a server that this one is to take the place of.
+    /// Set by the previous process during a hot restart.
     #[arg(long, hide = true)]
     pub take_over: bool,
 
-    /// Any other setting by its name in CONFIG, such as --set timeout=300. May be given several times.
+    /// Set any setting by name, such as --set timeout=300; repeatable.
     #[arg(long = "set", value_name = "NAME=VALUE")]
     pub sets: Vec<String>,
 }
 
 fn collector_url(text: &str) -> Result<String, String> {
     let is_url = text.is_empty() || text.starts_with("http://") || text.starts_with("https://");
-    if is_url { Ok(text.to_owned()) } else { Err("write an address that begins with http:// or https://".to_owned()) }
+    if is_url { Ok(text.to_owned()) } else { Err("expected a URL that begins with http:// or https://".to_owned()) }
 }
 
-/// Which kernel interface to use.
+/// I/O backend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum IoChoice {
-    /// io_uring where it is allowed, else epoll, with one line that says why.
+    /// Use io_uring if available, otherwise epoll.
     #[default]
     Auto,
-    /// io_uring or nothing.
+    /// Require io_uring.
     Uring,
-    /// epoll.
+    /// Use epoll.
     Epoll,
 }
 
 /// On or off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Switch {
-    /// Yes.
+    /// Enabled.
     On,
-    /// No.
+    /// Disabled.
     Off,
 }
 
-/// Processors, in the order given. The same one may be named twice, to try several cores on a small machine.
+/// An ordered list of CPUs. A CPU may be repeated, to run several shards on a small machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CpuList(pub Vec<usize>);
 
@@ -225,7 +225,7 @@ impl std::str::FromStr for CpuList {
 
     fn from_str(text: &str) -> Result<CpuList, String> {
         let number = |word: &str| {
-            word.trim().parse::<usize>().map_err(|_| format!("'{word}' is no processor number; write a list such as 0-3 or 0,2,4"))
+            word.trim().parse::<usize>().map_err(|_| format!("invalid CPU number '{word}'; expected a list such as 0-3 or 0,2,4"))
         };
         let mut cpus = Vec::new();
         for word in text.split(',') {
@@ -234,10 +234,10 @@ impl std::str::FromStr for CpuList {
                 Some((first, last)) => {
                     let (first, last) = (number(first)?, number(last)?);
                     if first > last {
-                        return Err(format!("'{word}' counts down; write {last}-{first}"));
+                        return Err(format!("the range '{word}' counts down; use {last}-{first}"));
                     }
                     if last - first >= usize::from(CORE_COUNT_MAX) {
-                        return Err(format!("'{word}' names more than {CORE_COUNT_MAX} processors"));
+                        return Err(format!("the range '{word}' has more than {CORE_COUNT_MAX} CPUs"));
                     }
                     cpus.extend(first..=last);
                 }
@@ -262,22 +262,22 @@ impl fmt::Display for ConfigError {
 
 impl std::error::Error for ConfigError {}
 
-/// A server as asked for: its settings, and how to talk to the kernel.
+/// A validated server configuration.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
-    /// Everything that can be set.
+    /// Initial settings.
     pub settings: Settings,
-    /// How to talk to the kernel.
+    /// I/O backend.
     pub io: IoChoice,
-    /// Where the log is archived, if it is.
+    /// WAL archiving.
     pub archive: Option<ArchiveConfig>,
-    /// What its gateway serves, if it has one.
+    /// Gateway configuration, if it is enabled.
     pub gateway: Option<GatewayConfig>,
-    /// Where it is written who did what, if it is.
+    /// Path of the audit log.
     pub audit_log: Option<PathBuf>,
-    /// Where it is written who used which keys, if it is.
+    /// Path of the access log.
     pub access_log: Option<PathBuf>,
-    /// Nobody said that cores are to have ports of their own: the server does without where they cannot be had.
+    /// Per-core ports were not requested explicitly, so the server may start without them if they are in use.
     pub may_lack_ports: bool,
 }
 
@@ -331,7 +331,7 @@ impl ServerOptions {
         })
     }
 
-    /// Flags that are settings by the same name, where given.
+    /// Values of the flags that map directly to settings.
     fn flags_of_settings(&self) -> impl Iterator<Item = (&'static str, String)> {
         [
             ("maxmemory", self.maxmemory.clone()),
@@ -426,7 +426,7 @@ impl ServerOptions {
         Ok(())
     }
 
-    /// The users and roles there are from the start.
+    /// Loads the configured users and roles.
     fn admit(&self, settings: &mut Settings) -> Result<(), ConfigError> {
         let none = Users::new(settings);
         let told = |why: Vec<u8>| ConfigError(String::from_utf8_lossy(&why).trim_end().to_owned());
@@ -441,7 +441,7 @@ impl ServerOptions {
                 none.parse(lines.iter().map(|(place, line)| (place.clone(), line.as_bytes())), settings).map_err(told)?
             }
             Some(_) if !self.user.is_empty() || !self.role.is_empty() => {
-                return Err(ConfigError("users are given by themselves and in an aclfile: one of the two must go".into()));
+                return Err(ConfigError("aclfile cannot be combined with user or role definitions".into()));
             }
             Some(path) => none.read(path, settings).map_err(told)?,
         };
@@ -457,22 +457,21 @@ impl ServerOptions {
             None => return Ok(()),
         }
         if settings.dir.is_none() {
-            return Err(ConfigError("a key is given, and nothing is kept that it could encrypt; start the server with --dir".into()));
+            return Err(ConfigError("encryption requires a data directory; start the server with --dir".into()));
         }
         settings.encryption_key_file.clone_from(&self.encryption_key_file);
         Ok(())
     }
 
-    /// Processors and addresses.
+    /// Resolves CPUs and listen addresses.
     fn place(&self, settings: &mut Settings) -> Result<(), ConfigError> {
-        let allowed =
-            netio::placement::allowed_cpus().map_err(|error| ConfigError(format!("cannot tell which processors may be used: {error}")))?;
+        let allowed = netio::placement::allowed_cpus().map_err(|error| ConfigError(format!("cannot read the CPU affinity: {error}")))?;
         settings.cpus = match &self.cores {
             None => allowed.clone(),
             Some(CpuList(cpus)) => {
                 if let Some(cpu) = cpus.iter().find(|cpu| !allowed.contains(cpu)) {
                     return Err(ConfigError(format!(
-                        "--cores: processor {cpu} is not one of those this process may use ({})",
+                        "--cores: CPU {cpu} is not available to this process (available: {})",
                         ranges(&allowed)
                     )));
                 }
@@ -491,7 +490,7 @@ impl ServerOptions {
             settings.bind.retain(|text| text != "::1");
         }
         if port == 0 {
-            // One free port for all: two addresses would get two different ones.
+            // Use one address only, because each would be assigned a different port.
             settings.listens.truncate(1);
         }
         settings.tls.port = self.tls_port.filter(|port| *port != 0);
@@ -500,7 +499,7 @@ impl ServerOptions {
                 return Err(ConfigError("--tls-port needs --tls-cert-file and --tls-key-file".into()));
             }
             if tls_port == port {
-                return Err(ConfigError(format!("--tls-port {tls_port} is the main port; for TLS alone say --port 0")));
+                return Err(ConfigError(format!("--tls-port {tls_port} is the main port; use --port 0 for a TLS-only server")));
             }
             if port == 0 {
                 settings.listens.clear();
@@ -522,10 +521,10 @@ impl ServerOptions {
                 )));
             }
             if (first..first + cores).contains(&port) {
-                return Err(ConfigError(format!("the cores' ports {first} to {} include the main port {port}", first + cores - 1)));
+                return Err(ConfigError(format!("the per-core ports {first} to {} include the main port {port}", first + cores - 1)));
             }
             if settings.tls.port.is_some_and(|port| (first..first + cores).contains(&port)) {
-                return Err(ConfigError(format!("the cores' ports {first} to {} include --tls-port; choose another", first + cores - 1)));
+                return Err(ConfigError(format!("the per-core ports {first} to {} include --tls-port", first + cores - 1)));
             }
             settings.cluster_port_first = Some(first);
         }
@@ -533,12 +532,12 @@ impl ServerOptions {
     }
 }
 
-/// From the main port to those of the gateway.
+/// Default offsets of the gateway ports from the main port.
 const HTTP_PORT_ABOVE: u16 = 2000;
 const GRPC_PORT_ABOVE: u16 = 3000;
 
 impl ServerOptions {
-    /// What the gateway is to serve; `None` if nothing.
+    /// The gateway configuration, or `None` if no gateway is needed.
     fn faces(&self, settings: &Settings) -> Result<Option<GatewayConfig>, ConfigError> {
         let base = settings.port_base();
         let at = |wanted: Option<GatewayPort>, above: u16| {
@@ -552,7 +551,7 @@ impl ServerOptions {
         }
         let otlp_endpoint = self.otlp_endpoint.clone().filter(|url| !url.is_empty());
         if self.backup_to.is_some() && settings.dir.is_none() {
-            return Err(ConfigError("--backup-to: nothing is kept that could be copied; start the server with --dir".into()));
+            return Err(ConfigError("--backup-to requires a data directory; start the server with --dir".into()));
         }
         let backup_to = self.backup_to.clone();
         let (http, grpc) = (at(self.http_port, HTTP_PORT_ABOVE), at(self.grpc_port, GRPC_PORT_ABOVE));
@@ -610,14 +609,14 @@ fn permission_bits(text: &str) -> Result<u32, String> {
     u32::from_str_radix(text, 8)
         .ok()
         .filter(|mode| (1..=0o777).contains(mode))
-        .ok_or_else(|| "write permission bits in octal, such as 770".to_owned())
+        .ok_or_else(|| "expected permission bits in octal, such as 770".to_owned())
 }
 
 fn ipv6_loopback_exists() -> bool {
     fs::read_to_string("/proc/net/if_inet6").is_ok_and(|text| text.lines().any(|line| line.ends_with(" lo")))
 }
 
-/// `0-3,8` for people.
+/// Formats a CPU list, such as `0-3,8`.
 pub fn ranges(cpus: &[usize]) -> String {
     let mut words: Vec<String> = Vec::new();
     let mut at = 0;
@@ -632,10 +631,10 @@ pub fn ranges(cpus: &[usize]) -> String {
     words.join(",")
 }
 
-/// The keys of a file or of the environment, for commands that read what a server has encrypted; none if neither is given.
+/// Loads encryption keys for offline tools, from a file or the environment. The keyring is empty if neither is set.
 ///
 /// # Errors
-/// If both are given, or what is given holds no keys.
+/// If both are set, or the keys are invalid.
 pub fn read_given_keys(file: Option<&Path>) -> Result<Keyring, ConfigError> {
     Ok(keys_of(file, std::env::var_os(KEY_VARIABLE))?.unwrap_or_default())
 }
@@ -644,18 +643,16 @@ fn keys_of(file: Option<&Path>, variable: Option<OsString>) -> Result<Option<Key
     let variable = variable.map(|text| Zeroizing::new(text.into_encoded_bytes()));
     match (file, variable) {
         (None, None) => Ok(None),
-        (Some(_), Some(_)) => {
-            Err(ConfigError(format!("keys are given by --encryption-key-file and by {KEY_VARIABLE}: one of the two must go")))
-        }
+        (Some(_), Some(_)) => Err(ConfigError(format!("--encryption-key-file cannot be combined with {KEY_VARIABLE}"))),
         (Some(path), None) => read_keys(path).map(Some).map_err(ConfigError),
         (None, Some(text)) => {
-            let text = std::str::from_utf8(&text).map_err(|_| ConfigError(format!("{KEY_VARIABLE}: not text")))?;
+            let text = std::str::from_utf8(&text).map_err(|_| ConfigError(format!("{KEY_VARIABLE}: invalid UTF-8")))?;
             Keyring::parse(text).map(Some).map_err(|why| ConfigError(format!("{KEY_VARIABLE}: {why}")))
         }
     }
 }
 
-/// Bytes for people: `1.5 GiB`.
+/// Formats a size, such as `1.5 GiB`.
 pub fn human_bytes(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut value = bytes as f64;
@@ -667,7 +664,7 @@ pub fn human_bytes(bytes: u64) -> String {
     if unit == 0 { format!("{bytes} B") } else { format!("{value:.1} {}", UNITS[unit]) }
 }
 
-/// Checks that a memory flag can be read, for clap.
+/// Clap value parser for sizes.
 pub fn check_bytes(text: &str) -> Result<String, String> {
     parse_bytes(text).map(|_| text.to_owned())
 }
@@ -726,7 +723,7 @@ mod tests {
             ("user = \"a (+get\"", "user:1: Unmatched parenthesis"),
             ("user = \"a #secret\"", "user:1: The password hash must be exactly 64 characters"),
             ("user = 5", "write rules in quotes"),
-            ("user = \"a\"\naclfile = \"x\"", "one of the two must go"),
+            ("user = \"a\"\naclfile = \"x\"", "cannot be combined"),
             ("aclfile = \"/nowhere/users\"", "Error loading ACLs, opening file '/nowhere/users': No such file or directory"),
         ] {
             let error = admit(file).expect_err(file);
@@ -748,7 +745,7 @@ mod tests {
         assert_eq!(file.encryption_key_file, Some("/nowhere/keys".into()));
         for (options, variable, expected) in [
             (ServerOptions::default(), Some(KEY), "start the server with --dir"),
-            (file.clone(), Some(KEY), "one of the two must go"),
+            (file.clone(), Some(KEY), "cannot be combined"),
             (file, None, "cannot read /nowhere/keys: No such file"),
             (kept(), Some("1 0011"), "COREWHEEL_ENCRYPTION_KEY: line 1: a key is 64 hexadecimal digits"),
         ] {

@@ -1,4 +1,4 @@
-//! What is said of a server beside its flags: a file in TOML, YAML or JSON, and the environment, which is stronger than the file.
+//! Merges settings from the configuration file, the environment and `redis-server` style flags, in increasing order of precedence.
 
 use crate::config::settings::name_now;
 use std::collections::BTreeMap;
@@ -7,10 +7,10 @@ use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// What the names of settings begin with in the environment.
+/// Prefix of environment variables that hold settings.
 const PREFIX: &str = "COREWHEEL_";
 
-/// Names in the environment that are no settings: for the log, for clients, for keys, and for tests.
+/// Variables with that prefix that are not settings.
 const NO_SETTINGS: &[&str] =
     &["CONFIG", "ENCRYPTION_KEY", "FROM_PASSWORD", "FUZZ_SECONDS", "FUZZ_SEED", "LOG", "PASSWORD", "SIM_SEED", "SIM_SEEDS", "TO_PASSWORD"];
 
@@ -79,7 +79,7 @@ impl ConfigSources {
     }
 }
 
-/// Whether an orchestrator says this, of a service that happens to have our name: `COREWHEEL_PORT=tcp://10.0.0.7:6379` and its like.
+/// Detects the variables that Kubernetes and Docker inject for a service named corewheel, such as `COREWHEEL_PORT=tcp://10.0.0.7:6379`.
 fn is_of_a_service(setting: &str, value: &str) -> bool {
     let words: Vec<&str> = setting.split('_').collect();
     let is_numbered_port = |pair: &[&str]| pair[0] == "PORT" && pair[1].bytes().all(|byte| byte.is_ascii_digit());

@@ -1,25 +1,25 @@
-//! `bind` and `port`: Redis' words for addresses, and the addresses that they mean here.
+//! Parsing of `bind`, and the listeners that result from `bind` and `port`.
 
 use super::Settings;
 use netio::Listen;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
-/// The words of `bind`: between spaces, as Redis has them, or between commas, as lists of the configuration file are joined.
+/// Splits a `bind` value on spaces or commas.
 ///
 /// # Errors
-/// Says which word is no address.
+/// If an address is invalid.
 pub fn bind_words(text: &str) -> Result<Vec<String>, String> {
     text.split([',', ' ']).filter(|word| !word.is_empty()).map(bind_word).collect()
 }
 
-/// One of them: an address, `*` for all of IPv4 or `::*` for all of IPv6, and `-` in front if it may be missing.
+/// Validates an IP address, `*` (all IPv4) or `::*` (all IPv6). A `-` prefix makes it optional.
 ///
 /// # Errors
-/// If it is none of these.
+/// If an address is invalid.
 pub fn bind_word(word: &str) -> Result<String, String> {
     match address_of(word) {
         Some(_) => Ok(word.to_owned()),
-        None => Err(format!("Failed to bind to specified addresses: {word} is no address")),
+        None => Err(format!("Failed to bind to specified addresses: {word} is not an IP address")),
     }
 }
 
@@ -31,7 +31,7 @@ fn address_of(word: &str) -> Option<IpAddr> {
     }
 }
 
-/// The addresses of such words, without those that may be missing and are.
+/// Resolves `bind` values, omitting optional addresses that are unavailable.
 pub fn addresses(words: &[String]) -> Vec<IpAddr> {
     let is_there = |address: &IpAddr| UdpSocket::bind((*address, 0)).is_ok();
     let found = words.iter().filter_map(|word| address_of(word).filter(|address| !word.starts_with('-') || is_there(address)));
@@ -39,17 +39,17 @@ pub fn addresses(words: &[String]) -> Vec<IpAddr> {
 }
 
 impl Settings {
-    /// Listens for TCP at these words' addresses and this port, and nowhere else; nowhere at all without a word, or at port 0.
+    /// Replaces the TCP listeners. An empty list or port 0 disables TCP.
     ///
     /// # Errors
-    /// If a core has the port for itself.
+    /// If the port is a per-core or TLS port.
     pub(super) fn listen_at(&mut self, bind: Vec<String>, port: u16) -> Result<(), String> {
         let is_own = |first: u16| port.checked_sub(first).is_some_and(|core| usize::from(core) < self.cpus.len());
         if self.cluster_port_first.is_some_and(is_own) {
-            return Err("Unable to listen on this port: it is a core's own, see cluster-port-first".into());
+            return Err("Unable to listen on this port: it is a per-core port, see cluster-port-first".into());
         }
         if port != 0 && self.tls.port == Some(port) {
-            return Err("Unable to listen on this port: TLS is spoken there, see tls-port".into());
+            return Err("Unable to listen on this port: it is the TLS port, see tls-port".into());
         }
         let found = if port == 0 { Vec::new() } else { addresses(&bind) };
         self.listens.retain(|at| matches!(at, Listen::Unix { .. }));

@@ -1,4 +1,4 @@
-//! The configuration file, as `CONFIG REWRITE` leaves it.
+//! `CONFIG REWRITE`: atomic file replacement, and the TOML writer.
 
 use super::inert::{INERT, name_now};
 use super::{HIDDEN, SETTINGS, Secret, Settings};
@@ -7,10 +7,10 @@ use shards::acl::OrderedMap;
 use std::fs;
 use std::path::Path;
 
-/// Passwords do not stand in this file as they are, and other words for `durability` would only contradict it.
+/// TOML files hold no plaintext passwords, and aliases of `durability` could contradict it.
 const NOT_REWRITTEN: &[&str] = &["appendfsync", "appendonly", "masterauth", "requirepass"];
 
-/// Passwords as they were said when the server started, by a file, the environment or a flag. A restart finds them there again.
+/// The passwords from the startup configuration, which a restart would use again.
 #[derive(Clone, Debug, Default)]
 pub struct ConfiguredPasswords {
     /// `requirepass`
@@ -20,10 +20,10 @@ pub struct ConfiguredPasswords {
 }
 
 impl Settings {
-    /// Writes what was changed from the defaults, and `users`, into a configuration file: a setting that the file names gets its new value in
-    /// place, others are put at the end, and everything else in the file stays as it is.
+    /// Writes changed settings and `users` to a configuration file. Existing entries are updated in place, new ones are appended, and other
+    /// lines are preserved.
     ///
-    /// Of the default user's password its hash is written, unless a restart finds it where it was said.
+    /// The default user's password is written as a hash, unless the configuration already provides it.
     ///
     /// # Errors
     /// If the file cannot be written, or a restart would lack a password that only this process has.
@@ -33,7 +33,7 @@ impl Settings {
         }
         let before = fs::read_to_string(path).map_err(|error| error.to_string())?;
         let after = self.rewritten(&before)?;
-        // Aside and renamed, so that a crash leaves one whole file or the other; and for those to read who could before.
+        // Write and rename, so that a crash leaves one complete file. Permissions are preserved.
         let aside = path.with_extension("toml.new");
         let written = fs::write(&aside, "")
             .and_then(|()| fs::set_permissions(&aside, fs::metadata(path)?.permissions()))
@@ -45,8 +45,7 @@ impl Settings {
     pub(super) fn rewritten(&self, before: &str) -> Result<String, String> {
         if !self.is_said("masterauth", self.origin_password.as_ref(), self.said_passwords.origin.as_ref()) {
             return Err(
-                "masterauth was changed while the server ran, and is not written as it is; put it into a file that masterauth-file names"
-                    .into(),
+                "masterauth was changed at runtime and is not written in plaintext; store it in the file named by masterauth-file".into()
             );
         }
         let mut after = String::new();
@@ -66,18 +65,18 @@ impl Settings {
         for (name, value) in wanted {
             after += &format!("{name} = {value}\n");
         }
-        // A value over several lines would be cut in two; better no change than a file that cannot be read.
-        after.parse::<toml::Table>().map_err(|_| "the file has values over several lines; write them in one".to_owned())?;
+        // Line-based editing would corrupt a multi-line value.
+        after.parse::<toml::Table>().map_err(|_| "cannot update a multi-line value; put it on one line".to_owned())?;
         Ok(after)
     }
 
-    /// What has to stand in the file.
+    /// The entries to write.
     fn wanted(&self, before: &str) -> Vec<(&'static str, toml::Value)> {
         let defaults = Settings::default();
         let mut wanted: Vec<(&str, toml::Value)> = SETTINGS
             .iter()
             .filter(|setting| setting.is_live() && !NOT_REWRITTEN.contains(&setting.name))
-            // A directory keeps them by itself, unless the file has the say.
+            // Namespaces are persisted in the data directory, unless the file defines them.
             .filter(|setting| setting.name != "namespaces" || self.dir.is_none() || names_setting(before, setting.name))
             .map(|setting| (setting.name, (setting.get)(self), (setting.get)(&defaults)))
             .chain(self.inert.iter().zip(INERT).map(|((name, value), inert)| (*name, value.clone(), inert.1.to_owned())))
@@ -98,12 +97,12 @@ impl Settings {
         wanted
     }
 
-    /// Whether a restart makes this of the default user by itself.
+    /// Whether a restart would recreate this default user without a `user` entry.
     fn makes(&self, user: &User) -> bool {
         let without_passwords = |user: &User| User { passwords: OrderedMap::default(), ..user.clone() }.line();
         let has_its_password = match &self.password {
             None => user.passwords.is_empty(),
-            // What is kept of it may be salted.
+            // The stored hash may be salted.
             Some(secret) => user.passwords.len() == 1 && user.passwords.keys().all(|password| password.is_of(secret.bytes())),
         };
         has_its_password
@@ -111,7 +110,7 @@ impl Settings {
             && without_passwords(user) == without_passwords(Users::new(self).default_user())
     }
 
-    /// Whether a restart finds this password: where it was said at the start, or in the file that was named there, which may have changed since.
+    /// Whether a restart would use this password, from the startup configuration or the current contents of its password file.
     fn is_said(&self, name: &str, password: Option<&Secret>, at_start: Option<&Secret>) -> bool {
         let in_file = || {
             let path = self.fixed.get(format!("{name}-file").as_str()).filter(|path| !path.is_empty())?;
@@ -121,7 +120,7 @@ impl Settings {
     }
 }
 
-/// Whether a line of a configuration file sets `name`, written with `-` or with `_`, or as it was called once.
+/// Whether a TOML line sets `name`, under any spelling or alias.
 fn line_names(line: &str, name: &str) -> bool {
     line.split_once('=').is_some_and(|(key, _)| name_now(&key.trim().trim_matches('"').replace('_', "-")) == name)
 }

@@ -1,21 +1,21 @@
-//! Parameters of Redis that tools set and read and that have no counterpart here, and old names of those that have.
+//! Redis parameters that `CONFIG` accepts but the workers do not use, and legacy aliases.
 //!
-//! Each has the value that is true of this server. What changes nothing is remembered as it was set, after the same checks as in Redis.
-//! Where taking a value in silence would promise something, only the true one is taken. Names of files that are not written are empty.
+//! Defaults describe this server's actual behavior. Values are validated as in Redis and stored. Where accepting a value would be
+//! misleading, only the actual one is accepted. The binary reads `daemonize`, `logfile` and `pidfile` from here at startup.
 
 use super::Kind;
 use super::kind::{ENDLESS, I32_MAX};
 use Kind::{Bytes, Count, Switch, Word};
 
-/// A parameter without effect: its name, its value at the start, what it may be. Nothing if that is decided at the start.
+/// Name, default and accepted values of a parameter. `None` means immutable.
 pub(super) struct Inert(pub(super) &'static str, pub(super) &'static str, pub(super) Option<Kind>);
 
 impl Inert {
-    /// The value to remember, or what is wrong with it.
+    /// Validates and normalizes a value.
     pub(super) fn check(&self, text: &str) -> Result<String, String> {
         let Inert(_, truth, kind) = self;
         match kind {
-            Some(Word([only])) if !only.eq_ignore_ascii_case(text) => Err(format!("this server can do nothing else than '{truth}'")),
+            Some(Word([only])) if !only.eq_ignore_ascii_case(text) => Err(format!("only '{truth}' is supported")),
             Some(kind) => kind.check(text),
             None => Err("can't set immutable config".to_owned()),
         }
@@ -96,7 +96,7 @@ pub(super) const INERT: &[Inert] = &[
     Inert("syslog-enabled", "no", None),
 ];
 
-/// What parameters were called once, and what they are called now. Both are understood and shown.
+/// Legacy and current parameter names. Both are accepted and reported.
 pub(super) const OLD_NAMES: &[(&str, &str)] = &[
     ("hash-max-ziplist-entries", "hash-max-listpack-entries"),
     ("hash-max-ziplist-value", "hash-max-listpack-value"),
@@ -115,7 +115,7 @@ pub(super) const OLD_NAMES: &[(&str, &str)] = &[
     ("zset-max-ziplist-value", "zset-max-listpack-value"),
 ];
 
-/// What a parameter is called now.
+/// Resolves a legacy alias.
 pub(crate) fn name_now(name: &str) -> &str {
     OLD_NAMES.iter().find(|(old, _)| *old == name).map_or(name, |(_, now)| now)
 }

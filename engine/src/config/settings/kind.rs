@@ -1,36 +1,36 @@
-//! What a value may be: declared with each setting, checked before the setting has it, and told to people.
+//! Value types of settings, used for validation and documentation.
 
 use super::{number, parse_bytes};
 use std::fmt;
 use std::str::FromStr;
 
-/// What may be said for a setting. `Text` is checked by the setting itself.
+/// The values that a setting accepts. `Text` is validated by the setting itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// `yes` or `no`.
     Switch,
-    /// A whole number from the first to the second, and what is counted; nothing for what has no unit.
+    /// An integer: minimum, maximum and unit (empty if none).
     Count(i64, i64, &'static str),
-    /// Bytes from the first to the second, written with a unit if one likes: see [`parse_bytes`].
+    /// A size with an optional unit (see [`parse_bytes`]): minimum and maximum.
     Bytes(u64, u64),
-    /// One of some words, in letters of either case.
+    /// One of these words, case-insensitive.
     Word(&'static [&'static str]),
-    /// Text, and how it is written.
+    /// Free text, with a description of its format.
     Text(&'static str),
 }
 
-/// A bound that is none: the number that has it is kept in 64 bits.
+/// No upper bound.
 pub(crate) const ENDLESS: i64 = i64::MAX;
-/// What is kept in 32 bits.
+/// Upper bound of a `u32` setting.
 pub(crate) const U32_MAX: i64 = u32::MAX as i64;
-/// What Redis keeps in 31.
+/// Upper bound of a Redis `int` setting.
 pub(super) const I32_MAX: i64 = i32::MAX as i64;
 
 impl Kind {
-    /// The value as a setting reads it: numbers in digits, bytes without a unit, words as they are declared.
+    /// Validates and normalizes a value: plain digits for numbers and sizes, and the declared case for words.
     ///
     /// # Errors
-    /// Says what may stand there, in the words of Redis.
+    /// The message that Redis gives for an invalid value.
     pub fn check(self, text: &str) -> Result<String, String> {
         match self {
             Kind::Switch => match text.to_ascii_lowercase() {
@@ -50,7 +50,7 @@ impl Kind {
         }
     }
 
-    /// A value that [`Kind::check`] has left, as people write it.
+    /// Formats a normalized value for display.
     pub fn show(self, text: &str) -> String {
         match (self, text.parse()) {
             (Kind::Bytes(..), Ok(bytes)) => Size(bytes).to_string(),
@@ -60,7 +60,7 @@ impl Kind {
 }
 
 impl fmt::Display for Kind {
-    /// As people are told it, such as `1 to 86400 seconds`.
+    /// Describes the accepted values, such as `1 to 86400 seconds`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {
             Kind::Switch => f.write_str("yes or no"),
@@ -81,13 +81,13 @@ impl fmt::Display for Kind {
     }
 }
 
-/// Keeps a value. Its kind was checked, so that what is refused here is refused by its own type.
+/// Parses and stores a value that has passed [`Kind::check`].
 pub(crate) fn put<T: FromStr<Err: fmt::Display>>(place: &mut T, text: &str) -> Result<(), String> {
     *place = text.parse().map_err(|why: T::Err| why.to_string())?;
     Ok(())
 }
 
-/// Bytes with the largest unit that leaves nothing over.
+/// Formats a size with the largest exact unit.
 struct Size(u64);
 
 impl fmt::Display for Size {

@@ -1,21 +1,21 @@
-//! The newest settings, on the board: cores that change them at the same time undo nothing of each other's.
+//! Serializes setting changes, so that concurrent updates from different workers are not lost.
 
 use super::Settings;
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// See the head of this file. Empty until something is changed: then all cores still have those of the start.
+/// The most recent settings. Empty until the first change.
 #[derive(Debug, Default)]
 pub struct LatestSettings(Mutex<Option<Arc<Settings>>>);
 
 impl LatestSettings {
-    /// The newest; `known` if nothing was changed yet.
+    /// The most recent settings, or `known` if nothing has changed.
     pub fn get(&self, known: &Arc<Settings>) -> Arc<Settings> {
         let Ok(same) = self.change(known, |now| Ok::<_, Infallible>(now.clone()));
         same
     }
 
-    /// Changes them, or leaves them if `change` fails. Whoever does tells all cores.
+    /// Applies `change` atomically. The caller must broadcast the result to all workers.
     ///
     /// # Errors
     /// Those of `change`.

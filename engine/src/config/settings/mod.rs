@@ -1,7 +1,6 @@
-//! What an operator may set, each thing declared once: name, default, bounds, words, and whether it can change while running.
+//! Runtime settings. Each is declared once in [`SETTINGS`], with its type, description and accessors.
 //!
-//! Every core holds the current [`Settings`] behind an `Arc` of its own; a change makes a new one and sends it to all cores,
-//! so that no core ever sees half a change.
+//! Every worker holds an `Arc<Settings>`. A change creates a new value and broadcasts it, so no worker sees a partial update.
 
 mod bind;
 mod file;
@@ -42,16 +41,16 @@ use std::sync::Arc;
 pub use table::SETTINGS;
 use zeroize::Zeroizing;
 
-/// Everything that can be set.
+/// The values of all settings.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Where every core listens.
+    /// Listen addresses shared by all workers.
     pub listens: Vec<Listen>,
-    /// Port of the first core's own listener, when cores show themselves as cluster nodes. Fixed at start.
+    /// First per-core port, if enabled. Fixed at start.
     pub cluster_port_first: Option<u16>,
     /// The main TCP port.
     pub port: u16,
-    /// Main addresses, in the words of `bind`.
+    /// `bind` values.
     pub bind: Vec<String>,
     /// Unix socket. Fixed at start.
     pub unix_socket: Option<PathBuf>,
@@ -59,33 +58,33 @@ pub struct Settings {
     pub unix_socket_mode: Option<u32>,
     /// Processor each core is pinned to. Fixed at start.
     pub cpus: Vec<usize>,
-    /// TLS, if it is spoken.
+    /// TLS configuration.
     pub tls: TlsSettings,
-    /// Whose signed tokens are taken for logins.
+    /// JWT authentication.
     pub jwt: JwtSettings,
-    /// How many logins may fail.
+    /// Login lockout limits.
     pub login_limits: LoginLimits,
-    /// Where this server's gateway comes in, if it has one. Fixed at start.
+    /// Internal socket for the gateway. Fixed at start.
     pub door: Option<GatewaySocket>,
     /// The configuration file that was read. Fixed at start.
     pub config_file: Option<PathBuf>,
     /// How many numbered databases there are. Fixed at start.
     pub db_count: u16,
-    /// What was said of them.
+    /// Namespace definitions.
     pub namespaces: Namespaces,
-    /// Bytes that records, tables, buffers and connections may take together.
+    /// Effective memory limit for records, tables, buffers and connections.
     pub memory_bytes_max: u64,
-    /// The same as it was set; 0 if the machine decides.
+    /// Configured `maxmemory`; 0 for automatic.
     pub memory_bytes_asked: u64,
-    /// What to do when they are full.
+    /// Eviction policy.
     pub policy: Eviction,
-    /// What all clients may hold together.
+    /// Memory limit for all client buffers.
     pub client_share: ClientShare,
-    /// How many candidates an eviction looks at. Kept because tools set it; ours looks at whole buckets.
+    /// Unused: eviction samples whole buckets.
     pub maxmemory_samples: u32,
-    /// The logarithm's slope of the LFU counter.
+    /// Logarithmic factor of the LFU counter.
     pub lfu_log_factor: u8,
-    /// Minutes until an LFU counter loses one.
+    /// Minutes per LFU counter decrement.
     pub lfu_decay_minutes: u16,
     /// Connections over all cores.
     pub clients_max: u32,
@@ -97,17 +96,17 @@ pub struct Settings {
     pub tcp_keepalive_s: u32,
     /// The default user's password.
     pub password: Option<Secret>,
-    /// The users at the start, if there are others than the default user; see [`crate::auth::Access`] for those of now.
+    /// Users from the startup configuration; see [`crate::auth::Access`] for the current ones.
     pub users: Option<Arc<Users>>,
     /// The file that `ACL LOAD` reads and `ACL SAVE` writes. Fixed at start.
     pub acl_file: Option<PathBuf>,
-    /// What new users may do before any rule.
+    /// Defaults for new users.
     pub user_defaults: Defaults,
-    /// Refusals that `ACL LOG` keeps.
+    /// Maximum length of `ACL LOG`.
     pub refusals_max: usize,
-    /// Bytes one argument may have.
+    /// Maximum argument size.
     pub bulk_bytes_max: usize,
-    /// Bytes one client's unanswered input may take.
+    /// Maximum unprocessed input per client.
     pub query_bytes_max: usize,
     /// Output limits by class: normal, replica, pubsub.
     pub output_limits: [OutputLimit; 3],
@@ -115,99 +114,99 @@ pub struct Settings {
     pub slowlog_slower_than_us: i64,
     /// Entries the slow log keeps.
     pub slowlog_entries_max: usize,
-    /// One request in so many is looked at to find keys that are hot or large; 0 for none.
+    /// Hot-key statistics sample one in this many requests; 0 disables.
     pub heat_sample: u32,
-    /// One request in about so many is traced; 0 for none but those that come with a trace.
+    /// Trace about one in this many requests; 0 traces only those with a `traceparent`.
     pub trace_sample: u32,
-    /// After so many milliseconds whoever waits for a script is told that the server is busy.
+    /// Script run time after which waiting clients receive `BUSY`.
     pub busy_ms: u32,
     /// Milliseconds from which an event is kept by the latency monitor; 0 for never.
     pub latency_threshold_ms: u64,
     /// Whether latency histograms are kept per command.
     pub latency_tracking: bool,
-    /// Which percentiles of them `INFO latencystats` tells.
+    /// Percentiles reported by `INFO latencystats`.
     pub latency_percentiles: Vec<f64>,
-    /// How the names of keys begin whose use is written into the access log, if there is one.
+    /// Key prefixes recorded in the access log.
     pub access_prefixes: KeyFilter,
-    /// What the program says of itself, and how.
+    /// Log level and format.
     pub logging: LogConfig,
-    /// Whether strangers from other machines are turned away while nobody needs a password.
+    /// Whether remote clients are rejected while the default user has no password.
     pub protected_mode: bool,
-    /// What this server is called in the words of Sentinel.
+    /// Primary name reported to Sentinel clients.
     pub sentinel_master_name: String,
     /// Who may use `DEBUG`: `no`, `local` or `yes`.
     pub debug_command: String,
-    /// What `HELLO` says the server is.
+    /// Server name in the `HELLO` reply.
     pub hello_server: String,
     /// Microseconds a core spins before it sleeps.
     pub spin_us: u32,
-    /// Lets nobody in but its gateway until it is told to, see [`crate::net::hot_restart`]. Fixed at start.
+    /// Accept only the gateway until a hot restart completes; see [`crate::net::hot_restart`]. Fixed at start.
     pub stands_aside: bool,
-    /// Directory of the log and the snapshots; without one, nothing is kept. Fixed at start.
+    /// Data directory. Without it, nothing is persisted. Fixed at start.
     pub dir: Option<PathBuf>,
-    /// What of it a crash may take back, if said; see [`Settings::ladder`].
+    /// Configured durability policy; see [`Settings::ladder`] for the effective one.
     pub durability: Option<DurabilityPolicy>,
-    /// The level that `appendonly yes` takes it to from none.
+    /// The level that `appendonly yes` enables.
     pub level_logged: Level,
-    /// Bytes of one file of the log.
+    /// WAL segment size.
     pub log_segment_bytes: u64,
-    /// How frames of the log are compressed.
+    /// WAL frame compression.
     pub log_compression: Compression,
-    /// What new files are encrypted with, and what may have to be read.
+    /// Encryption keys.
     pub keys: Keyring,
     /// Where the keys are read from. Fixed at start.
     pub encryption_key_file: Option<PathBuf>,
-    /// Bytes of log after which a snapshot is made by itself; 0 for never.
+    /// WAL growth that triggers a snapshot; 0 disables.
     pub snapshot_log_bytes: u64,
     /// Seconds after which a snapshot is made if something was written; 0 for never.
     pub snapshot_interval_s: u32,
-    /// The same as Redis is told it, if it was.
+    /// Redis `save` rules, if configured.
     pub save: String,
     /// Seconds for which clients are served after the signal to stop.
     pub drain_delay_s: u32,
-    /// Snapshots that are kept.
+    /// Number of snapshots to retain.
     pub snapshot_keep: u32,
-    /// Bytes of what was written last that are kept for replicas whose connection broke.
+    /// Replication backlog size.
     pub backlog_bytes: usize,
-    /// Seconds that they are kept when no replica is left; 0 for ever.
+    /// Seconds to retain the backlog without replicas; 0 for no limit.
     pub backlog_ttl_s: u32,
-    /// Seconds between two signs of life to replicas.
+    /// Seconds between pings to replicas.
     pub replica_ping_s: u32,
-    /// Seconds without a word after which a replica is let go.
+    /// Seconds of silence after which a replica is disconnected.
     pub replica_timeout_s: u32,
-    /// With fewer replicas nothing is written; 0 for no such bound.
+    /// Replicas required to accept writes; 0 disables.
     pub replicas_min: u32,
-    /// Seconds after whose last word a replica does not count as one.
+    /// Maximum lag of a replica that counts toward that minimum.
     pub replicas_lag_max_s: u32,
-    /// The server that this one follows.
+    /// The primary, if this server is a replica.
     pub origin: Option<Origin>,
-    /// As whom, if not as the default user.
+    /// Username for the primary; empty for the default user.
     pub origin_user: String,
-    /// With which password.
+    /// Password for the primary.
     pub origin_password: Option<Secret>,
-    /// From which address of this machine; any, if none is named.
+    /// Source address for connections to the primary.
     pub origin_from: Option<IpAddr>,
-    /// Whether clients may not write while it does.
+    /// Whether a replica rejects client writes.
     pub replica_read_only: bool,
-    /// Whether clients are answered while its link is down.
+    /// Whether a replica serves clients while its link is down.
     pub replica_serves_stale: bool,
-    /// How much better than others it would do as a leader, for Sentinel; 0 for not at all.
+    /// Sentinel promotion priority; 0 prevents promotion.
     pub replica_priority: u32,
-    /// What is told of keys, and where.
+    /// Enabled keyspace notifications.
     pub notices: Classes,
-    /// Keys of which clients may have copies and be told when they change; 0 for no bound.
+    /// Maximum size of the tracking table; 0 for no limit.
     pub tracked_keys_max: usize,
-    /// Up to which size collections are packed in their records.
+    /// Size limits of compact collection encodings.
     pub pack_limits: PackLimits,
-    /// The passwords as they were said at the start.
+    /// Passwords from the startup configuration.
     pub said_passwords: ConfiguredPasswords,
-    /// What else was said at the start, by the names of the flags; empty where nothing was. Kept for those who ask.
+    /// Startup-only options by flag name, for `CONFIG GET`; empty if unset.
     pub fixed: BTreeMap<&'static str, String>,
-    /// Values of parameters that tools set and read and that change nothing here.
+    /// Values of Redis parameters that the workers do not use.
     pub inert: Vec<(&'static str, String)>,
 }
 
-/// A server to follow.
+/// Address of a primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Origin {
     /// Its name or address.
@@ -217,7 +216,7 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// The server whose place this one takes. It has no name: the connection to it was given to this process.
+    /// The previous process in a hot restart. It has no address, because the connection is inherited.
     pub fn before() -> Origin {
         Origin { host: String::new(), port: 0 }
     }
@@ -230,7 +229,7 @@ impl Origin {
 impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_before() {
-            return f.write_str("the server before this one");
+            return f.write_str("the previous process");
         }
         write!(f, "{} {}", self.host, self.port)
     }
@@ -241,13 +240,13 @@ impl std::str::FromStr for Origin {
 
     fn from_str(text: &str) -> Result<Origin, String> {
         let words: Vec<&str> = text.split_ascii_whitespace().collect();
-        let [host, port] = words[..] else { return Err("write a host and a port, with a space between them".into()) };
+        let [host, port] = words[..] else { return Err("expected a host and a port, separated by a space".into()) };
         let port = port.parse().map_err(|_| "Invalid master port".to_owned())?;
         Ok(Origin { host: host.to_owned(), port })
     }
 }
 
-/// `maxmemory-clients`, as it was said.
+/// The value of `maxmemory-clients`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientShare {
     /// Zero for no limit.
@@ -283,7 +282,7 @@ impl FromStr for ClientShare {
 pub struct Secret(Box<[u8]>);
 
 impl Secret {
-    /// Keeps a password.
+    /// Wraps a password.
     pub fn new(bytes: &[u8]) -> Secret {
         Secret(bytes.into())
     }
@@ -291,7 +290,7 @@ impl Secret {
     /// Reads the first line of a file.
     ///
     /// # Errors
-    /// If there is none.
+    /// If the file is unreadable or the line is empty.
     pub fn read(path: &Path) -> Result<Secret, String> {
         let text = Zeroizing::new(fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?);
         let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
@@ -302,12 +301,12 @@ impl Secret {
         Ok(Secret::new(line))
     }
 
-    /// For whoever asks us.
+    /// The plaintext.
     pub fn bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// What a user keeps of it.
+    /// Hashes the password with the configured algorithm.
     pub fn hash(&self, defaults: Defaults) -> Password {
         if defaults.slow_passwords { Password::argon2id(&self.0) } else { Password::sha256(&self.0) }
     }
@@ -319,7 +318,7 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Whose output limit holds.
+/// Client class for output buffer limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientClass {
     /// Ordinary clients. By default they have no limit: one that does not read is paused, see `stuck-client-timeout`.
@@ -334,7 +333,7 @@ impl ClientClass {
     const NAMES: [&'static str; 3] = ["normal", "slave", "pubsub"];
 }
 
-/// When a client that does not read is closed.
+/// Output buffer limits of a client class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutputLimit {
     /// Closed at once above this many bytes; 0 for no limit.
@@ -347,9 +346,9 @@ pub struct OutputLimit {
 
 const MIB: usize = 1024 * 1024;
 
-/// Bytes of one file of the log. The least holds a frame of ordinary size several times; it is for tests.
+/// Minimum WAL segment size, intended for tests. It holds several ordinary frames.
 pub const LOG_SEGMENT_BYTES_MIN: u64 = 64 * 1024;
-/// The most.
+/// Maximum WAL segment size.
 pub const LOG_SEGMENT_BYTES_MAX: u64 = 4 << 30;
 
 impl Default for Settings {
@@ -443,16 +442,16 @@ impl Default for Settings {
     }
 }
 
-/// Keeps a value, as its [`Kind`] has left it, or says what is wrong with it here and now.
+/// Stores a value normalized by its [`Kind`], or explains why it conflicts with other settings.
 pub type Change = fn(&mut Settings, &str) -> Result<(), String>;
 
-/// One thing an operator may set.
+/// Definition of a setting.
 pub struct Setting {
     /// Its name in `CONFIG`, on the command line and in files.
     pub name: &'static str,
-    /// One sentence for people.
+    /// Description for help and the reference.
     pub summary: &'static str,
-    /// What it may be.
+    /// Accepted values.
     pub kind: Kind,
     /// Reads it as `CONFIG GET` shows it.
     pub get: fn(&Settings) -> String,
@@ -466,10 +465,10 @@ impl Setting {
         self.set.is_some()
     }
 
-    /// Changes it.
+    /// Validates and applies a value.
     ///
     /// # Errors
-    /// If it is fixed and would change, or this is no value for it. Then `settings` are to be thrown away.
+    /// If the setting is immutable or the value is invalid. The caller must then discard `settings`.
     fn change(&self, settings: &mut Settings, text: &str) -> Result<(), String> {
         match self.set {
             Some(set) => set(settings, &self.kind.check(text)?),
@@ -480,7 +479,7 @@ impl Setting {
     }
 }
 
-/// What `CONFIG GET` shows of a password.
+/// Placeholder for passwords in `CONFIG GET`.
 pub const HIDDEN: &str = "(hidden)";
 
 /// A whole number within bounds.
@@ -509,20 +508,20 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
     count.checked_mul(factor).ok_or_else(|| "argument must be a memory value".to_owned())
 }
 
-/// The most bytes a file of keys may have.
+/// Size limit for a key file.
 const KEY_FILE_BYTES_MAX: u64 = 64 * 1024;
 
-/// Reads a file of keys.
+/// Reads an encryption key file.
 ///
 /// # Errors
-/// Says what is wrong and in which line, never what stands there.
+/// Names the line and the problem, but never includes key material.
 pub fn read_keys(path: &Path) -> Result<Keyring, String> {
-    // All of the room at once, so that no outgrown copy is left anywhere.
+    // Allocate once, so that reallocation leaves no copy of the keys.
     let mut text = Zeroizing::new(String::with_capacity(2 * KEY_FILE_BYTES_MAX as usize));
     let read = fs::File::open(path).and_then(|file| file.take(KEY_FILE_BYTES_MAX + 1).read_to_string(&mut text));
     read.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     if text.len() as u64 > KEY_FILE_BYTES_MAX {
-        return Err(format!("{} is longer than {KEY_FILE_BYTES_MAX} bytes: it is no file of keys", path.display()));
+        return Err(format!("{}: a key file cannot be longer than {KEY_FILE_BYTES_MAX} bytes", path.display()));
     }
     Keyring::parse(&text).map_err(|why| format!("{}: {why}", path.display()))
 }
@@ -552,8 +551,7 @@ impl Settings {
         Ok(next)
     }
 
-    /// The same of a server that runs, with the files that they name: those for TLS and for tokens are read once for all, for a certificate and its
-    /// key change together.
+    /// Like [`Settings::changed`], and then reloads TLS and JWT files once, so that a certificate and its key can change together.
     pub fn changed_now(&self, changes: &[(String, String)]) -> Result<Settings, String> {
         let mut next = self.changed(changes)?;
         let failed = |name: &str, why: String| format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}");
@@ -572,7 +570,7 @@ impl Settings {
         self.listens.iter().any(|at| matches!(at, Listen::Tcp(_)))
     }
 
-    /// The port from which others are counted: the main one, or that for TLS where it is off. 0 if any would do.
+    /// The port that default port offsets apply to: the main port, or else the TLS port, or 0.
     pub fn port_base(&self) -> u16 {
         if self.port == 0 { self.tls.port.unwrap_or(0) } else { self.port }
     }
@@ -582,13 +580,13 @@ impl Settings {
         self.tls.port.into_iter().flat_map(|port| addresses(&self.bind).into_iter().map(move |ip| SocketAddr::new(ip, port)))
     }
 
-    /// The setting `durability`: what was said, or `batch` as soon as there is a directory.
+    /// The `durability` setting. Defaults to `batch` with a data directory.
     pub fn ladder_said(&self) -> DurabilityPolicy {
         let default = || DurabilityPolicy::of(if self.dir.is_some() { Level::Batch } else { Level::None });
         self.durability.clone().unwrap_or_else(default)
     }
 
-    /// What of the data a crash may take back: what that setting says, and what was said of single namespaces.
+    /// The effective durability policy, including namespace overrides.
     pub fn ladder(&self) -> DurabilityPolicy {
         let mut ladder = self.ladder_said();
         for namespace in self.namespaces.iter() {
@@ -599,22 +597,22 @@ impl Settings {
         ladder
     }
 
-    /// The database that a word means: by its number or by its name. Rights and commands both ask here, so nobody is let into one and gets to another.
+    /// Resolves a database number or name. ACL checks and commands share this function so that they cannot disagree.
     pub fn db_meant(&self, word: &[u8]) -> Option<Db> {
         self.namespaces.find(word, self.db_count)
     }
 
-    /// Says other things of namespaces.
+    /// Replaces the namespace definitions.
     ///
     /// # Errors
-    /// If that is not possible here.
+    /// If a database number is out of range, or durability is requested without a data directory.
     pub fn set_namespaces(&mut self, namespaces: Namespaces) -> Result<(), String> {
         for namespace in namespaces.iter() {
             if namespace.db.0 >= self.db_count {
-                return Err(format!("there is no namespace {}: there are {} of them, from 0 on", namespace.db.0, self.db_count));
+                return Err(format!("there is no namespace {}: the number must be below {}", namespace.db.0, self.db_count));
             }
             if self.dir.is_none() && namespace.durability.is_some_and(|level| level != Level::None) {
-                return Err("nothing can be kept without a directory; start the server with --dir".into());
+                return Err("persistence requires a data directory; start the server with --dir".into());
             }
         }
         self.namespaces = namespaces;

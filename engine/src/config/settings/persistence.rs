@@ -1,5 +1,4 @@
-//! How much is kept, and the words that Redis has for it: `appendonly`, `appendfsync` and `save` say in other ways what `durability` and
-//! `snapshot-interval-s` say.
+//! Maps Redis's `appendonly`, `appendfsync` and `save` to `durability` and `snapshot-interval-s`.
 
 use super::Settings;
 use crate::namespaces::Namespace;
@@ -8,10 +7,10 @@ use crate::persistence::wal::policy::{DurabilityPolicy, Level};
 pub(super) fn set_save(settings: &mut Settings, text: &str) -> Result<(), String> {
     let numbers: Option<Vec<u32>> = text.split_ascii_whitespace().map(|word| word.parse().ok()).collect();
     let Some(numbers) = numbers.filter(|numbers| numbers.len().is_multiple_of(2)) else { return Err("Invalid save parameters".into()) };
-    // The log has everything meanwhile, so that the pair counts that wants the fewest changes.
+    // The WAL covers the time between snapshots, so use the rule with the fewest changes.
     match numbers.chunks_exact(2).min_by_key(|pair| pair[1]) {
         None if settings.save.is_empty() => {}
-        // The log needs its snapshots in any case.
+        // Snapshots are still needed to truncate the WAL.
         None => settings.snapshot_interval_s = Settings::default().snapshot_interval_s,
         Some([0, _]) => return Err("Invalid save parameters".into()),
         Some(_) if settings.dir.is_none() => return Err("snapshots are not available without a log directory".into()),
@@ -23,14 +22,14 @@ pub(super) fn set_save(settings: &mut Settings, text: &str) -> Result<(), String
 
 pub(super) fn set_ladder(settings: &mut Settings, ladder: DurabilityPolicy) -> Result<(), String> {
     if settings.dir.is_none() && ladder.logs() {
-        return Err("nothing can be kept without a directory; start the server with --dir".into());
+        return Err("persistence requires a data directory; start the server with --dir".into());
     }
     if let Some(db) = ladder.db_max().filter(|db| db.0 >= settings.db_count) {
         return Err(format!("there is no namespace {}", db.0));
     }
     let own = |namespace: &&Namespace| namespace.durability.is_some_and(|own| own != ladder.level(namespace.db));
     if let Some(named) = settings.namespaces.iter().filter(|namespace| ladder.names(namespace.db)).find(own) {
-        return Err(format!("namespace {} has a level of its own; see NAMESPACE CONFIG {}", named.title(), named.db.0));
+        return Err(format!("namespace {} overrides the durability level; see NAMESPACE CONFIG {}", named.title(), named.db.0));
     }
     settings.durability = Some(ladder);
     Ok(())
@@ -44,7 +43,7 @@ pub(super) fn set_appendonly(settings: &mut Settings, text: &str) -> Result<(), 
     }
 }
 
-/// What comes nearest in the words of Redis.
+/// The closest `appendfsync` value.
 pub(super) fn appendfsync_of(level: Level) -> &'static str {
     match level {
         Level::Batch => "always",
@@ -59,7 +58,7 @@ pub(super) fn set_appendfsync(settings: &mut Settings, word: &str) -> Result<(),
         "no" => Level::Periodic { ms: 30_000 },
         _ => Level::Periodic { ms: 1000 },
     };
-    // Where nothing is logged, nothing begins to be: that is `appendonly`.
+    // Only `appendonly` enables the WAL.
     if settings.ladder().logs() && appendfsync_of(settings.ladder().default_level()) != word {
         set_ladder(settings, DurabilityPolicy::of(level))?;
     }

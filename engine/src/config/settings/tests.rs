@@ -1,4 +1,4 @@
-//! What can be set, in and out again.
+//! Tests of setting validation and rewriting.
 
 use super::*;
 
