@@ -114,9 +114,9 @@ def case_reloaded(program):
         with at.client("first") as client:
             client.call("CONFIG", "REWRITE")
             assert "user" not in at.read("corewheel.toml"), "a restart finds it in its file"
-        assert "as before" in at.reload()
+        assert "no changes" in at.reload()
         at.write("password", "second\n")
-        assert "requirepass: another one" in at.reload()
+        assert "requirepass: changed" in at.reload()
         assert at.client().call("AUTH", "first").startswith("WRONGPASS")
         with at.client("second") as client:
             client.call("CONFIG", "REWRITE")
@@ -125,7 +125,7 @@ def case_reloaded(program):
         at.write("corewheel.toml", at.read("corewheel.toml") + f'timeout = 9\naudit-log = "{at.path("audit")}"\n')
         at.write("corewheel.toml", at.read("corewheel.toml") + "lua-time-limit = 2000\n")
         said = at.reload()
-        assert "timeout: 0, now 9" in said and "busy-reply-threshold: 1000, now 2000" in said and f"audit-log: nothing; {at.path('audit')} needs a restart" in said, said
+        assert "timeout: changed from '0' to '9'" in said and "busy-reply-threshold: changed from '1000' to '2000'" in said and f"audit-log: changing '' to '{at.path('audit')}' needs a restart" in said, said
         environment = dict(os.environ, COREWHEEL_PASSWORD="second")
         words = [program, "config", "diff", "--running", f"127.0.0.1:{at.server.port}", *at.server.words[2:]]
         told = subprocess.run(words, capture_output=True, text=True, env=environment, timeout=60, check=False)
@@ -162,7 +162,7 @@ def case_described(program):
     known = {line for line in told.splitlines() if not line.startswith(" ")}
     assert {"timeout", "audit-log", "maxmemory"} <= known <= {name.decode() for name in names}, known
     told = run("login-lockout").stdout
-    assert "Seconds for which" in told and "Takes 1 to 86400 seconds. Default: 60. Can change" in told and run("no-such").returncode == 2, told
+    assert "login lockout" in told and "Takes 1 to 86400 seconds. Default: 60. Can change" in told and run("no-such").returncode == 2, told
     started = subprocess.Popen([program, "config", "describe"], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
     started.stdout.close()
     assert (started.stderr.read(), started.wait(60)) == ("", 0)

@@ -212,7 +212,7 @@ def refused(command):
             with open(config, "a", encoding="ascii") as file:
                 file.write("maxmemry = 5\n")
             os.kill(server.pid, signal.SIGUSR2)
-            wait_for(lambda: "this one goes on" in server.log(), "it says that it goes on", server)
+            wait_for(lambda: "hot restart failed" in server.log(), "it says that it goes on", server)
             assert "did you mean maxmemory?" in server.log(), server.log()
             assert client.call("GET", "k") == b"v"
 

@@ -50,11 +50,18 @@ fn split(header: &str) -> Option<(&str, &str, &str)> {
 pub(crate) async fn export(pool: Pool, collector: Collector) {
     // A provider may already be installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let client = match reqwest::Client::builder().timeout(EXPORT_TIMEOUT).default_headers(headers()).build() {
+    let mut builder = reqwest::Client::builder().timeout(EXPORT_TIMEOUT).default_headers(headers());
+if collector.endpoint.starts_with("http://") {
+// Plain HTTP must also work on a system without CA certificates.
+builder = builder.tls_certs_only([]);
+}
+let client = match builder.build() {
         Ok(client) => client,
         Err(error) => return tracing::error!(%error, "trace export is disabled: cannot create the HTTP client"),
     };
-    let url = format!("{}/v1/traces", collector.endpoint.trim_end_matches('/'));
+    // The specification treats the signal-specific variable as a complete URL, and any other endpoint as a base URL.
+    let complete = std::env::var("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT").ok().filter(|url| *url == collector.endpoint);
+    let url = complete.unwrap_or_else(|| format!("{}/v1/traces", collector.endpoint.trim_end_matches('/')));
     let writer = Writer::new(&collector);
     let mut is_failing = false;
     loop {
@@ -78,8 +85,9 @@ pub(crate) async fn export(pool: Pool, collector: Collector) {
 
 /// Parses the percent-encoded `name=value` list in the OTLP headers variable.
 fn headers() -> HeaderMap {
-    let said = std::env::var("OTEL_EXPORTER_OTLP_HEADERS").unwrap_or_default();
-    let pairs = said.split(',').filter_map(|pair| {
+    let variable = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
+    let list = variable("OTEL_EXPORTER_OTLP_TRACES_HEADERS").or_else(|| variable("OTEL_EXPORTER_OTLP_HEADERS")).unwrap_or_default();
+    let pairs = list.split(',').filter_map(|pair| {
         let (name, value) = pair.split_once('=')?;
         let mut value = HeaderValue::from_str(&percent_decode_str(value.trim()).decode_utf8().ok()?).ok()?;
         value.set_sensitive(true);
@@ -111,7 +119,7 @@ impl Writer {
     /// The body of a request to the collector.
     fn request(&self, spans: Vec<Json>) -> Json {
         json!({"resourceSpans": [{
-            "resource": {"attributes": [said("service.name", &self.service)]},
+            "resource": {"attributes": [attribute("service.name", &self.service)]},
             "scopeSpans": [{"scope": {"name": "corewheel", "version": env!("CARGO_PKG_VERSION")}, "spans": spans}],
         }]})
     }
@@ -147,17 +155,17 @@ impl Writer {
             at += ns;
         }
         let mut attributes = vec![
-            said("db.system.name", "corewheel"),
-            said("db.operation.name", &command),
-            said("db.namespace", &integer(db)?.to_string()),
+            attribute("db.system.name", "corewheel"),
+            attribute("db.operation.name", &command),
+            attribute("db.namespace", &integer(db)?.to_string()),
             number("corewheel.core", integer(core)?),
         ];
         if let Some(server) = self.collector.server {
-            attributes.extend([said("server.address", &server.ip().to_string()), number("server.port", server.port().into())]);
+            attributes.extend([attribute("server.address", &server.ip().to_string()), number("server.port", server.port().into())]);
         }
         let mut status = json!({});
         if !error.is_empty() {
-            attributes.extend([said("db.response.status_code", &error), said("error.type", &error)]);
+            attributes.extend([attribute("db.response.status_code", &error), attribute("error.type", &error)]);
             status = json!({"code": STATUS_ERROR, "message": error});
         }
         spans.push(json!({
@@ -169,7 +177,7 @@ impl Writer {
     }
 }
 
-fn said(key: &str, value: &str) -> Json {
+fn attribute(key: &str, value: &str) -> Json {
     json!({"key": key, "value": {"stringValue": value}})
 }
 
@@ -218,6 +226,6 @@ mod tests {
         assert_eq!((&spans[0]["parentSpanId"], &spans[0]["status"]["code"]), (&json!("b7ad6b7169203331"), &json!(2)));
         assert!(spans[1..].iter().all(|span| span["parentSpanId"] == spans[0]["spanId"] && span["traceId"] == spans[0]["traceId"]));
         let wants = [("db.operation.name", "CONFIG GET"), ("db.namespace", "3"), ("error.type", "ERR"), ("server.address", "127.0.0.1")];
-        wants.iter().for_each(|(key, value)| assert!(spans[0]["attributes"].as_array().unwrap().contains(&said(key, value)), "{key}"));
+        wants.iter().for_each(|(key, value)| assert!(spans[0]["attributes"].as_array().unwrap().contains(&attribute(key, value)), "{key}"));
     }
 }

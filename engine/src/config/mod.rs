@@ -1,4 +1,10 @@
 //! Command-line arguments, configuration files and runtime settings.
 
 pub mod args;
+pub mod catalog;
+mod error;
+pub mod redis_conf;
 pub mod settings;
+mod text_file;
+
+pub use error::{ConfigError, SettingError};

@@ -18,15 +18,15 @@ const KEPT_BYTES_MAX: u64 = 16 << 30;
 /// The flags of a server that is archived.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ArchiveOptions {
-    /// Store that the log is archived into while the server runs, for a restore to any moment: a directory, or s3://BUCKET/PREFIX.
+    /// Archive the WAL continuously for point-in-time recovery, to a directory or s3://BUCKET/PREFIX.
     #[arg(long = "archive", value_name = "STORE")]
     pub store: Option<String>,
 
-    /// Seconds between two rounds of archiving: what is younger may be missing from the archive. Default: 60.
+    /// Archiving interval. More recent writes may be missing from the archive. Default: 60.
     #[arg(long = "archive-every-s", value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..=86_400))]
     pub every_s: Option<u32>,
 
-    /// Bytes of log that are kept for an archive that cannot be reached; if there are more they go, and the archive has a gap.
+    /// Maximum WAL retained while the archive is unreachable. Exceeding it leaves a gap in the archive.
     /// Default: 16gb.
     #[arg(long = "archive-kept-bytes", value_name = "BYTES")]
     pub kept_bytes: Option<String>,
@@ -54,12 +54,12 @@ impl ArchiveOptions {
         let ArchiveOptions { store, every_s, kept_bytes } = self;
         let Some(store) = store else {
             let alone = every_s.is_some() || kept_bytes.is_some();
-            return if alone { Err(ConfigError("--archive-every-s and --archive-kept-bytes need --archive".into())) } else { Ok(None) };
+            return if alone { Err(ConfigError::Conflict("--archive-every-s and --archive-kept-bytes need --archive".into())) } else { Ok(None) };
         };
         let dir =
-            dir.ok_or_else(|| ConfigError("--archive: there is no log that could be archived; start the server with --dir".into()))?;
+            dir.ok_or_else(|| ConfigError::Conflict("--archive requires a data directory; start the server with --dir".into()))?;
         let kept_bytes_max = kept_bytes.map_or(Ok(KEPT_BYTES_MAX), |text| parse_bytes(&text));
-        let kept_bytes_max = kept_bytes_max.map_err(|why| ConfigError(format!("--archive-kept-bytes: {why}")))?;
+        let kept_bytes_max = kept_bytes_max.map_err(|why| ConfigError::syntax("--archive-kept-bytes", why))?;
         Ok(Some(ArchiveConfig { dir, store, every: Duration::from_secs(every_s.unwrap_or(EVERY_S).into()), kept_bytes_max }))
     }
 }

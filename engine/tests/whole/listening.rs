@@ -68,7 +68,7 @@ fn a_port_of_a_core_is_not_for_everybody() {
     let (mut operator, mut own) = (world.client(), world.client_of_core(1));
     let slots = world.ask(&mut own, "CLUSTER SLOTS");
     let port = slots.parts()[1].parts()[2].parts()[1].integer();
-    assert!(world.ask(&mut operator, &format!("CONFIG SET port {port}")).to_string().contains("a core's own"));
+    assert!(world.ask(&mut operator, &format!("CONFIG SET port {port}")).to_string().contains("a per-core port"));
     assert_eq!(world.ask(&mut operator, "CONFIG SET port 7500").to_string(), "+OK");
     assert_eq!(world.ask(&mut own, "PING").to_string(), "+PONG");
     let mut another = world.client_of_core(2);

@@ -2,15 +2,18 @@
 
 mod admin_client;
 mod config;
+mod daemon;
 mod demo;
 mod gateway_process;
 mod healthcheck;
 mod hot_restart;
+mod reload;
 mod sd_notify;
 mod tools;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use engine::config::args::{IoChoice, ServerConfig, ServerOptions};
+use daemon::Daemon;
+use engine::config::args::{IoChoice, LoadedConfig, ServerArgs, ServerConfig};
 use engine::config::settings::{Settings, addresses};
 use engine::mesh::slot_map::CoreId;
 use engine::runtime::banner::banner;
@@ -21,6 +24,7 @@ use engine::telemetry::logging;
 use gateway_process::GatewayProcess;
 use netio::signals::{Signal, Signals};
 use netio::{Backend, Choice, Epoll, Options, Uring};
+use reload::Reloader;
 use std::io::{ErrorKind, Write};
 use std::net::{SocketAddr, TcpListener};
 use std::process::ExitCode;
@@ -62,7 +66,13 @@ const EXAMPLES: &str = "Examples:
 enum Command {
     /// Run the server.
     #[command(after_help = SERVER_EXAMPLES)]
-    Server(Box<ServerOptions>),
+    Server {
+        #[command(flatten)]
+        args: Box<ServerArgs>,
+        /// Marks the background process started by `daemonize yes`.
+        #[arg(long, hide = true)]
+        daemon_child: bool,
+    },
     /// Check, show and compare settings.
     Config(config::ConfigOptions),
     /// Run an in-memory demo server with sample data and a light load.
@@ -138,13 +148,13 @@ const REPAIR_HELP: &str = "Copy the directory first. Replaced files are kept wit
 A directory that the server can already open is left unchanged.";
 
 fn main() -> ExitCode {
-    let program = Program::parse();
-    logging::begin();
+    let program = parse_command_line();
+    // The server starts logging once it has opened its log file.
+    if !matches!(program.what, Command::Server { .. }) {
+        logging::begin();
+    }
     match program.what {
-        Command::Server(options) => match options.clone().into_config() {
-            Ok(config) => serve(config, *options),
-            Err(unusable) => complain(EXIT_USAGE, &unusable),
-        },
+        Command::Server { args, daemon_child } => run_server(*args, daemon_child),
         Command::Config(options) => config::run(options),
         Command::Demo(options) => demo::run(options),
         Command::Cli(options) => terminal::cli::run(*options),
@@ -178,16 +188,39 @@ fn main() -> ExitCode {
     }
 }
 
+fn parse_command_line() -> Program {
+    let args: Vec<_> = std::env::args_os().collect();
+    let takes_server_args = args.get(1).is_some_and(|command| command == "server" || command == "config");
+    Program::parse_from(if takes_server_args { ServerArgs::normalize(args) } else { args })
+}
+
+/// Loads the configuration, sets up the process and serves.
+fn run_server(args: ServerArgs, is_daemon_child: bool) -> ExitCode {
+    let LoadedConfig { config, sources, warnings } = match args.load() {
+        Ok(loaded) => loaded,
+        Err(error) => return complain(EXIT_USAGE, &error),
+    };
+    let take_over = args.options.take_over;
+    let daemon = Daemon::new(&config.settings, is_daemon_child, take_over);
+    if let Some(status) = daemon.enter() {
+        return status;
+    }
+    logging::begin();
+    logging::switch(config.settings.logging.clone());
+    warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+    let reloader = Reloader::new(args, sources, &config.settings);
+    serve(config, take_over, &daemon, reloader)
+}
+
 /// Runs the server from startup to shutdown.
-fn serve(config: ServerConfig, options: ServerOptions) -> ExitCode {
+fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloader) -> ExitCode {
     let signals = match Signals::block() {
         Ok(signals) => signals,
         Err(error) => return complain(EXIT_FAILED, &format!("cannot block signals: {error}")),
     };
-    logging::switch(config.settings.logging.clone());
     let (archive, gateway) = (config.archive.clone(), config.gateway.clone());
     let records = [("--audit-log", config.audit_log.clone()), ("--access-log", config.access_log.clone())];
-    let started = if options.take_over {
+    let started = if take_over {
         hot_restart::start(config).map(|(machine, predecessor)| (machine, Some(predecessor)))
     } else {
         start(config).map(|machine| (machine, None)).map_err(|failure| failure.to_string())
@@ -217,6 +250,7 @@ fn serve(config: ServerConfig, options: ServerOptions) -> ExitCode {
             return complain(EXIT_USAGE, &why);
         }
     };
+    daemon.started();
     let begin = |(config, door)| GatewayProcess::begin(config, door, &machine.settings, predecessor.is_some());
     let gateway_process = gateway.as_ref().zip(machine.settings.door.as_ref()).map(begin).transpose();
     let (gateway_process, listening) = match gateway_process {
@@ -232,7 +266,7 @@ fn serve(config: ServerConfig, options: ServerOptions) -> ExitCode {
     }
     print!("{}", banner(&machine, &listening.http, &listening.grpc));
     sd_notify::notify_when_ready(machine.shared.clone());
-    heed_signals(&machine, signals, Some(options));
+    heed_signals(&machine, signals, Some(reloader));
     let ended = machine.join();
     shared.audit.end();
     if let Some(archiver) = archiver {
@@ -316,14 +350,13 @@ fn fit_descriptors(settings: &mut Settings) {
 
 /// Starts the signal thread. Successive stop signals begin the drain delay, begin shutdown, and exit immediately. With a `reloader`,
 /// `SIGHUP` reloads the configuration and `SIGUSR2` starts a hot restart.
-pub(crate) fn heed_signals(machine: &Server, signals: Signals, options: Option<ServerOptions>) {
+pub(crate) fn heed_signals(machine: &Server, signals: Signals, mut reloader: Option<Reloader>) {
     let (shared, settings, door) = (machine.shared.clone(), machine.settings.clone(), machine.settings.door.clone());
     let waiter = std::thread::Builder::new().name("signals".into());
     let spawned = waiter.spawn(move || {
         let mut restart: Option<JoinHandle<()>> = None;
-        let mut passwords = settings.said_passwords.clone();
         while let Ok(signal) = signals.wait() {
-            match (signal, options.as_ref().zip(door.as_ref())) {
+            match (signal, reloader.as_mut().zip(door.as_ref())) {
                 (Signal::Stop(name), _) if !shared.is_leaving() => leave(name, &shared, shared.settings.get(&settings).drain_delay_s),
                 (Signal::Stop(name), _) if !shared.is_stopping() => stop(name, &shared),
                 (Signal::Stop(_), _) => std::process::exit(i32::from(EXIT_FAILED)),
@@ -339,10 +372,10 @@ pub(crate) fn heed_signals(machine: &Server, signals: Signals, options: Option<S
                     restart = spawned.inspect_err(|error| tracing::error!(%error, "SIGUSR2: cannot start the hot restart thread")).ok();
                 }
                 (Signal::Reload, None) => tracing::info!("SIGHUP: no configuration to reload"),
-                (Signal::Reload, Some((options, door))) => {
+                (Signal::Reload, Some((reloader, door))) => {
                     // Supports external log rotation.
                     [&shared.audit, &shared.accesses].iter().for_each(|log| log.reopen());
-                    match config::reload(options, door, &mut passwords) {
+                    match reloader.reload(door) {
                         Ok(told) if told.is_empty() => tracing::info!("SIGHUP: configuration reloaded; no changes"),
                         Ok(told) => told.iter().for_each(|what| tracing::info!("SIGHUP: {what}")),
                         Err(why) => tracing::error!("SIGHUP: nothing was changed: {why}"),

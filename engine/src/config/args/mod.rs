@@ -1,13 +1,20 @@
 //! Server flags, and their validation together with the configuration file and the environment.
 
+mod apply;
+mod command_line;
 mod fixed;
+mod otel;
 mod sources;
+mod warnings;
 
+pub use super::ConfigError;
+pub(super) use apply::{known_names, settings_from};
+pub use command_line::{LoadedConfig, ServerArgs};
 pub use fixed::{FIXED, Fixed};
 pub use sources::{ConfigSources, Source};
 
 use crate::auth::Users;
-use crate::config::settings::{ConfiguredPasswords, Secret, Settings, addresses, bind_word, bind_words, parse_bytes, read_keys};
+use crate::config::settings::{ConfiguredPasswords, Secret, Settings, addresses, bind_word, parse_bytes, read_keys};
 use crate::mesh::slot_map::CORE_COUNT_MAX;
 use crate::namespaces::file;
 use crate::net::gateway_socket::{GatewayConfig, GatewayPort, GatewaySocket};
@@ -17,7 +24,6 @@ use crate::telemetry::logging::LogConfig;
 use clap::{Args, ValueEnum};
 use netio::Listen;
 use std::ffi::OsString;
-use std::fmt;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -158,7 +164,7 @@ pub struct ServerOptions {
 
     /// OTLP/HTTP collector for traces, such as http://127.0.0.1:4318. Default: OTEL_EXPORTER_OTLP_TRACES_ENDPOINT or
     /// OTEL_EXPORTER_OTLP_ENDPOINT.
-    #[arg(long, value_name = "URL", env = "OTEL_EXPORTER_OTLP_ENDPOINT", value_parser = collector_url)]
+    #[arg(long, value_name = "URL", value_parser = collector_url)]
     pub otlp_endpoint: Option<String>,
 
     /// Store for backups requested through /v1/backups: a directory or s3://BUCKET/PREFIX.
@@ -250,18 +256,6 @@ impl std::str::FromStr for CpuList {
     }
 }
 
-/// Why a configuration cannot be used. One sentence, with the place.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConfigError(pub(crate) String);
-
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for ConfigError {}
-
 /// A validated server configuration.
 #[derive(Clone, Debug)]
 pub struct ServerConfig {
@@ -282,39 +276,41 @@ pub struct ServerConfig {
 }
 
 impl ServerOptions {
-    /// Reads the file, applies the flags, checks everything.
-    pub fn into_config(mut self) -> Result<ServerConfig, ConfigError> {
-        let mut settings = Settings { dir: self.dir.clone(), logging: LogConfig::of_environment(), ..Settings::default() };
-        let said = ConfigSources::read(self.config.as_deref(), std::env::vars_os()).map_err(ConfigError)?;
-        self.apply(&mut settings, &said).map_err(ConfigError)?;
+    /// Like [`ServerArgs::load`], but returns only the configuration.
+    pub fn into_config(self) -> Result<ServerConfig, ConfigError> {
+        ServerArgs::from(self).load().map(|loaded| loaded.config)
+    }
+
+    /// Combines the flags with `sources`, loads the files they name and validates the result.
+    fn resolve(mut self, sources: &ConfigSources) -> Result<ServerConfig, ConfigError> {
+        let mut settings = Settings { logging: LogConfig::of_environment(), ..Settings::default() };
+        let port_is_directive = self.port.is_none() && sources.directive("port").is_some();
+        self.apply(&mut settings, sources)?;
         settings.config_file = self.config.clone().map(|path| fs::canonicalize(&path).unwrap_or(path));
-        for set in &self.sets {
-            let Some((name, value)) = set.split_once('=') else {
-                return Err(ConfigError(format!("--set {set}: write NAME=VALUE")));
-            };
-            settings = change(&settings, name, value).map_err(|why| ConfigError(format!("--set {set}: {why}")))?;
-        }
-        for (name, value) in self.flags_of_settings() {
-            settings = change(&settings, name, &value).map_err(|why| ConfigError(format!("--{name} {value}: {why}")))?;
-        }
         if let Some(path) = &self.requirepass_file {
-            settings.password = Some(Secret::read(path).map_err(ConfigError)?);
+            settings.password = Some(Secret::read(path).map_err(ConfigError::Credentials)?);
         }
         if let Some(path) = &self.masterauth_file {
-            settings.origin_password = Some(Secret::read(path).map_err(ConfigError)?);
+            settings.origin_password = Some(Secret::read(path).map_err(ConfigError::Credentials)?);
         }
         self.admit(&mut settings)?;
         self.unlock(&mut settings, std::env::var_os(KEY_VARIABLE))?;
-        settings.tls.load().map_err(ConfigError)?;
-        settings.jwt.load().map_err(ConfigError)?;
-        let says_namespaces = said.get("namespaces").is_some() || self.sets.iter().any(|set| set.starts_with("namespaces="));
+        settings.tls.load().map_err(ConfigError::Credentials)?;
+        settings.jwt.load().map_err(ConfigError::Credentials)?;
+        let says_namespaces = sources.get("namespaces").is_some();
         if let Some(dir) = settings.dir.clone().filter(|_| !says_namespaces)
-            && let Some(kept) = file::load(&dir).map_err(ConfigError)?
+            && let Some(kept) = file::load(&dir).map_err(ConfigError::Conflict)?
         {
-            settings.set_namespaces(kept).map_err(ConfigError)?;
+            settings.set_namespaces(kept).map_err(ConfigError::Conflict)?;
         }
         self.place(&mut settings)?;
-        let gateway = self.faces(&settings)?;
+        if port_is_directive && settings.port == 0 {
+            settings.listens.retain(|at| !matches!(at, Listen::Tcp(_)));
+            if settings.listens.is_empty() && settings.tls.port.is_none() {
+                return Err(ConfigError::Conflict("`port 0` disables TCP, so unixsocket or tls-port is required".into()));
+            }
+        }
+        let gateway = self.gateway_config(&settings)?;
         settings.door = Some(GatewaySocket::new());
         settings.said_passwords = ConfiguredPasswords { own: settings.password.clone(), origin: settings.origin_password.clone() };
         settings.fixed = self.fixed();
@@ -351,85 +347,10 @@ impl ServerOptions {
         .filter_map(|(name, value)| Some((name, value?)))
     }
 
-    /// Takes what the file and the environment say and no flag has said.
-    fn apply(&mut self, settings: &mut Settings, said: &ConfigSources) -> Result<(), String> {
-        // First, because whether `durability` can be met depends on it.
-        if let Some((dir, place)) = said.get("dir") {
-            keep(&mut self.dir, dir.as_str().ok_or_else(|| format!("{place}: dir: write a path in quotes"))?.into());
-            settings.dir.clone_from(&self.dir);
-        }
-        said.iter().try_for_each(|(name, value, place)| self.apply_one(settings, name, value, place))
-    }
-
-    fn apply_one(&mut self, settings: &mut Settings, name: &str, value: &toml::Value, place: &Source) -> Result<(), String> {
-        let ruled = match name {
-            "role" => Some(&mut self.role),
-            "user" => Some(&mut self.user),
-            _ => None,
-        };
-        if let Some(ruled) = ruled {
-            // Rules may hold commas, which join other lists.
-            let lines = if let toml::Value::Array(lines) = value { lines.as_slice() } else { std::slice::from_ref(value) };
-            let lines = lines.iter().map(|line| line.as_str().map(str::to_owned));
-            let lines: Option<Vec<String>> = lines.collect();
-            let lines = lines.ok_or_else(|| format!("{place}: {name}: write rules in quotes, or a list of such"))?;
-            if ruled.is_empty() {
-                *ruled = lines;
-            }
-            return Ok(());
-        }
-        let text = match value {
-            toml::Value::String(text) => text.clone(),
-            toml::Value::Integer(number) => number.to_string(),
-            toml::Value::Boolean(flag) => (if *flag { "yes" } else { "no" }).to_owned(),
-            toml::Value::Array(words) => {
-                words.iter().map(|word| word.as_str().map_or_else(|| word.to_string(), str::to_owned)).collect::<Vec<_>>().join(",")
-            }
-            _ => return Err(format!("{place}: {name}: write text, a number, true, false or a list")),
-        };
-        let failed = |why: &str| match place {
-            Source::File(path) => format!("{}: {name} = {text}: {why}", path.display()),
-            // Whatever it is, it may be somebody's secret.
-            Source::Variable(variable) => format!("{variable}: {why}"),
-        };
-        match name {
-            "dir" => {}
-            "port" => keep(&mut self.port, text.parse().map_err(|_| failed("a port is a number below 65536"))?),
-            "cores" => keep(&mut self.cores, text.parse().map_err(|why: String| failed(&why))?),
-            "tls-port" => keep(&mut self.tls_port, text.parse().map_err(|_| failed("a port is a number below 65536"))?),
-            "unixsocket" => keep(&mut self.unixsocket, text.clone().into()),
-            "unixsocketperm" => keep(&mut self.unixsocketperm, permission_bits(&text).map_err(|why| failed(&why))?),
-            "requirepass-file" => keep(&mut self.requirepass_file, text.clone().into()),
-            "masterauth-file" => keep(&mut self.masterauth_file, text.clone().into()),
-            "aclfile" => keep(&mut self.aclfile, text.clone().into()),
-            "encryption-key-file" => keep(&mut self.encryption_key_file, text.clone().into()),
-            "archive" => keep(&mut self.archive.store, text.clone()),
-            "archive-every-s" => keep(&mut self.archive.every_s, text.parse().map_err(|_| failed("a number of seconds"))?),
-            "archive-kept-bytes" => keep(&mut self.archive.kept_bytes, text.clone()),
-            "backup-to" => keep(&mut self.backup_to, text.clone()),
-            "access-log" => keep(&mut self.access_log, text.clone().into()),
-            "otlp-endpoint" => keep(&mut self.otlp_endpoint, collector_url(&text).map_err(|why| failed(&why))?),
-            "audit-log" => keep(&mut self.audit_log, text.clone().into()),
-            "http-port" => keep(&mut self.http_port, text.parse().map_err(|why: String| failed(&why))?),
-            "grpc-port" => keep(&mut self.grpc_port, text.parse().map_err(|why: String| failed(&why))?),
-            "cluster-port-first" => keep(&mut self.cluster_port_first, text.parse().map_err(|_| failed("a port is a number below 65536"))?),
-            "http-plain" => keep(&mut self.http_plain, switch_of(&text).ok_or_else(|| failed("write on or off"))?),
-            "io" => keep(&mut self.io, IoChoice::from_str(&text, true).map_err(|_| failed("write auto, uring or epoll"))?),
-            "cluster-ports" => keep(&mut self.cluster_ports, switch_of(&text).ok_or_else(|| failed("write on or off"))?),
-            "bind" if self.bind.is_empty() => self.bind = bind_words(&text).map_err(|why| failed(&why))?,
-            "bind" => {}
-            "requirepass" | "masterauth" if matches!(place, Source::File(_)) => {
-                return Err(format!("{place}: {name}: a password does not belong into this file; name a file with {name}-file"));
-            }
-            _ => *settings = change(settings, name, &text).map_err(|why| failed(&why))?,
-        }
-        Ok(())
-    }
-
     /// Loads the configured users and roles.
     fn admit(&self, settings: &mut Settings) -> Result<(), ConfigError> {
         let none = Users::new(settings);
-        let told = |why: Vec<u8>| ConfigError(String::from_utf8_lossy(&why).trim_end().to_owned());
+        let told = |why: Vec<u8>| ConfigError::Credentials(String::from_utf8_lossy(&why).trim_end().to_owned());
         let users = match &self.aclfile {
             None if self.user.is_empty() && self.role.is_empty() => return Ok(()),
             None => {
@@ -441,7 +362,7 @@ impl ServerOptions {
                 none.parse(lines.iter().map(|(place, line)| (place.clone(), line.as_bytes())), settings).map_err(told)?
             }
             Some(_) if !self.user.is_empty() || !self.role.is_empty() => {
-                return Err(ConfigError("aclfile cannot be combined with user or role definitions".into()));
+                return Err(ConfigError::Conflict("aclfile cannot be combined with user or role definitions".into()));
             }
             Some(path) => none.read(path, settings).map_err(told)?,
         };
@@ -457,7 +378,7 @@ impl ServerOptions {
             None => return Ok(()),
         }
         if settings.dir.is_none() {
-            return Err(ConfigError("encryption requires a data directory; start the server with --dir".into()));
+            return Err(ConfigError::Conflict("encryption requires a data directory; start the server with --dir".into()));
         }
         settings.encryption_key_file.clone_from(&self.encryption_key_file);
         Ok(())
@@ -465,12 +386,13 @@ impl ServerOptions {
 
     /// Resolves CPUs and listen addresses.
     fn place(&self, settings: &mut Settings) -> Result<(), ConfigError> {
-        let allowed = netio::placement::allowed_cpus().map_err(|error| ConfigError(format!("cannot read the CPU affinity: {error}")))?;
+        let allowed =
+            netio::placement::allowed_cpus().map_err(|error| ConfigError::Conflict(format!("cannot read the CPU affinity: {error}")))?;
         settings.cpus = match &self.cores {
             None => allowed.clone(),
             Some(CpuList(cpus)) => {
                 if let Some(cpu) = cpus.iter().find(|cpu| !allowed.contains(cpu)) {
-                    return Err(ConfigError(format!(
+                    return Err(ConfigError::Conflict(format!(
                         "--cores: CPU {cpu} is not available to this process (available: {})",
                         ranges(&allowed)
                     )));
@@ -496,10 +418,10 @@ impl ServerOptions {
         settings.tls.port = self.tls_port.filter(|port| *port != 0);
         if let Some(tls_port) = settings.tls.port {
             if !settings.tls.is_ready() {
-                return Err(ConfigError("--tls-port needs --tls-cert-file and --tls-key-file".into()));
+                return Err(ConfigError::Conflict("--tls-port needs --tls-cert-file and --tls-key-file".into()));
             }
             if tls_port == port {
-                return Err(ConfigError(format!("--tls-port {tls_port} is the main port; use --port 0 for a TLS-only server")));
+                return Err(ConfigError::Conflict(format!("--tls-port {tls_port} is the main port; use --port 0 for a TLS-only server")));
             }
             if port == 0 {
                 settings.listens.clear();
@@ -513,18 +435,21 @@ impl ServerOptions {
         let wanted = self.cluster_ports.map_or(cores > 1 && base != 0, |switch| switch == Switch::On);
         if wanted {
             let Some(first) = self.cluster_port_first.or_else(|| if base == 0 { None } else { base.checked_add(100) }) else {
-                return Err(ConfigError("--cluster-ports on needs --cluster-port-first when --port is 0 or above 65435".into()));
+                return Err(ConfigError::Conflict("--cluster-ports on needs --cluster-port-first when --port is 0 or above 65435".into()));
             };
             if first.checked_add(cores - 1).is_none() {
-                return Err(ConfigError(format!(
+                return Err(ConfigError::Conflict(format!(
                     "the ports of {cores} cores do not fit above {first}; choose a lower --cluster-port-first"
                 )));
             }
             if (first..first + cores).contains(&port) {
-                return Err(ConfigError(format!("the per-core ports {first} to {} include the main port {port}", first + cores - 1)));
+                return Err(ConfigError::Conflict(format!(
+                    "the per-core ports {first} to {} include the main port {port}",
+                    first + cores - 1
+                )));
             }
             if settings.tls.port.is_some_and(|port| (first..first + cores).contains(&port)) {
-                return Err(ConfigError(format!("the per-core ports {first} to {} include --tls-port", first + cores - 1)));
+                return Err(ConfigError::Conflict(format!("the per-core ports {first} to {} include --tls-port", first + cores - 1)));
             }
             settings.cluster_port_first = Some(first);
         }
@@ -538,7 +463,7 @@ const GRPC_PORT_ABOVE: u16 = 3000;
 
 impl ServerOptions {
     /// The gateway configuration, or `None` if no gateway is needed.
-    fn faces(&self, settings: &Settings) -> Result<Option<GatewayConfig>, ConfigError> {
+    fn gateway_config(&self, settings: &Settings) -> Result<Option<GatewayConfig>, ConfigError> {
         let base = settings.port_base();
         let at = |wanted: Option<GatewayPort>, above: u16| {
             let default = base.checked_add(above).filter(|_| base != 0).map_or(GatewayPort::Off, GatewayPort::At);
@@ -547,61 +472,16 @@ impl ServerOptions {
         };
         let only_tls = self.http_plain.map_or(!settings.has_plain_port() && settings.tls.port.is_some(), |switch| switch == Switch::Off);
         if only_tls && !settings.tls.is_ready() {
-            return Err(ConfigError("--http-plain off needs --tls-cert-file and --tls-key-file".into()));
+            return Err(ConfigError::Conflict("--http-plain off needs --tls-cert-file and --tls-key-file".into()));
         }
         let otlp_endpoint = self.otlp_endpoint.clone().filter(|url| !url.is_empty());
         if self.backup_to.is_some() && settings.dir.is_none() {
-            return Err(ConfigError("--backup-to requires a data directory; start the server with --dir".into()));
+            return Err(ConfigError::Conflict("--backup-to requires a data directory; start the server with --dir".into()));
         }
         let backup_to = self.backup_to.clone();
         let (http, grpc) = (at(self.http_port, HTTP_PORT_ABOVE), at(self.grpc_port, GRPC_PORT_ABOVE));
         let is_wanted = !http.is_empty() || !grpc.is_empty() || otlp_endpoint.is_some();
         Ok(is_wanted.then_some(GatewayConfig { http, grpc, only_tls, otlp_endpoint, backup_to }))
-    }
-}
-
-fn change(settings: &Settings, name: &str, value: &str) -> Result<Settings, String> {
-    settings.changed(&[(name.to_owned(), value.to_owned())]).map_err(|why| match why.split_once(" - ") {
-        Some((_, reason)) if !reason.starts_with('\'') => reason.to_owned(),
-        _ => format!("no such setting{}", did_you_mean(name)),
-    })
-}
-
-/// The nearest known name, for people who mistyped.
-fn did_you_mean(name: &str) -> String {
-    let settings = crate::config::settings::SETTINGS.iter().map(|setting| setting.name);
-    let known = settings.chain(FIXED.iter().map(|fixed| fixed.name)).chain(["role", "user"]);
-    let nearest = known.map(|candidate| (distance(name.as_bytes(), candidate.as_bytes()), candidate)).min();
-    match nearest {
-        Some((edits, candidate)) if edits <= 3 => format!("; did you mean {candidate}?"),
-        _ => String::new(),
-    }
-}
-
-/// Levenshtein's distance.
-fn distance(a: &[u8], b: &[u8]) -> usize {
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.iter().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, y) in b.iter().enumerate() {
-            let above = row[j + 1];
-            row[j + 1] = (diagonal + usize::from(x != y)).min(above + 1).min(row[j] + 1);
-            diagonal = above;
-        }
-    }
-    row[b.len()]
-}
-
-fn keep<T>(flag: &mut Option<T>, from_file: T) {
-    flag.get_or_insert(from_file);
-}
-
-fn switch_of(text: &str) -> Option<Switch> {
-    match text {
-        "yes" => Some(Switch::On),
-        "no" => Some(Switch::Off),
-        _ => Switch::from_str(text, true).ok(),
     }
 }
 
@@ -643,11 +523,11 @@ fn keys_of(file: Option<&Path>, variable: Option<OsString>) -> Result<Option<Key
     let variable = variable.map(|text| Zeroizing::new(text.into_encoded_bytes()));
     match (file, variable) {
         (None, None) => Ok(None),
-        (Some(_), Some(_)) => Err(ConfigError(format!("--encryption-key-file cannot be combined with {KEY_VARIABLE}"))),
-        (Some(path), None) => read_keys(path).map(Some).map_err(ConfigError),
+        (Some(_), Some(_)) => Err(ConfigError::Conflict(format!("--encryption-key-file cannot be combined with {KEY_VARIABLE}"))),
+        (Some(path), None) => read_keys(path).map(Some).map_err(ConfigError::Credentials),
         (None, Some(text)) => {
-            let text = std::str::from_utf8(&text).map_err(|_| ConfigError(format!("{KEY_VARIABLE}: invalid UTF-8")))?;
-            Keyring::parse(text).map(Some).map_err(|why| ConfigError(format!("{KEY_VARIABLE}: {why}")))
+            let text = std::str::from_utf8(&text).map_err(|_| ConfigError::Credentials(format!("{KEY_VARIABLE}: invalid UTF-8")))?;
+            Keyring::parse(text).map(Some).map_err(|why| ConfigError::Credentials(format!("{KEY_VARIABLE}: {why}")))
         }
     }
 }
@@ -676,7 +556,8 @@ mod tests {
     fn config(file: &str, options: ServerOptions) -> Result<(ServerOptions, Settings), String> {
         let mut settings = Settings::default();
         let mut options = options;
-        options.apply(&mut settings, &ConfigSources::of(Path::new("a.toml"), file)?)?;
+        let sources = ConfigSources::of(Path::new("a.toml"), file);
+        sources.and_then(|sources| options.apply(&mut settings, &sources)).map_err(|error| error.to_string())?;
         Ok((options, settings))
     }
 
@@ -722,7 +603,7 @@ mod tests {
             ("user = \"a +nothing\"", "user:1: Error in applying operation '+nothing': Unknown command"),
             ("user = \"a (+get\"", "user:1: Unmatched parenthesis"),
             ("user = \"a #secret\"", "user:1: The password hash must be exactly 64 characters"),
-            ("user = 5", "write rules in quotes"),
+            ("user = 5", "expected a string"),
             ("user = \"a\"\naclfile = \"x\"", "cannot be combined"),
             ("aclfile = \"/nowhere/users\"", "Error loading ACLs, opening file '/nowhere/users': No such file or directory"),
         ] {

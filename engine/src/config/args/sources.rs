@@ -1,10 +1,12 @@
 //! Merges settings from the configuration file, the environment and `redis-server` style flags, in increasing order of precedence.
 
-use crate::config::settings::name_now;
+use crate::config::ConfigError;
+use crate::config::redis_conf::directives::canonical_name;
+use crate::config::redis_conf::{self, Directive};
+use crate::config::text_file::{self, Format};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Prefix of environment variables that hold settings.
@@ -14,16 +16,64 @@ const PREFIX: &str = "COREWHEEL_";
 const NO_SETTINGS: &[&str] =
     &["CONFIG", "ENCRYPTION_KEY", "FROM_PASSWORD", "FUZZ_SECONDS", "FUZZ_SEED", "LOG", "PASSWORD", "SIM_SEED", "SIM_SEEDS", "TO_PASSWORD"];
 
-/// Settings by name, in the words of `CONFIG`, each with its place.
+/// The configured settings by canonical name, each with its origin.
 #[derive(Clone, Debug, Default)]
-pub struct ConfigSources(BTreeMap<String, (toml::Value, Source)>);
+pub struct ConfigSources {
+    entries: BTreeMap<String, Entry>,
+    has_redis_conf: bool,
+}
 
-/// Where something is said.
+/// The value of a setting from the source with the highest precedence.
+#[derive(Clone, Debug)]
+pub(super) struct Entry {
+    pub(super) value: toml::Value,
+    pub(super) source: Source,
+    pub(super) syntax: Syntax,
+    /// Line number in a `redis.conf`.
+    line: Option<usize>,
+    /// Position among the flags.
+    flag_index: Option<usize>,
+}
+
+/// Whether an entry follows Corewheel's conventions, or those of `redis.conf` and `redis-server`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Syntax {
+    Native,
+    Redis,
+}
+
+impl Entry {
+    fn new(value: impl Into<toml::Value>, source: Source, syntax: Syntax) -> Entry {
+        Entry { value: value.into(), source, syntax, line: None, flag_index: None }
+    }
+
+    /// The value as `CONFIG SET` takes it.
+    pub(super) fn text(&self) -> Option<String> {
+        let plain = |value: &toml::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        match &self.value {
+            toml::Value::String(_) | toml::Value::Integer(_) => Some(plain(&self.value)),
+            toml::Value::Boolean(flag) => Some((if *flag { "yes" } else { "no" }).to_owned()),
+            toml::Value::Array(items) => Some(items.iter().map(plain).collect::<Vec<_>>().join(",")),
+            _ => None,
+        }
+    }
+
+    /// Identifies the entry in an error. The value is omitted because it may be a password.
+    pub(super) fn location(&self, name: &str) -> String {
+        match (&self.source, self.line) {
+            (Source::Variable(variable), _) => variable.clone(),
+            (file, Some(line)) => format!("{file}:{line}: {name}"),
+            (file, None) => format!("{file}: {name}"),
+        }
+    }
+}
+
+/// The origin of a setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
-    /// In this file.
+    /// A configuration file.
     File(PathBuf),
-    /// By this variable.
+    /// An environment variable, or a flag if the name starts with `--`.
     Variable(String),
 }
 
@@ -37,45 +87,126 @@ impl fmt::Display for Source {
 }
 
 impl ConfigSources {
-    /// What a file and the environment say together.
+    /// Like [`ConfigSources::load`], with the error as text.
+    pub fn read(file: Option<&Path>, environment: impl Iterator<Item = (OsString, OsString)>) -> Result<ConfigSources, String> {
+        ConfigSources::load(file, environment).map_err(|error| error.to_string())
+    }
+
+    /// Merges a file and the environment.
     ///
     /// # Errors
-    /// If the file cannot be read or understood.
-    pub fn read(file: Option<&Path>, environment: impl Iterator<Item = (OsString, OsString)>) -> Result<ConfigSources, String> {
-        let mut said = match file {
+    /// If the file cannot be read or parsed.
+    pub fn load(file: Option<&Path>, environment: impl Iterator<Item = (OsString, OsString)>) -> Result<ConfigSources, ConfigError> {
+        let mut sources = match file {
             None => ConfigSources::default(),
-            Some(path) => {
-                let text = fs::read_to_string(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-                ConfigSources::of(path, &text)?
-            }
+            Some(path) => ConfigSources::of(path, &text_file::read(path)?)?,
         };
         for (name, value) in environment {
             let (Some(name), Some(value)) = (name.to_str(), value.to_str()) else { continue };
             let Some(setting) = name.strip_prefix(PREFIX).filter(|setting| !NO_SETTINGS.contains(setting)) else { continue };
-            if is_of_a_service(setting, value) {
-                continue;
+            if !is_of_a_service(setting, value) {
+                sources.entries.insert(canonical_name(setting), Entry::new(value, Source::Variable(name.to_owned()), Syntax::Native));
             }
-            let setting = setting.to_ascii_lowercase().replace('_', "-");
-            said.0.insert(setting, (toml::Value::String(value.to_owned()), Source::Variable(name.to_owned())));
         }
-        Ok(said)
+        Ok(sources)
     }
 
-    /// What the text of a file says; its name tells the language.
-    pub(super) fn of(path: &Path, text: &str) -> Result<ConfigSources, String> {
-        let table = parse(path, text).map_err(|why| format!("{}: {why}", path.display()))?;
-        let placed = |(name, value): (String, toml::Value)| (name.replace('_', "-"), (value, Source::File(path.to_owned())));
-        Ok(ConfigSources(table.into_iter().map(placed).collect()))
+    /// Parses the contents of a file in any supported format.
+    pub(super) fn of(path: &Path, text: &str) -> Result<ConfigSources, ConfigError> {
+        let invalid = |reason: &dyn fmt::Display| ConfigError::syntax(path.display(), reason);
+        let table: BTreeMap<String, Option<toml::Value>> = match Format::detect(path, text) {
+            Format::Redis => return ConfigSources::of_redis_conf(path, text),
+            Format::Json => serde_json::from_str(text).map_err(|error| invalid(&error))?,
+            Format::Yaml => serde_saphyr::from_str(text).map_err(|error| invalid(&error))?,
+            Format::Toml => toml::from_str(text).map_err(|error| invalid(&error))?,
+        };
+        let mut sources = ConfigSources::default();
+        for (name, value) in table {
+            let value = value.ok_or_else(|| invalid(&format!("{name}: null is not a valid value; remove the entry to use the default")))?;
+            sources.entries.insert(canonical_name(&name), Entry::new(value, Source::File(path.to_owned()), Syntax::Native));
+        }
+        Ok(sources)
     }
 
-    /// Everything that is said, in the order of names.
+    pub(in crate::config) fn of_redis_conf(path: &Path, text: &str) -> Result<ConfigSources, ConfigError> {
+        let mut sources = ConfigSources { has_redis_conf: true, ..ConfigSources::default() };
+        for (Directive { name, value }, path, line) in redis_conf::parse(path, text)? {
+            sources.merge(name, Entry { line: Some(line), ..Entry::new(value, Source::File(path), Syntax::Redis) });
+        }
+        Ok(sources)
+    }
+
+    /// Adds `--NAME VALUE` flags, given as `redis.conf` lines, and then `--set NAME=VALUE` flags.
+    pub(super) fn add_flags(&mut self, directives: &[String], sets: &[String]) -> Result<(), ConfigError> {
+        let mut flags = Vec::new();
+        for line in directives {
+            if let Some(Directive { name, value }) = Directive::parse(line).map_err(|reason| ConfigError::syntax("command line", reason))? {
+                flags.push((Entry::new(value, Source::Variable(format!("--{name}")), Syntax::Redis), name));
+            }
+        }
+        for set in sets {
+            let (name, value) = set.split_once('=').ok_or_else(|| ConfigError::syntax(format!("--set {set}"), "expected NAME=VALUE"))?;
+            flags.push((Entry::new(value, Source::Variable(format!("--set {name}")), Syntax::Native), canonical_name(name)));
+        }
+        for (index, (entry, name)) in flags.into_iter().enumerate() {
+            self.merge(name, Entry { flag_index: Some(index), ..entry });
+        }
+        Ok(())
+    }
+
+    /// Replaces the previous entry, or extends it if the directive is cumulative.
+    fn merge(&mut self, name: String, mut entry: Entry) {
+        use toml::Value::{Array, String};
+        let previous = self.entries.remove(&name).map(|previous| previous.value);
+        let is_cumulative = name == "client-output-buffer-limit" || (name == "save" && entry.syntax == Syntax::Redis);
+        entry.value = match (name.as_str(), previous, entry.value) {
+            ("user" | "role", Some(Array(mut rules)), rule) => {
+                rules.push(rule);
+                Array(rules)
+            }
+            ("user" | "role", previous, rule) => Array(previous.into_iter().chain([rule]).collect()),
+            (_, Some(String(previous)), String(value)) if is_cumulative && !value.is_empty() => String(previous + " " + &value),
+            (_, _, value) => value,
+        };
+        self.entries.insert(name, entry);
+    }
+
+    /// All entries, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &toml::Value, &Source)> {
-        self.0.iter().map(|(name, (value, place))| (name.as_str(), value, place))
+        self.entries.iter().map(|(name, entry)| (name.as_str(), &entry.value, &entry.source))
     }
 
-    /// What is said of one setting, and where, if under the name that it had once.
+    /// The order in which to apply entries: those that others depend on first, and flags last so that they override aliases too.
+    pub(super) fn in_order(&self) -> Vec<(&String, &Entry)> {
+        let mut entries: Vec<_> = self.entries.iter().collect();
+        entries.sort_by_key(|(name, entry)| (!["databases", "dir"].contains(&name.as_str()), entry.flag_index));
+        entries
+    }
+
+    /// The value and origin of a setting, by canonical name.
     pub fn get(&self, name: &str) -> Option<(&toml::Value, &Source)> {
-        self.iter().find(|(said, ..)| name_now(said) == name).map(|(_, value, place)| (value, place))
+        self.entries.get(name).map(|entry| (&entry.value, &entry.source))
+    }
+
+    /// Whether the file or the environment determines this setting, directly or through a Redis alias.
+    pub fn is_reloadable(&self, name: &str) -> bool {
+        let has = |name: &str| self.entries.get(name).is_some_and(|entry| entry.flag_index.is_none());
+        has(name)
+            || (name == "durability" && (has("appendonly") || has("appendfsync")))
+            || (["save", "snapshot-interval-s"].contains(&name) && (has("save") || (self.has_redis_conf && has("appendonly"))))
+    }
+
+    pub(in crate::config) fn text(&self, name: &str) -> Option<&str> {
+        self.entries.get(name)?.value.as_str()
+    }
+
+    /// The value of a setting that was given in Redis syntax.
+    pub(super) fn directive(&self, name: &str) -> Option<&str> {
+        self.entries.get(name).filter(|entry| entry.syntax == Syntax::Redis)?.value.as_str()
+    }
+
+    pub(super) fn has_redis_conf(&self) -> bool {
+        self.has_redis_conf
     }
 }
 
@@ -87,17 +218,13 @@ fn is_of_a_service(setting: &str, value: &str) -> bool {
     words.windows(2).any(|pair| is_numbered_port(pair) || is_service(pair)) || (words.last() == Some(&"PORT") && value.contains("://"))
 }
 
-fn parse(path: &Path, text: &str) -> Result<toml::Table, String> {
-    match path.extension().and_then(|extension| extension.to_str()) {
-        Some("json") => serde_json::from_str(text).map_err(|error| error.to_string()),
-        Some("yaml" | "yml") => serde_saphyr::from_str(text).map_err(|error| error.to_string()),
-        _ => text.parse().map_err(|error: toml::de::Error| error.to_string()),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn parse(path: &Path, text: &str) -> Result<toml::Table, ConfigError> {
+        Ok(ConfigSources::of(path, text)?.iter().map(|(name, value, _)| (name.to_owned(), value.clone())).collect())
+    }
 
     #[test]
     fn three_languages_say_the_same() {

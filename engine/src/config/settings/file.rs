@@ -1,14 +1,19 @@
 //! `CONFIG REWRITE`: atomic file replacement, and the TOML writer.
 
-use super::inert::{INERT, name_now};
-use super::{HIDDEN, SETTINGS, Secret, Settings};
+use super::inert::INERT;
+use super::{SETTINGS, Secret, Settings};
 use crate::auth::{DEFAULT_USER, User, Users};
+use crate::config::redis_conf;
+use crate::config::redis_conf::directives::canonical_name;
+use crate::config::text_file::{self, Format};
 use shards::acl::OrderedMap;
-use std::fs;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// TOML files hold no plaintext passwords, and aliases of `durability` could contradict it.
-const NOT_REWRITTEN: &[&str] = &["appendfsync", "appendonly", "masterauth", "requirepass"];
+/// Aliases of `durability`, which could contradict it in a TOML file.
+const NOT_REWRITTEN: &[&str] = &["appendfsync", "appendonly"];
 
 /// The passwords from the startup configuration, which a restart would use again.
 #[derive(Clone, Debug, Default)]
@@ -28,26 +33,27 @@ impl Settings {
     /// # Errors
     /// If the file cannot be written, or a restart would lack a password that only this process has.
     pub fn rewrite(&self, path: &Path) -> Result<(), String> {
-        if path.extension().is_some_and(|extension| ["json", "yaml", "yml"].iter().any(|other| extension == *other)) {
-            return Err("only a file in TOML is written; change this one by hand".to_owned());
-        }
-        let before = fs::read_to_string(path).map_err(|error| error.to_string())?;
-        let after = self.rewritten(&before)?;
-        // Write and rename, so that a crash leaves one complete file. Permissions are preserved.
-        let aside = path.with_extension("toml.new");
-        let written = fs::write(&aside, "")
-            .and_then(|()| fs::set_permissions(&aside, fs::metadata(path)?.permissions()))
-            .and_then(|()| fs::write(&aside, after))
-            .and_then(|()| fs::rename(&aside, path));
-        written.map_err(|error| error.to_string())
+        let before = text_file::read(path).map_err(|error| error.to_string())?;
+        let after = match Format::detect(path, &before) {
+            Format::Toml => self.rewritten(&before)?,
+            Format::Redis => redis_conf::rewrite::rewritten(self, path, &before).map_err(|error| error.to_string())?,
+            Format::Json | Format::Yaml => return Err("only TOML and redis.conf files can be rewritten".to_owned()),
+        };
+        replace_file(path, &after).map_err(|error| error.to_string())
     }
 
-    pub(super) fn rewritten(&self, before: &str) -> Result<String, String> {
+    /// Fails if a restart would lose the current `masterauth`.
+    pub(in crate::config) fn check_masterauth_is_stored(&self) -> Result<(), String> {
         if !self.is_said("masterauth", self.origin_password.as_ref(), self.said_passwords.origin.as_ref()) {
             return Err(
                 "masterauth was changed at runtime and is not written in plaintext; store it in the file named by masterauth-file".into()
             );
         }
+        Ok(())
+    }
+
+    pub(super) fn rewritten(&self, before: &str) -> Result<String, String> {
+        self.check_masterauth_is_stored()?;
         let mut after = String::new();
         let mut wanted = self.wanted(before);
         for line in before.lines() {
@@ -73,28 +79,33 @@ impl Settings {
     /// The entries to write.
     fn wanted(&self, before: &str) -> Vec<(&'static str, toml::Value)> {
         let defaults = Settings::default();
-        let mut wanted: Vec<(&str, toml::Value)> = SETTINGS
+        let settings = self
+            .rewritable(names_setting(before, "namespaces"))
+            .filter(|(name, _)| !NOT_REWRITTEN.contains(name))
+            .filter(|(name, value)| defaults.value(name).as_ref() != Some(value) || names_setting(before, name));
+        let acl = self.acl_entries().into_iter().filter(|(name, rules)| !rules.is_empty() || names_setting(before, name));
+        settings.map(|(name, value)| (name, value.into())).chain(acl.map(|(name, rules)| (name, rules.into()))).collect()
+    }
+
+    /// The settings that can change at runtime, except passwords.
+    pub(in crate::config) fn rewritable(&self, file_has_namespaces: bool) -> impl Iterator<Item = (&'static str, String)> {
+        SETTINGS
             .iter()
-            .filter(|setting| setting.is_live() && !NOT_REWRITTEN.contains(&setting.name))
+            .filter(|setting| setting.is_live() && !["masterauth", "requirepass"].contains(&setting.name))
             // Namespaces are persisted in the data directory, unless the file defines them.
-            .filter(|setting| setting.name != "namespaces" || self.dir.is_none() || names_setting(before, setting.name))
-            .map(|setting| (setting.name, (setting.get)(self), (setting.get)(&defaults)))
-            .chain(self.inert.iter().zip(INERT).map(|((name, value), inert)| (*name, value.clone(), inert.1.to_owned())))
-            .filter(|(name, value, default)| value != HIDDEN && (value != default || names_setting(before, name)))
-            .map(|(name, value, _)| (name, toml::Value::String(value)))
-            .collect();
-        if let Some(users) = &self.users
-            && self.acl_file.is_none()
-        {
-            let ruled = users.iter().filter(|user| *user.name != *DEFAULT_USER || !self.makes(user));
-            for (name, lines) in [("role", users.roles().lines().collect::<Vec<_>>()), ("user", ruled.map(|user| user.line()).collect())] {
-                let rules = |line: &Vec<u8>| toml::Value::from(String::from_utf8_lossy(&line[name.len() + 1..]).into_owned());
-                if !lines.is_empty() || names_setting(before, name) {
-                    wanted.push((name, toml::Value::Array(lines.iter().map(rules).collect())));
-                }
-            }
-        }
-        wanted
+            .filter(move |setting| setting.name != "namespaces" || self.dir.is_none() || file_has_namespaces)
+            .map(|setting| (setting.name, (setting.get)(self)))
+            .chain(self.inert.iter().zip(INERT).filter(|(_, inert)| inert.2.is_some()).map(|(pair, _)| pair.clone()))
+    }
+
+    /// The `role` and `user` definitions that belong in the configuration file.
+    pub(in crate::config) fn acl_entries(&self) -> Vec<(&'static str, Vec<String>)> {
+        let Some(users) = self.users.as_ref().filter(|_| self.acl_file.is_none()) else { return Vec::new() };
+        let explicit = users.iter().filter(|user| *user.name != *DEFAULT_USER || !self.makes(user));
+        let entry = |name: &'static str, lines: Vec<Vec<u8>>| {
+            (name, lines.iter().map(|line| String::from_utf8_lossy(&line[name.len() + 1..]).into_owned()).collect())
+        };
+        vec![entry("role", users.roles().lines().collect()), entry("user", explicit.map(|user| user.line()).collect())]
     }
 
     /// Whether a restart would recreate this default user without a `user` entry.
@@ -120,9 +131,19 @@ impl Settings {
     }
 }
 
+/// Replaces a file atomically and preserves its permissions.
+fn replace_file(path: &Path, text: &str) -> io::Result<()> {
+    let temporary = path.with_added_extension("new");
+    let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+    file.set_permissions(fs::metadata(path)?.permissions())?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    fs::rename(temporary, path)
+}
+
 /// Whether a TOML line sets `name`, under any spelling or alias.
 fn line_names(line: &str, name: &str) -> bool {
-    line.split_once('=').is_some_and(|(key, _)| name_now(&key.trim().trim_matches('"').replace('_', "-")) == name)
+    line.split_once('=').is_some_and(|(key, _)| canonical_name(key.trim().trim_matches('"')) == name)
 }
 
 fn names_setting(text: &str, name: &str) -> bool {

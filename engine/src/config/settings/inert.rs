@@ -5,25 +5,26 @@
 
 use super::Kind;
 use super::kind::{ENDLESS, I32_MAX};
+use crate::config::SettingError;
 use Kind::{Bytes, Count, Switch, Word};
 
 /// Name, default and accepted values of a parameter. `None` means immutable.
-pub(super) struct Inert(pub(super) &'static str, pub(super) &'static str, pub(super) Option<Kind>);
+pub(crate) struct Inert(pub(crate) &'static str, pub(super) &'static str, pub(super) Option<Kind>);
 
 impl Inert {
     /// Validates and normalizes a value.
-    pub(super) fn check(&self, text: &str) -> Result<String, String> {
+    pub(super) fn check(&self, text: &str) -> Result<String, SettingError> {
         let Inert(_, truth, kind) = self;
         match kind {
-            Some(Word([only])) if !only.eq_ignore_ascii_case(text) => Err(format!("only '{truth}' is supported")),
-            Some(kind) => kind.check(text),
-            None => Err("can't set immutable config".to_owned()),
+            Some(Word([only])) if !only.eq_ignore_ascii_case(text) => Err(SettingError::Invalid(format!("only '{truth}' is supported"))),
+            Some(kind) => kind.check(text).map_err(SettingError::Invalid),
+            None => Err(SettingError::Immutable),
         }
     }
 }
 
 /// In alphabetical order.
-pub(super) const INERT: &[Inert] = &[
+pub(crate) const INERT: &[Inert] = &[
     Inert("active-defrag-cycle-max", "25", Some(Count(1, 99, ""))),
     Inert("active-defrag-cycle-min", "1", Some(Count(1, 99, ""))),
     Inert("active-defrag-ignore-bytes", "104857600", Some(Bytes(0, u64::MAX))),

@@ -10,6 +10,8 @@ mod latest;
 mod persistence;
 mod table;
 
+use super::SettingError;
+use super::text_file::strip_bom;
 use crate::auth::audit::key_filter::KeyFilter;
 use crate::auth::{Defaults, JwtSettings, LoginLimits, Password, Users};
 use crate::namespaces::Namespaces;
@@ -21,8 +23,8 @@ use crate::persistence::wal::policy::{DurabilityPolicy, Level};
 use crate::telemetry::logging::LogConfig;
 pub use bind::{addresses, bind_word, bind_words};
 pub use file::ConfiguredPasswords;
-pub(crate) use inert::name_now;
-use inert::{INERT, OLD_NAMES};
+use inert::OLD_NAMES;
+pub(crate) use inert::{INERT, name_now};
 pub use kind::Kind;
 pub(crate) use kind::{ENDLESS, U32_MAX, put};
 pub use latest::LatestSettings;
@@ -293,6 +295,7 @@ impl Secret {
     /// If the file is unreadable or the line is empty.
     pub fn read(path: &Path) -> Result<Secret, String> {
         let text = Zeroizing::new(fs::read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?);
+        let text = strip_bom(&text).map_err(|reason| format!("{}: {reason}", path.display()))?;
         let line = text.split(|byte| *byte == b'\n').next().unwrap_or_default();
         let line = line.strip_suffix(b"\r").unwrap_or(line);
         if line.is_empty() {
@@ -469,12 +472,12 @@ impl Setting {
     ///
     /// # Errors
     /// If the setting is immutable or the value is invalid. The caller must then discard `settings`.
-    fn change(&self, settings: &mut Settings, text: &str) -> Result<(), String> {
+    fn change(&self, settings: &mut Settings, text: &str) -> Result<(), SettingError> {
         match self.set {
-            Some(set) => set(settings, &self.kind.check(text)?),
+            Some(set) => self.kind.check(text).and_then(|text| set(settings, &text)).map_err(SettingError::Invalid),
             // Tools write back what they have read.
             None if (self.get)(settings) == text => Ok(()),
-            None => Err("can't set immutable config".to_owned()),
+            None => Err(SettingError::Immutable),
         }
     }
 }
@@ -517,13 +520,14 @@ const KEY_FILE_BYTES_MAX: u64 = 64 * 1024;
 /// Names the line and the problem, but never includes key material.
 pub fn read_keys(path: &Path) -> Result<Keyring, String> {
     // Allocate once, so that reallocation leaves no copy of the keys.
-    let mut text = Zeroizing::new(String::with_capacity(2 * KEY_FILE_BYTES_MAX as usize));
-    let read = fs::File::open(path).and_then(|file| file.take(KEY_FILE_BYTES_MAX + 1).read_to_string(&mut text));
+    let mut text = Zeroizing::new(Vec::with_capacity(2 * KEY_FILE_BYTES_MAX as usize));
+    let read = fs::File::open(path).and_then(|file| file.take(KEY_FILE_BYTES_MAX + 1).read_to_end(&mut text));
     read.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
     if text.len() as u64 > KEY_FILE_BYTES_MAX {
         return Err(format!("{}: a key file cannot be longer than {KEY_FILE_BYTES_MAX} bytes", path.display()));
     }
-    Keyring::parse(&text).map_err(|why| format!("{}: {why}", path.display()))
+    let text = strip_bom(&text).and_then(|text| str::from_utf8(text).map_err(|_| "the file is not valid UTF-8"));
+    text.map_err(str::to_owned).and_then(Keyring::parse).map_err(|why| format!("{}: {why}", path.display()))
 }
 
 impl Settings {
@@ -536,19 +540,39 @@ impl Settings {
             if changes[..index].iter().any(|(earlier, _)| name_now(&earlier.to_ascii_lowercase()) == name) {
                 return Err(format!("ERR CONFIG SET failed (possibly related to argument '{name}') - duplicate parameter"));
             }
-            let failed = |why: String| format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {why}");
-            if let Some(index) = INERT.iter().position(|inert| inert.0 == name) {
-                next.inert[index].1 = INERT[index].check(value).map_err(failed)?;
-                continue;
-            }
-            match SETTINGS.iter().find(|setting| setting.name == name) {
-                None if next.fixed.get(name).is_some_and(|now| now == value) => {}
-                None if next.fixed.contains_key(name) => return Err(failed("can't set immutable config".into())),
-                None => return Err(format!("ERR Unknown option or number of arguments for CONFIG SET - '{name}'")),
-                Some(setting) => setting.change(&mut next, value).map_err(failed)?,
-            }
+            next.set(name, value).map_err(|error| match error {
+                SettingError::Unknown(_) => format!("ERR Unknown option or number of arguments for CONFIG SET - '{name}'"),
+                error => format!("ERR CONFIG SET failed (possibly related to argument '{name}') - {error}"),
+            })?;
         }
         Ok(next)
+    }
+
+    /// Changes one setting by its canonical name. After an error, the caller must discard `self`.
+    pub(super) fn set(&mut self, name: &str, value: &str) -> Result<(), SettingError> {
+        if let Some(index) = INERT.iter().position(|inert| inert.0 == name) {
+            self.inert[index].1 = INERT[index].check(value)?;
+            return Ok(());
+        }
+        match (SETTINGS.iter().find(|setting| setting.name == name), self.fixed.get(name)) {
+            (Some(setting), _) => setting.change(self, value),
+            (None, Some(current)) if current == value => Ok(()),
+            (None, Some(_)) => Err(SettingError::Immutable),
+            (None, None) => Err(SettingError::Unknown(name.to_owned())),
+        }
+    }
+
+    /// Like [`Settings::set`], but also accepts settings that are immutable once the server runs.
+    pub(super) fn set_at_startup(&mut self, name: &str, value: &str) -> Result<(), SettingError> {
+        let inert = self.inert.iter_mut().find(|(known, _)| *known == name);
+        let result = match (name, inert) {
+            ("databases", _) => table::DATABASES.check(value).and_then(|value| put(&mut self.db_count, &value)),
+            ("enable-debug-command", _) => table::DEBUG_ACCESS.check(value).map(|value| self.debug_command = value),
+            ("daemonize", Some((_, stored))) => Kind::Switch.check(value).map(|value| *stored = value),
+            ("logfile" | "pidfile", Some((_, stored))) => put(stored, value),
+            _ => return self.set(name, value),
+        };
+        result.map_err(SettingError::Invalid)
     }
 
     /// Like [`Settings::changed`], and then reloads TLS and JWT files once, so that a certificate and its key can change together.
@@ -630,7 +654,8 @@ impl Settings {
             .chain(old)
     }
 
-    fn value(&self, name: &str) -> Option<String> {
+    /// The value of a setting, as `CONFIG GET` shows it.
+    pub fn value(&self, name: &str) -> Option<String> {
         let setting = SETTINGS.iter().find(|setting| setting.name == name).map(|setting| (setting.get)(self));
         setting.or_else(|| self.inert.iter().find(|(known, _)| *known == name).map(|(_, value)| value.clone()))
     }

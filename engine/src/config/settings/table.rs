@@ -15,6 +15,9 @@ use std::path::PathBuf;
 
 use Kind::{Bytes, Count, Switch, Text, Word};
 
+pub(super) const DATABASES: Kind = Count(1, 1024, "");
+pub(super) const DEBUG_ACCESS: Kind = Word(&["no", "local", "yes"]);
+
 /// Every setting, in alphabetical order. The inert parameters come on top, see [`Settings::inert`].
 pub static SETTINGS: &[Setting] = &[
     Setting {
@@ -122,7 +125,7 @@ pub static SETTINGS: &[Setting] = &[
         get: |s| yes(s.cluster_port_first.is_some()),
         set: None,
     },
-    Setting { name: "databases", summary: "Number of databases.", kind: Word(&["16"]), get: |s| s.db_count.to_string(), set: None },
+    Setting { name: "databases", summary: "Number of databases.", kind: DATABASES, get: |s| s.db_count.to_string(), set: None },
     Setting {
         name: "dir",
         summary: "Data directory for the WAL and snapshots. Without it, nothing is persisted.",
@@ -139,7 +142,7 @@ pub static SETTINGS: &[Setting] = &[
     },
     Setting {
         name: "durability",
-        summary: "When the WAL is synced. The default with dir is batch, which syncs before replying. NUMBER=LEVEL overrides a namespace.",
+        summary: "When the WAL is synced. The level batch syncs before replying. NUMBER=LEVEL overrides a namespace.",
         kind: Text("none, periodic:MS, every:WRITES or batch, and NUMBER=LEVEL"),
         get: |s| s.ladder_said().to_string(),
         set: Some(|s, text| set_ladder(s, text.parse()?)),
@@ -147,7 +150,7 @@ pub static SETTINGS: &[Setting] = &[
     Setting {
         name: "enable-debug-command",
         summary: "Which clients may run DEBUG: none, local ones or all.",
-        kind: Word(&["local"]),
+        kind: DEBUG_ACCESS,
         get: |s| s.debug_command.clone(),
         set: None,
     },

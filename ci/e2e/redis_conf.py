@@ -1,0 +1,111 @@
+"""A server runs from a redis.conf: daemonize, pidfile, logfile, SIGHUP, CONFIG REWRITE and hot restart."""
+
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from judge.resp import Client
+from judge.server import Server, free_port
+
+COREWHEEL = os.path.abspath(os.environ["COREWHEEL"])
+TIMEOUT_S = 60
+
+
+def run(*args: str | Path, **env: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run([COREWHEEL, *args], capture_output=True, text=True, timeout=TIMEOUT_S, env=os.environ | env, check=False)
+
+
+def wait_for(what: str, condition: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + TIMEOUT_S
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out waiting for {what}"
+        time.sleep(0.02)
+
+
+@contextmanager
+def daemon(conf: Path, pidfile: Path) -> Iterator[int]:
+    started = run("server", conf, "--cores", "0,0")
+    assert started.returncode == 0, started
+    try:
+        yield int(pidfile.read_text())
+    finally:
+        os.kill(int(pidfile.read_text()), signal.SIGTERM)
+        wait_for("removal of the PID file", lambda: not pidfile.exists())
+
+
+def check_lifecycle(folder: Path) -> None:
+    port = free_port()
+    conf, pidfile, log = folder / "redis.conf", folder / "redis.pid", folder / "redis.log"
+    conf.write_text(
+        f"# keep me\nbind 127.0.0.1\nport {port}\ndir {folder}\ndaemonize yes\npidfile redis.pid\nlogfile redis.log\n"
+        "databases 512\nappendonly yes\nappendfsync everysec\nrequirepass first\ntcp-backlog 511\nuser app on >pw ~* +@all\n"
+    )
+    with daemon(conf, pidfile) as pid, Client(port) as client:
+        assert client.call("PING").startswith("NOAUTH")
+        assert [client.call("AUTH", "first"), client.call("SELECT", "511"), client.call("SET", "k", "v")] == [b"OK"] * 3
+
+        conf.write_text(conf.read_text().replace("everysec", "always").replace("first", "second") + "save 900 1\n")
+        os.kill(pid, signal.SIGHUP)
+        wait_for("the reload", lambda: "SIGHUP: requirepass: changed" in log.read_text())
+        assert [client.call("CONFIG", "GET", name)[1] for name in ("durability", "snapshot-interval-s")] == [b"batch", b"900"]
+        assert log.read_text().count("tcp-backlog") == 1, log.read_text()
+
+        assert client.call("CONFIG", "SET", "timeout", "900", "requirepass", "third one") == b"OK"
+        assert client.call("CONFIG", "REWRITE") == b"OK"
+        assert conf.read_text().startswith("# keep me\n")
+
+        assert run("server", conf).returncode == 1, "the port and the directory are in use"
+        assert int(pidfile.read_text()) == pid
+        os.kill(pid, signal.SIGUSR2)
+        wait_for("the hot restart", lambda: pidfile.read_text() not in ("", f"{pid}\n"))
+        assert client.call("GET", "k") == b"v"
+
+    with daemon(conf, pidfile), Client(port) as client:
+        wait_for("loading", lambda: client.call("AUTH", "third one") == b"OK" and client.call("DBSIZE") == 0)
+        assert client.call("CONFIG", "GET", "timeout")[1] == b"900"
+        assert [client.call("AUTH", "app", "pw"), client.call("SELECT", "511"), client.call("GET", "k")] == [b"OK", b"OK", b"v"]
+    checked = run("check", folder)
+    assert checked.returncode == 0, checked
+
+    # Redis can still read the rewritten file.
+    with Server([os.environ["REDIS7_SERVER"], str(conf)], password="third one") as redis, Client(redis.port) as client:
+        assert client.call("AUTH", "app", "pw") == b"OK"
+        assert client.call("CONFIG", "GET", "timeout")[1] == b"900"
+
+
+def check_peer_directives(folder: Path) -> None:
+    """Every parameter of Redis and Valkey is accepted with the value that they report."""
+    conf = folder / "all.conf"
+    for peer in ("REDIS7_SERVER", "REDIS8_SERVER", "VALKEY_SERVER"):
+        with Server(os.environ[peer]) as server, Client(server.port) as client:
+            reply = [word.decode() for word in client.call("CONFIG", "GET", "*")]
+        conf.write_text("".join(f'{name} "{value}"\n' for name, value in zip(reply[::2], reply[1::2], strict=True)))
+        checked = run("config", "check", conf)
+        assert checked.returncode == 0, (peer, checked.stderr)
+
+
+def check_config_command() -> None:
+    changed = run("config", "show", "--changed", "--timeout", "5", "--bind", "127.0.0.1").stdout
+    assert [line.split()[0] for line in changed.splitlines()] == ["bind", "timeout"], changed
+    checked = run("config", "check", OTEL_EXPORTER_OTLP_ENDPOINT="localhost:4317")
+    assert checked.returncode == 0 and "ignoring OTEL_EXPORTER_OTLP_ENDPOINT" in checked.stderr, checked
+
+
+def main() -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        check_config_command()
+        check_lifecycle(Path(folder))
+        check_peer_directives(Path(folder))
+    print("redis_conf: passed")
+
+
+if __name__ == "__main__":
+    main()
