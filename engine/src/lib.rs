@@ -21,6 +21,7 @@ pub mod pubsub;
 pub mod runtime;
 pub mod scripting;
 pub mod shared_state;
+pub mod system;
 pub mod telemetry;
 pub mod txn;
 

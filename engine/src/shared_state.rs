@@ -15,6 +15,7 @@ use crate::persistence::snapshot::Snapshots;
 use crate::psync::replica::ReplicaControl;
 use crate::pubsub::Interest;
 use crate::scripting::host::ScriptCache;
+use crate::system::SystemRecords;
 use crate::telemetry::capacity_forecast::CapacityForecast;
 use netio::{MonotonicNs, WallMs};
 use std::sync::Arc;
@@ -43,6 +44,8 @@ pub struct SharedState {
     pub outlook: CapacityForecast,
     /// Who may use the server.
     pub access: Access,
+    /// Persistence state of users and namespace definitions.
+    pub(crate) system: SystemRecords,
     /// Which cores somebody listens on, and to what.
     pub interest: Interest,
     /// Those of clients that wait for keys of other cores.
@@ -110,6 +113,7 @@ impl SharedState {
             accesses: Audit::default(),
             outlook: CapacityForecast::default(),
             access: Access::default(),
+            system: SystemRecords::default(),
             interest: Interest::new(placement.core_count()),
             waiting_sockets: Sockets::default(),
             migrations: Idle::default(),

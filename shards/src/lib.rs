@@ -29,6 +29,7 @@ pub mod shard;
 pub mod slot;
 pub mod snapshot;
 mod storage;
+pub mod system;
 pub mod wal;
 pub mod wheel;
 pub mod wire;

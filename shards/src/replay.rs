@@ -12,6 +12,7 @@ use crate::libraries::LIBRARIES;
 use crate::shard::Shard;
 use crate::slot::Slot;
 use crate::storage::record::Record;
+use crate::system::SYSTEM_DB;
 use crate::wal::{Body, Entry, LogError, PARTITION_ALL, Words};
 use crate::wire::{Args, Proto, Reply, Span};
 
@@ -37,6 +38,9 @@ impl Shard {
     /// If this version would never have written such an entry. Then nothing was changed, and the shard's state is not what
     /// the log says.
     pub fn replay(&mut self, entry: &Entry<'_>, partitions: &dyn Fn(u16) -> bool) -> Result<(), LogError> {
+        if entry.db == SYSTEM_DB {
+            return self.replay_system_record(entry, partitions);
+        }
         if entry.db == LIBRARIES {
             return self.replay_library(entry, partitions);
         }

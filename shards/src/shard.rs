@@ -176,6 +176,7 @@ pub struct Shard {
     pub(crate) changes: u64,
     /// The node's, if it is this shard that keeps them.
     pub(crate) libraries: Libraries,
+    pub(crate) system_records: crate::system::Records,
     /// The partition that is walked for a snapshot: what every change compares its own with.
     pub(crate) walked: u16,
     pub(crate) walk: Option<Box<Walk>>,
@@ -225,6 +226,7 @@ impl Shard {
             counts: Counts::default(),
             changes: 0,
             libraries: Libraries::default(),
+            system_records: Default::default(),
             walked: NOT_WALKING,
             walk: None,
             victims: Victims::default(),

@@ -9,9 +9,11 @@ pub mod audit;
 mod jwt;
 mod lockout;
 mod password;
+mod protection;
 pub(crate) mod redaction;
 mod roles;
 pub(crate) mod session;
+mod text_file;
 mod token;
 mod user;
 mod users;
@@ -21,10 +23,12 @@ pub use acl_log::{AclDenial, AclLog, Context};
 pub use jwt::JwtSettings;
 pub use lockout::{Lockout, LoginLimits, Origin};
 pub use password::Password;
+pub use protection::Protection;
 pub use roles::Roles;
 pub use token::Token;
 pub(crate) use token::read as read_token;
 pub use user::{Defaults, User};
+pub(crate) use users::DEFAULT_USER_RECORD;
 pub use users::Users;
 pub use verifier::{Verdict, VerifiedIdentity, Verifier};
 
@@ -70,6 +74,11 @@ impl Access {
         next.index_tokens();
         *users = Arc::new(next);
         Ok(made)
+    }
+
+    /// Replaces all users with those restored at startup.
+    pub(crate) fn replace(&self, settings: &Settings, users: Users) {
+        *self.lock_users(settings) = Arc::new(users);
     }
 
     /// What users were refused, and failed logins.

@@ -1,16 +1,28 @@
 //! All users and roles, as they are at one moment, and the lines of text that make them.
 
+mod records;
+
+pub(crate) use records::DEFAULT_USER_RECORD;
+
 use super::roles::why_no_name;
 use super::token::TokenHash;
 use super::user::RuleError;
-use super::{DEFAULT_USER, Defaults, Password, Roles, Token, User, VerifiedIdentity, read_token};
-use crate::config::settings::Settings;
+use super::{DEFAULT_USER, Defaults, Password, Roles, Token, User, VerifiedIdentity, read_token, text_file};
+use crate::config::settings::{Secret, Settings};
 use shards::acl::{Permissions, UNKNOWN_COMMAND};
+use shards::system::Records;
 use std::collections::{BTreeMap, HashSet};
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Arc;
+
+/// Revoked tokens to remember, so that an outdated ACL file cannot bring them back. The oldest are forgotten first.
+const REVOKED_MAX: usize = 10_000;
+
+/// The longest definition of a user or role, which must fit in one WAL entry.
+const DEFINITION_BYTES_MAX: usize = 64 << 20;
 
 /// All users by name. One of them is always `default`.
 #[derive(Clone, Debug)]
@@ -21,19 +33,41 @@ pub struct Users {
     owners: BTreeMap<TokenHash, Box<[u8]>>,
     /// How many there ever were.
     births: u64,
+    /// Tokens that a command removed, with sequence numbers.
+    revoked: Arc<BTreeMap<TokenHash, u64>>,
+    source: Arc<Source>,
+}
+
+/// What the configuration that the users were parsed from declares.
+#[derive(Clone, Default)]
+struct Source {
+    /// The definitions that have a line, including any revoked tokens.
+    definitions: Records,
+    /// Users' cleartext passwords. Salted hashes differ at each start, so only these show whether a line was edited.
+    cleartext: Vec<(Box<[u8]>, Secret)>,
+}
+
+impl std::fmt::Debug for Source {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("(hidden)")
+    }
 }
 
 impl Users {
     /// Only the default user: with the password that the operator set, or open to everybody.
     pub fn new(settings: &Settings) -> Users {
-        let mut user = User::new(DEFAULT_USER, 0, Defaults::default());
-        (user.is_on, user.needs_no_password, user.rights) = (true, true, Permissions::all());
-        let mut users = Users { by_name: BTreeMap::new(), roles: Roles::default(), owners: BTreeMap::new(), births: 1 };
-        users.by_name.insert(DEFAULT_USER.into(), Arc::new(user));
+        let mut users = Users::unprotected();
         if let Some(password) = &settings.password {
             users.set_default_password(Some(password.hash(settings.user_defaults)));
         }
         users
+    }
+
+    fn unprotected() -> Users {
+        let mut user = User::new(DEFAULT_USER, 0, Defaults::default());
+        (user.is_on, user.needs_no_password, user.rights) = (true, true, Permissions::all());
+        let by_name = BTreeMap::from([(DEFAULT_USER.into(), Arc::new(user))]);
+        Users { by_name, roles: Roles::default(), owners: BTreeMap::new(), births: 1, revoked: Arc::default(), source: Arc::default() }
     }
 
     /// The user of this name.
@@ -78,10 +112,41 @@ impl Users {
         Some(VerifiedIdentity { user: user.name.clone(), until_s: token.until_s })
     }
 
-    /// To be called after a change, so that tokens are found.
+    /// Rebuilds the token index after a change. Tokens that have disappeared are recorded as revoked.
     pub(super) fn index_tokens(&mut self) {
         let owned = self.by_name.values().flat_map(|user| user.tokens.iter().map(|(_, token)| (token.hash(), user.name.clone())));
-        self.owners = owned.collect();
+        let before = std::mem::replace(&mut self.owners, owned.collect());
+        if before.keys().eq(self.owners.keys()) {
+            return;
+        }
+        let revoked = Arc::make_mut(&mut self.revoked);
+        // An explicit `ACL SETUSER ... token=` reinstates a token.
+        revoked.retain(|hash, _| !self.owners.contains_key(hash));
+        let next = revoked.values().max().map_or(0, |last| last + 1);
+        revoked.extend(before.into_keys().filter(|hash| !self.owners.contains_key(hash)).zip(next..));
+        if revoked.len() > REVOKED_MAX {
+            let mut sequences: Vec<u64> = revoked.values().copied().collect();
+            let oldest = *sequences.select_nth_unstable(revoked.len() - REVOKED_MAX).1;
+            revoked.retain(|_, sequence| *sequence >= oldest);
+        }
+    }
+
+    fn drop_revoked_tokens(&mut self) {
+        for user in self.by_name.values_mut() {
+            let revoked = user.tokens.iter().filter(|(_, token)| self.revoked.contains_key(&token.hash()));
+            for name in revoked.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+                tracing::warn!("ignoring revoked token '{}' of user '{}'", name.escape_ascii(), user.name.escape_ascii());
+                Arc::make_mut(user).tokens.remove(&name);
+            }
+        }
+    }
+
+    /// Checks that the users and roles that differ from `before` are small enough to persist.
+    pub(crate) fn check_sizes(&self, before: &Users) -> Result<(), Vec<u8>> {
+        if self.records(Some(before)).iter().any(|(name, definition)| name.len() + definition.len() > DEFINITION_BYTES_MAX) {
+            return Err(format!("the definition of a user or role may not exceed {} MiB", DEFINITION_BYTES_MAX >> 20).into_bytes());
+        }
+        Ok(())
     }
 
     /// Somebody whose password takes long to compare. If there is one, no login that fails is quicker.
@@ -187,8 +252,12 @@ impl Users {
             let why = why.split(" (os error").next().unwrap_or_default();
             format!("Error loading ACLs, opening file '{shown}': {why}").into_bytes()
         })?;
-        let lines = text.split(|byte| *byte == b'\n').enumerate().map(|(index, line)| (format!("{shown}:{}", index + 1), line));
-        self.parse(lines, settings).map_err(|mut errors| {
+        let text = text_file::strip_bom(&text).map_err(|why| format!("Error loading ACLs from '{shown}': {why}").into_bytes())?;
+        // A file with only carriage returns must not be read as one long comment.
+        let line_end = if text.contains(&b'\n') { b'\n' } else { b'\r' };
+        let lines = text.split(|byte| *byte == line_end).enumerate().map(|(index, line)| (format!("{shown}:{}", index + 1), line));
+        // `ACL SAVE` on an open server writes a `nopass` default user, which must not defeat a `requirepass` added later.
+        self.parse_lines(lines, settings, settings.password.as_ref()).map_err(|mut errors| {
             errors.extend_from_slice(b"WARNING: ACL errors detected, no change to the previously active ACL rules was performed");
             errors
         })
@@ -196,10 +265,20 @@ impl Users {
 
     /// Those of lines such as `user alice on #… ~* +@all`, each with the place where it stands.
     pub fn parse<'a>(&self, lines: impl Iterator<Item = (String, &'a [u8])>, settings: &Settings) -> Result<Users, Vec<u8>> {
+        self.parse_lines(lines, settings, None)
+    }
+
+    /// Parses `lines`. A default user that they leave without a password gets `fallback_password`.
+    fn parse_lines<'a>(
+        &self,
+        lines: impl Iterator<Item = (String, &'a [u8])>,
+        settings: &Settings,
+        fallback_password: Option<&Secret>,
+    ) -> Result<Users, Vec<u8>> {
         let defaults = settings.user_defaults;
-        let mut users = Users { births: self.births, ..Users::new(settings) };
+        let mut cleartext = Vec::new();
+        let mut users = Users { births: self.births, revoked: self.revoked.clone(), ..Users::new(settings) };
         let (mut seen, mut errors): (HashSet<&[u8]>, Vec<u8>) = (HashSet::new(), Vec::new());
-        let words_of = |line: &'a [u8]| line.trim_ascii().split(|byte| *byte == b' ').map(<[u8]>::trim_ascii).collect::<Vec<_>>();
         // Roles first, wherever they stand: users name them.
         let (roles, lines): (Vec<_>, Vec<_>) =
             lines.map(|(place, line)| (place, words_of(line))).partition(|(_, words)| words.first() == Some(&&b"role"[..]));
@@ -211,7 +290,7 @@ impl Users {
         seen.clear();
         for (place, words) in lines {
             let (name, rules) = match words.as_slice() {
-                [b""] => continue,
+                [] => continue,
                 [b"user", name, rules @ ..] => (*name, rules),
                 _ => {
                     errors.extend_from_slice(format!("{place} should start with user keyword followed by the username. ").as_bytes());
@@ -229,6 +308,7 @@ impl Users {
             }
             let mut user = User::new(name, users.births, defaults);
             users.births += 1;
+            cleartext.extend(rules.iter().filter_map(|rule| Some((user.name.clone(), Secret::new(rule.strip_prefix(b">")?)))));
             match user.apply_all(rules, defaults, &users.roles) {
                 Ok(()) => {
                     users.by_name.insert(name.into(), Arc::new(user));
@@ -246,6 +326,16 @@ impl Users {
         if !errors.is_empty() {
             return Err(errors);
         }
+        if let Some(password) = fallback_password.filter(|_| users.default_user().needs_no_password) {
+            users.set_default_password(Some(password.hash(defaults)));
+            cleartext.push((DEFAULT_USER.into(), password.clone()));
+        }
+        let mut definitions = users.definitions();
+        if !seen.contains(DEFAULT_USER) {
+            definitions.remove(DEFAULT_USER_RECORD);
+        }
+        users.source = Arc::new(Source { definitions, cleartext });
+        users.drop_revoked_tokens();
         for user in users.by_name.values_mut() {
             let before = self.by_name.get(&user.name).filter(|before| before.line() == user.line() || *user.name == *DEFAULT_USER);
             if let Some(before) = before {
@@ -283,7 +373,10 @@ impl Users {
     /// Those of the disk.
     pub fn write(&self, path: &Path) -> io::Result<()> {
         let aside = path.with_added_extension("new");
-        let mut file = File::create(&aside)?;
+        let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&aside)?;
+        if let Ok(previous) = fs::metadata(path) {
+            file.set_permissions(previous.permissions())?;
+        }
         for line in self.lines() {
             file.write_all(&line)?;
             file.write_all(b"\n")?;
@@ -293,6 +386,23 @@ impl Users {
         let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
         File::open(folder)?.sync_all()
     }
+}
+
+/// Splits a line into words. A comment is a line that starts with `#`, or follows a lone `#`: `#HASH` is a password rule.
+fn words_of(line: &[u8]) -> Vec<&[u8]> {
+    let line = line.trim_ascii();
+    if line.starts_with(b"#") {
+        return Vec::new();
+    }
+    let mut words: Vec<&[u8]> = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty()).collect();
+    // `ACL SAVE` writes a user with an empty name like this.
+    if line.starts_with(b"user  on ") || line.starts_with(b"user  off ") {
+        words.insert(1, b"");
+    }
+    if let Some(comment) = words.iter().skip(2).position(|word| *word == b"#") {
+        words.truncate(2 + comment);
+    }
+    words
 }
 
 /// What `ACL SETUSER` and `SETROLE` are answered.

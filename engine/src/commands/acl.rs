@@ -160,7 +160,14 @@ impl<K: Kernel> CommandContext<'_, K> {
         change: impl FnOnce(&mut Users) -> Result<T, Vec<u8>>,
         answer: fn(T, &mut Reply<'_>),
     ) {
-        match self.shared().access.change(self.settings(), change) {
+        let checked = |users: &mut Users| {
+            let made = change(users)?;
+            if self.settings().dir.is_some() {
+                users.check_sizes(self.users())?;
+            }
+            Ok::<_, Vec<u8>>(made)
+        };
+        match self.shared().access.change(self.settings(), checked) {
             Ok(made) => self.scatter(ShardQuery::Users, Box::new(move |_, _, reply| answer(made, reply))),
             Err(why) => Reply::new(out, request.proto).error_bytes(&[b"ERR ", why.as_slice()].concat()),
         }
@@ -189,7 +196,14 @@ pub(super) fn deluser<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
 pub(super) fn load<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let settings = ctx.settings().clone();
     let Some(path) = &settings.acl_file else { return Reply::new(out, request.proto).error(NO_FILE) };
-    let read = |users: &mut Users| users.read(path, &settings).map(|read| *users = read);
+    let shared = ctx.shared().clone();
+    let read = |users: &mut Users| {
+        let loaded = users.read(path, &settings)?;
+        loaded.check_sizes(users)?;
+        shared.system.set_configured_users(loaded.declared_definitions());
+        *users = loaded;
+        Ok(())
+    };
     ctx.change_users(request, out, read, |(), reply| reply.ok());
 }
 
@@ -198,7 +212,10 @@ pub(super) fn save<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
     let mut reply = Reply::new(out, request.proto);
     let Some(path) = &ctx.settings().acl_file else { return reply.error(NO_FILE) };
     match ctx.users().write(path) {
-        Ok(()) => reply.ok(),
+        Ok(()) => {
+            ctx.shared().system.set_configured_users(ctx.users().definitions());
+            ctx.scatter(ShardQuery::Users, Box::new(|_, _, reply| reply.ok()));
+        }
         Err(error) => {
             tracing::warn!(path = %path.display(), %error, "ACL SAVE failed");
             reply.error("ERR There was an error trying to save the ACLs. Please check the server logs for more information");

@@ -3,9 +3,9 @@
 use crate::auth::Users;
 use crate::commands::CommandContext;
 use crate::commands::GatherCallback;
+use crate::config::args::ConfigSources;
 use crate::config::settings::{HIDDEN, Settings};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
-use crate::namespaces::file;
 use crate::txn::locks::Request;
 use netio::Kernel;
 use shards::glob;
@@ -62,11 +62,7 @@ pub(super) fn set<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request,
 impl<K: Kernel> CommandContext<'_, K> {
     /// Lets these settings hold on every core, and answers then.
     fn adopt(&mut self, changes: &[(String, String)], reply: &mut Reply<'_>) {
-        let change = |now: &Arc<Settings>| {
-            let next: Settings = now.changed_now(changes)?;
-            file::keep(now, &next).map_err(|why| format!("ERR CONFIG SET failed (possibly related to argument 'namespaces') - {why}"))?;
-            Ok::<_, String>(Arc::new(next))
-        };
+        let change = |now: &Arc<Settings>| now.changed_now(changes).map(Arc::new);
         let next = match self.shared().settings.change(self.settings(), change) {
             Ok(next) => next,
             Err(why) => return reply.error(&why),
@@ -148,7 +144,16 @@ pub(super) fn rewrite<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     };
     let settings = Settings { users: Some(ctx.users().clone()), ..Settings::clone(settings) };
     match settings.rewrite(&path) {
-        Ok(()) => reply.ok(),
+        Ok(()) => {
+            // The next start must not mistake the rewrite for an operator's edit.
+            if settings.acl_file.is_none() {
+                ctx.shared().system.set_configured_users(ctx.users().definitions());
+            }
+            if ConfigSources::read(Some(&path), std::iter::empty()).is_ok_and(|file| file.get("namespaces").is_some()) {
+                ctx.shared().system.set_configured_namespaces(&settings.namespaces);
+            }
+            ctx.scatter(ShardQuery::Users, Box::new(|_, _, reply| reply.ok()));
+        }
         Err(why) => {
             tracing::warn!(path = %path.display(), %why, "CONFIG REWRITE failed");
             reply.error(&format!("ERR Rewriting config file: {why}"));

@@ -224,6 +224,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         fn now_ms(&self) -> u64;
         fn begin_stop(&mut self);
         fn is_loading(&self) -> bool;
+        fn knows_users(&self) -> bool;
         fn wait_for_snapshot(&mut self, handle: ReplyHandle, number: u64);
         fn flush_monitor_feed(&mut self);
         fn knows_script(&mut self, digest: &[u8]) -> bool;

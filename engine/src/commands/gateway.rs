@@ -38,6 +38,9 @@ pub(super) fn act_as<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
     }
     ctx.forget_caller();
     set_trace(ctx, String::new());
+    if !ctx.knows_users() {
+        return reply.error("LOADING Corewheel is loading the dataset in memory");
+    }
     let settings = ctx.settings();
     let Some(db) = settings.db_meant(args.get(2)) else {
         return reply.error(&format!("ERR there is no namespace '{}'", String::from_utf8_lossy(args.get(2)).escape_debug()));

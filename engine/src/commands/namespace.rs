@@ -6,7 +6,7 @@ use crate::config::settings::Settings;
 use crate::mesh::scatter_gather::{DbStats, ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::namespaces::sweep::Erased;
-use crate::namespaces::{FIELDS, Namespace, Namespaces, file};
+use crate::namespaces::{FIELDS, Namespace, Namespaces};
 use crate::txn::locks::Request;
 use netio::Kernel;
 use shards::command::{errors, find};
@@ -251,7 +251,6 @@ impl<K: Kernel> CommandContext<'_, K> {
             change(&mut namespaces)?;
             let mut next = Settings::clone(now);
             next.set_namespaces(namespaces)?;
-            file::keep(now, &next)?;
             Ok(Arc::new(next))
         })
     }

@@ -499,6 +499,9 @@ impl<K: Kernel> Core<K> {
             }
             return self.transfer.ask_later(from, ticket, question.clone());
         }
+        if matches!(question, ShardQuery::Users | ShardQuery::Settings(_)) && self.owns_system_records() {
+            return self.apply_system_change(from, ticket, question);
+        }
         let finding = Box::new(self.answer_query(question));
         let until = self.executor.take_depends();
         // No hold stands in the way of who looks at all keys.

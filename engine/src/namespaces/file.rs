@@ -1,16 +1,18 @@
-//! The namespaces that a directory keeps: in a file of their own, one a line, replaced as a whole before a change holds.
+//! The `namespaces` file that earlier releases kept in the data directory, with one definition per line.
+//!
+//! Startup reads it as if it were the `namespaces` setting, which copies it into system records. The first recovery that finds
+//! those records deletes the file.
 
 use super::Namespaces;
-use crate::config::settings::Settings;
-use crate::persistence::data_dir::{DataDir, replace};
+use crate::persistence::data_dir::DataDir;
 use std::fs;
 use std::io;
 use std::path::Path;
 
-/// What this directory keeps; `None` if it has no such file.
+/// Reads the file, if the directory has one.
 ///
 /// # Errors
-/// If it cannot be read, or says something else. The text names the file.
+/// If it is unreadable or invalid. The message names the file.
 pub fn load(dir: &Path) -> Result<Option<Namespaces>, String> {
     let path = DataDir::new(dir).namespaces();
     let failed = |why: &dyn std::fmt::Display| format!("{}: {why}", path.display());
@@ -19,25 +21,4 @@ pub fn load(dir: &Path) -> Result<Option<Namespaces>, String> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(failed(&error)),
     }
-}
-
-/// Keeps what `next` says of namespaces, if that is something else than what was said, and if anything is kept here.
-///
-/// # Errors
-/// If it cannot be written. Then it must not hold either.
-pub(crate) fn keep(now: &Settings, next: &Settings) -> Result<(), String> {
-    match &next.dir {
-        Some(dir) if now.namespaces != next.namespaces => save(dir, &next.namespaces),
-        _ => Ok(()),
-    }
-}
-
-/// Keeps these from now on, durably.
-///
-/// # Errors
-/// If they cannot be written. Then the directory keeps what it kept.
-fn save(dir: &Path, namespaces: &Namespaces) -> Result<(), String> {
-    let path = DataDir::new(dir).namespaces();
-    let lines: String = namespaces.iter().map(|namespace| format!("{namespace}\n")).collect();
-    replace(&path, lines.as_bytes()).map_err(|error| format!("{}: {error}", path.display()))
 }

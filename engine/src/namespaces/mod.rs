@@ -177,7 +177,8 @@ impl Namespaces {
         self.0.retain(|namespace| namespace.db != db);
     }
 
-    fn put(&mut self, namespace: Namespace) -> Result<(), String> {
+    /// Adds or replaces a definition. Fails if another namespace has the same name.
+    pub(crate) fn put(&mut self, namespace: Namespace) -> Result<(), String> {
         let twin = self.0.iter().find(|other| other.db != namespace.db && !other.name.is_empty() && other.name == namespace.name);
         if let Some(twin) = twin {
             return Err(format!("namespace {} is called {} already", twin.db.0, twin.name));

@@ -162,7 +162,7 @@ impl Executor {
     /// The keys that a command may write and whose namespace says how long they live.
     fn keys_ruled(&self, job: &Job<'_>, command: &Command) -> Vec<Ruled> {
         let namespaces = &self.settings.namespaces;
-        let other = other_db(command, job.args);
+        let other = other_db(command, job.args).filter(|db| db.0 < self.shard.db_count());
         if ![Some(job.db), other].into_iter().flatten().any(|db| namespaces.get(db).is_some_and(Namespace::times_keys)) {
             return Vec::new();
         }

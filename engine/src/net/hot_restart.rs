@@ -220,7 +220,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn poll_hot_restart(&mut self) {
         match self.listeners.state() {
             AcceptState::Open => {}
-            AcceptState::Aside if self.shared.succession.is_aside.load(Ordering::Acquire) => {}
+            AcceptState::Aside if self.shared.succession.is_aside.load(Ordering::Acquire) || !self.knows_users() => {}
             AcceptState::Aside => {
                 self.listeners.set_state(AcceptState::Opened);
                 self.listeners.sync(&mut context!(self));

@@ -138,23 +138,26 @@ impl<K: Kernel> Core<K> {
         }
     }
 
+    /// Authenticates a TLS client as the user its certificate names, once. Without such a user the client can still use `AUTH`.
+    pub(crate) fn log_in_by_certificate(&mut self, id: ConnId) {
+        let Some(name) = self.connection(id).and_then(|conn| conn.tls.as_deref_mut()?.take_user_name()) else { return };
+        let user = self.auth.users().get(name.as_bytes()).filter(|user| user.is_on).cloned();
+        let Some((user, conn)) = user.zip(self.connection(id)) else { return };
+        conn.authenticated = true;
+        conn.belong_to(user);
+        if self.shared.audit.is_on() {
+            self.audit_event(id, vec!["login".to_owned(), name, "by certificate".to_owned()], b"+OK");
+        }
+    }
+
     /// Takes what a TLS client has sent: first out of its seal, then as from anybody.
     fn receive_tls(&mut self, id: ConnId, buffer: BufferId) {
         let mut plain = std::mem::take(&mut self.tls_buffer);
-        let Core { clients, kernel, auth, .. } = self;
+        let Core { clients, kernel, .. } = self;
         let conn = clients.get_mut(id).expect("whoever receives is there");
         let tls = conn.tls.as_deref_mut().expect("it speaks TLS");
         let opened = tls.open(kernel.bytes(buffer), &mut plain);
         kernel.release(buffer);
-        let mut is_new = false;
-        // Whoever is nobody's user stays a stranger, and may still say a password.
-        if let Some(user) = tls.take_user_name().and_then(|name| auth.users().get(name.as_bytes())).filter(|user| user.is_on).cloned() {
-            conn.authenticated = true;
-            conn.belong_to(user);
-            is_new = true;
-        }
-        let known = conn.user.as_ref().filter(|_| is_new).map(|user| user.name.to_vec());
-        let tls = conn.tls.as_deref_mut().expect("it speaks TLS");
         let has_output = tls.has_word();
         let is_heard = !conn.modes.has(Modes::CLOSE_AFTER_REPLY);
         if is_heard && !plain.is_empty() {
@@ -168,12 +171,8 @@ impl<K: Kernel> Core<K> {
         plain.clear();
         plain.shrink_to(OUTPUT_BYTES_KEPT);
         self.tls_buffer = plain;
-        if let Some(name) = known.filter(|_| self.shared.audit.is_on()) {
-            self.audit_event(
-                id,
-                vec!["login".to_owned(), String::from_utf8_lossy(&name).into_owned(), "by certificate".to_owned()],
-                b"+OK",
-            );
+        if self.knows_users() {
+            self.log_in_by_certificate(id);
         }
         match opened {
             Opened::Broken => {

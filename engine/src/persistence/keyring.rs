@@ -21,15 +21,15 @@ const KEY_BYTES: usize = 32;
 pub struct Keyring(Arc<BTreeMap<u32, Zeroizing<[u8; KEY_BYTES]>>>);
 
 impl Keyring {
-    /// Reads lines of a number from 1 on and 64 hexadecimal digits. Empty lines and those that begin with `#` are passed over.
+    /// Reads lines of a number from 1 on and 64 hexadecimal digits. Ignores a byte-order mark, empty lines and `#` comments.
     ///
     /// # Errors
     /// Says which line is wrong and how, never what stands in it.
     pub fn parse(text: &str) -> Result<Keyring, String> {
         let mut keys = BTreeMap::new();
-        for (index, line) in text.lines().enumerate() {
-            let line = line.trim();
-            if line.is_empty() || line.starts_with('#') {
+        for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+            let line = line.split('#').next().unwrap_or_default().trim();
+            if line.is_empty() {
                 continue;
             }
             let wrong = |why: &str| format!("line {}: {why}", index + 1);
@@ -128,7 +128,7 @@ mod tests {
 
     #[test]
     fn lines_are_read_and_the_highest_number_writes() {
-        let keys = Keyring::parse(&format!("# made in spring\n\n7 {A}\r\n  3   {B}  \n")).unwrap();
+        let keys = Keyring::parse(&format!("\u{feff}# made in spring\n\n7 {A} # current\r\n  3   {B}  \n")).unwrap();
         assert_eq!((keys.newest(), keys.said().as_str()), (Some(7), "the keys given are 3 and 7"));
         assert_eq!(keys.0[&7][..4], [0, 1, 2, 3]);
         assert_eq!(keys.0[&3][0], 0xf0);

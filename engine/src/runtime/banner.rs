@@ -1,16 +1,33 @@
 //! What a server says when it starts: everything an operator would otherwise have to ask.
 
+use crate::auth::Protection;
 use crate::config::args::{human_bytes, ranges};
 use crate::config::settings::Settings;
 use crate::persistence::wal::policy::Level;
 use crate::runtime::server::Server;
 use std::fmt::Write;
 use std::net::SocketAddr;
+use std::time::{Duration, Instant};
 
 /// This program's version.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// What a crash may take back, in words.
+/// How long the banner waits for recovery to restore the users.
+const RESTORE_WAIT: Duration = Duration::from_secs(3);
+
+/// The protection in force, or `None` if recovery has not restored the users in time.
+fn protection(Server { shared, settings, .. }: &Server) -> Option<Protection> {
+    let started = Instant::now();
+    while settings.dir.is_some() && !shared.system.is_restored() {
+        if started.elapsed() > RESTORE_WAIT || shared.loading.refusal().is_some() {
+            return None;
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    Some(Protection::of(&shared.access.users(settings), settings))
+}
+
+/// Describes what a crash can lose.
 fn durability(settings: &Settings) -> String {
     let ladder = settings.ladder();
     let Some(dir) = &settings.dir else { return "none: a restart forgets everything".to_owned() };
@@ -26,6 +43,7 @@ fn durability(settings: &Settings) -> String {
 /// The banner of a running server whose gateway speaks HTTP and gRPC at these addresses.
 pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> String {
     let Server { facts, settings, .. } = machine;
+    let protection = protection(machine);
     let mut text = String::new();
     let mut line = |name: &str, value: String| {
         let _ = writeln!(text, "  {name:<11} {value}");
@@ -59,7 +77,8 @@ pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> Str
         line("grpc", format!("{first}: kvstore.v1.KVStore"));
     }
     line("memory", format!("at most {}, then {}", human_bytes(settings.memory_bytes_max), settings.policy.name()));
-    line("durability", durability(settings));
-    line("password", (if settings.password.is_some() { "required" } else { "none" }).to_owned());
+    line("durability", durability(&machine.shared.settings.get(settings)));
+    line("password", protection.as_ref().map_or_else(|| "unknown until the stored users are loaded".to_owned(), Protection::to_string));
+    protection.iter().flat_map(Protection::warnings).for_each(|warning| line("WARNING", warning.clone()));
     format!("corewheel {VERSION}\n{text}")
 }

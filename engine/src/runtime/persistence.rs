@@ -18,7 +18,7 @@ use shards::wal::{Generation, NodeId};
 impl<K: Kernel> Core<K> {
     /// Begins to recover the directory, if there is one.
     pub(crate) fn begin_recovery(&mut self, settings: &Settings) {
-        let Some(dir) = &settings.dir else { return };
+        let Some(dir) = &settings.dir else { return self.shared.system.start_in_memory(&self.executor.settings, self.auth.users()) };
         self.shared.loading.begin();
         let chance = (u128::from(self.kernel.entropy()) << 64 | u128::from(self.kernel.entropy())).to_le_bytes();
         self.recovery =
@@ -30,6 +30,11 @@ impl<K: Kernel> Core<K> {
         self.recovery.is_some()
     }
 
+    /// Whether this worker can authenticate clients. During recovery, that requires the stored users.
+    pub(crate) fn knows_users(&self) -> bool {
+        self.recovery.as_ref().is_none_or(Recovery::knows_users)
+    }
+
     /// Why the directory is not served, if it is not.
     pub fn refusal(&self) -> Option<RecoveryError> {
         self.shared.loading.refusal()
@@ -37,6 +42,9 @@ impl<K: Kernel> Core<K> {
 
     /// Whether a request waits for the end of recovery. Who starts a new server and its application together is not refused for that moment.
     pub(crate) fn waits_for_load(&mut self, id: ConnId, request: &Request) -> bool {
+        if let Some(recovery) = self.recovery.as_ref().filter(|recovery| !recovery.knows_users()) {
+            return self.waits_for_users(id, COMMANDS_BY_NUMBER[usize::from(request.command)], recovery.delays_requests());
+        }
         self.recovery.as_ref().is_some_and(Recovery::delays_requests)
             && !COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::LOADING)
             && self.connection(id).is_some_and(|conn| conn.authenticated && !conn.modes.has(Modes::SOURCE))
@@ -46,7 +54,12 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn poll_recovery(&mut self) {
         // After a failure `recovery` stays set, so that the rest of the iteration serves no requests.
         let Some(mut recovery) = self.recovery.take_if(|_| self.stop != Stop::Stopped) else { return };
-        match recovery.step(&mut context!(self)) {
+        let step = recovery.step(&mut context!(self));
+        // Before the WAL opens, because namespaces have durability levels.
+        if recovery.poll_system_records(&self.shared) {
+            self.adopt_system_records();
+        }
+        match step {
             RecoveryStep::Loaded(identity, snapshotter) => {
                 self.begin_log(identity.node, identity.generation, identity.clock_ms);
                 self.snapshotter = Some(snapshotter);
@@ -59,6 +72,9 @@ impl<K: Kernel> Core<K> {
         let is_over = recovery.poll_ready(&mut context!(self), self.wal.is_open());
         let releases = delayed && !recovery.delays_requests();
         self.recovery = Some(recovery).filter(|_| !is_over);
+        if is_over {
+            self.flush_system_records();
+        }
         if releases && self.clients.pause().is_none() {
             self.clients.end_pause();
         }
@@ -158,6 +174,7 @@ impl<K: Kernel> Core<K> {
 
     /// Publishes this core's unsaved work, and on core 0 starts a snapshot if one is due.
     pub(crate) fn snapshot_tick(&mut self) {
+        self.flush_system_records();
         self.shared.publish_log(self.id, self.wal.written_bytes(), self.changes_unsaved());
         if let Some(snapshotter) = &mut self.snapshotter {
             snapshotter.tick(&mut context!(self));

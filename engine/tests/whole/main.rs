@@ -44,6 +44,8 @@ mod several;
 mod slowlog;
 /// Snapshots: made while commands go on, kept, recovered from, and what they make superfluous.
 mod snapshots;
+/// Users and namespaces across crashes and configuration changes.
+mod system_records;
 /// What is traced of requests, and where their time went.
 mod traces;
 /// Copies that clients keep of keys.

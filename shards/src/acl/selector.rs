@@ -200,6 +200,10 @@ impl Selector {
             self.put_command(number, true);
             return Ok(());
         }
+        // Rules are stored as space-separated text, where such an argument would read back as different rules.
+        if has_spaces(argument) || str::from_utf8(argument).is_err() {
+            return Err(SYNTAX);
+        }
         self.first_args.entry(number).or_default().insert(argument.to_vec());
         self.note(&String::from_utf8_lossy(name), true);
         Ok(())
@@ -297,7 +301,12 @@ impl Selector {
             commands += if *allow { " +" } else { " -" };
             commands += rule;
         }
-        let key = |(pattern, access): (&Arc<[u8]>, &Access)| [access.sign(), pattern].concat();
+        let has_several = self.keys.as_ref().is_some_and(|keys| keys.len() > 1);
+        let key = |(pattern, access): (&Arc<[u8]>, &Access)| match [access.sign(), pattern].concat() {
+            // `~*` would not parse back, because no pattern may follow it.
+            rule if has_several && rule == b"~*" => b"%RW~*".to_vec(),
+            rule => rule,
+        };
         let keys = self.keys.as_ref().map_or_else(|| b"~*".to_vec(), |keys| keys.iter().map(key).collect::<Vec<_>>().join(&b' '));
         let channel = |pattern: &Arc<[u8]>| [b"&", &**pattern].concat();
         let channels = self.channels.as_ref().map_or_else(|| b"&*".to_vec(), |all| all.keys().map(channel).collect::<Vec<_>>().join(&b' '));

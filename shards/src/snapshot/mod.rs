@@ -82,6 +82,13 @@ pub enum SnapshotItem<'a> {
         /// Its source.
         code: &'a [u8],
     },
+    /// A system record, in the section of [`crate::system::SYSTEM_PARTITION`]. Not part of the section's count or digest.
+    System {
+        /// The record's name.
+        name: &'a [u8],
+        /// The record's value.
+        value: &'a [u8],
+    },
     /// All records of a partition have come.
     SectionEnd {
         /// Whose.
@@ -112,6 +119,7 @@ const END: u8 = 6;
 const PART: u8 = 7;
 const STREAM_PART: u8 = 8;
 const LIBRARY: u8 = 9;
+const SYSTEM: u8 = 10;
 
 impl<'a> SnapshotItem<'a> {
     /// Appends it.
@@ -146,13 +154,8 @@ impl<'a> SnapshotItem<'a> {
                 }
                 out.extend_from_slice(bytes);
             }
-            SnapshotItem::Library { name, code } => {
-                out.push(LIBRARY);
-                for bytes in [name, code] {
-                    varint::put(bytes.len() as u64, out);
-                    out.extend_from_slice(bytes);
-                }
-            }
+            SnapshotItem::Library { name, code } => put_named(LIBRARY, name, code, out),
+            SnapshotItem::System { name, value } => put_named(SYSTEM, name, value, out),
             SnapshotItem::SectionEnd { partition, count, digest } => {
                 out.push(SECTION_END);
                 out.extend_from_slice(&partition.to_le_bytes());
@@ -191,6 +194,14 @@ impl<'a> SnapshotItem<'a> {
     }
 }
 
+fn put_named(tag: u8, name: &[u8], value: &[u8], out: &mut Vec<u8>) {
+    out.push(tag);
+    for bytes in [name, value] {
+        varint::put(bytes.len() as u64, out);
+        out.extend_from_slice(bytes);
+    }
+}
+
 /// Appends a record as an item. What a wheel holds is left out: that is one shard's own affair.
 fn put_record(db: Db, bytes: &[u8], out: &mut Vec<u8>) {
     out.push(RECORD);
@@ -225,6 +236,7 @@ fn take<'a>(bytes: &mut &'a [u8]) -> Option<SnapshotItem<'a>> {
             bytes: run(bytes)?,
         },
         LIBRARY => SnapshotItem::Library { name: run(bytes)?, code: run(bytes)? },
+        SYSTEM => SnapshotItem::System { name: run(bytes)?, value: run(bytes)? },
         SECTION_END => SnapshotItem::SectionEnd {
             partition: u16::from_le_bytes(fixed(bytes)?),
             count: u64::from_le_bytes(fixed(bytes)?),
@@ -397,7 +409,7 @@ impl Tally {
                 *self = Tally::default();
                 return if is_right { Ok(None) } else { Err(LogError::new(0, "a section that does not hold what its end says")) };
             }
-            SnapshotItem::Library { .. } => return Ok(None),
+            SnapshotItem::Library { .. } | SnapshotItem::System { .. } => return Ok(None),
             _ => {
                 *self = Tally::default();
                 return Ok(None);
@@ -476,7 +488,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn item() -> impl Strategy<Value = (u8, u16, [u64; 3], Vec<u8>)> {
-        (1..10u8, any::<u16>(), any::<[u64; 3]>(), prop::collection::vec(any::<u8>(), 6..300))
+        (1..11u8, any::<u16>(), any::<[u64; 3]>(), prop::collection::vec(any::<u8>(), 6..300))
     }
 
     fn with<T>((tag, small, [a, b, c], bytes): &(u8, u16, [u64; 3], Vec<u8>), look: impl FnOnce(SnapshotItem<'_>) -> T) -> T {
@@ -494,6 +506,7 @@ mod tests {
                 SnapshotItem::StreamPart { db: Db(*small), rest, bytes: &bytes }
             }
             9 => SnapshotItem::Library { name: &bytes[..3], code: &bytes },
+            10 => SnapshotItem::System { name: &bytes[..3], value: &bytes },
             _ => SnapshotItem::End { sections: *small },
         })
     }
@@ -511,10 +524,11 @@ mod tests {
         let rest = StreamRest { nodes: 300, groups: 2, consumers: 3, pending: 4 };
         SnapshotItem::StreamPart { db: Db(1), rest, bytes: b"xyz" }.encode(&mut out);
         SnapshotItem::Library { name: b"lib", code: b"#!lua" }.encode(&mut out);
+        SnapshotItem::System { name: b"n", value: b"vv" }.encode(&mut out);
         let expected: &[u8] =
             b"\x01\x01\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x04\0\0\0\0\0\0\0\x02\xC8\x01\x04\0abc\x03\x01\xAC\x02\0\x02xy\
             \x04\x01\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0\x05\x07\0\x06\x09\0\x07\x01\xAC\x02\x02\x03xyz\
-            \x08\x01\xAC\x02\x02\x03\x04\x03xyz\x09\x03lib\x05#!lua";
+            \x08\x01\xAC\x02\x02\x03\x04\x03xyz\x09\x03lib\x05#!lua\x0A\x01n\x02vv";
         assert_eq!(out, expected);
     }
 

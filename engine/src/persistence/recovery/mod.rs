@@ -13,6 +13,7 @@ mod log_scan;
 mod plan;
 mod replay;
 mod snapshot_load;
+mod system_records;
 
 pub use coordination::RecoveryState;
 
@@ -73,6 +74,8 @@ pub(crate) struct Recovery {
     started: MonotonicNs,
     /// Requests wait for its end instead of being refused.
     makes_wait: bool,
+    /// Whether this worker has adopted the stored users and namespaces.
+    knows_users: bool,
 }
 
 /// How often a line tells how far recovery is.
@@ -128,6 +131,7 @@ impl Recovery {
             line_next: MonotonicNs(now.monotonic.0 + LINE_NS),
             started: now.monotonic,
             makes_wait: true,
+            knows_users: false,
         }
     }
 }
@@ -166,6 +170,7 @@ impl Start {
         let (base, decision, share) = loop {
             let base = home.snapshots.get(attempt);
             let decision = self.decide(attempt, &home, base, spoiled.clone(), &reader).await?;
+            self.restore_system_records_early(&reader, base, &decision).await?;
             let share = ReplayScope::new(self.placement.partitions_of(self.me), base);
             let Some(manifest) = base else { break (base, decision, share) };
             let placed = share.place(&reader, manifest, loading).await;
@@ -178,15 +183,12 @@ impl Start {
             if self.is_first() {
                 tracing::warn!("snapshot {} cannot be used, the one before it is tried: {why}", manifest.id);
             }
-            let empty = |executor: &mut Executor| {
-                (0..executor.shard.db_count()).for_each(|db| executor.shard.clear(Db(db)));
-                executor.shard.forget_libraries();
-            };
-            self.desk.act(empty).await;
+            self.desk.act(clear_shard).await;
             attempt += 1;
         };
         let changes_placed = self.desk.act(|executor| executor.shard.changes()).await;
         let clock_ms = share.apply(&reader, &decision, loading).await?;
+        self.restore_system_records().await?;
         loading.tell_applied(attempt, clock_ms);
         let applied_ms = self.desk.until(|| loading.applied(attempt, self.placement)).await?;
         if self.is_first() {
@@ -198,6 +200,7 @@ impl Start {
                 self.desk.sync_directory(&self.directory.snapshot(kept.id)).await.map_err(RecoveryError::from)?;
             }
             self.open_generation(&home, &decision, clock_ms).await?;
+            self.delete_namespace_file().await?;
             for id in &home.unfinished {
                 delete_snapshot(&self.desk, &self.directory, *id).await.map_err(RecoveryError::from)?;
             }
@@ -269,6 +272,13 @@ impl Start {
         };
         Ok(self.desk.write_file(&self.directory.opening(home.generation), &opening.to_bytes()).await?)
     }
+}
+
+/// Discards everything recovered so far.
+fn clear_shard(Executor { shard, .. }: &mut Executor) {
+    (0..shard.db_count()).for_each(|db| shard.clear(Db(db)));
+    shard.forget_libraries();
+    shard.clear_system_records();
 }
 
 /// What would be lost because a stream goes on from a snapshot, was relied on, and the snapshot is not the one at hand.
@@ -373,6 +383,16 @@ impl Recovery {
         }
         self.makes_wait &= !is_over && cx.now.monotonic.since(self.started) < WAIT_NS_MAX && cx.shared.loading.is_short();
         is_over
+    }
+
+    /// Whether this worker has adopted the stored users and namespaces.
+    pub(crate) fn knows_users(&self) -> bool {
+        self.knows_users
+    }
+
+    /// Returns true once, when the stored users and namespaces have become available. The caller must then adopt them.
+    pub(crate) fn poll_system_records(&mut self, shared: &SharedState) -> bool {
+        shared.system.is_restored() && !std::mem::replace(&mut self.knows_users, true)
     }
 
     /// Whether recovery is expected to be so short that requests wait for it instead of getting `LOADING`.

@@ -190,6 +190,10 @@ impl SnapshotLoader {
         }
         match *item {
             SnapshotItem::Slice { .. } => Ok(()),
+            SnapshotItem::System { name, value } => {
+                executor.shard.store_system_record(name, Some(value));
+                Ok(())
+            }
             SnapshotItem::Library { name, code } => {
                 executor.shard.store_library(name, Some(code));
                 Ok(())

@@ -11,6 +11,7 @@ use crate::persistence::task::{Answer, Open, TaskContext};
 use crate::shared_state::SharedState;
 use netio::{Aligned, FileDone, FileFailure, FileRequest};
 use shards::snapshot::{SnapshotItem, Step, Tally};
+use shards::system::SYSTEM_PARTITION;
 use shards::wal::{
     Blocks, FrameFlags, FrameSpec, LogError, Lsn, NodeId, SEGMENT_HEADER_BYTES, Section, SegmentHeader, SegmentKind, StreamId, frame_bytes,
     frame_header,
@@ -157,11 +158,12 @@ impl ShardSnapshot {
                     may.then(|| {
                         executor.shard.snapshot_begin(PartitionId(partition), clock_ms);
                         let libraries = (PartitionId(partition) == LIBRARIES_AT).then(|| executor.shard.libraries().clone());
-                        (Lsn(executor.journal.last().0 + 1), libraries.unwrap_or_default())
+                        let system = (PartitionId(partition) == SYSTEM_PARTITION).then(|| executor.shard.system_records().clone());
+                        (Lsn(executor.journal.last().0 + 1), libraries.unwrap_or_default(), system.unwrap_or_default())
                     })
                 })
                 .await;
-            let Some((next, libraries)) = begun else {
+            let Some((next, libraries, system)) = begun else {
                 // A replica is being given another partition.
                 if self.snapshots().is_cancelled() {
                     self.desk.act(|executor| executor.turnstile.leave(Scanner::Snapshot)).await;
@@ -172,8 +174,9 @@ impl ShardSnapshot {
             };
             let (at, as_of) = (output.at, (generation, next));
             SnapshotItem::SectionStart { partition, as_of, clock_ms }.encode(&mut output.items);
-            for (name, code) in libraries.iter() {
-                SnapshotItem::Library { name, code }.encode(&mut output.items);
+            let system = system.iter().map(|(name, value)| SnapshotItem::System { name, value });
+            for item in system.chain(libraries.iter().map(|(name, code)| SnapshotItem::Library { name, code })) {
+                item.encode(&mut output.items);
                 if output.items.len() >= BLOCK_BYTES_TARGET
                     && let Err(failure) = output.seal().await
                 {

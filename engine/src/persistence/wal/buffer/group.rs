@@ -7,6 +7,7 @@ use super::{Payload, WalBuffer};
 use crate::txn::locks::DbKey;
 use shards::Shard;
 use shards::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
+use shards::system::{SYSTEM_DB, SYSTEM_PARTITION};
 use shards::wal::{Body, Entry, appended, end_group};
 
 /// A group that is being appended.
@@ -33,6 +34,11 @@ impl WalBuffer {
         assert!(self.group.is_none(), "one after the other");
         let Payload { bytes, count, .. } = &self.filling;
         self.group = Some(Group { last_at: None, from: (bytes.len(), *count), clock_ms: self.clock_ms });
+    }
+
+    /// Appends a system record, or its deletion, to the open group. It is logged at every durability level.
+    pub(crate) fn store_system_record(&mut self, name: &[u8], value: Option<&[u8]>, now: u64) {
+        self.append(SYSTEM_PARTITION.0, SYSTEM_DB, now, Body::Store { key: name, record: value }, false);
     }
 
     /// The group is complete.

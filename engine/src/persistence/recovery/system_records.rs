@@ -1,0 +1,62 @@
+//! The recovery steps that restore users and namespaces. They run on the first worker, which owns the system partition.
+
+use super::coordination::{Decision, RecoveryState};
+use super::log_scan::Reader;
+use super::replay::ReplayScope;
+use super::{RecoveryError, Start, clear_shard};
+use crate::system::has_namespaces;
+use shards::system::SYSTEM_PARTITION;
+use shards::wal::Manifest;
+use std::sync::Arc;
+
+/// A recovery smaller than this ends too soon for an extra pass to help.
+const EARLY_PASS_BYTES_MIN: u64 = 4 << 20;
+
+impl Start {
+    /// Recovers the system partition alone, so that clients can log in and watch the progress of a long recovery.
+    ///
+    /// This costs one more read of the first worker's WAL. The shard is empty again afterwards.
+    pub(super) async fn restore_system_records_early(
+        &self,
+        reader: &Reader,
+        base: Option<&Manifest>,
+        decision: &Arc<Decision>,
+    ) -> Result<(), RecoveryError> {
+        let (_, total_bytes) = self.board.loading.progress();
+        if !self.is_first() || self.board.system.is_restored() || total_bytes < EARLY_PASS_BYTES_MIN {
+            return Ok(());
+        }
+        let (scope, progress) = (ReplayScope::new(SYSTEM_PARTITION.0..SYSTEM_PARTITION.0 + 1, base), RecoveryState::none());
+        let recover = async {
+            if let Some(manifest) = base {
+                scope.place(reader, manifest, &progress).await?;
+            }
+            scope.apply(reader, decision, &progress).await
+        };
+        // The full pass meets any damage again, and reports it or falls back to an older snapshot.
+        if recover.await.is_ok() {
+            self.restore_system_records().await?;
+        }
+        self.desk.act(clear_shard).await;
+        Ok(())
+    }
+
+    /// Puts the recovered system records in force, unless the early pass already has.
+    pub(super) async fn restore_system_records(&self) -> Result<(), RecoveryError> {
+        if !self.is_first() || self.board.system.is_restored() {
+            return Ok(());
+        }
+        let shared = self.board.clone();
+        let restored = self.desk.act(move |executor| shared.restore_system_records(executor.shard.system_records(), &executor.settings));
+        restored.await.map_err(|error| RecoveryError::Machine(error.to_string()))
+    }
+
+    /// Deletes an earlier release's `namespaces` file once durable records supersede it.
+    pub(super) async fn delete_namespace_file(&self) -> Result<(), RecoveryError> {
+        let is_superseded = self.desk.act(|executor| has_namespaces(executor.shard.system_records())).await;
+        if is_superseded && self.desk.unlink(&self.directory.namespaces()).await.is_ok() {
+            self.desk.sync_directory(self.directory.root()).await?;
+        }
+        Ok(())
+    }
+}

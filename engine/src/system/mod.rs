@@ -1,0 +1,229 @@
+//! Persistence of users, roles, tokens and namespace definitions as system records.
+//!
+//! Commands change the in-memory definitions, which all workers share. Worker 0 then appends the difference to its WAL as one
+//! atomic group, at every durability level, and the reply waits for the fsync. Snapshots carry the records with partition 0.
+//!
+//! Each value starts with a format version byte. In version 1 the rest is text:
+//!
+//! | Name | Value |
+//! | --- | --- |
+//! | `user/NAME`, `role/NAME` | ACL rules, with hashed passwords and tokens |
+//! | `revoked/HASH` | Sequence number of the token's revocation |
+//! | `namespace/NUMBER` | The definition, as in the `namespaces` setting |
+//! | `configured/...` | The baseline: what the configuration declared when it was last read or written |
+//!
+//! The baseline lets startup tell a configuration edit from a run-time change; see `merge`.
+
+mod merge;
+mod worker;
+
+use crate::auth::{Protection, Users};
+use crate::config::settings::Settings;
+use crate::mesh::message::ReplyHandle;
+use crate::mesh::slot_map::CoreId;
+use crate::namespaces::Namespaces;
+use crate::shared_state::SharedState;
+use merge::Baseline;
+use shards::snapshot::SnapshotItem;
+use shards::system::Records;
+use shards::wal::Lsn;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+
+const FORMAT_VERSION: u8 = 1;
+const NAMESPACE: &[u8] = b"namespace/";
+const CONFIGURED: &[u8] = b"configured/";
+
+/// Why stored system records cannot be used. The server then refuses to start, rather than run with weaker protection.
+#[derive(Debug)]
+pub enum SystemRecordError {
+    /// The named record was written by a newer release.
+    Version(Vec<u8>),
+    /// The named record cannot be parsed or applied, for the given reason.
+    Invalid(Vec<u8>, String),
+    /// The records handed over in a hot restart are incomplete.
+    Truncated,
+}
+
+impl std::fmt::Display for SystemRecordError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Version(name) => {
+                write!(f, "system record '{}' has an unsupported format version; use a newer release", name.escape_ascii())
+            }
+            Self::Invalid(name, why) => write!(f, "cannot load system record '{}': {why}", name.escape_ascii()),
+            Self::Truncated => f.write_str("the previous process sent incomplete system records"),
+        }
+    }
+}
+
+impl std::error::Error for SystemRecordError {}
+
+/// Tracks which definitions have been logged. Shared by all workers.
+#[derive(Default)]
+pub(crate) struct SystemRecords {
+    is_restored: AtomicBool,
+    /// The startup settings of a server without a data directory.
+    in_memory: OnceLock<Arc<Settings>>,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    baseline: Arc<Baseline>,
+    /// The definitions as last restored or logged.
+    seen: Option<Definitions>,
+    /// Whether the shard holds `seen`. False until the result of the startup merge is logged.
+    is_logged: bool,
+    /// The newest system record in worker 0's WAL.
+    lsn: Lsn,
+    /// Whether that record follows a gap, where recovery would truncate the WAL.
+    is_after_gap: bool,
+    /// Queries whose change cannot be made durable yet. At most one per connection.
+    deferred: Vec<(CoreId, ReplyHandle)>,
+}
+
+/// Everything that is persisted, at one point in time.
+struct Definitions {
+    users: Arc<Users>,
+    settings: Arc<Settings>,
+    baseline: Arc<Baseline>,
+}
+
+impl Definitions {
+    fn is_same(&self, other: &Definitions) -> bool {
+        Arc::ptr_eq(&self.users, &other.users)
+            && Arc::ptr_eq(&self.baseline, &other.baseline)
+            && self.settings.namespaces == other.settings.namespaces
+    }
+
+    /// Encodes the definitions. Parts shared with `except` are skipped, so that changing one user does not encode all users.
+    fn encode(&self, except: Option<&Definitions>) -> Records {
+        let mut records = self.users.records(except.map(|other| &*other.users));
+        records.extend(namespace_records(&self.settings.namespaces));
+        if !except.is_some_and(|other| Arc::ptr_eq(&self.baseline, &other.baseline)) {
+            records.extend(self.baseline.iter().map(|(name, value)| ([CONFIGURED, name].concat(), value.clone())));
+        }
+        records.values_mut().for_each(|value| value.insert(0, FORMAT_VERSION));
+        records
+    }
+}
+
+fn namespace_records(namespaces: &Namespaces) -> Records {
+    let name = |number: u16| [NAMESPACE, number.to_string().as_bytes()].concat();
+    namespaces.iter().map(|namespace| (name(namespace.db.0), namespace.to_string().into_bytes())).collect()
+}
+
+/// Whether `stored` supersedes the `namespaces` file that earlier releases kept in the data directory.
+pub(crate) fn has_namespaces(stored: &Records) -> bool {
+    stored.keys().any(|name| name.strip_prefix(CONFIGURED).unwrap_or(name).starts_with(NAMESPACE))
+}
+
+/// Splits stored records into definitions and baseline, without version bytes.
+fn decode(stored: &Records) -> Result<(Records, Baseline), SystemRecordError> {
+    let (mut definitions, mut baseline) = (Records::new(), Records::new());
+    for (name, value) in stored {
+        let [FORMAT_VERSION, value @ ..] = value.as_slice() else { return Err(SystemRecordError::Version(name.clone())) };
+        match name.strip_prefix(CONFIGURED) {
+            Some(name) => baseline.insert(name.to_vec(), value.to_vec()),
+            None => definitions.insert(name.clone(), value.to_vec()),
+        };
+    }
+    Ok((definitions, Baseline::from_records(baseline)))
+}
+
+/// The writes and deletions that turn `before` into `after`.
+fn difference(before: &Records, after: Records) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
+    let mut changes: Vec<_> = before.keys().filter(|name| !after.contains_key(*name)).map(|name| (name.clone(), None)).collect();
+    changes.extend(after.into_iter().filter(|(name, value)| before.get(name) != Some(value)).map(|(name, value)| (name, Some(value))));
+    changes
+}
+
+impl SystemRecords {
+    /// Whether the stored definitions are in force. Until then, a server with a data directory cannot authenticate clients.
+    pub(crate) fn is_restored(&self) -> bool {
+        self.is_restored.load(Ordering::Acquire)
+    }
+
+    /// Sets the baseline of a server without a data directory, which needs it only for a hot restart.
+    pub(crate) fn start_in_memory(&self, settings: &Arc<Settings>, users: &Users) {
+        if self.in_memory.set(settings.clone()).is_ok() {
+            self.lock().baseline = Arc::new(Baseline::of(settings, users));
+        }
+    }
+
+    /// Notes that the configuration now declares these users and roles, because it was just loaded or saved.
+    pub(crate) fn set_configured_users(&self, definitions: Records) {
+        Arc::make_mut(&mut self.lock().baseline).acl = definitions;
+    }
+
+    /// Notes that the configuration file now declares these namespaces.
+    pub(crate) fn set_configured_namespaces(&self, namespaces: &Namespaces) {
+        Arc::make_mut(&mut self.lock().baseline).namespaces = namespace_records(namespaces);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl SharedState {
+    fn definitions(&self, known: &Arc<Settings>) -> Definitions {
+        // Read first, so that it is never newer than the definitions it is logged with.
+        let baseline = self.system.lock().baseline.clone();
+        Definitions { users: self.access.users(known), settings: self.settings.get(known), baseline }
+    }
+
+    /// Merges `stored` with the startup configuration and publishes the result. Workers adopt it when they next apply settings.
+    pub(crate) fn restore_system_records(&self, stored: &Records, settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
+        let (definitions, previous) = decode(stored)?;
+        let (namespaces, acl) = definitions.into_iter().partition(|(name, _)| name.starts_with(NAMESPACE));
+        let configured = self.access.users(settings);
+        let baseline = Baseline::of(settings, &configured).retaining(&previous, settings);
+        let users = merge::users(acl, &previous, &baseline, &configured, settings)?;
+        let namespaces = merge::namespaces(namespaces, &previous, &baseline, settings)?;
+        let protection = Protection::of(&users, settings);
+        tracing::info!("users and namespaces loaded; password {protection}");
+        protection.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+        self.settings.change(settings, |now| {
+            let mut next = Settings::clone(now);
+            next.set_namespaces(namespaces).map_err(|why| SystemRecordError::Invalid(NAMESPACE.to_vec(), why))?;
+            Ok(Arc::new(next))
+        })?;
+        self.access.replace(settings, users);
+        self.system.lock().baseline = Arc::new(baseline);
+        let restored = self.definitions(settings);
+        self.system.lock().seen = Some(restored);
+        self.system.is_restored.store(true, Ordering::Release);
+        Ok(())
+    }
+
+    /// Serializes the system records for a hot restart. `None` if the data directory carries them.
+    pub fn export_system_records(&self) -> Option<Vec<u8>> {
+        let settings = self.system.in_memory.get()?;
+        let mut bytes = Vec::new();
+        for (name, value) in &self.definitions(settings).encode(None) {
+            SnapshotItem::System { name, value }.encode(&mut bytes);
+        }
+        SnapshotItem::End { sections: 0 }.encode(&mut bytes);
+        Some(bytes)
+    }
+
+    /// Restores the output of [`SharedState::export_system_records`]. Call it before clients are admitted.
+    ///
+    /// # Errors
+    /// If the records are incomplete or invalid.
+    pub fn import_system_records(&self, mut bytes: &[u8], settings: &Arc<Settings>) -> Result<(), SystemRecordError> {
+        let mut records = Records::new();
+        loop {
+            match SnapshotItem::take(&mut bytes) {
+                Ok(Some(SnapshotItem::System { name, value })) => records.insert(name.to_vec(), value.to_vec()),
+                Ok(Some(SnapshotItem::End { .. })) => return self.restore_system_records(&records, settings),
+                _ => return Err(SystemRecordError::Truncated),
+            };
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;
