@@ -5,13 +5,14 @@
 
 mod cipher;
 
-use super::VerifiedIdentity;
-use jsonwebtoken::jwk::{Jwk, JwkSet, KeyOperations, PublicKeyUse};
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, Header, Validation, decode, decode_header};
+use super::{VerifiedIdentity, text_file};
+use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, JwkSet, KeyOperations, PublicKeyUse};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Header, Validation, decode, decode_header};
 use ring::rand::{SecureRandom, SystemRandom};
 use serde_json::{Map, Value};
 use std::fs::File;
 use std::io::Read;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use zeroize::Zeroizing;
@@ -27,6 +28,12 @@ const LEEWAY_S: u64 = 60;
 
 /// Bytes that a shared secret must have: fewer can be guessed by whoever has seen one token.
 const SECRET_BYTES_MIN: usize = 32;
+
+/// The RSA key sizes that `ring` verifies: 2048 to 8192 bits.
+const MODULUS_BYTES: RangeInclusive<usize> = 256..=1024;
+
+const SUPPORTED: &str = "supported algorithms are HS256/384/512, RS256/384/512 and PS256/384/512 (2048 to 8192 bits), ES256, ES384 and \
+                         EdDSA (Ed25519); ES512 is not supported";
 
 /// Whose tokens are taken, as an operator says it.
 #[derive(Clone, Debug)]
@@ -104,9 +111,22 @@ fn read(path: &Path) -> Result<Vec<Key>, String> {
         return Err(format!("it is longer than {FILE_BYTES_MAX} bytes"));
     }
     // The parser's own words could quote a secret.
-    let set: JwkSet = serde_json::from_slice(&text).map_err(|error| format!("line {}: this is no JWK Set", error.line()))?;
+    let set: JwkSet =
+        serde_json::from_slice(text_file::strip_bom(&text)?).map_err(|error| format!("line {}: this is no JWK Set", error.line()))?;
     let keys = set.keys.iter().filter_map(|jwk| Key::read(jwk).transpose()).collect::<Result<Vec<_>, _>>()?;
-    if keys.is_empty() { Err("there is no key in it that signs with HS, RS, PS, ES or EdDSA".to_owned()) } else { Ok(keys) }
+    if keys.is_empty() { Err(format!("no usable signing key; {SUPPORTED}")) } else { Ok(keys) }
+}
+
+/// The key material of `jwk`, or `None` if no signature could ever be verified with it.
+fn decoding_key(jwk: &Jwk) -> Option<DecodingKey> {
+    if matches!(&jwk.algorithm, AlgorithmParameters::EllipticCurve(key) if key.curve == EllipticCurve::P521) {
+        return None;
+    }
+    let key = DecodingKey::from_jwk(jwk).ok()?;
+    let DecodingKeyKind::RsaModulusExponent { n, e } = key.kind() else { return Some(key) };
+    // Some issuers publish signed integers, whose leading zero byte `ring` rejects.
+    let [n, e] = [n, e].map(|bytes| &bytes[bytes.iter().take_while(|byte| **byte == 0).count()..]);
+    MODULUS_BYTES.contains(&n.len()).then(|| DecodingKey::from_rsa_raw_components(n, e))
 }
 
 impl Key {
@@ -116,7 +136,13 @@ impl Key {
         let is_for_signatures = common.public_key_use.as_ref().is_none_or(|purpose| *purpose == PublicKeyUse::Signature)
             && common.key_operations.as_ref().is_none_or(|all| all.contains(&KeyOperations::Verify) || all.contains(&KeyOperations::Sign));
         let algorithm = common.key_algorithm.map(Algorithm::try_from);
-        let (true, None | Some(Ok(_)), Ok(key)) = (is_for_signatures, &algorithm, DecodingKey::from_jwk(jwk)) else { return Ok(None) };
+        if !is_for_signatures {
+            return Ok(None);
+        }
+        let (None | Some(Ok(_)), Some(key)) = (&algorithm, decoding_key(jwk)) else {
+            tracing::warn!("ignoring JWT key {:?}; {SUPPORTED}", common.key_id.as_deref().unwrap_or_default());
+            return Ok(None);
+        };
         if key.family() == AlgorithmFamily::Hmac && key.try_get_as_bytes().is_ok_and(|secret| secret.len() < SECRET_BYTES_MIN) {
             return Err(format!("a secret has fewer than {SECRET_BYTES_MIN} bytes"));
         }

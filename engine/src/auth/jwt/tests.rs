@@ -131,10 +131,31 @@ fn a_token_says_for_whom_it_is_and_how_long() {
 #[test]
 fn a_file_that_lets_in_nobody_or_anybody_is_refused() {
     let why = |keys: &str| load("refused", keys, |_| {}).unwrap_err().split_once(": ").unwrap().1.to_owned();
-    assert!(why("").starts_with("there is no key in it"));
-    assert!(why(r#"{"kty": "RSA", "use": "enc", "e": "AQAB", "n": "AQAB"}"#).starts_with("there is no key in it"));
+    assert!(why("").starts_with("no usable signing key"));
+    assert!(why(r#"{"kty": "RSA", "use": "enc", "e": "AQAB", "n": "AQAB"}"#).starts_with("no usable signing key"));
     assert_eq!(why(r#"{"kty": "oct", "k": "c2hvcnQ"}"#), "a secret has fewer than 32 bytes");
     assert_eq!(why(r#""c2VjcmV0""#), "line 1: this is no JWK Set");
     assert!(load("audience", &secret_key(), |settings| settings.audiences.clear()).unwrap_err().contains("jwt-audience"));
     assert!(!format!("{:?}", load("shown", &secret_key(), |_| {})).contains(&text(SECRET)));
+}
+
+#[test]
+fn a_key_set_may_have_a_byte_order_mark_and_a_zero_padded_modulus() {
+    let padded = text(&[vec![0], BASE64_URL_SAFE_NO_PAD.decode(MODULUS).unwrap()].concat());
+    let add_mark = |settings: &mut JwtSettings| {
+        let path = settings.keys_file.as_ref().unwrap();
+        std::fs::write(path, format!("\u{feff}{}", std::fs::read_to_string(path).unwrap())).unwrap();
+    };
+    let settings = load("padded", &format!(r#"{{"kty": "RSA", "e": "AAEAAQ", "n": "{padded}"}}"#), add_mark).unwrap();
+    assert_eq!(prove(&settings, SIGNED_RS256).unwrap().0, "alice");
+}
+
+#[test]
+fn keys_that_can_verify_nothing_are_reported_when_loaded() {
+    let p521 = format!(r#"{{"kty": "EC", "crv": "P-521", "x": "{0}", "y": "{0}"}}"#, text(&[1; 66]));
+    let rsa1024 = format!(r#"{{"kty": "RSA", "e": "AQAB", "n": "{}"}}"#, text(&[255; 128]));
+    for key in [p521.replace('{', r#"{"alg": "ES512", "#), p521, rsa1024] {
+        assert!(load("unusable", &key, |_| {}).unwrap_err().ends_with(SUPPORTED), "{key}");
+        assert!(load("unusable", &format!("{key}, {}", secret_key()), |_| {}).is_ok(), "the other keys still work");
+    }
 }
