@@ -1,7 +1,7 @@
-//! Libraries of functions as a shard keeps them: sources by name. Nobody here runs them.
+//! Storage for the source code of function libraries.
 //!
-//! They belong to the whole node, and are kept as if they were keys of one partition, [`LIBRARIES_AT`]. So they are wherever that
-//! partition is: in its owner's shard and log, in its section of a snapshot.
+//! Libraries belong to the whole server but are stored with partition [`LIBRARIES_AT`], in its owner's shard, WAL and snapshot
+//! section.
 
 use crate::key::{Db, PartitionId};
 use crate::replay::refused;
@@ -16,10 +16,10 @@ pub const LIBRARIES_AT: PartitionId = PartitionId(0);
 /// What a log's entries about them say instead of a database. No database has this number.
 pub const LIBRARIES: Db = Db(u16::MAX);
 
-/// What happens to the library of a name: a source is put there, or none stays.
+/// A library name with its new source, or `None` to delete it.
 pub type LibraryStep<'a> = (Box<[u8]>, Option<&'a [u8]>);
 
-/// Named sources.
+/// Library source code by name.
 #[derive(Clone, Debug, Default)]
 pub struct Libraries(BTreeMap<Box<[u8]>, Arc<[u8]>>);
 
@@ -60,10 +60,10 @@ impl Shard {
     /// Does again what an entry says about them.
     pub(crate) fn replay_library(&mut self, entry: &Entry<'_>, partitions: &dyn Fn(u16) -> bool) -> Result<(), LogError> {
         let Body::Store { key: name, record: code } = entry.body else {
-            return Err(refused("libraries of functions are stored, and nothing else happens to them"));
+            return Err(refused("invalid entry type for a function library"));
         };
         if entry.partition != LIBRARIES_AT.0 {
-            return Err(refused(format!("a library of functions in partition {}", entry.partition)));
+            return Err(refused(format!("function library entry in unexpected partition {}", entry.partition)));
         }
         if partitions(entry.partition) {
             self.store_library(name, code);

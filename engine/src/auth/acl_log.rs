@@ -1,8 +1,8 @@
-//! What users were refused, for `ACL LOG`: the newest, with alike ones counted together.
+//! The `ACL LOG`: recent denied commands and failed logins, with similar ones merged.
 
 use std::collections::VecDeque;
 
-/// One refusal, or several alike.
+/// A denied command or failed login.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AclDenial {
     /// `command`, `key`, `channel` or `auth`.
@@ -19,7 +19,7 @@ pub struct AclDenial {
     pub last_ms: u64,
 }
 
-/// Where a command stands that somebody wants to run.
+/// The context in which a command was attempted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Context {
     /// By itself.
@@ -41,7 +41,7 @@ impl Context {
     }
 }
 
-/// A refusal as it is kept.
+/// A logged denial and its repeat count.
 #[derive(Clone, Debug)]
 pub struct AclLogEntry {
     /// What the newest of them was.
@@ -54,7 +54,7 @@ pub struct AclLogEntry {
     pub first_ms: u64,
 }
 
-/// The newest refusals, newest first.
+/// A bounded list of denials, newest first.
 #[derive(Debug, Default)]
 pub struct AclLog {
     kept: VecDeque<AclLogEntry>,

@@ -1,7 +1,7 @@
-//! Who has failed to log in too often, and has to wait.
+//! Lockout after repeated login failures.
 //!
-//! Failures are counted by where they come from and whom they try to be, so that nobody can lock out a user who is elsewhere. Beside that
-//! everything that comes from one address is counted together, against those who try one password on many users.
+//! Failures are counted per source address and username, so an attacker cannot lock out a user at another address. A second count
+//! per address limits password spraying.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -12,7 +12,7 @@ const ADDRESS_FACTOR: u32 = 10;
 /// Entries until the older half is forgotten.
 const COUNTED_MAX: usize = 16 * 1024;
 
-/// How many failures there may be, as an operator sets it.
+/// The configured failure limit and lockout time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LoginLimits {
     /// Failures in a row of one user from one address; 0 for no bound.
@@ -27,7 +27,7 @@ impl Default for LoginLimits {
     }
 }
 
-/// Where a client is: its address, or the network that one household or machine has to itself. `None` for this machine's own sockets.
+/// A client's IP address or IPv6 network. `None` for local sockets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Origin(Option<IpAddr>);
 
@@ -41,7 +41,7 @@ impl Origin {
     }
 }
 
-/// A place, and the user whom somebody there tries to be; or anybody.
+/// A source address and, for per-user counts, the attempted username.
 type LockoutKey = (Origin, Option<Box<[u8]>>);
 
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +50,7 @@ struct Failures {
     last_ms: u64,
 }
 
-/// Failures by who had them. What it keeps is bounded: of very many the oldest are forgotten, half of them at a time.
+/// Failure counts. When the table is full, the older half is discarded.
 #[derive(Debug, Default)]
 pub struct Lockout {
     newer: HashMap<LockoutKey, Failures>,

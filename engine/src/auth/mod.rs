@@ -1,8 +1,8 @@
-//! Who may use the server, and as whom.
+//! Authentication: users, roles, passwords, tokens and auditing.
 //!
-//! All users together are one [`Users`], which is never changed: a change makes a new one under a lock that only changes take, and
-//! then every core is told to look again. So no core sees half a change, and none is undone by another at the same time. On the
-//! way of a request nothing here is touched: a connection has its [`User`], and a bit that says whether anybody need ask for its rights.
+//! [`Users`] is an immutable snapshot. A change builds a new one under a lock and then notifies every worker, so changes are atomic
+//! and serialized. The request path takes no lock: each connection holds its [`User`] and a flag that skips the ACL check for
+//! unrestricted users. [`crate::system`] persists the users.
 
 mod acl_log;
 pub mod audit;
@@ -38,7 +38,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 /// The name of the user that everybody is who has not said otherwise.
 pub const DEFAULT_USER: &[u8] = b"default";
 
-/// A client that may not do everything, for whom something runs on a core that may be another one's.
+/// The identity of a restricted client, passed along with work that may run on another worker.
 #[derive(Debug)]
 pub struct Caller {
     /// Its user, as it was when this began.
@@ -47,7 +47,7 @@ pub struct Caller {
     pub client: String,
 }
 
-/// What all cores share of it: on the board.
+/// Authentication state shared by all workers.
 #[derive(Default)]
 pub struct Access {
     users: OnceLock<Mutex<Arc<Users>>>,

@@ -1,8 +1,8 @@
-//! What is kept of a password, which is never the password.
+//! Password hashes.
 //!
-//! Redis keeps its SHA-256, and so do we unless told otherwise, because files and tools know that form. It is quick to compute, and so
-//! to guess for whoever has stolen it. With `acl-password-hash argon2id` what is kept from then on is salted and takes about 20 MB and
-//! 20 ms to compare; both forms may stand side by side. So much time is not a core's to spend on a login: see [`super::Verifier`].
+//! The default is unsalted SHA-256, for compatibility with Redis ACL files and tools; a stolen hash is cheap to attack. With
+//! `acl-password-hash argon2id`, new passwords are salted and take about 20 MB and 20 ms to verify. Both kinds can coexist.
+//! Argon2id logins run outside the event loop; see [`super::Verifier`].
 
 use argon2::{Algorithm, Argon2, Params, Version};
 use base64::Engine;
@@ -11,7 +11,7 @@ use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
 use std::fmt;
 
-/// A password as it is kept. Their order only serves to find one among many: those of the quick form come first.
+/// A password hash. The ordering is only for lookup: SHA-256 hashes sort first.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Password {
     /// The SHA-256 of it.
@@ -20,7 +20,7 @@ pub enum Password {
     Argon2id(Argon2Hash),
 }
 
-/// What argon2id made of a password, and what it needs to do so again.
+/// An Argon2id hash with its salt and cost parameters.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Argon2Hash {
     memory_kib: u32,

@@ -1,5 +1,5 @@
-//! Roles: names for rights that several users have. What a role may do comes on top of a user's own rules, and a change of it holds for all of
-//! them at once, as in Valkey 9.2. Four are there from the start.
+//! Roles: named sets of permissions, as in Valkey 9.2. A role adds to a user's own rules, and a change to it applies to all its
+//! members at once. Four roles are built in.
 
 use super::Defaults;
 use super::user::{RuleError, joined};
@@ -30,7 +30,7 @@ const BUILT_IN: &[(&str, &str)] = &[
     ),
 ];
 
-/// A name, and what it allows.
+/// A role's name and permissions.
 type Role = (Box<[u8]>, Arc<Permissions>);
 
 const NO_SUCH_ROLE: BadRule = "The role does not exist";

@@ -1,6 +1,6 @@
-//! API tokens: words by which a program is a user, each with a name of its own, so that one can be taken back without the others.
+//! API tokens: named credentials of a user that can be revoked individually.
 //!
-//! They are made by the server and cannot be guessed, so what is kept of one is its plain SHA-256, and finding it takes no time.
+//! The server generates them from 256 random bits, so an unsalted SHA-256 hash is safe to store and fast to look up.
 
 use super::roles::why_no_name;
 use base64::Engine;
@@ -18,12 +18,12 @@ const BEGINNING: &str = "cwt_";
 const SECRET_BYTES: usize = 32;
 
 const BAD_TOKEN: BadRule =
-    "A token is written as name:hash or name:hash:seconds, with the 64 lowercase hexadecimal characters of its SHA-256";
+    "A token must have the form name:hash or name:hash:seconds, where hash is its SHA-256 in 64 lowercase hexadecimal digits";
 
-/// What is kept of a token.
+/// The SHA-256 hash of a token.
 pub(crate) type TokenHash = [u8; 32];
 
-/// A token as it is kept.
+/// A token's name, hash and expiry time.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Token {
     /// What it is called among its user's.

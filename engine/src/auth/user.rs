@@ -1,4 +1,4 @@
-//! One user: whether and with what it may log in, and what it may do then.
+//! An ACL user: credentials, flags and permissions.
 
 use super::{Password, Roles, Token};
 use shards::acl::{BadRule, OrderedMap, Permissions};
@@ -8,7 +8,7 @@ use std::ops::Bound;
 const NO_SUCH_PASSWORD: BadRule = "The password you are trying to remove from the user does not exist";
 const BAD_HASH: BadRule = "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters";
 
-/// A user. Its name is where it is found, see [`super::Users`].
+/// An ACL user, indexed by name in [`super::Users`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
     /// Its name.
@@ -29,7 +29,7 @@ pub struct User {
     pub rights: Permissions,
 }
 
-/// What is wrong with a line of rules.
+/// An invalid list of ACL rules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RuleError {
     /// This rule begins a parenthesis that does not end.
@@ -38,7 +38,7 @@ pub enum RuleError {
     Rule(Vec<u8>, BadRule),
 }
 
-/// What new users begin with, as the operator set it.
+/// Configured defaults for new users and passwords.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Defaults {
     /// They may listen and publish everywhere.

@@ -1,4 +1,4 @@
-//! All users and roles, as they are at one moment, and the lines of text that make them.
+//! A snapshot of all users and roles, and the ACL file format.
 
 mod records;
 
@@ -24,7 +24,7 @@ const REVOKED_MAX: usize = 10_000;
 /// The longest definition of a user or role, which must fit in one WAL entry.
 const DEFINITION_BYTES_MAX: usize = 64 << 20;
 
-/// All users by name. One of them is always `default`.
+/// All users and roles. The `default` user always exists.
 #[derive(Clone, Debug)]
 pub struct Users {
     by_name: BTreeMap<Box<[u8]>, Arc<User>>,

@@ -1,8 +1,7 @@
-//! Looks at what takes long to look at, slow passwords and signed tokens, on a thread of its own: a core that did it would stand still for
-//! everybody.
+//! Verifies Argon2id passwords and JWT signatures on a background thread, so that they do not stall an event loop.
 //!
-//! Right answers are remembered under a key that only this process has, for as long as the user has the same passwords or the issuer the same
-//! keys; so whoever comes back does not wait, and many wrong guesses make only newcomers wait.
+//! Successful results are cached under a per-process HMAC key until the user's passwords or the issuer's keys change. A flood of
+//! wrong guesses therefore delays only first-time logins.
 
 use super::jwt::Trust;
 use super::{Password, User};
@@ -16,7 +15,7 @@ use zeroize::Zeroizing;
 /// Right answers that are remembered; beyond that all are forgotten.
 const RIGHT_MAX: usize = 10_000;
 
-/// Whom somebody has proven to be.
+/// The result of a successful authentication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedIdentity {
     /// The user's name.
@@ -25,10 +24,10 @@ pub struct VerifiedIdentity {
     pub until_s: Option<u64>,
 }
 
-/// The answer to a question, once there is one; `None` in it if nothing is proven.
+/// A pending verification result. It resolves to `None` if authentication failed.
 pub type Verdict = Arc<OnceLock<Option<VerifiedIdentity>>>;
 
-/// What was asked, under this process' key.
+/// The cache key: an HMAC of the credential.
 type Mark = [u8; 32];
 
 struct VerifyRequest {
@@ -38,7 +37,7 @@ struct VerifyRequest {
     verdict: Verdict,
 }
 
-/// What a word is held against.
+/// What a password or token is verified against.
 enum Credential {
     /// Passwords, and whose they are. Nobody's if they stand for those of a user who does not exist, or has others: nothing is right then.
     Passwords(Vec<Password>, Option<Box<[u8]>>),
@@ -59,7 +58,7 @@ impl Credential {
     }
 }
 
-/// See the head of this file.
+/// The verification thread's queue and result cache.
 #[derive(Default)]
 pub struct Verifier {
     key: OnceLock<Key>,

@@ -1,4 +1,4 @@
-//! `ACL`: users, what they may do and what they were refused.
+//! The `ACL` commands.
 
 use crate::auth::{Context, DEFAULT_USER, Token, Users};
 use crate::commands::CommandContext;
@@ -81,7 +81,7 @@ pub(super) fn addtoken<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
     };
     let (token, word) = match Token::new(args.get(3), seconds.map(|seconds| ctx.now_ms() / 1000 + seconds)) {
         Ok(made) => made,
-        Err(_) => return reply.error("ERR Names of tokens must be printable ASCII without spaces, quotes, commas and colons"),
+        Err(_) => return reply.error("ERR Token names must be printable ASCII without spaces, quotes, backslashes, commas or colons"),
     };
     let add = |users: &mut Users| if users.add_token(args.get(2), token) { Ok(word) } else { Err(NO_SUCH_USER.to_vec()) };
     ctx.change_users(request, out, add, |word, reply| reply.bulk(word.as_bytes()));

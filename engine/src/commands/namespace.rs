@@ -1,4 +1,4 @@
-//! `NAMESPACE`: databases with a name, limits and rules for how long their keys live. See [`crate::namespaces`].
+//! The `NAMESPACE` commands. See [`crate::namespaces`].
 
 use crate::commands::CommandContext;
 use crate::commands::{GatherCallback, merged_dbs, stats_of};
@@ -32,7 +32,7 @@ pub(super) fn create<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
         return reply.error(errors::DB_OUT_OF_RANGE);
     }
     if name.is_empty() {
-        return reply.error("ERR a namespace needs a name");
+        return reply.error("ERR the namespace name cannot be empty");
     }
     // Which are free is known when every core has said what it holds.
     let then: GatherCallback<K> = Box::new(move |ctx, findings, reply| {
@@ -40,10 +40,11 @@ pub(super) fn create<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
         let mut chosen = Db(0);
         let change = |namespaces: &mut Namespaces| {
             let is_free = |db: &Db| namespaces.get(*db).is_none() && held[usize::from(db.0)].keys == 0;
-            let free = || (1..db_count).map(Db).find(is_free).ok_or_else(|| "every database is in use; say which one, with DB".to_owned());
+            let free =
+                || (1..db_count).map(Db).find(is_free).ok_or_else(|| "every database is in use; choose one with the DB option".to_owned());
             chosen = wanted.map_or_else(free, Ok)?;
             if let Some(there) = namespaces.get(chosen).filter(|there| !there.name.is_empty()) {
-                return Err(format!("namespace {} is called {} already", there.db.0, there.name));
+                return Err(format!("namespace {} is already named {}", there.db.0, there.name));
             }
             namespaces.change(chosen, |namespace| {
                 namespace.set("name", &name)?;
@@ -141,7 +142,7 @@ fn describe(namespaces: &Namespaces, db: Db, held: &DbStats, reply: &mut Reply<'
     }
 }
 
-/// What [`erase`] has done so far.
+/// The progress of a `NAMESPACE ERASE`.
 struct Errand {
     db: Db,
     prefix: Arc<[u8]>,

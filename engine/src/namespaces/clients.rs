@@ -1,7 +1,7 @@
-//! Connections and their namespaces: who may select one, and who waits because it has run as much as it may.
+//! Per-namespace connection limits and request throttling.
 //!
-//! A namespace's rate is asked for once for all that a connection sends at a time, so a request costs nothing for it. Whoever waits is not read
-//! from once its input has piled up, as behind a full lane.
+//! The rate limit is checked once per batch of requests from a connection. A throttled connection is subject to backpressure: it is
+//! no longer read once its input buffer fills.
 
 use crate::net::connection::{Connection, Modes, Stalls};
 use crate::runtime::core::Core;

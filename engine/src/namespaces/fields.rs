@@ -1,4 +1,4 @@
-//! What can be said of a namespace, each thing declared once: its name, what it is for, how it is written and read.
+//! The table of namespace settings: name, description, type and accessors.
 
 use super::{NAME_BYTES_MAX, Namespace, Retention};
 use crate::config::settings::{ENDLESS, Kind, U32_MAX, put};
@@ -9,7 +9,7 @@ use std::fmt::Write;
 /// The longest time that keys may be given: a hundred years, in seconds.
 const SECONDS_MAX: u64 = 3_155_760_000;
 
-/// One thing that can be said.
+/// One namespace setting.
 pub struct Field {
     /// Its name in `NAMESPACE CONFIG` and in files.
     pub name: &'static str,
@@ -36,8 +36,8 @@ impl Field {
 pub static FIELDS: &[Field] = &[
     Field {
         name: "name",
-        summary: "What SELECT takes beside the number: a word that begins with a letter; empty for none.",
-        kind: Kind::Text("a word that begins with a letter"),
+        summary: "Name that SELECT accepts in place of the number; empty for none.",
+        kind: Kind::Text("a name that begins with a letter"),
         get: |n| n.name.clone(),
         set: |n, text| {
             let is_word = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_' | b'.');
@@ -53,64 +53,64 @@ pub static FIELDS: &[Field] = &[
     },
     Field {
         name: "max-memory",
-        summary: "Bytes that its keys may take; 0 for no limit.",
+        summary: "Maximum memory for the namespace's keys, in bytes; 0 for no limit.",
         kind: Kind::Bytes(0, u64::MAX),
         get: |n| n.bytes_max.to_string(),
         set: |n, text| put(&mut n.bytes_max, text),
     },
     Field {
         name: "max-keys",
-        summary: "Keys that it may have; 0 for no limit.",
+        summary: "Maximum number of keys; 0 for no limit.",
         kind: Kind::Count(0, ENDLESS, "keys"),
         get: |n| n.keys_max.to_string(),
         set: |n, text| put(&mut n.keys_max, text),
     },
     Field {
         name: "max-ops",
-        summary: "Requests a second that are run for it; above that its clients wait. 0 for no limit.",
+        summary: "Maximum requests per second, above which clients are throttled; 0 for no limit.",
         kind: Kind::Count(0, 1_000_000_000, "requests"),
         get: |n| n.ops_max.to_string(),
         set: |n, text| put(&mut n.ops_max, text),
     },
     Field {
         name: "max-clients",
-        summary: "Connections that may have selected it; 0 for no limit.",
+        summary: "Maximum number of connections that have the namespace selected; 0 for no limit.",
         kind: Kind::Count(0, U32_MAX, "connections"),
         get: |n| n.clients_max.to_string(),
         set: |n, text| put(&mut n.clients_max, text),
     },
     Field {
         name: "max-value-size",
-        summary: "Bytes of one value, or of one element of a collection; 0 for no limit.",
+        summary: "Maximum size of a value or collection element, in bytes; 0 for no limit.",
         kind: Kind::Bytes(0, u64::MAX),
         get: |n| n.value_bytes_max.to_string(),
         set: |n, text| put(&mut n.value_bytes_max, text),
     },
     Field {
         name: "durability",
-        summary: "What a crash may take back of it: none, periodic:MS, every:WRITES or batch; default for what the server says.",
+        summary: "Durability level of the namespace; default uses the server's level.",
         kind: Kind::Text("default, none, periodic:MS, every:WRITES or batch"),
         get: |n| n.durability.map_or_else(|| DEFAULT.to_owned(), |level| level.to_string()),
         set: |n, text| unless_default(text, str::parse::<Level>).map(|level| n.durability = level),
     },
     Field {
         name: "eviction",
-        summary: "Which of its keys go when it is full: a word of maxmemory-policy; default for what the server says.",
-        kind: Kind::Text("default, or a word of maxmemory-policy"),
+        summary: "Eviction policy when the namespace is full; default uses maxmemory-policy.",
+        kind: Kind::Text("default, or a maxmemory-policy value"),
         get: |n| n.eviction.map_or(DEFAULT, |policy| policy.name()).to_owned(),
         set: |n, text| unless_default(text, eviction_named).map(|policy| n.eviction = policy),
     },
     Field {
         name: "default-ttl",
-        summary: "Seconds that a key lives of which nobody says how long; 0 for as long as it is wanted.",
+        summary: "TTL in seconds for keys written without one; 0 for no expiry.",
         kind: Kind::Count(0, SECONDS_MAX as i64, "seconds"),
         get: |n| n.ttl_s.to_string(),
         set: |n, text| put(&mut n.ttl_s, text),
     },
     Field {
         name: "retention",
-        summary: "Seconds that keys may live at most by how they begin: PREFIX:SECONDS, with + between several; empty for no such rule.",
-        kind: Kind::Text("PREFIX:SECONDS, with + between"),
+        summary: "Maximum TTL in seconds by key prefix; empty for no rules.",
+        kind: Kind::Text("PREFIX:SECONDS rules separated by +"),
         get: |n| {
             let mut text = String::new();
             for Retention { prefix, seconds } in &n.retention {
@@ -140,16 +140,16 @@ fn retention_of(text: &str) -> Result<Vec<Retention>, String> {
     let mut rules: Vec<Retention> = Vec::new();
     for rule in text.split('+').filter(|rule| !rule.is_empty()) {
         let found = rule.rsplit_once(':').and_then(|(prefix, seconds)| Some((prefix, seconds.parse().ok()?)));
-        let (prefix, seconds) = found.ok_or_else(|| format!("'{rule}': write prefix:seconds"))?;
+        let (prefix, seconds) = found.ok_or_else(|| format!("'{rule}': expected prefix:seconds"))?;
         if !(1..=SECONDS_MAX).contains(&seconds) {
             return Err(format!("'{rule}': the seconds must be between 1 and {SECONDS_MAX}"));
         }
         // What stands between namespaces, fields and rules in files cannot stand in a rule.
         if !prefix.bytes().all(|byte| byte.is_ascii_graphic() && !matches!(byte, b',' | b';')) {
-            return Err(format!("'{rule}': a prefix here is made of letters, digits and signs other than ',', ';' and '+'"));
+            return Err(format!("'{rule}': a prefix must be printable ASCII without spaces, ',', ';' or '+'"));
         }
         if rules.iter().any(|other| other.prefix == prefix) {
-            return Err(format!("'{prefix}' is there twice"));
+            return Err(format!("prefix '{prefix}' is defined twice"));
         }
         rules.push(Retention { prefix: prefix.to_owned(), seconds });
     }

@@ -1,8 +1,8 @@
-//! Namespaces as they were set: what a numbered database is called, what it may take, and how long its keys live.
+//! Namespaces: numbered databases with an optional name, quotas and TTL rules.
 //!
-//! Every number below `databases` is one from the start, without a name and without limits. They are settings like others, changed on all
-//! cores at once, and kept in the server's directory from the moment that a change is answered ([`kept`]). What enforces them is elsewhere:
-//! [`shards::Bound`] and [`quota`] what there may be, [`lifetimes`] how long, and [`rules`] asks both for every write.
+//! Every database starts as a namespace without a name or limits. The definitions are part of the settings, change on all workers
+//! together, and are persisted by [`crate::system`]. [`shards::Bound`] and [`quota`] enforce the limits, `ttl` computes expiry
+//! times, and `rules` applies both to each write.
 
 mod clients;
 mod fields;
@@ -23,7 +23,7 @@ use std::str::FromStr;
 /// The longest name.
 const NAME_BYTES_MAX: usize = 64;
 
-/// What was said about one. Zeros are for what was not.
+/// The definition of one namespace. A limit of zero means unlimited.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Namespace {
     /// Its number, which `SELECT` takes.
@@ -50,7 +50,7 @@ pub struct Namespace {
     pub retention: Vec<Retention>,
 }
 
-/// How long keys may live that begin in a certain way.
+/// The maximum TTL for keys with a given prefix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// How they begin.
@@ -97,7 +97,7 @@ impl Namespace {
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         let Some(field) = FIELDS.iter().find(|field| field.name.eq_ignore_ascii_case(name)) else {
             let names: Vec<&str> = FIELDS.iter().map(|field| field.name).collect();
-            return Err(format!("a namespace has no '{name}'; it has {}", names.join(", ")));
+            return Err(format!("unknown namespace setting '{name}'; valid settings are {}", names.join(", ")));
         };
         field.change(self, value).map_err(|why| format!("{}: {why}", field.name))
     }
@@ -119,17 +119,17 @@ impl FromStr for Namespace {
     fn from_str(text: &str) -> Result<Namespace, String> {
         let mut words = text.split_ascii_whitespace();
         let number = words.next().and_then(|word| word.parse().ok());
-        let number = number.ok_or_else(|| format!("'{}' does not begin with the number of a database", text.trim()))?;
+        let number = number.ok_or_else(|| format!("'{}' must start with a database number", text.trim()))?;
         let mut namespace = Namespace::plain(Db(number));
         for word in words {
-            let (name, value) = word.split_once('=').ok_or_else(|| format!("'{word}': write setting=value"))?;
+            let (name, value) = word.split_once('=').ok_or_else(|| format!("'{word}': expected setting=value"))?;
             namespace.set(name, value)?;
         }
         Ok(namespace)
     }
 }
 
-/// Every namespace of which something was said, by number.
+/// All namespaces with a non-default definition, sorted by number.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Namespaces(Vec<Namespace>);
 
@@ -181,7 +181,7 @@ impl Namespaces {
     pub(crate) fn put(&mut self, namespace: Namespace) -> Result<(), String> {
         let twin = self.0.iter().find(|other| other.db != namespace.db && !other.name.is_empty() && other.name == namespace.name);
         if let Some(twin) = twin {
-            return Err(format!("namespace {} is called {} already", twin.db.0, twin.name));
+            return Err(format!("namespace {} is already named {}", twin.db.0, twin.name));
         }
         self.remove(namespace.db);
         if !namespace.is_plain() {
@@ -208,7 +208,7 @@ impl FromStr for Namespaces {
         for part in text.split([';', ',', '\n']).filter(|part| !part.trim().is_empty()) {
             let namespace: Namespace = part.parse()?;
             if namespaces.get(namespace.db).is_some() {
-                return Err(format!("namespace {} is there twice", namespace.db.0));
+                return Err(format!("namespace {} is defined twice", namespace.db.0));
             }
             namespaces.put(namespace)?;
         }
@@ -246,17 +246,17 @@ mod tests {
     #[test]
     fn what_is_wrong_is_said() {
         for (text, why) in [
-            ("shop", "does not begin with the number"),
-            ("1 name", "write setting=value"),
-            ("1 colour=red", "it has name, max-memory"),
+            ("shop", "must start with a database number"),
+            ("1 name", "expected setting=value"),
+            ("1 colour=red", "valid settings are name, max-memory"),
             ("1 name=5", "begins with a letter"),
-            ("1 name=a; 2 name=a", "namespace 1 is called a already"),
-            ("1 name=a; 1 name=b", "there twice"),
+            ("1 name=a; 2 name=a", "namespace 1 is already named a"),
+            ("1 name=a; 1 name=b", "defined twice"),
             ("1 max-keys=many", "max-keys: argument couldn't be parsed into an integer"),
             ("1 durability=often", "no durability"),
             ("1 eviction=often", "one of the following"),
             ("1 retention=user:", "prefix:seconds"),
-            ("1 retention=a:1+a:2", "there twice"),
+            ("1 retention=a:1+a:2", "defined twice"),
         ] {
             let error = text.parse::<Namespaces>().expect_err(text);
             assert!(error.contains(why), "{text}: {error}");

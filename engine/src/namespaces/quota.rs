@@ -1,9 +1,8 @@
-//! What each core uses of a namespace with limits, and what it may use next.
+//! Namespace quotas, divided among the workers.
 //!
-//! Cores share nothing while they work. Ten times a second, and before it refuses anything, a core says on the board what it uses of such a
-//! namespace, and takes its part of what nobody uses: what is used stays where it is, so skewed keys waste nothing. On one core a limit is
-//! exact; over several, keys and memory may pass it by what is written at the same moment, and the rate by what comes within a tenth of a
-//! second after another core has begun.
+//! Workers share nothing on the request path. Ten times per second, and before rejecting a request, a worker publishes its usage
+//! and takes a share of the unused quota, so skewed keys waste none. With one worker a limit is exact. With several, concurrent
+//! writes can exceed the key and memory limits, and the rate limit can be exceeded for 100 ms after another worker becomes active.
 
 use super::Namespace;
 use crate::mesh::slot_map::CoreId;
@@ -12,7 +11,7 @@ use shards::{Bound, Db, Full, Shard};
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// What one core uses of one namespace.
+/// One worker's usage of one namespace.
 #[derive(Clone, Copy, Debug, Default)]
 struct Use {
     keys: u64,
@@ -24,7 +23,7 @@ struct Use {
     is_short: bool,
 }
 
-/// What all cores use of the namespaces that have limits: theirs by core. On the board.
+/// The usage of each limited namespace by each worker, shared by all workers.
 #[derive(Debug, Default)]
 pub struct Uses(Mutex<HashMap<Db, Box<[Use]>>>);
 
@@ -36,7 +35,7 @@ impl Uses {
     }
 }
 
-/// One core's part of all limits.
+/// One worker's share of all quotas.
 #[derive(Debug)]
 pub struct Quotas {
     uses: Arc<Uses>,
@@ -56,7 +55,7 @@ pub struct Quotas {
     counts: Vec<Counts>,
 }
 
-/// How often a limit was felt.
+/// How often requests were throttled or rejected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// A client had to wait for its namespace's rate.
@@ -65,7 +64,7 @@ pub struct Counts {
     pub refusals: u64,
 }
 
-/// One core's part of what one namespace may use.
+/// One worker's share of one namespace's quota.
 #[derive(Debug)]
 pub struct Quota {
     limits: Namespace,
@@ -415,7 +414,7 @@ const RUN_LEN_MAX: usize = 16;
 /// Connections that are called in one turn.
 const CALLED_MAX: usize = 4;
 
-/// Lets so many requests pass in a second: each moves the moment up to which has been paid, and that may be ahead by a burst.
+/// A rate limiter. Each request advances a virtual time, which may run ahead of the clock by one burst.
 #[derive(Clone, Copy, Debug)]
 struct Meter {
     /// What one request takes, in ticks.

@@ -1,4 +1,4 @@
-//! What namespaces ask of a write: before it runs whether it may, and afterwards how long its keys live.
+//! Namespace rules for writes: quota checks before a command runs, and expiry times afterwards.
 
 use super::Namespace;
 use super::ttl::Before;
@@ -10,8 +10,8 @@ use shards::wire::{Args, Proto, Span};
 use shards::{Db, Deadline, Full, number};
 use std::collections::HashMap;
 
-const TOO_MANY_KEYS: &[u8] = b"-OOM command not allowed when its namespace has 'max-keys' keys.\r\n";
-const TOO_MUCH_MEMORY: &[u8] = b"-OOM command not allowed when the keys of its namespace take more than its 'max-memory'.\r\n";
+const TOO_MANY_KEYS: &[u8] = b"-OOM command not allowed when the namespace has reached 'max-keys'.\r\n";
+const TOO_MUCH_MEMORY: &[u8] = b"-OOM command not allowed when the namespace's used memory > 'max-memory'.\r\n";
 const TOO_LARGE: &[u8] = b"-ERR value is larger than the 'max-value-size' of its namespace\r\n";
 
 /// Whether a command may put more into its namespace, or into another, than was there.
@@ -24,7 +24,7 @@ pub(crate) fn adds_to(command: &Command, args: Args<'_>, keys: &[DbKey]) -> bool
     adds(command) && (command.name != "smove" || keys.iter().any(|(_, key)| **key == *args.get(2)))
 }
 
-/// A key of a namespace, as a request says it.
+/// A database and a key borrowed from a request.
 type KeyAt<'a> = (Db, &'a [u8]);
 
 /// The keys that a command may make.
@@ -35,7 +35,7 @@ fn made<'a>(command: &Command, args: Args<'a>, db: Db) -> Vec<KeyAt<'a>> {
     keys
 }
 
-/// A key whose namespace has rules for how long it lives, and what was known of it before it was written.
+/// A key subject to TTL rules, with its state before the write.
 struct Ruled {
     key: DbKey,
     before: Before,

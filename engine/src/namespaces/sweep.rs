@@ -1,5 +1,4 @@
-//! Walks through a namespace's keys, a few at a time, for rules that hold for keys which are there already: [`Core::erase_some`] removes those that
-//! begin in a certain way, [`Core::retain_some`] gives others the deadlines that its retention wants.
+//! Incremental scans of a namespace's existing keys, to erase a prefix or to apply retention rules.
 
 use super::ttl::Before;
 use crate::mesh::slot_map::CoreId;
@@ -12,7 +11,7 @@ use shards::{Db, Kind};
 /// Keys that are looked at in one go. At about 100 ns each this is a twentieth of a millisecond.
 const KEYS_PER_STEP: usize = 512;
 
-/// What one core has erased in one step.
+/// The result of one erase step on one worker.
 #[derive(Clone, Copy, Debug)]
 pub struct Erased {
     /// Who.
@@ -27,7 +26,7 @@ pub struct Erased {
     pub held: u64,
 }
 
-/// How far the walk is that retention makes for ever.
+/// The position of the continuous retention scan.
 #[derive(Debug, Default)]
 pub(crate) struct RetentionScan {
     db: Db,

@@ -1,12 +1,12 @@
-//! How long keys live in namespaces that have rules for it.
+//! Default TTLs and retention rules.
 //!
-//! A rule becomes a deadline like any other when a key is written. So log, snapshots, backups and replicas know it, and nothing that reads
-//! them has to know the rule.
+//! A rule becomes an ordinary expiry time when a key is written, so the WAL, snapshots, backups and replicas need not know the
+//! rule.
 
 use super::Namespace;
 use shards::Deadline;
 
-/// What was known of a key before a command wrote to it.
+/// A key's state before a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Before {
     /// It was not there.

@@ -1,4 +1,4 @@
-//! What a server says when it starts: everything an operator would otherwise have to ask.
+//! The startup banner.
 
 use crate::auth::Protection;
 use crate::config::args::{human_bytes, ranges};
@@ -30,12 +30,12 @@ fn protection(Server { shared, settings, .. }: &Server) -> Option<Protection> {
 /// Describes what a crash can lose.
 fn durability(settings: &Settings) -> String {
     let ladder = settings.ladder();
-    let Some(dir) = &settings.dir else { return "none: a restart forgets everything".to_owned() };
+    let Some(dir) = &settings.dir else { return "none: all data is lost on restart".to_owned() };
     let means = match ladder.default_level() {
-        Level::None => "what was written since the last snapshot may be lost".to_owned(),
-        Level::Periodic { ms } => format!("a crash may take back the last {ms} ms"),
-        Level::Every { n } => format!("a crash may take back the last {n} writes of each core"),
-        Level::Batch => "nothing acknowledged is ever lost".to_owned(),
+        Level::None => "a crash loses the writes since the last snapshot".to_owned(),
+        Level::Periodic { ms } => format!("a crash can lose the last {ms} ms of writes"),
+        Level::Every { n } => format!("a crash can lose the last {n} writes of each core"),
+        Level::Batch => "acknowledged writes survive a crash".to_owned(),
     };
     format!("{ladder} in {}: {means}", dir.display())
 }
@@ -61,22 +61,22 @@ pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> Str
     if !missing.is_empty() {
         line("without", missing.join(", "));
     }
-    line("cores", format!("{} (processors {})", settings.cpus.len(), ranges(&settings.cpus)));
+    line("cores", format!("{} (CPUs {})", settings.cpus.len(), ranges(&settings.cpus)));
     line("listening", format!("{} port {}", settings.bind.join(" and "), settings.port));
     if let Some(path) = &settings.unix_socket {
         line("", format!("unix socket {}", path.display()));
     }
     if let Some(first) = settings.cluster_port_first {
         let last = first + settings.cpus.len() as u16 - 1;
-        line("cluster", format!("one port a core, {first} to {last}: a cluster client needs no hop"));
+        line("cluster", format!("one port per core, {first} to {last}"));
     }
     if let Some(first) = http.first() {
-        line("http", format!("http://{first} shows what there is"));
+        line("http", format!("http://{first}"));
     }
     if let Some(first) = grpc.first() {
         line("grpc", format!("{first}: kvstore.v1.KVStore"));
     }
-    line("memory", format!("at most {}, then {}", human_bytes(settings.memory_bytes_max), settings.policy.name()));
+    line("memory", format!("limit {}, eviction policy {}", human_bytes(settings.memory_bytes_max), settings.policy.name()));
     line("durability", durability(&machine.shared.settings.get(settings)));
     line("password", protection.as_ref().map_or_else(|| "unknown until the stored users are loaded".to_owned(), Protection::to_string));
     protection.iter().flat_map(Protection::warnings).for_each(|warning| line("WARNING", warning.clone()));

@@ -10,9 +10,9 @@ fn a_namespace_is_made_selected_changed_and_dropped() {
         a> NAMESPACE CREATE shop max-keys 100
         = :1
         a> NAMESPACE CREATE shop DB 5
-        = -ERR namespace 1 is called shop already
+        = -ERR namespace 1 is already named shop
         a> NAMESPACE CREATE other DB 1
-        = -ERR namespace 1 is called shop already
+        = -ERR namespace 1 is already named shop
         a> SELECT shop
         = +OK
         a> SET key value
@@ -22,7 +22,7 @@ fn a_namespace_is_made_selected_changed_and_dropped() {
         b> GET key
         = \"value\"
         b> NAMESPACE CONFIG shop max-keys 5 max-colours 2
-        = -ERR a namespace has no 'max-colours'; it has name, …
+        = -ERR unknown namespace setting 'max-colours'; valid settings are name, …
         b> NAMESPACE CONFIG shop name store max-memory 1mb
         = +OK
         b> CONFIG GET namespaces
@@ -84,7 +84,7 @@ fn a_full_namespace_refuses_writes_and_others_go_on() {
             a> SET other:2 z
             = +QUEUED
             a> EXEC
-            = -… command not allowed when its namespace has 'max-keys' keys.
+            = -… command not allowed when the namespace has reached 'max-keys'.
             a> MULTI
             = +OK
             a> RENAME key:1 other:2
@@ -92,7 +92,7 @@ fn a_full_namespace_refuses_writes_and_others_go_on() {
             a> SET key:1 x
             = +QUEUED
             a> EXEC
-            = -… command not allowed when its namespace has 'max-keys' keys.
+            = -… command not allowed when the namespace has reached 'max-keys'.
             a> MULTI
             = +OK
             a> RENAME key:1 other:2

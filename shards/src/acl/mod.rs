@@ -1,8 +1,8 @@
-//! What a user may do: which commands, on which keys, channels and databases, in the rules that `ACL SETUSER` takes.
+//! ACL permissions: the commands, keys, channels and databases that a user may access, in `ACL SETUSER` syntax.
 //!
-//! [`Permissions::check`] is the one place that decides. Whoever is about to run a command for somebody asks it: a connection, a
-//! transaction when a command is queued and again when it runs, a script for each call. It knows the command table and nothing of
-//! names, passwords or connections, and a request that was allowed once is allowed for as long as the rights are the same.
+//! [`Permissions::check`] makes every decision. It is called for each request, for a transaction's commands both when queued and
+//! when executed, and for each call from a script. It depends only on the command table and the permissions, not on usernames,
+//! passwords or connections.
 
 mod ordered;
 mod reach;
@@ -18,7 +18,7 @@ use selector::Selector;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-/// What a user may do. A request is allowed if any one selector allows all of it.
+/// A user's permissions. A request is allowed if any one selector allows all of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Permissions {
     /// What rules outside of parentheses change.
@@ -29,7 +29,7 @@ pub struct Permissions {
     roles: Vec<(Box<[u8]>, Arc<Permissions>)>,
 }
 
-/// Why a request is refused.
+/// The reason a request is denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Denial {
     /// A database that it looks into or changes.
@@ -46,7 +46,7 @@ pub enum Denial {
     Setting(usize),
 }
 
-/// Why a rule is refused, in the words of Redis.
+/// The Redis-compatible error text for an invalid rule.
 pub type BadRule = &'static str;
 
 /// A command or a category that does not exist.
@@ -242,7 +242,7 @@ impl Denial {
             (Denial::Command, _) => {
                 [b"User ", user, b" has no permissions to run the '", command.full_name.as_bytes(), b"' command"].concat()
             }
-            (Denial::Setting(_), _) => [b"User ", user, b" has no permissions to change settings about who may use the server"].concat(),
+            (Denial::Setting(_), _) => [b"User ", user, b" has no permissions to change authentication settings"].concat(),
             (Denial::Database(_), None) => b"No permissions to access database".to_vec(),
             (Denial::Database(Reach::All), _) => [b"User ", user, b" has no permissions to access all databases"].concat(),
             (Denial::Database(_), Some(db)) => [b"User ", user, b" has no permissions to access database ", db].concat(),

@@ -1,13 +1,12 @@
-//! A map whose entries keep the order in which they came: rules are told and saved in the order in which they were given.
+//! An insertion-ordered map, because ACL rules are listed and saved in the order they were given.
 //!
-//! One request may bring hundreds of thousands of rules. So finding, adding and removing an entry costs a few comparisons for each doubling
-//! of their number, and no entry is ever moved.
+//! One request can contain hundreds of thousands of rules, so lookup, insertion and removal are O(log n).
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 
-/// See the head of this file. Keys stand in it twice, so they should be small or shared.
+/// An insertion-ordered map. Keys are stored twice, so they should be small or reference-counted.
 #[derive(Clone, Debug)]
 pub struct OrderedMap<K, V> {
     /// By the number that each was given when it came.

@@ -1,11 +1,11 @@
-//! Which databases a request looks into or changes, whatever its keys: what `db=` rules are held against.
+//! The databases that a request accesses, for checking `db=` rules.
 
 use crate::Db;
 use crate::command::{Command, Handler, keys_of};
 use crate::number;
 use crate::wire::Args;
 
-/// A database that a request reaches.
+/// The database, or all databases, that a request accesses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
     /// The one that its connection has selected.
@@ -16,7 +16,7 @@ pub enum Reach {
     All,
 }
 
-/// What a word means by which a request names a database. Whoever runs the request must understand it in the same way.
+/// Resolves a database name or number. It must agree with how the command resolves it.
 pub type Find<'a> = &'a dyn Fn(&[u8]) -> Option<Db>;
 
 /// The database of this number: what a word means where databases have no names.

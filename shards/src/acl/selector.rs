@@ -1,7 +1,6 @@
-//! One selector: commands, databases, key patterns and channel patterns that are allowed together.
+//! An ACL selector: commands, databases, key patterns and channel patterns that are allowed together.
 //!
-//! Rules of commands are kept as they were said, in order and without those that a later one made void, because they are shown and
-//! saved in these words; what counts is the set that they came to.
+//! Command rules are stored in order, minus superseded ones, for listing and saving. Checks use the resulting bit set.
 
 use super::{BadRule, Denial, Find, OrderedMap, Reach, SYNTAX, UNKNOWN_COMMAND, channels_of, prefix_of};
 use crate::Db;
@@ -39,14 +38,14 @@ pub(super) struct Selector {
     dbs: Option<Vec<Db>>,
 }
 
-/// What may be done with the keys that a pattern matches.
+/// The access granted to keys that match a pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Access {
     reads: bool,
     writes: bool,
 }
 
-/// Commands by their numbers.
+/// A bit set indexed by command number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct CommandSet(Box<[u64]>);
 

@@ -1,8 +1,8 @@
-//! What a snapshot's file says, and how a shard is walked to write one.
+//! The snapshot file format, and the shard scan that produces it.
 //!
-//! A file is a run of items in blocks (see `docs/log.md`), each block whole items: for each partition a
-//! [`SnapshotItem::SectionStart`], its records, a [`SnapshotItem::SectionEnd`] with their count and digest; or a
-//! [`SnapshotItem::Void`], if it was begun again. The walk gives the records, whoever writes the file the rest.
+//! A file is a sequence of blocks of whole items. Each partition has a [`SnapshotItem::SectionStart`], its records, and a
+//! [`SnapshotItem::SectionEnd`] with their count and digest, or a [`SnapshotItem::Void`] if its scan restarted. The scan emits the
+//! records and the file writer adds the rest.
 
 mod walk;
 
@@ -23,7 +23,7 @@ pub const RECORD_BYTES_WHOLE_MAX: usize = 1024 * 1024;
 /// Length of a slice.
 pub const SLICE_BYTES: usize = 256 * 1024;
 
-/// One item of a snapshot's file, read in place.
+/// One item of a snapshot file, borrowed from its block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SnapshotItem<'a> {
     /// A partition's records follow.
@@ -182,7 +182,7 @@ impl<'a> SnapshotItem<'a> {
             return Ok(None);
         }
         let mut left = *block;
-        let item = take(&mut left).ok_or_else(|| LogError::new(0, "not an item of a snapshot, in a block whose checksum holds"))?;
+        let item = take(&mut left).ok_or_else(|| LogError::new(0, "invalid snapshot item in a block with a valid checksum"))?;
         *block = left;
         Ok(Some(item))
     }
@@ -261,7 +261,7 @@ fn run<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(taken)
 }
 
-/// How much of a key a record has that was read back.
+/// Whether a loaded record is a whole value or part of one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extent {
     /// All of it.
@@ -274,7 +274,7 @@ pub enum Extent {
     Next,
 }
 
-/// A record that was read back.
+/// A record read from a snapshot.
 #[derive(Clone, Copy, Debug)]
 pub struct Loaded<'a> {
     /// Its database.
@@ -286,9 +286,9 @@ pub struct Loaded<'a> {
 }
 
 /// Why a part is refused.
-const PART_ASTRAY: &str = "a part of a collection that does not follow the one before";
+const PART_ASTRAY: &str = "collection part is out of sequence";
 
-/// Puts slices together, and proves that parts belong together. Keeps at most one record.
+/// Reassembles sliced records and validates the order of collection parts. Buffers at most one record.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Assembly {
     db: Db,
@@ -297,7 +297,7 @@ pub(crate) struct Assembly {
     parts: Option<Parts>,
 }
 
-/// A collection of which not all parts have come.
+/// A partially read collection.
 #[derive(Clone, Debug)]
 struct Parts {
     db: Db,
@@ -312,7 +312,7 @@ struct Parts {
 impl Assembly {
     /// The record that ends with this item, if one does. Items that are no records give none.
     pub(crate) fn add<'s>(&'s mut self, item: &SnapshotItem<'s>) -> Result<Option<(Db, Record<'s>, Extent)>, LogError> {
-        let not_one = |MalformedRecord| LogError::new(0, "a record that is none, in a block whose checksum holds");
+        let not_one = |MalformedRecord| LogError::new(0, "malformed record in a block with a valid checksum");
         match *item {
             SnapshotItem::Record { db, bytes } => Ok(Some((db, Record::check(bytes).map_err(not_one)?, Extent::Whole))),
             SnapshotItem::Part { db, total, offset, bytes } => {
@@ -329,7 +329,7 @@ impl Assembly {
                 }
                 let len = self.bytes.len() as u64;
                 if offset != len || (db, total) != (self.db, self.total) || bytes.is_empty() || bytes.len() as u64 > total - len {
-                    return Err(LogError::new(0, "a piece of a record that does not follow the one before"));
+                    return Err(LogError::new(0, "record slice is out of sequence"));
                 }
                 self.bytes.extend_from_slice(bytes);
                 if (self.bytes.len() as u64) < total {
@@ -387,7 +387,7 @@ impl Assembly {
     }
 }
 
-/// Counts a section's records as they are read back, and says whether they are those that were written.
+/// Verifies a section's record count and digest while it is read.
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
     assembly: Assembly,
@@ -407,7 +407,7 @@ impl Tally {
             SnapshotItem::SectionEnd { count, digest, .. } => {
                 let is_right = !self.assembly.is_open() && (count, digest) == (self.count, self.digest);
                 *self = Tally::default();
-                return if is_right { Ok(None) } else { Err(LogError::new(0, "a section that does not hold what its end says")) };
+                return if is_right { Ok(None) } else { Err(LogError::new(0, "section record count or digest mismatch")) };
             }
             SnapshotItem::Library { .. } | SnapshotItem::System { .. } => return Ok(None),
             _ => {
@@ -454,7 +454,7 @@ impl Shard {
     /// If it is not a record, or of a database that there is not, or not what follows the one before. Nothing was put then.
     pub fn load(&mut self, loaded: &Loaded<'_>, key: Option<Key<'_>>, now: u64) -> Result<(), LogError> {
         let Loaded { db, bytes: record, extent } = *loaded;
-        let not_one = |MalformedRecord| LogError::new(0, "a record that is none, in a block whose checksum holds");
+        let not_one = |MalformedRecord| LogError::new(0, "malformed record in a block with a valid checksum");
         if db.0 >= self.db_count() {
             let why = format!("a record of database {}, and there are {}: set `databases` as it was", db.0, self.db_count());
             return Err(LogError { place: 0, why: why.into() });
@@ -470,7 +470,7 @@ impl Shard {
                 Ok(())
             }
             Extent::Next if self.import_more(db, &key, Record::check(record).map_err(not_one)?, now) => Ok(()),
-            Extent::Next => Err(LogError::new(0, "elements that do not belong to the collection before them")),
+            Extent::Next => Err(LogError::new(0, "collection part does not match the preceding collection")),
         }
     }
 

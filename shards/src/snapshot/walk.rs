@@ -1,13 +1,11 @@
-//! One partition's records as they were at one moment, given away piece by piece while commands go on.
+//! An incremental, point-in-time scan of one partition, interleaved with commands.
 //!
-//! Nothing is copied ahead. Each record leaves once: when the walk comes to it, or, if something is about to change or
-//! remove it before that, at that moment, as it still is. Keys that were met in this way are remembered until the
-//! partition is done, so that what they have become is not given as well. Memory follows what changes during one
-//! partition's walk, never the whole.
+//! Each record is emitted once: when the scan reaches it, or just before a command modifies or deletes it. Keys emitted early are
+//! remembered until the partition is done, so that their new values are skipped. Extra memory is proportional to the changes during
+//! one partition's scan.
 //!
-//! Long records leave slice by slice, large collections part by part: the same walk once more, over their elements
-//! ([`crate::collection::snapshot_cursor`]). One that is about to change or to go before the walk comes to it begins to leave then, and
-//! takes its turn.
+//! Long records are emitted in slices, and large collections in parts by the same algorithm over their elements
+//! ([`crate::collection::snapshot_cursor`]). A collection modified before the scan reaches it starts its cursor then and is queued.
 
 use super::{RECORD_BYTES_WHOLE_MAX, SLICE_BYTES, SnapshotItem, digest_of_part, place_of, put_record};
 use crate::collection::LargeId;
@@ -29,7 +27,7 @@ pub(crate) const NOT_WALKING: u16 = u16::MAX;
 /// Entries looked at together, so that their records are on their way before the first is read.
 const ENTRIES_AHEAD: usize = 16;
 
-/// How a step of a walk ended.
+/// The outcome of one scan step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
     /// There is more.
@@ -46,7 +44,7 @@ pub enum Step {
     Restart,
 }
 
-/// A walk under way.
+/// The state of a scan in progress.
 pub(crate) struct Walk {
     partition: PartitionId,
     /// Records over by then are left out.
@@ -69,7 +67,7 @@ pub(crate) struct Walk {
     is_overturned: bool,
 }
 
-/// A long record on its way out.
+/// A long record that is being emitted in slices.
 struct Long {
     db: Db,
     key: Box<[u8]>,
@@ -79,7 +77,7 @@ struct Long {
     digest: RecordDigest,
 }
 
-/// A large collection on its way out. What becomes of it, or of its key, does not matter.
+/// A large collection that is being emitted in parts, unaffected by later changes to it or its key.
 struct Collection {
     db: Db,
     id: LargeId,

@@ -1,13 +1,13 @@
-//! A file of blocks, read from the front: a snapshot's. Unlike a stream it was finished before anybody called it one, so
-//! whatever is not right in it is damage.
+//! Sequential reader for snapshot blocks. A snapshot file is complete before it is used, so unlike in a WAL, any invalid block
+//! means corruption.
 
 use super::frame::{FrameHeader, FrameKind, Sight, frame_bytes, look};
 use super::{LogError, SEGMENT_HEADER_BYTES, SegmentHeader};
 
-/// Takes a block: its header and payload. May refuse it.
+/// A callback that receives a block's header and payload, and may reject them.
 pub type TakeBlock<'a> = dyn FnMut(&FrameHeader, &[u8]) -> Result<(), LogError> + 'a;
 
-/// Reads one file, block after block.
+/// An incremental parser for one file of blocks.
 #[derive(Debug)]
 pub struct Blocks {
     seed: u32,
@@ -49,7 +49,7 @@ impl Blocks {
     /// # Errors
     /// If it ends within a block.
     pub fn finish(self) -> Result<(), LogError> {
-        if self.kept.is_empty() { Ok(()) } else { Err(LogError { place: self.at, why: "a block that is cut off".into() }) }
+        if self.kept.is_empty() { Ok(()) } else { Err(LogError { place: self.at, why: "truncated block".into() }) }
     }
 
     fn walk(&mut self, bytes: &[u8], take: &mut TakeBlock<'_>) -> Result<usize, LogError> {
@@ -59,13 +59,13 @@ impl Blocks {
             let (header, payload) = match look(&bytes[used..], self.seed) {
                 Sight::Frame(header, payload) => (header, payload),
                 Sight::Beginning(_) => break,
-                Sight::Nothing => return refused("a block whose checksum does not hold"),
+                Sight::Nothing => return refused("block checksum mismatch"),
             };
             if header.kind()? != FrameKind::Block {
-                return refused("not a block");
+                return refused("invalid block header");
             }
             if header.at != self.at || header.first_lsn.0 != self.number {
-                return refused("a block that belongs elsewhere");
+                return refused("misplaced block");
             }
             let step = frame_bytes(payload.len(), self.align_bytes);
             if step > bytes.len() - used {
@@ -159,6 +159,6 @@ mod tests {
         let (first, second) = bytes[SEGMENT_HEADER_BYTES..].split_at_mut(512);
         first.swap_with_slice(second);
         let error = read(&bytes, 512).unwrap_err();
-        assert_eq!((error.place, &*error.why), (header.to_bytes().len() as u64, "a block that belongs elsewhere"));
+        assert_eq!((error.place, &*error.why), (header.to_bytes().len() as u64, "misplaced block"));
     }
 }

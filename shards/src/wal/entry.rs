@@ -1,16 +1,17 @@
-//! One change of a stream's state: which partition and database it touches, when, and what is done.
+//! The encoding of WAL entries.
 //!
-//! `bytes varint | tag u8 | partition u16 | db varint | clock varint | [part] | body`, where `bytes` counts what follows it
-//! and `clock` is what the entry's clock lies ahead of its frame's. A tag's low nibble says what the body is; a bit each,
-//! whether a part is there and whether the next entry belongs to the same group. A group is in one frame, so that it is
-//! there or not as a whole.
+//! `bytes varint | tag u8 | partition u16 | db varint | clock varint | [part] | body`
+//!
+//! `bytes` is the length of the rest, and `clock` is an offset from the frame's clock. The tag's low nibble is the body type. One
+//! more bit marks a cross-shard part, and another that the group continues with the next entry. A group never spans frames, which
+//! makes it atomic.
 
 use super::frame::FrameHeader;
 use super::{LogError, Lsn, varint};
 use crate::key::Db;
 use crate::wire::{Args, Span};
 
-/// One entry, read in place.
+/// One WAL entry, borrowed from its frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry<'a> {
     /// Where its keys are; [`super::PARTITION_ALL`] for every partition of the stream.
@@ -27,7 +28,7 @@ pub struct Entry<'a> {
     pub body: Body<'a>,
 }
 
-/// What an entry does.
+/// The operation that an entry records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Body<'a> {
     /// Runs a command again.
@@ -48,7 +49,7 @@ pub enum Body<'a> {
     Tick,
 }
 
-/// What happens to a command over several cores of which some core's share is missing after a crash.
+/// How recovery treats a cross-shard command when one of its parts is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum PartMode {
     /// Its shares are left out, alone: nobody has seen them, because their keys were held until all were durable.
@@ -57,7 +58,7 @@ pub enum PartMode {
     Cut,
 }
 
-/// One core's share of a command over several.
+/// One worker's part of a cross-shard command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Part<'a> {
     /// The core that began the command.
@@ -70,7 +71,7 @@ pub struct Part<'a> {
     pub participants: Cores<'a>,
 }
 
-/// Core numbers, as they are stored.
+/// An encoded list of worker numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cores<'a> {
     bytes: &'a [u8],
@@ -100,7 +101,7 @@ impl<'a> Cores<'a> {
     }
 }
 
-/// A command's arguments, its name first, as they are stored.
+/// A command's encoded name and arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Words<'a> {
     bytes: &'a [u8],
@@ -293,7 +294,7 @@ pub fn appended(payload: &[u8], count: u32, clock_base_ms: u64) -> Entries<'_> {
     Entries { payload, left: payload, next: Lsn(0), count, clock_base_ms }
 }
 
-/// See [`entries`].
+/// An iterator over a frame's entries; see [`entries`].
 #[derive(Clone, Debug)]
 pub struct Entries<'a> {
     payload: &'a [u8],
@@ -312,11 +313,11 @@ impl<'a> Iterator for Entries<'a> {
         let place = self.payload.len() - self.left.len();
         if self.count == 0 {
             let is_over = std::mem::take(&mut self.left).is_empty();
-            return (!is_over).then(|| Err(LogError::new(place, "bytes behind the last entry of a frame")));
+            return (!is_over).then(|| Err(LogError::new(place, "trailing bytes after the last entry of a frame")));
         }
         let Some(entry) = take_bytes(&mut self.left).and_then(|bytes| read(bytes, self.clock_base_ms)) else {
             (self.count, self.left) = (0, &[]);
-            return Some(Err(LogError::new(place, "not an entry, in a frame whose checksum holds: written by a newer version?")));
+            return Some(Err(LogError::new(place, "invalid entry in a frame with a valid checksum; it may be from a newer version")));
         };
         let lsn = self.next;
         self.next = Lsn(lsn.0.wrapping_add(1));

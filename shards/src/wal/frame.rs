@@ -1,7 +1,7 @@
-//! What one write puts into a file: a header of 64 bytes, the stored payload, zeros up to the file's alignment.
+//! Frames, the unit of one write: a 64-byte header, the payload, and zero padding up to the file's alignment.
 //!
-//! A frame's checksum starts from its file's, covers the header behind it and the payload, and the header says where in
-//! the file it belongs: so a frame that ended up in another place or another file is told from the one that belongs there.
+//! The checksum is seeded per file and covers the rest of the header, including the frame's offset, and the payload. This detects
+//! misdirected writes.
 
 use super::{FRAME_HEADER_BYTES, LogError, Lsn};
 use rkyv::Portable;
@@ -11,7 +11,7 @@ use rkyv::rend::unaligned::{u32_ule, u64_ule};
 
 const MAGIC: [u8; 4] = *b"CWFR";
 
-/// As it is stored.
+/// The on-disk layout of a frame header.
 #[derive(Portable, CheckBytes)]
 #[bytecheck(crate = rkyv::bytecheck)]
 #[repr(C)]
@@ -34,7 +34,7 @@ struct Stored {
 const COVERED_AT: usize = 8;
 const _: () = assert!(size_of::<Stored>() == FRAME_HEADER_BYTES && align_of::<Stored>() == 1);
 
-/// What a frame is for.
+/// The type of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameKind {
     /// Entries of a stream.
@@ -49,7 +49,7 @@ pub enum FrameKind {
     Block,
 }
 
-/// What a frame is for, and how its payload is stored.
+/// A frame's type, compression and encryption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameFlags(u32);
 
@@ -112,7 +112,7 @@ impl FrameFlags {
     }
 }
 
-/// What its writer says of a frame.
+/// The header fields that the writer supplies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameSpec {
     /// Offset in the file.
@@ -133,7 +133,7 @@ pub struct FrameSpec {
     pub key_number: u32,
 }
 
-/// A frame's header whose checksum held.
+/// A decoded frame header with a valid checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "the fields of `FrameSpec`, and one more")]
 pub struct FrameHeader {
@@ -190,7 +190,7 @@ pub fn frame_bytes(stored_bytes: usize, align_bytes: u32) -> usize {
     (FRAME_HEADER_BYTES + stored_bytes).next_multiple_of(align_bytes as usize)
 }
 
-/// What bytes at a place look like.
+/// The result of trying to parse a frame at an offset.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Sight<'a> {
     /// A frame whose checksum holds, and its stored payload.
@@ -243,7 +243,7 @@ impl FrameHeader {
         let has_its_key = self.flags.have(FrameFlags::ENCRYPTED) == (self.key_number != 0);
         match self.flags.kind() {
             Some(kind) if self.flags.are_known() && is_as_said && has_its_key => Ok(kind),
-            _ => Err(LogError { place: self.at, why: "a frame of a newer version".into() }),
+            _ => Err(LogError { place: self.at, why: "frame written by a newer version".into() }),
         }
     }
 
@@ -272,13 +272,13 @@ pub fn read_block(bytes: &[u8], at: u64, number: u64, seed: u32) -> Result<(Fram
     let refused = |why: &'static str| Err(LogError { place: at, why: why.into() });
     match look(bytes, seed) {
         Sight::Frame(header, payload) => match header.kind()? {
-            _ if !header.flags.is_plain() => refused("a block that is compressed or encrypted, where none is"),
+            _ if !header.flags.is_plain() => refused("unexpected compressed or encrypted block"),
             FrameKind::Block if header.at == at && header.first_lsn.0 == number => Ok((header, payload)),
-            FrameKind::Block => refused("a block that belongs elsewhere"),
-            _ => refused("not a block"),
+            FrameKind::Block => refused("misplaced block"),
+            _ => refused("invalid block header"),
         },
-        Sight::Beginning(_) => refused("a block that is cut off"),
-        Sight::Nothing => refused("a block whose checksum does not hold"),
+        Sight::Beginning(_) => refused("truncated block"),
+        Sight::Nothing => refused("block checksum mismatch"),
     }
 }
 

@@ -1,7 +1,6 @@
-//! A snapshot's table of contents: which partition's records are where, from which entry on the log continues them, and
-//! where each stream's log begins that goes with it.
+//! The snapshot manifest: the location of each partition's records, and the LSNs at which WAL replay resumes.
 //!
-//! A folder without a manifest is no snapshot. It is written last, when everything it names is durable and was read back.
+//! It is written last, after all files are durable and verified. A directory without a manifest is not a snapshot.
 
 use super::opening::{from_file, to_file};
 use super::segment::SegmentKind;
@@ -27,7 +26,7 @@ pub struct Section {
     pub digest: u64,
 }
 
-/// What a snapshot consists of. One file, named [`super::MANIFEST_NAME`].
+/// A snapshot's table of contents, stored in the file [`super::MANIFEST_NAME`].
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Manifest {
     /// Its number; the greater, the later.
@@ -63,7 +62,7 @@ impl Manifest {
         let (header, archived) = from_file(SegmentKind::Manifest, bytes)?;
         match rkyv::from_bytes::<Manifest, rancor::Error>(archived) {
             Ok(manifest) if manifest.id == header.seq && manifest.node == header.node => Ok(manifest),
-            _ => Err(LogError::new(SEGMENT_HEADER_BYTES, "its checksum holds, but this version cannot read it")),
+            _ => Err(LogError::new(SEGMENT_HEADER_BYTES, "the checksum is valid, but this version cannot decode the contents")),
         }
     }
 }

@@ -1,10 +1,9 @@
-//! The bytes of a log and of snapshots, and what may be concluded from them.
+//! On-disk formats of the write-ahead log (WAL) and of snapshot containers, and the recovery decisions based on them.
 //!
-//! A *stream* is what one core wrote in one *generation* (one start of the server): entries, numbered from 1 by their
-//! [`Lsn`], in frames, one frame per write, in segments, one file each. Everything here is bytes in and values out: who
-//! writes when, and where files are, is the engine's. The words and the byte layouts are in `docs/log.md`.
+//! A *stream* is one worker's WAL in one *generation* (one run of the server). It consists of segment files, which hold frames, one
+//! per write, which hold entries numbered by [`Lsn`]. This module does no I/O. The layouts are in `docs/internals/file-formats.md`.
 //!
-//! Nothing read here is trusted before its checksum held, and nothing is refused without saying where and why.
+//! Checksums are verified before data is used, and every error has an offset and a reason.
 
 mod blocks;
 mod entry;
@@ -31,15 +30,15 @@ pub use segment::{
 use std::borrow::Cow;
 use std::fmt;
 
-/// The ordinal of an entry in its stream, from 1. Zero is before everything.
+/// A log sequence number within one stream. The first entry is 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Lsn(pub u64);
 
-/// One start of the server on a directory, from 1.
+/// The number of a server run on a data directory, starting at 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Generation(pub u64);
 
-/// What one core wrote in one generation.
+/// Identifies one worker's WAL in one generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct StreamId {
     /// When it was written.
@@ -54,7 +53,7 @@ impl fmt::Display for StreamId {
     }
 }
 
-/// Whose files these are: drawn by chance when a directory is first used.
+/// The random identity assigned to a new data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct NodeId(pub [u8; 16]);
 
@@ -67,7 +66,7 @@ pub const SEGMENT_HEADER_BYTES: usize = 4096;
 /// Length of a frame's header; the stored payload follows it.
 pub const FRAME_HEADER_BYTES: usize = 64;
 
-/// Why bytes were refused, and where.
+/// A decoding error and its offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogError {
     /// Offset of the first byte that is not understood, in whatever was being read.

@@ -1,8 +1,8 @@
-//! What a generation decided, at its birth, about those before it: where each of their streams ends, and which commands
-//! over several cores are left out.
+//! The generation manifest, which records recovery's decisions: where each earlier WAL ends, and which cross-shard commands are
+//! dropped.
 //!
-//! It is written before the generation's first segment. So whoever recovers later reads what was decided, and cannot
-//! decide differently: a tail that was cut once stays cut.
+//! It is written before the generation's first segment, so later recoveries repeat those decisions and a discarded tail stays
+//! discarded.
 
 use super::frame::{append_block, read_block};
 use super::segment::{SegmentHeader, SegmentKind};
@@ -10,7 +10,7 @@ use super::{Generation, LogError, NodeId, Plan, SEGMENT_HEADER_BYTES, StreamId};
 use crate::key::PARTITION_COUNT;
 use rkyv::rancor;
 
-/// One generation's birth record. One file, see [`super::opening_name`].
+/// The manifest of one generation, stored in the file named by [`super::opening_name`].
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct GenerationManifest {
     /// Whose.
@@ -53,7 +53,7 @@ impl GenerationManifest {
 }
 
 fn not_readable() -> LogError {
-    LogError::new(SEGMENT_HEADER_BYTES, "its checksum holds, but this version cannot read it")
+    LogError::new(SEGMENT_HEADER_BYTES, "the checksum is valid, but this version cannot decode the contents")
 }
 
 /// A file of one block.
@@ -87,7 +87,7 @@ pub(super) fn to_file(
 pub(super) fn from_file(kind: SegmentKind, bytes: &[u8]) -> Result<(SegmentHeader, &[u8]), LogError> {
     let (header, seed) = SegmentHeader::read(bytes)?;
     if header.kind != kind {
-        return Err(LogError::new(10, "another kind of file than its name says"));
+        return Err(LogError::new(10, "the file type does not match the file name"));
     }
     let rest = bytes.get(SEGMENT_HEADER_BYTES..).unwrap_or_default();
     let (_, payload) = read_block(rest, SEGMENT_HEADER_BYTES as u64, 0, seed)?;

@@ -1,14 +1,14 @@
-//! Which of what is left after a crash counts: the consistent cut through all streams.
+//! Computes a consistent cut across all WALs after a crash.
 //!
-//! A command over several cores is one part in each one's stream. Where a part is missing, the others must not count
-//! either: they are left out, alone if the keys were held until every part was durable, because then nobody has built on
-//! them; else their streams end there. An end removes the parts behind it, so this goes on until nothing changes.
+//! A cross-shard command has one part in each participant's WAL. If one is missing, the others must be discarded. If the keys
+//! stayed locked until all parts were durable, nothing depends on them and they are skipped individually. Otherwise each WAL is
+//! truncated at its part, which can orphan more parts, so the process repeats to a fixed point.
 
 use super::{Cores, Generation, Lsn, Part, PartMode, StreamId};
 use crate::Db;
 use std::collections::BTreeMap;
 
-/// A part that was found in a stream.
+/// A part of a cross-shard command found during a log scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundPart {
     /// Where.
@@ -87,7 +87,7 @@ impl FoundPart {
     }
 }
 
-/// What is decided.
+/// The end of each WAL and the parts to skip.
 #[derive(Clone, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Plan {
     /// The first Lsn of each stream that does not count.
@@ -96,7 +96,7 @@ pub struct Plan {
     pub dropped: Vec<(StreamId, u16, u64)>,
 }
 
-/// A command over several cores: generation, origin, number.
+/// Identifies a cross-shard command: generation, originating worker and number.
 type Name = (Generation, u16, u64);
 
 impl Plan {

@@ -1,18 +1,16 @@
-//! A stream's files, read from the front: which entries are there, and what the first byte that is not a frame means.
+//! Sequential WAL scan, and classification of the first invalid frame.
 //!
-//! Every frame says what was durable when it was written. So when a frame is missing, whether it was promised is known:
-//! if any later frame, or anybody else who would know, says that its entries were durable, this is *damage*, and nothing
-//! may go on without a person's decision; otherwise nobody was ever told of them, and the tail is *torn*, as a crash leaves
-//! it. The rule does not depend on how writes were scheduled.
+//! Each frame records the LSN that was durable when it was written. If a later frame or other evidence shows that a missing frame
+//! was durable, the WAL is *damaged* and needs an operator's decision. Otherwise the tail is *torn*, which is normal after a crash.
+//! The rule is independent of write scheduling.
 //!
-//! A file has its whole length before its first frame, and keeps it until something in the next file is durable or the stream has
-//! ended. So one that is shorter, where nothing follows it, was *cut*: not by a crash, and what it held nobody knows.
+//! A segment is preallocated and keeps its length until the next segment has durable data or the WAL is closed. A final segment
+//! that is shorter was therefore *cut* by something other than a crash, with unknown loss.
 
 use super::frame::{FrameHeader, FrameKind, Sight, frame_bytes, look};
 use super::{LogError, Lsn, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind};
 
-/// How a stream ends. `end` is the first Lsn that is not there, `segment` and `at` the file and the offset in it where its
-/// frame would be.
+/// How a WAL ends. `end` is the first missing LSN; `segment` and `at` locate where its frame would be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "said above, and where not, here")]
 pub enum Tail {
@@ -51,7 +49,7 @@ impl Tail {
     }
 }
 
-/// Where the first byte lies that is no frame, and what is behind it.
+/// The position of the first invalid frame, and what follows it.
 #[derive(Clone, Copy, Debug)]
 struct ScanFault {
     segment: u64,
@@ -62,7 +60,7 @@ struct ScanFault {
     seen: u64,
 }
 
-/// A file that is shorter than it was made.
+/// A segment that is shorter than its preallocated length.
 #[derive(Clone, Copy, Debug)]
 struct Cut {
     segment: u64,
@@ -77,7 +75,7 @@ pub fn retired_bytes(used: u64, room_bytes: u64, align_bytes: u32) -> u64 {
     if used >= room_bytes { used + u64::from(align_bytes) } else { used }
 }
 
-/// Reads one stream, segment after segment.
+/// An incremental parser for the segments of one WAL.
 #[derive(Debug)]
 pub struct Scan {
     /// Of the segment being read.
@@ -134,7 +132,7 @@ impl Scan {
     pub fn next_segment(&mut self, header: &SegmentHeader, seed: u32, take: &mut dyn FnMut(&FrameHeader, &[u8])) -> Result<(), LogError> {
         self.end_segment(take)?;
         if header.kind != SegmentKind::Log || header.seq != self.seq + 1 {
-            let why = format!("segment {} of the stream is missing: found {} instead", self.seq + 1, header.seq);
+            let why = format!("WAL segment {} is missing: found {} instead", self.seq + 1, header.seq);
             return Err(LogError { place: 0, why: why.into() });
         }
         self.ended = Some((self.seq, self.at));
@@ -273,7 +271,7 @@ impl Scan {
             return Ok(bytes);
         }
         let Some(end) = first.0.checked_add(u64::from(header.entry_count)) else {
-            return Err(LogError { place: self.at, why: "more entries than there can be numbers".into() });
+            return Err(LogError { place: self.at, why: "the entry count overflows the LSN".into() });
         };
         if let Some(trouble) = self.trouble.take() {
             self.stray_bytes += trouble.bytes;

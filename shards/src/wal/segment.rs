@@ -1,7 +1,6 @@
-//! The first block of every file: whose it is, what it holds, and what its frames' checksums start from. And the files'
-//! names.
+//! File names, and the header block of every data file: its owner, type and checksum seed.
 //!
-//! The block holds its header twice, so that one lost sector does not lose a file.
+//! The block holds two copies of the header, so a file survives the loss of one sector.
 
 use super::{Generation, LogError, NodeId, SEGMENT_HEADER_BYTES, StreamId};
 use crate::key::PARTITION_COUNT;
@@ -17,7 +16,7 @@ const VERSION: u16 = 1;
 /// Where the two copies are.
 const COPIES: [usize; 2] = [0, SEGMENT_HEADER_BYTES / 2];
 
-/// As it is stored.
+/// The on-disk layout of a file header.
 #[derive(Portable, CheckBytes)]
 #[bytecheck(crate = rkyv::bytecheck)]
 #[repr(C)]
@@ -46,7 +45,7 @@ const STORED_BYTES: usize = size_of::<Stored>();
 const CRC_AT: usize = STORED_BYTES - size_of::<u32>();
 const _: () = assert!(STORED_BYTES == 88 && align_of::<Stored>() == 1);
 
-/// What a file holds.
+/// The type of a data file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SegmentKind {
     /// A piece of a stream.
@@ -78,7 +77,7 @@ impl SegmentKind {
     }
 }
 
-/// A file's header. One block of [`SEGMENT_HEADER_BYTES`], written before anything else in the file, and never again.
+/// A file header: one block of [`SEGMENT_HEADER_BYTES`], written first and never modified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentHeader {
     /// What follows.
@@ -160,28 +159,27 @@ impl SegmentHeader {
 fn read_copy(bytes: &[u8]) -> Result<(SegmentHeader, u32), LogError> {
     let stored = bytes.get(..STORED_BYTES).ok_or_else(|| LogError::new(bytes.len(), "the file is too short for a header"))?;
     let seed = crc32c::crc32c(&stored[..CRC_AT]);
-    let stored = rkyv::access::<Stored, rancor::Failure>(stored).map_err(|_| LogError::new(0, "not a header"))?;
+    let stored = rkyv::access::<Stored, rancor::Failure>(stored).map_err(|_| LogError::new(0, "invalid file header"))?;
     if stored.magic != MAGIC {
-        return Err(LogError::new(0, "not a file of ours: it does not begin with CWSEGMT1"));
+        return Err(LogError::new(0, "not a Corewheel data file: it does not begin with CWSEGMT1"));
     }
     if stored.crc.to_native() != seed {
-        return Err(LogError::new(CRC_AT, "the header's checksum does not hold"));
+        return Err(LogError::new(CRC_AT, "header checksum mismatch"));
     }
     if stored.version.to_native() != VERSION {
-        return Err(LogError::new(8, "written by another version of the format"));
+        return Err(LogError::new(8, "unsupported format version"));
     }
-    let kind =
-        SegmentKind::of(stored.kind.to_native()).ok_or_else(|| LogError::new(10, "a kind of file that this version does not know"))?;
+    let kind = SegmentKind::of(stored.kind.to_native()).ok_or_else(|| LogError::new(10, "unknown file type"))?;
     if stored.partition_count.to_native() != PARTITION_COUNT {
-        return Err(LogError::new(20, "written with another number of partitions"));
+        return Err(LogError::new(20, "written with a different number of partitions"));
     }
     let partitions = stored.partition_first.to_native()..stored.partition_end.to_native();
     if partitions.start > partitions.end || partitions.end > PARTITION_COUNT {
-        return Err(LogError::new(16, "a range of partitions that there is not"));
+        return Err(LogError::new(16, "invalid partition range"));
     }
     let align_bytes = stored.align_bytes.to_native();
     if !align_bytes.is_power_of_two() || align_bytes as usize > SEGMENT_HEADER_BYTES || align_bytes < 64 {
-        return Err(LogError::new(72, "frames cannot be aligned like this"));
+        return Err(LogError::new(72, "invalid frame alignment"));
     }
     let generation = Generation(stored.generation.to_native());
     let header = SegmentHeader {
@@ -308,11 +306,11 @@ mod tests {
     #[test]
     fn files_of_other_versions_and_owners_are_refused_in_words() {
         for (at, value, why) in [
-            (8, 2, "written by another version of the format"),
-            (10, 9, "a kind of file that this version does not know"),
-            (18, 0, "a range of partitions that there is not"),
-            (20, 1, "written with another number of partitions"),
-            (73, 3, "frames cannot be aligned like this"),
+            (8, 2, "unsupported format version"),
+            (10, 9, "unknown file type"),
+            (18, 0, "invalid partition range"),
+            (20, 1, "written with a different number of partitions"),
+            (73, 3, "invalid frame alignment"),
         ] {
             let mut bytes = header().to_bytes();
             for copy in COPIES {

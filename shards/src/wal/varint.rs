@@ -1,5 +1,4 @@
-//! Unsigned numbers in as few bytes as they need: seven bits each, lowest first, the top bit says that more follow (LEB128,
-//! as in DWARF and WebAssembly). There is one form for each number; every other is refused.
+//! Unsigned LEB128 integers: seven bits per byte, least significant first. Non-canonical encodings are rejected.
 
 /// Longest form: 64 bits.
 pub(crate) const VARINT_BYTES_MAX: usize = 10;

@@ -1,10 +1,10 @@
-//! How names begin: whether a key is one of those that somebody wants to see.
+//! Key prefix matching for the access log.
 //!
-//! Asked for each key of each request where there is an access log, so most names are told apart by their first byte.
+//! It runs for every key of every request, so most keys are rejected by their first byte.
 
 use std::fmt;
 
-/// Some beginnings of names.
+/// A set of key prefixes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeyFilter {
     each: Vec<Box<[u8]>>,

@@ -1,11 +1,10 @@
-//! The audit log: who did what, from where, and what came of it, a line of JSON each.
+//! The audit log: one JSON line per action, with the user, client address and result.
 //!
-//! Logins, changes of settings, users, functions and replication, looks at what is kept of passwords, and what empties or stops the server. Cores hand lines to a thread with a bounded
-//! queue, so that no disk holds up a client; what finds no place in it is counted, and the next line says how many are missing. Passwords and
-//! values of secret settings are never in it.
+//! It records logins; changes to settings, users, functions and replication; reads of password hashes; flushes and shutdowns.
+//! Workers pass entries to a writer thread through a bounded queue, so a slow disk never blocks a client. Dropped entries are
+//! counted in the next line. Passwords and secret settings are never logged.
 //!
-//! The access log is a second one of these, with other entries: who read and wrote which keys, of those whose names begin as `access-log-prefixes`
-//! says. Values are never in it.
+//! The access log is a second instance. It records reads and writes of keys that match `access-log-prefixes`, without values.
 
 pub(crate) mod events;
 pub mod key_filter;
@@ -91,7 +90,7 @@ const TOLD_EXACTLY: &[&str] = &[
     "slowlog|reset",
 ];
 
-/// One thing that was done, or tried.
+/// One completed or attempted action.
 #[derive(Debug, Serialize)]
 pub struct Entry {
     /// When, in UTC.
@@ -116,7 +115,7 @@ fn is_zero(count: &u64) -> bool {
     *count == 0
 }
 
-/// What is handed to the thread that writes.
+/// A message to the writer thread.
 #[derive(Debug)]
 enum Line {
     Entry(Entry),
@@ -126,7 +125,7 @@ enum Line {
     End(Sender<()>),
 }
 
-/// Where cores put entries: on the board.
+/// The handle through which all workers submit entries.
 #[derive(Debug, Default)]
 pub struct Audit {
     entries: OnceLock<Sender<Line>>,
@@ -182,7 +181,7 @@ impl Audit {
         if let Some(entries) = self.entries.get()
             && entries.send_timeout(Line::Reopen, END_WITHIN).is_err()
         {
-            tracing::error!("a log of what was done could not be opened again: its disk is too slow");
+            tracing::error!("cannot reopen the audit or access log: its disk is too slow");
         }
     }
 
@@ -217,7 +216,7 @@ impl Audit {
     }
 }
 
-/// The thread that writes.
+/// The state of the writer thread.
 struct Writer {
     path: PathBuf,
     file: File,
@@ -236,12 +235,12 @@ impl Writer {
             match line {
                 Line::Entry(entry) => {
                     if let Err(error) = self.write(&entry) {
-                        tracing::error!(%error, "an entry of the audit log could not be written: {entry:?}");
+                        tracing::error!(%error, "cannot write audit log entry: {entry:?}");
                     }
                 }
                 Line::Reopen => match Writer::open(&self.path) {
                     Ok(writer) => self = writer,
-                    Err(error) => tracing::error!(%error, "{} could not be opened again", self.path.display()),
+                    Err(error) => tracing::error!(%error, "cannot reopen {}", self.path.display()),
                 },
                 Line::End(done) => {
                     let _ = self.file.sync_data();

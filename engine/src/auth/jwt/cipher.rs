@@ -1,4 +1,4 @@
-//! The signatures of JSON Web Tokens, checked by `ring`, which this program has anyway.
+//! JWT signature verification, backed by `ring`.
 
 use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::{Error, ErrorKind};

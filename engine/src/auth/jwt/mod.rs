@@ -1,7 +1,7 @@
-//! JSON Web Tokens: somebody whom the operator trusts has signed who the bearer is, for whom the token is meant and how long it holds.
+//! Authentication with JSON Web Tokens from a trusted issuer.
 //!
-//! Keys come from a file in the form in which issuers publish them, a JWK Set. The name in a token is that of a user here, whose rights are
-//! what they are. Time comes from whoever asks.
+//! The issuer's keys are read from a JWK Set file. A token names a local user and grants that user's permissions. The caller
+//! supplies the current time.
 
 mod cipher;
 
@@ -35,7 +35,7 @@ const MODULUS_BYTES: RangeInclusive<usize> = 256..=1024;
 const SUPPORTED: &str = "supported algorithms are HS256/384/512, RS256/384/512 and PS256/384/512 (2048 to 8192 bits), ES256, ES384 and \
                          EdDSA (Ed25519); ES512 is not supported";
 
-/// Whose tokens are taken, as an operator says it.
+/// The `jwt-*` settings and the keys loaded from them.
 #[derive(Clone, Debug)]
 pub struct JwtSettings {
     /// The issuer's keys, as a JWK Set.
@@ -67,7 +67,7 @@ impl JwtSettings {
             return Ok(());
         };
         if self.audiences.is_empty() {
-            return Err("jwt-audience must say for whom tokens are meant: those for another service would let in here".to_owned());
+            return Err("jwt-audience is required; without it, tokens issued for other services would be accepted".to_owned());
         }
         let keys = read(path).map_err(|why| format!("{}: {why}", path.display()))?;
         let mut epoch = [0; 16];
@@ -84,7 +84,7 @@ impl JwtSettings {
     }
 }
 
-/// An issuer's keys, and what a token must say besides.
+/// An issuer's keys and the claims that a token must carry.
 #[derive(Debug)]
 pub struct Trust {
     keys: Vec<Key>,
@@ -108,11 +108,11 @@ fn read(path: &Path) -> Result<Vec<Key>, String> {
     let mut text = Zeroizing::new(Vec::with_capacity(FILE_BYTES_MAX as usize + 1));
     File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut text)).map_err(|error| error.to_string())?;
     if text.len() as u64 > FILE_BYTES_MAX {
-        return Err(format!("it is longer than {FILE_BYTES_MAX} bytes"));
+        return Err(format!("the file exceeds {FILE_BYTES_MAX} bytes"));
     }
     // The parser's own words could quote a secret.
     let set: JwkSet =
-        serde_json::from_slice(text_file::strip_bom(&text)?).map_err(|error| format!("line {}: this is no JWK Set", error.line()))?;
+        serde_json::from_slice(text_file::strip_bom(&text)?).map_err(|error| format!("line {}: not a valid JWK Set", error.line()))?;
     let keys = set.keys.iter().filter_map(|jwk| Key::read(jwk).transpose()).collect::<Result<Vec<_>, _>>()?;
     if keys.is_empty() { Err(format!("no usable signing key; {SUPPORTED}")) } else { Ok(keys) }
 }
@@ -144,7 +144,7 @@ impl Key {
             return Ok(None);
         };
         if key.family() == AlgorithmFamily::Hmac && key.try_get_as_bytes().is_ok_and(|secret| secret.len() < SECRET_BYTES_MIN) {
-            return Err(format!("a secret has fewer than {SECRET_BYTES_MIN} bytes"));
+            return Err(format!("an HMAC secret is shorter than {SECRET_BYTES_MIN} bytes"));
         }
         Ok(Some(Key { id: common.key_id.clone(), algorithm: algorithm.and_then(Result::ok), key }))
     }

@@ -133,8 +133,8 @@ fn a_file_that_lets_in_nobody_or_anybody_is_refused() {
     let why = |keys: &str| load("refused", keys, |_| {}).unwrap_err().split_once(": ").unwrap().1.to_owned();
     assert!(why("").starts_with("no usable signing key"));
     assert!(why(r#"{"kty": "RSA", "use": "enc", "e": "AQAB", "n": "AQAB"}"#).starts_with("no usable signing key"));
-    assert_eq!(why(r#"{"kty": "oct", "k": "c2hvcnQ"}"#), "a secret has fewer than 32 bytes");
-    assert_eq!(why(r#""c2VjcmV0""#), "line 1: this is no JWK Set");
+    assert_eq!(why(r#"{"kty": "oct", "k": "c2hvcnQ"}"#), "an HMAC secret is shorter than 32 bytes");
+    assert_eq!(why(r#""c2VjcmV0""#), "line 1: not a valid JWK Set");
     assert!(load("audience", &secret_key(), |settings| settings.audiences.clear()).unwrap_err().contains("jwt-audience"));
     assert!(!format!("{:?}", load("shown", &secret_key(), |_| {})).contains(&text(SECRET)));
 }

@@ -310,7 +310,7 @@ fn a_missing_segment_is_an_error_and_a_newer_frame_is_no_damage() {
     let (third, third_seed) = SegmentHeader::read(&before.files[2]).unwrap();
     let mut scan = Scan::begin(&first, seed, Lsn(1));
     let refused = scan.next_segment(&third, third_seed, &mut |_, _| {}).unwrap_err();
-    assert_eq!(refused.why, "segment 1 of the stream is missing: found 2 instead");
+    assert_eq!(refused.why, "WAL segment 1 is missing: found 2 instead");
 
     let mut file = before.files[0].clone();
     let place = SEGMENT_HEADER_BYTES;
