@@ -1,1 +1,1 @@
-//! One file per boundary: wire, table, wheel, lane, ring, whole server.
+//! Microbenchmarks for the RESP codec, hash table and SPSC queue, an instruction counter, and the `floor` baseline server.

@@ -1,7 +1,7 @@
-//! The machine that turns: cores, lanes, the turn loop, and what holds a server together.
+//! The server runtime: worker event loops, networking, cross-shard execution, persistence and configuration.
 //!
-//! A [`runtime::core::Core`] is everything one thread owns. It talks to the machine through `netio::Kernel` only, so that the same
-//! core runs on io_uring, on epoll and in the simulator; and to other cores through [`mesh::channels::Mesh`] only.
+//! A [`runtime::core::Core`] is the state of one worker thread. It does I/O through `netio::Kernel`, so the same code runs on
+//! io_uring, on epoll and in the simulator. It sends requests to other workers through [`mesh::channels::Mesh`].
 
 pub mod auth;
 pub mod clock;

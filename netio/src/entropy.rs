@@ -1,4 +1,4 @@
-//! Chance from the machine, for seeds.
+//! Entropy from the operating system, for seeding RNGs.
 
 /// Sixty-four bits from the kernel's generator.
 pub(crate) fn machine_entropy() -> u64 {

@@ -1,9 +1,9 @@
-//! An eventfd: what any thread, and any signal handler, may ring to wake a core.
+//! An eventfd that any thread or signal handler can write to wake a worker.
 
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 
-/// See the module's head. Owned jointly by the core and everybody who may wake it.
+/// An eventfd shared by a worker and everything that may wake it.
 #[derive(Debug)]
 pub(crate) struct EventFd(OwnedFd);
 

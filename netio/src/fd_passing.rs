@@ -1,6 +1,6 @@
-//! A passage between two processes: messages in order, each with a socket if there is one to be passed on.
+//! An ordered message channel between two processes. Each message can carry a socket descriptor.
 //!
-//! The one that opens it gives the other end to a process that it starts. Whoever reads finds out when the other is gone.
+//! The creator passes the other end to a child process. A reader detects when the peer has exited.
 
 use rustix::net::{
     AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketFlags,
@@ -17,7 +17,7 @@ pub const MESSAGE_BYTES_MAX: usize = 16 * 1024;
 /// How long the other end may leave what it is told unread.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// One end. See the head of this file.
+/// One end of a descriptor-passing channel.
 #[derive(Debug)]
 pub struct FdChannel(OwnedFd);
 

@@ -1,9 +1,8 @@
-//! Listening sockets that the process before this one left: clients who connect while one server takes the place of another wait in them, and are
-//! refused by neither.
+//! Listening sockets inherited during a hot restart. New clients wait in their accept queues, so no connection is refused.
 //!
-//! Whoever is to end passes on [`listening`], calls [`leave`] and closes its own. Whoever comes calls [`inherit`] for each; from then on
-//! [`Kernel::listen`](crate::Kernel::listen) takes the one that stands at an address instead of opening another. If the process before had more
-//! cores, it had more sockets at an address than are asked for now: [`is_left`] tells, and they must be listened on as well.
+//! The old process sends the sockets returned by [`listening`], calls [`leave`] and closes its copies. The new process calls
+//! [`inherit`] for each, after which [`Kernel::listen`](crate::Kernel::listen) reuses the socket bound to an address instead of
+//! opening one. If the old process had more workers, [`is_left`] reports the surplus sockets, and the caller must listen on those too.
 
 use crate::address::bound_address;
 use crate::kernel::Listen;

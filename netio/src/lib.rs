@@ -1,18 +1,17 @@
-//! Bytes and the kernel: rings, sockets, files, buffers, clocks.
+//! Operating system I/O: sockets, files, buffers and clocks.
 //!
-//! Knows no key, no command and no shard. Everything the rest of the program does to the machine goes through
-//! [`Kernel`], which has three backends:
+//! This crate knows nothing about keys, commands or shards. Workers do their I/O through [`Kernel`], which has three backends:
 //!
-//! | backend | what it is for | what it promises beyond the trait |
+//! | Backend | Use | Properties |
 //! | --- | --- | --- |
-//! | [`Uring`] | the default, Linux 5.19 and newer | one system call per turn for all receives of all connections, no buffer for an idle one |
-//! | [`Epoll`] | machines and containers that refuse io_uring | at most 1.15 times the ring's CPU time per operation |
-//! | [`Sim`] | tests | the same seed and calls give the same history, time passes only when told |
+//! | [`Uring`] | Default, Linux 5.19 or later | One system call per event-loop iteration for all receives; idle connections hold no buffer |
+//! | [`Epoll`] | Where io_uring is unavailable | Targets at most 1.15 times the CPU per operation of io_uring |
+//! | [`Sim`] | Tests | Deterministic for a given seed; time advances only on request |
 //!
-//! All three keep the trait's promises alike: one suite of conformance cases is run on each. [`choose`] picks between
-//! the first two by trying, and says in one sentence why it had to step down. Nothing here panics over what a peer does, spins on an
-//! error, or grows without bound: receive buffers are a fixed pool, events per turn are bounded, and the only memory that follows the
-//! load is one slot per connection and the rests the core hands over.
+//! One conformance suite runs against all three. [`choose`] tries io_uring and reports the reason if it falls back to epoll.
+//!
+//! A peer cannot cause a panic, and errors do not cause busy loops. Receive buffers come from a bounded pool and events per iteration
+//! are bounded. Only the per-connection slots and the unsent output that the worker hands over grow with load.
 
 mod address;
 pub mod choice;

@@ -1,14 +1,14 @@
-//! Copies of a log: groups, membership, catch-up.
+//! A skeleton for log replication between nodes. The server does not use it; `PSYNC` replication is in the engine.
 //!
-//! Today this crate holds the boundary and the one thread behind it, so that what comes later has its place:
+//! It contains only [`carrier`], a thread that runs a glommio executor and communicates over bounded flume channels. The design rules
+//! are:
 //!
-//! - **Logic is pure.** Groups, elections and catch-up will take messages and give messages; they never see a socket,
-//!   a clock or a thread, and they name no client protocol. Of our crates they may name `shards::wal` only.
-//! - **[`carrier`] moves.** The replication shard is one thread that runs a glommio executor. It carries log entries and
-//!   snapshots between nodes with asynchronous streams and direct I/O, and talks to the cores over bounded flume channels at
-//!   control rate. The cores never run glommio, and the carrier never touches a record.
+//! - Membership, election and catch-up logic takes and returns messages. It uses no sockets, clocks, threads or client protocols,
+//!   and may depend only on `shards::wal`.
+//! - The carrier transports WAL entries and snapshots with asynchronous streams and direct I/O, and never accesses a record.
+//!   Workers never run glommio, and use the channels only for low-rate control messages.
 //!
-//! A carrier is stopped by a message and joined, never dropped: tasks left in an executor that exits would leak, and
-//! whoever waits for them would wait for ever.
+//! A carrier must be stopped with a message and joined, not dropped. Tasks left in an exiting executor would leak and their waiters
+//! would hang.
 
 pub mod carrier;

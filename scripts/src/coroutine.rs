@@ -1,10 +1,9 @@
-//! Where a script sits while it runs: a stack for C and one for Lua, so that the core can take a turn in the middle of it.
+//! Stackful coroutines that let a running script yield to the event loop.
 //!
-//! A script may be inside `pcall`, `table.sort` or a metamethod when it has to wait, and Lua 5.1 cannot leave those half-way. So it runs on
-//! a stack of its own, which is left as it is and returned to. Seats are kept and used again; making one costs some microseconds, taking a
-//! turn on it some nanoseconds.
+//! Lua 5.1 cannot yield inside `pcall`, `table.sort` or a metamethod, so each script runs on its own C stack and Lua thread.
+//! Coroutines are pooled: creating one takes microseconds, while switching to one takes nanoseconds.
 //!
-//! What must hold: a stack that was left in the middle is always returned to, until the script's end. [`Run`](crate::Run) sees to that.
+//! Invariant: a suspended coroutine is always resumed until its script ends. [`Run`](crate::Run) enforces this.
 
 use std::cell::{Cell, UnsafeCell};
 use std::ptr::NonNull;
@@ -32,44 +31,44 @@ const BUFFER_KEPT_BYTES_MAX: usize = 1 << 20;
 /// Instructions between two questions to the host whether to go on.
 pub const PULSE_INSTRUCTIONS: i32 = 10_000;
 
-/// Why a seat gave the turn back.
+/// Why a coroutine yielded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pause {
-    /// The script has ended and its reply is written.
+    /// The script has finished and its reply is written.
     Done,
-    /// It wants to go on later.
+    /// The script must be resumed later.
     Suspended,
 }
 
-/// What a stack is told when it gets the turn. It goes with the turn itself: a stack must not depend on what the compiler has written to
-/// memory by then, where it knows of one owner only.
+/// Tells a resumed coroutine whether to continue or exit. It is passed as the resume argument because the compiler may defer a write
+/// to memory that it considers exclusively owned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Signal {
     GoOn,
-    /// The seat is given up.
+    /// Exit, because the coroutine is being dropped.
     Leave,
 }
 
-/// What keys and arguments are to a task.
+/// The kind of code to run, which determines how it receives keys and arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TaskKind {
-    /// The globals `KEYS` and `ARGV`.
+    /// Receives them in the globals `KEYS` and `ARGV`.
     Script,
-    /// The two arguments.
+    /// Receives them as two parameters.
     Function,
-    /// Nothing: a library registers its functions.
+    /// Receives none; a library only registers its functions.
     Library,
 }
 
 /// Pulses within which a library must have loaded: some 0.1 s.
 const LOAD_PULSES_MAX: u32 = 1_000;
 
-/// What a script is started with.
+/// The inputs of one script invocation.
 #[derive(Clone, Copy)]
 pub(crate) struct Task {
-    /// Where the registry has the function.
+    /// Reference to the function in the Lua registry.
     pub(crate) function: i32,
-    /// Named in errors: the digest of a script, the name of a function.
+    /// The script's digest or the function's name, for error messages.
     pub(crate) name: *const [u8],
     pub(crate) keys: *const [&'static [u8]],
     pub(crate) args: *const [&'static [u8]],
@@ -84,16 +83,16 @@ pub(crate) fn lend(words: &[&[u8]]) -> *const [&'static [u8]] {
     (&raw const *words) as *const [&'static [u8]]
 }
 
-/// See the head of this file.
+/// A reusable C stack and Lua thread, with the state of the script running on them.
 pub(crate) struct ScriptCoroutine {
     machine: *const Vm,
     lua: Cell<Option<Lua>>,
     stack: UnsafeCell<Option<Coroutine<Signal, Pause, ()>>>,
     yielder: Cell<*const Yielder<Signal, Pause>>,
-    /// Lent while the seat has the turn.
+    /// Borrowed only while the coroutine runs.
     host: Cell<Option<NonNull<dyn Host>>>,
     reply: Cell<*mut Vec<u8>>,
-    /// Where in the lent buffer this script's reply begins.
+    /// Offset of this script's reply in the borrowed buffer.
     reply_from: Cell<usize>,
     task: Cell<Option<Task>>,
     killed: Cell<bool>,
@@ -362,7 +361,7 @@ impl ScriptCoroutine {
     }
 }
 
-/// Holds a seat where it is. Not a box: the seat's own stack and Lua know its address, too, and a box says that nobody else does.
+/// Owns a coroutine at a fixed address. A `Box` would assert unique access, but Lua and the coroutine's own stack also point to it.
 pub(crate) struct CoroutineOwner(NonNull<ScriptCoroutine>);
 
 impl CoroutineOwner {

@@ -1,12 +1,11 @@
-//! Lua scripts and functions: the runtime that one core owns.
+//! The per-worker runtime for Lua scripts and functions.
 //!
-//! What it promises: scripts written for Redis 7 run unchanged and get the same replies; none can harm the next, hold the core, or take
-//! more memory than there is for all. What it never does: open a file or a socket, start a thread, read a clock, know a command. All that
-//! a script wants from the server goes through a [`Host`].
+//! It runs scripts written for Redis 7. Scripts are isolated from each other, can be suspended, and share a memory limit. The crate
+//! does no I/O, starts no threads, reads no clock and knows no commands: all access to the server goes through a [`Host`].
 //!
-//! # Use
+//! # Usage
 //!
-//! One [`Runtime`] per core. A script runs on a stack of its own, so the core can leave it in the middle, wherever that is:
+//! Create one [`Runtime`] per worker. Each script runs on its own stack, so it can be suspended at any call depth:
 //!
 //! ```
 //! use scripts::{Answer, Call, Host, Level, Pulse, Runtime, Settings, Step};
@@ -34,11 +33,11 @@
 //!
 //! let mut runtime = Runtime::new(&Settings::default(), 1);
 //! let mut reply = Vec::new();
-//! // EVAL: by text. EVALSHA: `find`. Both give a `Script`, whose flags say what the server may refuse.
+//! // EVAL uses `script` and EVALSHA uses `find`. The server checks the returned script's flags before running it.
 //! let script = runtime.script(b"return redis.call(ARGV[1])")?;
 //! let call = Call { keys: &[], args: &[b"PING"], resp3: false };
 //! let mut step = runtime.run(&script, call, &mut Echo, &mut reply);
-//! // Where the host answered `Answer::Later` or `Pulse::Suspend`, the core does something else, and then:
+//! // After `Answer::Later` or `Pulse::Suspend`, the worker can do other work before resuming.
 //! while let Step::Suspended(run) = step {
 //!     step = run.resume(&mut Echo, &mut reply);
 //! }
@@ -46,16 +45,17 @@
 //! # Ok::<(), String>(())
 //! ```
 //!
-//! - A host that answers [`Answer::Later`] is asked the same again at the next resume: it may send the command to another core meanwhile
-//!   and hold the answer by then. Several scripts may wait at the same time, each with its own globals.
-//! - The words of a call are there for that call only.
-//! - Whoever waits is killed by being dropped, or by [`Run::kill`] and the resume that follows. No `pcall` catches that.
-//! - Which commands a script may use, and whether a script that has written can still be killed, is the host's to say.
+//! - After [`Answer::Later`], the host gets the same call again on resume, so it can forward the command to another worker meanwhile.
+//!   Several scripts can be suspended at once, each with its own globals.
+//! - The arguments of a call are valid only during that call.
+//! - To kill a suspended script, drop it, or call [`Run::kill`] and resume it. `pcall` cannot catch this.
+//! - The host decides which commands a script may call, and whether a script that has written may be killed.
 //!
-//! # Where things are
+//! # Modules
 //!
-//! `lua` is the boundary to C and holds the argument for nearly all `unsafe`; `machine` is one Lua with its memory; `seat` a stack to run
-//! on; `sandbox` what scripts find there, with `redis` and the libraries beside it; `incoming` and `outgoing` convert replies.
+//! `lua` wraps the C API and holds the safety argument for most `unsafe` code. `vm` owns a Lua state and its memory, and `coroutine`
+//! provides the stacks. `sandbox`, `redis` and the library modules define the script environment. `resp_to_lua` and `lua_to_resp`
+//! convert replies.
 
 mod bits;
 mod coroutine;

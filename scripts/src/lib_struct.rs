@@ -1,8 +1,7 @@
-//! The library `struct`: numbers and strings to and from bytes, as a format says.
+//! The Lua `struct` library, which packs and unpacks binary data according to a format string.
 //!
-//! A format is a row of options: `<` and `>` for the order of bytes, `!n` for alignment, `b h l T i` and their capitals for whole numbers
-//! with and without sign, `in` for those of `n` bytes, `f d` for fractions, `s` for a string up to a zero, `cn` for `n` bytes, `x` for one
-//! that is skipped.
+//! Format options: `<` and `>` set the byte order and `!n` the alignment; `b h l i` are signed and `B H L I T` unsigned integers; `in`
+//! is an `n`-byte integer; `f d` are floats; `s` is a zero-terminated string; `cn` is `n` bytes; `x` is a padding byte.
 
 use crate::lua::Lua;
 use crate::vm::Vm;
@@ -22,7 +21,7 @@ pub(crate) fn push_table(lua: Lua, machine: &Vm) {
     lua.raw_set_field(-2, "size");
 }
 
-/// A format that is being read.
+/// Parser state for a format string.
 struct Format<'a> {
     rest: &'a [u8],
     little_endian: bool,

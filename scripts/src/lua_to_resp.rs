@@ -1,21 +1,21 @@
-//! A script's result as a reply, in the dialect of the client that asked.
+//! Encodes a script's result as a reply in the client's RESP version.
 //!
-//! Works inside functions that hold the names of [`Field`] as upvalues, and asks no metatable: a result is data.
+//! Must be called from a Lua C function that has the [`Field`] names as upvalues. Results are plain data, so metatables are ignored.
 
 use crate::field::Field;
 use crate::lua::{Kind, Lua};
 use crate::number::NumberText;
 
-/// How results are written.
+/// Encoding options and limits for a script's result.
 #[derive(Clone, Copy)]
 pub(crate) struct Manner {
-    /// What the client speaks.
+    /// Whether the client uses RESP3.
     pub(crate) client_resp3: bool,
-    /// What the script chose by `redis.setresp`: it decides what `true` and `false` are.
+    /// Whether the script selected RESP3 with `redis.setresp`, which changes how booleans are encoded.
     pub(crate) script_resp3: bool,
-    /// Tables around what is being written.
+    /// Current table nesting depth.
     pub(crate) depth: u32,
-    /// Beyond this a result is refused: a small table that contains itself often enough has no end.
+    /// Maximum reply size. A small self-referencing table could otherwise produce an enormous reply.
     pub(crate) bytes_max: usize,
 }
 

@@ -1,7 +1,7 @@
-//! A command's reply as a value of Lua, straight from its bytes.
+//! Converts a RESP reply directly to a Lua value.
 //!
-//! Works inside functions that hold the names of [`Field`] as upvalues. Replies come from our own server: one that is not well formed is
-//! an assertion.
+//! Must be called from a Lua C function that has the [`Field`] names as upvalues. Replies come from this server, so a malformed one
+//! panics.
 
 use crate::field::Field;
 use crate::lua::Lua;

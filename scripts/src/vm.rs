@@ -1,6 +1,6 @@
-//! One core's Lua machine: its memory, its seats, and which of them has the turn.
+//! A worker's Lua VM: its memory accounting, its coroutine pool and the running coroutine.
 //!
-//! Owned by one thread, together with everything in it.
+//! The VM and everything in it belong to one thread.
 
 use std::cell::{Cell, RefCell, UnsafeCell};
 use std::ffi::c_void;
@@ -25,12 +25,12 @@ const SCRATCH_KEPT_BYTES_MAX: usize = 1 << 20;
 /// Where the registry has the machine's address.
 static MACHINE: u8 = 0;
 
-/// What scripts are told about the server.
+/// Limits and server information for a Lua runtime.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// What all scripts of this machine may hold together. Beyond it a script ends with an error.
+    /// Memory limit for all scripts in the VM together. A script that exceeds it fails with an error.
     pub memory_bytes_max: usize,
-    /// How many scripts are kept that came with `EVAL`; the one unused for longest goes first.
+    /// Number of `EVAL` scripts to cache. The least recently used is evicted first.
     pub scripts_max: usize,
     /// `redis.REDIS_VERSION`, as `major.minor.patch`.
     pub version: String,
@@ -44,14 +44,14 @@ impl Default for Settings {
 
 pub(crate) struct Vm {
     lua: Lua,
-    /// Lua holds its address, too.
+    /// Lua's allocator also holds a pointer to this.
     memory: Rc<Memory>,
     seats_free: RefCell<Vec<CoroutineOwner>>,
-    /// The seat that has the turn, or null.
+    /// The running coroutine, or null.
     seat: Cell<*const ScriptCoroutine>,
     scratch: UnsafeCell<Vec<u8>>,
     frugal: Cell<bool>,
-    /// All scripts draw from it.
+    /// RNG shared by all scripts.
     random: Cell<Random>,
 }
 

@@ -1,8 +1,8 @@
-//! What one core owns: wire formats, slots, records, table, wheel, commands.
+//! A shard's data structures and commands: RESP, hash slots, records, hash tables, the timer wheel and file formats.
 //!
-//! Pure: bytes and `now` go in, replies and counts come out. This crate never opens a descriptor, never starts a thread,
-//! never reads a clock and never draws an unseeded random number, so that replay, followers, the simulator and the
-//! live server all run the same function.
+//! The crate is deterministic: it takes bytes and `now`, and returns replies and counters. It never opens a descriptor, starts a
+//! thread, reads a clock or uses unseeded randomness, so the live server, WAL replay, replicas and the simulator all run the same
+//! code.
 
 pub mod acl;
 mod collection;

@@ -1,66 +1,64 @@
-//! Keys that were changed and that somebody outside must hear of before the next command runs: who waits for a key, who watches
-//! one, who keeps a copy of it.
+//! Records key changes that blocked clients, `WATCH` and client tracking must see before the next command runs.
 //!
-//! Nothing is kept while nobody wants to know, and then a verb costs one branch more. It is about what clients could read: a key whose
-//! value or deadline was replaced by the same is told of, one that was only looked at is not.
+//! When there are no observers, nothing is recorded and each operation costs one extra branch. Overwriting a value or expiry time with
+//! an identical one counts as a change; reading a key does not.
 
 use crate::key::Db;
 use crate::shard::Shard;
 use crate::storage::record::Record;
 
-/// What became of a key.
+/// The kind of event recorded for a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It was made, or its value or its deadline was changed.
+    /// The key was created, or its value or expiry time changed.
     Written,
-    /// A command removed it.
+    /// A command deleted the key.
     Removed,
-    /// Its time had come.
+    /// The key expired.
     Expired,
-    /// The time of some fields of a hash had come; others are left.
+    /// Some fields of a hash expired and others remain.
     FieldsExpired,
-    /// The time of the last fields of a hash had come, and so it is gone.
+    /// The last fields of a hash expired, which deleted the key.
     Withered,
-    /// It had to make room.
+    /// The key was evicted.
     Evicted,
-    /// It was not there before; what it became is told next. Only where asked for, see [`Shard::note_news`].
+    /// The key is new; the event for the write follows. Recorded only if enabled by [`Shard::note_news`].
     Made,
-    /// It is a stream, and somebody new reads it for one of its groups. Clients see no change.
+    /// A consumer was added to a stream's group. This does not count as a modification.
     Joined,
-    /// It is a stream whose entries are as they were: its groups changed, or what it remembers. As in Redis nobody who watches it or keeps a
-    /// copy is told.
+    /// A stream's groups or metadata changed but its entries did not. As in Redis, `WATCH` and client tracking ignore this.
     Kept,
-    /// It is a stream, and an entry that was added to it let old ones go. It was [`Fate::Written`] before that.
+    /// Adding an entry trimmed a stream. Follows a [`Fate::Written`] event.
     Trimmed,
-    /// It is a hash, and a command gave fields of it a deadline that was past, which removed them. It was changed or removed before that.
+    /// A command deleted hash fields by setting an expiry time in the past. Follows the key's write or removal event.
     FieldsEnded,
-    /// Somebody read it, and it was not there. Only where asked for, see above.
+    /// A read found no key. Recorded only if enabled, like [`Fate::Made`].
     Missed,
 }
 
-/// One thing that happened, in order.
+/// One recorded event. Events are reported in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Touch<'a> {
-    /// To one key.
+    /// An event on one key.
     Key(Db, &'a [u8], Fate),
-    /// To a whole database: it was emptied, or exchanged for another.
+    /// A database was flushed or swapped.
     Database(Db),
 }
 
-/// What was touched since it was last asked. Its memory is used again and again.
+/// A reusable buffer of the events recorded since it was last drained.
 #[derive(Debug, Default)]
 pub struct ModifiedKeys {
-    /// What happened, and where the key ends in `keys`; it begins where the one before ends.
+    /// Each event and the end offset of its key in `keys`. A key starts where the previous one ends.
     marks: Vec<(Db, Option<Fate>, usize)>,
     keys: Vec<u8>,
-    /// How many have been looked at by whoever names events.
+    /// Number of events already processed for keyspace notifications.
     named: usize,
 }
 
 /// Bytes of keys that stay allocated between two commands.
 const KEYS_BYTES_KEPT: usize = 64 * 1024;
 
-/// How lookups counted before [`Shard::pause_lookup_counts`].
+/// The hit and miss counters saved by [`Shard::pause_lookup_counts`].
 #[must_use]
 #[derive(Debug)]
 pub struct LookupCounts {

@@ -1,22 +1,21 @@
-//! What a command has come to, where the command itself is not what a log or a replica should repeat.
+//! Rewrites commands for propagation to the WAL and replicas.
 //!
-//! A command that depends on chance (`SPOP`), that moves something between two partitions (`LMOVE`), or that a replica may
-//! compute otherwise (`HINCRBYFLOAT`) says in other commands what it did: each of one key, and each doing the same whoever
-//! repeats it. They hold together.
+//! A command that is random (`SPOP`), moves data between partitions (`LMOVE`) or could compute a different result on a replica
+//! (`HINCRBYFLOAT`) records its effects as deterministic single-key commands. These form one atomic group.
 
 use crate::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
 use crate::shard::Shard;
 use crate::wire::{Args, Span};
 
-/// See the head of this file. Its memory is used again and again.
+/// A reusable buffer of the commands to propagate in place of the last executed command.
 pub struct Propagation {
-    /// Somebody will ask.
+    /// Whether a WAL or replica needs the rewrite. If not, nothing is recorded.
     is_heard: bool,
-    /// What [`Shard::changes`] was behind the command that this is about: it is about no other.
+    /// [`Shard::changes`] after the rewritten command, which prevents attributing the rewrite to a later command.
     changes: u64,
     bytes: Vec<u8>,
     spans: Vec<Span>,
-    /// Where each command's spans end.
+    /// End index in `spans` of each command.
     ends: Vec<usize>,
 }
 

@@ -1,37 +1,37 @@
-//! What a single database may hold of a shard, whoever else has room, and who goes when it holds more.
+//! Per-database quotas within a shard, and the eviction that enforces them.
 //!
-//! Asked before a command runs, never while an entry is applied again: what was done then had room.
+//! Quotas are checked before a command executes. Replay skips them, because a logged command has already been admitted.
 
 use crate::evict::Eviction;
 use crate::key::Db;
 use crate::shard::Shard;
 
-/// Of one database, on one shard.
+/// The quota of one database on one shard.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Bound {
-    /// Keys; `None` for as many as there is room for.
+    /// Maximum number of keys, or `None` for no limit.
     pub keys_max: Option<usize>,
-    /// Bytes, as [`Shard::bytes_by_db`] counts them.
+    /// Maximum memory, as counted by [`Shard::bytes_by_db`].
     pub bytes_max: Option<usize>,
-    /// Who goes to make room, here and when the whole shard is full; `None` for whom the shard's own policy names.
+    /// Eviction policy for this database, at its quota and when the whole shard is full. `None` uses the shard's policy.
     pub eviction: Option<Eviction>,
 }
 
-/// Of what a database has no more room.
+/// The quota that a database has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Full {
-    /// It has as many keys as it may.
+    /// The key limit.
     Keys,
-    /// Its keys take as much memory as they may.
+    /// The memory limit.
     Memory,
 }
 
-/// The bounds of all databases.
+/// The quotas of all databases.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Bounds {
-    /// By number; empty if none has any.
+    /// Indexed by database; empty if no database has a quota.
     each: Vec<Bound>,
-    /// Memory of large collections by database, as they were last weighed.
+    /// Most recently measured memory of large collections, by database.
     large_bytes: Vec<usize>,
 }
 

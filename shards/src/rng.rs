@@ -1,6 +1,6 @@
-//! Seeded chance: the only kind this crate knows, so that a replay draws the same numbers.
+//! A seeded RNG. It is this crate's only source of randomness, which makes runs reproducible.
 
-/// A stream of 64-bit numbers from one seed (SplitMix64).
+/// A SplitMix64 generator.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng(u64);
 

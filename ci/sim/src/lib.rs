@@ -1,7 +1,7 @@
-//! A whole server in one thread, from one seed: any number of cores on the simulated network, and clients that talk to it.
+//! Deterministic simulation of a whole server and its clients, with any number of workers on one thread.
 //!
-//! Time passes only when nothing is left to do at the present moment, so a test never sleeps, and a failure comes back with its
-//! seed. A test turns the cores by asking for replies ([`World::ask`]), by [`World::run_until`], or by [`World::pass`].
+//! Simulated time advances only when there is no work, so tests never sleep and a seed reproduces a failure. A test drives the event
+//! loops with [`World::ask`], [`World::run_until`] or [`World::pass`].
 
 mod collections;
 pub mod crash;

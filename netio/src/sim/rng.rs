@@ -1,8 +1,8 @@
-//! Chance from a seed: the same seed gives the same numbers, on every machine and in every version.
+//! The simulator's RNG. A seed yields the same sequence on every machine and in every version.
 
 use std::ops::RangeInclusive;
 
-/// SplitMix64. Small, quick, good enough to choose delays; not for secrets.
+/// SplitMix64. Adequate for choosing delays; not cryptographically secure.
 #[derive(Clone, Debug)]
 pub struct Rng {
     state: u64,

@@ -21,18 +21,18 @@ use std::sync::Arc;
 /// A user's permissions. A request is allowed if any one selector allows all of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Permissions {
-    /// What rules outside of parentheses change.
+    /// The selector built from rules outside parentheses.
     root: Selector,
-    /// One for each rule in parentheses.
+    /// One selector per parenthesized rule.
     others: Vec<Selector>,
-    /// What comes on top, by names that others have too. These have no roles themselves.
+    /// Named roles that grant additional permissions. Roles cannot contain roles.
     roles: Vec<(Box<[u8]>, Arc<Permissions>)>,
 }
 
 /// The reason a request is denied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Denial {
-    /// A database that it looks into or changes.
+    /// A database that the request reads or writes.
     Database(Reach),
     /// The command.
     Command,
@@ -40,9 +40,9 @@ pub enum Denial {
     Key(usize),
     /// The channel or pattern at this index of the arguments.
     Channel(usize),
-    /// `SORT` looks into keys that are not among its arguments, by this option.
+    /// A `SORT` option that reads keys not listed in the arguments.
     Lookup(&'static str),
-    /// `CONFIG SET` changes who may use the server, by the setting at this index of the arguments.
+    /// The setting at this argument index of `CONFIG SET`, which affects access control.
     Setting(usize),
 }
 

@@ -9,7 +9,7 @@ use std::ops::RangeBounds;
 /// An insertion-ordered map. Keys are stored twice, so they should be small or reference-counted.
 #[derive(Clone, Debug)]
 pub struct OrderedMap<K, V> {
-    /// By the number that each was given when it came.
+    /// Keyed by insertion sequence number.
     entries: BTreeMap<u64, (K, V)>,
     numbers: BTreeMap<K, u64>,
 }
@@ -122,7 +122,7 @@ mod tests {
 
     thread_local!(static COMPARED: Cell<u64> = const { Cell::new(0) });
 
-    /// Counts how often any two are compared.
+    /// A key that counts comparisons.
     #[derive(Clone, PartialEq, Eq)]
     struct Counting(u64);
 

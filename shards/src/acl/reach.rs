@@ -8,11 +8,11 @@ use crate::wire::Args;
 /// The database, or all databases, that a request accesses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
-    /// The one that its connection has selected.
+    /// The connection's selected database.
     Current(Db),
-    /// The one that stands at this index of the arguments.
+    /// The database named at this argument index.
     Named(usize),
-    /// Every one.
+    /// All databases.
     All,
 }
 

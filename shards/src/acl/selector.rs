@@ -24,17 +24,17 @@ const NO_SUCH_DATABASE: BadRule = "The provided database ID is out of range";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Selector {
     commands: CommandSet,
-    /// The rules began with everything, so they will also hold for commands of later versions.
+    /// Whether the rules start from `+@all`, and so also allow commands added in later versions.
     from_all: bool,
-    /// What was added (true) and taken since.
+    /// Subsequent rules: `true` grants and `false` revokes.
     rules: OrderedMap<Arc<str>, bool>,
     /// Commands that are allowed with these first arguments only, in lower case.
     first_args: BTreeMap<u16, BTreeSet<Vec<u8>>>,
-    /// By their patterns. None for all.
+    /// Access by key pattern, or `None` for all keys.
     keys: Option<OrderedMap<Arc<[u8]>, Access>>,
-    /// None for all.
+    /// Channel patterns, or `None` for all channels.
     channels: Option<OrderedMap<Arc<[u8]>, ()>>,
-    /// In order. None for all.
+    /// Sorted databases, or `None` for all.
     dbs: Option<Vec<Db>>,
 }
 

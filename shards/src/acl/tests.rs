@@ -1,4 +1,4 @@
-//! Rules, what they come to, and how they are told: cases as data.
+//! Table-driven tests of ACL rule parsing, checking and formatting.
 
 use super::*;
 use crate::command::{Category, Resolved, resolve};

@@ -1,10 +1,10 @@
-//! Hashes some of whose fields have deadlines of their own.
+//! The encoding of hashes with per-field expiry times.
 //!
-//! Only those are kept in this way: a hash becomes one with the first deadline of a field, and stays one. Its record begins
-//! with when its fields end ([`FieldEnds`]). Packed, each value has its field's deadline in front of it, six bytes, zero for none;
-//! large, an element's record has its deadline like a key's ([`TimedMembers`]).
+//! A hash converts to this encoding when a field first gets a TTL, and does not convert back. Its value starts with [`FieldEnds`]. In
+//! the packed form, each field's value has a six-byte expiry prefix (zero for none). In the large form ([`TimedMembers`]), each
+//! field's record stores its expiry time as a key's record does.
 //!
-//! What is over is shown to nobody, whether or not its memory is free already: [`Timed`] reads at one moment.
+//! [`Timed`] reads the hash at a given time and hides expired fields, whether or not they have been freed.
 
 use super::members::Members;
 use super::order::{Direction, Entry, Order};
@@ -62,7 +62,7 @@ pub(crate) fn without_deadlines(packed: &[u8]) -> Vec<u8> {
     packer.finish()
 }
 
-/// A field, and when it ends.
+/// A field with its value and expiry time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Field<'a> {
     pub(crate) name: &'a [u8],
@@ -77,7 +77,7 @@ impl Field<'_> {
     }
 }
 
-/// A hash of this form as it is at one moment, seen in place.
+/// A borrowed view of the fields that are live at `now`.
 #[derive(Clone, Copy)]
 pub(crate) struct Timed<'a> {
     form: Form<'a>,
@@ -172,10 +172,10 @@ impl<'a> Timed<'a> {
     }
 }
 
-/// The fields of a large hash, found by their bytes, and those with a deadline also in the order in which they end.
+/// The fields of a large hash, indexed by name and, for those with a TTL, by expiry time.
 pub(crate) struct TimedMembers {
     members: Members,
-    /// By deadline, then by handle.
+    /// Ordered by expiry time, then by handle.
     order: Order,
 }
 

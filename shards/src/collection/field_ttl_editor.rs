@@ -1,8 +1,8 @@
-//! Changes a hash some of whose fields have deadlines, or are about to.
+//! Mutation of hashes that have, or are about to have, field TTLs.
 //!
-//! A packed one is changed in a copy: it is small, and what is over is removed from it first. In a large one a field that is over
-//! goes when it is touched. Either way whoever asked is told what went ([`Shard::drain_expired_fields`]), and the hash's record says
-//! at the end when its fields end.
+//! A packed hash is small, so it is edited in a copy with expired fields removed. In a large hash, an expired field is removed when
+//! accessed. Both report removals through [`Shard::drain_expired_fields`], and closing the editor updates the expiry bounds in the
+//! record.
 
 use super::elements::{Packed, find};
 use super::field_ttl::{self, Field, Timed, TimedMembers};
@@ -15,25 +15,25 @@ use crate::storage::heap::{Handle, Heap};
 use crate::storage::record::{self, Deadline, FIELD_ENDS_BYTES, FieldEnds, Kind, Record, Shape, Tag, earlier};
 use crate::storage::table::Place;
 
-/// See the head of this file. Whoever has changed something must [`TimedEditor::close`] it.
+/// An open edit of a hash with field TTLs. The caller must call [`TimedEditor::close`] after any change.
 pub(crate) struct TimedEditor<'s, 'k> {
     shard: &'s mut Shard,
     db: Db,
     key: Key<'k>,
     now: u64,
     state: State,
-    /// Some field has, or had, a deadline before this change.
+    /// Whether the hash used the field-TTL encoding before this edit.
     was_timed: bool,
     has_changed: bool,
-    /// A field that was over is gone, which is no change to clients, but the record may say of it when it ends.
+    /// Whether an expired field was removed. Clients see no change, but the record's expiry bounds may need updating.
     has_settled: bool,
 }
 
 enum State {
-    /// Each value with its deadline in front.
+    /// Each value is prefixed with its expiry time.
     Packed(Packed),
     Large(LargeId),
-    /// Was packed when the change began: no record names it yet.
+    /// Outgrew the packed form during this edit; no record refers to it yet.
     Outgrown(Box<TimedMembers>),
 }
 

@@ -1,9 +1,8 @@
-//! Elements of large collections, asked for before the commands that look for them run.
+//! Prefetches elements of large collections for pipelined commands.
 //!
-//! What a batch asks for by key brings the record of a large collection and none of its elements: those of a pipeline on one key
-//! would miss the cache one after the other. So whoever batches asks for them as well, in two steps as for keys: first the bucket,
-//! a few requests later the record. Both are hints. A collection that has changed in between, or is gone, makes them useless, never
-//! wrong.
+//! Prefetching a key loads the collection's record but not its elements, so a pipeline on one key would take cache misses serially.
+//! Elements are prefetched in two stages, like keys: the bucket first, and the record a few requests later. Both are hints, and are
+//! harmless if the collection changes or is deleted in between.
 
 use super::members::Members;
 use super::{Large, LargeId, Larges};
@@ -11,7 +10,7 @@ use crate::key::{Db, PartitionId};
 use crate::shard::Shard;
 use crate::slot::Slot;
 
-/// A large collection in which elements will be looked for. Good for asking for them, whatever happens meanwhile.
+/// Identifies a large collection for prefetching. It remains safe to use after the collection changes or is deleted.
 #[derive(Clone, Copy, Debug)]
 pub struct SoughtIn(LargeId);
 

@@ -1,14 +1,14 @@
-//! A large collection on its way out of its shard, into a snapshot, as it was at one moment, while it goes on changing.
+//! Incremental point-in-time serialization of a large collection under concurrent writes.
 //!
-//! Each element leaves once: when the walk comes to it, or, if it is about to change or to go before that, at that moment, as it
-//! still is. What lies ahead of the walk and has left, or is new, must not leave again. Sets, hashes and sorted sets write that
-//! as a *mark* into the element's own record, which remembers no uses; a list remembers it of its nodes ([`super::list`]). So a
-//! turn's work does not depend on how long the collection is, and memory follows what changes and was not fetched yet.
+//! Each element is emitted once: when the cursor reaches it, or earlier if it is about to be changed or removed. The cursor must then
+//! skip elements that were emitted early or added later. Sets, hashes and sorted sets *mark* these in the unused access bits of the
+//! element's record; lists track them per node ([`super::list`]). Work per step is thus independent of the collection's size, and
+//! extra memory is proportional to the changes not yet written.
 //!
-//! Each walk has another mark. One that ended early leaves marks behind, which the next complete walk takes away: they would be
-//! mistaken for its own only after sixteen million that ended early, one after the other.
+//! Each scan uses a new mark. An aborted scan leaves stale marks, which the next complete scan clears. They could be misread only
+//! after sixteen million consecutive aborted scans.
 //!
-//! Streams leave as lists do, and then their groups ([`super::stream`]).
+//! Streams are serialized like lists, followed by their consumer groups ([`super::stream`]).
 
 use super::members::Elements;
 use super::pack::Packer;
@@ -27,12 +27,12 @@ const WHOLE_BYTES_MAX: usize = 64 * 1024;
 /// Bytes after which elements that leave early are put into another pack.
 const EARLY_PACK_BYTES: usize = 32 * 1024;
 
-/// What one step may give.
+/// Output limits for one serialization step.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Budget {
-    /// Elements; pairs of a hash.
+    /// Maximum number of elements, or of field-value pairs for a hash.
     pub(crate) len: usize,
-    /// Bytes. The last element may be longer than what is left.
+    /// Byte limit. The last element may exceed it.
     pub(crate) bytes: usize,
 }
 
@@ -44,7 +44,7 @@ impl Budget {
     }
 }
 
-/// Elements that left before the walk came to them, in packs that are each few enough for a step.
+/// Elements emitted before the cursor reached them, in packs that each fit one step.
 #[derive(Debug, Default)]
 pub(crate) struct Early {
     packs: VecDeque<Packer>,

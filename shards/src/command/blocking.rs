@@ -1,30 +1,30 @@
-//! Commands that may wait for what they did not find: how the table says so, and how long a client is willing to.
+//! Command-table metadata and timeout parsing for blocking commands.
 //!
-//! On a shard each of them answers at once, with nothing if there is nothing. Whoever runs it knows by [`Patience::ms`] whether that is
-//! the end of it, or the client would rather wait for one of its keys.
+//! On a shard, these commands return immediately, with an empty reply if there is no data. The caller uses [`Patience::ms`] to decide
+//! whether to send that reply or block the client.
 
 use super::Call;
 use crate::number;
 use crate::storage::record::Kind;
 use crate::wire::Args;
 
-/// How a command waits.
+/// The blocking behavior of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Patience {
-    /// A key that holds something else, or nothing, is none to try again for.
+    /// The value type to wait for. A missing key or one of another type does not trigger a retry.
     pub kind: Kind,
-    /// Where a request says how long.
+    /// Where the request gives its timeout.
     pub limit: Limit,
-    /// That a key is gone ends it too, with an error of its own.
+    /// Whether deleting the key also unblocks the client, with an error.
     pub minds_removal: bool,
 }
 
-/// Where a request says how long it may wait. Zero is for ever.
+/// The position and unit of a blocking command's timeout. Zero means no timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
-    /// Seconds, which may be a fraction, at this argument; negative ones are counted from the end.
+    /// Seconds, possibly fractional, at this argument index. A negative index counts from the end.
     Seconds(i8),
-    /// Whole milliseconds behind `BLOCK`, an option of `XREAD` and `XREADGROUP`. Without it a request does not wait.
+    /// Milliseconds after the `BLOCK` option of `XREAD` or `XREADGROUP`. Without the option, the command does not block.
     Block,
 }
 

@@ -1,4 +1,4 @@
-//! Error texts that several commands answer with. They are part of the interface: clients match them byte for byte.
+//! Error messages shared by several commands. Clients match them byte for byte, so they must not change.
 
 /// The arguments do not fit the command's grammar.
 pub const SYNTAX: &str = "ERR syntax error";

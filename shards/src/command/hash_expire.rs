@@ -1,7 +1,7 @@
-//! Commands on the time at which fields of hashes stop existing.
+//! Hash field expiry commands (`HEXPIRE` and related).
 //!
-//! What they do is repeated by a log and by replicas in commands with points in time: `HPEXPIREAT` for deadlines, `HDEL` for what was
-//! over at once, plain `HSET` for values. So a server that knows no deadlines of fields still has every value, and is told when one goes.
+//! They are propagated to the WAL and replicas with absolute times: `HPEXPIREAT` for expiry times, `HDEL` for fields that expire
+//! immediately, and plain `HSET` for values. A replica without field TTL support thus still receives every value and deletion.
 
 use super::expire::{OnlyIf, TimeForm};
 use super::{Call, errors};
@@ -213,14 +213,14 @@ pub fn hpersist(shard: &mut Shard, call: &mut Call<'_, '_>) {
     hash.close();
 }
 
-/// What becomes of the deadlines of fields that are read or written.
+/// How a command changes the TTLs of the fields it reads or writes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Then {
-    /// Reading leaves them, writing removes them.
+    /// Reads keep the TTL and writes clear it.
     Usual,
     Keep,
     Persist,
-    /// Milliseconds since 1970.
+    /// Expire at this Unix time in milliseconds.
     At(i64),
 }
 
@@ -298,13 +298,13 @@ pub fn hgetdel(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-/// What must hold of all fields that are written.
+/// A precondition on the fields being written.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Fields {
     Any,
-    /// None of them is there.
+    /// None may exist.
     New,
-    /// All of them are there.
+    /// All must exist.
     Old,
 }
 

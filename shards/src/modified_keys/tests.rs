@@ -1,4 +1,4 @@
-//! What is told of, by command: exactly the keys that are not as they were, and nothing where nobody wants to know.
+//! Tests that each command reports exactly the keys it modifies, and nothing when there are no observers.
 
 use super::*;
 use crate::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, keys_of, resolve};

@@ -1,4 +1,4 @@
-//! The proof of what the rest of a shard relies on.
+//! Checks a shard's internal invariants.
 
 use super::Shard;
 use crate::collection::LargeId;

@@ -1,4 +1,4 @@
-//! Records on their way to another key, another core, a log or a peer, all of a value with them.
+//! Exports, imports and moves whole records, for renames, cross-shard commands and the WAL.
 
 use super::{Expiry, Shard};
 use crate::key::{Db, Key};

@@ -1,10 +1,10 @@
-//! One key's value and its metadata, as one run of bytes.
+//! The record layout: a key, its value and its metadata in one contiguous byte string.
 //!
-//! `head (6) | long lengths (8, if either length needs more than a byte) | deadline (6, if there is one) | key | value`
+//! `head (6) | long lengths (8, if either length needs more than a byte) | expiry time (6, optional) | key | value`
 //!
-//! The bytes in memory are the bytes in a log, a snapshot and on the wire to peers: little-endian, unaligned, read in
-//! place. A 16 B key with a 16 B value takes 38 bytes, 44 with a deadline. Bytes of our own heap are trusted; bytes from
-//! anywhere else pass [`Record::check`] first, which proves the layout and that the lengths add up.
+//! The same little-endian, unaligned layout is used in memory, in the WAL, in snapshots and in messages, and is read in place. A
+//! 16-byte key with a 16-byte value takes 38 bytes, or 44 with an expiry time. Records in the shard's heap are trusted; all others
+//! must first pass [`Record::check`], which validates the layout and lengths.
 
 use crate::collection::field_ttl;
 use crate::collection::pack::Pack;
@@ -13,21 +13,21 @@ use rkyv::bytecheck::CheckBytes;
 use rkyv::rancor;
 use rkyv::rend::unaligned::u32_ule;
 
-/// What a value is. The nibble that records carry.
+/// The type of a value, stored in four bits of its record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 pub enum Kind {
-    /// Bytes.
+    /// A byte string.
     String = 0,
-    /// Elements in order.
+    /// A sequence of elements.
     List = 1,
-    /// Members, each once.
+    /// Unique members.
     Set = 2,
-    /// Members, each once, in the order of their scores.
+    /// Unique members ordered by score.
     SortedSet = 3,
     /// Fields with values.
     Hash = 4,
-    /// Entries in the order of their identifiers, and who has read them.
+    /// Entries ordered by ID, with consumer groups.
     Stream = 5,
 }
 
@@ -36,8 +36,8 @@ impl Kind {
     pub const ALL: [Kind; 6] = [Kind::String, Kind::List, Kind::Set, Kind::SortedSet, Kind::Hash, Kind::Stream];
 }
 
-/// A kind, whether the value is the number of a large collection, and whether [`FieldEnds`] stand before it: what of a record's
-/// first byte is about its value.
+/// The bits of a record's first byte that describe the value: its type, whether it is the ID of a large collection, and whether it is
+/// prefixed with [`FieldEnds`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Tag(u8);
 
@@ -80,7 +80,7 @@ impl Tag {
     }
 }
 
-/// Milliseconds since 1970 at which a key stops existing.
+/// An expiry time in Unix milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Deadline(pub u64);
 
@@ -98,13 +98,13 @@ impl Deadline {
     }
 }
 
-/// When fields of a hash end: what stands before its value where fields have deadlines of their own. So whoever looks at a record
-/// knows without looking at the fields whether any is left, and when the wheel must come back.
+/// The earliest and latest field expiry times, stored before the value of a hash with field TTLs. They show, without a scan, whether
+/// any field is live and when the timer wheel must next visit the hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FieldEnds {
-    /// When the first field ends. `None` if none does.
+    /// Earliest expiry time, or `None` if no field has a TTL.
     pub(crate) first: Option<Deadline>,
-    /// When the last field ends. `None` if one stays.
+    /// Latest expiry time, or `None` if some field has no TTL.
     pub(crate) last: Option<Deadline>,
 }
 
@@ -158,24 +158,24 @@ pub(crate) fn take_field_deadline(bytes: &[u8]) -> Option<(Option<Deadline>, &[u
     Some(((deadline.0 > 0).then_some(deadline), rest))
 }
 
-/// Bytes that are not a record.
+/// The error for bytes that are not a valid record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MalformedRecord;
 
-/// What every record begins with.
+/// The fixed header of a record.
 #[derive(Portable, CheckBytes)]
 #[bytecheck(crate = rkyv::bytecheck)]
 #[repr(C)]
 struct Head {
     /// Low nibble: the kind. High nibble: flags.
     kind_flags: u8,
-    /// When, or how often, it was used; see `evict`.
+    /// LRU time or LFU counter; see `evict`.
     access: [u8; 3],
     key_bytes: u8,
     value_bytes: u8,
 }
 
-/// Follows the head when a length does not fit a byte there.
+/// Follows the header when either length does not fit in a byte.
 #[derive(Portable, CheckBytes)]
 #[bytecheck(crate = rkyv::bytecheck)]
 #[repr(C)]
@@ -238,7 +238,7 @@ impl Shape {
     }
 }
 
-/// A record read in place. What it borrows may be longer than the record.
+/// A borrowed record. The slice may extend past the record's end.
 #[derive(Clone, Copy)]
 pub(crate) struct Record<'a>(&'a [u8]);
 

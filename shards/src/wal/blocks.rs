@@ -15,7 +15,7 @@ pub struct Blocks {
     /// The next block's number, and the offset of the first byte of `kept`.
     number: u64,
     at: u64,
-    /// The beginning of a block.
+    /// Buffered bytes of an incomplete block.
     kept: Vec<u8>,
 }
 

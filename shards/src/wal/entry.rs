@@ -14,60 +14,60 @@ use crate::wire::{Args, Span};
 /// One WAL entry, borrowed from its frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry<'a> {
-    /// Where its keys are; [`super::PARTITION_ALL`] for every partition of the stream.
+    /// The partition of its keys, or [`super::PARTITION_ALL`] for all partitions of this WAL.
     pub partition: u16,
-    /// The database it was given in.
+    /// The database it applies to.
     pub db: Db,
-    /// The clock it runs with: milliseconds since 1970, never less than that of the entry before it.
+    /// The Unix time in milliseconds to replay it with. Never less than the previous entry's.
     pub clock_ms: u64,
-    /// Whether the next entry belongs to the same group: both happen, or neither.
+    /// Whether the next entry belongs to the same atomic group.
     pub in_group: bool,
-    /// Set if other cores have a share in the same command.
+    /// Set if the entry is part of a cross-shard command.
     pub part: Option<Part<'a>>,
-    /// What is done.
+    /// The operation.
     pub body: Body<'a>,
 }
 
 /// The operation that an entry records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Body<'a> {
-    /// Runs a command again.
+    /// Re-executes a command.
     Command(Words<'a>),
-    /// Makes a key be this record, in the form of [`crate::Shard::export`]; or absent.
+    /// Replaces a key with a record in the format of [`crate::Shard::export`], or deletes it.
     Store {
-        /// Whose.
+        /// The key to write.
         key: &'a [u8],
-        /// Its value, deadline and all.
+        /// The whole record, including its expiry time, or `None` to delete the key.
         record: Option<&'a [u8]>,
     },
-    /// Removes a key that had to make room.
+    /// Removes an evicted key.
     Evict {
-        /// Whose.
+        /// The evicted key.
         key: &'a [u8],
     },
-    /// Nothing but the clock.
+    /// Only advances the clock.
     Tick,
 }
 
 /// How recovery treats a cross-shard command when one of its parts is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum PartMode {
-    /// Its shares are left out, alone: nobody has seen them, because their keys were held until all were durable.
+    /// Drop only the other parts. No client saw them, because their keys stayed locked until all parts were durable.
     Held,
-    /// Its streams end before it.
+    /// Truncate each participant's WAL before the command.
     Cut,
 }
 
 /// One worker's part of a cross-shard command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Part<'a> {
-    /// The core that began the command.
+    /// The coordinating core.
     pub origin: u16,
-    /// Its number there: with `origin` and the generation the command's name.
+    /// The coordinator's sequence number. With `origin` and the generation, it identifies the command.
     pub number: u64,
-    /// What becomes of it if a share is missing.
+    /// What recovery does if a part is missing.
     pub mode: PartMode,
-    /// Every core that has a share.
+    /// All cores that log a part.
     pub participants: Cores<'a>,
 }
 
@@ -300,7 +300,7 @@ pub struct Entries<'a> {
     payload: &'a [u8],
     left: &'a [u8],
     next: Lsn,
-    /// How many are still to come.
+    /// Number of entries remaining.
     count: u32,
     clock_base_ms: u64,
 }
@@ -374,7 +374,7 @@ mod tests {
     use crate::wal::{FrameFlags, PARTITION_ALL};
     use proptest::prelude::*;
 
-    /// An entry that owns what it says.
+    /// An entry that owns its data.
     #[derive(Clone, Debug)]
     struct Owned {
         partition: u16,

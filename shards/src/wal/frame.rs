@@ -37,15 +37,15 @@ const _: () = assert!(size_of::<Stored>() == FRAME_HEADER_BYTES && align_of::<St
 /// The type of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameKind {
-    /// Entries of a stream.
+    /// WAL entries.
     Entries,
-    /// No entries; says that what came before it is durable.
+    /// No entries; records that earlier entries are durable.
     Mark,
-    /// No entries; the stream was closed in order.
+    /// No entries; the WAL was closed cleanly.
     End,
-    /// Entries that could not be read any more and were left out by a person's decision: they are counted, not there.
+    /// A placeholder for unreadable entries dropped by `repair`. It accounts for their LSNs.
     Skipped,
-    /// A block of a snapshot, a manifest or an opening.
+    /// A block of a snapshot, snapshot manifest or generation manifest.
     Block,
 }
 
@@ -117,19 +117,19 @@ impl FrameFlags {
 pub struct FrameSpec {
     /// Offset in the file.
     pub at: u64,
-    /// Lsn of its first entry, or of the next one if it has none; in files of blocks, the block's number.
+    /// LSN of the first entry, or the next LSN if there is none. For a block, the block number.
     pub first_lsn: Lsn,
-    /// Everything up to here was durable when this was written.
+    /// Highest LSN that was durable when the frame was written.
     pub synced_lsn: Lsn,
-    /// Its entries' clocks are counted from here.
+    /// Base for the entries' relative clocks.
     pub clock_ms: u64,
-    /// How many entries it holds.
+    /// Number of entries.
     pub entry_count: u32,
     /// Length of the payload before compression.
     pub raw_bytes: u32,
-    /// What it is for.
+    /// Frame type and payload encoding.
     pub flags: FrameFlags,
-    /// The key it is encrypted with; 0 for none.
+    /// Encryption key number, or 0 if unencrypted.
     pub key_number: u32,
 }
 
@@ -142,7 +142,7 @@ pub struct FrameHeader {
     pub synced_lsn: Lsn,
     pub clock_ms: u64,
     pub entry_count: u32,
-    /// Length of the payload as it is stored.
+    /// Length of the payload after compression and encryption.
     pub stored_bytes: u32,
     pub raw_bytes: u32,
     pub flags: FrameFlags,
@@ -193,11 +193,11 @@ pub fn frame_bytes(stored_bytes: usize, align_bytes: u32) -> usize {
 /// The result of trying to parse a frame at an offset.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Sight<'a> {
-    /// A frame whose checksum holds, and its stored payload.
+    /// A frame with a valid checksum, and its stored payload.
     Frame(FrameHeader, &'a [u8]),
-    /// The beginning of what may be a frame of so many bytes, header included.
+    /// Possibly an incomplete frame; this many bytes are needed, including the header.
     Beginning(usize),
-    /// No frame.
+    /// Not a frame.
     Nothing,
 }
 

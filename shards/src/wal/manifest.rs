@@ -10,38 +10,38 @@ use rkyv::rancor;
 /// One partition's records in a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Section {
-    /// Whose.
+    /// The partition number.
     pub partition: u16,
-    /// The first entry of its core's stream that these records do not show yet.
+    /// The first entry in the owner's WAL that these records do not include.
     pub as_of: (Generation, Lsn),
-    /// The entry clock then: records over by it are left out.
+    /// The entry clock at that point. Records that had expired by then are omitted.
     pub clock_ms: u64,
-    /// The core in whose file it is.
+    /// The core whose file contains the section.
     pub file: u16,
-    /// Offset of the block that begins it.
+    /// Offset of the section's first block.
     pub at: u64,
-    /// How many records.
+    /// Number of records.
     pub count: u64,
-    /// The exclusive or of their digests; see [`crate::Shard::digest`].
+    /// XOR of the record digests; see [`crate::Shard::digest`].
     pub digest: u64,
 }
 
 /// A snapshot's table of contents, stored in the file [`super::MANIFEST_NAME`].
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Manifest {
-    /// Its number; the greater, the later.
+    /// Snapshot ID. Later snapshots have higher IDs.
     pub id: u64,
-    /// Whose.
+    /// The node that wrote the snapshot.
     pub node: NodeId,
-    /// When, by the wall: milliseconds since 1970.
+    /// Wall-clock creation time in Unix milliseconds.
     pub created_ms: u64,
-    /// No entry has a later entry clock that has a part in what it shows, on any core.
+    /// Upper bound on the clocks of all entries included in the snapshot, on any core.
     pub clock_ms: u64,
     /// Each core that wrote a file, and the file's length.
     pub files: Vec<(u16, u64)>,
-    /// Every partition once.
+    /// One section per partition.
     pub sections: Vec<Section>,
-    /// The first entry of each stream that is needed with it.
+    /// The first entry of each WAL that recovery from this snapshot needs.
     pub log_start: Vec<(StreamId, Lsn)>,
 }
 

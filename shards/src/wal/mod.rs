@@ -41,9 +41,9 @@ pub struct Generation(pub u64);
 /// Identifies one worker's WAL in one generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct StreamId {
-    /// When it was written.
+    /// The generation it belongs to.
     pub generation: Generation,
-    /// By whom.
+    /// The core that wrote it.
     pub core: u16,
 }
 
@@ -69,9 +69,9 @@ pub const FRAME_HEADER_BYTES: usize = 64;
 /// A decoding error and its offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogError {
-    /// Offset of the first byte that is not understood, in whatever was being read.
+    /// Offset of the first invalid byte in the input.
     pub place: u64,
-    /// For people.
+    /// Human-readable reason.
     pub why: Cow<'static, str>,
 }
 

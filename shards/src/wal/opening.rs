@@ -13,17 +13,17 @@ use rkyv::rancor;
 /// The manifest of one generation, stored in the file named by [`super::opening_name`].
 #[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct GenerationManifest {
-    /// Whose.
+    /// The node that wrote it.
     pub node: NodeId,
-    /// The generation that begins.
+    /// The new generation.
     pub generation: Generation,
-    /// How many cores it has.
+    /// Number of cores in this generation.
     pub core_count: u16,
-    /// What was decided about the streams of earlier generations that are still needed.
+    /// Recovery decisions for the earlier WALs that are still needed.
     pub plan: Plan,
-    /// The entry clock it begins with: no entry of earlier generations has a later one.
+    /// Initial entry clock. No entry of an earlier generation has a later one.
     pub clock_ms: u64,
-    /// When, by the wall: milliseconds since 1970.
+    /// Wall-clock creation time in Unix milliseconds.
     pub created_ms: u64,
 }
 

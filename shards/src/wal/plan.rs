@@ -11,15 +11,15 @@ use std::collections::BTreeMap;
 /// A part of a cross-shard command found during a log scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundPart {
-    /// Where.
+    /// The WAL that contains it.
     pub stream: StreamId,
-    /// Its entry; of a group, the first.
+    /// LSN of its entry, or of the first entry of its group.
     pub lsn: Lsn,
-    /// The core that began the command.
+    /// The coordinating core.
     pub origin: u16,
-    /// The command's number there.
+    /// The coordinator's sequence number for the command.
     pub number: u64,
-    /// What becomes of it when others are missing.
+    /// What recovery does if another part is missing.
     pub mode: PartMode,
     /// Every core that has a part.
     pub participants: Vec<u16>,
@@ -90,9 +90,9 @@ impl FoundPart {
 /// The end of each WAL and the parts to skip.
 #[derive(Clone, Debug, Default, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Plan {
-    /// The first Lsn of each stream that does not count.
+    /// The first excluded LSN of each WAL.
     pub ends: Vec<(StreamId, Lsn)>,
-    /// Parts before their stream's end that do not count: stream, origin, number.
+    /// Parts before those ends that are also dropped, as (WAL, origin, number).
     pub dropped: Vec<(StreamId, u16, u64)>,
 }
 

@@ -14,15 +14,14 @@ use super::{LogError, Lsn, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "said above, and where not, here")]
 pub enum Tail {
-    /// Nothing follows.
+    /// No data follows.
     Clean { end: Lsn, segment: u64, at: u64 },
-    /// Something follows that was never promised to anybody; `bytes` from there to the end of what is not zero, in this
-    /// segment and those behind it.
+    /// Invalid data follows that is not known to have been durable. `bytes` extends to the last non-zero byte in this or a later
+    /// segment.
     Torn { end: Lsn, segment: u64, at: u64, bytes: u64 },
-    /// Something is missing that was durable; `known` is the last Lsn of which that is known.
+    /// Durable entries are missing. `known` is the highest LSN known to have been durable.
     Damaged { end: Lsn, segment: u64, at: u64, known: Lsn },
-    /// A file ends at `at`, before the length of `room_bytes` that it was made with, or the file behind it is gone. Nobody knows
-    /// how much is missing.
+    /// A segment ends at `at`, short of its preallocated `room_bytes`, or its successor is missing. The amount lost is unknown.
     Cut { end: Lsn, segment: u64, at: u64, room_bytes: u64 },
 }
 
@@ -54,9 +53,9 @@ impl Tail {
 struct ScanFault {
     segment: u64,
     at: u64,
-    /// Bytes from `at` to the end of the last one that is not zero.
+    /// Bytes from `at` through the last non-zero byte.
     bytes: u64,
-    /// Bytes from `at` on that were looked at.
+    /// Bytes scanned since `at`.
     seen: u64,
 }
 
@@ -78,28 +77,28 @@ pub fn retired_bytes(used: u64, room_bytes: u64, align_bytes: u32) -> u64 {
 /// An incremental parser for the segments of one WAL.
 #[derive(Debug)]
 pub struct Scan {
-    /// Of the segment being read.
+    /// Checksum seed of the current segment.
     seed: u32,
     align_bytes: usize,
     seq: u64,
     room_bytes: u64,
-    /// The first Lsn that anybody needs: gaps before it lose nothing.
+    /// The first required LSN. Gaps before it are harmless.
     needed: Lsn,
-    /// The Lsn behind the last frame taken.
+    /// The LSN after the last accepted frame.
     next: Lsn,
-    /// The last Lsn that anybody says was durable.
+    /// The highest LSN known to have been durable.
     known: Lsn,
-    /// Offset in the file of the first byte of `kept`, and of the next fed if there is none.
+    /// File offset of `kept`, or of the next input if `kept` is empty.
     at: u64,
-    /// The beginning of what may be a frame.
+    /// Buffered bytes of a possibly incomplete frame.
     kept: Vec<u8>,
     trouble: Option<ScanFault>,
-    /// Where the segment before this one ended.
+    /// Where the previous segment ended.
     ended: Option<(u64, u64)>,
-    /// Bytes that were no frames, before frames that followed without a gap.
+    /// Invalid bytes that were followed by frames with no LSN gap.
     stray_bytes: u64,
     is_closed: bool,
-    /// The last file that was cut, of those from the one with the last frame on.
+    /// The last truncated segment at or after the one with the last frame.
     cut: Option<Cut>,
 }
 

@@ -48,15 +48,15 @@ const _: () = assert!(STORED_BYTES == 88 && align_of::<Stored>() == 1);
 /// The type of a data file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SegmentKind {
-    /// A piece of a stream.
+    /// A WAL segment.
     Log,
-    /// One core's share of a snapshot.
+    /// One shard's snapshot data.
     Snapshot,
-    /// What a generation decided about those before it: [`super::GenerationManifest`].
+    /// A [`super::GenerationManifest`].
     Opening,
-    /// What a snapshot consists of: [`super::Manifest`].
+    /// A snapshot's [`super::Manifest`].
     Manifest,
-    /// The directory's identity; nothing follows.
+    /// The data directory's identity. The file has only a header.
     Node,
 }
 
@@ -80,28 +80,28 @@ impl SegmentKind {
 /// A file header: one block of [`SEGMENT_HEADER_BYTES`], written first and never modified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentHeader {
-    /// What follows.
+    /// The type of the file.
     pub kind: SegmentKind,
-    /// Whose directory it belongs to.
+    /// The data directory it belongs to.
     pub node: NodeId,
-    /// Who wrote it, and when.
+    /// The generation and core that wrote it.
     pub stream: StreamId,
-    /// How many cores wrote in that generation.
+    /// Number of cores in that generation.
     pub core_count: u16,
     /// The partitions that core owned.
     pub partitions: Range<u16>,
-    /// Which of the stream's files, from 0; of a snapshot, its number.
+    /// Segment number within the WAL, starting at 0, or the snapshot ID.
     pub seq: u64,
-    /// Milliseconds since 1970.
+    /// Creation time in Unix milliseconds.
     pub created_ms: u64,
-    /// Frames begin at multiples of it.
+    /// Alignment of frame offsets.
     pub align_bytes: u32,
-    /// The key its frames are encrypted with; 0 for none.
+    /// Encryption key number, or 0 if unencrypted.
     pub key_number: u32,
-    /// What its frames' nonces begin with.
+    /// Prefix of each frame's nonce.
     pub nonce_prefix: u32,
-    /// The length the file of a stream was made with, before anything was in it: until the stream goes on in the next file, or
-    /// ends, it is no shorter. 0 for one that grows.
+    /// Preallocated length of a WAL segment, or 0 if the file grows. The file is never shorter until the WAL moves to the next segment
+    /// or is closed.
     pub room_bytes: u64,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Where a period is the strongest promise, keys are not held until every part of a command is durable, and a crash that leaves only
 //! some of the parts ends the streams there. What came behind goes with them, and with it parts of other commands, whose streams then
-//! end earlier still: without a line nothing bounds how far back that goes (see `docs/decisions`, lines through all streams).
+//! end earlier still: without a line nothing bounds how far back that goes (see `docs/internals/persistence.md`).
 //!
 //! Core 0 draws a line when somebody asks: it lets all cores finish the commands whose parts they are having made and begin no others
 //! ([`BarrierStep::Pause`], [`BarrierStep::Quiet`]); then every core notes where its stream stands ([`BarrierStep::Draw`]), goes on, and says

@@ -1,4 +1,4 @@
-//! What the wheel does with fields: their memory comes back, and no tick does more than it may.
+//! Tests that the timer wheel frees expired fields and keeps to its per-tick budget.
 
 use super::*;
 use crate::key::{Db, KeySeed};

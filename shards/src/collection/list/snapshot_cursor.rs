@@ -1,31 +1,32 @@
-//! A large list on its way out as it was, node by node, while it goes on changing.
+//! Incremental point-in-time serialization of a large list, node by node.
 //!
-//! Its elements leave in order, so that nothing can leave early. Instead what a node held is kept before it changes, in front of
-//! whatever stands there now, until the walk comes by: [`Was`]. What has no node behind it any more waits for the end.
+//! Elements must be emitted in order, so none can be emitted early. Instead, a node is copied before it changes, and the copy is
+//! attached to the live node at that position ([`Was`]) until the cursor arrives. Copies with no live node after them are emitted
+//! last.
 
 use super::{End, List, Node};
 use crate::collection::pack::Packer;
 use crate::collection::snapshot_cursor::Budget;
 use std::collections::{BTreeMap, VecDeque};
 
-/// What is still to leave of a list.
+/// Serialization progress of a list.
 #[derive(Default)]
 pub(super) struct SnapshotCursor {
-    /// Nodes in front of this one have left, or are new.
+    /// Index of the next live node. Earlier nodes have been emitted or are new.
     at: usize,
-    /// What has become of others, by their marks.
+    /// Saved state for nodes ahead of the cursor, keyed by node mark.
     changed: BTreeMap<u64, Was>,
-    /// What was behind all that are left.
+    /// Saved nodes that follow all live nodes.
     rest: VecDeque<Node>,
-    /// Of the nodes that are kept.
+    /// Memory used by saved nodes.
     kept_bytes: usize,
 }
 
-/// What was where a node is now.
+/// The snapshot's contents at the position of a live node.
 struct Was {
-    /// Nodes as they were.
+    /// Saved nodes to emit first.
     before: VecDeque<Node>,
-    /// Behind those, this node is one that was there and is as it was.
+    /// Whether the live node is unchanged since the snapshot began, and so is emitted after `before`.
     is_same: bool,
 }
 

@@ -1,6 +1,6 @@
-//! A stream on its way out as it was, while it goes on changing: its entries node by node, then its groups by name, each in pieces.
+//! Incremental point-in-time serialization of a stream: entries node by node, then consumer groups in name order.
 //!
-//! Each part is a stream itself, of what leaves with it, so that whoever reads it needs nothing else ([`Stream::take_in`]).
+//! Each part is a self-contained packed stream, which the reader merges with [`Stream::take_in`].
 
 use super::group::{Left, Was};
 use super::{EntryId, Group, Moments, Stream};
@@ -8,16 +8,16 @@ use crate::collection::snapshot_cursor::Budget;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-/// What of a stream is still to come behind a part of it. It gets less with each: nodes, then groups, then what is in a group.
+/// What remains of a stream after a part. It decreases with each part, compared by nodes, then groups, then the group's contents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamRest {
-    /// Runs of entries. Each is a part.
+    /// Remaining nodes. Each is one part.
     pub nodes: u64,
-    /// Groups, without the one in this part.
+    /// Remaining groups, excluding the one in this part.
     pub groups: u64,
-    /// Consumers of the group in this part, without those in it.
+    /// Remaining consumers of this part's group, excluding those in this part.
     pub consumers: u64,
-    /// Pending entries of that group.
+    /// Remaining pending entries of that group.
     pub pending: u64,
 }
 
@@ -28,38 +28,38 @@ impl StreamRest {
     }
 }
 
-/// Some of a stream, packed, and what comes behind.
+/// A packed part of a stream and the counts of what follows it.
 pub(crate) struct Part {
     pub(crate) packed: Vec<u8>,
-    /// Entries in it, or consumers and pending ones.
+    /// Number of entries, or of consumers and pending entries.
     pub(crate) len: usize,
     pub(crate) rest: StreamRest,
 }
 
-/// What is still to leave of a stream besides its entries.
+/// Serialization progress of a stream's metadata and consumer groups.
 pub(super) struct SnapshotCursor {
     last: EntryId,
     last_removed: EntryId,
     added: u64,
-    /// Groups still to leave, the one that is leaving included.
+    /// Remaining groups, including the current one.
     groups: usize,
-    /// Groups of names before this one have left.
+    /// Groups whose names sort before this have been emitted.
     from: Box<[u8]>,
-    /// What has become of others.
+    /// Saved state of the remaining groups that have changed.
     changed: BTreeMap<Box<[u8]>, GroupWas>,
-    /// Of these.
+    /// Memory used by `changed`.
     kept_bytes: usize,
-    /// What has left and is of no use any more.
+    /// Saved state that has been emitted and is waiting to be freed.
     gone: Option<Box<Stream>>,
 }
 
-/// A group that is not what it was.
+/// How a group has changed since the snapshot began.
 enum GroupWas {
-    /// It was not there. Nothing of it leaves, whatever has its name.
+    /// The group did not exist, so a live group with this name is skipped.
     Missing,
-    /// What has changed of it; lent to it while it changes further.
+    /// The saved state, or `None` while the live group holds it to record further changes.
     Changed(Option<Box<Was>>),
-    /// It was removed. What has its name now is another.
+    /// The group was destroyed. A live group with this name is a different one.
     Removed(Box<Group>),
 }
 

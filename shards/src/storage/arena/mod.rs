@@ -1,12 +1,10 @@
-//! A range of addresses, handed out in pages of 64 KiB. A shard has one for records and tables, and one for its wheel.
+//! A reserved address range, allocated in 64 KiB pages. A shard has one arena for records and tables, and one for its timer wheel.
 //!
-//! The range is reserved once and never moves, so that a page's address is its number times its size, without a table of
-//! pointers. Pages given back are kept warm up to a slack; beyond it their memory returns to the operating system at
-//! once. Never hands out page 0, so that zero can mean "no handle".
+//! The range never moves, so a page's address is computed from its number. A limited number of freed pages stay resident; the rest are
+//! returned to the operating system immediately. Page 0 is never allocated, so that zero can mean "no handle".
 //!
-//! Giving back one page of a huge one leaves small pages in its place, and they would stay small for as long as the process lives.
-//! So a step of the range whose pages are all empty is given back once more as a whole, and what is taken there next is a huge page
-//! again.
+//! Releasing part of a huge page splits it into small pages, which would persist for the life of the process. When a huge-page-sized
+//! region (a `Step`) becomes empty, it is therefore released again as a whole, so that its next use gets a huge page.
 
 mod prefault;
 mod slab;
@@ -24,41 +22,39 @@ pub(crate) const PAGE_BYTES: usize = 1 << 16;
 /// Empty pages kept warm at least, so that a set that breathes does not fault all the time.
 const WARM_PAGES_MIN: usize = 32;
 
-/// What the kernel should back a range with.
+/// The kernel page size that backs an arena.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PageSize {
-    /// 4 KiB: for what is used in order, or little.
+    /// 4 KiB, for sequential access or small arenas.
     Small,
-    /// 2 MiB, where the machine has them: records are met in no order, and with small pages half of a lookup is the walk to
-    /// its address.
+    /// 2 MiB, where available. Records are accessed randomly, and with small pages the page-table walk takes half of a lookup.
     Huge,
 }
 
-/// One range.
+/// A page allocator over one reserved address range.
 pub(crate) struct Arena {
     base: NonNull<u8>,
-    /// Pages the range has room for.
+    /// Capacity in pages.
     reserved: u32,
-    /// Pages that may be touched; the rest, opened in steps of one huge page, is not accessible yet. All of them, where the
-    /// kernel allows it.
+    /// Number of accessible pages. Covers the whole range if the kernel allows it, and otherwise grows by one huge page at a time.
     open: u32,
-    /// First page never handed out.
+    /// First page that has never been allocated.
     fresh: u32,
-    /// Empty and backed by memory. The lowest is taken first, here and below, so that what is in use gathers in few huge pages.
+    /// Free, resident pages. Both free lists yield the lowest page first, which concentrates data in few huge pages.
     warm: BinaryHeap<Reverse<u32>>,
-    /// Empty and given back to the operating system.
+    /// Free pages that were returned to the operating system.
     cold: BinaryHeap<Reverse<u32>>,
-    /// Every step that was begun.
+    /// State of each huge-page region used so far.
     steps: Vec<Step>,
     ground: Prefaulter,
 }
 
-/// The pages of one huge page.
+/// A region of the arena the size of one huge page.
 #[derive(Clone, Copy, Default)]
 struct Step {
-    /// How many are in somebody's hands.
+    /// Number of allocated pages.
     used: u32,
-    /// One was given back to the operating system by itself.
+    /// Whether a page was released individually, which splits the huge page.
     is_split: bool,
 }
 

@@ -1,10 +1,9 @@
-//! Memory ahead of need.
+//! Prefaults arena memory so that inserts do not wait for page faults.
 //!
-//! The first touch of a huge page is a tenth of a millisecond of zeroing on plain hardware, and ten or more on a virtual
-//! machine whose host has to find the memory first. Whoever inserts should not wait for it. So somebody else touches the
-//! next huge pages of a shard's range while the shard still fills the last one.
+//! The first touch of a huge page takes 0.1 ms on bare metal, and 10 ms or more on a virtual machine whose host must allocate it.
+//! Another thread therefore faults in the next huge pages while the shard fills the current one.
 //!
-//! The shard never waits for that: memory that is not ready yet is touched by whoever writes to it, as ever.
+//! The shard never waits for that thread. Memory that is not ready is faulted in by the first write.
 
 use super::PAGE_BYTES;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -20,22 +19,22 @@ pub(super) const STEP_PAGES: u32 = (STEP_BYTES / PAGE_BYTES) as u32;
 /// a step is used up in 20 ms, so that one is enough for a host that needs 20 ms a page, and the other for bad luck.
 const STEPS_AHEAD: u32 = 2;
 
-/// The unused part of one shard's range, shared with whoever prepares it. A clone is the same ground.
+/// A handle for prefaulting the unused part of one arena. Clones share the same state.
 #[derive(Clone)]
 pub struct Prefaulter(Arc<Shared>);
 
 struct Shared {
-    /// Address of the range. Zero once it is released; locked while pages are being touched, so that it is not released then.
+    /// Base address, or zero once unmapped. Locked during prefaulting so that the range is not unmapped meanwhile.
     base: Mutex<usize>,
-    /// Steps in the range.
+    /// Size of the range in huge pages.
     steps: u32,
-    /// Steps the shard has begun to use.
+    /// Huge pages that the shard has started to use.
     begun: AtomicU32,
-    /// Steps that are in use or prepared.
+    /// Huge pages that are in use or prefaulted.
     ready: AtomicU32,
-    /// The range is gone, or the kernel cannot prepare memory.
+    /// Set if the range was unmapped or the kernel does not support prefaulting.
     over: AtomicBool,
-    /// What to call when a step is begun.
+    /// Called when the shard starts to use another huge page.
     wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 

@@ -1,23 +1,23 @@
-//! Equal units in an arena, named by number: a page and a place in it.
+//! A slab allocator of fixed-size units, addressed by page number and index.
 
 use super::{Arena, PAGE_BYTES, PageSize};
 
-/// What a slab holds. Any value of it may be read at any time, so it owns nothing.
+/// A value stored in a slab. It must own no resources, because a slot may be read at any time.
 pub(crate) trait Unit: Copy {
-    /// What a new unit is.
+    /// The initial value of a new unit.
     const BLANK: Self;
 
-    /// The number kept by [`Unit::set_link`]: a slab chains its free units with it.
+    /// Returns the free-list link stored by [`Unit::set_link`].
     fn link(&self) -> u32;
 
-    /// Keeps a number.
+    /// Stores a free-list link.
     fn set_link(&mut self, link: u32);
 }
 
-/// Units in pages of the slab's own range of addresses. Pages that are empty are given back.
+/// A slab with its own arena. Empty pages are returned to the arena.
 pub(crate) struct Slab<T> {
     arena: Arena,
-    /// What is known of each of the arena's pages.
+    /// Metadata for each arena page.
     pages: Vec<Page>,
     /// Pages that have a free unit.
     open: Vec<u32>,
@@ -28,12 +28,12 @@ pub(crate) struct Slab<T> {
 
 #[derive(Clone, Copy)]
 struct Page {
-    /// First of the chain of freed units.
+    /// Head of the free list.
     free: u32,
-    /// Units from here on were never handed out.
+    /// First unit that has never been allocated.
     fresh: u32,
     used: u32,
-    /// Where in `open` this page is, `NONE` if it has no free unit.
+    /// Index of this page in `open`, or `NONE` if the page is full.
     open_at: u32,
 }
 

@@ -1,8 +1,7 @@
-//! Blocks of whole cache lines, of any length, for tables.
+//! A best-fit allocator of cache-line-aligned blocks for hash table segments.
 //!
-//! All lengths share pages: a bit for each line says whether it is taken, and pages are listed by their longest free
-//! run, so that a block goes where it fits best. What a segment of one length leaves behind, one of another can use;
-//! with a page class for each length, a quarter of the pages was holes.
+//! All block sizes share pages. Each page has a bitmap of allocated lines, and pages are listed by their longest free run. Space freed
+//! by one segment can thus be reused for another size; separate size classes would waste a quarter of the memory.
 
 use crate::storage::arena::{Arena, PAGE_BYTES};
 
@@ -21,17 +20,17 @@ const NONE: u32 = u32::MAX;
 /// Pages that hold blocks.
 pub(super) struct Blocks {
     pages: Vec<BlockPage>,
-    /// Of `pages`, those that are not in use at the moment.
+    /// Unused indexes in `pages`.
     vacant: Vec<u32>,
-    /// Which of `pages` an arena's page is.
+    /// Maps an arena page number to its index in `pages`.
     index_of: Vec<u32>,
-    /// First page of each longest free run, which is capped at [`BLOCK_LINES_MAX`].
+    /// List heads, indexed by a page's longest free run, capped at [`BLOCK_LINES_MAX`].
     by_run: [u32; BLOCK_LINES_MAX + 1],
     page_count: usize,
 }
 
 struct BlockPage {
-    /// A one for each line that is taken.
+    /// Bitmap of allocated cache lines.
     taken: [u64; WORDS],
     page: u32,
     longest: u32,

@@ -1,7 +1,7 @@
-//! Size classes: which strides the pages of records are cut into.
+//! Size classes: the slot sizes (strides) of record pages.
 //!
-//! Records are packed bytes without alignment, so a stride may be any number: exact up to 192 bytes, then in steps of at
-//! most 1/16 that divide a page without a tail.
+//! Records need no alignment, so a stride can be any size. Classes are exact up to 192 bytes, then grow by at most 1/16, with sizes
+//! chosen to fill a page.
 
 use crate::storage::arena::PAGE_BYTES;
 

@@ -1,12 +1,11 @@
-//! Where records and buckets live: pages of equal slots, named by 32-bit handles.
+//! The allocator for records and buckets: pages of equal-sized slots, addressed by 32-bit handles.
 //!
-//! A handle is a page and a slot in it, so a table needs four bytes per record where a pointer would need eight, and no
-//! allocator's rounding or header is paid. Records too long for a page have an allocation of their own behind a small
-//! descriptor. The heap never moves anything by itself, and it never looks inside a record, with one exception: what a
-//! free slot holds is its own.
+//! A handle encodes a page and a slot. It is half the size of a pointer, and records carry no allocator header. A record too large for
+//! a slot gets a separate allocation, referenced by a small descriptor. The heap never moves or interprets records, but it reuses the
+//! bytes of free slots.
 //!
-//! Handles are trusted: they come from [`Heap::take`] and die with [`Heap::free`]. Whoever keeps one (a bucket, the
-//! wheel) owes that it is forgotten by then. Debug builds check each use.
+//! A handle is valid from [`Heap::take`] until [`Heap::free`]. Buckets and the timer wheel must drop their copies by then. Only debug
+//! builds check this.
 
 mod blocks;
 mod class;
@@ -20,7 +19,7 @@ use std::alloc::{Layout, alloc, dealloc, handle_alloc_error, realloc};
 use std::num::NonZeroU32;
 use std::ptr::NonNull;
 
-/// Names a record of one shard: `large (1 bit) | page (19 bits) | slot (12 bits)`.
+/// Identifies a record within a shard: `large (1 bit) | page (19 bits) | slot (12 bits)`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(transparent)]
 pub(crate) struct Handle(NonZeroU32);
@@ -58,20 +57,20 @@ impl Handle {
     }
 }
 
-/// Where a large record's bytes are. Lives in a slot of the smallest stride, at no particular alignment.
+/// Points to a large record's allocation. Stored unaligned in a slot of the smallest size class.
 #[derive(Clone, Copy)]
 #[repr(C, packed)]
 struct Descriptor {
-    /// Null once the body is gone while the handle is still reserved.
+    /// Null if the body has been freed while the handle is still reserved.
     body: *mut u8,
     capacity: u32,
 }
 const _: () = assert!(size_of::<Descriptor>() <= DESCRIPTOR_BYTES);
 
-/// Pages, their free slots, and the large records beside them.
+/// A shard's record pages, table blocks and large records.
 pub(crate) struct Heap {
     arena: Arena,
-    /// The stride of each page, dense because every lookup reads one.
+    /// The stride of each page, in a separate dense array because every lookup reads it.
     strides: Vec<u16>,
     pages: Vec<Page>,
     /// First page of each class that has a free slot, `NONE` if there is none.
@@ -79,22 +78,22 @@ pub(crate) struct Heap {
     blocks: Blocks,
     bytes_record: usize,
     bytes_block: usize,
-    /// Of those, in allocations of their own.
+    /// The part of `bytes_block` that is allocated outside the arena.
     bytes_block_large: usize,
-    /// Bodies and descriptors.
+    /// Memory of large records and their descriptors.
     bytes_large: usize,
-    /// What tables keep elsewhere, as they report it.
+    /// Memory of table directories, as reported by the tables.
     bytes_directory: usize,
 }
 
 #[derive(Clone, Copy)]
 struct Page {
-    /// Neighbours in the list of pages of this class that have a free slot.
+    /// Links in this size class's list of pages with a free slot.
     previous: u32,
     next: u32,
-    /// First slot of the chain of freed slots, `SLOT_NONE` if empty.
+    /// Head of the free list, or `SLOT_NONE`.
     free: u16,
-    /// Slots from here on were never handed out.
+    /// First slot that has never been allocated.
     fresh: u16,
     used: u16,
     class: u8,

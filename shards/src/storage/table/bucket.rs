@@ -1,7 +1,7 @@
-//! One cache line of a table: eight hashes and eight handles.
+//! A hash table bucket: eight hashes and eight handles in one cache line.
 //!
-//! Entries are packed to the front, so the last handle tells whether the bucket is full. Only hashes and handles are
-//! kept, so that growing and splitting never touch a record.
+//! Entries are packed at the front, so the last handle shows whether the bucket is full. Storing the hash lets a table grow and split
+//! without reading records.
 
 use crate::storage::heap::Handle;
 
@@ -17,7 +17,7 @@ pub(super) struct Bucket {
 }
 const _: () = assert!(size_of::<Bucket>() == crate::storage::heap::LINE_BYTES);
 
-/// What a bucket holds of one record.
+/// A record's hash and handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) hash: u32,

@@ -1,13 +1,13 @@
-//! Where a partition's records are: hash to handle, growing without a pause.
+//! An extendible hash table from key hashes to record handles, which grows one segment at a time.
 //!
-//! A directory, indexed by the hash's top bits, points to segments; a segment is a run of buckets, one cache line each.
-//! The bits below pick a home bucket by their share of the segment's range, so that homes follow the order of hashes
-//! whatever the segment's length. A full bucket overflows into the next one, round the segment's end; a lookup ends at
-//! the first bucket that is not full, and a removal pulls displaced entries back, so there are no tombstones.
+//! A directory indexed by the hash's top bits points to segments, each an array of cache-line buckets. The remaining bits are scaled
+//! to the segment's length to select a home bucket, so home buckets stay in hash order at any length. Collisions use linear probing
+//! that wraps within the segment. A lookup stops at the first non-full bucket, and deletion shifts displaced entries back, so there
+//! are no tombstones.
 //!
-//! A segment grows by about a sixteenth at a time, or a quarter ([`Table::of_elements`]), and splits in two at its most, which is a
-//! few microseconds' work and touches no record; it shrinks and merges the same way. Partitions have different mosts, so that they do not all
-//! split at once and what one gives back the next takes.
+//! A segment grows by about 1/16 (1/4 for [`Table::of_elements`]) and splits at its maximum size. This takes a few microseconds and
+//! reads no records; shrinking and merging work the same way. The maximum differs between partitions, which staggers their splits and
+//! lets one reuse the memory that another frees.
 
 mod bucket;
 mod segment;
@@ -35,23 +35,23 @@ const ENTRIES_PER_POINTER_MIN: usize = 32;
 /// Deepest split: beyond it, hashes have too few bits left to tell entries apart.
 const DEPTH_MAX: u32 = 24;
 
-/// One partition's entries.
+/// The hash table of one partition or large collection.
 pub(crate) struct Table {
-    /// `2^depth` pointers; empty for an empty table. A segment of a lesser depth has several in a row.
+    /// `2^depth` pointers, or none for an empty table. A segment with a smaller local depth occupies several consecutive slots.
     directory: Vec<Segment>,
-    /// Entries of each segment, at its first pointer.
+    /// Entry count of each segment, at the index of its first directory slot.
     lens: Vec<u32>,
     len: usize,
-    /// 32 less the depth: how far to shift a hash to index the directory.
+    /// `32 - depth`: the shift that turns a hash into a directory index.
     shift: u32,
-    /// How many segments have the directory's own depth.
+    /// Number of segments whose local depth equals the directory's depth.
     deepest: u32,
     buckets_max: u32,
-    /// A segment that is full grows by one part in so many.
+    /// A full segment grows by `1 / growth_parts`.
     growth_parts: u32,
 }
 
-/// Where an entry is. Valid until the table changes.
+/// The position of an entry. Valid until the table changes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Place {
     hash: u32,
@@ -59,16 +59,16 @@ pub(crate) struct Place {
     index: u8,
 }
 
-/// What a table is made of, for people.
+/// Table statistics for diagnostics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TableStats {
-    /// Entries.
+    /// Number of entries.
     pub entries: usize,
-    /// Runs of buckets.
+    /// Number of segments.
     pub segments: usize,
-    /// Cache lines of eight entries.
+    /// Number of eight-entry buckets.
     pub buckets: usize,
-    /// Bytes of directories.
+    /// Memory used by directories.
     pub directory_bytes: usize,
 }
 

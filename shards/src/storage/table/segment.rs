@@ -1,13 +1,13 @@
-//! A run of buckets that holds one range of hashes.
+//! A hash table segment: an array of buckets that covers one range of hashes.
 //!
-//! Copyable like the pointer it is: the table decides who owns the buckets. Invariant: from an entry's home bucket up to
-//! the one it is in, every bucket before that is full; and at least one bucket is not full, so every walk ends.
+//! A segment is a `Copy` pointer, and the table manages ownership of its buckets. Invariants: every bucket from an entry's home bucket
+//! up to, but excluding, its actual bucket is full; and at least one bucket is not full, so every probe terminates.
 
 use super::bucket::{BUCKET_ENTRIES, Bucket, Entry};
 use crate::storage::heap::Heap;
 use std::ptr::NonNull;
 
-/// Address of the buckets, their number, and how many top bits all hashes in it share, in one word.
+/// The bucket address, bucket count and local depth (the number of top hash bits its entries share), packed into one word.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Segment(u64);
 

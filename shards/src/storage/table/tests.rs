@@ -1,11 +1,11 @@
-//! Tables beside plain maps of the same.
+//! Tests the hash table against a `BTreeMap` model.
 
 use super::*;
 use crate::rng::Rng;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-/// A table beside a plain map of the same.
+/// A table and a model with the same contents.
 struct Twin {
     heap: Heap,
     table: Table,

@@ -1,11 +1,10 @@
-//! Streams that something happened to: what is taken is what was written, and how the end is judged follows from which
-//! frames are still whole.
+//! Tests on corrupted WALs: accepted entries match what was written, and the intact frames determine how the tail is classified.
 
 use super::*;
 use crate::wal::{FrameFlags, FrameSpec, Generation, NodeId, StreamId, frame_at, frame_header};
 use proptest::prelude::*;
 
-/// A frame as it was written: where, which Lsns, what it says was durable.
+/// A written frame's position, LSN range and synced LSN.
 #[derive(Clone, Debug)]
 struct Written {
     segment: usize,
@@ -16,7 +15,7 @@ struct Written {
     synced: u64,
 }
 
-/// A stream's files, and what was written to them.
+/// A WAL's segments and the frames written to them.
 #[derive(Clone, Debug, Default)]
 struct Stream {
     files: Vec<Vec<u8>>,

@@ -1,6 +1,7 @@
-//! A consumer group on its way out as it was, while its consumers are given entries and acknowledge them.
+//! Incremental point-in-time serialization of a consumer group while entries are delivered and acknowledged.
 //!
-//! Consumers leave by name, each followed by what was pending of it, in order. What changes before that is remembered as it was.
+//! Consumers are emitted in name order, each followed by its pending entries in ID order. State ahead of the cursor is saved before it
+//! changes.
 
 use super::{Consumer, ConsumerId, Group, Pending};
 use crate::collection::snapshot_cursor::Budget;
@@ -8,24 +9,24 @@ use crate::collection::stream::id::EntryId;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-/// What is still to leave of a group, and how it was as far as it is not so any more.
+/// Serialization progress of a group, with the original state of what has changed since the snapshot began.
 #[derive(Debug)]
 pub(in crate::collection::stream) struct Was {
     last: EntryId,
     read: Option<u64>,
-    /// The last entry that was pending: what comes behind it need not be remembered.
+    /// Highest pending ID when the snapshot began. Changes to later IDs need not be saved.
     top: EntryId,
     left: Left,
-    /// Consumers of names before this one have left; of the one that has it, entries before the other.
+    /// Cursor position as a consumer name and entry ID. Everything before it has been emitted.
     from: (Box<[u8]>, EntryId),
     changed: BTreeMap<Box<[u8]>, ConsumerWas>,
     kept_bytes: usize,
 }
 
-/// How much of a group is still to leave.
+/// The numbers of consumers and pending entries not yet emitted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::collection::stream) struct Left {
-    /// Consumers, without the one that is leaving.
+    /// Excludes the current consumer.
     pub(in crate::collection::stream) consumers: usize,
     pub(in crate::collection::stream) pending: usize,
 }
@@ -36,12 +37,12 @@ impl Left {
     }
 }
 
-/// A consumer that has changed.
+/// The original state of a modified consumer.
 #[derive(Debug)]
 struct ConsumerWas {
-    /// When it was seen and when it was active; `None` if it was not there.
+    /// Seen time and active time, or `None` if the consumer did not exist.
     moments: Option<(u64, Option<u64>)>,
-    /// What was pending, how often it was given and when; `None` for what was not.
+    /// Delivery count and time of each changed entry, or `None` if it was not pending.
     pending: BTreeMap<EntryId, Option<(u32, u64)>>,
 }
 

@@ -1,25 +1,25 @@
-//! The entries of a stream on their way out as they were, node by node in order, while the stream goes on changing.
+//! Incremental point-in-time serialization of a stream's entries, node by node.
 //!
-//! Nothing is ever put between others, so a node is known by where it begins. What is added comes behind the last entry that
-//! leaves; a node that loses an entry is copied before, and one that is cut off is kept.
+//! Entries are only appended, so a node is identified by its starting ID and new entries fall after the snapshot's last ID. A node is
+//! copied before an entry is deleted from it, and retained if it is trimmed.
 
 use super::{Node, Row};
 use crate::collection::stream::id::EntryId;
 use std::collections::{BTreeMap, VecDeque};
 
-/// What is still to leave of a row.
+/// Serialization progress of a stream's nodes.
 pub(super) struct SnapshotCursor {
-    /// Nodes that begin before this have left.
+    /// Nodes that start before this ID have been emitted.
     from: EntryId,
-    /// Of what is in the row now, nothing behind this leaves.
+    /// Live entries after this ID are not part of the snapshot.
     last: EntryId,
-    /// Nodes still to leave.
+    /// Number of nodes not yet emitted.
     left: usize,
-    /// What nodes held before they changed, by where they begin.
+    /// Original contents of modified nodes, keyed by starting ID.
     changed: BTreeMap<EntryId, Node>,
-    /// Nodes that were cut off the front, in order. Those that had changed before are also in the other.
+    /// Nodes trimmed from the front, in order. Those modified earlier are also in `changed`.
     cut: VecDeque<Node>,
-    /// Of all nodes that are kept.
+    /// Memory used by all saved nodes.
     kept_bytes: usize,
 }
 
