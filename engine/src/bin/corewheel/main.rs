@@ -1,5 +1,9 @@
 //! The `corewheel` binary: subcommand dispatch, and the server's startup, signal handling and shutdown.
 
+// Replaces the print macros with versions that tolerate a closed pipe.
+#[macro_use]
+extern crate client;
+
 mod admin_client;
 mod config;
 mod daemon;
