@@ -10,10 +10,10 @@ use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -103,7 +103,8 @@ impl Endpoint {
             return (has_spoken && !self.only_tls).then_some(Opened::Plain(stream));
         }
         let Tls { config, user_of } = self.certificates.newest().await?;
-        let stream = TlsAcceptor::from(config).accept(stream).await.ok()?;
+        let peer = stream.peer_addr().ok()?;
+        let stream = TlsAcceptor::from(config).accept(stream).await.map_err(|error| log_tls_failure(peer, error)).ok()?;
         let shown = stream.get_ref().1.peer_certificates().and_then(|certificates| certificates.first());
         let user = user_of.zip(shown).and_then(|(user_of, certificate)| user_of(certificate)).map(Arc::from);
         Some(Opened::Tls(Box::new(stream), TlsInfo { is_tls: true, user }))
@@ -123,5 +124,17 @@ impl Endpoint {
         if timeout(HEAD_WITHIN, &mut served).await.is_err() && has_asked.load(Relaxed) {
             let _ = served.await;
         }
+    }
+}
+
+/// Logs the cause of a failed handshake, at most once per second.
+fn log_tls_failure(peer: SocketAddr, error: std::io::Error) {
+    static LAST: Mutex<Option<Instant>> = Mutex::new(None);
+    if let client::Error::Tls(error) = error.into()
+        && let Ok(mut last) = LAST.try_lock()
+        && last.is_none_or(|last| last.elapsed() >= Duration::from_secs(1))
+    {
+        *last = Some(Instant::now());
+        tracing::warn!(%peer, "TLS connection to the gateway failed: {}", client::certificate::explain(&error));
     }
 }

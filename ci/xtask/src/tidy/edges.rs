@@ -45,7 +45,7 @@ const MEMBERS: &[Member] = &[
     Member { name: "replication", folder: "replication/", may_name: &[module("shards", "wal")] },
     Member { name: "objects", folder: "objects/", may_name: &[] },
     Member { name: "client", folder: "client/", may_name: &[module("shards", "wire")] },
-    Member { name: "gateway", folder: "gateway/", may_name: &[module("shards", "wire")] },
+    Member { name: "gateway", folder: "gateway/", may_name: &[free("client"), module("shards", "wire")] },
     Member { name: "terminal", folder: "terminal/", may_name: &[free("client"), module("shards", "wire")] },
     Member { name: "loadgen", folder: "loadgen/", may_name: &[free("client"), module("shards", "wire")] },
     Member {
