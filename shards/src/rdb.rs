@@ -8,6 +8,7 @@
 mod chunks;
 mod collection;
 mod crc64;
+mod dialect;
 mod functions;
 mod intset;
 pub(crate) mod listpack;
@@ -15,7 +16,7 @@ mod lzf;
 mod pieces;
 mod reader;
 mod source;
-mod stream;
+pub(crate) mod stream;
 mod structure;
 mod writer;
 mod ziplist;
@@ -29,6 +30,7 @@ use std::borrow::Cow;
 
 pub use collection::Collection;
 pub use crc64::{crc64, crc64_append};
+pub use dialect::Dialect;
 pub use functions::{decode_functions, encode_functions};
 pub use pieces::{Binding, Leaf};
 pub use reader::{Entry, Item, Position, Reader, Value};
@@ -94,8 +96,10 @@ impl RdbError {
 /// The version in the footer of what is written here. Strings have been encoded alike since then, so that even old
 /// servers restore them.
 const VERSION_WRITTEN: u16 = 9;
-/// The newest version of Redis 7.4.
-const VERSION_REDIS_MAX: u16 = 12;
+/// Redis 7.4, which introduced hash field expiry.
+const VERSION_TIMED_HASH: u16 = 12;
+/// Redis 8.8.
+const VERSION_REDIS_MAX: u16 = 14;
 /// The version of Valkey 9, which chose a number of its own when the two parted.
 const VERSION_VALKEY: u16 = 80;
 /// A version and a checksum.
@@ -112,6 +116,7 @@ const TYPE_HASH: u8 = 4;
 const TYPE_SORTED_SET: u8 = 5;
 /// A hash whose fields have deadlines, since Redis 7.4.
 const TYPE_TIMED_HASH: u8 = 24;
+const TYPE_TIMED_HASH_VALKEY: u8 = 22;
 
 // The first two bits of a length, and what the other six mean.
 const LEN_6_BIT: u8 = 0;
@@ -131,8 +136,9 @@ pub const STRING_BYTES_MAX: usize = crate::wire::Limits::OPEN.bulk_bytes_max;
 const PACKED_BYTES_MIN: usize = 21;
 
 /// The number of a kind of value in the form that is written.
-fn type_of(tag: Tag) -> u8 {
+fn type_of(dialect: Dialect, tag: Tag) -> u8 {
     match tag.kind() {
+        Kind::Hash if tag.is_timed() && dialect.is_valkey() => TYPE_TIMED_HASH_VALKEY,
         Kind::Hash if tag.is_timed() => TYPE_TIMED_HASH,
         Kind::String => TYPE_STRING,
         Kind::List => TYPE_LIST,
@@ -144,14 +150,22 @@ fn type_of(tag: Tag) -> u8 {
 }
 
 /// Appends a value: a string's bytes, or a collection's packed elements.
-fn encode_value(tag: Tag, value: &[u8], text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
+fn encode_value(dialect: Dialect, tag: Tag, value: &[u8], text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
     if tag.kind() == Kind::String {
         return text(value, out);
     }
     if tag.kind() == Kind::Stream {
-        return stream::encode(value, text, out);
+        return stream::encode(value, dialect.back_length(), text, out);
     }
     let pack = Pack::trusted(value);
+    if tag.is_timed() && dialect.is_valkey() {
+        encode_length(pack.len(), out);
+        return field_ttl::fields(&pack).for_each(|field| {
+            text(field.name, out);
+            text(field.value, out);
+            out.extend_from_slice(&field.deadline.map_or(-1, |deadline| deadline.0 as i64).to_le_bytes());
+        });
+    }
     // Deadlines are counted from the first one, so that they are short; zero is none.
     let first = if tag.is_timed() { field_ttl::ends_of(&pack).first.map_or(0, |first| first.0) } else { 0 };
     if tag.is_timed() {
@@ -184,11 +198,20 @@ pub fn encode_string(value: &[u8], out: &mut Vec<u8>) {
 
 /// Appends the payload of a value, a string's bytes or a collection's packed elements: its encoding, the version, the checksum.
 pub(crate) fn encode(tag: Tag, value: &[u8], out: &mut Vec<u8>) {
+    encode_for(Dialect::default(), tag, value, out);
+}
+
+fn encode_for(dialect: Dialect, tag: Tag, value: &[u8], out: &mut Vec<u8>) {
     let from = out.len();
     out.reserve(value.len() + 16 + FOOTER_BYTES);
-    out.push(type_of(tag));
-    encode_value(tag, value, encode_text, out);
-    let version = if tag.is_timed() { VERSION_REDIS_MAX } else { VERSION_WRITTEN };
+    out.push(type_of(dialect, tag));
+    encode_value(dialect, tag, value, encode_text, out);
+    let timed_version = if dialect.is_valkey() { VERSION_VALKEY } else { VERSION_TIMED_HASH };
+    append_footer(if tag.is_timed() { timed_version } else { VERSION_WRITTEN }, from, out);
+}
+
+/// Completes the payload that starts at `out[from]`.
+fn append_footer(version: u16, from: usize, out: &mut Vec<u8>) {
     out.extend_from_slice(&version.to_le_bytes());
     let checksum = crc64(&out[from..]);
     out.extend_from_slice(&checksum.to_le_bytes());
@@ -210,7 +233,12 @@ fn open(payload: &[u8]) -> Result<(&[u8], u16), RdbError> {
 
 /// Reads a payload.
 pub fn decode(payload: &[u8]) -> Result<Decoded<'_>, RdbError> {
-    let (body, version) = open(payload)?;
+    let (mut body, version) = open(payload)?;
+    if let [structure::OPCODE_KEY_METADATA, rest @ ..] = body {
+        let mut source = source::Source::new(rest, 0, 0);
+        structure::skip_key_metadata(&mut source).map_err(|_| RdbError::Format)?;
+        body = source.input;
+    }
     let (kind, encoded) = body.split_first().ok_or(RdbError::Format)?;
     match *kind {
         TYPE_STRING => Ok(Decoded::String(decode_text(encoded)?)),
@@ -407,10 +435,10 @@ mod tests {
     fn what_is_no_payload_is_refused() {
         let good = payload(b"\x00\x03abc", 11);
         assert_eq!(decode(&good), Ok(Decoded::String(b"abc".into())));
-        for version in [0, 6, 12, 80] {
+        for version in [0, 6, 12, 13, 14, 80] {
             assert!(decode(&payload(b"\x00\x03abc", version)).is_ok());
         }
-        for version in [13, 79, 81, u16::MAX] {
+        for version in [15, 79, 81, u16::MAX] {
             assert_eq!(decode(&payload(b"\x00\x03abc", version)), Err(RdbError::Footer));
         }
         for length in 0..good.len() {

@@ -221,7 +221,7 @@ fn what_is_not_a_file_is_refused_with_its_place() {
     for bytes in [&b""[..], b"REDIS", b"*1\r\n$4\r\nPING\r\n", b"REDIS00x1 ", b"MEMCACHED"] {
         assert!(matches!(read(bytes), Err(ReadError::NotRdb)));
     }
-    for magic in ["REDIS0004", "REDIS0013", "REDIS0080", "VALKEY011", "VALKEY081"] {
+    for magic in ["REDIS0000", "REDIS0015", "REDIS0080", "VALKEY011", "VALKEY081"] {
         assert!(matches!(read(&file(magic, b"")), Err(ReadError::Version { .. })), "{magic}");
     }
     let damaged_at = |body: &[u8], place: u64| match read(&file("REDIS0011", body)) {
@@ -355,7 +355,7 @@ proptest! {
 
     #[test]
     fn no_bytes_panic(body: Vec<u8>, kind in 0u8..30, valkey: bool) {
-        let magic = if valkey { "VALKEY080" } else { "REDIS0012" };
+        let magic = if valkey { "VALKEY080" } else { "REDIS0014" };
         let _ = read(&body);
         let _ = read(&[magic.as_bytes(), &body].concat());
         let _ = read(&file(magic, &[&[kind, 1, b'k'], &body[..]].concat()));
@@ -376,4 +376,12 @@ fn value() -> impl Strategy<Value = Vec<u8>> {
         "[ab]{0,300}".prop_map(String::into_bytes),
         any::<i64>().prop_map(|number| number.to_string().into_bytes())
     ]
+}
+
+#[test]
+fn versions_without_a_checksum_and_key_metadata_are_read() {
+    let with_metadata = file("REDIS0013", b"\xf3\x01meta\x02\x05\x00\x00\x01k\x01v");
+    for bytes in [&b"REDIS0001\x00\x01k\x01v\xff"[..], b"REDIS0004\x00\x01k\x01v\xff", &with_metadata] {
+        assert_eq!(read(bytes).unwrap().keys, [(0, b"k".to_vec(), Ok(b"v".to_vec()), None)]);
+    }
 }

@@ -9,7 +9,7 @@ use crate::mesh::message::ReplyHandle;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Stalls;
-use crate::psync::primary::{Handshake, PrimaryStatus, ReplicaId, ReplicaStatus, Stage, SyncRequest};
+use crate::psync::primary::{Handshake, PrimaryStatus, ReplicaStatus, Stage, SyncRequest};
 use crate::psync::replica::ReplicaControl;
 use crate::txn::locks::Request;
 use netio::Kernel;
@@ -58,8 +58,8 @@ fn introduce<K: Kernel>(ctx: &mut CommandContext<'_, K>, args: Args<'_>) -> Resu
             }
             b"capa" if pair[1].eq_ignore_ascii_case(b"eof") => introduction.knows_eof = true,
             b"capa" if pair[1].eq_ignore_ascii_case(b"psync2") => introduction.knows_psync2 = true,
-            // What it can do beyond is not needed; what version it is changes nothing.
-            b"capa" | b"version" => {}
+            b"capa" if pair[1].eq_ignore_ascii_case(b"any-listpack") => introduction.reads_any_listpack = true,
+            b"capa" | b"version" => introduction.is_recent = true,
             b"rdb-only" => introduction.keys_only = number::parse_i64(pair[1]).ok_or(errors::NOT_INTEGER)? != 0,
             b"rdb-filter-only" => {
                 let wants = |part: &[u8]| pair[1].split(|byte| *byte == b' ').any(|word| word.eq_ignore_ascii_case(part));
@@ -108,7 +108,7 @@ fn admit<K: Kernel>(ctx: &mut CommandContext<'_, K>, known: Option<(String, u64)
     let introduction = Handshake { is_plain, ..introduction };
     let peer = ctx.kernel().peer_addr(ctx.conn_id()).map_or_else(String::new, |addr| addr.ip().to_canonical().to_string());
     let wish = SyncRequest {
-        id: ReplicaId { home: ctx.core_id(), conn: ctx.conn_id() },
+        id: introduction.replica_id(ctx.core_id(), ctx.conn_id()),
         address: introduction.address.clone().unwrap_or(peer),
         port: introduction.port,
         keys_only: introduction.keys_only,

@@ -25,9 +25,14 @@ impl Shard {
             };
         }
         if found.kind == Kind::Stream {
+            let at = deadline.unwrap_or_else(|| Digits::of_u64(0));
+            if let Ok(Some(stream)) = self.find_stream(db, key, now)
+                && crate::rdb::stream::has_ambiguous_entry(self.stream(stream))
+            {
+                return crate::rdb::stream::rebuild_with_commands(self.stream(stream), key.bytes, at.as_bytes(), say);
+            }
             let mut payload = Vec::new();
             self.encode_value(db, key, now, &mut payload);
-            let at = deadline.unwrap_or_else(|| Digits::of_u64(0));
             return say(&[b"RESTORE", key.bytes, at.as_bytes(), &payload, b"REPLACE", b"ABSTTL"]);
         }
         let view = self.peek_view(db, key, found.kind, now).ok().flatten().expect("it was found a moment ago");

@@ -18,7 +18,7 @@
 
 use super::source::{ReadError, Source};
 use super::structure::Family;
-use super::{STRING_BYTES_MAX, encode, intset, listpack, stream, ziplist, zipmap};
+use super::{Decoded, STRING_BYTES_MAX, encode, intset, listpack, stream, ziplist, zipmap};
 use crate::collection::field_ttl;
 use crate::collection::pack::{Pack, Packer};
 use crate::collection::stream::{EntryId, NodeLimits, Stream, Toward};
@@ -76,6 +76,36 @@ impl<'a> Collection<'a> {
         Pack::trusted(self.packed).pairs().map(move |(field, value)| (field, &value[before_value..]))
     }
 
+    /// The expiry time (Unix milliseconds) of each hash field, in the order of [`Collection::pairs`]. Empty if no field expires.
+    pub fn field_expiries(&self) -> Vec<Option<u64>> {
+        if !self.is_timed {
+            return Vec::new();
+        }
+        field_ttl::fields(&Pack::trusted(self.packed)).map(|field| field.deadline.map(|at| at.0)).collect()
+    }
+
+    /// A copy of this hash with each field's expiry time mapped. `None` if no field expires.
+    pub fn map_field_expiries(&self, mut map: impl FnMut(u64) -> u64) -> Option<Decoded<'static>> {
+        self.is_timed.then(|| {
+            let mut packer = Packer::default();
+            for field in field_ttl::fields(&Pack::trusted(self.packed)) {
+                let at = field.deadline.map(|at| Deadline(map(at.0).max(1)).min(Deadline::MAX));
+                packer.push_pair(field.name, &field_ttl::stored(field.value, at));
+            }
+            Decoded::TimedHash(packer.finish())
+        })
+    }
+
+    /// Whether the value has state beyond its elements: field expiry, consumer groups, or counters of deleted stream entries.
+    pub fn has_metadata(&self) -> bool {
+        if self.kind != Kind::Stream {
+            return self.is_timed;
+        }
+        let stream = Stream::unpack(self.packed, NodeLimits::default()).expect("packed by us");
+        let implied = (stream.entries().last_id().unwrap_or(EntryId::MIN), stream.entries().len() as u64, EntryId::MIN);
+        stream.groups().len() > 0 || (stream.last(), stream.added(), stream.last_removed()) != implied
+    }
+
     /// Bytes that stand before the value of a field.
     fn before_value(&self) -> usize {
         if self.is_timed { DEADLINE_BYTES } else { 0 }
@@ -121,6 +151,26 @@ impl<'a> Collection<'a> {
     /// The packed elements.
     pub(super) fn packed(&self) -> &'a [u8] {
         self.packed
+    }
+}
+
+impl Decoded<'static> {
+    /// Builds a list or set from elements, a hash from alternating fields and values, or a sorted set from members and scores.
+    ///
+    /// # Errors
+    /// If the elements do not form a non-empty value of that type.
+    pub fn from_elements(kind: Kind, elements: &[Vec<u8>]) -> Result<Self, &'static str> {
+        if matches!(kind, Kind::String | Kind::Stream) {
+            return Err("not a list, set, sorted set or hash");
+        }
+        let mut gathered = Gathered::new(kind);
+        elements.iter().try_for_each(|element| gathered.add(element)).ok_or("a score is not a number")?;
+        match gathered.finish()? {
+            Read::Packed(packed) => Ok(Decoded::Collection { kind, packed }),
+            Read::Timed(packed) => Ok(Decoded::TimedHash(packed)),
+            Read::Empty => Err("a collection needs at least one element"),
+            Read::TooLong => Err("the collection exceeds 512 MiB"),
+        }
     }
 }
 
@@ -197,6 +247,7 @@ pub(super) fn form_of(number: u8, family: Family) -> Option<(Kind, Form)> {
         18 => (Kind::List, Form::MarkedNodes),
         20 => (Kind::Set, Form::One(listpack::visit)),
         15 | 19 | 21 => (Kind::Stream, Form::Stream(number)),
+        26 | 27 if family == Family::Redis => (Kind::Stream, Form::Stream(number)),
         22 if family == Family::Valkey => (Kind::Hash, Form::TimedValkey),
         22 if family == Family::Redis => (Kind::Hash, Form::Timed(Since::Epoch)),
         23 if family == Family::Redis => (Kind::Hash, Form::TimedOne(Since::Epoch)),

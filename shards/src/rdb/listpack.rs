@@ -55,13 +55,36 @@ fn entry(rest: &mut &[u8], take: &mut dyn FnMut(&[u8]) -> Option<()>) -> Option<
 
 /// What stands behind an entry of so many bytes: its length, seven bits a byte, highest first; all but the first are marked.
 fn skip_back_length(rest: &mut &[u8], length: usize) -> Option<()> {
-    let said = cut(rest, back_width(length))?;
+    // The padded form starts with a zero byte; the minimal form never does.
+    let is_minimal = is_boundary(length) && *rest.first()? != 0;
+    let said = cut(rest, back_width(length) - usize::from(is_minimal))?;
     let is_marked = said.iter().enumerate().all(|(index, byte)| (byte & 0x80 != 0) == (index > 0));
     let number = said.iter().fold(0u64, |number, byte| number << 7 | u64::from(byte & 0x7F));
     (is_marked && number == length as u64).then_some(())
 }
 
-/// Bytes that the length of an entry takes behind it. The borders are Redis': they are one below what the bits could hold.
+/// How to write an entry whose back-length differs between servers; see [`super::dialect`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum BackLength {
+    /// With a leading zero byte.
+    #[default]
+    Padded,
+    /// Without it.
+    Minimal,
+    /// Write an empty string instead. The caller must deliver the real value another way.
+    Placeholder,
+}
+
+fn is_boundary(entry_length: usize) -> bool {
+    matches!(entry_length, 16_383 | 2_097_151 | 268_435_455)
+}
+
+/// Whether servers disagree on the back-length of this string. Long strings have a five-byte header.
+pub(super) fn is_ambiguous(text: &[u8]) -> bool {
+    is_boundary(text.len() + 5)
+}
+
+/// Width of a back-length in the padded form.
 fn back_width(length: usize) -> usize {
     match length {
         0..=127 => 1,
@@ -111,11 +134,17 @@ pub(crate) fn number_bytes(number: i64) -> usize {
 pub(super) struct Listpack {
     entries: Vec<u8>,
     count: usize,
+    back: BackLength,
 }
 
 impl Listpack {
+    pub(super) fn new(back: BackLength) -> Listpack {
+        Listpack { back, ..Listpack::default() }
+    }
+
     /// Appends an entry; a number in few bytes.
     pub(super) fn put(&mut self, text: &[u8]) {
+        let text = if self.back == BackLength::Placeholder && is_ambiguous(text) { &[] } else { text };
         if let Some(number) = number::parse_i64(text) {
             return self.put_number(number);
         }
@@ -149,7 +178,7 @@ impl Listpack {
 
     fn end_entry(&mut self, from: usize) {
         let length = self.entries.len() - from;
-        let width = back_width(length);
+        let width = back_width(length) - usize::from(self.back == BackLength::Minimal && is_boundary(length));
         for nth in 0..width {
             let mark = if nth == 0 { 0 } else { 0x80 };
             self.entries.push((length >> (7 * (width - 1 - nth)) & 0x7F) as u8 | mark);

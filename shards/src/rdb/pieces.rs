@@ -5,13 +5,14 @@
 
 use super::chunks::Chunks;
 use super::functions::OPCODE_FUNCTION;
+use super::listpack::BackLength;
 use super::writer::{OPCODE_AUX, OPCODE_END, OPCODE_EXPIRE_MS, OPCODE_SELECT_DB};
-use super::{VERSION_WRITTEN, crc64_append, encode_elements, encode_length, encode_text_plain, encode_value, stream, type_of};
+use super::{Dialect, VERSION_WRITTEN, crc64_append, encode_elements, encode_length, encode_text_plain, encode_value, stream, type_of};
 use crate::collection::field_ttl;
 use crate::collection::pack::Pack;
 use crate::key::Db;
 use crate::snapshot::{Assembly, Extent, SnapshotItem};
-use crate::storage::record::{FieldEnds, Tag};
+use crate::storage::record::{FieldEnds, Kind, Tag};
 use crate::wal::LogError;
 
 /// Keys on their way into a file. A long collection goes there part by part, and so may go on in the next leaf of the same shard:
@@ -26,9 +27,22 @@ pub struct Leaf {
     /// Records that came between the parts of a collection, for when that is whole.
     aside: Vec<u8>,
     timed: Vec<(Db, Box<[u8]>)>,
+    back: BackLength,
+    deferred: Vec<(Db, Box<[u8]>)>,
 }
 
 impl Leaf {
+    /// A leaf for a receiver of unknown [`Dialect`]. Stream strings that could crash it are written as empty placeholders, and the
+    /// caller must resend the keys from [`Leaf::take_deferred`] as commands.
+    pub fn deferring_streams() -> Leaf {
+        Leaf { back: BackLength::Placeholder, ..Leaf::default() }
+    }
+
+    /// Takes the keys of completed streams that contain placeholders.
+    pub fn take_deferred(&mut self) -> Vec<(Db, Box<[u8]>)> {
+        if self.is_open() { Vec::new() } else { std::mem::take(&mut self.deferred) }
+    }
+
     /// Takes what a walk gave, see [`crate::shard::Shard::snapshot_step`]. O(n) in its bytes.
     ///
     /// # Errors
@@ -59,9 +73,15 @@ impl Leaf {
         let without_deadlines =
             FieldEnds::take(record.value()).filter(|_| record.tag().is_timed()).map(|(_, packed)| field_ttl::without_deadlines(packed));
         let (tag, value) = (Tag::of(record.kind()), without_deadlines.as_deref().unwrap_or(record.value()));
+        if self.back == BackLength::Placeholder && tag.kind() == Kind::Stream && stream::is_ambiguous(value) {
+            let key = (db, record.key().into());
+            if self.deferred.last() != Some(&key) {
+                self.deferred.push(key);
+            }
+        }
         if extent == Extent::Next {
             match *item {
-                SnapshotItem::StreamPart { rest, .. } => self.stream.add(value, rest, encode_text_plain, &mut self.out),
+                SnapshotItem::StreamPart { rest, .. } => self.stream.add(value, rest, self.back, encode_text_plain, &mut self.out),
                 _ => encode_elements(tag, &Pack::trusted(value), 0, encode_text_plain, self.out.end()),
             }
             return Ok(());
@@ -79,16 +99,18 @@ impl Leaf {
             out.push(OPCODE_EXPIRE_MS);
             out.extend_from_slice(&deadline.0.to_le_bytes());
         }
-        out.push(type_of(tag));
+        out.push(type_of(Dialect::default(), tag));
         encode_text_plain(record.key(), out);
         if let SnapshotItem::StreamPart { rest, .. } = *item {
             self.stream = stream::Parts::default();
-            self.stream.add(value, rest, encode_text_plain, &mut self.out);
+            self.stream.add(value, rest, self.back, encode_text_plain, &mut self.out);
         } else if let Extent::First(total) = extent {
             encode_length(total as usize, out);
             encode_elements(tag, &Pack::trusted(value), 0, encode_text_plain, out);
+        } else if tag.kind() == Kind::Stream {
+            stream::encode(value, self.back, encode_text_plain, out);
         } else {
-            encode_value(tag, value, encode_text_plain, out);
+            encode_value(Dialect::default(), tag, value, encode_text_plain, out);
         }
         Ok(())
     }
@@ -175,7 +197,6 @@ mod tests {
     use crate::rdb::{Entry, Item, Reader, Value};
     use crate::shard::{Deadline, Expiry, Shard, ShardConfig};
     use crate::snapshot::Step;
-    use crate::storage::record::Kind;
     use std::collections::BTreeMap;
 
     /// Every key of a shard as one leaf, in small steps.

@@ -8,7 +8,7 @@ use super::TYPE_STRING;
 use super::collection::{self, Collection, Read};
 use super::functions::OPCODE_FUNCTION;
 use super::source::{KEPT_BYTES_MAX, ReadError, Source};
-use super::structure::{Family, OtherKind, skip_module_data, skip_value};
+use super::structure::{Family, OPCODE_KEY_METADATA, OtherKind, TYPE_ARRAY, skip_key_metadata, skip_module_data, skip_value};
 use std::io::BufRead;
 
 /// One thing in a file, borrowed until the next is asked for.
@@ -78,7 +78,7 @@ pub struct Position {
 }
 
 /// The oldest version that has a checksum.
-const VERSION_REDIS_MIN: u16 = 5;
+const VERSION_CHECKSUM: u16 = 5;
 const MAGIC_BYTES: usize = 9;
 
 const OPCODE_SLOT_IMPORT: u8 = 243;
@@ -102,6 +102,8 @@ pub struct Reader<R> {
     db: u32,
     /// Of the key that follows.
     expires_at_ms: Option<u64>,
+    /// The type byte of the key in `name`, if the current item is a key.
+    key_type: Option<u8>,
     ended: bool,
     name: Vec<u8>,
     text: Vec<u8>,
@@ -126,7 +128,7 @@ impl<R: BufRead> Reader<R> {
         }
         let version = digits.iter().fold(0, |number, digit| number * 10 + u16::from(digit - b'0'));
         let known = match family {
-            Family::Redis => (VERSION_REDIS_MIN..=super::VERSION_REDIS_MAX).contains(&version),
+            Family::Redis => (1..=super::VERSION_REDIS_MAX).contains(&version),
             Family::Valkey => version == super::VERSION_VALKEY,
         };
         if !known {
@@ -142,12 +144,38 @@ impl<R: BufRead> Reader<R> {
     }
 
     fn at(source: Source<R>, family: Family, version: u16, db: u32) -> Reader<R> {
-        Reader { source, family, version, db, expires_at_ms: None, ended: false, name: Vec::new(), text: Vec::new(), packed: Vec::new() }
+        Reader {
+            source,
+            family,
+            version,
+            db,
+            expires_at_ms: None,
+            key_type: None,
+            ended: false,
+            name: Vec::new(),
+            text: Vec::new(),
+            packed: Vec::new(),
+        }
     }
 
     /// Where the next item begins.
     pub fn position(&self) -> Position {
         Position { at: self.source.at, crc: self.source.crc, db: self.db, version: self.version }
+    }
+
+    /// The most recent key and its database, for messages. Long keys are truncated.
+    pub fn key_label(&self) -> String {
+        format!("key \"{}\" in database {}", self.name[..self.name.len().min(128)].escape_ascii(), self.db)
+    }
+
+    /// The type name of the value that was just returned as [`Value::Other`].
+    pub fn type_name(&self, kind: OtherKind) -> &'static str {
+        if self.key_type == Some(TYPE_ARRAY) { "array" } else { kind.name() }
+    }
+
+    /// Formats an error from [`Reader::next`] with the key and type that were being read.
+    pub fn describe(&self, error: &ReadError) -> String {
+        self.key_type.map_or_else(|| error.to_string(), |number| format!("{error} ({}, RDB type {number})", self.key_label()))
     }
 
     /// Whether [`Item::End`] was given.
@@ -169,6 +197,7 @@ impl<R: BufRead> Reader<R> {
         self.name.shrink_to(KEPT_BYTES_MAX);
         self.text.shrink_to(KEPT_BYTES_MAX);
         self.packed = Vec::new();
+        self.key_type = None;
         loop {
             match self.source.byte()? {
                 OPCODE_SELECT_DB => self.db = self.database()?,
@@ -190,6 +219,7 @@ impl<R: BufRead> Reader<R> {
                         self.lengths(2)?;
                     }
                 }
+                OPCODE_KEY_METADATA if self.version >= 13 => skip_key_metadata(&mut self.source)?,
                 OPCODE_RESIZE_DB => {
                     let (keys, expires) = (self.source.length()?, self.source.length()?);
                     return Ok(Item::Sizes { db: self.db, keys, expires });
@@ -237,6 +267,7 @@ impl<R: BufRead> Reader<R> {
 
     fn key(&mut self, kind: u8) -> Result<Item<'_>, ReadError> {
         let short = self.source.string(&mut self.name)?;
+        self.key_type = Some(kind);
         let expires_at_ms = self.expires_at_ms.take();
         let value = match (kind, collection::form_of(kind, self.family)) {
             (TYPE_STRING, _) if self.source.string(&mut self.text)? && short => Value::String(&self.text),
@@ -254,14 +285,14 @@ impl<R: BufRead> Reader<R> {
                     Value::Collection(Collection::timed(&self.packed))
                 }
             },
-            (_, None) => Value::Other(skip_value(&mut self.source, kind)?),
+            (_, None) => Value::Other(skip_value(&mut self.source, kind, self.family)?),
         };
         Ok(Item::Key(Entry { db: self.db, key: &self.name, value, expires_at_ms }))
     }
 
     fn end(&mut self) -> Result<Item<'_>, ReadError> {
         let counted = self.source.crc;
-        let written = u64::from_le_bytes(self.source.array()?);
+        let written = if self.version < VERSION_CHECKSUM { 0 } else { u64::from_le_bytes(self.source.array()?) };
         // Zero: the writer was told to leave it out.
         if written != 0 && written != counted {
             return self.source.damaged("the checksum is not that of the bytes before it");

@@ -12,11 +12,12 @@
 mod parts;
 
 use super::collection::{CONTRADICTION, Read};
-use super::listpack::{self, Listpack};
+use super::listpack::{self, BackLength, Listpack};
 use super::source::{ReadError, Source};
-use super::{STRING_BYTES_MAX, encode_length};
+use super::{Decoded, STRING_BYTES_MAX, VERSION_WRITTEN, append_footer, encode_length, encode_text};
 use crate::collection::stream::{Entry, EntryId, Group, Moments, NodeLimits, Pending, Stream, Toward};
-use crate::number;
+use crate::number::{self, Digits};
+use crate::storage::record::Kind;
 use std::collections::BTreeMap;
 use std::io::BufRead;
 use std::ops::ControlFlow;
@@ -26,6 +27,9 @@ pub(super) use parts::Parts;
 /// The form that is written: every server that knows all that there is here reads it.
 pub(super) const TYPE_WRITTEN: u8 = 19;
 
+/// The shortest string whose back-length differs between servers.
+const AMBIGUOUS_BYTES_MIN: usize = 16_378;
+
 const FLAG_REMOVED: i64 = 1;
 const FLAG_SAME_FIELDS: i64 = 2;
 
@@ -34,9 +38,9 @@ const NODE_ENTRIES: usize = 100;
 const NODE_BYTES: usize = 4096;
 
 /// Appends a stream that was packed. `text` writes strings.
-pub(super) fn encode(packed: &[u8], text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
+pub(super) fn encode(packed: &[u8], back: BackLength, text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
     let stream = Stream::unpack(packed, NodeLimits::default()).expect("packed by us");
-    let mut nodes = Nodes { text, count: 0, written: Vec::new(), open: None };
+    let mut nodes = Nodes { text, back, count: 0, written: Vec::new(), open: None };
     stream.entries().visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |entry| {
         nodes.add(&entry);
         ControlFlow::Continue(())
@@ -47,6 +51,66 @@ pub(super) fn encode(packed: &[u8], text: fn(&[u8], &mut Vec<u8>), out: &mut Vec
     encode_length(stream.entries().len(), out);
     let first = stream.entries().first().map_or(EntryId::MIN, |entry| entry.id);
     [stream.last(), first, stream.last_removed()].iter().for_each(|id| encode_id(*id, out));
+    encode_tail(&stream, text, out);
+}
+
+/// Whether a packed stream has a field or value for which servers disagree on the encoding.
+pub(super) fn is_ambiguous(packed: &[u8]) -> bool {
+    packed.len() >= AMBIGUOUS_BYTES_MIN && has_ambiguous_entry(&Stream::unpack(packed, NodeLimits::default()).expect("packed by us"))
+}
+
+/// The same for an unpacked stream.
+pub(crate) fn has_ambiguous_entry(stream: &Stream) -> bool {
+    let mut found = false;
+    stream.entries().visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |mut entry| {
+        found = entry.fields.any(|(name, value)| listpack::is_ambiguous(name) || listpack::is_ambiguous(value));
+        if found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    });
+    found
+}
+
+/// Emits commands that rebuild a stream without any listpack: `RESTORE` for the groups, `XADD` per entry, then `XSETID`.
+pub(crate) fn rebuild_with_commands(stream: &Stream, key: &[u8], expires_at: &[u8], emit: &mut dyn FnMut(&[&[u8]])) {
+    // No nodes, length 0, and 0-0 as the last, first and last deleted ID.
+    let mut payload = vec![TYPE_WRITTEN, 0, 0, 0, 0, 0, 0, 0, 0];
+    encode_tail(stream, encode_text, &mut payload);
+    append_footer(VERSION_WRITTEN, 0, &mut payload);
+    emit(&[b"RESTORE", key, expires_at, &payload, b"REPLACE", b"ABSTTL"]);
+    stream.entries().visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |entry| {
+        let id = entry.id.text();
+        let mut args: Vec<&[u8]> = vec![b"XADD", key, id.as_bytes()];
+        for (name, value) in entry.fields {
+            args.extend([name, value]);
+        }
+        emit(&args);
+        ControlFlow::Continue(())
+    });
+    let (last, added, removed) = (stream.last().text(), Digits::of_u64(stream.added()), stream.last_removed().text());
+    emit(&[b"XSETID", key, last.as_bytes(), b"ENTRIESADDED", added.as_bytes(), b"MAXDELETEDID", removed.as_bytes()]);
+}
+
+impl Decoded<'static> {
+    /// Builds a stream from IDs with alternating fields and values.
+    ///
+    /// # Errors
+    /// If the IDs do not increase or an entry is incomplete.
+    pub fn stream(entries: &[(EntryId, Vec<Vec<u8>>)]) -> Result<Self, &'static str> {
+        let mut stream = Stream::default();
+        for (id, fields) in entries {
+            if *id <= stream.last() {
+                return Err("stream IDs must increase");
+            }
+            if fields.is_empty() || !fields.len().is_multiple_of(2) {
+                return Err("a stream entry needs pairs of field and value");
+            }
+            stream.push(NodeLimits::default(), *id, fields.chunks_exact(2).map(|pair| (&pair[0][..], &pair[1][..])));
+        }
+        Ok(Decoded::Collection { kind: Kind::Stream, packed: stream.pack(Moments::Told) })
+    }
+}
+
+/// Appends the entries-added counter and the consumer groups.
+fn encode_tail(stream: &Stream, text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
     encode_length(stream.added() as usize, out);
     encode_length(stream.groups().len(), out);
     for (name, group) in stream.groups() {
@@ -104,6 +168,7 @@ fn of_raw(bytes: [u8; 16]) -> EntryId {
 
 /// Nodes on their way out.
 struct Nodes {
+    back: BackLength,
     text: fn(&[u8], &mut Vec<u8>),
     count: usize,
     written: Vec<u8>,
@@ -164,7 +229,7 @@ impl Nodes {
 
     fn close(&mut self) {
         let Some(open) = self.open.take() else { return };
-        let mut node = Listpack::default();
+        let mut node = Listpack::new(self.back);
         [open.len, 0, open.names.len()].iter().for_each(|number| node.put_number(*number as i64));
         open.names.iter().for_each(|name| node.put(name));
         node.put_number(0);
@@ -182,7 +247,7 @@ impl Nodes {
 
 /// Reads a stream of type `number` to its last byte. `text` is lent for its strings.
 pub(super) fn read<R: BufRead>(source: &mut Source<R>, number: u8, text: &mut Vec<u8>) -> Result<Read, ReadError> {
-    let (since_7_0, since_7_2) = (number >= 19, number >= 21);
+    let since_7_0 = number >= 19;
     let mut stream = Stream::default();
     let (mut bytes, mut is_too_long) = (0usize, false);
     for _ in 0..source.length()? {
@@ -215,20 +280,38 @@ pub(super) fn read<R: BufRead>(source: &mut Source<R>, number: u8, text: &mut Ve
         let name = text.clone();
         let last = read_id(source)?;
         let read = if since_7_0 { Some(source.length()?).filter(|read| *read <= i64::MAX as u64) } else { stream.reading().count_to(last) };
-        let group = read_group(source, Group::new(last, read), since_7_2, text)?;
+        let group = read_group(source, Group::new(last, read), number, text)?;
         if stream.group(&name).is_some() {
             return source.damaged("two groups have one name");
         }
         stream.add_group(&name, group);
     }
+    if number >= 26 {
+        skip_idempotency_state(source)?;
+    }
     Ok(if is_too_long { Read::TooLong } else { Read::Packed(stream.pack(Moments::Told)) })
+}
+
+/// Skips the deduplication state of `XADD ... IDMP`: two settings, each producer's recent IDs, and two counters.
+fn skip_idempotency_state<R: BufRead>(source: &mut Source<R>) -> Result<(), ReadError> {
+    source.length()?;
+    source.length()?;
+    for _ in 0..source.length()? {
+        source.skip_string()?;
+        for _ in 0..source.length()? {
+            source.skip_string()?;
+            read_id(source)?;
+        }
+    }
+    source.length()?;
+    source.length().map(drop)
 }
 
 fn read_id<R: BufRead>(source: &mut Source<R>) -> Result<EntryId, ReadError> {
     Ok(EntryId { ms: source.length()?, seq: source.length()? })
 }
 
-fn read_group<R: BufRead>(source: &mut Source<R>, mut group: Group, since_7_2: bool, text: &mut Vec<u8>) -> Result<Group, ReadError> {
+fn read_group<R: BufRead>(source: &mut Source<R>, mut group: Group, number: u8, text: &mut Vec<u8>) -> Result<Group, ReadError> {
     let mut pending = BTreeMap::new();
     for _ in 0..source.length()? {
         let id = of_raw(source.array()?);
@@ -244,11 +327,20 @@ fn read_group<R: BufRead>(source: &mut Source<R>, mut group: Group, since_7_2: b
         let seen_ms = u64::from_le_bytes(source.array()?);
         let consumer = group.add(text, seen_ms);
         // Who did not say so was taken to be active whenever it was seen.
-        let active_ms = if since_7_2 { i64::from_le_bytes(source.array()?) } else { seen_ms as i64 };
+        let active_ms = if number >= 21 { i64::from_le_bytes(source.array()?) } else { seen_ms as i64 };
         group.consumer_mut(consumer).active_ms = u64::try_from(active_ms).ok();
         for _ in 0..source.length()? {
             let id = of_raw(source.array()?);
             let Some((at_ms, count)) = pending.remove(&id) else { return source.damaged("a consumer has what is not pending") };
+            group.give(id, Pending { consumer, count, at_ms });
+        }
+    }
+    if number >= 27 {
+        // Entries released by XNACK have no owner. Redis lists them under the empty consumer name.
+        for _ in 0..source.length()? {
+            let id = of_raw(source.array()?);
+            let Some((at_ms, count)) = pending.remove(&id) else { return source.damaged("a released stream entry is not pending") };
+            let consumer = group.find(b"").unwrap_or_else(|| group.add(b"", 0));
             group.give(id, Pending { consumer, count, at_ms });
         }
     }

@@ -8,7 +8,7 @@ use std::io::BufRead;
 /// A kind of value that is counted and passed over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum OtherKind {
-    /// A value of a module.
+    /// A module value or a Redis array. [`super::Reader::type_name`] tells them apart.
     Module,
     /// A string, or a key, longer than 512 MiB.
     LongString,
@@ -55,16 +55,22 @@ impl Family {
     }
 }
 
+/// The sparse array of Redis 8.8.
+pub(super) const TYPE_ARRAY: u8 = 28;
+/// Module metadata that precedes a key, since Redis 8.6.
+pub(super) const OPCODE_KEY_METADATA: u8 = 243;
+
 /// A floating-point number.
 const DOUBLE_BYTES: u64 = 8;
 
 /// Passes over a value of type `kind`, whose number has been read. Those of [`super::collection::form_of`] do not come here.
-pub(super) fn skip_value<R: BufRead>(source: &mut Source<R>, kind: u8) -> Result<OtherKind, ReadError> {
+pub(super) fn skip_value<R: BufRead>(source: &mut Source<R>, kind: u8, family: Family) -> Result<OtherKind, ReadError> {
     match kind {
         7 => {
             source.length()?;
             skip_module_data(source).map(|()| OtherKind::Module)
         }
+        TYPE_ARRAY if family == Family::Redis => skip_array(source).map(|()| OtherKind::Module),
         6 => source.damaged("a module's value of before Redis 4.0, whose end only that module knows"),
         _ => source.damaged("no kind of value has this number"),
     }
@@ -85,4 +91,30 @@ pub(super) fn skip_module_data<R: BufRead>(source: &mut Source<R>) -> Result<(),
             _ => return source.damaged("no piece of a module's data has this number"),
         }
     }
+}
+
+/// Skips an array: its length, an optional insert position, then an index, a tag and a value per element.
+fn skip_array<R: BufRead>(source: &mut Source<R>) -> Result<(), ReadError> {
+    let count = source.length()?;
+    if source.length()? != 0 {
+        source.length()?;
+    }
+    for _ in 0..count {
+        source.length()?;
+        match source.length()? {
+            0 | 3 => source.skip_string()?,
+            1 | 2 => source.skip(8)?,
+            _ => return source.damaged("unknown array element type"),
+        }
+    }
+    Ok(())
+}
+
+/// Skips key metadata: a count, then a four-byte class and module data per item.
+pub(super) fn skip_key_metadata<R: BufRead>(source: &mut Source<R>) -> Result<(), ReadError> {
+    for _ in 0..source.length()? {
+        source.skip(4)?;
+        skip_module_data(source)?;
+    }
+    Ok(())
 }

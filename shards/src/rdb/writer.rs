@@ -5,7 +5,7 @@
 
 use super::collection::Collection;
 use super::functions::OPCODE_FUNCTION;
-use super::{VERSION_WRITTEN, crc64_append, encode_length, encode_text, encode_value, type_of};
+use super::{Dialect, VERSION_VALKEY, VERSION_WRITTEN, crc64_append, encode_length, encode_text, encode_value, type_of};
 use crate::storage::record::{Kind, Tag};
 use std::io::{self, Write};
 
@@ -22,6 +22,7 @@ const GATHERED_BYTES: usize = 256 * 1024;
 #[derive(Debug)]
 pub struct Writer<W> {
     output: W,
+    dialect: Dialect,
     crc: u64,
     gathered: Vec<u8>,
 }
@@ -29,9 +30,15 @@ pub struct Writer<W> {
 impl<W: Write> Writer<W> {
     /// Begins a file. `output` needs no buffer.
     pub fn begin(output: W) -> Writer<W> {
+        Writer::begin_for(Dialect::default(), output)
+    }
+
+    /// Begins a file for a particular server.
+    pub fn begin_for(dialect: Dialect, output: W) -> Writer<W> {
+        let magic = if dialect.is_valkey() { format!("VALKEY{VERSION_VALKEY:03}") } else { format!("REDIS{VERSION_WRITTEN:04}") };
         let mut gathered = Vec::with_capacity(GATHERED_BYTES);
-        gathered.extend_from_slice(format!("REDIS{VERSION_WRITTEN:04}").as_bytes());
-        Writer { output, crc: 0, gathered }
+        gathered.extend_from_slice(magic.as_bytes());
+        Writer { output, dialect, crc: 0, gathered }
     }
 
     /// Says something about the file; readers pass over names that they do not know.
@@ -74,9 +81,9 @@ impl<W: Write> Writer<W> {
             self.gathered.push(OPCODE_EXPIRE_MS);
             self.gathered.extend_from_slice(&at_ms.to_le_bytes());
         }
-        self.gathered.push(type_of(tag));
+        self.gathered.push(type_of(self.dialect, tag));
         encode_text(key, &mut self.gathered);
-        encode_value(tag, value, encode_text, &mut self.gathered);
+        encode_value(self.dialect, tag, value, encode_text, &mut self.gathered);
         self.pass_on()
     }
 

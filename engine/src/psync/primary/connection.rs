@@ -39,6 +39,18 @@ pub(crate) struct Handshake {
     pub(crate) no_libraries: bool,
     /// It asked with `SYNC`: it says only once that it is there.
     pub(crate) is_plain: bool,
+    /// It announced a version or a capability newer than Redis 7.4.
+    pub(crate) is_recent: bool,
+    /// It announced `capa any-listpack`, as Corewheel does.
+    pub(crate) reads_any_listpack: bool,
+}
+
+impl Handshake {
+    /// Identifies the replica. The handshake does not reveal a recent server's [`shards::rdb::Dialect`], so streams whose encoding
+    /// depends on it are sent as commands after the RDB file.
+    pub(crate) fn replica_id(&self, home: CoreId, conn: ConnId) -> ReplicaId {
+        ReplicaId { home, conn, defers_streams: self.is_recent && !(self.reads_any_listpack || self.keys_only || self.is_plain) }
+    }
 }
 
 /// How far it is.
@@ -91,6 +103,10 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
+    pub(super) fn id(&self, home: CoreId) -> ReplicaId {
+        self.introduction.replica_id(home, self.conn)
+    }
+
     pub(super) fn memory_bytes(&self) -> usize {
         let gathered = if let Step::Keys { frame: Frame::Length(file), .. } = &self.step { file.capacity() } else { 0 };
         self.stream_bytes + gathered + self.leaves.iter().map(|sent| sent.bytes.len()).sum::<usize>()
@@ -196,7 +212,9 @@ impl<K: Kernel> Core<K> {
 
     /// `REPLCONF ACK`.
     pub(crate) fn take_replica_ack(&mut self, conn: ConnId, offset: u64) {
+        let home = self.id;
         let Some(replica) = self.replica(conn) else { return };
+        let id = replica.id(home);
         match replica.step {
             Step::Waiting | Step::Keys { .. } => return,
             Step::Loading => {
@@ -205,7 +223,7 @@ impl<K: Kernel> Core<K> {
             }
             Step::Following => {}
         }
-        self.send_psync(super::KEEPER, PsyncMessage::Acked(ReplicaId { home: self.id, conn }, offset));
+        self.send_psync(super::KEEPER, PsyncMessage::Acked(id, offset));
     }
 
     /// Makes output for this core's replicas, as much as their sockets take.
@@ -257,16 +275,16 @@ impl<K: Kernel> Core<K> {
                     _ => break,
                 }
             }
-            let id = conn.id;
+            let id = replica.id(self.id);
             if conn.output.len() > before {
-                clients.mark_dirty(id);
+                clients.mark_dirty(id.conn);
             }
             for (core, number, bytes) in taken {
                 self.send_psync(core, PsyncMessage::Taken(number, bytes));
             }
             match outcome {
-                Some(Ok(())) => self.send_psync(super::KEEPER, PsyncMessage::Acked(ReplicaId { home: self.id, conn: id }, 0)),
-                Some(Err(why)) => self.drop_replica(id, why),
+                Some(Ok(())) => self.send_psync(super::KEEPER, PsyncMessage::Acked(id, 0)),
+                Some(Err(why)) => self.drop_replica(id.conn, why),
                 None => {}
             }
         }

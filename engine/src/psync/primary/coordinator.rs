@@ -264,7 +264,7 @@ impl Coordinator {
     pub(super) fn next(&mut self, core: CoreId) -> Option<PsyncMessage> {
         let note = self.outbox[usize::from(core.0)].pop_front()?;
         if let PsyncMessage::Stream { conn, bytes } = &note
-            && let Some(follower) = self.followers.iter_mut().find(|follower| follower.id == ReplicaId { home: core, conn: *conn })
+            && let Some(follower) = self.followers.iter_mut().find(|follower| (follower.id.home, follower.id.conn) == (core, *conn))
         {
             follower.waiting_bytes -= bytes.len();
         }

@@ -340,6 +340,19 @@ impl Effects {
         }
     }
 
+    /// Propagates a stream that a full sync wrote with placeholders. Only the replica's output limit bounds its size.
+    pub(super) fn record_deferred(&mut self, shard: &Shard, db: Db, key: &[u8], now: u64) {
+        let key = shard.key(key);
+        // If the key was replaced meanwhile, that write has been propagated.
+        if self.may_say() && shard.peek(db, &key, now).is_some_and(|found| found.kind == Kind::Stream) {
+            self.close_chunk();
+            self.begin_group();
+            self.say_outcome(shard, db, &key, now);
+            self.end_group(shard, now);
+            self.pieces.push(Piece::Commands(std::mem::take(&mut self.chunk)));
+        }
+    }
+
     /// Says when the fields of a hash end.
     pub fn record_deadlines(&mut self, shard: &Shard, db: Db, key: &[u8], now: u64) {
         if self.group.is_some() {

@@ -40,7 +40,8 @@ pub(super) struct FullSync {
 
 impl FullSync {
     pub(super) fn new(number: u64, to: ReplicaId, partitions: Range<u16>) -> FullSync {
-        FullSync { number, to, partitions, walks: false, leaf: Leaf::default(), in_flight_bytes: 0 }
+        let leaf = if to.defers_streams { Leaf::deferring_streams() } else { Leaf::default() };
+        FullSync { number, to, partitions, walks: false, leaf, in_flight_bytes: 0 }
     }
 
     /// Gives the libraries of functions ahead of the keys.
@@ -88,6 +89,9 @@ impl<K: Kernel> Core<K> {
             for (db, key) in share.leaf.take_timed() {
                 // What has become of the hash meanwhile was said, and so what it is now is right.
                 self.executor.effects.record_deadlines(&self.executor.shard, db, &key, now);
+            }
+            for (db, key) in share.leaf.take_deferred() {
+                self.executor.effects.record_deferred(&self.executor.shard, db, &key, now);
             }
             if step == Step::More {
                 continue;

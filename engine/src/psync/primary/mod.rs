@@ -32,6 +32,8 @@ use std::sync::Arc;
 pub struct ReplicaId {
     pub(crate) home: CoreId,
     pub(crate) conn: ConnId,
+    /// See [`Handshake::replica_id`].
+    defers_streams: bool,
 }
 
 /// What a replica asks for.
@@ -399,9 +401,9 @@ impl<K: Kernel> Core<K> {
         let Replication { introductions, replicas, .. } = &mut self.replication;
         introductions.remove(&conn);
         if let Some(position) = replicas.iter().position(|replica| replica.conn == conn) {
-            replicas.swap_remove(position);
+            let id = replicas.swap_remove(position).id(self.id);
             tracing::info!("a replica's connection is closed");
-            self.send_psync(KEEPER, PsyncMessage::Gone(ReplicaId { home: self.id, conn }));
+            self.send_psync(KEEPER, PsyncMessage::Gone(id));
         }
     }
 }

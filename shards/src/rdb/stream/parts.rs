@@ -3,7 +3,7 @@
 //! A file names what is pending of a group twice: all of it, then that of each consumer. Consumers wait for their turn until all that is
 //! pending has been written: 16 bytes for each entry.
 
-use super::{Nodes, encode_id, raw};
+use super::{BackLength, Nodes, encode_id, raw};
 use crate::collection::stream::{EntryId, Group, NodeLimits, Stream, StreamRest, Toward};
 use crate::rdb::chunks::Chunks;
 use crate::rdb::encode_length;
@@ -41,7 +41,14 @@ struct Consumer {
 
 impl Parts {
     /// Appends a part, packed, behind which so much comes. `text` writes strings.
-    pub(in crate::rdb) fn add(&mut self, packed: &[u8], rest: StreamRest, text: fn(&[u8], &mut Vec<u8>), out: &mut Chunks) {
+    pub(in crate::rdb) fn add(
+        &mut self,
+        packed: &[u8],
+        rest: StreamRest,
+        back: BackLength,
+        text: fn(&[u8], &mut Vec<u8>),
+        out: &mut Chunks,
+    ) {
         let part = Stream::unpack(packed, NodeLimits::default()).expect("checked before");
         let has_entries = part.entries().len() > 0;
         if !std::mem::replace(&mut self.has_begun, true) {
@@ -50,7 +57,7 @@ impl Parts {
         }
         if has_entries {
             self.len += part.entries().len();
-            let mut node = Nodes { text, count: 0, written: Vec::new(), open: None };
+            let mut node = Nodes { text, back, count: 0, written: Vec::new(), open: None };
             part.entries().visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |entry| {
                 node.add_to_open(&entry);
                 ControlFlow::Continue(())

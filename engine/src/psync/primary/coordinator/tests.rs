@@ -10,7 +10,7 @@ fn keeper(cores: u16) -> Coordinator {
 }
 
 fn replica(index: u32) -> ReplicaId {
-    ReplicaId { home: CoreId(0), conn: ConnId { index, generation: 0 } }
+    ReplicaId { defers_streams: false, home: CoreId(0), conn: ConnId { index, generation: 0 } }
 }
 
 fn wish(index: u32, known: Option<(&str, u64)>) -> SyncRequest {

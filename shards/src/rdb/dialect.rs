@@ -1,0 +1,87 @@
+//! Encodings on which Redis and Valkey versions disagree.
+//!
+//! - A listpack string of 16,378, 2,097,146 or 268,435,450 bytes has a back-length that is one byte shorter since Redis 8.8 and
+//!   Valkey 9.1. The RDB version does not tell the forms apart, and a server crashes when it reads the form it does not write.
+//!   Only streams are affected, because Corewheel writes no other type as a listpack.
+//! - Hashes with field expiry are type 24 in Redis and type 22 in Valkey.
+
+use super::listpack::BackLength;
+use super::{Collection, TYPE_TIMED_HASH, decode, stream};
+use crate::storage::record::Kind;
+
+/// The server that will read an RDB file or a `DUMP` payload.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Dialect {
+    /// Redis before 8.8 and Valkey before 9.0.
+    #[default]
+    Redis7,
+    /// Redis 8.8 and later.
+    Redis8_8,
+    /// Valkey 9.0.
+    Valkey9_0,
+    /// Valkey 9.1 and later.
+    Valkey9_1,
+}
+
+impl Dialect {
+    /// The dialect of `redis` or `valkey` at a `MAJOR.MINOR[.PATCH]` version.
+    pub fn of(server: &str, version: &str) -> Option<Dialect> {
+        let mut numbers = version.split('.').map(|number| number.parse::<u32>().ok());
+        let version = (numbers.next()??, numbers.next()??);
+        match server {
+            "redis" if version >= (8, 8) => Some(Dialect::Redis8_8),
+            "valkey" if version >= (9, 1) => Some(Dialect::Valkey9_1),
+            "valkey" if version >= (9, 0) => Some(Dialect::Valkey9_0),
+            "redis" | "valkey" => Some(Dialect::Redis7),
+            _ => None,
+        }
+    }
+
+    /// Whether a payload from our `DUMP` is encoded differently in some dialect.
+    pub fn matters_for(payload: &[u8]) -> bool {
+        matches!(payload.first(), Some(&(TYPE_TIMED_HASH | stream::TYPE_WRITTEN)))
+            && decode(payload).is_ok_and(|value| value.collection().is_some_and(|value| value.depends_on_dialect()))
+    }
+
+    pub(super) fn is_valkey(self) -> bool {
+        matches!(self, Dialect::Valkey9_0 | Dialect::Valkey9_1)
+    }
+
+    pub(super) fn back_length(self) -> BackLength {
+        if matches!(self, Dialect::Redis8_8 | Dialect::Valkey9_1) { BackLength::Minimal } else { BackLength::Padded }
+    }
+}
+
+impl Collection<'_> {
+    /// Whether no single encoding of this value is readable by every server.
+    pub fn depends_on_dialect(&self) -> bool {
+        self.tag().is_timed() || (self.kind() == Kind::Stream && stream::is_ambiguous(self.packed()))
+    }
+
+    /// Appends a `RESTORE` payload in the given dialect.
+    pub fn encode_for(&self, dialect: Dialect, out: &mut Vec<u8>) {
+        super::encode_for(dialect, self.tag(), self.packed(), out);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::EntryId;
+    use crate::rdb::Decoded;
+
+    #[test]
+    fn both_back_length_forms_are_written_and_read() {
+        for (length, differs) in [(16_377, false), (16_378, true), (16_379, false), (2_097_146, true)] {
+            let value = Decoded::stream(&[(EntryId { ms: 1, seq: 1 }, vec![b"f".to_vec(), vec![b'x'; length]])]).unwrap();
+            let [old, new] = [Dialect::Redis7, Dialect::Valkey9_1].map(|dialect| {
+                let mut payload = Vec::new();
+                value.collection().unwrap().encode_for(dialect, &mut payload);
+                assert!(decode(&payload).as_ref() == Ok(&value), "{length} {dialect:?}");
+                payload
+            });
+            assert_eq!((old != new, Dialect::matters_for(&old)), (differs, differs), "{length}");
+        }
+    }
+}
