@@ -178,8 +178,13 @@ impl Applier {
 
     /// Tells people, once for each kind, what could not be carried out.
     pub(super) fn tell(&mut self, name: &str, why: &str) {
+        self.report_skipped(name, why, "from the primary");
+    }
+
+    /// Logs the first skipped item of each kind and reason.
+    pub(super) fn report_skipped(&mut self, name: &str, why: &str, location: &str) {
         if self.told.len() < TOLD_MAX && self.told.insert(format!("{name} {why}")) {
-            tracing::error!("{name} of the server that this one follows is not carried out, and data may differ from here on: {why}");
+            tracing::error!("skipped {name} {location}; data may differ: {why}");
         }
     }
 
@@ -191,6 +196,12 @@ impl Applier {
             tracing::debug!("what came is not made durable: {why}");
         }
         Ok(())
+    }
+
+    /// Whether this server holds any keys.
+    pub(super) fn has_keys(&mut self) -> Result<bool, UpstreamError> {
+        self.drain()?;
+        Ok(self.peer.key_counts()?.iter().any(|(_, keys)| *keys > 0))
     }
 
     /// Removes everything there is.

@@ -4,13 +4,14 @@
 
 use super::applier::Applier;
 use super::offset::{Action, Backoff, OffsetTracker, StreamPosition, SyncStart};
+use super::read_ahead::ReadAhead;
 use super::state_file::StateFile;
 use super::{Order, Stage, now_ms};
-use crate::psync::upstream::{Address, Answer, Next, Password, Peer, Requests, UpstreamError, put_store};
+use crate::psync::upstream::{Address, Next, Password, Peer, Requests, UpstreamError, announce_capabilities, put_store, stream_database};
 use crate::shared_state::SharedState;
-use shards::rdb::{Entry, Item, Reader, Value};
+use shards::rdb::{Entry, Item, ReadError, Reader, Value};
 use shards::wire::put_request;
-use std::io::{self, BufReader, Write};
+use std::io::{self, BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,13 +25,27 @@ const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(1);
 const LOOK_EVERY: u32 = 256;
 /// How long to wait after a transfer that can only go as the last one did, unless an operator changes something.
 const VAIN_PAUSE: Duration = Duration::from_secs(3600);
+/// How much of a full sync is validated before existing data is discarded.
+const READ_AHEAD_BYTES: usize = 256 * 1024 * 1024;
+/// The longest delay after failed full syncs. Each attempt makes the primary fork.
+const SYNC_DELAY_MAX: Duration = Duration::from_secs(300);
 /// How often it looks whether all cores refuse the writes of others.
 const CORES_LOOK: Duration = Duration::from_millis(1);
 
 /// Starts the thread. `port` is where this server listens, `dir` its directory.
 pub(crate) fn start(board: &Arc<SharedState>, port: u16, dir: Option<PathBuf>) -> io::Result<()> {
     board.following.man(dir.clone());
-    let link = Link { board: board.clone(), port, dir, place: None, reign: 0, noted: None, was_in_vain: false };
+    let link = Link {
+        board: board.clone(),
+        port,
+        dir,
+        place: None,
+        reign: 0,
+        noted: None,
+        was_in_vain: false,
+        sync_delay: Duration::ZERO,
+        sync_failed: false,
+    };
     thread::Builder::new().name("follower".into()).spawn(move || link.run()).map(drop)
 }
 
@@ -46,6 +61,10 @@ struct Link {
     noted: Option<u64>,
     /// The last transfer of keys met one that has no place here.
     was_in_vain: bool,
+    /// Whether the last attempt started a full sync and did not finish it.
+    sync_failed: bool,
+    /// The delay after the last failed full sync; it quadruples each time.
+    sync_delay: Duration,
 }
 
 impl Link {
@@ -74,18 +93,26 @@ impl Link {
                     tracing::warn!("following {}: {trouble}", order.origin);
                     told = trouble.text;
                 }
-                pause = if self.was_in_vain { VAIN_PAUSE } else { patience.next() };
+                pause = if self.was_in_vain {
+                    VAIN_PAUSE
+                } else if self.sync_failed {
+                    self.sync_delay = (self.sync_delay * 4).clamp(Duration::from_secs(1), SYNC_DELAY_MAX);
+                    self.sync_delay
+                } else {
+                    patience.next()
+                };
             }
         }
     }
 
     /// Follows until the connection breaks, or until somebody else is to be followed.
     fn follow(&mut self, order: &Order) -> Result<(), UpstreamError> {
-        self.was_in_vain = false;
+        (self.was_in_vain, self.sync_failed) = (false, false);
         if std::mem::replace(&mut self.reign, order.reign) != order.reign {
             self.place = None;
         }
         if self.noted != Some(order.number) {
+            self.sync_delay = Duration::ZERO;
             self.settle_in(order)?;
         }
         let board = self.board.clone();
@@ -107,15 +134,17 @@ impl Link {
                 inlet.say(&[b"SELECT", place.db.to_string().as_bytes()])?;
                 OffsetTracker::new(place)
             }
-            SyncStart::Anew(place) => {
+            SyncStart::Anew(mut place) => {
                 self.place = None;
                 following.tell(|report| report.stage = Stage::Syncing);
-                let taken = self.take_keys(order, &mut master, &mut inlet);
+                let taken = self.take_keys(order, &mut master, &mut inlet, &mut place.db);
+                self.sync_failed = taken.is_err();
                 if !matches!(taken, Ok(true)) {
                     // Nothing of it may come behind what is done next.
                     inlet.finish();
                     return taken.map(drop);
                 }
+                self.sync_delay = Duration::ZERO;
                 OffsetTracker::new(place)
             }
         };
@@ -181,9 +210,7 @@ impl Link {
         master.demand(&[b"PING"])?;
         // Old servers do not know all of this, and do without.
         master.call(&[b"REPLCONF", b"listening-port", self.port.to_string().as_bytes()])?;
-        if let Answer::Error(why) = master.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])? {
-            tracing::info!("following {}: it answers REPLCONF capa with {why}", order.origin);
-        }
+        announce_capabilities(&mut master)?;
         Ok(master)
     }
 
@@ -199,12 +226,35 @@ impl Link {
         SyncStart::of(&answer, self.place.as_ref()).map_err(|why| master.refused(&why))
     }
 
-    /// Puts the other server's keys in the place of ours. What there was can be read until the first of them comes. False if it was left.
-    fn take_keys(&mut self, order: &Order, master: &mut Peer, inlet: &mut Applier) -> Result<bool, UpstreamError> {
+    /// Parses up to [`READ_AHEAD_BYTES`] of the primary's snapshot without applying it.
+    fn validate(&mut self, order: &Order, input: impl BufRead) -> Result<(), UpstreamError> {
+        let mut reader = Reader::begin(input).map_err(unreadable)?;
+        loop {
+            match reader.next() {
+                Ok(Item::End) => return Ok(()),
+                Ok(Item::Key(entry)) => has_place(entry.db, order).inspect_err(|_| self.was_in_vain = true)?,
+                Ok(_) => {}
+                Err(ReadError::Ended { at }) if at == READ_AHEAD_BYTES as u64 => return Ok(()),
+                Err(error) => return Err(unreadable(reader.describe(&error))),
+            }
+            let synced_bytes = reader.position().at;
+            self.board.following.tell(|report| (report.synced_bytes, report.heard_ms) = (synced_bytes, now_ms()));
+        }
+    }
+
+    /// Replaces the dataset with the primary's snapshot. Returns false if the sync was cancelled.
+    fn take_keys(&mut self, order: &Order, master: &mut Peer, inlet: &mut Applier, stream_db: &mut u32) -> Result<bool, UpstreamError> {
         let board = self.board.clone();
         let following = &board.following;
         let head = master.spoken_line()?;
-        let mut reader = Reader::begin(&mut master.input).map_err(|error| UpstreamError::new(format!("the master's keys: {error}")))?;
+        let mut input = ReadAhead::new(&mut master.input, READ_AHEAD_BYTES);
+        if !following.is_half() && inlet.has_keys()? {
+            self.validate(order, &mut input)?;
+        }
+        if !following.is_current(order.number) {
+            return Ok(false);
+        }
+        let mut reader = Reader::begin(input.rewind()).map_err(unreadable)?;
         tracing::info!("following {}: its keys come, in the place of what there was", order.origin);
         let was_half = following.is_half();
         self.note(order, true)?;
@@ -227,11 +277,18 @@ impl Link {
                     return Ok(false);
                 }
             }
-            match reader.next().map_err(|error| UpstreamError::new(format!("the master's keys: {error}")))? {
-                Item::About { .. } | Item::Sizes { .. } => {}
+            let item = match reader.next() {
+                Ok(item) => item,
+                Err(error) => return Err(unreadable(reader.describe(&error))),
+            };
+            match item {
+                Item::About { name, value } => *stream_db = stream_database(name, value).unwrap_or(*stream_db),
+                Item::Sizes { .. } => {}
                 Item::Library(code) => inlet.say(&[b"FUNCTION", b"LOAD", b"REPLACE", code])?,
                 Item::ModuleData => inlet.tell("module data", "there are no modules here"),
-                Item::Key(Entry { value: Value::Other(kind), .. }) => inlet.tell(kind.name(), kind.reason()),
+                Item::Key(Entry { value: Value::Other(kind), .. }) => {
+                    inlet.report_skipped(reader.type_name(kind), kind.reason(), &reader.key_label())
+                }
                 Item::Key(Entry { db: of, key, value, expires_at_ms }) => {
                     if of != db {
                         // The same would come each time: the other server is not asked for all its keys again and again.
@@ -247,8 +304,9 @@ impl Link {
             }
         }
         let bytes = reader.position().at;
+        drop(reader);
         master.end_keys(&head, bytes)?;
-        inlet.say(&[b"SELECT", b"0"])?;
+        inlet.say(&[b"SELECT", stream_db.to_string().as_bytes()])?;
         inlet.drain()?;
         if order.logs {
             // Else the note could outlive a crash that takes some of them back.
@@ -299,6 +357,10 @@ impl Link {
             following.tell(|report| (report.offset, report.heard_ms) = (offset, heard_ms));
         }
     }
+}
+
+fn unreadable(error: impl std::fmt::Display) -> UpstreamError {
+    UpstreamError::new(format!("cannot read the primary's snapshot: {error}"))
 }
 
 /// Whether there is such a database here.

@@ -10,6 +10,7 @@
 mod applier;
 mod link;
 mod offset;
+mod read_ahead;
 pub(crate) mod state;
 mod state_file;
 

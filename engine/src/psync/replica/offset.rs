@@ -1,7 +1,7 @@
 //! Where in another server's stream this one is: what its answer to `PSYNC` means, what each command does to that place, and when to try again.
 //! No socket and no clock.
 
-use crate::psync::upstream::{CommandClass, UpstreamError};
+use crate::psync::upstream::{CommandClass, UpstreamError, replay_arguments};
 use shards::wire::{Args, put_request};
 use std::borrow::Cow;
 use std::time::Duration;
@@ -85,7 +85,11 @@ impl OffsetTracker {
                 self.inside = None;
                 as_it_came
             }
-            CommandClass::Change | CommandClass::Tell => as_it_came,
+            CommandClass::Change | CommandClass::Tell => replay_arguments(args).map_or(as_it_came, |args| {
+                let mut request = Vec::new();
+                put_request(&mut request, &args);
+                Action::Hand(Cow::Owned(request))
+            }),
             CommandClass::Remove(key) => {
                 let mut gone = Vec::new();
                 put_request(&mut gone, &[b"DEL", key]);

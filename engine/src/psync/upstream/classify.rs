@@ -47,6 +47,9 @@ impl<'a> CommandClass<'a> {
             CommandClass::Acknowledge
         } else if is("PING") || is("REPLCONF") {
             CommandClass::Nothing
+        } else if is("PFCOUNT") {
+            // Redis propagates it because it updates the cached cardinality.
+            CommandClass::Change
         } else if is("PUBLISH") || is("SPUBLISH") {
             CommandClass::Tell
         } else {
@@ -71,6 +74,35 @@ fn is_unreadable_replacement(args: Args<'_>) -> bool {
         && rdb::decode(args.get(3)).is_err()
 }
 
+/// The arguments of a propagated write without the conditions that the source has already evaluated. `None` if there are none.
+///
+/// A source propagates `PEXPIREAT ... GT|LT` and `XADD ... IDMP` only when they took effect. Evaluating them again needs state that
+/// a replay lacks: the exact expiry time of an overdue key, or the producer's recent IDs.
+pub fn replay_arguments(args: Args<'_>) -> Option<Vec<&[u8]>> {
+    let is = |index: usize, word: &str| index < args.len() && args.get(index).eq_ignore_ascii_case(word.as_bytes());
+    let dropped = if is(0, "PEXPIREAT") {
+        (3..args.len()).find(|index| is(*index, "GT") || is(*index, "LT")).map(|index| index..index + 1)?
+    } else if is(0, "XADD") {
+        let mut at = 2;
+        loop {
+            at += if is(at, "IDMP") {
+                break at..at + 3;
+            } else if is(at, "IDMPAUTO") {
+                break at..at + 2;
+            } else if is(at, "MAXLEN") || is(at, "MINID") || is(at, "LIMIT") {
+                2 + usize::from(is(at + 1, "=") || is(at + 1, "~"))
+            } else if ["NOMKSTREAM", "KEEPREF", "DELREF", "ACKED"].iter().any(|word| is(at, word)) {
+                1
+            } else {
+                return None;
+            };
+        }
+    } else {
+        return None;
+    };
+    Some((0..args.len()).filter(|index| !dropped.contains(index)).map(|index| args.get(index)).collect())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -92,6 +124,7 @@ mod tests {
             (&[b"REPLCONF", b"GETACK", b"*"], "Acknowledge"),
             (&[b"PING"], "Nothing"),
             (&[b"SET", b"k", b"v"], "Change"),
+            (&[b"PFCOUNT", b"k"], "Change"),
             (&[b"PUBLISH", b"c", b"m"], "Tell"),
             (&[b"RESTORE", b"k", b"0", b"rubbish", b"REPLACE"], "Remove([107])"),
             (&[b"CONFIG", b"SET", b"port", b"1"], "Unusable(\"it changes no data\")"),

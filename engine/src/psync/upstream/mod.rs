@@ -4,12 +4,14 @@
 
 mod address;
 mod classify;
+mod handshake;
 mod peer;
 mod requests;
 mod restore;
 
 pub use address::{Address, Password};
-pub use classify::CommandClass;
+pub use classify::{CommandClass, replay_arguments};
+pub use handshake::{announce_capabilities, stream_database};
 pub use peer::{Answer, Peer};
 pub use requests::{Next, Requests};
 pub use restore::put_store;

@@ -5,7 +5,8 @@ use shards::wire::put_request;
 
 /// Appends a request that stores a value, in place of what is there only if `replaces`. Nothing for a kind that there is none of here.
 pub fn put_store(out: &mut Vec<u8>, key: &[u8], value: &Value<'_>, expires_at_ms: Option<u64>, replaces: bool) {
-    let deadline = expires_at_ms.map(|at_ms| at_ms.to_string());
+    // RESTORE reads 0 as "never expires".
+    let deadline = expires_at_ms.map(|at_ms| at_ms.max(1).to_string());
     match value {
         Value::String(value) => put_set(out, key, value, deadline.as_deref(), replaces),
         Value::Collection(value) => put_restore(out, key, value, deadline.as_deref(), replaces),
