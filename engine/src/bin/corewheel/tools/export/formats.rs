@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize, Serializer};
 use shards::Kind;
-use shards::rdb::{Item, Reader, Value, Writer};
+use shards::rdb::{Dialect, Item, Reader, Value, Writer};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -41,6 +41,9 @@ struct Record<'a> {
     encoding: Encoding,
     #[serde(rename = "type")]
     kind: &'static str,
+    /// The base64 `DUMP` payload, for values with state that `value` cannot express.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dump: Option<String>,
 }
 
 /// What is needed of a record to count it.
@@ -149,18 +152,56 @@ impl<'a> Record<'a> {
             },
             Value::Other(kind) => kind.name(),
         };
-        Record { db, key: encoding.put(key), value: Shown { value, encoding }, expires_at_ms, encoding, kind }
+        let dump = match value {
+            Value::Collection(value) if value.has_metadata() => {
+                let mut payload = Vec::new();
+                value.encode(&mut payload);
+                Some(STANDARD.encode(payload))
+            }
+            _ => None,
+        };
+        Record { dump, db, key: encoding.put(key), value: Shown { value, encoding }, expires_at_ms, encoding, kind }
     }
 
-    /// A collection is one column of JSON.
-    fn put_csv(&self, out: &mut impl Write) -> io::Result<()> {
-        let expires_at_ms = self.expires_at_ms.map_or(String::new(), |at_ms| at_ms.to_string());
+    /// The key and value cells. A collection is one cell of JSON.
+    fn cells(&self, key: &[u8]) -> io::Result<[String; 2]> {
         let value = match self.value.value {
-            Value::String(value) => self.encoding.put(value),
-            _ => serde_json::to_string(&self.value)?.into(),
+            Value::String(value) => self.encoding.put(value).into_owned(),
+            _ => serde_json::to_string(&self.value)?,
         };
-        write!(out, "{},{},{},{expires_at_ms},{},{}\r\n", self.db, quoted(&self.key), quoted(&value), self.encoding.name(), self.kind)
+        Ok([self.encoding.put(key).into_owned(), value])
     }
+
+    fn put_csv(mut self, key: &[u8], dump_column: bool, out: &mut csv::Writer<impl Write>) -> io::Result<()> {
+        let mut cells = self.cells(key)?;
+        if cells.iter().any(|cell| is_formula(cell)) {
+            (self.encoding, self.value.encoding) = (Encoding::Base64, Encoding::Base64);
+            // Base64 itself starts with a plus sign when the first byte is 0xF8 to 0xFB.
+            cells = self.cells(key)?.map(|cell| if cell.starts_with('+') { format!("'{cell}") } else { cell });
+        }
+        let (db, expiry) = (self.db.to_string(), self.expires_at_ms.map_or(String::new(), |at_ms| at_ms.to_string()));
+        let row = [&*db, &cells[0], &cells[1], &expiry, self.encoding.name(), self.kind];
+        Ok(out.write_record(row.into_iter().chain(dump_column.then(|| self.dump.as_deref().unwrap_or_default())))?)
+    }
+}
+
+/// Whether a spreadsheet could evaluate the cell, even one that splits rows at semicolons or tabs. A negative number is no formula.
+fn is_formula(cell: &str) -> bool {
+    let is_number = cell
+        .strip_prefix('-')
+        .is_some_and(|rest| rest.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') && rest.parse::<f64>().is_ok());
+    let starts_formula = |part: &str| part.trim_start().trim_start_matches('"').starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']);
+    !is_number && (cell.starts_with(['\t', '\r', '\n']) || cell.split([';', '\t', '\r', '\n']).any(starts_formula))
+}
+
+fn csv_writer<W: Write>(output: W) -> csv::Writer<W> {
+    csv::WriterBuilder::new().terminator(csv::Terminator::CRLF).buffer_capacity(BUFFER_BYTES).from_writer(output)
+}
+
+/// Whether two values have the same JSON form.
+pub(crate) fn same_elements(a: &Value<'_>, b: &Value<'_>) -> bool {
+    let json = |value: &Value<'_>| serde_json::to_value(Shown { value, encoding: Encoding::Base64 }).ok();
+    json(a) == json(b)
 }
 
 /// Text that programs and people can read: without control characters other than the ends of lines and tabs.
@@ -168,30 +209,27 @@ fn text(bytes: &[u8]) -> Option<&str> {
     std::str::from_utf8(bytes).ok().filter(|text| !text.chars().any(|char| char.is_control() && !"\r\n\t".contains(char)))
 }
 
-fn quoted(field: &str) -> Cow<'_, str> {
-    if field.contains([',', '"', '\r', '\n']) { format!("\"{}\"", field.replace('"', "\"\"")).into() } else { field.into() }
-}
-
 /// A file being written.
 pub(crate) enum Sink {
     Rdb(Writer<File>),
     Jsonl(BufWriter<File>),
-    Csv(BufWriter<File>),
+    /// The flag adds the `dump` column.
+    Csv(Box<csv::Writer<File>>, bool),
 }
 
 impl Sink {
-    pub(crate) fn begin(format: Format, output: File) -> io::Result<Sink> {
+    pub(crate) fn begin(format: Format, dialect: Dialect, dump_column: bool, output: File) -> io::Result<Sink> {
         Ok(match format {
             Format::Rdb => {
-                let mut writer = Writer::begin(output);
+                let mut writer = Writer::begin_for(dialect, output);
                 writer.about("corewheel-ver", env!("CARGO_PKG_VERSION"))?;
                 Sink::Rdb(writer)
             }
             Format::Jsonl => Sink::Jsonl(BufWriter::with_capacity(BUFFER_BYTES, output)),
             Format::Csv => {
-                let mut output = BufWriter::with_capacity(BUFFER_BYTES, output);
-                write!(output, "{CSV_HEAD}\r\n")?;
-                Sink::Csv(output)
+                let mut output = csv_writer(output);
+                output.write_record(CSV_HEAD.split(',').chain(dump_column.then_some("dump")))?;
+                Sink::Csv(Box::new(output), dump_column)
             }
         })
     }
@@ -200,7 +238,7 @@ impl Sink {
     pub(crate) fn library(&mut self, code: &[u8]) -> io::Result<()> {
         match self {
             Sink::Rdb(writer) => writer.library(code),
-            Sink::Jsonl(_) | Sink::Csv(_) => Ok(()),
+            Sink::Jsonl(_) | Sink::Csv(..) => Ok(()),
         }
     }
 
@@ -208,7 +246,7 @@ impl Sink {
     pub(crate) fn database(&mut self, db: u32, keys: u64) -> io::Result<()> {
         match self {
             Sink::Rdb(writer) => writer.database(db, keys, 0),
-            Sink::Jsonl(_) | Sink::Csv(_) => Ok(()),
+            Sink::Jsonl(_) | Sink::Csv(..) => Ok(()),
         }
     }
 
@@ -223,7 +261,7 @@ impl Sink {
                 serde_json::to_writer(&mut *output, &Record::of(db, key, value, expires_at_ms))?;
                 output.write_all(b"\n")
             }
-            Sink::Csv(output) => Record::of(db, key, value, expires_at_ms).put_csv(output),
+            Sink::Csv(output, dump_column) => Record::of(db, key, value, expires_at_ms).put_csv(key, *dump_column, output),
         }
     }
 
@@ -231,7 +269,8 @@ impl Sink {
     pub(crate) fn end(self) -> io::Result<File> {
         match self {
             Sink::Rdb(writer) => writer.end(),
-            Sink::Jsonl(output) | Sink::Csv(output) => output.into_inner().map_err(io::IntoInnerError::into_error),
+            Sink::Csv(output, _) => output.into_inner().map_err(csv::IntoInnerError::into_error),
+            Sink::Jsonl(output) => output.into_inner().map_err(io::IntoInnerError::into_error),
         }
     }
 }
@@ -264,18 +303,11 @@ pub(crate) fn count_again(format: Format, path: &Path) -> Result<BTreeMap<u32, u
     Ok(counts)
 }
 
-/// A line end within quotes does not end a record.
-fn count_csv(mut input: impl BufRead, counts: &mut BTreeMap<u32, u64>) -> io::Result<()> {
-    let (mut line, mut inside, mut head) = (Vec::new(), false, true);
-    while input.read_until(b'\n', &mut line)? > 0 {
-        if !inside && !std::mem::take(&mut head) {
-            let db = line.split(|byte| *byte == b',').next().and_then(shards::number::parse_u64).and_then(|db| u32::try_from(db).ok());
-            *counts.entry(db.ok_or(io::ErrorKind::InvalidData)?).or_default() += 1;
-        }
-        inside ^= line.iter().filter(|byte| **byte == b'"').count() % 2 == 1;
-        line.clear();
+fn count_csv(input: impl BufRead, counts: &mut BTreeMap<u32, u64>) -> csv::Result<()> {
+    for record in csv::Reader::from_reader(input).deserialize::<Counted>() {
+        *counts.entry(record?.db).or_default() += 1;
     }
-    if inside { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -295,15 +327,18 @@ mod tests {
         );
         assert_eq!(json(b"k\0", b"", None), r#"{"db":3,"key":"awA=","value":"","expires_at_ms":null,"encoding":"base64","type":"string"}"#);
         let csv = |key: &[u8], value: &[u8], at| csv_of(key, &Value::String(value), at);
+        assert_eq!(csv(b"k", b"=1+1", None), "3,aw==,PTErMQ==,,base64,string\r\n");
+        assert_eq!(csv(b"k", b"\xf8", None), "3,aw==,'+A==,,base64,string\r\n");
+        assert_eq!(csv(b"k", b"-1.5", None), "3,k,-1.5,,text,string\r\n");
         assert_eq!(csv(b"k", b"v", None), "3,k,v,,text,string\r\n");
         assert_eq!(csv(b"a,b", b"say \"hi\"\r\nyou", Some(7)), "3,\"a,b\",\"say \"\"hi\"\"\r\nyou\",7,text,string\r\n");
         assert_eq!(csv(b"\x01", b"v", None), "3,AQ==,dg==,,base64,string\r\n");
     }
 
     fn csv_of(key: &[u8], value: &Value<'_>, at: Option<u64>) -> String {
-        let mut out = Vec::new();
-        Record::of(3, key, value, at).put_csv(&mut out).unwrap();
-        String::from_utf8(out).unwrap()
+        let mut out = csv_writer(Vec::new());
+        Record::of(3, key, value, at).put_csv(key, false, &mut out).unwrap();
+        String::from_utf8(out.into_inner().unwrap()).unwrap()
     }
 
     #[test]
@@ -334,7 +369,7 @@ mod tests {
                 serde_json::to_string(&Record::of(3, b"k", &decoded.value(), None)).unwrap(),
                 format!(r#"{{"db":3,"key":"{key}","value":{value},"expires_at_ms":null,"encoding":"{encoding}","type":"{kind}"}}"#)
             );
-            assert_eq!(csv_of(b"k", &decoded.value(), None), format!("3,{key},{},,{rest}\r\n", quoted(value)));
+            assert_eq!(csv_of(b"k", &decoded.value(), None), format!("3,{key},\"{}\",,{rest}\r\n", value.replace('"', "\"\"")));
         }
     }
 
@@ -342,7 +377,7 @@ mod tests {
     fn records_are_counted_whatever_is_in_them() {
         let mut text = format!("{CSV_HEAD}\r\n").into_bytes();
         for (db, key) in [(0, "a"), (1, "a\nb"), (1, "\"\r\n\""), (1, ",")] {
-            Record::of(db, key.as_bytes(), &Value::String(b"v"), None).put_csv(&mut text).unwrap();
+            Record::of(db, key.as_bytes(), &Value::String(b"v"), None).put_csv(key.as_bytes(), false, &mut csv_writer(&mut text)).unwrap();
         }
         let mut counts = BTreeMap::new();
         count_csv(&text[..], &mut counts).unwrap();

@@ -5,24 +5,24 @@
 
 pub(crate) mod formats;
 
+use super::import::probe::scan_page;
 use super::import::report::columns;
 use super::progress::Progress;
 use super::{Outcome, Stop, ToolError, bytes_text, conclude, now_ms};
 use clap::Args;
 use engine::psync::upstream::{Address, Answer, Password, Peer};
 use formats::{Format, Sink, count_again};
-use shards::rdb::{self, Value};
+use shards::rdb::{self, Dialect, Value};
 use shards::wire::put_request;
 use std::collections::{BTreeMap, HashSet};
 use std::fs::{self, File};
 use std::hash::{BuildHasher, RandomState};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 /// Where the source's password may be instead of in a file.
 const FROM_PASSWORD: &str = "COREWHEEL_FROM_PASSWORD";
-/// Keys of one step of a scan.
-const SCAN_COUNT: &[u8] = b"1000";
 /// Requests sent before their replies are read: few enough that two sockets hold them, so that nobody waits in a circle.
 const GROUP_BYTES: usize = 16 * 1024;
 const GROUP_KEYS: usize = 128;
@@ -51,6 +51,14 @@ pub(crate) struct ExportOptions {
     #[arg(long, value_name = "FILE")]
     from_password_file: Option<PathBuf>,
 
+    /// Server that will load an RDB file, such as redis-8.8 or valkey-9.1 [default: redis-7.4].
+    #[arg(long, value_name = "SERVER-VERSION", value_parser = parse_target)]
+    target: Option<Dialect>,
+
+    /// Add a `dump` column to CSV, which preserves hash field expiry and stream consumer groups.
+    #[arg(long)]
+    dump_column: bool,
+
     /// Replace the file if it exists.
     #[arg(long)]
     force: bool,
@@ -68,6 +76,15 @@ Exit codes: 0 all is written; 1 it failed; 2 the command line is wrong; 3 done, 
 signal.
 Unless the code is 0 or 3 there is no file.";
 
+/// How many skipped keys are named per database.
+const NAMED_MAX: u64 = 20;
+
+fn parse_target(text: &str) -> Result<Dialect, &'static str> {
+    text.split_once('-')
+        .and_then(|(server, version)| Dialect::of(server, version))
+        .ok_or("expected redis-MAJOR.MINOR or valkey-MAJOR.MINOR")
+}
+
 /// Runs `corewheel export`.
 pub(crate) fn run(options: ExportOptions) -> ExitCode {
     conclude(|stop| {
@@ -80,8 +97,25 @@ pub(crate) fn run(options: ExportOptions) -> ExitCode {
         let draft = Draft::of(&options.file);
         let output = draft.open()?;
         let progress = Progress::new("export", None, options.quiet);
-        let sink = Sink::begin(options.format, output).map_err(ToolError::step(format_args!("cannot write {}", options.file.display())))?;
-        let mut export = Export { peer, sink, progress, stop, counts: BTreeMap::new(), seen: None, bytes: 0, name: options.file.clone() };
+        let sink = Sink::begin(options.format, options.target.unwrap_or_default(), options.dump_column, output)
+            .map_err(ToolError::step(format_args!("cannot write {}", options.file.display())))?;
+        let caveat = match options.format {
+            Format::Rdb if options.target.is_none() => Some(Caveat::Dialect),
+            Format::Csv if !options.dump_column => Some(Caveat::Metadata),
+            _ => None,
+        };
+        let mut export = Export {
+            caveat,
+            unsupported: Vec::new(),
+            peer,
+            sink,
+            progress,
+            stop,
+            counts: BTreeMap::new(),
+            seen: None,
+            bytes: 0,
+            name: options.file.clone(),
+        };
         // The other formats have no place for them.
         if options.format == Format::Rdb {
             export.libraries()?;
@@ -108,7 +142,14 @@ impl Draft {
     }
 
     fn open(&self) -> Result<File, ToolError> {
-        File::create(&self.draft).map_err(ToolError::step(format_args!("cannot write {}", self.draft.display())))
+        // A leftover file would keep its permissions.
+        let _ = fs::remove_file(&self.draft);
+        File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&self.draft)
+            .map_err(ToolError::step(format_args!("cannot write {}", self.draft.display())))
     }
 
     /// Moves the file to its place, for good.
@@ -168,7 +209,31 @@ impl Reading {
     }
 }
 
+/// A limitation of the chosen options, reported at the first key that it affects.
+#[derive(Clone, Copy)]
+enum Caveat {
+    Dialect,
+    Metadata,
+}
+
+impl Caveat {
+    fn warning(self, value: &rdb::Collection<'_>) -> Option<&'static str> {
+        match self {
+            Caveat::Dialect => value
+                .depends_on_dialect()
+                .then_some("is encoded for Redis 7.4 to 8.6; other servers may reject it or crash, so name yours with --target"),
+            Caveat::Metadata => {
+                value.has_metadata().then_some("has field expiry times or stream metadata, which CSV keeps only with --dump-column")
+            }
+        }
+    }
+}
+
+/// An export in progress.
 struct Export {
+    caveat: Option<Caveat>,
+    /// Skipped keys that have not been reported yet.
+    unsupported: Vec<Vec<u8>>,
     peer: Peer,
     sink: Sink,
     progress: Progress,
@@ -226,19 +291,8 @@ impl Export {
     }
 
     fn scan(&mut self, cursor: &[u8]) -> Result<(Vec<u8>, Vec<Vec<u8>>), ToolError> {
-        let Answer::Array(answer) = self.peer.demand(&[b"SCAN", cursor, b"COUNT", SCAN_COUNT])? else {
-            return Err(self.peer.nonsense().into());
-        };
-        let Ok([Answer::Bulk(next), Answer::Array(found)]) = <[Answer; 2]>::try_from(answer) else {
-            return Err(self.peer.nonsense().into());
-        };
-        let mut keys = Vec::with_capacity(found.len());
-        for key in found {
-            let Answer::Bulk(key) = key else { return Err(self.peer.nonsense().into()) };
-            if self.seen.as_mut().is_none_or(|seen| seen.insert(&key)) {
-                keys.push(key);
-            }
-        }
+        let (next, mut keys) = scan_page(&mut self.peer, cursor)?;
+        keys.retain(|key| self.seen.as_mut().is_none_or(|seen| seen.insert(key)));
         Ok((next, keys))
     }
 
@@ -258,6 +312,10 @@ impl Export {
             rest = &rest[group.len()..];
             let others = self.group(db, &group, Reading::Get)?;
             self.group(db, &others, Reading::Dump)?;
+            for key in self.unsupported.drain(..) {
+                let kind = if let Answer::Status(kind) = self.peer.call(&[b"TYPE", &key])? { kind } else { "value".into() };
+                eprintln!("skipped {kind}, key \"{}\" in database {db}: unsupported type or encoding", key.escape_ascii());
+            }
         }
         Ok(())
     }
@@ -305,14 +363,25 @@ impl Export {
                 // Another kind of value is no payload for us.
                 let written = match reading {
                     Reading::Get => Some(self.sink.value(db, key, &Value::String(&value), expires_at_ms)),
-                    Reading::Dump => rdb::decode(&value).ok().map(|decoded| self.sink.value(db, key, &decoded.value(), expires_at_ms)),
+                    Reading::Dump => rdb::decode(&value).ok().map(|decoded| {
+                        if let Some(warning) = self.caveat.and_then(|caveat| caveat.warning(&decoded.collection()?)) {
+                            eprintln!("warning: key \"{}\" {warning}", key.escape_ascii());
+                            self.caveat = None;
+                        }
+                        self.sink.value(db, key, &decoded.value(), expires_at_ms)
+                    }),
                 };
                 match written {
                     Some(written) => {
                         written.map_err(ToolError::step(format_args!("cannot write {}", self.name.display())))?;
                         counts.written += 1;
                     }
-                    None => counts.skipped += 1,
+                    None => {
+                        counts.skipped += 1;
+                        if counts.skipped <= NAMED_MAX {
+                            self.unsupported.push(key.to_vec());
+                        }
+                    }
                 }
             }
             Answer::Bulk(_) | Answer::Null => counts.gone += 1,

@@ -1,6 +1,7 @@
 //! The position file: how far an import has come, so that one that was interrupted goes on. Written whole beside its place, then
 //! moved there; it never says more than what the target has acknowledged.
 
+use super::expiry::Suspension;
 use super::report::Tally;
 use crate::tools::ToolError;
 use serde::{Deserialize, Serialize};
@@ -9,7 +10,8 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-const FORMAT: u32 = 1;
+/// Format 2 added `started_empty` and `suspension`.
+const FORMAT: u32 = 2;
 
 /// How far an import has come.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +29,11 @@ pub(crate) struct Position {
     pub(crate) unsure: bool,
     /// The keys of an RDB file are being read; otherwise commands.
     pub(crate) keys: Option<Keys>,
+    /// The target had no keys when the import first started.
+    #[serde(default)]
+    pub(crate) started_empty: bool,
+    #[serde(default)]
+    pub(crate) suspension: Suspension,
     pub(crate) tally: Tally,
 }
 
@@ -39,7 +46,18 @@ pub(crate) struct Keys {
 
 impl Position {
     pub(crate) fn start(source: String) -> Position {
-        Position { format: FORMAT, source, part: 0, at: 0, db: 0, unsure: false, keys: None, tally: Tally::default() }
+        Position {
+            format: FORMAT,
+            source,
+            part: 0,
+            at: 0,
+            db: 0,
+            unsure: false,
+            keys: None,
+            started_empty: false,
+            suspension: Suspension::default(),
+            tally: Tally::default(),
+        }
     }
 
     /// Between two items of an RDB file.
@@ -73,7 +91,7 @@ impl PositionFile {
             Err(error) => return Err(ToolError::new(format!("cannot read {}: {error}", path.display()))),
         };
         match toml::from_str::<Position>(&text) {
-            Ok(position) if position.format == FORMAT => Ok(Some(position)),
+            Ok(position) if (1..=FORMAT).contains(&position.format) => Ok(Some(Position { format: FORMAT, ..position })),
             _ => Err(ToolError::new(format!("{} is not a position file of this version; remove it to begin anew", path.display()))),
         }
     }
@@ -114,6 +132,14 @@ fn beside(path: &Path) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn format_1_still_loads() {
+        let folder = crate::tools::tests::Folder::new("position-1");
+        let path = folder.path().join("position");
+        fs::write(&path, "format = 1\nsource = \"s\"\npart = 0\nat = 7\ndb = 3\nunsure = false\n[tally]\n").unwrap();
+        assert_eq!(PositionFile::new(Some(path)).load().unwrap(), Some(Position { at: 7, db: 3, ..Position::start("s".into()) }));
+    }
 
     #[test]
     fn a_position_comes_back() {

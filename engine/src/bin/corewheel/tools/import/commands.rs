@@ -1,104 +1,88 @@
-//! A source's commands on their way to the target: those that change data are passed on, and what is left out is counted with its reason.
+//! Extracts the writes from a command stream: tracks `SELECT`, buffers transactions until `EXEC`, and reports what cannot be replayed.
 
-use super::pipeline::Pipeline;
-use super::report::Tally;
 use crate::tools::ToolError;
 use engine::psync::upstream::CommandClass;
-use shards::wire::{Args, put_request};
+use shards::wire::{Args, Limits, Parsed, parse, put_request};
 
-/// A transaction is kept until its end has come; one that is longer is refused.
 const TRANSACTION_BYTES_MAX: usize = 1024 * 1024 * 1024;
 
-/// What the caller still has to do about a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Duty {
-    /// Nothing.
-    None,
-    /// A master wants to know how far we are.
-    Acknowledge,
+/// Receives the contents of a command stream.
+pub(super) trait Replay {
+    /// Applies a write whose name and arity are valid.
+    fn write(&mut self, db: u32, args: Args<'_>) -> Result<(), ToolError>;
+    /// Notes a command that cannot be applied.
+    fn skip(&mut self, db: u32, args: Args<'_>, reason: &str);
 }
 
-/// A stream of commands on its way to the target.
-#[derive(Debug, Default)]
-pub(crate) struct Commands {
-    /// Selected in the stream.
-    pub(crate) db: u32,
-    /// Between `MULTI` and `EXEC`.
-    held: Option<Held>,
-}
-
-/// A transaction of which the end has not come. If it never does, nothing of it happened.
-#[derive(Debug, Default)]
-struct Held {
-    bytes: Vec<u8>,
-    commands: Vec<HeldCommand>,
-    db_before: u32,
-}
-
+/// The state of a command stream.
 #[derive(Debug)]
-struct HeldCommand {
-    end: usize,
-    db: u32,
-    name: Vec<u8>,
+pub(super) struct Commands {
+    /// The selected database.
+    pub(super) db: u32,
+    /// The writes since `MULTI`, with their databases.
+    transaction: Option<Vec<(u32, Vec<u8>)>>,
+    transaction_bytes: usize,
 }
 
 impl Commands {
-    pub(crate) fn new(db: u32) -> Commands {
-        Commands { db, held: None }
+    pub(super) fn new(db: u32) -> Commands {
+        Commands { db, transaction: None, transaction_bytes: 0 }
     }
 
-    /// Whether a transaction has begun and not ended.
-    pub(crate) fn in_transaction(&self) -> bool {
-        self.held.is_some()
+    pub(super) fn in_transaction(&self) -> bool {
+        self.transaction.is_some()
     }
 
-    /// Forgets a transaction whose end never came; how many commands it had.
-    pub(crate) fn abandon(&mut self) -> usize {
-        let held = self.held.take();
-        self.db = held.as_ref().map_or(self.db, |held| held.db_before);
-        held.map_or(0, |held| held.commands.len())
+    /// Discards an unfinished transaction and returns its length.
+    pub(super) fn abandon(self) -> usize {
+        self.transaction.map_or(0, |writes| writes.len())
     }
 
-    /// Takes one command, which came as `raw`.
-    pub(crate) fn take(&mut self, raw: &[u8], args: Args<'_>, pipeline: &mut Pipeline, tally: &mut Tally) -> Result<Duty, ToolError> {
-        let name = args.get(0);
-        let skip = |tally: &mut Tally, reason| tally.skip(&format!("command {}", name.to_ascii_uppercase().escape_ascii()), reason);
+    /// Processes one command. Returns whether the primary asks for an acknowledgement.
+    pub(super) fn take(&mut self, raw: &[u8], args: Args<'_>, target: &mut impl Replay) -> Result<bool, ToolError> {
         match CommandClass::of(args)? {
             CommandClass::Select(db) => self.db = db,
-            CommandClass::Begin => self.held = Some(Held { db_before: self.db, ..Held::default() }),
-            CommandClass::End => self.commit(pipeline, tally)?,
-            CommandClass::Acknowledge => return Ok(Duty::Acknowledge),
-            CommandClass::Nothing => {}
-            CommandClass::Change => self.change(raw, name, pipeline, tally)?,
-            CommandClass::Remove(key) => {
-                skip(tally, "a kind of value that there is none of here");
-                let mut gone = Vec::new();
-                put_request(&mut gone, &[b"DEL", key]);
-                self.change(&gone, name, pipeline, tally)?;
+            CommandClass::Begin => (self.transaction, self.transaction_bytes) = (Some(Vec::new()), 0),
+            CommandClass::End => {
+                for (db, raw) in self.transaction.take().unwrap_or_default() {
+                    with_args(&raw, |args| target.write(db, args))?;
+                }
             }
-            CommandClass::Tell => skip(tally, "it changes no data"),
-            CommandClass::Unusable(reason) => skip(tally, reason),
+            CommandClass::Acknowledge => return Ok(true),
+            CommandClass::Nothing | CommandClass::Tell => {}
+            CommandClass::Change => self.write(raw, args, target)?,
+            CommandClass::Remove(key) => {
+                target.skip(self.db, args, "unsupported value type");
+                let raw = request(&[b"DEL", key]);
+                with_args(&raw, |args| self.write(&raw, args, target))?;
+            }
+            CommandClass::Unusable(reason) => target.skip(self.db, args, reason),
         }
-        Ok(Duty::None)
+        Ok(false)
     }
 
-    fn change(&mut self, raw: &[u8], name: &[u8], pipeline: &mut Pipeline, tally: &mut Tally) -> Result<(), ToolError> {
-        let Some(held) = &mut self.held else { return pipeline.command(self.db, name, raw, tally) };
-        if held.bytes.len() + raw.len() > TRANSACTION_BYTES_MAX {
-            return Err(ToolError::new("a transaction is longer than 1 GiB"));
+    fn write(&mut self, raw: &[u8], args: Args<'_>, target: &mut impl Replay) -> Result<(), ToolError> {
+        let Some(writes) = &mut self.transaction else { return target.write(self.db, args) };
+        self.transaction_bytes += raw.len();
+        if self.transaction_bytes > TRANSACTION_BYTES_MAX {
+            return Err(ToolError::new("a transaction exceeds 1 GiB"));
         }
-        held.bytes.extend_from_slice(raw);
-        held.commands.push(HeldCommand { end: held.bytes.len(), db: self.db, name: name.to_vec() });
+        writes.push((self.db, raw.to_vec()));
         Ok(())
     }
+}
 
-    fn commit(&mut self, pipeline: &mut Pipeline, tally: &mut Tally) -> Result<(), ToolError> {
-        let Some(held) = self.held.take() else { return Ok(()) };
-        let mut from = 0;
-        for command in &held.commands {
-            pipeline.command(command.db, &command.name, &held.bytes[from..command.end], tally)?;
-            from = command.end;
-        }
-        Ok(())
+pub(super) fn request(args: &[&[u8]]) -> Vec<u8> {
+    let mut raw = Vec::new();
+    put_request(&mut raw, args);
+    raw
+}
+
+/// Calls `run` with the arguments of an encoded request.
+pub(super) fn with_args<T>(raw: &[u8], run: impl FnOnce(Args<'_>) -> Result<T, ToolError>) -> Result<T, ToolError> {
+    let mut spans = Vec::new();
+    match parse(raw, &Limits::OPEN, &mut spans) {
+        Parsed::Request { .. } => run(Args::new(raw, &spans)),
+        _ => Err(ToolError::new("a command exceeds the protocol limits")),
     }
 }

@@ -1,10 +1,13 @@
 //! The files that a path stands for: a dump, an append-only file, or the folder of one with its manifest.
 
 use crate::tools::ToolError;
-use std::fs;
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
+const FILE_BUFFER_BYTES: usize = 1024 * 1024;
 /// A manifest is a few lines.
 const MANIFEST_BYTES_MAX: u64 = 1024 * 1024;
 
@@ -24,7 +27,7 @@ impl Parts {
         let failed = |error| ToolError::new(format!("cannot read {}: {error}", path.display()));
         let files = if fs::metadata(path).map_err(failed)?.is_dir() {
             Parts::listed(&Parts::manifest_in(path)?)?
-        } else if path.extension().is_some_and(|extension| extension == "manifest") {
+        } else if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("manifest")) {
             Parts::listed(path)?
         } else {
             vec![path.to_owned()]
@@ -44,10 +47,19 @@ impl Parts {
         Ok(Parts { files, bytes, identity })
     }
 
+    /// Whether this is one file that ends as an RDB file does, so that no commands follow the keys.
+    pub(crate) fn is_snapshot(&self) -> bool {
+        let mut tail = [0; 9];
+        self.files.len() == 1
+            && File::open(&self.files[0]).and_then(|file| file.read_exact_at(&mut tail, self.bytes.saturating_sub(9))).is_ok()
+            && tail[0] == 0xFF
+            && !tail.ends_with(b"\r\n")
+    }
+
     fn manifest_in(folder: &Path) -> Result<PathBuf, ToolError> {
         let entries = fs::read_dir(folder).map_err(ToolError::step(format_args!("cannot read {}", folder.display())))?;
         let mut found: Vec<PathBuf> = entries.filter_map(|entry| entry.ok().map(|entry| entry.path())).collect();
-        found.retain(|path| path.extension().is_some_and(|extension| extension == "manifest"));
+        found.retain(|path| path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("manifest")));
         match found.len() {
             1 => Ok(found.remove(0)),
             count => Err(ToolError::new(format!("{} holds {count} files *.manifest; name the file to import", folder.display()))),
@@ -94,6 +106,16 @@ fn manifest_names(text: &[u8]) -> Result<Vec<String>, String> {
     }
     names.sort();
     if names.is_empty() { Err("it names no file".into()) } else { Ok(names.into_iter().map(|(.., name)| name).collect()) }
+}
+
+pub(super) fn open(path: &Path) -> Result<BufReader<File>, ToolError> {
+    let file = File::open(path).map_err(ToolError::step(format_args!("cannot read {}", path.display())))?;
+    Ok(BufReader::with_capacity(FILE_BUFFER_BYTES, file))
+}
+
+pub(super) fn starts_with_rdb(input: &mut impl BufRead) -> Result<bool, ToolError> {
+    let start = input.fill_buf().map_err(ToolError::step("cannot read"))?;
+    Ok(start.starts_with(b"REDIS") || start.starts_with(b"VALKEY"))
 }
 
 #[cfg(test)]

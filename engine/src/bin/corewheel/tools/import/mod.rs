@@ -2,32 +2,40 @@
 
 pub(crate) mod checkpoint;
 pub(crate) mod commands;
+mod expiry;
 pub(crate) mod files;
 pub(crate) mod pipeline;
+pub(crate) mod probe;
 pub(crate) mod psync;
+mod reference;
 pub(crate) mod report;
+mod text;
 pub(crate) mod verify;
+mod verify_files;
 
+use super::export::formats::Format;
 use super::progress::Progress;
-use super::{Outcome, Stop, ToolError, conclude, now_ms};
+use super::{Outcome, Stop, ToolError, conclude};
 use checkpoint::{Position, PositionFile};
 use clap::{Args, ValueEnum};
-use commands::Commands;
-use engine::psync::upstream::{Address, Next, Password, Peer, Requests};
+use commands::{Commands, Replay};
+use engine::psync::upstream::{Address, Next, Password, Peer, Requests, stream_database};
 use files::Parts;
 use pipeline::Pipeline;
+use probe::{ExpiryRules, Scan};
 use shards::rdb::{Entry, Item, Reader, Value};
+use std::collections::HashSet;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
+use verify::{KeyState, Verification};
 
 /// Where the passwords may be instead of in files.
 const TO_PASSWORD: &str = "COREWHEEL_TO_PASSWORD";
 const FROM_PASSWORD: &str = "COREWHEEL_FROM_PASSWORD";
-const FILE_BUFFER_BYTES: usize = 1024 * 1024;
 /// How often the position is written. What was imported since then is imported again after an interruption.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
 /// Items between two looks at the clock.
@@ -115,8 +123,12 @@ pub(crate) fn run(options: ImportOptions) -> ExitCode {
         let file = PositionFile::new(Some(options.position.clone().unwrap_or_else(|| position_beside(source))));
         let position = begin(&file, &options, &parts)?;
         let mut import = Import::connect(&options, stop, file, position, Some(parts.bytes))?;
-        let whole = import.files(&parts)?;
-        import.conclude(&parts, whole, !options.no_verify)
+        let first = &parts.files[0];
+        let whole = match text::detect(first, files::open(first)?.fill_buf().map_err(ToolError::step("cannot read the source"))?) {
+            Some(format) => import.text_file(format, first, !options.no_verify)?,
+            None => import.replay_files(&parts)? && (options.no_verify || import.verify_files(&parts)?),
+        };
+        import.conclude(whole, !options.no_verify)
     })
 }
 
@@ -165,6 +177,10 @@ pub(crate) struct Import {
     pub(super) occupied: bool,
     /// The source is a server: reading cannot go on in the middle of its keys.
     live: bool,
+    rules: ExpiryRules,
+    /// The scan that suspends the expiry times before a new horizon.
+    horizon_scan: Option<Scan>,
+    verification: Verification,
     looks: u32,
     saved: Instant,
     /// Bytes of files that are done.
@@ -185,14 +201,18 @@ impl Import {
         options: &ImportOptions,
         stop: Stop,
         file: PositionFile,
-        position: Position,
+        mut position: Position,
         bytes: Option<u64>,
     ) -> Result<Import, ToolError> {
         let address = Address::parse("--to", &options.to)?;
         let password = Password::find(options.to_password_file.as_deref(), TO_PASSWORD)?;
         let mut peer = Peer::connect("target", &address, password.as_ref())?;
         let occupied = position.tally.total() == 0 && peer.key_counts()?.iter().any(|(_, keys)| *keys > 0);
+        position.started_empty |= position.tally.total() == 0 && !occupied;
         Ok(Import {
+            rules: ExpiryRules::fetch(&mut peer)?,
+            horizon_scan: None,
+            verification: Verification::default(),
             pipeline: Pipeline::new(peer),
             position,
             file,
@@ -207,16 +227,90 @@ impl Import {
         })
     }
 
+    /// Imports a CSV or JSON Lines file. The position counts records. Returns false if a signal interrupted it.
+    fn text_file(&mut self, format: Format, path: &Path, verify: bool) -> Result<bool, ToolError> {
+        // Validate first, so that a mistake in the last row does not leave a partial import.
+        let mut seen = HashSet::new();
+        let is_valid = self.records(format, path, move |_, Entry { db, key, .. }, _| {
+            if seen.insert([0, 1].map(|half| verify::hash((half, db, key)))) {
+                return Ok(());
+            }
+            Err(ToolError::new(format!("key \"{}\" appears twice in database {db}", key.escape_ascii())))
+        })?;
+        let whole = is_valid
+            && self.records(format, path, |import, entry, number| {
+                if number > import.position.at {
+                    import.store(entry, import.replace)?;
+                    import.position.at = number;
+                }
+                Ok(())
+            })?;
+        self.pause()?;
+        if !(whole && verify) {
+            return Ok(whole);
+        }
+        let whole = self.records(format, path, |import, entry, _| {
+            import.expect(entry.db, entry.key, KeyState::of(&entry.value, entry.expires_at_ms))
+        })?;
+        self.compare_queued().map(|()| whole)
+    }
+
+    /// Visits each record of a text file with its number, counted from 1.
+    fn records(
+        &mut self,
+        format: Format,
+        path: &Path,
+        mut visit: impl FnMut(&mut Import, Entry<'_>, u64) -> Result<(), ToolError>,
+    ) -> Result<bool, ToolError> {
+        let input = files::open(path)?;
+        let mut handle = input.get_ref().try_clone().map_err(ToolError::step("cannot read the source"))?;
+        let (mut number, mut at) = (0u64, 0);
+        let read = text::read(format, input, &mut |entry| {
+            number += 1;
+            if number.is_multiple_of(ITEMS_PER_LOOK.into()) {
+                at = handle.stream_position().unwrap_or(at);
+            }
+            visit(self, entry, number).map_err(|error| error.text)?;
+            Ok(self.look(at) != Go::Stop)
+        });
+        read.map_err(|error| ToolError::new(format!("{}: {error}", path.display())))
+    }
+
+    /// Imports RDB and AOF files, with expiry suspended if commands may follow. Returns false if a signal interrupted it.
+    fn replay_files(&mut self, parts: &Parts) -> Result<bool, ToolError> {
+        if !parts.is_snapshot() {
+            self.position.suspension.horizon_ms = expiry::HORIZON_MAX_MS;
+        }
+        match self.files(parts) {
+            Ok(true) => {
+                self.pause()?;
+                self.resume_expiry().map(|()| true)
+            }
+            Ok(false) => {
+                if self.position.suspension.in_use {
+                    eprintln!("imported keys do not expire until the import is resumed and completes");
+                }
+                Ok(false)
+            }
+            Err(error) => {
+                self.abort_replay();
+                if error.usage {
+                    self.file.remove()?;
+                }
+                Err(error)
+            }
+        }
+    }
+
     /// Reads every file from where the position is. False if it was stopped before the end.
     fn files(&mut self, parts: &Parts) -> Result<bool, ToolError> {
         let first = self.position.part;
         for (index, path) in parts.files.iter().enumerate() {
             let failed = |error| ToolError::new(format!("cannot read {}: {error}", path.display()));
-            let mut input = File::open(path).map_err(failed)?;
-            let bytes = input.metadata().map_err(failed)?.len();
+            let mut input = files::open(path)?;
+            let bytes = input.get_ref().metadata().map_err(failed)?.len();
             if index >= first {
                 input.seek(SeekFrom::Start(self.position.at)).map_err(failed)?;
-                let input = BufReader::with_capacity(FILE_BUFFER_BYTES, input);
                 let last = index + 1 == parts.files.len();
                 let read = self
                     .one_file(input, last)
@@ -233,15 +327,13 @@ impl Import {
 
     /// A file from where the position is: keys, then commands.
     fn one_file(&mut self, mut input: BufReader<File>, last: bool) -> Result<bool, ToolError> {
-        let start = input.fill_buf().map_err(ToolError::step("cannot read"))?;
-        let reader = match self.position.keys() {
-            Some(place) => Some(Reader::resume(input, place)),
-            None if self.position.at == 0 && (start.starts_with(b"REDIS") || start.starts_with(b"VALKEY")) => {
-                Some(Reader::begin(input).map_err(|error| ToolError::new(error.to_string()))?)
+        let mut reader = match self.position.keys() {
+            Some(place) => Reader::resume(input, place),
+            None if self.position.at == 0 && files::starts_with_rdb(&mut input)? => {
+                Reader::begin(input).map_err(|error| ToolError::new(error.to_string()))?
             }
             None => return self.commands(input, last),
         };
-        let Some(mut reader) = reader else { return Ok(true) };
         if !self.keys(&mut reader)? {
             return Ok(false);
         }
@@ -280,23 +372,24 @@ impl Import {
     /// False at the end.
     fn one_item<R: BufRead>(&mut self, reader: &mut Reader<R>) -> Result<bool, ToolError> {
         let tally = &mut self.position.tally;
-        match reader.next().map_err(|error| ToolError::new(error.to_string()))? {
+        let item = match reader.next() {
+            Ok(item) => item,
+            Err(error) => return Err(ToolError::new(reader.describe(&error))),
+        };
+        match item {
+            Item::About { name, value } if self.live => self.position.db = stream_database(name, value).unwrap_or(self.position.db),
+            Item::About { name: b"aof-preamble" | b"aof-base", value: b"1" } => {
+                self.position.suspension.horizon_ms = expiry::HORIZON_MAX_MS
+            }
             Item::About { .. } | Item::Sizes { .. } => {}
             Item::Library(code) => self.pipeline.library(code, self.replace, tally)?,
             Item::ModuleData => tally.skip("module data", "there are no modules here"),
             Item::Key(Entry { db, value: Value::Other(kind), .. }) => {
                 let counts = tally.db(db);
                 (counts.read, counts.skipped) = (counts.read + 1, counts.skipped + 1);
-                tally.skip(kind.name(), kind.reason());
+                tally.skip_named(reader.type_name(kind), &reader.key_label(), kind.reason());
             }
-            Item::Key(Entry { db, key, value, expires_at_ms }) => {
-                tally.db(db).read += 1;
-                if expires_at_ms.is_some_and(|at_ms| at_ms <= now_ms()) {
-                    tally.db(db).expired += 1;
-                } else {
-                    self.pipeline.store(db, key, &value, expires_at_ms, self.replace, tally)?;
-                }
-            }
+            Item::Key(entry) => self.store(entry, self.replace)?,
             Item::End => return Ok(false),
         }
         Ok(true)
@@ -317,7 +410,7 @@ impl Import {
                         self.begin_commands()?;
                         begun = true;
                     }
-                    commands.take(requests.raw(), requests.args(), &mut self.pipeline, &mut self.position.tally)?;
+                    commands.take(requests.raw(), requests.args(), self)?;
                     if !commands.in_transaction() {
                         (self.position.at, self.position.db) = (requests.at(), commands.db);
                     }
@@ -337,6 +430,9 @@ impl Import {
             return Err(ToolError::usage(
                 "the target holds keys, and commands cannot keep what is there: empty it, or say --existing replace",
             ));
+        }
+        if !self.live {
+            self.position.suspension.horizon_ms = expiry::HORIZON_MAX_MS;
         }
         self.position.unsure = true;
         self.save()
@@ -384,13 +480,8 @@ impl Import {
         self.file.save(&self.position)
     }
 
-    /// Says what became of everything, and makes sure of it.
-    fn conclude(mut self, parts: &Parts, mut whole: bool, verify: bool) -> Result<Outcome, ToolError> {
-        let commands = self.position.tally.commands();
-        if whole && verify && commands == 0 {
-            self.save()?;
-            whole = self.verify(parts)?;
-        }
+    /// Prints the report of a file import.
+    fn conclude(self, whole: bool, verified: bool) -> Result<Outcome, ToolError> {
         self.progress.end();
         print!("{}", self.position.tally.text());
         if !whole {
@@ -398,7 +489,7 @@ impl Import {
             println!("stopped; how far it came is noted in {path}");
             return Ok(Outcome::Stopped);
         }
-        self.say_verified()?;
+        self.print_verification(verified)?;
         self.file.remove()?;
         Ok(self.outcome())
     }
@@ -407,31 +498,30 @@ impl Import {
         if self.position.tally.skipped.is_empty() { Outcome::Whole } else { Outcome::Skipped }
     }
 
-    pub(super) fn say_verified(&self) -> Result<(), ToolError> {
-        self.pipeline.absent.verdict()?;
-        match self.pipeline.absent.looked_at {
-            0 => println!("every key and every command was answered by the target"),
-            keys => println!("verified: {keys} keys asked for again, and all are there"),
-        }
+    fn print_verification(&self, verified: bool) -> Result<(), ToolError> {
+        println!("{}", if verified { self.verification.summary()? } else { "not verified".into() });
         Ok(())
     }
+}
 
-    /// Asks for every key of the files once more. False if it was stopped.
-    fn verify(&mut self, parts: &Parts) -> Result<bool, ToolError> {
-        let (stop, mut looks, items) = (self.stop.clone(), 0u32, self.position.tally.total());
-        for path in &parts.files {
-            let file = File::open(path).map_err(ToolError::step(format_args!("cannot read {}", path.display())))?;
-            let mut reader =
-                Reader::begin(BufReader::with_capacity(FILE_BUFFER_BYTES, file)).map_err(|error| ToolError::new(error.to_string()))?;
-            let progress = &mut self.progress;
-            verify::keys_of_file(&mut reader, &mut self.pipeline, &mut self.position.tally, now_ms(), |at| {
-                looks += 1;
-                if looks.is_multiple_of(ITEMS_PER_LOOK) {
-                    progress.see(at, items);
-                }
-                !stop.is_wanted()
-            })?;
+impl Replay for Import {
+    fn write(&mut self, db: u32, args: shards::wire::Args<'_>) -> Result<(), ToolError> {
+        // Databases that are only named as a destination must appear in the report, which also sizes the verification.
+        if ["MOVE", "COPY", "SWAPDB"].iter().any(|name| args.get(0).eq_ignore_ascii_case(name.as_bytes())) {
+            let first = match args.get(0)[0].to_ascii_uppercase() {
+                b'S' => 1,
+                b'M' => 2,
+                _ => 3,
+            };
+            for other in args.iter_from(first).filter_map(shards::number::parse_u64).filter(|db| *db < u16::MAX.into()) {
+                self.position.tally.db(other as u32);
+            }
         }
-        Ok(!self.stop.is_wanted())
+        self.replay(db, args)
+    }
+
+    fn skip(&mut self, db: u32, args: shards::wire::Args<'_>, reason: &str) {
+        let what = format!("command {}", args.get(0).to_ascii_uppercase().escape_ascii());
+        self.position.tally.skip_named(&what, &format!("database {db}, offset {}", self.position.at), reason);
     }
 }

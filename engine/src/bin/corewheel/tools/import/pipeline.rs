@@ -2,8 +2,7 @@
 //! asked. Memory is bounded by the batches and the one largest request.
 
 use super::report::Tally;
-use super::verify::Absent;
-use crate::tools::{ToolError, now_ms};
+use crate::tools::ToolError;
 use engine::psync::upstream::{Answer, Peer, put_store};
 use shards::rdb::Value;
 use shards::wire::put_request;
@@ -27,8 +26,8 @@ pub(crate) enum Sent {
     Key(u32),
     /// A library of functions.
     Library,
-    /// Whether a key is there; it is gone for good reason after its deadline.
-    Exists { db: u32, key: Vec<u8>, expires_at_ms: Option<u64> },
+    /// A command of the importer itself, which must succeed.
+    Required,
     /// A command of the source, named in upper case.
     Command { db: u32, name: Vec<u8> },
 }
@@ -40,13 +39,11 @@ pub(crate) struct Pipeline {
     waiting: Vec<Sent>,
     under_way: VecDeque<Vec<Sent>>,
     db: Option<u32>,
-    /// Keys that should be there and are not.
-    pub(crate) absent: Absent,
 }
 
 impl Pipeline {
     pub(crate) fn new(peer: Peer) -> Pipeline {
-        Pipeline { peer, gathered: Vec::new(), waiting: Vec::new(), under_way: VecDeque::new(), db: None, absent: Absent::default() }
+        Pipeline { peer, gathered: Vec::new(), waiting: Vec::new(), under_way: VecDeque::new(), db: None }
     }
 
     /// Stores a value, in place of what is there only if `replace`.
@@ -74,18 +71,35 @@ impl Pipeline {
         self.sent(Sent::Library, tally)
     }
 
-    /// Asks whether a key is there.
-    pub(crate) fn exists(&mut self, db: u32, key: &[u8], expires_at_ms: Option<u64>, tally: &mut Tally) -> Result<(), ToolError> {
+    /// Sends a command whose failure ends the import.
+    pub(crate) fn require(&mut self, db: u32, args: &[&[u8]], tally: &mut Tally) -> Result<(), ToolError> {
         self.select(db);
-        put_request(&mut self.gathered, &[b"EXISTS", key]);
-        self.sent(Sent::Exists { db, key: key.to_vec(), expires_at_ms }, tally)
+        put_request(&mut self.gathered, args);
+        self.sent(Sent::Required, tally)
     }
 
-    /// Sends a command as it came.
-    pub(crate) fn command(&mut self, db: u32, name: &[u8], raw: &[u8], tally: &mut Tally) -> Result<(), ToolError> {
+    /// Sends a command of the source.
+    pub(crate) fn command(&mut self, db: u32, args: &[&[u8]], tally: &mut Tally) -> Result<(), ToolError> {
         self.select(db);
-        self.gathered.extend_from_slice(raw);
-        self.sent(Sent::Command { db, name: name.to_ascii_uppercase() }, tally)
+        put_request(&mut self.gathered, args);
+        self.sent(Sent::Command { db, name: args[0].to_ascii_uppercase() }, tally)
+    }
+
+    /// Drains the pipeline and returns the connection for direct use.
+    pub(crate) fn peer(&mut self, tally: &mut Tally) -> Result<&mut Peer, ToolError> {
+        self.drain(tally)?;
+        self.db = None;
+        Ok(&mut self.peer)
+    }
+
+    /// Drops unsent requests and unread replies, so that the connection is usable after an error.
+    pub(crate) fn discard(&mut self) -> Result<(), ToolError> {
+        self.gathered.clear();
+        self.waiting.clear();
+        for _ in self.under_way.drain(..).flatten() {
+            self.peer.answer()?;
+        }
+        Ok(())
     }
 
     fn select(&mut self, db: u32) {
@@ -131,11 +145,12 @@ impl Pipeline {
     /// Reads the replies of the oldest batch.
     fn settle(&mut self, tally: &mut Tally) -> Result<(), ToolError> {
         let Some(batch) = self.under_way.pop_front() else { return Ok(()) };
+        let mut result = Ok(());
         for sent in batch {
             let answer = self.peer.answer()?;
-            self.note(sent, answer, tally)?;
+            result = result.and_then(|()| self.note(sent, answer, tally));
         }
-        Ok(())
+        result
     }
 
     fn note(&mut self, sent: Sent, answer: Answer, tally: &mut Tally) -> Result<(), ToolError> {
@@ -154,14 +169,8 @@ impl Pipeline {
             (Sent::Library, Answer::Error(text)) if text.starts_with("ERR Library '") && text.ends_with("already exists") => {
                 tally.libraries.kept += 1;
             }
-            (Sent::Exists { .. }, Answer::Integer(1..)) => self.absent.looked_at += 1,
-            (Sent::Exists { db, key, expires_at_ms }, Answer::Integer(_)) => {
-                self.absent.looked_at += 1;
-                if expires_at_ms.is_none_or(|at_ms| at_ms > now_ms()) {
-                    self.absent.note(db, &key);
-                }
-            }
             (sent, Answer::Error(text)) => return self.note_refusal(&sent, &text, tally),
+            (Sent::Required, _) => {}
             (Sent::Command { db, .. }, _) => tally.db(db).commands += 1,
             _ => return Err(self.peer.nonsense().into()),
         }
@@ -187,7 +196,7 @@ impl Pipeline {
                 let reason = if reason.starts_with("ERR unknown command") { "the target has no such command" } else { &reason };
                 tally.skip(&format!("command {}", name.escape_ascii()), reason);
             }
-            Sent::Select(_) | Sent::Exists { .. } => return Err(self.peer.refused(text).into()),
+            Sent::Select(_) | Sent::Required => return Err(self.peer.refused(text).into()),
         }
         Ok(())
     }

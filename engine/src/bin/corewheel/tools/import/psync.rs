@@ -4,29 +4,24 @@
 //! `client-output-buffer-limit replica`.
 
 use super::checkpoint::{Position, PositionFile};
-use super::commands::{Commands, Duty};
+use super::commands::Commands;
+use super::probe::{Scan, query, select};
+use super::verify::{KeyState, Verdict};
 use super::{Import, ImportOptions};
 use crate::tools::{Outcome, Stop, ToolError};
-use engine::psync::upstream::{Address, Answer, Next, Password, Peer, Requests};
-use shards::rdb::Reader;
+use engine::psync::upstream::{Address, Answer, Next, Password, Peer, Requests, announce_capabilities};
+use shards::rdb::{self, Entry, Reader};
 use shards::wire::put_request;
+use std::collections::HashSet;
 use std::io::{BufReader, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 /// How long to wait for the next command before looking at everything else.
 const WAIT: Duration = Duration::from_millis(100);
-/// As short as a socket waits: what is there already is taken.
-const NO_WAIT: Duration = Duration::from_millis(1);
 /// How often the source hears how far we are; after a minute of silence it would give us up.
 const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(1);
-/// Keys of the source asked for at a time.
-const SCAN_COUNT: &[u8] = b"1000";
-/// How long what comes is carried out between two pages of keys: most of the time, so that nothing piles up at the source.
-const KEEP_UP_FOR: Duration = Duration::from_millis(100);
-/// Kinds of values that come along; hashes last.
-const KINDS: [&[u8]; 5] = [b"string", b"list", b"set", b"zset", b"hash"];
-/// Keys that are missing while the source changes are looked at so often before they are missed for good.
+/// How often a key that differs or keeps changing is compared.
 const ROUNDS: usize = 3;
 
 /// Imports from `address` until it is caught up, or with `--follow` until a signal comes.
@@ -61,12 +56,28 @@ pub(crate) fn run(
             "the target holds keys, and what a running server does cannot keep them: empty it, or say --existing replace",
         ));
     }
-    let Some(requests) = begin(&mut import, master, &place)? else { return Ok(stopped(import)) };
-    let commands = Commands::new(import.position.db);
-    Live { import, control, requests, commands, acknowledged: Instant::now() }.run(options)
+    // An earlier run restored all expiry times when it stopped.
+    import.position.suspension.horizon_ms = 0;
+    import.advance_horizon()?;
+    let outcome = begin(&mut import, master, &place).and_then(|requests| {
+        let Some(requests) = requests else { return import.resume_expiry().map(|()| stopped(&import)) };
+        let (commands, now) = (Commands::new(import.position.db), Instant::now());
+        Live {
+            import: &mut import,
+            control,
+            requests,
+            commands,
+            acknowledged: now,
+            polled: now,
+            unchanged: HashSet::new(),
+            resumed: continues,
+        }
+        .run(options)
+    });
+    outcome.inspect_err(|_| import.abort_replay())
 }
 
-fn stopped(import: Import) -> Outcome {
+fn stopped(import: &Import) -> Outcome {
     import.progress.end();
     print!("{}", import.position.tally.text());
     println!("stopped before every key was read; begin anew");
@@ -75,7 +86,7 @@ fn stopped(import: Import) -> Outcome {
 
 /// Asks to be a replica and reads the keys, or goes on where an earlier import was. None if it was stopped meanwhile.
 fn begin(import: &mut Import, mut master: Peer, place: &str) -> Result<Option<Requests<BufReader<TcpStream>>>, ToolError> {
-    master.demand(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"])?;
+    announce_capabilities(&mut master)?;
     let from = import.position.source.split_once(' ').map(|(_, id)| id.to_owned());
     let mut ask = Vec::new();
     match &from {
@@ -93,10 +104,11 @@ fn begin(import: &mut Import, mut master: Peer, place: &str) -> Result<Option<Re
                 return Err(ToolError::new("the source cannot go on from where the last import was; begin anew with --restart"));
             }
             let offset = offset.parse().map_err(|_| master.nonsense())?;
+            import.position.db = 0;
             if !read_keys(import, &mut master)? {
                 return Ok(None);
             }
-            (import.position.at, import.position.db, import.position.keys) = (offset, 0, None);
+            (import.position.at, import.position.keys) = (offset, None);
             import.position.source = format!("{place} {id}");
         }
         _ => return Err(master.refused(answer.trim_start_matches('-')).into()),
@@ -117,16 +129,22 @@ fn read_keys(import: &mut Import, master: &mut Peer) -> Result<bool, ToolError> 
 }
 
 /// The source's commands on their way to the target.
-struct Live {
-    import: Import,
+struct Live<'a> {
+    import: &'a mut Import,
     /// A second connection to the source, for questions.
     control: Peer,
     requests: Requests<BufReader<TcpStream>>,
     commands: Commands,
     acknowledged: Instant,
+    /// When the expiry horizon was last maintained.
+    polled: Instant,
+    /// The keys under comparison that no command has named since they were read from the source.
+    unchanged: HashSet<Vec<u8>>,
+    /// An earlier run was stopped, so keys that the source renewed may have expired in the target since.
+    resumed: bool,
 }
 
-impl Live {
+impl Live<'_> {
     fn run(mut self, options: &ImportOptions) -> Result<Outcome, ToolError> {
         self.acknowledge()?;
         self.import.begin_commands()?;
@@ -135,19 +153,20 @@ impl Live {
         if whole && !options.no_verify {
             whole = self.verify()?;
         }
-        if whole && options.follow {
+        if whole && options.follow && self.import.verification.summary().is_ok() {
             eprintln!("caught up at offset {}; following until a signal comes", self.import.position.at);
             self.reach(u64::MAX)?;
         }
         self.import.pause()?;
         self.acknowledge()?;
+        self.import.resume_expiry()?;
         self.import.progress.end();
         print!("{}", self.import.position.tally.text());
         if !whole {
             println!("stopped before it was caught up");
             return Ok(Outcome::Stopped);
         }
-        self.import.say_verified()?;
+        self.import.print_verification(!options.no_verify)?;
         Ok(self.import.outcome())
     }
 
@@ -171,31 +190,31 @@ impl Live {
         Ok(true)
     }
 
-    /// Carries out what has come already. Where more comes all the time, only some of it.
-    fn keep_up(&mut self) -> Result<(), ToolError> {
-        self.wait_up_to(NO_WAIT)?;
-        let began = Instant::now();
-        while self.step()? && began.elapsed() < KEEP_UP_FOR {}
-        Ok(())
-    }
-
     fn wait_up_to(&mut self, time: Duration) -> Result<(), ToolError> {
         self.requests.input().get_ref().set_read_timeout(Some(time)).map_err(ToolError::step("cannot set a timeout"))
     }
 
-    /// Takes the next command. False if there is none for the moment.
-    fn step(&mut self) -> Result<bool, ToolError> {
+    /// Applies the next command, waiting up to [`WAIT`] for one.
+    fn step(&mut self) -> Result<(), ToolError> {
         let next = self.requests.read_next()?;
-        let import = &mut self.import;
+        let import = &mut *self.import;
         match next {
             Next::Command => {
-                let duty =
-                    self.commands.take(self.requests.raw(), self.requests.args(), &mut import.pipeline, &mut import.position.tally)?;
+                let args = self.requests.args();
+                let wants_ack = self.commands.take(self.requests.raw(), args, import)?;
+                if !self.unchanged.is_empty() {
+                    if matches!(&args.get(0).to_ascii_uppercase()[..], b"FLUSHALL" | b"FLUSHDB" | b"SWAPDB") {
+                        self.unchanged.clear();
+                    }
+                    for arg in args.iter_from(1) {
+                        self.unchanged.remove(arg);
+                    }
+                }
                 if !self.commands.in_transaction() {
                     (import.position.at, import.position.db) = (self.requests.at(), self.commands.db);
                 }
                 import.look(import.position.at);
-                if duty == Duty::Acknowledge {
+                if wants_ack {
                     self.acknowledge()?;
                 }
             }
@@ -208,7 +227,11 @@ impl Live {
         if self.acknowledged.elapsed() >= ACKNOWLEDGE_EVERY {
             self.acknowledge()?;
         }
-        Ok(next == Next::Command)
+        if self.polled.elapsed() >= WAIT {
+            self.import.advance_horizon()?;
+            self.polled = Instant::now();
+        }
+        Ok(())
     }
 
     /// Tells the source what the target has taken, no more.
@@ -220,67 +243,86 @@ impl Live {
         self.requests.input().get_mut().write_all(&request).map_err(ToolError::step("the source"))
     }
 
-    /// Asks for every key of the source in the target that can be there, while both go on changing. False if it was stopped.
+    /// Compares both servers while the source keeps changing. Returns false if a signal interrupted it.
     fn verify(&mut self) -> Result<bool, ToolError> {
-        for (db, _) in self.control.key_counts()? {
-            self.control.demand(&[b"SELECT", db.to_string().as_bytes()])?;
-            for kind in KINDS {
-                if !self.verify_kind(db, kind)? {
-                    return Ok(false);
-                }
-            }
-        }
-        self.import.pipeline.drain(&mut self.import.position.tally)?;
-        self.look_again()
-    }
-
-    /// Asks for the keys of the selected database that hold a value of this kind.
-    fn verify_kind(&mut self, db: u32, kind: &[u8]) -> Result<bool, ToolError> {
-        let mut cursor = b"0".to_vec();
-        loop {
-            let Answer::Array(answer) = self.control.demand(&[b"SCAN", &cursor, b"COUNT", SCAN_COUNT, b"TYPE", kind])? else {
-                return Err(self.control.nonsense().into());
-            };
-            let Ok([Answer::Bulk(next), Answer::Array(keys)]) = <[Answer; 2]>::try_from(answer) else {
-                return Err(self.control.nonsense().into());
-            };
-            for key in &keys {
-                let Answer::Bulk(key) = key else { return Err(self.control.nonsense().into()) };
-                self.import.pipeline.exists(db, key, None, &mut self.import.position.tally)?;
-            }
-            self.keep_up()?;
-            if self.import.stop.is_wanted() {
+        let mut scan = Scan::new(&mut self.control)?;
+        while let Some((db, keys)) = scan.next_page(&mut self.control)? {
+            if !self.compare(db, keys, self.resumed)? {
                 return Ok(false);
             }
-            cursor = next;
-            if cursor == b"0" {
-                return Ok(true);
-            }
         }
-    }
-
-    /// What was missing may have been on its way, or deleted since.
-    fn look_again(&mut self) -> Result<bool, ToolError> {
-        for _ in 0..ROUNDS {
-            let mut there = Vec::new();
-            for (db, key) in self.import.pipeline.absent.take_keys() {
-                self.control.demand(&[b"SELECT", db.to_string().as_bytes()])?;
-                if self.control.demand(&[b"EXISTS", &key])? == Answer::Integer(1) {
-                    there.push((db, key));
-                }
-            }
-            if there.is_empty() {
-                break;
-            }
-            let goal = self.offset()?;
-            if !self.reach(goal)? {
+        // Clients may have written to the target between two runs.
+        if !self.import.position.started_empty || self.resumed {
+            return Ok(true);
+        }
+        let mut scan = Scan::new(self.target()?)?;
+        while let Some((db, keys)) = scan.next_page(self.target()?)? {
+            select(&mut self.control, db)?;
+            let is_extra = query(&mut self.control, b"EXISTS", &keys, |reply| reply == Answer::Integer(0))?;
+            let extra = keys.into_iter().zip(is_extra).filter_map(|(key, is_extra)| is_extra.then_some(key)).collect();
+            if !self.compare(db, extra, false)? {
                 return Ok(false);
             }
-            for (db, key) in there {
-                self.import.pipeline.exists(db, &key, None, &mut self.import.position.tally)?;
-            }
-            self.import.pipeline.drain(&mut self.import.position.tally)?;
         }
         Ok(true)
+    }
+
+    fn target(&mut self) -> Result<&mut Peer, ToolError> {
+        self.import.pipeline.peer(&mut self.import.position.tally)
+    }
+
+    /// Applies the stream up to the source's current offset. Afterwards, `unchanged` holds those of `keys` that it did not touch.
+    fn catch_up(&mut self, keys: &[Vec<u8>]) -> Result<bool, ToolError> {
+        self.unchanged = keys.iter().cloned().collect();
+        let goal = self.offset()?;
+        Ok(self.reach(goal)? && !self.import.stop.is_wanted())
+    }
+
+    /// Reads keys from the source, catches up, and compares those that did not change meanwhile. Retries the others.
+    fn compare(&mut self, db: u32, mut keys: Vec<Vec<u8>>, repairs: bool) -> Result<bool, ToolError> {
+        for round in 1..=ROUNDS {
+            let expected = KeyState::fetch(&mut self.control, db, &keys)?;
+            if !self.catch_up(&keys)? {
+                return Ok(false);
+            }
+            let found = KeyState::fetch(self.target()?, db, &keys)?;
+            let (unchanged, mut differs) = (std::mem::take(&mut self.unchanged), false);
+            for ((key, expected), found) in std::mem::take(&mut keys).into_iter().zip(expected).zip(found) {
+                let verdict =
+                    if unchanged.contains(&key) { expected.compare(found, !self.import.rules.affects(db)) } else { Verdict::Unchecked };
+                match verdict {
+                    Verdict::Differs(_) if round < ROUNDS => {
+                        differs = true;
+                        if repairs {
+                            self.copy_again(db, &key)?;
+                        }
+                        keys.push(key);
+                    }
+                    Verdict::Unchecked if round < ROUNDS => keys.push(key),
+                    _ => self.import.verification.record(db, &key, verdict),
+                }
+            }
+            if keys.is_empty() {
+                break;
+            }
+            if differs {
+                // A source with several shards may report an offset that lags its latest writes.
+                self.step()?;
+            }
+        }
+        self.acknowledge().map(|()| true)
+    }
+
+    /// Copies a key from the source, unless it changes meanwhile.
+    fn copy_again(&mut self, db: u32, key: &[u8]) -> Result<(), ToolError> {
+        let replies = (self.control.call(&[b"DUMP", key])?, self.control.call(&[b"PEXPIRETIME", key])?);
+        if let (Answer::Bulk(payload), Answer::Integer(at_ms @ -1..)) = replies
+            && let Ok(value) = rdb::decode(&payload)
+            && self.catch_up(&[key.to_vec()])?
+            && self.unchanged.remove(key)
+        {
+            self.import.store(Entry { db, key, value: value.value(), expires_at_ms: at_ms.try_into().ok() }, true)?;
+        }
+        Ok(())
     }
 }

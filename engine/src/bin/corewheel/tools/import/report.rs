@@ -126,6 +126,19 @@ pub(crate) fn columns<const N: usize>(rows: &[[String; N]], right: usize) -> Str
     text
 }
 
+/// How many skipped keys are named.
+const NAMED_MAX: u64 = 20;
+
+impl Tally {
+    /// Counts a skipped item, and names the first few on standard error.
+    pub(crate) fn skip_named(&mut self, what: &str, label: &str, reason: &str) {
+        if self.skipped.iter().map(|skipped| skipped.count).sum::<u64>() < NAMED_MAX {
+            eprintln!("skipped {what}, {label}: {reason}");
+        }
+        self.skip(what, reason);
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
