@@ -191,12 +191,12 @@ def case_damage(place):
             good = file.read()
         bad = os.path.join(redis.folder.name, "bad.rdb")
         for name, data, what in [
-            ("cut", good[: len(good) // 2], "it was cut"),
+            ("cut", good[: len(good) // 2], "truncated at byte"),
             # A type that there is not, where the end should be said.
             ("end", good[:-9] + bytes([99]) + bytes(8), "damaged at byte"),
             ("checksum", good[:-1] + bytes([good[-1] ^ 1]), "checksum"),
-            ("future", b"REDIS0099" + good[9:], "RDB version 99 of Redis is not read here"),
-            ("text", b"hello\n", "no command begins there"),
+            ("future", b"REDIS0099" + good[9:], "RDB version 99 of Redis is not supported"),
+            ("text", b"hello\n", "expected a RESP command"),
         ]:
             with open(bad, "wb") as file:
                 file.write(data)
@@ -243,7 +243,7 @@ def case_resume(place):
                     time.sleep(0.1)
                 os.kill(ours.pid, signal.SIGCONT)
                 text = process.communicate(timeout=COMMAND_SECONDS_MAX)[0]
-                assert (stops > 0) == bool(re.search(r"^going on at byte [1-9]", text, re.M)), text
+                assert (stops > 0) == bool(re.search(r"^resuming at offset [1-9]", text, re.M)), text
                 if stops == 3:
                     break
                 assert process.returncode == STOPPED, f"{process.returncode}: {text}"
@@ -283,7 +283,7 @@ def case_append_only(place):
                     file.write(tail)
                 target.call("FLUSHALL")
                 text = place.run("import", os.path.join(folder, "appendonly.aof.manifest"), "--to", to(ours), "--restart", want=SKIPPED)
-                assert "its server ended before EXEC" in text and "its server ended while it wrote it" in text, text
+                assert "the file ends before EXEC" in text and "the file ends inside it" in text, text
                 same("cut at the end", was, contents(target))
 
 

@@ -1,9 +1,7 @@
-//! A value as the bytes that `DUMP` gives and `RESTORE` takes: Redis' RDB encoding with its footer. Whole files of it are read by
-//! [`Reader`] and written by [`Writer`].
+//! The RDB serialization format: `DUMP` payloads here, and whole files through [`Reader`] and [`Writer`].
 //!
-//! Reads what Redis since 2.6 and Valkey write, for the kinds of value there are here; writes what both read, collections in their
-//! plain forms. Bytes from
-//! outside are refused, never trusted: no length in them reserves memory, and none of them makes this panic.
+//! Reads Redis' versions 1 to 14 and Valkey's version 80. Writes the plain encodings, which every server reads; [`Dialect`] covers the
+//! exceptions. Input is untrusted: a declared length never reserves memory, and malformed input never panics.
 
 mod chunks;
 mod collection;
@@ -39,7 +37,7 @@ use structure::Family;
 pub use structure::OtherKind;
 pub use writer::Writer;
 
-/// What a payload held.
+/// A decoded `DUMP` payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decoded<'a> {
     /// A string. Borrowed from the payload where it lies there as it is.
@@ -74,7 +72,7 @@ impl Decoded<'_> {
     }
 }
 
-/// Why bytes are not a payload.
+/// Why a payload was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RdbError {
     /// Too short for a footer, a version from the future, or damaged on the way.

@@ -1,11 +1,11 @@
-//! Bytes on their way out in chunks of a bounded length, so that nobody has to move much at once.
+//! An output buffer split into bounded chunks, so that no step copies a large value at once.
 
 use std::collections::VecDeque;
 
 /// Bytes after which a chunk is full. What is written at once may be longer.
 const CHUNK_BYTES: usize = 64 * 1024;
 
-/// See the head of this file.
+/// A queue of output chunks.
 #[derive(Debug, Default)]
 pub(super) struct Chunks {
     full: VecDeque<Vec<u8>>,

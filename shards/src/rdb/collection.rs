@@ -1,20 +1,17 @@
-//! Lists, sets, sorted sets, hashes and streams, in every form that Redis since 2.6 and Valkey have written them in.
+//! Decodes every RDB encoding of collections into [`crate::collection::pack`] form.
 //!
-//! | numbers | form |
+//! | RDB type | Encoding |
 //! | --- | --- |
-//! | 1, 2, 4, 5 | plain: a count, and strings; scores of a sorted set as doubles |
-//! | 3 | the same with scores as text |
-//! | 10, 12, 13 | one ziplist |
-//! | 16, 17, 20 | one listpack |
-//! | 9, 11 | a zipmap, an intset |
-//! | 14, 18 | a list of nodes: ziplists; listpacks and single elements |
-//! | 15, 19, 21 | a stream, see [`super::stream`] |
-//! | 24, 22 | a hash whose fields have deadlines: each deadline, field and value |
-//! | 25, 23 | the same in one listpack: field, value and deadline |
-//! | Valkey's 22 | the same, plain, the deadline last |
-//!
-//! Of two numbers the second is that of a release candidate of Redis 7.4. Whatever form they had, they become packed elements here,
-//! see [`crate::collection::pack`] and [`crate::collection::field_ttl`].
+//! | 1, 2, 4, 5 | A count and strings; scores as doubles |
+//! | 3 | The same with scores as text |
+//! | 10, 12, 13 | Ziplist |
+//! | 16, 17, 20 | Listpack |
+//! | 9, 11 | Zipmap, intset |
+//! | 14, 18 | Quicklist of ziplists; of listpacks and plain elements |
+//! | 15, 19, 21, 26, 27 | Stream, see [`super::stream`] |
+//! | 24 (22 in Redis 7.4 RC) | Hash: expiry time, field, value |
+//! | 25 (23 in Redis 7.4 RC) | Hash listpack: field, value, expiry time |
+//! | 22 in Valkey | Hash: field, value, expiry time |
 
 use super::source::{ReadError, Source};
 use super::structure::Family;
@@ -27,7 +24,7 @@ use crate::storage::record::{DEADLINE_BYTES, Deadline, Kind, Tag};
 use std::io::BufRead;
 use std::ops::ControlFlow;
 
-/// A collection as it was read.
+/// A decoded list, set, sorted set, hash or stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Collection<'a> {
     kind: Kind,
@@ -180,7 +177,7 @@ type VisitEntry<'v> = dyn FnMut(EntryId, &mut dyn Iterator<Item = (&[u8], &[u8])
 /// Sees a group: its name, its last entry, its consumers.
 type VisitGroup<'v> = dyn FnMut(&[u8], EntryId, &mut dyn Iterator<Item = (&[u8], Vec<(EntryId, u32)>)>) + 'v;
 
-/// What became of a collection.
+/// The result of decoding a collection.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Read {
     /// Its packed elements.
@@ -193,7 +190,7 @@ pub(super) enum Read {
     TooLong,
 }
 
-/// How a collection is written.
+/// An RDB encoding of a collection.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Form {
     /// A count, and as many elements; twice as many for a hash.
@@ -216,7 +213,7 @@ pub(super) enum Form {
     TimedValkey,
 }
 
-/// What deadlines of fields are counted from.
+/// The base of encoded field expiry times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Since {
     /// 1970.
@@ -261,7 +258,7 @@ pub(super) fn form_of(number: u8, family: Family) -> Option<(Kind, Form)> {
 /// is written of a collection that was read is never longer than a string may be.
 const ELEMENT_BYTES: usize = 16;
 
-pub(super) const CONTRADICTION: &str = "a packed collection contradicts itself";
+pub(super) const CONTRADICTION: &str = "invalid collection encoding";
 /// What a node of [`Form::MarkedNodes`] is.
 const NODE_PLAIN: u64 = 1;
 const NODE_PACKED: u64 = 2;
@@ -298,7 +295,7 @@ pub(super) fn read<R: BufRead>(source: &mut Source<R>, kind: Kind, form: Form, t
                 match source.length()? {
                     NODE_PLAIN => one(source, |text, take| take(text), text, &mut gathered)?,
                     NODE_PACKED => one(source, listpack::visit, text, &mut gathered)?,
-                    _ => return source.damaged("no node of a list is of this kind"),
+                    _ => return source.damaged("unknown quicklist node type"),
                 }
             }
         }
@@ -405,12 +402,12 @@ fn score_in_text<R: BufRead>(source: &mut Source<R>) -> Result<f64, ReadError> {
             for byte in &mut *text {
                 *byte = source.byte()?;
             }
-            number::parse_f64(text).map_or_else(|| source.damaged("a score is no number"), Ok)
+            number::parse_f64(text).map_or_else(|| source.damaged("a score is not a number"), Ok)
         }
     }
 }
 
-/// Elements as they come.
+/// Accumulates and validates elements.
 struct Gathered {
     kind: Kind,
     packer: Packer,
@@ -501,9 +498,9 @@ impl Gathered {
         let packed = self.packer.finish();
         match self.kind {
             Kind::List => Ok(Read::Packed(packed)),
-            Kind::SortedSet => sorted(&packed).map(Read::Packed).ok_or("a member of a sorted set comes twice"),
+            Kind::SortedSet => sorted(&packed).map(Read::Packed).ok_or("duplicate sorted set member"),
             kind if Pack::check(kind, &packed) => Ok(Read::Packed(packed)),
-            _ => Err("a member of a set or a field of a hash comes twice"),
+            _ => Err("duplicate set member or hash field"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Libraries of functions in the form of `FUNCTION DUMP`: each one's source behind its mark, and the footer that every payload has.
+//! The `FUNCTION DUMP` payload: an opcode and the source code per library, then the usual footer.
 
 use super::source::Source;
 use super::{RdbError, VERSION_WRITTEN, crc64, encode_text, open};

@@ -1,4 +1,4 @@
-//! The whole numbers of a small set: how many bytes each takes, how many there are, and they themselves in order. All little-endian.
+//! The intset encoding: integer width, count, then the sorted integers, all little-endian.
 
 use crate::number::Digits;
 

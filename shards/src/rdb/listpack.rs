@@ -1,6 +1,6 @@
-//! A small collection since Redis 7: all bytes (4), how many entries (2), the entries, an end mark.
+//! The listpack encoding: total size (4 bytes), entry count (2), entries, terminator.
 //!
-//! An entry says what it is and how long, and behind it how long it was, for who reads backwards. Numbers are little-endian.
+//! Each entry is an encoding byte, the data, and a back-length for reverse traversal. Integers are little-endian.
 
 use super::intset::{cut, signed};
 use crate::number::{self, Digits};
@@ -129,7 +129,7 @@ pub(crate) fn number_bytes(number: i64) -> usize {
     }
 }
 
-/// Makes a listpack, entry by entry.
+/// A listpack builder.
 #[derive(Default)]
 pub(super) struct Listpack {
     entries: Vec<u8>,

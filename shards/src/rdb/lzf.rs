@@ -1,4 +1,4 @@
-//! LZF, the packing of long strings in RDB: runs of literal bytes, and references to bytes that came before.
+//! LZF string compression: literal runs and back-references.
 //!
 //! A control byte below 32 announces so many literals plus one. Any other announces a reference: its upper three bits are
 //! the length minus two (seven: the next byte is added), its lower five and the byte after them the distance minus one.

@@ -1,7 +1,7 @@
-//! An RDB file made in pieces: several shards turn their walks into [`Leaf`]s, one place binds them into one file.
+//! Builds one RDB file from several shards: each encodes its snapshot scan into a [`Leaf`], and a [`Binding`] concatenates the output.
 //!
-//! Each leaf says which database its keys belong to, so leaves of different shards may follow each other in any order, unless a
-//! key goes on in the next one of the same shard. A key must come once: a walk that began again ([`crate::snapshot::Step::Restart`]) has spoilt its file.
+//! Each fragment selects its database, so fragments of different shards may interleave except in the middle of a key. A key must appear
+//! only once, so a restarted scan ([`crate::snapshot::Step::Restart`]) invalidates the file.
 
 use super::chunks::Chunks;
 use super::functions::OPCODE_FUNCTION;
@@ -15,8 +15,8 @@ use crate::snapshot::{Assembly, Extent, SnapshotItem};
 use crate::storage::record::{FieldEnds, Kind, Tag};
 use crate::wal::LogError;
 
-/// Keys on their way into a file. A long collection goes there part by part, and so may go on in the next leaf of the same shard:
-/// nothing else may come between, see [`Leaf::is_open`]. Of other long records the pieces are kept until all have come.
+/// Encodes one shard's keys as RDB fragments. Large collections span fragments (see [`Leaf::is_open`]); other large records are
+/// buffered until complete.
 #[derive(Debug, Default)]
 pub struct Leaf {
     out: Chunks,
@@ -157,7 +157,7 @@ impl Leaf {
     }
 }
 
-/// Binds leaves into one file: its head, its checksum, its end.
+/// Writes the header, terminator and checksum around the fragments.
 #[derive(Debug)]
 pub struct Binding {
     crc: u64,

@@ -1,8 +1,6 @@
-//! An RDB file on its way in: what it holds, one thing after the other, to its checksum.
+//! A streaming reader for RDB snapshots, full syncs and AOF preambles.
 //!
-//! Reads what Redis 2.6 to 7.4 (versions 5 to 12) and Valkey 9 (version 80) write: dumps, what a master sends to a replica, and the
-//! preamble of an append-only file. Strings and collections come whole; other kinds of value are passed over and named. Memory follows the
-//! longest value that came, up to a bound, never what the file claims. The reader stops exactly behind the file's last byte.
+//! Unsupported values are skipped and reported. Memory is bounded by the largest value. The reader consumes exactly the file's bytes.
 
 use super::TYPE_STRING;
 use super::collection::{self, Collection, Read};
@@ -11,7 +9,7 @@ use super::source::{KEPT_BYTES_MAX, ReadError, Source};
 use super::structure::{Family, OPCODE_KEY_METADATA, OtherKind, TYPE_ARRAY, skip_key_metadata, skip_module_data, skip_value};
 use std::io::BufRead;
 
-/// One thing in a file, borrowed until the next is asked for.
+/// An item of the file, valid until the next one is read.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Item<'a> {
     /// Something that the writer says of the file: its version, when it was written.
@@ -53,7 +51,7 @@ pub struct Entry<'a> {
     pub expires_at_ms: Option<u64>,
 }
 
-/// What a key holds.
+/// A key's value.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Value<'a> {
     /// A string.
@@ -64,7 +62,7 @@ pub enum Value<'a> {
     Other(OtherKind),
 }
 
-/// A place between two items, from which a reader can go on later.
+/// A position between two items, from which reading can resume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Position {
     /// Bytes from the file's start.
@@ -226,7 +224,7 @@ impl<R: BufRead> Reader<R> {
                 }
                 OPCODE_AUX => return self.about(),
                 OPCODE_FUNCTION => return self.library(),
-                OPCODE_FUNCTION_EARLY => return self.source.damaged("functions of a release candidate of Redis 7.0"),
+                OPCODE_FUNCTION_EARLY => return self.source.damaged("the function format of Redis 7.0 RC is not supported"),
                 OPCODE_MODULE_AUX => {
                     // The module, and when in the file its data stands.
                     self.lengths(3)?;
@@ -242,7 +240,7 @@ impl<R: BufRead> Reader<R> {
         if self.source.string(&mut self.text)? {
             return Ok(Item::Library(&self.text));
         }
-        self.source.damaged("a library of functions of more than 512 MiB")
+        self.source.damaged("function library exceeds 512 MiB")
     }
 
     fn lengths(&mut self, count: usize) -> Result<(), ReadError> {
@@ -254,14 +252,14 @@ impl<R: BufRead> Reader<R> {
 
     fn database(&mut self) -> Result<u32, ReadError> {
         let number = self.source.length()?;
-        u32::try_from(number).or_else(|_| self.source.damaged("no database has this number"))
+        u32::try_from(number).or_else(|_| self.source.damaged("database number out of range"))
     }
 
     fn about(&mut self) -> Result<Item<'_>, ReadError> {
         if self.source.string(&mut self.name)? && self.source.string(&mut self.text)? {
             Ok(Item::About { name: &self.name, value: &self.text })
         } else {
-            self.source.damaged("more than 512 MiB are said about the file")
+            self.source.damaged("auxiliary field exceeds 512 MiB")
         }
     }
 
@@ -295,7 +293,7 @@ impl<R: BufRead> Reader<R> {
         let written = if self.version < VERSION_CHECKSUM { 0 } else { u64::from_le_bytes(self.source.array()?) };
         // Zero: the writer was told to leave it out.
         if written != 0 && written != counted {
-            return self.source.damaged("the checksum is not that of the bytes before it");
+            return self.source.damaged("checksum mismatch");
         }
         self.ended = true;
         Ok(Item::End)

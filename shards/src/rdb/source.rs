@@ -1,7 +1,4 @@
-//! The bytes of an RDB file on their way in: counted, summed, and taken as the lengths and strings that all else is made of.
-//!
-//! Nothing is reserved on the word of a length: memory follows the bytes that came. Whatever does not fit is an error with
-//! its place.
+//! Reads RDB lengths and strings while tracking the offset and checksum. Buffers grow with the input, never by a declared length.
 
 use super::{
     ENCODED, ENCODED_I8, ENCODED_I16, ENCODED_I32, ENCODED_LZF, LEN_6_BIT, LEN_14_BIT, LEN_32_BIT, LEN_64_BIT, STRING_BYTES_MAX,
@@ -11,7 +8,7 @@ use crate::number::Digits;
 use std::fmt;
 use std::io::{self, BufRead};
 
-/// Why a file cannot be read on.
+/// An error while reading an RDB file.
 #[derive(Debug)]
 pub enum ReadError {
     /// The device or the peer failed.
@@ -42,12 +39,12 @@ pub enum ReadError {
 impl fmt::Display for ReadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            ReadError::Input(error) => write!(f, "cannot read on: {error}"),
-            ReadError::Ended { at } => write!(f, "ends at byte {at} inside of something: it was cut"),
+            ReadError::Input(error) => write!(f, "read failed: {error}"),
+            ReadError::Ended { at } => write!(f, "truncated at byte {at}"),
             ReadError::Damaged { at, what } => write!(f, "damaged at byte {at}: {what}"),
             ReadError::NotRdb => f.write_str("not an RDB file: it begins with neither REDIS nor VALKEY"),
             ReadError::Version { family, version } => {
-                write!(f, "RDB version {version} of {family} is not read here; Redis' 5 to 12 and Valkey's 80 are")
+                write!(f, "RDB version {version} of {family} is not supported (supported: Redis 1 to 14, Valkey 80)")
             }
         }
     }
@@ -62,7 +59,7 @@ impl std::error::Error for ReadError {
     }
 }
 
-/// What an RDB file is read from.
+/// An input with its offset and running checksum.
 pub(super) struct Source<R> {
     pub(super) input: R,
     /// Bytes taken, from the file's start.
@@ -73,7 +70,7 @@ pub(super) struct Source<R> {
     packed: Vec<u8>,
 }
 
-/// The head of a string.
+/// A string's length prefix.
 enum Head {
     Plain(u64),
     Encoded(u8),
@@ -134,7 +131,7 @@ impl<R: BufRead> Source<R> {
             ENCODED => Head::Encoded(first),
             _ if first == LEN_32_BIT => Head::Plain(u64::from(u32::from_be_bytes(self.array()?))),
             _ if first == LEN_64_BIT => Head::Plain(u64::from_be_bytes(self.array()?)),
-            _ => return self.damaged("no length begins like this"),
+            _ => return self.damaged("invalid length encoding"),
         })
     }
 
@@ -142,7 +139,7 @@ impl<R: BufRead> Source<R> {
     pub(super) fn length(&mut self) -> Result<u64, ReadError> {
         match self.head()? {
             Head::Plain(length) => Ok(length),
-            Head::Encoded(_) => self.damaged("a length is wanted, an encoded string is there"),
+            Head::Encoded(_) => self.damaged("expected a length, found an encoded string"),
         }
     }
 
@@ -167,10 +164,10 @@ impl<R: BufRead> Source<R> {
                 let unpacked = lzf::unpack(&packed, value_bytes as usize);
                 packed.shrink_to(KEPT_BYTES_MAX);
                 self.packed = packed;
-                let Some(unpacked) = unpacked else { return self.damaged("a packed string does not unpack") };
+                let Some(unpacked) = unpacked else { return self.damaged("invalid LZF data") };
                 *text = unpacked;
             }
-            Head::Encoded(_) => return self.damaged("no string is encoded like this"),
+            Head::Encoded(_) => return self.damaged("unknown string encoding"),
             Head::Plain(length) if length > LONGEST => return self.skip(length).map(|()| false),
             Head::Plain(length) => self.pass(length, |piece| text.extend_from_slice(piece))?,
         }
@@ -189,7 +186,7 @@ impl<R: BufRead> Source<R> {
                 self.length()?;
                 packed_bytes
             }
-            Head::Encoded(_) => return self.damaged("no string is encoded like this"),
+            Head::Encoded(_) => return self.damaged("unknown string encoding"),
         };
         self.skip(bytes)
     }

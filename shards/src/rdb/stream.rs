@@ -1,13 +1,15 @@
-//! Streams, as Redis since 5.0 and Valkey write them: nodes of entries, each a listpack, then the groups.
+//! The RDB encoding of streams: listpack nodes, then consumer groups.
 //!
-//! | number | since | more than before |
+//! | Type | Since Redis | Adds |
 //! | --- | --- | --- |
-//! | 15 | Redis 5.0 | |
-//! | 19 | Redis 7.0 | what was removed, how many entries there ever were, and how many a group has read |
-//! | 21 | Redis 7.2 | when a consumer was active |
+//! | 15 | 5.0 | |
+//! | 19 | 7.0 | Last deleted ID, entries added, entries read per group |
+//! | 21 | 7.2 | Consumer active time |
+//! | 26 | 8.6 | Idempotent producer state (skipped) |
+//! | 27 | 8.8 | Pending entries without an owner |
 //!
-//! A node's listpack begins with `entries | removed | fields | names ... | 0`. An entry is `flags | ms | seq | [fields] | names and values in
-//! turns, or values only | how many elements that were`; `ms` and `seq` count from the node's key.
+//! A node starts with `count | deleted | field count | fields ... | 0`. An entry is `flags | ms | seq | [field count] | fields and
+//! values, or values only | element count`, with `ms` and `seq` relative to the node's key.
 
 mod parts;
 
@@ -166,7 +168,7 @@ fn of_raw(bytes: [u8; 16]) -> EntryId {
     EntryId { ms: (both >> 64) as u64, seq: both as u64 }
 }
 
-/// Nodes on their way out.
+/// Encodes entries into nodes.
 struct Nodes {
     back: BackLength,
     text: fn(&[u8], &mut Vec<u8>),
@@ -175,7 +177,7 @@ struct Nodes {
     open: Option<Open>,
 }
 
-/// The entries of one node; their number stands in front.
+/// The node being built.
 struct Open {
     base: EntryId,
     names: Vec<Vec<u8>>,
@@ -282,7 +284,7 @@ pub(super) fn read<R: BufRead>(source: &mut Source<R>, number: u8, text: &mut Ve
         let read = if since_7_0 { Some(source.length()?).filter(|read| *read <= i64::MAX as u64) } else { stream.reading().count_to(last) };
         let group = read_group(source, Group::new(last, read), number, text)?;
         if stream.group(&name).is_some() {
-            return source.damaged("two groups have one name");
+            return source.damaged("duplicate consumer group");
         }
         stream.add_group(&name, group);
     }
@@ -322,7 +324,7 @@ fn read_group<R: BufRead>(source: &mut Source<R>, mut group: Group, number: u8, 
     for _ in 0..source.length()? {
         source.string(text)?;
         if group.find(text).is_some() {
-            return source.damaged("two consumers have one name");
+            return source.damaged("duplicate consumer");
         }
         let seen_ms = u64::from_le_bytes(source.array()?);
         let consumer = group.add(text, seen_ms);
@@ -331,7 +333,7 @@ fn read_group<R: BufRead>(source: &mut Source<R>, mut group: Group, number: u8, 
         group.consumer_mut(consumer).active_ms = u64::try_from(active_ms).ok();
         for _ in 0..source.length()? {
             let id = of_raw(source.array()?);
-            let Some((at_ms, count)) = pending.remove(&id) else { return source.damaged("a consumer has what is not pending") };
+            let Some((at_ms, count)) = pending.remove(&id) else { return source.damaged("a consumer owns an entry that is not pending") };
             group.give(id, Pending { consumer, count, at_ms });
         }
     }
@@ -344,7 +346,7 @@ fn read_group<R: BufRead>(source: &mut Source<R>, mut group: Group, number: u8, 
             group.give(id, Pending { consumer, count, at_ms });
         }
     }
-    if pending.is_empty() { Ok(group) } else { source.damaged("what is pending is nobody's") }
+    if pending.is_empty() { Ok(group) } else { source.damaged("a pending entry has no consumer") }
 }
 
 /// Adds the entries of a node. `None` if it contradicts itself.

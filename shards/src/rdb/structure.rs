@@ -1,11 +1,9 @@
-//! How the kinds of value that there are none of here are built, so that each is passed over to its last byte.
-//!
-//! The structures are those of Redis 2.6 to 7.4 and Valkey 9.
+//! Skips RDB values of unsupported types.
 
 use super::source::{ReadError, Source};
 use std::io::BufRead;
 
-/// A kind of value that is counted and passed over.
+/// Why a value was skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum OtherKind {
     /// A module value or a Redis array. [`super::Reader::type_name`] tells them apart.
@@ -32,14 +30,14 @@ impl OtherKind {
     /// Why it is passed over, for people.
     pub fn reason(self) -> &'static str {
         match self {
-            OtherKind::Module => "a kind of value that there is none of here",
-            OtherKind::LongString | OtherKind::LongCollection => "values are not longer here",
-            OtherKind::EmptyCollection => "there is nothing in it",
+            OtherKind::Module => "unsupported value type",
+            OtherKind::LongString | OtherKind::LongCollection => "exceeds the size limit",
+            OtherKind::EmptyCollection => "it has no elements",
         }
     }
 }
 
-/// Who wrote the file; from version 12 on the numbers of types part.
+/// Which server wrote the file. Type numbers diverge after RDB 11.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Family {
     Redis,
@@ -71,8 +69,8 @@ pub(super) fn skip_value<R: BufRead>(source: &mut Source<R>, kind: u8, family: F
             skip_module_data(source).map(|()| OtherKind::Module)
         }
         TYPE_ARRAY if family == Family::Redis => skip_array(source).map(|()| OtherKind::Module),
-        6 => source.damaged("a module's value of before Redis 4.0, whose end only that module knows"),
-        _ => source.damaged("no kind of value has this number"),
+        6 => source.damaged("a module value from before Redis 4.0 cannot be skipped"),
+        _ => source.damaged("unknown value type"),
     }
 }
 
@@ -88,7 +86,7 @@ pub(super) fn skip_module_data<R: BufRead>(source: &mut Source<R>) -> Result<(),
             3 => source.skip(4)?,
             4 => source.skip(DOUBLE_BYTES)?,
             5 => source.skip_string()?,
-            _ => return source.damaged("no piece of a module's data has this number"),
+            _ => return source.damaged("unknown module data opcode"),
         }
     }
 }

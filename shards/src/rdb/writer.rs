@@ -1,7 +1,6 @@
-//! An RDB file on its way out, for Redis and Valkey to load: values with their deadlines.
+//! Writes RDB files. The default is version 9 (Redis 5); streams and functions need Redis 7.0, and hash field expiry 7.4.
 //!
-//! Version 9: strings and the plain forms of collections have been written alike since then, so that every server from Redis 5 on reads it. The caller sees to it
-//! that no key is written twice into one database: Redis refuses to load such a file. Only hashes whose fields have deadlines need Redis 7.4.
+//! The caller must not write a key twice in one database, or Redis refuses the file.
 
 use super::collection::Collection;
 use super::functions::OPCODE_FUNCTION;
@@ -18,7 +17,7 @@ pub(super) const OPCODE_END: u8 = 255;
 /// What is gathered before it is written.
 const GATHERED_BYTES: usize = 256 * 1024;
 
-/// Writes one file. Without [`Writer::end`] it is not whole, and whoever reads it can tell.
+/// Writes one file, which is invalid until [`Writer::end`].
 #[derive(Debug)]
 pub struct Writer<W> {
     output: W,

@@ -1,6 +1,6 @@
-//! A small collection before Redis 7: all bytes (4), where the last entry is (4), how many there are (2), the entries, an end mark.
+//! The ziplist encoding before Redis 7: total size (4 bytes), tail offset (4), entry count (2), entries, terminator.
 //!
-//! An entry says how long the one before it is, what it is itself and how long. Numbers are little-endian, lengths of strings big-endian.
+//! Each entry starts with the previous entry's length and its own encoding. Integers are little-endian, string lengths big-endian.
 
 use super::intset::{cut, signed};
 use crate::number::Digits;

@@ -1,6 +1,6 @@
-//! A small hash of Redis 2.6 and before: how many fields, then fields and values, each behind its length, and an end mark.
+//! The zipmap encoding of small hashes before Redis 2.6: a count, length-prefixed fields and values, and a terminator.
 //!
-//! A value's length is followed by how many unused bytes stand behind the value.
+//! Each value's length is followed by the number of unused bytes after the value.
 
 use super::intset::cut;
 

@@ -1,7 +1,7 @@
-//! The core of a replica's connection: writes the keys to it as one RDB file, then what was said meanwhile and since.
+//! Sends the RDB file and then the replication stream to a replica.
 //!
-//! Keys are taken from the cores as fast as the socket takes them. The stream waits while the file is under way and until the
-//! replica has answered that it has it; that is bounded by `client-output-buffer-limit replica`.
+//! The socket applies backpressure to the scan. The stream is buffered until the replica acknowledges the file, up to `client-output-
+//! buffer-limit replica`.
 
 use super::{PsyncMessage, ReplicaId};
 use crate::config::settings::ClientClass;
@@ -22,7 +22,7 @@ const MEASURED_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// How often a replica that waits for its keys hears that it is not forgotten.
 const NEWLINE_NS: u64 = 1_000_000_000;
 
-/// What a client has said of itself before it asks for keys.
+/// The `REPLCONF` options that a client sent before its sync request.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Handshake {
     pub(crate) port: u16,
@@ -53,7 +53,7 @@ impl Handshake {
     }
 }
 
-/// How far it is.
+/// The state of the transfer.
 #[derive(Debug)]
 enum Step {
     /// Its turn has not come.
@@ -77,7 +77,7 @@ enum Frame {
     Length(Vec<u8>),
 }
 
-/// Keys that a core has sent.
+/// An RDB fragment from one core.
 pub(super) struct Sent {
     pub(super) from: CoreId,
     pub(super) number: u64,
@@ -179,7 +179,7 @@ impl<K: Kernel> Core<K> {
             known.output.extend_from_slice(&head);
             self.clients.mark_dirty(conn);
         }
-        tracing::info!("a replica is given the keys: {}", self.replica_text(conn));
+        tracing::info!("full sync started for replica {}", self.replica_text(conn));
     }
 
     pub(super) fn continue_stream(&mut self, conn: ConnId, id: &str, chunks: Vec<Arc<[u8]>>) {
@@ -189,7 +189,7 @@ impl<K: Kernel> Core<K> {
         replica.stream = chunks.into();
         let reply = if replica.introduction.knows_psync2 { format!("+CONTINUE {id}\r\n") } else { "+CONTINUE\r\n".to_owned() };
         self.say_to_replica(conn, &reply);
-        tracing::info!("a replica goes on where it was: {}", self.replica_text(conn));
+        tracing::info!("partial resync accepted for replica {}", self.replica_text(conn));
     }
 
     pub(super) fn take_leaf(&mut self, conn: ConnId, sent: Sent, is_last: bool) {
@@ -206,7 +206,7 @@ impl<K: Kernel> Core<K> {
         replica.stream.push_back(bytes);
         if limit.hard_bytes > 0 && replica.stream_bytes > limit.hard_bytes {
             self.executor.metrics.closed_output_over_limit += 1;
-            self.drop_replica(conn, "more waits for it than client-output-buffer-limit allows");
+            self.drop_replica(conn, "hard client-output-buffer-limit exceeded");
         }
     }
 
@@ -219,7 +219,7 @@ impl<K: Kernel> Core<K> {
             Step::Waiting | Step::Keys { .. } => return,
             Step::Loading => {
                 replica.step = Step::Following;
-                tracing::info!("a replica has the keys and follows: {}", self.replica_text(conn));
+                tracing::info!("full sync finished for replica {}", self.replica_text(conn));
             }
             Step::Following => {}
         }
@@ -245,7 +245,7 @@ impl<K: Kernel> Core<K> {
                         }
                         taken.push((from, number, bytes.len()));
                         if matches!(frame, Frame::Length(file) if file.len() > MEASURED_BYTES_MAX) {
-                            outcome = Some(Err("its keys are too many for a file of known length; it did not say REPLCONF capa eof"));
+                            outcome = Some(Err("a snapshot over 256 MiB requires REPLCONF capa eof"));
                             break;
                         }
                     }
@@ -302,14 +302,14 @@ impl<K: Kernel> Core<K> {
             let is_over = limit.soft_bytes > 0 && replica.stream_bytes > limit.soft_bytes && matches!(replica.step, Step::Following);
             replica.over_soft_since = is_over.then(|| replica.over_soft_since.unwrap_or(now));
             if replica.over_soft_since.is_some_and(|since| now.since(since) > soft_ns) {
-                dropped.push((replica.conn, "too much has waited for it for too long, see client-output-buffer-limit"));
+                dropped.push((replica.conn, "soft client-output-buffer-limit exceeded"));
             } else if matches!(replica.step, Step::Loading | Step::Following)
                 && !replica.introduction.is_plain
                 && now.since(conn.active) > silent_ns
             {
-                dropped.push((replica.conn, "nothing was heard of it for repl-timeout"));
+                dropped.push((replica.conn, "no acknowledgement within repl-timeout"));
             } else if matches!(replica.step, Step::Keys { .. }) && conn.sending && now.since(conn.progress) > silent_ns {
-                dropped.push((replica.conn, "it has taken none of its keys for repl-timeout"));
+                dropped.push((replica.conn, "full sync stalled for repl-timeout"));
             } else if replica.waits() && now.since(replica.newline) >= NEWLINE_NS {
                 replica.newline = now;
                 hailed.push(replica.conn);
@@ -324,7 +324,7 @@ impl<K: Kernel> Core<K> {
     /// Closes a replica's connection. It will come again.
     pub(super) fn drop_replica(&mut self, conn: ConnId, why: &str) {
         if self.replica(conn).is_some() {
-            tracing::warn!("a replica is let go, {}: {why}", self.replica_text(conn));
+            tracing::warn!("disconnecting replica {}: {why}", self.replica_text(conn));
             self.close(conn);
         }
     }

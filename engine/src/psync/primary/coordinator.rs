@@ -1,10 +1,7 @@
-//! Core 0's: one stream out of what all cores say, who follows it, and who is given the keys next.
+//! Merges the writes of all cores into one replication stream and schedules full syncs, one at a time. Runs on core 0.
 //!
-//! Every core says its effects in its own order; between cores there is none, except that a command on all keys stands where
-//! every core has done its part: a core that has waits here for the others. The newest bytes are kept ([`Backlog`]), so that a
-//! replica whose connection broke goes on where it was. Replicas are given the keys one after the other.
-//!
-//! The keeper sends nothing itself: what it has to say waits by destination, at most an output limit for each replica.
+//! Writes are ordered per core. A command on the whole keyspace is a barrier: it is emitted once every core has executed its part. The
+//! [`Backlog`] allows partial resynchronization. Outgoing messages are queued per core, up to each replica's output limit.
 
 use super::effects::{Chunk, Piece, put_words};
 use super::{PsyncMessage, ReplicaId, SyncRequest};
@@ -26,7 +23,7 @@ const BEHIND_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// What a piece of the backlog costs beside its bytes.
 const PIECE_BYTES: usize = 48;
 
-/// What an operator set.
+/// Replication settings.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     pub(super) backlog_bytes: usize,
@@ -36,7 +33,7 @@ pub(super) struct Limits {
     pub(super) waiting_bytes_max: usize,
 }
 
-/// What it has counted.
+/// Synchronization counters for `INFO`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SyncCounts {
     /// Replicas that were given all keys.
@@ -47,7 +44,7 @@ pub struct SyncCounts {
     pub partial_refused: u64,
 }
 
-/// How replication stands, for people.
+/// Replication status for `INFO` and `ROLE`.
 #[derive(Clone, Debug)]
 pub struct PrimaryStatus {
     /// The stream's name.
@@ -88,7 +85,7 @@ pub struct ReplicaStatus {
     waiting_bytes: usize,
 }
 
-/// How far a replica is.
+/// A replica's synchronization state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// Others are given the keys before it, or cores are yet to say everything.
@@ -99,7 +96,7 @@ pub enum Stage {
     Online,
 }
 
-/// One core's pieces that another one's must precede.
+/// One core's writes that wait at a barrier.
 #[derive(Debug, Default)]
 struct Inbox {
     pieces: VecDeque<Piece>,
@@ -108,7 +105,7 @@ struct Inbox {
     behind: Option<TxnId>,
 }
 
-/// A replica that is given the keys.
+/// The full sync in progress.
 #[derive(Debug)]
 struct Sync {
     number: u64,
@@ -166,7 +163,7 @@ impl Backlog {
     }
 }
 
-/// See the head of this file.
+/// The replication stream and its replicas.
 #[derive(Debug)]
 pub(super) struct Coordinator {
     core_count: u16,
@@ -395,7 +392,7 @@ impl Coordinator {
 
     fn say_everywhere(&mut self, swaps: bool, chunk: &Chunk) {
         if swaps && let Some(sync) = &self.sync {
-            self.fail_sync(sync.number, "databases were exchanged while it was given the keys");
+            self.fail_sync(sync.number, "SWAPDB during full sync");
         }
         self.say(chunk);
     }
@@ -552,7 +549,7 @@ impl Coordinator {
             let note = PsyncMessage::Stream { conn: follower.id.conn, bytes: bytes.clone() };
             self.outbox[usize::from(follower.id.home.0)].push_back(note);
         }
-        slow.into_iter().for_each(|id| self.drop_follower(id, "its core did not take what was written"));
+        slow.into_iter().for_each(|id| self.drop_follower(id, "its core fell behind the replication stream"));
     }
 
     /// What there is to do once a turn.
@@ -575,7 +572,7 @@ impl Coordinator {
         if self.followers.iter().any(|follower| !follower.keys_only) {
             self.followed = now;
         } else if self.on && self.terms.backlog_ttl_s > 0 && after_s(self.followed, self.terms.backlog_ttl_s) {
-            tracing::info!("no replica has come back for {} s: the backlog is let go", self.terms.backlog_ttl_s);
+            tracing::info!("replication backlog freed after {} s without replicas", self.terms.backlog_ttl_s);
             self.turn_off();
         }
     }

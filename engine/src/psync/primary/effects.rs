@@ -1,13 +1,10 @@
-//! What this core's commands come to for replicas: commands that any Redis since 6.2 repeats exactly, in the order in which the
-//! shard took them.
+//! Rewrites this core's writes as deterministic commands for Redis 6.2 and later, in execution order.
 //!
-//! A replica has our keys as they were when each partition was walked, and carries out everything that is said here from a
-//! moment before the first walk on. So what is said of a partition that was not walked yet must be right whether the key is as
-//! it was or as it will be: what a key has become ([`Form::Outcome`]), never what was done to it ([`Form::Change`]). Replicas do not
-//! expire or evict by themselves, and so both are said.
+//! A replica receives each partition as of its scan, plus every write since before the first scan. A write to an unscanned partition
+//! must therefore be idempotent, so the resulting value ([`Form::Outcome`]) is sent instead of the operation ([`Form::Change`]). Expiry
+//! and eviction are propagated as deletions.
 //!
-//! Deadlines of fields are said in `HPEXPIREAT`, which Redis has known since 7.4, and never within a transaction: an older one leaves out
-//! what it does not know, serves the field without a deadline, and removes it when it is told to.
+//! `HPEXPIREAT` is never sent inside a transaction: Redis before 7.4 rejects it and would discard the whole transaction.
 
 use crate::exec::executor::Job;
 use crate::mesh::message::ReplyHandle;
@@ -32,7 +29,7 @@ const VALUE_BYTES_LONG: usize = 1024;
 /// So many of them are remembered; what was done to others is said by their outcome.
 const KNOWN_MAX: usize = 16 * 1024;
 
-/// One thing that the keeper is told, in order.
+/// An ordered message to the coordinator.
 #[derive(Debug)]
 pub enum Piece {
     /// Commands.
@@ -68,7 +65,7 @@ impl Piece {
     }
 }
 
-/// Commands in the array form, one behind the other.
+/// A run of RESP-encoded commands.
 #[derive(Debug, Default)]
 pub struct Chunk {
     /// The database that must be selected before the first, and the one that is selected after the last.
@@ -79,7 +76,7 @@ pub struct Chunk {
     pub(super) bytes: Vec<u8>,
 }
 
-/// How a command is said.
+/// How a command is propagated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
     /// As it came: it does the same whatever was there.
@@ -109,7 +106,7 @@ impl Form {
     }
 }
 
-/// A synchronisation that this core's keys are not yet all on their way for.
+/// The state of a full sync that is still scanning this core.
 #[derive(Debug)]
 struct Walking {
     /// Partitions from this one on were not walked.
@@ -120,7 +117,7 @@ struct Walking {
     known: HashSet<(Db, Box<[u8]>)>,
 }
 
-/// A field of a hash whose deadline may have changed; every one if none is named.
+/// A hash field whose expiry time is propagated after the transaction; all fields if none is named.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Late {
     db: Db,
@@ -128,7 +125,7 @@ struct Late {
     field: Option<Box<[u8]>>,
 }
 
-/// One core's effects that the keeper was not told yet.
+/// Writes not yet sent to the coordinator.
 #[derive(Debug)]
 pub struct Effects {
     /// Somebody listens.
@@ -414,7 +411,7 @@ impl Effects {
         if let Some((_, 1)) = self.joint {
             // One core's keys are gone, and no command says that.
             if self.on {
-                self.give_up("one core was emptied through its own port");
+                self.give_up("one shard was flushed through its cluster port");
             }
             return;
         }
@@ -428,7 +425,7 @@ impl Effects {
     /// Whether somebody listens and is not too far behind.
     fn may_say(&mut self) -> bool {
         if self.on && !self.muted && self.closed_bytes + self.chunk.bytes.len() > WAITING_BYTES_MAX {
-            self.give_up("more was written than could be passed on");
+            self.give_up("the propagation buffer overflowed");
         }
         self.on && !self.muted
     }

@@ -1,5 +1,4 @@
-//! One core's keys on their way to a replica: walked partition by partition while commands go on, and sent to the core of the
-//! replica's connection no faster than that takes them.
+//! Scans one core's keys for a full sync, partition by partition, between commands and under backpressure from the replica.
 
 use super::{PsyncMessage, ReplicaId, effects::Piece};
 use crate::persistence::scan_lock::Scanner;
@@ -26,7 +25,7 @@ const IN_FLIGHT_BYTES_MAX: usize = 1024 * 1024;
 /// Bytes that the walk may keep because commands change what it has not yet come to, while the replica does not take more.
 const KEPT_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// See the head of this file.
+/// One core's progress in a full sync.
 #[derive(Debug)]
 pub(super) struct FullSync {
     number: u64,
@@ -63,7 +62,7 @@ impl<K: Kernel> Core<K> {
         }
         let Some(mut share) = self.replication.share.take() else { return };
         if self.executor.shard.snapshot_bytes() > KEPT_BYTES_MAX && share.walks {
-            return self.fail_share(&share, "it took its keys too slowly for what was written meanwhile");
+            return self.fail_share(&share, "full sync is too slow for the write rate");
         }
         let mut steps = 0;
         while steps < STEPS_MAX && share.has_work() && share.leaf.len() < LEAF_BYTES {
@@ -100,7 +99,7 @@ impl<K: Kernel> Core<K> {
             share.walks = false;
             share.partitions.start += 1;
             if step == Step::Restart && (share.leaf.is_open() || !self.is_bare()) {
-                return self.fail_share(&share, "a database was emptied while it was given the keys");
+                return self.fail_share(&share, "a database was flushed during full sync");
             }
         }
         if (share.leaf.len() >= LEAF_BYTES && share.has_work()) || (!share.leaf.is_empty() && share.in_flight_bytes == 0) {

@@ -1,10 +1,8 @@
-//! Replicas of other kinds: a Redis or Valkey that asks for our keys (`SYNC`, `PSYNC`) and follows what is written from there on.
+//! The primary side of `SYNC` and `PSYNC`.
 //!
-//! Every core says what its commands come to ([`effects`]) and gives its keys ([`share`]); core 0 makes one stream of what all say
-//! ([`keeper`]); the core of a replica's connection writes both to it ([`home`]), the keys as an RDB file and then the stream.
-//! Nothing is forked and nobody waits: what a replica does not take is bounded, and beyond that the replica is let go.
-//!
-//! Without replicas one branch of a write is all that is left of this.
+//! Each core records its writes ([`effects`]) and scans its keys ([`full_sync`]). Core 0 merges the writes into one replication stream
+//! ([`coordinator`]). The core that owns a replica's [`connection`] sends the RDB file and then the stream. Nothing forks or blocks: a
+//! replica that exceeds its buffer limit is disconnected. Without replicas, a write pays for one branch.
 
 mod connection;
 mod coordinator;
@@ -36,7 +34,7 @@ pub struct ReplicaId {
     defers_streams: bool,
 }
 
-/// What a replica asks for.
+/// A replica's `SYNC` or `PSYNC` request.
 #[derive(Debug)]
 pub struct SyncRequest {
     pub(crate) id: ReplicaId,
@@ -52,7 +50,7 @@ pub struct SyncRequest {
     pub(crate) known: Option<(String, u64)>,
 }
 
-/// What cores tell each other about replicas.
+/// Replication messages between cores.
 #[derive(Debug)]
 pub enum PsyncMessage {
     /// To the keeper: a replica asks.
@@ -147,7 +145,7 @@ pub enum PsyncMessage {
     },
 }
 
-/// One core's part in all this.
+/// One core's replication state.
 pub(crate) struct Replication {
     /// Core 0's.
     keeper: Option<Box<Coordinator>>,
@@ -161,7 +159,7 @@ pub(crate) struct Replication {
     parting: ShutdownPhase,
 }
 
-/// How far cores that stop are with telling replicas the last of it.
+/// Progress of flushing the replication stream at shutdown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum ShutdownPhase {
     #[default]
@@ -402,7 +400,7 @@ impl<K: Kernel> Core<K> {
         introductions.remove(&conn);
         if let Some(position) = replicas.iter().position(|replica| replica.conn == conn) {
             let id = replicas.swap_remove(position).id(self.id);
-            tracing::info!("a replica's connection is closed");
+            tracing::info!("replica disconnected");
             self.send_psync(KEEPER, PsyncMessage::Gone(id));
         }
     }

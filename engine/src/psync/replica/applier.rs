@@ -1,7 +1,6 @@
-//! Requests of the thread that follows, handed to core 0 over a pair of sockets, and what they are answered.
+//! Pipelines the primary's commands to core 0 over a socket pair and checks the replies.
 //!
-//! A few batches are under way, so that nobody waits for each answer; what a socket does not take waits here, and with it the server that is
-//! followed. Memory is bounded by a batch and the one longest request.
+//! A full socket applies backpressure to the primary. Memory is bounded by one batch plus the largest request.
 
 use crate::psync::upstream::{Answer, Peer, UpstreamError};
 use shards::wire::put_request;
@@ -28,7 +27,7 @@ struct PendingReply {
     name: [u8; NAME_BYTES],
 }
 
-/// See the head of this file.
+/// The link thread's connection to core 0.
 pub(super) struct Applier {
     peer: Peer<UnixStream>,
     gathered: Vec<u8>,
@@ -46,7 +45,7 @@ pub(super) struct Applier {
 impl Applier {
     pub(super) fn new(socket: UnixStream) -> Applier {
         Applier {
-            peer: Peer::over(socket, "server itself"),
+            peer: Peer::over(socket, "local server"),
             gathered: Vec::new(),
             sent: 0,
             owed: VecDeque::new(),
@@ -119,10 +118,10 @@ impl Applier {
     fn send_now(&mut self, bytes: &[u8]) -> Result<usize, UpstreamError> {
         let stream = self.peer.input.get_mut();
         let sent = stream.set_nonblocking(true).and_then(|()| stream.write(bytes));
-        stream.set_nonblocking(false).map_err(UpstreamError::step("a socket of this process"))?;
+        stream.set_nonblocking(false).map_err(UpstreamError::step("internal socket"))?;
         match sent {
             Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => Ok(0),
-            sent => sent.map_err(UpstreamError::step("a socket of this process")),
+            sent => sent.map_err(UpstreamError::step("internal socket")),
         }
     }
 
@@ -132,7 +131,7 @@ impl Applier {
         while !self.owed.is_empty() {
             self.settle()?;
         }
-        if self.is_spoilt { Err(UpstreamError::new("not everything could be carried out")) } else { Ok(()) }
+        if self.is_spoilt { Err(UpstreamError::new("some replicated commands were not applied")) } else { Ok(()) }
     }
 
     /// Waits until all that was sent is done, whatever is answered: nothing of it comes later. Whether it was all that was handed on, and was
@@ -167,7 +166,7 @@ impl Applier {
                 let name = String::from_utf8_lossy(name.split(|byte| *byte == 0).next().unwrap_or_default()).to_ascii_uppercase();
                 let code = why.split(' ').next().unwrap_or_default();
                 if HOPELESS.contains(&code) || ["SELECT", "SWAPDB"].contains(&name.as_str()) {
-                    return Err(UpstreamError::new(format!("this server refuses {name}: {why}")));
+                    return Err(UpstreamError::new(format!("cannot apply {name}: {why}")));
                 }
                 self.tell(&name, why);
                 Ok(())
@@ -193,7 +192,7 @@ impl Applier {
         self.drain()?;
         if let Answer::Error(why) = self.peer.call(&[b"WAITAOF", b"1", b"0", b"0"])? {
             // A log that has just begun has no moment from which on anything is safe.
-            tracing::debug!("what came is not made durable: {why}");
+            tracing::debug!("cannot sync replicated data to disk: {why}");
         }
         Ok(())
     }

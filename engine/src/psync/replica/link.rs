@@ -1,6 +1,6 @@
-//! The thread that keeps the connection to the server that is followed: introduces itself, takes its keys, hands on what it says, and tells
-//! it once a second how far that is. A connection that breaks is made again, and goes on where it was if the other server still has what came
-//! since; else the keys are taken anew.
+//! The thread that connects to the primary, synchronizes, applies the command stream and acknowledges its offset every second.
+//!
+//! After a disconnect it tries a partial resync and falls back to a full sync.
 
 use super::applier::Applier;
 use super::offset::{Action, Backoff, OffsetTracker, StreamPosition, SyncStart};
@@ -90,7 +90,7 @@ impl Link {
                 self.board.following.tell(|report| report.trouble.clone_from(&trouble.text));
                 // Said once, not with every try.
                 if told != trouble.text {
-                    tracing::warn!("following {}: {trouble}", order.origin);
+                    tracing::warn!("replicating from {}: {trouble}", order.origin);
                     told = trouble.text;
                 }
                 pause = if self.was_in_vain {
@@ -119,7 +119,7 @@ impl Link {
         let following = &board.following;
         following.tell(|report| report.stage = Stage::Connecting);
         let mut master = self.reach(order)?;
-        if !following.keep(order.number, master.input.get_ref().try_clone().map_err(UpstreamError::step("a socket"))?) {
+        if !following.keep(order.number, master.input.get_ref().try_clone().map_err(UpstreamError::step("replication socket"))?) {
             return Ok(());
         }
         // Some may not ask this: what has no place here is then found when it comes.
@@ -130,7 +130,7 @@ impl Link {
         let Some(mut inlet) = self.inlet(order)? else { return Ok(()) };
         let track = match begun {
             SyncStart::Goes(place) => {
-                tracing::info!("following {}: it goes on where it was, at {}", order.origin, place.offset);
+                tracing::info!("replicating from {}: partial resync at offset {}", order.origin, place.offset);
                 inlet.say(&[b"SELECT", place.db.to_string().as_bytes()])?;
                 OffsetTracker::new(place)
             }
@@ -182,19 +182,19 @@ impl Link {
 
     fn note(&self, order: &Order, is_half: bool) -> Result<(), UpstreamError> {
         let note = StateFile { origin: order.origin.clone(), is_half };
-        note.save(self.dir.as_deref()).map_err(UpstreamError::step("the directory cannot remember whom this server follows"))
+        note.save(self.dir.as_deref()).map_err(UpstreamError::step("cannot write the replication state file"))
     }
 
     fn inlet(&self, order: &Order) -> Result<Option<Applier>, UpstreamError> {
-        let socket = self.board.following.engage(order.number).map_err(UpstreamError::step("a pair of sockets"))?;
+        let socket = self.board.following.engage(order.number).map_err(UpstreamError::step("cannot create a socket pair"))?;
         Ok(socket.map(Applier::new))
     }
 
     /// Connects and introduces this server.
     fn reach(&self, order: &Order) -> Result<Peer, UpstreamError> {
         let mut master = if order.origin.is_before() {
-            let given = self.board.following.take_given().ok_or_else(|| UpstreamError::new("it is gone"))?;
-            Peer::over(given, "server before this one")
+            let given = self.board.following.take_given().ok_or_else(|| UpstreamError::new("the previous process has exited"))?;
+            Peer::over(given, "previous process")
         } else {
             let user = Some(order.user.clone()).filter(|user| !user.is_empty());
             let address = Address { host: order.origin.host.clone(), port: order.origin.port, user };
@@ -206,7 +206,7 @@ impl Link {
                 .map_err(|trouble| UpstreamError::new(format!("Unable to AUTH to MASTER: {trouble}")))?;
             master
         };
-        master.set_silence_max(order.timeout).map_err(UpstreamError::step("a socket"))?;
+        master.set_silence_max(order.timeout).map_err(UpstreamError::step("replication socket"))?;
         master.demand(&[b"PING"])?;
         // Old servers do not know all of this, and do without.
         master.call(&[b"REPLCONF", b"listening-port", self.port.to_string().as_bytes()])?;
@@ -255,7 +255,7 @@ impl Link {
             return Ok(false);
         }
         let mut reader = Reader::begin(input.rewind()).map_err(unreadable)?;
-        tracing::info!("following {}: its keys come, in the place of what there was", order.origin);
+        tracing::info!("replicating from {}: loading its snapshot in place of the current data", order.origin);
         let was_half = following.is_half();
         self.note(order, true)?;
         following.remember(true);
@@ -285,7 +285,7 @@ impl Link {
                 Item::About { name, value } => *stream_db = stream_database(name, value).unwrap_or(*stream_db),
                 Item::Sizes { .. } => {}
                 Item::Library(code) => inlet.say(&[b"FUNCTION", b"LOAD", b"REPLACE", code])?,
-                Item::ModuleData => inlet.tell("module data", "there are no modules here"),
+                Item::ModuleData => inlet.tell("module data", "modules are not supported"),
                 Item::Key(Entry { value: Value::Other(kind), .. }) => {
                     inlet.report_skipped(reader.type_name(kind), kind.reason(), &reader.key_label())
                 }
@@ -314,14 +314,14 @@ impl Link {
         }
         self.note(order, false)?;
         following.remember(false);
-        tracing::info!("following {}: all its keys are here", order.origin);
+        tracing::info!("replicating from {}: full sync finished", order.origin);
         Ok(true)
     }
 
     /// Hands on what is said until the connection breaks or is not wanted any more.
     fn listen(&self, order: &Order, stream: &mut Stream) -> Result<(), UpstreamError> {
         let following = &self.board.following;
-        stream.requests.input().get_ref().set_read_timeout(Some(WAIT)).map_err(UpstreamError::step("a socket"))?;
+        stream.requests.input().get_ref().set_read_timeout(Some(WAIT)).map_err(UpstreamError::step("replication socket"))?;
         stream.acknowledge()?;
         let (mut heard, mut looks) = (Instant::now(), 0u32);
         loop {
@@ -342,10 +342,10 @@ impl Link {
                 }
                 Next::Quiet => stream.inlet.drain()?,
                 Next::End(_) if order.origin.is_before() => return Ok(()),
-                Next::End(_) => return Err(UpstreamError::new("it closed the connection")),
+                Next::End(_) => return Err(UpstreamError::new("the primary closed the connection")),
             }
             if heard.elapsed() > following.silence_max() {
-                return Err(UpstreamError::new("it has said nothing for repl-timeout"));
+                return Err(UpstreamError::new("no data from the primary within repl-timeout"));
             }
             if !following.is_current(order.number) {
                 return Ok(());
@@ -369,10 +369,10 @@ fn has_place(db: u32, order: &Order) -> Result<(), UpstreamError> {
     if db < u32::from(count) {
         return Ok(());
     }
-    Err(UpstreamError::new(format!("it has keys in database {db}, and this server has {count}, numbered from 0")))
+    Err(UpstreamError::new(format!("the primary has keys in database {db}, but `databases` is {count} here")))
 }
 
-/// What is said, and how far it was handed on.
+/// The command stream and the offset applied so far.
 struct Stream {
     requests: Requests<BufReader<TcpStream>>,
     track: OffsetTracker,
@@ -402,6 +402,6 @@ impl Stream {
         self.acknowledged = Instant::now();
         let mut request = Vec::new();
         put_request(&mut request, &[b"REPLCONF", b"ACK", self.track.place.offset.to_string().as_bytes()]);
-        self.requests.input().get_mut().write_all(&request).map_err(UpstreamError::step("it cannot be told how far this server is"))
+        self.requests.input().get_mut().write_all(&request).map_err(UpstreamError::step("cannot send REPLCONF ACK"))
     }
 }

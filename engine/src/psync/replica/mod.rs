@@ -1,11 +1,10 @@
-//! Following another server: whom an operator wants this one to follow, and how far that is. On the board, for all cores to see.
+//! The replica side of `REPLICAOF`: configuration and status shared by all cores.
 //!
-//! One thread beside the cores ([`link`]) keeps the connection to the other server. What comes it hands to core 0 as a client does
-//! ([`inlet`]), over a pair of sockets of this process: so it is routed, logged, told to replicas, and slowed down, as anybody's writes are. Cores
-//! refuse the writes of all others meanwhile, and remove no key by themselves.
+//! A background thread ([`link`]) reads from the primary and forwards commands to core 0 over a socket pair ([`applier`]), so they are
+//! routed, logged and propagated like client writes. A read-only replica rejects other writes and expires no key itself.
 //!
-//! Keys that are loaded anew replace all that there was. From the moment the first of them comes until the last is there, half a data set is what
-//! there is: clients are told that it is being loaded, a restart remembers it ([`note`]), and whoever ends the following then is left with none.
+//! While a full sync is applied, the dataset is incomplete: clients get `LOADING`, the [`state_file`] records it across restarts, and a
+//! promotion discards the data.
 
 mod applier;
 mod link;
@@ -28,7 +27,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How far the link is.
+/// The state of the link to the primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Stage {
     /// It waits for its next try.
@@ -54,7 +53,7 @@ impl Stage {
     }
 }
 
-/// What people are told of it.
+/// Link status for `INFO` and `ROLE`.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     /// See there.
@@ -73,7 +72,7 @@ pub struct Report {
     pub trouble: String,
 }
 
-/// Whom to follow, and as whom.
+/// The primary's address and the link settings.
 #[derive(Clone, Debug)]
 struct Order {
     origin: Origin,
@@ -91,7 +90,7 @@ struct Order {
     reign: u64,
 }
 
-/// See the head of this file.
+/// State shared between the cores and the link thread.
 #[derive(Debug, Default)]
 pub struct ReplicaControl {
     orders: Mutex<Orders>,
@@ -126,7 +125,7 @@ struct Orders {
     report: Report,
 }
 
-/// Whether nothing of the followed server will reach the cores any more.
+/// Set once a promotion has stopped the link.
 pub(crate) type Release = Arc<OnceLock<Result<(), String>>>;
 
 impl ReplicaControl {
@@ -221,7 +220,7 @@ impl ReplicaControl {
         let (told, known) = (release.clone(), board.clone());
         let work = move || drop(told.set(known.following.let_go()));
         if let Err(error) = thread::Builder::new().name("promote".into()).spawn(work) {
-            let _ = release.set(Err(format!("no thread could be started: {error}")));
+            let _ = release.set(Err(format!("cannot start a thread: {error}")));
         }
         release
     }
@@ -245,7 +244,7 @@ impl ReplicaControl {
             orders = self.changed.wait(orders).expect("nobody panics with it");
         }
         if !orders.is_released {
-            return Err("another server is to be followed".into());
+            return Err("promotion was cancelled by another REPLICAOF".into());
         }
         let desk = orders.desk.clone().flatten();
         let logs = orders.order.as_ref().is_some_and(|order| order.logs);
@@ -256,7 +255,7 @@ impl ReplicaControl {
             // Durably: the note goes next, without which half of it would be taken for whole.
             let emptied = inlet.empty().and_then(|()| if logs { inlet.make_durable() } else { Ok(()) });
             if emptied.is_ok() {
-                tracing::warn!("the transfer of the keys had not come to its end: what had come of them is removed");
+                tracing::warn!("promoted during a full sync; discarded the incomplete dataset");
                 self.remember(false);
             }
             // Only now: somebody else who waits for it must find that nothing is to be removed any more.
@@ -265,7 +264,7 @@ impl ReplicaControl {
         } else {
             drop(orders);
         }
-        StateFile::remove(desk.as_deref()).map_err(|error| format!("cannot remove the note of whom this server follows: {error}"))
+        StateFile::remove(desk.as_deref()).map_err(|error| format!("cannot remove the replication state file: {error}"))
     }
 
     /// There is a thread now that follows. `desk` is where it remembers what it does.

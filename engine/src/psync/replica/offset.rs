@@ -1,12 +1,11 @@
-//! Where in another server's stream this one is: what its answer to `PSYNC` means, what each command does to that place, and when to try again.
-//! No socket and no clock.
+//! Replication offset tracking, `PSYNC` reply parsing and reconnect backoff. Performs no I/O.
 
 use crate::psync::upstream::{CommandClass, UpstreamError, replay_arguments};
 use shards::wire::{Args, put_request};
 use std::borrow::Cow;
 use std::time::Duration;
 
-/// A place in a stream that one can go on from.
+/// A position from which a partial resync can start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct StreamPosition {
     /// The stream's name.
@@ -42,7 +41,7 @@ impl SyncStart {
     }
 }
 
-/// What is to be done about a command.
+/// How to handle a replicated command.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Action<'a> {
     /// It is handed on, in this form.
@@ -55,7 +54,7 @@ pub(super) enum Action<'a> {
     Leave(&'static str),
 }
 
-/// The place of what was handed on. In the middle of a transaction nobody can go on, so that the place stays before it.
+/// The applied position. It does not advance inside a transaction.
 #[derive(Debug)]
 pub(super) struct OffsetTracker {
     pub(super) place: StreamPosition,
@@ -107,7 +106,7 @@ impl OffsetTracker {
     }
 }
 
-/// How long to wait before the next try: longer each time, up to a bound.
+/// Capped exponential backoff.
 #[derive(Debug, Default)]
 pub(super) struct Backoff(u32);
 
@@ -168,7 +167,7 @@ mod tests {
         assert_eq!(take(&mut track, &["EXEC"]), ["handed"]);
         assert_eq!(track.place, place("a", 40, 5));
         assert_eq!(take(&mut track, &["REPLCONF GETACK *"]), ["Acknowledge"]);
-        assert_eq!(take(&mut track, &["JSON.SET k"]), ["Leave(\"there is no such command here\")"]);
+        assert_eq!(take(&mut track, &["JSON.SET k"]), ["Leave(\"unsupported command\")"]);
     }
 
     #[test]

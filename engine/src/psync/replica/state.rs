@@ -1,4 +1,4 @@
-//! One core's part in following another server, see [`crate::psync::replica`]: what its clients may do meanwhile, and what becomes of its keys.
+//! A core's behavior as a replica: restrictions on clients, expiry and promotion.
 
 use super::Release;
 use crate::config::settings::{Origin, Settings};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// The refusal of a write.
 pub(crate) const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
 
-/// Why clients are not shown the keys that there are.
+/// Why reads are rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadRestriction {
     /// Only some of the followed server's have come.
@@ -131,7 +131,7 @@ impl<K: Kernel> Core<K> {
 
     /// Makes every core take writes of anybody, and answers.
     pub(crate) fn lead(&mut self, id: ConnId) {
-        tracing::info!("this server leads from now on");
+        tracing::info!("promoted to primary");
         self.lead_by(id, None);
     }
 

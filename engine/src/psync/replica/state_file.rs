@@ -1,4 +1,5 @@
-//! What a directory remembers of following: whom, and whether its data is whole. So a restart goes on, and never takes half a data set for all.
+//! Persists the primary's address and whether a full sync is incomplete, so that a restart resumes replication and never serves partial
+//! data.
 
 use crate::config::settings::Origin;
 use crate::persistence::data_dir::{DataDir, replace};
@@ -6,7 +7,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::Path;
 
-/// The note of a directory.
+/// The contents of the replication state file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateFile {
     /// Whom.
@@ -15,7 +16,7 @@ pub struct StateFile {
     pub is_half: bool,
 }
 
-/// What was found in a directory.
+/// The state file, if the data directory has one.
 pub type SavedState = Option<StateFile>;
 
 const WHOLE: &str = "whole";
@@ -33,7 +34,7 @@ impl StateFile {
             Err(error) => return Err(error),
         };
         let note = StateFile::parse(&text);
-        note.map(Some).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "it does not say whom this server follows"))
+        note.map(Some).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "invalid replication state file"))
     }
 
     fn parse(text: &str) -> Option<StateFile> {

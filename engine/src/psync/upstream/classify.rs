@@ -1,12 +1,11 @@
-//! What a master's commands mean here: which change data, which are about the stream itself, and which cannot be carried out. Only commands
-//! that change data are passed on, whatever a stream or a file says.
+//! Classifies the commands of a replication stream or AOF. Administrative commands are never executed, whatever the source sends.
 
 use super::UpstreamError;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Resolved, resolve};
 use shards::rdb;
 use shards::wire::Args;
 
-/// What is to be done about a command.
+/// The role of a command in the stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CommandClass<'a> {
     /// What follows is about this database.
@@ -38,7 +37,7 @@ impl<'a> CommandClass<'a> {
         let is = |wanted: &str| args.get(0).eq_ignore_ascii_case(wanted.as_bytes());
         Ok(if is("SELECT") && args.len() == 2 {
             let db = std::str::from_utf8(args.get(1)).ok().and_then(|text| text.parse().ok());
-            CommandClass::Select(db.ok_or_else(|| UpstreamError::new("SELECT of no number"))?)
+            CommandClass::Select(db.ok_or_else(|| UpstreamError::new("invalid database number in SELECT"))?)
         } else if is("MULTI") {
             CommandClass::Begin
         } else if is("EXEC") {
@@ -55,12 +54,12 @@ impl<'a> CommandClass<'a> {
         } else {
             match resolve(args) {
                 Resolved::Command(number) if !COMMANDS_BY_NUMBER[usize::from(number)].flags.has(Flags::WRITE) => {
-                    CommandClass::Unusable("it changes no data")
+                    CommandClass::Unusable("not a replayable write")
                 }
                 Resolved::Command(_) if is_unreadable_replacement(args) => CommandClass::Remove(args.get(1)),
                 Resolved::Command(_) => CommandClass::Change,
-                Resolved::UnknownCommand => CommandClass::Unusable("there is no such command here"),
-                Resolved::UnknownSubcommand { .. } | Resolved::WrongArity { .. } => CommandClass::Unusable("it has other arguments here"),
+                Resolved::UnknownCommand => CommandClass::Unusable("unsupported command"),
+                Resolved::UnknownSubcommand { .. } | Resolved::WrongArity { .. } => CommandClass::Unusable("unsupported arguments"),
             }
         })
     }
@@ -127,10 +126,10 @@ mod tests {
             (&[b"PFCOUNT", b"k"], "Change"),
             (&[b"PUBLISH", b"c", b"m"], "Tell"),
             (&[b"RESTORE", b"k", b"0", b"rubbish", b"REPLACE"], "Remove([107])"),
-            (&[b"CONFIG", b"SET", b"port", b"1"], "Unusable(\"it changes no data\")"),
-            (&[b"SHUTDOWN"], "Unusable(\"it changes no data\")"),
-            (&[b"JSON.SET", b"k"], "Unusable(\"there is no such command here\")"),
-            (&[b"SET", b"k"], "Unusable(\"it has other arguments here\")"),
+            (&[b"CONFIG", b"SET", b"port", b"1"], "Unusable(\"not a replayable write\")"),
+            (&[b"SHUTDOWN"], "Unusable(\"not a replayable write\")"),
+            (&[b"JSON.SET", b"k"], "Unusable(\"unsupported command\")"),
+            (&[b"SET", b"k"], "Unusable(\"unsupported arguments\")"),
         ] {
             assert_eq!(meaning(words), wanted);
         }

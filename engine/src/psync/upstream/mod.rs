@@ -1,6 +1,4 @@
-//! Another server as its client sees it: where it is, what it answers, and the commands that a master or an append-only file gives.
-//!
-//! For the program's commands and for the thread that follows another server; a core never waits for a socket like this.
+//! Blocking access to another server and its command stream, for the tools and the replica's link thread. Never used on a core.
 
 mod address;
 mod classify;
@@ -19,7 +17,7 @@ pub use restore::put_store;
 use std::fmt;
 use std::io;
 
-/// Why something could not be done, for people. Never holds a password or a value.
+/// A user-facing error. Never contains a password or a value.
 #[derive(Debug)]
 pub struct UpstreamError {
     /// One sentence.

@@ -1,4 +1,4 @@
-//! Commands one after the other, as an append-only file and a master's stream hold them.
+//! Splits an AOF or a replication stream into commands.
 
 use super::UpstreamError;
 use shards::wire::{Args, Limits, Parsed, Partial};
@@ -7,7 +7,7 @@ use std::io::{self, Read};
 /// Read at once.
 const READ_BYTES: usize = 256 * 1024;
 
-/// What comes next.
+/// The result of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
     /// A command: [`Requests::raw`], [`Requests::args`].
@@ -18,7 +18,7 @@ pub enum Next {
     End(usize),
 }
 
-/// Takes commands out of bytes. Memory follows the longest command that came.
+/// A streaming command parser. Memory is bounded by the longest command.
 pub struct Requests<R> {
     input: R,
     buffer: Vec<u8>,
@@ -70,7 +70,7 @@ impl<R: Read> Requests<R> {
                 Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) => return Ok(Next::Quiet),
-                Err(error) => return Err(UpstreamError::new(format!("cannot read on: {error}"))),
+                Err(error) => return Err(UpstreamError::new(format!("read failed: {error}"))),
             }
         }
     }
@@ -102,7 +102,7 @@ impl<R: Read> Requests<R> {
                 }
                 Parsed::Incomplete => return Ok(Next::Quiet),
                 Parsed::Inline { .. } | Parsed::Malformed(_) => {
-                    return Err(UpstreamError::new(format!("damaged at byte {}: no command begins there", self.at)));
+                    return Err(UpstreamError::new(format!("damaged at byte {}: expected a RESP command", self.at)));
                 }
             }
         }
@@ -178,6 +178,6 @@ mod tests {
     fn what_is_no_command_has_its_place_in_the_message() {
         let (found, end) = commands(b"*1\r\n$4\r\nPING\r\nhello\r\n", 1000);
         assert_eq!(found.len(), 1);
-        assert_eq!(end.unwrap_err().text, "damaged at byte 114: no command begins there");
+        assert_eq!(end.unwrap_err().text, "damaged at byte 114: expected a RESP command");
     }
 }

@@ -1,4 +1,4 @@
-//! A key of an RDB file as a request that puts it into a server.
+//! Encodes a key of an RDB file as a `SET` or `RESTORE` request.
 
 use shards::rdb::{Collection, Value};
 use shards::wire::put_request;

@@ -1,7 +1,6 @@
-//! A long stream on its way into a file, part by part, as it leaves its shard.
+//! Incremental RDB encoding of a large stream.
 //!
-//! A file names what is pending of a group twice: all of it, then that of each consumer. Consumers wait for their turn until all that is
-//! pending has been written: 16 bytes for each entry.
+//! The format lists a group's pending entries before its consumers, so consumers are buffered, at 16 bytes per pending entry.
 
 use super::{BackLength, Nodes, encode_id, raw};
 use crate::collection::stream::{EntryId, Group, NodeLimits, Stream, StreamRest, Toward};
@@ -9,7 +8,7 @@ use crate::rdb::chunks::Chunks;
 use crate::rdb::encode_length;
 use std::ops::ControlFlow;
 
-/// What has been written of a stream.
+/// The encoder's state between parts.
 #[derive(Debug, Default)]
 pub(in crate::rdb) struct Parts {
     /// Whether the number of nodes is there.
@@ -21,7 +20,7 @@ pub(in crate::rdb) struct Parts {
     group: Option<Open>,
 }
 
-/// A group of which more comes.
+/// An incomplete consumer group.
 #[derive(Debug, Default)]
 struct Open {
     /// Consumers that are complete.
@@ -30,7 +29,7 @@ struct Open {
     last: Option<Consumer>,
 }
 
-/// The last consumer that has come: more may be pending of it.
+/// The latest consumer, which may continue in the next part.
 #[derive(Debug)]
 struct Consumer {
     name: Box<[u8]>,

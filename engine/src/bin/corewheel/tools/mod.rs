@@ -1,7 +1,6 @@
-//! The program's commands that move data in and out. None of it is part of a server.
+//! Command-line tools that move and check data.
 //!
-//! [`import`] and [`export`] are outside clients of a running server, so that what comes in is as durable as anything a client wrote.
-//! [`backup`] and [`restore`] work on files, and need no server to help.
+//! [`import`] and [`export`] are ordinary clients of a running server. [`backup`] and [`integrity`] work on files.
 
 pub(crate) mod backup;
 mod bar;
@@ -26,7 +25,7 @@ const EXIT_SKIPPED: u8 = 3;
 /// A signal came before the end; the same command goes on where it stopped, if there is a position file.
 const EXIT_STOPPED: u8 = 4;
 
-/// Why a command could not do its work, for people. Never holds a password or a value.
+/// A user-facing error. Never contains a password or a value.
 #[derive(Debug)]
 pub(crate) struct ToolError {
     text: String,
@@ -61,7 +60,7 @@ impl From<engine::psync::upstream::UpstreamError> for ToolError {
     }
 }
 
-/// How a command came to its end.
+/// How a tool finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Whole,
@@ -69,7 +68,7 @@ pub(crate) enum Outcome {
     Stopped,
 }
 
-/// Whether somebody asked this process to stop. Cheap to ask.
+/// Set when a termination signal arrives.
 #[derive(Clone)]
 pub(crate) struct Stop(Arc<AtomicBool>);
 
@@ -81,7 +80,7 @@ impl Stop {
         let noted = stop.clone();
         std::thread::Builder::new().name("signals".into()).spawn(move || {
             if let Ok(signal) = signals.wait() {
-                eprintln!("{signal}: coming to an end");
+                eprintln!("{signal}: stopping");
                 noted.0.store(true, Ordering::Relaxed);
             }
             if signals.wait().is_ok() {
@@ -105,7 +104,7 @@ pub(crate) fn running_settings(address: &str) -> Result<BTreeMap<String, String>
     };
     let words = match read().map_err(|trouble| trouble.to_string())? {
         Answer::Array(words) => words,
-        _ => return Err("the server does not answer as Redis does".to_owned()),
+        _ => return Err("unexpected reply to CONFIG GET".to_owned()),
     };
     let text = |word: &Answer| if let Answer::Bulk(bytes) = word { String::from_utf8_lossy(bytes).into_owned() } else { String::new() };
     Ok(words.chunks_exact(2).map(|pair| (text(&pair[0]), text(&pair[1]))).collect())

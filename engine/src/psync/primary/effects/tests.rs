@@ -257,6 +257,6 @@ fn more_than_may_wait_is_given_up_and_nothing_is_said_any_more() {
     executor.effects.push(Piece::Walked(7));
     executor.effects.record_removal(Db(0), &value);
     executor.effects.record_removal(Db(0), &value);
-    assert_eq!(said(&mut executor), "Walked(7); Broken(\"more was written than could be passed on\"); ");
+    assert_eq!(said(&mut executor), "Walked(7); Broken(\"the propagation buffer overflowed\"); ");
     check(&mut executor, 0, "SET a 1", "");
 }

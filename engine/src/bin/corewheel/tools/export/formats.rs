@@ -1,6 +1,6 @@
-//! The files an export can write: RDB, one JSON object a line, CSV. And each of them read again, to count what it holds.
+//! Writers for RDB, JSON Lines and CSV, and a read-back check for each.
 //!
-//! Text stands as it is; a key, value or element that is not text makes all of a record base64, and the record says so.
+//! A record is base64-encoded as a whole if any part is binary or, in CSV, could run as a spreadsheet formula.
 
 use crate::tools::ToolError;
 use base64::Engine;
@@ -18,18 +18,18 @@ use std::path::Path;
 const BUFFER_BYTES: usize = 1024 * 1024;
 const CSV_HEAD: &str = "db,key,value,expires_at_ms,encoding,type";
 
-/// What an export writes.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// A dump that Redis and Valkey load.
+    /// A snapshot that Redis and Valkey can load.
     Rdb,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Jsonl,
-    /// Comma-separated values with a head, as in RFC 4180.
+    /// RFC 4180 CSV with a header row.
     Csv,
 }
 
-/// A record of JSON.
+/// One exported key.
 #[derive(Serialize)]
 struct Record<'a> {
     db: u32,
@@ -46,7 +46,7 @@ struct Record<'a> {
     dump: Option<String>,
 }
 
-/// What is needed of a record to count it.
+/// The part of a record that the read-back check uses.
 #[derive(Deserialize)]
 struct Counted {
     db: u32,
@@ -94,9 +94,8 @@ impl Encoding {
     }
 }
 
-/// A value as JSON: a string; an array of a list's or a set's; an object of a hash's; of a sorted set's, an array of pairs of a member
-/// and its score, a number or, where JSON has none, `"inf"` and `"-inf"`; of a stream's entries, pairs of an identifier and an array of
-/// fields and values in turns. Who has read a stream is left out.
+/// A value as JSON. Lists and sets are arrays, hashes are objects, sorted sets are `[member, score]` pairs (with `"inf"` and `"-inf"`
+/// as strings), and streams are `[id, [field, value, ...]]` pairs.
 struct Shown<'a> {
     value: &'a Value<'a>,
     encoding: Encoding,

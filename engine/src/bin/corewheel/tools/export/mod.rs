@@ -1,7 +1,6 @@
-//! `corewheel export`: what a running server holds, into a file for Redis or Valkey to load, or for people and programs to read.
+//! `corewheel export`: writes a running server's keys to a file.
 //!
-//! Keys are found with `SCAN` and read one group after the other while the server goes on serving, so each key is as it was when it was
-//! read, not all as of one moment. The file appears under its name when it is whole, on the disk and read again.
+//! Keys are read with `SCAN`, so the file is not a point-in-time snapshot. It is synced and read back before it is renamed into place.
 
 pub(crate) mod formats;
 
@@ -29,13 +28,13 @@ const GROUP_KEYS: usize = 128;
 /// What a request is besides its key, at the most.
 const WORDS_BYTES: usize = 64;
 
-/// Write what a running server holds into a file: strings, lists, sets, sorted sets and hashes with their deadlines, of every database.
+/// Export all databases of a running server to an RDB, JSON Lines or CSV file.
 ///
-/// The server goes on serving meanwhile; each key is as it was when it was read. `rdb` is loaded by Redis since 5 and by Valkey.
+/// The server keeps serving, so the file is not a point-in-time snapshot. Only its owner can read the file.
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ExportOptions {
-    /// What the file shall be.
+    /// Output format.
     #[arg(value_enum)]
     format: Format,
 
@@ -47,7 +46,7 @@ pub(crate) struct ExportOptions {
     #[arg(long, value_name = "HOST:PORT")]
     from: String,
 
-    /// File whose first line is the server's password; or else the environment's COREWHEEL_FROM_PASSWORD.
+    /// File containing the server's password (alternatively, set COREWHEEL_FROM_PASSWORD).
     #[arg(long, value_name = "FILE")]
     from_password_file: Option<PathBuf>,
 
@@ -63,7 +62,7 @@ pub(crate) struct ExportOptions {
     #[arg(long)]
     force: bool,
 
-    /// Show no progress.
+    /// Hide the progress display.
     #[arg(long, short)]
     quiet: bool,
 }
@@ -72,9 +71,8 @@ const EXAMPLES: &str = "Examples:
   corewheel export rdb dump.rdb --from 127.0.0.1:6379
   corewheel export jsonl keys.jsonl --from 127.0.0.1:6379
 
-Exit codes: 0 all is written; 1 it failed; 2 the command line is wrong; 3 done, but some keys hold other kinds of values; 4 stopped by a
-signal.
-Unless the code is 0 or 3 there is no file.";
+Exit codes: 0 success; 1 failure; 2 usage error; 3 finished, but keys of unsupported types were skipped; 4 interrupted by a signal.
+The file is only created with code 0 or 3.";
 
 /// How many skipped keys are named per database.
 const NAMED_MAX: u64 = 20;
@@ -128,7 +126,7 @@ pub(crate) fn run(options: ExportOptions) -> ExitCode {
     })
 }
 
-/// A file that is not whole, beside its place. Removed unless it is moved there.
+/// The temporary output file, removed unless it is renamed into place.
 struct Draft {
     place: PathBuf,
     draft: PathBuf,
@@ -177,7 +175,7 @@ struct Counts {
     skipped: u64,
 }
 
-/// Keys that were written, by 128 bits of a keyed hash: a scan of Redis may tell a key twice, and a file may not.
+/// 128-bit hashes of the exported keys, because Redis' `SCAN` may return a key twice.
 struct Seen {
     keyed: [RandomState; 2],
     keys: HashSet<(u64, u64)>,
@@ -191,7 +189,7 @@ impl Seen {
     }
 }
 
-/// How a key is asked for.
+/// The command that reads a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reading {
     /// A string, as it is.
@@ -403,16 +401,16 @@ impl Export {
         let written: BTreeMap<u32, u64> =
             self.counts.iter().filter(|(_, counts)| counts.written > 0).map(|(db, counts)| (*db, counts.written)).collect();
         if again != written {
-            return Err(ToolError::new(format!("read again, the file holds {again:?} keys by database instead of {written:?}")));
+            return Err(ToolError::new(format!("verification failed: key counts per database are {again:?}, expected {written:?}")));
         }
         draft.keep()?;
         self.progress.end();
-        let mut rows = vec![["database", "keys found", "written", "gone meanwhile", "other kinds"].map(str::to_owned)];
+        let mut rows = vec![["database", "keys found", "written", "deleted or expired", "unsupported"].map(str::to_owned)];
         rows.extend(self.counts.iter().map(|(db, counts)| {
             [u64::from(*db), counts.found, counts.written, counts.gone, counts.skipped].map(|count| count.to_string())
         }));
         print!("{}", columns(&rows, 5));
-        println!("verified: {} keys read again in {}, {}", written.values().sum::<u64>(), self.name.display(), bytes_text(bytes));
+        println!("verified: {} keys in {}, {}", written.values().sum::<u64>(), self.name.display(), bytes_text(bytes));
         Ok(if self.counts.values().any(|counts| counts.skipped > 0) { Outcome::Skipped } else { Outcome::Whole })
     }
 }

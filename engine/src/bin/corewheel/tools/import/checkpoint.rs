@@ -1,5 +1,4 @@
-//! The position file: how far an import has come, so that one that was interrupted goes on. Written whole beside its place, then
-//! moved there; it never says more than what the target has acknowledged.
+//! The position file, from which an interrupted import resumes. It is replaced atomically and records only acknowledged writes.
 
 use super::expiry::Suspension;
 use super::report::Tally;
@@ -13,7 +12,7 @@ use std::path::{Path, PathBuf};
 /// Format 2 added `started_empty` and `suspension`.
 const FORMAT: u32 = 2;
 
-/// How far an import has come.
+/// The progress of an import.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Position {
     format: u32,
@@ -37,7 +36,7 @@ pub(crate) struct Position {
     pub(crate) tally: Tally,
 }
 
-/// What is needed to read on in an RDB file.
+/// The state needed to resume inside an RDB file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Keys {
     crc: String,
@@ -74,7 +73,7 @@ impl Position {
     }
 }
 
-/// The file, or none where nobody wants one.
+/// The position file, if one is used.
 pub(crate) struct PositionFile(Option<PathBuf>);
 
 impl PositionFile {
@@ -92,13 +91,13 @@ impl PositionFile {
         };
         match toml::from_str::<Position>(&text) {
             Ok(position) if (1..=FORMAT).contains(&position.format) => Ok(Some(Position { format: FORMAT, ..position })),
-            _ => Err(ToolError::new(format!("{} is not a position file of this version; remove it to begin anew", path.display()))),
+            _ => Err(ToolError::new(format!("{} is not a position file of this version; remove it to start over", path.display()))),
         }
     }
 
     pub(crate) fn save(&self, position: &Position) -> Result<(), ToolError> {
         let Some(path) = &self.0 else { return Ok(()) };
-        let text = toml::to_string(position).map_err(|error| ToolError::new(format!("a position cannot be written: {error}")))?;
+        let text = toml::to_string(position).map_err(|error| ToolError::new(format!("cannot encode the position: {error}")))?;
         let beside = beside(path);
         let written = fs::File::create(&beside).and_then(|mut file| {
             file.write_all(text.as_bytes())?;

@@ -1,4 +1,4 @@
-//! The files that a path stands for: a dump, an append-only file, or the folder of one with its manifest.
+//! Resolves a source path to its files: a single file, or a multi-part AOF directory or manifest.
 
 use crate::tools::ToolError;
 use std::fs::{self, File};
@@ -11,7 +11,7 @@ const FILE_BUFFER_BYTES: usize = 1024 * 1024;
 /// A manifest is a few lines.
 const MANIFEST_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Files to be read one after the other.
+/// The source files, in replay order.
 #[derive(Debug)]
 pub(crate) struct Parts {
     pub(crate) files: Vec<PathBuf>,
@@ -62,7 +62,7 @@ impl Parts {
         found.retain(|path| path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("manifest")));
         match found.len() {
             1 => Ok(found.remove(0)),
-            count => Err(ToolError::new(format!("{} holds {count} files *.manifest; name the file to import", folder.display()))),
+            count => Err(ToolError::new(format!("{} contains {count} *.manifest files; name the file to import", folder.display()))),
         }
     }
 
@@ -97,15 +97,15 @@ fn manifest_names(text: &[u8]) -> Result<Vec<String>, String> {
         }
         let number = value("seq").and_then(|text| text.parse().ok()).ok_or_else(|| wrong("seq is not a number"))?;
         match value("type") {
-            Some("b") if names.iter().any(|(increment, ..)| !increment) => return Err(wrong("a second base")),
+            Some("b") if names.iter().any(|(increment, ..)| !increment) => return Err(wrong("more than one base file")),
             Some("b") => names.push((false, number, name.to_owned())),
             Some("i") => names.push((true, number, name.to_owned())),
             Some("h") => {}
-            _ => return Err(wrong("the type is none of b, i and h")),
+            _ => return Err(wrong("type must be b, i or h")),
         }
     }
     names.sort();
-    if names.is_empty() { Err("it names no file".into()) } else { Ok(names.into_iter().map(|(.., name)| name).collect()) }
+    if names.is_empty() { Err("the manifest lists no files".into()) } else { Ok(names.into_iter().map(|(.., name)| name).collect()) }
 }
 
 pub(super) fn open(path: &Path) -> Result<BufReader<File>, ToolError> {
@@ -129,13 +129,13 @@ mod tests {
         let names = manifest_names(text).unwrap();
         assert_eq!(names, ["appendonly.aof.2.base.rdb", "appendonly.aof.3.incr.aof", "append only.aof.11.incr.aof"]);
         for (text, what) in [
-            (&b""[..], "it names no file"),
-            (b"file a seq 1 type h", "it names no file"),
+            (&b""[..], "the manifest lists no files"),
+            (b"file a seq 1 type h", "the manifest lists no files"),
             (b"file ../a seq 1 type b", "line 1: the file is not a plain name"),
             (b"\nseq 1 type b", "line 2: no file is named"),
             (b"file a seq x type b", "line 1: seq is not a number"),
-            (b"file a seq 1 type z", "line 1: the type is none of b, i and h"),
-            (b"file a seq 1 type b\nfile b seq 2 type b", "line 2: a second base"),
+            (b"file a seq 1 type z", "line 1: type must be b, i or h"),
+            (b"file a seq 1 type b\nfile b seq 2 type b", "line 2: more than one base file"),
             (b"file \"a seq 1 type b", "line 1: quotes do not match"),
         ] {
             assert_eq!(manifest_names(text).unwrap_err(), what);

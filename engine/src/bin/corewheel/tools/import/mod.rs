@@ -1,4 +1,4 @@
-//! `corewheel import`: what another server left in its files, or is holding right now, into a running server.
+//! `corewheel import`: loads RDB, AOF, CSV or JSON Lines files, or a live server's data, into a running server.
 
 pub(crate) mod checkpoint;
 pub(crate) mod commands;
@@ -41,15 +41,14 @@ const SAVE_EVERY: Duration = Duration::from_secs(1);
 /// Items between two looks at the clock.
 const ITEMS_PER_LOOK: u32 = 256;
 
-/// Bring the data of a Redis or Valkey server into this one: strings, lists, sets, sorted sets and hashes with their deadlines, from its
-/// files or as its replica.
+/// Import data from a file or from a running Redis or Valkey server.
 ///
-/// The target is a running server, so what is imported is as durable as what its clients write. An import that was interrupted goes on
-/// where it was when the same command is given again.
+/// Data is written through a client connection, so the target's durability setting applies. Run the same command again to resume an
+/// interrupted import.
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ImportOptions {
-    /// A dump (.rdb), an append-only file, the folder or manifest of one, or redis://HOST:PORT of a running server.
+    /// An RDB, AOF, CSV or JSON Lines file, an AOF directory or manifest, or redis://HOST:PORT.
     #[arg(value_name = "SOURCE")]
     source: OsString,
 
@@ -57,45 +56,45 @@ pub(crate) struct ImportOptions {
     #[arg(long, value_name = "HOST:PORT")]
     to: String,
 
-    /// What becomes of a key that the target has already. Append-only files and running servers need an empty target or `replace`.
+    /// How to treat keys that already exist. AOF files and live sources need an empty target or `replace`.
     #[arg(long, value_enum, default_value_t = Existing::Keep)]
     existing: Existing,
 
-    /// Stay with a running source after all has been copied, until a signal comes.
+    /// Keep replicating from a live source until interrupted.
     #[arg(long)]
     pub(super) follow: bool,
 
-    /// File whose first line is the target's password; or else the environment's COREWHEEL_TO_PASSWORD.
+    /// File containing the target's password (alternatively, set COREWHEEL_TO_PASSWORD).
     #[arg(long, value_name = "FILE")]
     to_password_file: Option<PathBuf>,
 
-    /// File whose first line is the source's password; or else the environment's COREWHEEL_FROM_PASSWORD.
+    /// File containing the source's password (alternatively, set COREWHEEL_FROM_PASSWORD).
     #[arg(long, value_name = "FILE")]
     from_password_file: Option<PathBuf>,
 
-    /// Where it is noted how far the import has come [default: beside the source, with .position at its end; none for a server].
+    /// File that records progress [default: SOURCE.position; none for a live source].
     #[arg(long, value_name = "FILE")]
     position: Option<PathBuf>,
 
-    /// Begin anew, whatever the position file says.
+    /// Ignore the position file and start over.
     #[arg(long)]
     pub(super) restart: bool,
 
-    /// Do not ask for every key again in the end.
+    /// Skip comparing the target with the source.
     #[arg(long)]
     pub(super) no_verify: bool,
 
-    /// Show no progress.
+    /// Hide the progress display.
     #[arg(long, short)]
     quiet: bool,
 }
 
-/// What becomes of keys that the target has already.
+/// How to treat keys that already exist in the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Existing {
-    /// They stay as they are.
+    /// Keep the existing value.
     Keep,
-    /// They are replaced.
+    /// Overwrite the existing value.
     Replace,
 }
 
@@ -104,8 +103,8 @@ const EXAMPLES: &str = "Examples:
   corewheel import /var/lib/redis/appendonlydir --to 127.0.0.1:6380 --existing replace
   corewheel import redis://10.0.0.5:6379 --to 127.0.0.1:6380 --follow
 
-Exit codes: 0 all is there; 1 it failed; 2 the command line is wrong; 3 done, but some things cannot be taken (the table says
-which); 4 stopped by a signal: give the same command to go on.";
+Exit codes: 0 success; 1 import or verification failed; 2 usage error; 3 finished, but some items were skipped (see the report);
+4 interrupted by a signal (run the same command to resume).";
 
 /// Runs `corewheel import`.
 pub(crate) fn run(options: ImportOptions) -> ExitCode {
@@ -152,20 +151,19 @@ fn begin(file: &PositionFile, options: &ImportOptions, parts: &Parts) -> Result<
     let shown = || file.path().unwrap_or(Path::new("")).display().to_string();
     let Some(found) = file.load()?.filter(|_| !options.restart) else { return Ok(Position::start(parts.identity.clone())) };
     if found.source != parts.identity {
-        return Err(ToolError::new(format!("{} belongs to other files, or these have changed since; begin anew with --restart", shown())));
+        return Err(ToolError::new(format!("{} does not match the source files; start over with --restart", shown())));
     }
     if found.unsure {
         return Err(ToolError::new(format!(
-            "the last import was cut off while commands were under way, and which of them were carried out cannot be known; \
-             empty the target and begin anew with --restart ({})",
+            "the previous import ended during command replay and cannot be resumed; empty the target and use --restart ({})",
             shown()
         )));
     }
-    eprintln!("going on at byte {} of file {}", found.at, found.part + 1);
+    eprintln!("resuming at offset {} of file {}", found.at, found.part + 1);
     Ok(found)
 }
 
-/// An import under way.
+/// An import in progress.
 pub(crate) struct Import {
     pub(super) pipeline: Pipeline,
     pub(super) position: Position,
@@ -187,7 +185,7 @@ pub(crate) struct Import {
     bytes_before: u64,
 }
 
-/// Whether to go on.
+/// The result of the periodic progress check.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Go {
     On,
@@ -383,7 +381,7 @@ impl Import {
             }
             Item::About { .. } | Item::Sizes { .. } => {}
             Item::Library(code) => self.pipeline.library(code, self.replace, tally)?,
-            Item::ModuleData => tally.skip("module data", "there are no modules here"),
+            Item::ModuleData => tally.skip("module data", "modules are not supported"),
             Item::Key(Entry { db, value: Value::Other(kind), .. }) => {
                 let counts = tally.db(db);
                 (counts.read, counts.skipped) = (counts.read + 1, counts.skipped + 1);
@@ -428,7 +426,7 @@ impl Import {
     pub(super) fn begin_commands(&mut self) -> Result<(), ToolError> {
         if self.occupied && !self.replace {
             return Err(ToolError::usage(
-                "the target holds keys, and commands cannot keep what is there: empty it, or say --existing replace",
+                "the target is not empty and replayed commands may overwrite its keys; empty it or pass --existing replace",
             ));
         }
         if !self.live {
@@ -447,14 +445,14 @@ impl Import {
     /// The last file may end in the middle of a command or a transaction: its server was killed. Redis ignores that too.
     fn end_of_commands(&mut self, left: usize, abandoned: usize, last: bool) -> Result<(), ToolError> {
         if left > 0 && !last {
-            return Err(ToolError::new(format!("ends inside of a command, {left} bytes of which are there")));
+            return Err(ToolError::new(format!("truncated {left} bytes into a command")));
         }
         let tally = &mut self.position.tally;
         if left > 0 {
-            tally.skip("command cut at the end of the file", "its server ended while it wrote it");
+            tally.skip("truncated command", "the file ends inside it");
         }
         for _ in 0..abandoned {
-            tally.skip("command of an unfinished transaction", "its server ended before EXEC");
+            tally.skip("command of an unfinished transaction", "the file ends before EXEC");
         }
         Ok(())
     }
@@ -486,7 +484,7 @@ impl Import {
         print!("{}", self.position.tally.text());
         if !whole {
             let path = self.file.path().unwrap_or(Path::new("")).display().to_string();
-            println!("stopped; how far it came is noted in {path}");
+            println!("interrupted; progress is saved in {path}");
             return Ok(Outcome::Stopped);
         }
         self.print_verification(verified)?;

@@ -1,5 +1,4 @@
-//! Requests to the target without waiting for each reply: a few batches are under way, and every reply is matched with what was
-//! asked. Memory is bounded by the batches and the one largest request.
+//! Pipelines requests to the target and matches each reply to its request. Memory is bounded by a few batches plus the largest request.
 
 use super::report::Tally;
 use crate::tools::ToolError;
@@ -17,7 +16,7 @@ const BATCHES_MAX: usize = 4;
 /// What is kept of a refusal for the table.
 const REASON_CHARS_MAX: usize = 80;
 
-/// What a reply answers.
+/// A request that awaits its reply.
 #[derive(Debug)]
 pub(crate) enum Sent {
     /// The database of the requests behind it.
@@ -32,7 +31,7 @@ pub(crate) enum Sent {
     Command { db: u32, name: Vec<u8> },
 }
 
-/// A connection to the target, and what is under way on it.
+/// The connection to the target and its requests in flight.
 pub(crate) struct Pipeline {
     peer: Peer,
     gathered: Vec<u8>,

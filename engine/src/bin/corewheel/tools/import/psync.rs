@@ -1,7 +1,6 @@
-//! A running source, as one of its replicas: its keys as they are at one moment, then every command from there on.
+//! Imports from a running server as its replica: a snapshot, then the command stream.
 //!
-//! The source holds back what we have not read yet and, as with any replica, ends the connection if that grows beyond its
-//! `client-output-buffer-limit replica`.
+//! The source disconnects an importer that falls behind by more than `client-output-buffer-limit replica`.
 
 use super::checkpoint::{Position, PositionFile};
 use super::commands::Commands;
@@ -24,7 +23,7 @@ const ACKNOWLEDGE_EVERY: Duration = Duration::from_secs(1);
 /// How often a key that differs or keeps changing is compared.
 const ROUNDS: usize = 3;
 
-/// Imports from `address` until it is caught up, or with `--follow` until a signal comes.
+/// Imports from `address` until it is caught up, or with `--follow` until interrupted.
 pub(crate) fn run(
     options: &ImportOptions,
     address: &Address,
@@ -36,12 +35,11 @@ pub(crate) fn run(
     let place = format!("redis://{address}");
     let resumed = match found {
         Some(found) if found.source.split(' ').next() != Some(&place) => {
-            return Err(ToolError::new("the position file belongs to another source; begin anew with --restart"));
+            return Err(ToolError::new("the position file belongs to another source; start over with --restart"));
         }
         Some(found) if found.unsure => {
             return Err(ToolError::new(
-                "the last import was cut off while commands were under way, and which of them were carried out cannot be known; \
-                 empty the target and begin anew with --restart",
+                "the previous import ended during command replay and cannot be resumed; empty the target and use --restart",
             ));
         }
         found => found,
@@ -53,7 +51,7 @@ pub(crate) fn run(
     let mut import = Import::connect(options, stop, file, position, None)?;
     if import.occupied && !continues && !import.replace {
         return Err(ToolError::usage(
-            "the target holds keys, and what a running server does cannot keep them: empty it, or say --existing replace",
+            "the target is not empty and replicated commands may overwrite its keys; empty it or pass --existing replace",
         ));
     }
     // An earlier run restored all expiry times when it stopped.
@@ -80,7 +78,7 @@ pub(crate) fn run(
 fn stopped(import: &Import) -> Outcome {
     import.progress.end();
     print!("{}", import.position.tally.text());
-    println!("stopped before every key was read; begin anew");
+    println!("interrupted during the snapshot; the import must start over");
     Outcome::Stopped
 }
 
@@ -101,7 +99,7 @@ fn begin(import: &mut Import, mut master: Peer, place: &str) -> Result<Option<Re
         ["+CONTINUE", id] => import.position.source = format!("{place} {id}"),
         ["+FULLRESYNC", id, offset] => {
             if from.is_some() && !import.replace {
-                return Err(ToolError::new("the source cannot go on from where the last import was; begin anew with --restart"));
+                return Err(ToolError::new("the source's backlog no longer covers the saved position; start over with --restart"));
             }
             let offset = offset.parse().map_err(|_| master.nonsense())?;
             import.position.db = 0;
@@ -119,7 +117,8 @@ fn begin(import: &mut Import, mut master: Peer, place: &str) -> Result<Option<Re
 /// The source's keys as they were at one moment. False if it was stopped meanwhile.
 fn read_keys(import: &mut Import, master: &mut Peer) -> Result<bool, ToolError> {
     let head = master.spoken_line()?;
-    let mut reader = Reader::begin(&mut master.input).map_err(|error| ToolError::new(format!("the source's keys: {error}")))?;
+    let mut reader =
+        Reader::begin(&mut master.input).map_err(|error| ToolError::new(format!("cannot read the source's snapshot: {error}")))?;
     if !import.keys(&mut reader)? {
         return Ok(false);
     }
@@ -128,7 +127,7 @@ fn read_keys(import: &mut Import, master: &mut Peer) -> Result<bool, ToolError> 
     Ok(true)
 }
 
-/// The source's commands on their way to the target.
+/// Replays and verifies the source's command stream.
 struct Live<'a> {
     import: &'a mut Import,
     /// A second connection to the source, for questions.
@@ -154,7 +153,7 @@ impl Live<'_> {
             whole = self.verify()?;
         }
         if whole && options.follow && self.import.verification.summary().is_ok() {
-            eprintln!("caught up at offset {}; following until a signal comes", self.import.position.at);
+            eprintln!("caught up at offset {}; following until interrupted", self.import.position.at);
             self.reach(u64::MAX)?;
         }
         self.import.pause()?;
@@ -163,7 +162,7 @@ impl Live<'_> {
         self.import.progress.end();
         print!("{}", self.import.position.tally.text());
         if !whole {
-            println!("stopped before it was caught up");
+            println!("interrupted before catching up");
             return Ok(Outcome::Stopped);
         }
         self.import.print_verification(!options.no_verify)?;
@@ -221,7 +220,7 @@ impl Live<'_> {
             // Nobody waits longer for what was gathered.
             Next::Quiet => import.pipeline.drain(&mut import.position.tally)?,
             Next::End(_) => {
-                return Err(ToolError::new("the source closed the connection; were we too slow for its client-output-buffer-limit?"));
+                return Err(ToolError::new("the source closed the connection; check its log and client-output-buffer-limit"));
             }
         }
         if self.acknowledged.elapsed() >= ACKNOWLEDGE_EVERY {

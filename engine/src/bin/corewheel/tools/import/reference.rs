@@ -53,10 +53,13 @@ impl Reference {
     /// The sampled keys of a database, including overdue ones.
     pub(super) fn keys(&self, db: u32) -> Vec<Vec<u8>> {
         let (mut keys, mut cursor) = (Vec::new(), Cursor(0));
-while let Some(db) = self.db(db) {
-cursor = self.shard.scan(db, cursor, 1000, 0, &mut |found| keys.push(found.key.to_vec()));
-if cursor == Cursor(0) { break; } }
-keys
+        while let Some(db) = self.db(db) {
+            cursor = self.shard.scan(db, cursor, 1000, 0, &mut |found| keys.push(found.key.to_vec()));
+            if cursor == Cursor(0) {
+                break;
+            }
+        }
+        keys
     }
 
     pub(super) fn contains(&self, db: u32, key: &[u8]) -> bool {

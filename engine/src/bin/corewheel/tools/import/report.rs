@@ -1,4 +1,4 @@
-//! What was read, what became of it, and what was left out for which reason: the report at the end, and a part of the position file.
+//! Counts of imported and skipped items, for the final report and the position file.
 
 use serde::{Deserialize, Serialize};
 use std::fmt::Write;
@@ -24,7 +24,7 @@ pub(crate) struct DbTally {
     pub(crate) commands: u64,
 }
 
-/// Something that was left out, so many times.
+/// Items skipped for one reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Skipped {
     pub(crate) what: String,
@@ -41,7 +41,7 @@ pub(crate) struct LibraryTally {
     pub(crate) kept: u64,
 }
 
-/// All counts of a move.
+/// All counts of an import.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tally {
     #[serde(default)]
