@@ -200,6 +200,8 @@ def case_durable(place):
             source.call("CONFIG", "SET", "rdb-key-save-delay", 3000)
             with ours.client() as target:
                 target.call("REPLICAOF", "NO", "ONE")
+                # Only an empty replica applies a snapshot without validating it first.
+                target.call("FLUSHALL")
                 follow(target, leader)
                 until("half of it is here", lambda: refused(target, "GET", "written").startswith(b"-LOADING"))
             ours.kill()

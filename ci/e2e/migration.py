@@ -1,0 +1,231 @@
+"""Data moves between Corewheel and Redis 7, Redis 8 and Valkey 9 without changing. The real servers supply the expected state."""
+
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from judge import resp
+from judge.cases import run_cases
+from judge.server import Server
+
+PROGRAM = os.environ["COREWHEEL"]
+PEERS = {"redis-7.0": os.environ["REDIS7_SERVER"], "redis-8.8": os.environ["REDIS8_SERVER"], "valkey-9.1": os.environ["VALKEY_SERVER"]}
+LATER = int(time.time() * 1000) + 1_200_000
+# Servers disagree on the listpack encoding of a string of this length.
+BOUNDARY = "x" * 16378
+READERS = {b"string": "GET", b"list": "LRANGE 0 -1", b"set": "SORT_RO ALPHA", b"hash": "HGETALL", b"zset": "ZRANGE 0 -1 WITHSCORES",
+           b"stream": "XRANGE - +"}
+
+
+def peer(name: str, *flags: str) -> Server:
+    return Server(PEERS[name], extra=["--repl-diskless-sync-delay", "0", *flags])
+
+
+def run(server: Server, script: str) -> Any:
+    """Runs commands separated by semicolons and returns the last reply."""
+    with server.client() as client:
+        for line in script.split(";"):
+            reply = client.call(*line.split())
+            assert not isinstance(reply, resp.Error), (line[:80], reply)
+    return reply
+
+
+def tool(*arguments: object, code: int = 0) -> str:
+    done = subprocess.run([PROGRAM, *map(str, arguments)], capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == code, (arguments, done.returncode, done.stdout, done.stderr)
+    return done.stdout + done.stderr
+
+
+def url(server: Server) -> str:
+    return f"redis://127.0.0.1:{server.port}"
+
+
+def until(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 30
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out at line {condition.__code__.co_firstlineno}"
+        time.sleep(0.02)
+
+
+def await_info(server: Server, text: str) -> None:
+    until(lambda: text in run(server, "INFO").decode())
+
+
+def settle(primary: Server, replica: Server, db: int = 0) -> None:
+    await_info(replica, "master_link_status:up")
+    marker = str(time.monotonic_ns())
+    run(primary, f"SELECT {db}; MSET {{a}}marker {marker} {{b}}marker {marker}")
+    until(lambda: run(replica, f"SELECT {db}; MGET {{a}}marker {{b}}marker") == [marker.encode()] * 2)
+
+
+def state(server: Server) -> dict[tuple[int, bytes], Any]:
+    await_info(server, "\nloading:0")
+    found = {}
+    with server.client() as client:
+        client.call("HELLO", 3)
+        for db in (0, 3):
+            client.call("SELECT", db)
+            for key in client.call("KEYS", "*"):
+                kind = client.call("TYPE", key)
+                command, *rest = READERS[kind].split()
+                value = [client.call(command, key, *rest), client.call("PEXPIRETIME", key)]
+                if key.startswith(b"timed"):
+                    value.append(client.call("HPEXPIRETIME", key, "FIELDS", len(value[0]), *sorted(value[0])))
+                if kind == b"stream":
+                    about = client.call("XINFO", "STREAM", key)
+                    value += [about[name] for name in (b"last-generated-id", b"entries-added", b"max-deleted-entry-id")]
+                    value += [client.call("XPENDING", key, group[b"name"]) for group in client.call("XINFO", "GROUPS", key)]
+                found[db, key] = value
+    return found
+
+
+def same(expected: Server, actual: Server) -> None:
+    a, b = state(expected), state(actual)
+    differing = {key: (str(a.get(key))[-150:], str(b.get(key))[-150:]) for key in a.keys() | b.keys() if a.get(key) != b.get(key)}
+    assert a and not differing, (expected.words[0], actual.words[0], differing)
+
+
+def fill(server: Server, name: str) -> None:
+    run(server, f"SET s =1+1 PXAT {LATER}; RPUSH l a {BOUNDARY}; SADD set 1 b; ZADD z 0.30000000000000004 a -inf b; HSET h f 007; "
+        f"XADD x 1-1 f {BOUNDARY} {BOUNDARY} y; XADD x 2-1 f v; XGROUP CREATE x g 0; XREADGROUP GROUP g c STREAMS x >; XDEL x 2-1")
+    run(server, ";".join(f"XADD long {n}-1 f {BOUNDARY if n % 20 == 0 else 'y' * 9000}" for n in range(1, 45)))
+    if name != "redis-7.0":
+        run(server, f"HSET timed a 1 b 2; HPEXPIREAT timed {LATER} FIELDS 1 a")
+
+
+def case_aof(ours: Server) -> None:
+    """Expiry times in the past are renewed by later commands."""
+    script = (f"SET a v PXAT 5000; PEXPIREAT a {LATER} GT; SET b v EXAT 5; RENAME b c; PERSIST c; SET n 5 PXAT 5000; INCR n; "
+              "HSET h a 1; PEXPIREAT h 5000; MULTI; HSET h b 2; COPY h h2 DB 3; PERSIST h; EXEC; SET m v PXAT 5000; MOVE m 3; "
+              f"SET far v PXAT 9000000000000; PEXPIREAT far {LATER} LT; PEXPIREAT far 7 GT; "
+              f"HSET timed a 1 b 2 c 3; HPEXPIREAT timed 5000 FIELDS 2 a b; HPEXPIREAT timed {LATER} GT FIELDS 2 a c; SELECT 3; PERSIST m")
+    for name in ("redis-8.8", "valkey-9.1"):
+        reference, path = peer(name, "--appendonly", "yes"), Path(ours.folder.name, "appendonly.aof")
+        path.write_bytes(b"".join(resp.encode(line.split()) for line in script.split(";")))
+        shutil.copy(path, reference.folder.name)
+        run(ours, "FLUSHALL")
+        assert "verified: 6 keys\n" in tool("import", path, "--to", url(ours))
+        with reference:
+            same(reference, ours)
+
+
+def case_inbound(ours: Server) -> None:
+    for name in PEERS:
+        with peer(name, "--appendonly", "yes") as source:
+            fill(source, name)
+            run(source, "SAVE; BGREWRITEAOF")
+            await_info(source, "aof_rewrite_in_progress:0")
+            for origin in (f"{source.folder.name}/dump.rdb", f"{source.folder.name}/appendonlydir", url(source)):
+                run(ours, "FLUSHALL")
+                assert f"verified: {run(source, 'DBSIZE')} keys\n" in tool("import", origin, "--to", url(ours))
+                same(source, ours)
+            run(ours, f"REPLICAOF 127.0.0.1 {source.port}")
+            settle(source, ours)
+            same(source, ours)
+            run(ours, "REPLICAOF NO ONE; DEL x")
+            run(source, f"MIGRATE 127.0.0.1 {ours.port} x 0 9000 COPY")
+            same(source, ours)
+
+
+def case_outbound(ours: Server) -> None:
+    for name in PEERS:
+        run(ours, "FLUSHALL")
+        fill(ours, name)
+        target = peer(name)
+        tool("export", "rdb", f"{target.folder.name}/dump.rdb", "--from", url(ours), "--target", name)
+        with target:
+            same(ours, target)
+            run(target, f"FLUSHALL; REPLICAOF 127.0.0.1 {ours.port}")
+            settle(ours, target)
+            run(ours, "COPY x copied")
+            settle(ours, target)
+            same(ours, target)
+
+
+def case_chained_replica(ours: Server) -> None:
+    """A replica forwards its primary's stream without a SELECT. A lagging or resumed importer must not lose renewed keys."""
+    with peer("redis-7.0") as primary, peer("redis-7.0", "--replicaof", "127.0.0.1", str(primary.port)) as middle:
+        settle(primary, middle, 3)
+        run(ours, f"REPLICAOF 127.0.0.1 {middle.port}")
+        settle(primary, ours, 3)
+        same(primary, ours)
+        run(ours, "REPLICAOF NO ONE; FLUSHALL")
+        command = ["import", url(middle), "--to", url(ours), "--quiet", "--position", f"{middle.folder.name}/position"]
+        with subprocess.Popen([PROGRAM, *command, "--follow"], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE) as importer:
+            try:
+                assert importer.stderr and b"caught up" in importer.stderr.readline()
+                importer.send_signal(signal.SIGSTOP)
+                run(primary, f"SELECT 3; MULTI; SET k v PX 200; PEXPIREAT k {LATER}; EXEC; PFADD p a; PFCOUNT p; DEL p; SET end 1")
+                time.sleep(0.3)
+                importer.send_signal(signal.SIGCONT)
+                until(lambda: run(ours, "SELECT 3; GET end"))
+            finally:
+                importer.send_signal(signal.SIGCONT)
+                importer.terminate()
+            assert importer.wait() == 0
+        same(primary, ours)
+        run(ours, "SELECT 3; PEXPIREAT k 1")
+        tool(*command)
+        same(primary, ours)
+
+
+def case_verification(ours: Server) -> None:
+    """The target rejects a write, so its value ends up wrong."""
+    path = Path(ours.folder.name, "rejected.aof")
+    path.write_bytes(resp.encode(["SET", "k", "v"]) + resp.encode(["APPEND", "k", "w"]))
+    with peer("redis-7.0", "--rename-command", "APPEND", "") as target:
+        assert "k: wrong value" in tool("import", path, "--to", url(target), code=1)
+
+
+def case_redis8_types(ours: Server) -> None:
+    with peer("redis-8.8", "--appendonly", "yes") as source:
+        run(source, "FLUSHALL; ARSET sparse 0 text 1 3.5; ARINSERT other a; XADD x 1-1 f v; XADD x IDMP producer id * f v; "
+            "XGROUP CREATE x g 0; XREADGROUP GROUP g c STREAMS x >; XNACK x g FAIL IDS 1 1-1; SAVE")
+        for origin, message in (("dump.rdb", 'array, key "sparse"'), ("appendonlydir", "command ARSET")):
+            run(ours, "FLUSHALL")
+            assert message in tool("import", Path(source.folder.name, origin), "--to", url(ours), code=3)
+            assert run(ours, "XLEN x") == run(ours, "XPENDING x g")[0] == 2
+        assert 'array, key "sparse"' in tool("export", "jsonl", Path(source.folder.name, "out"), "--from", url(source), code=3)
+
+
+def case_unreadable_primary(ours: Server) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(30)
+        run(ours, f"FLUSHALL; SET mine 1; REPLICAOF 127.0.0.1 {listener.getsockname()[1]}")
+        with listener.accept()[0] as link:
+            while b"PSYNC" not in link.recv(4096):
+                link.sendall(b"+OK\r\n")
+            link.sendall(b"+FULLRESYNC id 0\r\n$99\r\nREDIS0014\x00\x01k\x01v\x63\x06future")
+            await_info(ours, 'key "future" in database 0, RDB type 99')
+    assert run(ours, "GET mine; REPLICAOF NO ONE; KEYS *") == [b"mine"]
+
+
+def case_text(ours: Server) -> None:
+    run(ours, "FLUSHALL")
+    fill(ours, "corewheel")
+    with ours.client() as client:
+        client.call("MSET", b"\xf8", b"\xfb\x00", "", "", "@SUM(1)", "-5", " spaced ", 'a,"b"\r\nc')
+    before = state(ours)
+    for form, flags in (("csv", ["--dump-column"]), ("jsonl", [])):
+        path = Path(ours.folder.name, f"KEYS.{form.upper()}")
+        tool("export", form, path, "--from", url(ours), *flags)
+        assert path.stat().st_mode & 0o077 == 0
+        run(ours, "FLUSHALL")
+        tool("import", path, "--to", url(ours))
+        assert state(ours) == before, form
+
+
+if __name__ == "__main__":
+    CASES = [case_aof, case_inbound, case_outbound, case_chained_replica, case_verification, case_redis8_types, case_unreadable_primary,
+             case_text]
+    with Server([PROGRAM, "server"]) as corewheel:
+        sys.exit(run_cases("migration", CASES, sys.argv[1:], corewheel))
