@@ -1,4 +1,4 @@
-//! A value in the commands that make it: for replicas, and for servers that data is taken to.
+//! Rewrites a value as commands that rebuild it, for replicas and migration targets.
 
 use super::View;
 use crate::key::{Db, Key};
