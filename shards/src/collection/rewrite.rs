@@ -89,9 +89,9 @@ fn remake_collection(view: &View<'_>, kind: Kind, key: &[u8], say: &mut dyn FnMu
     piece.end(name, key, say);
 }
 
-/// The elements of one command.
+/// The elements buffered for one command.
 struct Piece {
-    /// Lengths of the words in `bytes`.
+    /// Lengths of the arguments in `bytes`.
     words: Vec<usize>,
     bytes: Vec<u8>,
 }
