@@ -8,7 +8,6 @@ use crate::auth::Caller;
 use crate::auth::audit::events::record_script_call;
 use crate::auth::audit::is_told;
 use crate::commands::{debug_in_script, tell_time};
-use crate::exec::blocking::may_wait;
 use crate::exec::executor::{OUT_OF_MEMORY, TOO_FEW_REPLICAS};
 use crate::mesh::slot_map::CoreId;
 use crate::psync::replica::state::READ_ONLY;
@@ -20,10 +19,10 @@ use crate::txn::multi::{Image, Pause, Progress, reaches_far, seen_of};
 use crate::txn::shard_transfer::TransferredShard;
 use netio::Kernel;
 use scripts::{Answer, Call, Digest, Function, Host, Level, Library, Pulse, Restore, Runtime, Script, Step};
-use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Resolved, Spread, errors, keys_of, resolve};
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Resolved, Spread, keys_of, resolve, validate};
 use shards::wal::Lsn;
 use shards::wire::{Args, Proto, Reply, Span};
-use shards::{Db, Slot, number};
+use shards::{Db, Slot};
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -345,9 +344,6 @@ impl<K: Kernel> Core<K> {
     fn run_script_with(&mut self, runtime: &mut Runtime, progress: &mut Progress, request: &Request) -> Pause {
         let args = request.args();
         let name = COMMANDS_BY_NUMBER[usize::from(request.command)].name;
-        if name.starts_with("fcall") {
-            self.look_at_libraries(runtime);
-        }
         let Progress { transaction, replies, now, until, loans, footing, run, .. } = progress;
         footing.db.get_or_insert(request.db);
         let (run, footing_flags) = (run.take(), footing.flags);
@@ -370,9 +366,8 @@ impl<K: Kernel> Core<K> {
         let reply_from = reply.len();
         let step = match run {
             Some(run) => run.resume(&mut host, reply),
-            None => match host.core.script_of(runtime, name, args.get(1)) {
-                Ok(named) => {
-                    let count = number::parse_u64(args.get(2)).expect("whoever took the request has looked") as usize;
+            None => match host.core.resolve_script(runtime, request) {
+                Ok((named, count)) => {
                     let words: Vec<&[u8]> = args.iter_from(3).collect();
                     let (keys, args) = words.split_at(count);
                     let call = Call { keys, args, resp3: host.proto_is_3 };
@@ -412,20 +407,30 @@ impl<K: Kernel> Core<K> {
         Pause::Done
     }
 
-    /// What a request names.
-    fn script_of(&mut self, runtime: &mut Runtime, command: &str, named: &[u8]) -> Result<Named, String> {
-        if command.starts_with("fcall") {
-            return runtime.function(named).map(Named::Function).ok_or_else(|| "ERR Function not found".to_owned());
+    /// Validates a request and returns the script or function to run, with its number of keys. Every context goes through here.
+    fn resolve_script(&mut self, runtime: &mut Runtime, request: &Request) -> Result<(Named, usize), String> {
+        let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
+        let (name, key_count) = (args.get(1), validate::script_key_count(command, args));
+        if command.name.starts_with("fcall") {
+            self.look_at_libraries(runtime);
+            let function = runtime.function(name).ok_or("ERR Function not found")?;
+            let key_count = key_count?;
+            if command.name.ends_with("_ro") && !function.flags().no_writes {
+                return Err("ERR Can not execute a script with write flag using *_ro command.".to_owned());
+            }
+            return Ok((Named::Function(function), key_count));
         }
-        if !command.starts_with("evalsha") {
-            return self.learn_script_with(runtime, named, false).map(Named::Script);
-        }
-        self.scripts.heed_flushes(runtime, &self.shared.scripts);
-        if let Some(script) = runtime.find(named) {
-            return Ok(Named::Script(script));
-        }
-        let text = self.shared.scripts.get(named).ok_or("NOSCRIPT No matching script. Please use EVAL.")?;
-        runtime.script(&text).map(Named::Script)
+        let key_count = key_count?;
+        let script = if command.name.starts_with("evalsha") {
+            self.scripts.heed_flushes(runtime, &self.shared.scripts);
+            match runtime.find(name) {
+                Some(script) => script,
+                None => runtime.script(&self.shared.scripts.get(name).ok_or("NOSCRIPT No matching script. Please use EVAL.")?)?,
+            }
+        } else {
+            self.learn_script_with(runtime, name, false)?
+        };
+        Ok((Named::Script(script), key_count))
     }
 }
 
@@ -564,10 +569,6 @@ impl<K: Kernel> ScriptHost<'_, K> {
         if flags.has(Flags::WRITE) && !self.footing.has_written && self.core.lacks_replicas() {
             return Err("NOREPLICAS Not enough good replicas to write.".into());
         }
-        if command.name.starts_with("xread") && may_wait(command, request.args()) {
-            let name = String::from_utf8_lossy(request.args().get(0));
-            return Err(format!("ERR {name} command is not allowed with BLOCK option from scripts").into());
-        }
         if let Some(caller) = self.caller
             && let Some(why) = self.core.denial_in_script(caller, request)
         {
@@ -653,14 +654,14 @@ impl<K: Kernel> ScriptHost<'_, K> {
         let args = request.args();
         let mut reply = Reply::new(out, request.proto);
         match name {
-            "ping" if args.len() == 1 => reply.status("PONG"),
-            "ping" | "echo" => reply.bulk(args.get(1)),
+            "ping" | "echo" => self.core.serve_script(request, out),
             // Its entries all have the same clock, but who waits in a loop must see the time pass.
             "time" => tell_time(self.core.kernel.precise_now(), &mut reply),
             "select" => {
                 let settings = &self.core.executor.settings;
                 match settings.db_meant(args.get(1)) {
-                    None => reply.error(errors::DB_OUT_OF_RANGE),
+                    // The regular handler reports the error.
+                    None => self.core.serve_script(request, out),
                     found => {
                         self.footing.db = found;
                         reply.ok();

@@ -19,7 +19,7 @@ use crate::psync::primary::{Effects, PsyncMessage};
 use crate::runtime::core::Core;
 use crate::txn::locks::{DbKey, LockOutcome, Replacement, Request, TxnId, Waiter};
 use crate::txn::multi::reaches_far;
-use crate::txn::split::{Portion, join};
+use crate::txn::split::{Portion, cut_at_first_error, join};
 use netio::{Kernel, MonotonicNs};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, sort};
 use shards::wal::Lsn;
@@ -285,6 +285,8 @@ impl<K: Kernel> Core<K> {
         if command.spread == Spread::Everywhere {
             return self.run_on_all(request, loans, now, out);
         }
+        let cut = cut_at_first_error(request);
+        let request = cut.as_ref().unwrap_or(request);
         let portions = Portion::all(request, self.placement, self.executor.settings.db_count);
         let others = if reaches_far(request) { self.records_reached(request, &portions, loans, now) } else { Vec::new() };
         if portions.len() <= 1 && others.is_empty() {

@@ -2,7 +2,8 @@
 
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::txn::locks::{DbKey, Request};
-use shards::command::{COMMANDS_BY_NUMBER, Command, Keys, Spread, keys_of};
+use shards::command::streams::cut_at_refused;
+use shards::command::{COMMANDS_BY_NUMBER, Command, Keys, Spread, keys_of, validate};
 use shards::wire::{Proto, Reply};
 use shards::{Db, EntryId};
 use std::collections::HashSet;
@@ -27,8 +28,13 @@ impl Portion {
     /// The portions of a command on keys, by core.
     pub(crate) fn all(request: &Request, placement: SlotMap, db_count: u16) -> Vec<Portion> {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let mut keys = keys_with_db(command, request, db_count);
+        if validate::check(command, request.args(), db_count).is_err() {
+            // A malformed request is not split. The owner of its first key rejects it.
+            keys.truncate(1);
+        }
         let mut portions: Vec<Portion> = Vec::new();
-        for (position, (db, key)) in keys_with_db(command, request, db_count).into_iter().enumerate() {
+        for (position, (db, key)) in keys.into_iter().enumerate() {
             let core = placement.core_of(shards::Slot::of(&key));
             let index = match portions.binary_search_by_key(&core, |portion| portion.core) {
                 Ok(index) => index,
@@ -66,6 +72,12 @@ impl Portion {
         });
         Request { no_touch, ..Request::of(command, db, proto, std::iter::once(args.get(0)).chain(words)) }
     }
+}
+
+/// An `XREAD` without the streams after its first invalid ID, so that its parts report the same error as a single shard would.
+pub(crate) fn cut_at_first_error(request: &Request) -> Option<Request> {
+    let args = cut_at_refused(request.args())?;
+    Some(Request { no_touch: request.no_touch, ..Request::of(request.command, request.db, request.proto, args.into_iter()) })
 }
 
 /// Leaves the first of each.
@@ -169,16 +181,10 @@ fn is_behind(asked: &[u8], entry: Option<EntryId>) -> bool {
 fn keys_with_db(command: &Command, request: &Request, db_count: u16) -> Vec<(Db, Vec<u8>)> {
     let args = request.args();
     let mut keys: Vec<(Db, Vec<u8>)> = keys_of(command, args).map(|index| (request.db, args.get(index).to_vec())).collect();
-    if command.name == "copy" {
-        let words: Vec<&[u8]> = args.iter_from(3).collect();
-        for pair in words.windows(2) {
-            if pair[0].eq_ignore_ascii_case(b"db")
-                && let Some(db) =
-                    shards::number::parse_u64(pair[1]).and_then(|number| u16::try_from(number).ok()).filter(|number| *number < db_count)
-            {
-                keys[1].0 = Db(db);
-            }
-        }
+    if command.name == "copy"
+        && let Ok(Some(db)) = validate::target_db(command, args, db_count)
+    {
+        keys[1].0 = db;
     }
     keys
 }

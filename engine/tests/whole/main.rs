@@ -6,6 +6,8 @@ mod access;
 mod blocked;
 /// What clients may make the server hold.
 mod bounds;
+/// Malformed commands in every execution context.
+mod command_fuzz;
 /// What the log promises, by level.
 mod durable;
 /// What clients may do while this server follows another.

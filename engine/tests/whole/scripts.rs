@@ -448,10 +448,7 @@ fn a_script_that_says_what_it_needs_is_taken_at_its_word() {
     let refused = "-OOM command not allowed when used memory > 'maxmemory'.";
     check(&[
         (&["XREAD", "BLOCK", "1", "STREAMS", "s", "$"], "nil[]"),
-        (
-            &["EVAL", "return redis.pcall('XREAD', 'BLOCK', 0, 'STREAMS', KEYS[1], '$')", "1", "s"],
-            "-ERR XREAD command is not allowed with BLOCK option from scripts",
-        ),
+        (&["EVAL", "return redis.pcall('XREAD', 'BLOCK', 0, 'STREAMS', KEYS[1], '$')", "1", "s"], "nil"),
         (&["EVAL_RO", "return redis.pcall('PUBLISH', 'c', 'm')", "0"], "-ERR Write commands are not allowed from read-only scripts."),
         (&["EVAL", "return {big_number = '1\\r\\n2'}", "0"], "\"1  2\""),
         (&["MSET", "c", "1", "d", "1", "e", "1", "f", "1", "g", "1", "h", "1", "i", "1", "j", "1", "k", "1", "l", "1"], "+OK"),

@@ -4,6 +4,8 @@
 pub const SYNTAX: &str = "ERR syntax error";
 /// A number was expected, or it does not fit 64 bits.
 pub const NOT_INTEGER: &str = "ERR value is not an integer or out of range";
+/// The integer does not fit in 32 bits.
+pub const NOT_INT32: &str = "ERR value is out of range, value must between -2147483648 and 2147483647";
 /// A count was expected that is not negative.
 pub const NOT_POSITIVE: &str = "ERR value is out of range, must be positive";
 /// A fraction was expected.

@@ -1,5 +1,6 @@
 //! Commands on keys, whatever they hold.
 
+use super::validate::CopyOptions;
 use super::{Call, errors};
 use crate::key::{Db, Key};
 use crate::shard::{Kind, Shard};
@@ -108,29 +109,16 @@ fn carry(shard: &mut Shard, source: (Db, &Key<'_>), target: (Db, &Key<'_>), now:
 
 /// `COPY source destination [DB destination-db] [REPLACE]`
 pub fn copy(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let mut target_db = call.db;
-    let mut existing = Existing::Respect;
-    let mut index = 3;
-    while index < call.args.len() {
-        if call.arg_is(index, "REPLACE") {
-            existing = Existing::Replace;
-        } else if call.arg_is(index, "DB") && index + 1 < call.args.len() {
-            index += 1;
-            match call.db_at(shard, index) {
-                Some(db) => target_db = db,
-                None => return,
-            }
-        } else {
-            return call.reply.error(errors::SYNTAX);
-        }
-        index += 1;
-    }
+    let (target_db, replace) = match CopyOptions::parse(call.args, shard.db_count()) {
+        Ok(options) => (options.db.unwrap_or(call.db), options.replace),
+        Err(error) => return call.reply.error(error),
+    };
     let (source, target) = (call.key_at(shard, 1), call.key_at(shard, 2));
     if call.db == target_db && source.bytes == target.bytes {
         return call.reply.error(errors::SAME_OBJECT);
     }
     let absent = shard.look(call.db, &source, call.now).is_none();
-    if absent || (existing == Existing::Respect && shard.peek(target_db, &target, call.now).is_some()) {
+    if absent || (!replace && shard.peek(target_db, &target, call.now).is_some()) {
         return call.reply.integer(0);
     }
     if !shard.is_portable(call.db, &source, call.now) {

@@ -31,6 +31,7 @@ pub mod streams;
 pub mod strings;
 pub mod syntax;
 pub mod table;
+pub mod validate;
 
 #[doc(hidden)]
 pub use crate::compat::in_command::*;
@@ -106,7 +107,7 @@ impl<'a> Call<'a, '_> {
         let number = self.integer_at_or(index, error.unwrap_or(errors::NOT_INTEGER))?;
         let small = i32::try_from(number).ok();
         if small.is_none() {
-            self.reply.error(error.unwrap_or("ERR value is out of range, value must between -2147483648 and 2147483647"));
+            self.reply.error(error.unwrap_or(errors::NOT_INT32));
         }
         small
     }
@@ -149,11 +150,7 @@ impl<'a> Call<'a, '_> {
 
     /// The database whose number is the argument at `index`; answers the error and gives `None` if there is none.
     pub fn db_at(&mut self, shard: &Shard, index: usize) -> Option<Db> {
-        let db = Call::db_of(shard, self.small_integer_at(index, None)?);
-        if db.is_none() {
-            self.reply.error(errors::DB_OUT_OF_RANGE);
-        }
-        db
+        validate::db_index(self.args.get(index), shard.db_count()).inspect_err(|error| self.reply.error(error)).ok()
     }
 
     /// The database of this number, if there is one.

@@ -412,8 +412,8 @@ pub fn mget(shard: &mut Shard, call: &mut Call<'_, '_>) {
 
 /// `MSET key value [key value ...]`
 pub fn mset(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    if call.args.len().is_multiple_of(2) {
-        return call.reply.error("ERR wrong number of arguments for 'mset' command");
+    if let Err(error) = super::validate::mset_pairs(call.args) {
+        return call.reply.error(error);
     }
     put_pairs(shard, call);
     call.reply.ok();

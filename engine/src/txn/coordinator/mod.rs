@@ -30,9 +30,8 @@ use crate::txn::locks::{
 use crate::txn::multi::{CUT_OFF, Outcome, Replies, Transaction};
 use crate::txn::scratch_shard::first_key_hashed;
 use crate::txn::shard_transfer::{BUSY, TransferredShard};
-use crate::txn::split::{Portion, join};
+use crate::txn::split::{Portion, cut_at_first_error, join};
 use netio::{ConnId, Kernel};
-use shards::command::streams::cut_at_refused;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread};
 use shards::wal::{Lsn, PartMode};
 use shards::{Db, Slot};
@@ -115,11 +114,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn begin_cross_shard_for(&mut self, ticket: ReplyHandle, request: Request) {
         let id = ticket.conn;
         let Some(conn) = self.connection(id) else { return };
-        let cut = cut_at_refused(request.args()).map(|words| Request {
-            no_touch: request.no_touch,
-            ..Request::of(request.command, request.db, request.proto, words.into_iter())
-        });
-        let request = cut.unwrap_or(request);
+        let request = cut_at_first_error(&request).unwrap_or(request);
         let parts = match COMMANDS_BY_NUMBER[usize::from(request.command)].spread {
             // Through a core's own port a client sees a node, and asks every node itself.
             Spread::Everywhere if conn.modes.has(Modes::CLUSTER_PORT) => vec![Portion::whole(self.id)],

@@ -4,11 +4,11 @@
 //! would change one runs on all cores' shards from the start, where it never has to be taken back.
 
 use crate::exec::executor::Executor;
-use crate::persistence::wal::buffer::{WalBuffer, other_db, written};
+use crate::persistence::wal::buffer::{WalBuffer, written};
 use crate::runtime::core::Core;
 use crate::txn::locks::{DbKey, Request};
 use netio::Kernel;
-use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread};
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, validate};
 use std::collections::BTreeMap;
 
 /// Records as they were before a script first wrote to them; none where there was no such key.
@@ -26,7 +26,9 @@ impl Image {
             return false;
         }
         let args = request.args();
-        for (db, bytes) in written(command, args, request.db, other_db(command, args)) {
+        // A malformed request changes nothing.
+        let Ok(target_db) = validate::target_db(command, args, executor.shard.db_count()) else { return true };
+        for (db, bytes) in written(command, args, request.db, target_db) {
             let key: DbKey = (db, bytes.into());
             if self.0.contains_key(&key) {
                 continue;

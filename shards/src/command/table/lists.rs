@@ -10,7 +10,7 @@ use crate::shard::Kind;
 pub(super) const COMMANDS: &[Command] = &[
     Command::new("blmove", 6, Shard(lists::blmove))
         .about("list", "6.2.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::NOSCRIPT])
+        .flags(&[Flags::WRITE, Flags::DENYOOM])
         .waits(Kind::List, Limit::Seconds(5))
         .categories(&[Category::List])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
@@ -33,7 +33,7 @@ pub(super) const COMMANDS: &[Command] = &[
         ),
     Command::new("blpop", -3, Shard(lists::blpop))
         .about("list", "2.0.0", "O(n) in the keys")
-        .flags(&[Flags::WRITE, Flags::NOSCRIPT])
+        .flags(&[Flags::WRITE])
         .waits(Kind::List, Limit::Seconds(-1))
         .categories(&[Category::List])
         .keys(1, -2, 1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
@@ -41,7 +41,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("key... timeout:double", "Takes the first element of the first of several lists that has any; waits until one has."),
     Command::new("brpop", -3, Shard(lists::brpop))
         .about("list", "2.0.0", "O(n) in the keys")
-        .flags(&[Flags::WRITE, Flags::NOSCRIPT])
+        .flags(&[Flags::WRITE])
         .waits(Kind::List, Limit::Seconds(-1))
         .categories(&[Category::List])
         .keys(1, -2, 1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
@@ -49,7 +49,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("key... timeout:double", "Takes the last element of the first of several lists that has any; waits until one has."),
     Command::new("brpoplpush", 4, Shard(lists::brpoplpush))
         .about("list", "2.2.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::NOSCRIPT])
+        .flags(&[Flags::WRITE, Flags::DENYOOM])
         .waits(Kind::List, Limit::Seconds(3))
         .categories(&[Category::List])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])

@@ -21,7 +21,7 @@ pub(super) const COMMANDS: &[Command] = &[
         ),
     Command::new("bzpopmax", -3, Shard(pop::bzpopmax))
         .about("sorted-set", "5.0.0", "O(k) + O(log n) in the number of keys and of members")
-        .flags(&[Flags::WRITE, Flags::NOSCRIPT, Flags::FAST])
+        .flags(&[Flags::WRITE, Flags::FAST])
         .waits(Kind::SortedSet, Limit::Seconds(-1))
         .categories(&[Category::Sortedset])
         .keys(1, -2, 1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
@@ -29,7 +29,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("key... timeout:double", "Takes the highest member of the first of several sorted sets that has any; waits until one has."),
     Command::new("bzpopmin", -3, Shard(pop::bzpopmin))
         .about("sorted-set", "5.0.0", "O(k) + O(log n) in the number of keys and of members")
-        .flags(&[Flags::WRITE, Flags::NOSCRIPT, Flags::FAST])
+        .flags(&[Flags::WRITE, Flags::FAST])
         .waits(Kind::SortedSet, Limit::Seconds(-1))
         .categories(&[Category::Sortedset])
         .keys(1, -2, 1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
