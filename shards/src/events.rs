@@ -169,6 +169,8 @@ pub fn name_touches<'a>(by: Option<(&Command, Args<'a>)>, touches: impl Iterator
         match fate {
             Some(fate) if has_ended_fields => name_ended_fields(command, fate, &mut event),
             Some(Fate::Removed) => name_removed(command, args, key, &mut event),
+            // Only pending lists changed.
+            Some(Fate::Kept) if matches!(command.name, "xackdel" | "xdelex") => {}
             Some(_) => name_written(command, args, key, &mut event),
             None => {}
         }
@@ -292,7 +294,7 @@ fn name_written(command: &Command, args: Args<'_>, key: &[u8], event: &mut impl 
         "zremrangebyscore" => (C::SORTED_SET, "zremrangebyscore"),
         "zunionstore" => (C::SORTED_SET, "zunionstore"),
         "xadd" => (C::STREAM, "xadd"),
-        "xdel" => (C::STREAM, "xdel"),
+        "xackdel" | "xdel" | "xdelex" => (C::STREAM, "xdel"),
         "xgroup|create" => (C::STREAM, "xgroup-create"),
         "xgroup|createconsumer" => (C::STREAM, "xgroup-createconsumer"),
         "xgroup|delconsumer" => (C::STREAM, "xgroup-delconsumer"),

@@ -158,17 +158,26 @@ fn first_other_byte(bytes: &[u8], byte: u8) -> Option<usize> {
     candidates.iter().position(|found| *found != byte).map(|position| same_blocks * BLOCK_BYTES + position)
 }
 
-/// `BITOP AND | OR | XOR | NOT destination key [key ...]`
+/// `BITOP AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE destination key [key ...]`
 pub fn bitop(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let operation = match call.args.get(1).to_ascii_lowercase().as_slice() {
         b"and" => BitOp::And,
         b"or" => BitOp::Or,
         b"xor" => BitOp::Xor,
+        b"one" => BitOp::One,
+        name @ (b"diff" | b"diff1" | b"andor") if call.args.len() == 4 => {
+            let name = String::from_utf8_lossy(name).to_uppercase();
+            return call.reply.error(&format!("ERR BITOP {name} must be called with at least two source keys."));
+        }
+        b"diff" => BitOp::Diff,
+        b"diff1" => BitOp::Diff1,
+        b"andor" => BitOp::AndOr,
         b"not" if call.args.len() == 4 => BitOp::Not,
         b"not" => return call.reply.error("ERR BITOP NOT must be called with a single source key."),
         _ => return call.reply.error(errors::SYNTAX),
     };
     let mut result: Option<Vec<u8>> = None;
+    let mut mask = Vec::new();
     for index in 3..call.args.len() {
         let key = call.key_at(shard, index);
         let source = match shard.read(call.db, &key, call.now) {
@@ -180,13 +189,11 @@ pub fn bitop(shard: &mut Shard, call: &mut Call<'_, '_>) {
         };
         match &mut result {
             None => result = Some(source.to_vec()),
-            Some(result) => operation.fold(result, source),
+            Some(result) => operation.fold(result, &mut mask, source),
         }
     }
     let mut result = result.unwrap_or_default();
-    if operation == BitOp::Not {
-        result.iter_mut().for_each(|byte| *byte = !*byte);
-    }
+    operation.finish(&mut result, &mask);
     let destination = call.key_at(shard, 2);
     if result.is_empty() {
         shard.delete(call.db, &destination, call.now);
@@ -202,27 +209,50 @@ enum BitOp {
     Or,
     Xor,
     Not,
+    /// Bits set in the first source and in no other.
+    Diff,
+    /// Bits set in another source but not in the first.
+    Diff1,
+    /// Bits set in the first source and in at least one other.
+    AndOr,
+    /// Bits set in exactly one source.
+    One,
 }
 
 impl BitOp {
-    /// Takes in one more source. The shorter one is as if followed by zeros.
-    fn fold(self, result: &mut Vec<u8>, source: &[u8]) {
-        if result.len() < source.len() {
-            result.resize(source.len(), 0);
-        }
-        let (common, beyond) = result.split_at_mut(source.len());
-        let pairs = common.iter_mut().zip(source);
-        // Written as three loops so that each becomes wide instructions.
+    /// Adds a source after the first. `mask` collects the union of those sources, or for `ONE` the bits seen more than once.
+    fn fold(self, result: &mut Vec<u8>, mask: &mut Vec<u8>, source: &[u8]) {
         match self {
-            BitOp::And => {
-                pairs.for_each(|(byte, other)| *byte &= other);
-                beyond.fill(0);
+            BitOp::And => combine(result, source, |a, b| a & b),
+            BitOp::Or => combine(result, source, |a, b| a | b),
+            BitOp::Xor => combine(result, source, |a, b| a ^ b),
+            BitOp::Diff | BitOp::Diff1 | BitOp::AndOr => combine(mask, source, |a, b| a | b),
+            BitOp::One => {
+                mask.resize(result.len(), 0);
+                mask.iter_mut().zip(result.iter().zip(source)).for_each(|(repeated, (seen, new))| *repeated |= seen & new);
+                combine(result, source, |a, b| a | b);
             }
-            BitOp::Or => pairs.for_each(|(byte, other)| *byte |= other),
-            BitOp::Xor => pairs.for_each(|(byte, other)| *byte ^= other),
-            BitOp::Not => unreachable!("it has one source"),
+            BitOp::Not => unreachable!("NOT has one source"),
         }
     }
+
+    fn finish(self, result: &mut Vec<u8>, mask: &[u8]) {
+        match self {
+            BitOp::And | BitOp::Or | BitOp::Xor => {}
+            BitOp::Not => result.iter_mut().for_each(|byte| *byte = !*byte),
+            BitOp::Diff | BitOp::One => combine(result, mask, |a, b| a & !b),
+            BitOp::Diff1 => combine(result, mask, |a, b| !a & b),
+            BitOp::AndOr => combine(result, mask, |a, b| a & b),
+        }
+    }
+}
+
+/// Applies `operator` bytewise, padding the shorter operand with zeros. Generic so that each operator's loop is vectorized.
+fn combine(target: &mut Vec<u8>, source: &[u8], operator: impl Fn(u8, u8) -> u8) {
+    target.resize(target.len().max(source.len()), 0);
+    let (common, beyond) = target.split_at_mut(source.len());
+    common.iter_mut().zip(source).for_each(|(byte, other)| *byte = operator(*byte, *other));
+    beyond.iter_mut().for_each(|byte| *byte = operator(*byte, 0));
 }
 
 /// `BITFIELD key [GET type offset | [OVERFLOW WRAP | SAT | FAIL] SET type offset value | INCRBY type offset increment ...]`

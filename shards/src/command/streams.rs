@@ -1,12 +1,14 @@
 //! Commands on streams: entries come, are read by range, and go. Readers and groups of consumers are in files of their own.
 
 mod claim;
+mod delete;
 mod groups;
 mod info;
 mod options;
 mod read;
 
 pub use claim::{xautoclaim, xclaim};
+pub use delete::{xackdel, xdelex};
 pub use groups::{xack, xgroup_create, xgroup_createconsumer, xgroup_delconsumer, xgroup_destroy, xgroup_setid, xpending};
 pub use info::{xinfo_consumers, xinfo_groups, xinfo_stream};
 pub(crate) use read::keys_at;
@@ -28,7 +30,7 @@ const INVALID_ID: &str = "ERR Invalid stream ID specified as stream command argu
 /// Bytes of all names and values that one entry may have, as in Redis.
 const ENTRY_BYTES_MAX: usize = 1 << 30;
 
-/// `XADD key [NOMKSTREAM] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id field value [field value ...]`
+/// `XADD key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [MAXLEN | MINID [= | ~] threshold [LIMIT count]] * | id field value [field value ...]`
 #[inline]
 pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     let Some(options) = AddOptions::parse(call, true, shard.pack_limits.stream) else { return };
@@ -57,21 +59,22 @@ pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
     let (found, args) = (found.unwrap_or_else(|| shard.start_stream(call.db, &call.key, call.now)), call.args);
     let limits = shard.pack_limits.stream;
-    let (trimmed, cut) = shard.edit_stream(call.db, &call.key, found, |stream| {
+    shard.edit_stream(call.db, &call.key, found, |stream| {
         let fields = (0..words / 2).map(|pair| (args.get(fields_at + 2 * pair), args.get(fields_at + 2 * pair + 1)));
         stream.push(limits, id, fields);
-        options.trim.as_ref().map_or((0, None), |trim| stream.trim(trim))
     });
-    if let Some(cut) = cut {
-        shard.doom_stream_part(cut);
-    }
+    let deletion = options.trim.map(|trim| delete::trim(shard, call, found, trim, options.policy));
     shard.note_stream_change(call.db, &call.key, found, call.now);
-    if trimmed > 0 {
+    if deletion.as_ref().is_some_and(|deletion| deletion.removed() > 0) {
         shard.touch_key(call.db, call.key.bytes, Fate::Trimmed);
     }
     let text = id.text();
     call.reply.bulk(text.as_bytes());
     match options.trim {
+        _ if options.policy.is_some() => {
+            let add: Vec<&[u8]> = [b"XADD", call.key.bytes, text.as_bytes()].into_iter().chain(args.iter_from(fields_at)).collect();
+            deletion.unwrap_or_default().propagate(shard, call.key.bytes, Some(&add));
+        }
         // How much a rough one removes depends on how the entries are kept.
         Some(Trim { is_rough: true, .. }) => {
             let left = Digits::of_u64(shard.stream(found).entries().len() as u64);
@@ -84,22 +87,18 @@ pub fn xadd(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-/// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count]`
+/// `XTRIM key MAXLEN | MINID [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]`
 pub fn xtrim(shard: &mut Shard, call: &mut Call<'_, '_>) {
-    let Some(AddOptions { trim: Some(trim), .. }) = AddOptions::parse(call, false, shard.pack_limits.stream) else { return };
+    let Some(AddOptions { trim: Some(trim), policy, .. }) = AddOptions::parse(call, false, shard.pack_limits.stream) else { return };
     let Some(found) = find(shard, call) else { return };
-    let (removed, cut) = shard.edit_stream(call.db, &call.key, found, |stream| stream.trim(&trim));
-    if let Some(cut) = cut {
-        shard.doom_stream_part(cut);
-    }
-    if removed > 0 {
+    let deletion = delete::trim(shard, call, found, trim, policy);
+    if deletion.removed() > 0 {
         shard.note_stream_change(call.db, &call.key, found, call.now);
-        if trim.is_rough {
-            let left = Digits::of_u64(shard.stream(found).entries().len() as u64);
-            shard.retell(&[&[b"XTRIM", call.key.bytes, b"MAXLEN", b"=", left.as_bytes()]]);
+        if trim.is_rough || policy.is_some() {
+            deletion.propagate(shard, call.key.bytes, None);
         }
     }
-    call.reply.integer(removed as i64);
+    call.reply.integer(deletion.removed() as i64);
 }
 
 /// The stream at the first key, for changing; answers zero if there is none, or the error, and gives `None`.

@@ -168,11 +168,12 @@ fn ranked() -> impl Strategy<Value = Vec<Vec<u8>>> {
 /// Streams, and groups that read them: identifiers that are chosen here and others, so that some are met again.
 fn streams() -> impl Strategy<Value = Vec<Vec<u8>>> {
     let id = (0..30u64, 0..3u64).prop_map(|(ms, seq)| format!("{}-{seq}", START + 100 * ms));
-    let any = (0..6u8, 0..3u8, 0..3u8, 0..12usize, prop::collection::vec(id, 1..5), 0..16u8);
+    let any = (0..6u8, 0..3u8, 0..3u8, 0..12usize, prop::collection::vec(id, 1..5), 0..20u8);
     any.prop_map(|(tag, key, consumer, count, ids, which)| {
         let key = format!("{{{tag}}}{key}");
         let ids = ids.join(" ");
         let first = ids.split(' ').next().unwrap_or_default();
+        let policy = ["KEEPREF", "DELREF", "ACKED"][usize::from(consumer)];
         let line = match which {
             0..4 => format!("XADD {key} * f {count}"),
             4 => format!("XADD {key} {first} f {count} g x"),
@@ -187,6 +188,10 @@ fn streams() -> impl Strategy<Value = Vec<Vec<u8>>> {
             12 => format!("XACK {key} g {ids}"),
             13 => format!("XCLAIM {key} g c{consumer} {} {ids} FORCE LASTID {first}", 100 * count),
             14 => format!("XAUTOCLAIM {key} g c{consumer} {} 0 COUNT 3", 100 * count),
+            15 => format!("XDELEX {key} {policy} IDS 1 {first}"),
+            16 => format!("XACKDEL {key} g {policy} IDS 1 {first}"),
+            17 => format!("XTRIM {key} MAXLEN {} {policy}", count / 4),
+            18 => format!("XADD {key} {policy} MINID ~ {first} * f v"),
             _ => format!("XGROUP DELCONSUMER {key} g c{consumer}"),
         };
         line.split(' ').map(Vec::from).collect()

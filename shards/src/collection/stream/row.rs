@@ -243,6 +243,37 @@ impl Row {
         (removed, cut)
     }
 
+    /// The entries up to `last` that a trim removes when it must skip protected ones, and how many of them precede the first skipped entry.
+    /// As in Redis, the search ends with the first node that the threshold does not cover completely.
+    pub(crate) fn trim_candidates(&self, trim: &Trim, last: EntryId, is_protected: impl Fn(EntryId) -> bool) -> (Vec<EntryId>, usize) {
+        let (mut ids, mut leading) = (Vec::new(), None);
+        let is_excess = |id: EntryId, removed_before: usize| match trim.keep {
+            Keep::Last(most) => self.len - removed_before > most,
+            Keep::From(first) => id < first,
+        };
+        for node in &self.nodes {
+            if ids.len() + node.len() > trim.most {
+                break;
+            }
+            let is_covered = node.last_id() <= last && is_excess(node.last_id(), ids.len() + node.len() - 1);
+            for Entry { id, .. } in node.entries() {
+                if id > last || !is_excess(id, ids.len()) {
+                    break;
+                }
+                if is_protected(id) {
+                    leading.get_or_insert(ids.len());
+                } else {
+                    ids.push(id);
+                }
+            }
+            if !is_covered {
+                break;
+            }
+        }
+        let leading = leading.unwrap_or(ids.len());
+        (ids, leading)
+    }
+
     fn cut_nodes(&mut self, count: usize, len: usize) -> Option<Row> {
         if count == 0 {
             return None;

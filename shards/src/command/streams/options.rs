@@ -1,5 +1,6 @@
 //! What stands between the key and the identifier of an `XADD`, and behind the key of an `XTRIM`.
 
+use super::delete::RefPolicy;
 use super::{INVALID_ID, Keep, Trim};
 use crate::collection::stream::{EntryId, NodeLimits};
 use crate::command::{Call, errors};
@@ -9,6 +10,7 @@ pub(super) struct AddOptions {
     /// Nothing is to happen if there is no stream.
     pub(super) must_exist: bool,
     pub(super) trim: Option<Trim>,
+    pub(super) policy: Option<RefPolicy>,
     pub(super) id: IdWanted,
     /// Where the identifier is.
     pub(super) end: usize,
@@ -50,13 +52,13 @@ impl AddOptions {
     #[inline]
     pub(super) fn parse(call: &mut Call<'_, '_>, adds: bool, nodes: NodeLimits) -> Option<AddOptions> {
         if adds && call.args.get(2) == b"*" {
-            return Some(AddOptions { must_exist: false, trim: None, id: IdWanted::Any, end: 2 });
+            return Some(AddOptions { must_exist: false, trim: None, policy: None, id: IdWanted::Any, end: 2 });
         }
         AddOptions::parse_all(call, adds, nodes)
     }
 
     fn parse_all(call: &mut Call<'_, '_>, adds: bool, nodes: NodeLimits) -> Option<AddOptions> {
-        let mut options = AddOptions { must_exist: false, trim: None, id: IdWanted::Any, end: call.args.len() };
+        let mut options = AddOptions { must_exist: false, trim: None, policy: None, id: IdWanted::Any, end: call.args.len() };
         let mut limit = None;
         let mut index = 2;
         while index < call.args.len() {
@@ -84,6 +86,10 @@ impl AddOptions {
                 limit = Some(count);
             } else if adds && call.arg_is(index, "NOMKSTREAM") {
                 options.must_exist = true;
+            } else if options.policy.is_none()
+                && let Some(policy) = RefPolicy::parse(call.args.get(index))
+            {
+                options.policy = Some(policy);
             } else if adds {
                 options.id = wanted_at(call, index)?;
                 options.end = index;

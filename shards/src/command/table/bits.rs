@@ -35,7 +35,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .key(2, &[KeyAccess::OW, KeyAccess::Update])
         .keys(3, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
-        .says("(AND | OR | XOR | NOT) destkey:key key...", "Combines strings bit by bit into another one."),
+        .says("(AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE) destkey:key key...", "Combines strings bit by bit into another one."),
     Command::new("bitpos", -3, Shard(bits::bitpos))
         .about("bitmap", "2.8.7", "O(n) in the bytes looked at")
         .flags(&[Flags::READONLY])

@@ -14,6 +14,15 @@ pub(super) const COMMANDS: &[Command] = &[
         .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .says("key group id...", "Tells a group that entries were dealt with. Counts those that were pending."),
+    Command::new("xackdel", -6, Shard(streams::xackdel))
+        .about("stream", "8.2.0", "O(log n) for each entry and group")
+        .flags(&[Flags::WRITE, Flags::FAST])
+        .categories(&[Category::Stream])
+        .key(1, &[KeyAccess::RW, KeyAccess::Update, KeyAccess::Delete])
+        .says(
+            "key group [KEEPREF | DELREF | ACKED] IDS numids:integer id...",
+            "Acknowledges pending entries in a group and deletes them from the stream.",
+        ),
     Command::new("xadd", -5, Shard(streams::xadd))
         .about("stream", "5.0.0", "O(1), and O(n) in the entries trimmed")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
@@ -21,7 +30,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .tips(&["nondeterministic_output"])
         .says(
-            "key [NOMKSTREAM] [(MAXLEN | MINID) [= | ~] threshold [LIMIT count]] (* | id) (field value)...",
+            "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [(MAXLEN | MINID) [= | ~] threshold [LIMIT count]] (* | id) (field value)...",
             "Adds an entry to the end of a stream, which is started if there is none, and may cut off old ones.",
         ),
     Command::new("xautoclaim", -6, Shard(streams::xautoclaim))
@@ -51,6 +60,15 @@ pub(super) const COMMANDS: &[Command] = &[
         .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .says("key id...", "Removes entries of a stream. Counts those that were there."),
+    Command::new("xdelex", -5, Shard(streams::xdelex))
+        .about("stream", "8.2.0", "O(log n) for each entry and group")
+        .flags(&[Flags::WRITE, Flags::FAST])
+        .categories(&[Category::Stream])
+        .key(1, &[KeyAccess::RW, KeyAccess::Delete])
+        .says(
+            "key [KEEPREF | DELREF | ACKED] IDS numids:integer id...",
+            "Deletes stream entries, with a policy for entries that consumer groups still reference.",
+        ),
     Command::new("xgroup", -2, Container)
         .about("stream", "5.0.0", "Depends on the subcommand")
         .says("", "Makes, changes and removes groups that read streams.")
@@ -126,7 +144,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .tips(&["nondeterministic_output"])
         .says(
-            "key (MAXLEN | MINID) [= | ~] threshold [LIMIT count]",
+            "key (MAXLEN | MINID) [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]",
             "Removes the oldest entries of a stream: all but so many, or those before an identifier.",
         ),
 ];
