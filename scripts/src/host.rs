@@ -11,6 +11,11 @@ pub trait Host {
     /// Whether the script's user may run this command; `None` if there is no such command.
     fn permits(&mut self, words: &[&[u8]]) -> Option<bool>;
 
+    /// Whether [`Host::permits`] returned `None` for a known command because of its argument count.
+    fn has_wrong_arity(&mut self, _words: &[&[u8]]) -> bool {
+        false
+    }
+
     /// A line that the script wrote to the server's log. Text may be anything.
     fn log(&mut self, level: Level, text: &[u8]);
 

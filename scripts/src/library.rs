@@ -4,7 +4,7 @@
 //! but register them, within a bound of instructions rather than of time, so that what loads once loads everywhere.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use crate::shebang::{self, Flags, Line};
@@ -83,9 +83,14 @@ pub(crate) struct Libraries {
     by_name: BTreeMap<Box<[u8]>, Library>,
     /// By name in small letters: `FCALL` takes it in any case.
     functions: BTreeMap<Box<[u8]>, Function>,
+    code_bytes: usize,
 }
 
 impl Libraries {
+    pub(crate) fn code_bytes(&self) -> usize {
+        self.code_bytes
+    }
+
     pub(crate) fn function(&self, name: &[u8]) -> Option<Function> {
         match self.functions.get(name) {
             Some(function) => Some(function.clone()),
@@ -125,12 +130,14 @@ impl Libraries {
             let before = self.functions.insert(small(function.name()), function.clone());
             assert!(before.is_none(), "a library is added after its names were found free");
         }
+        self.code_bytes += code.len();
         self.by_name.insert(name.into(), Library { code: code.into(), functions });
     }
 
     /// Removes a library and answers where the registry has its functions; `None` if there is none of this name.
     pub(crate) fn remove(&mut self, name: &[u8]) -> Option<Vec<i32>> {
         let library = self.by_name.remove(name)?;
+        self.code_bytes -= library.code.len();
         library.functions.iter().for_each(|function| drop(self.functions.remove(&small(function.name()))));
         Some(library.functions.iter().filter_map(|function| function.0.function.take()).collect())
     }
@@ -143,9 +150,9 @@ impl Libraries {
         if let Some((name, _)) = others.iter().find(|(name, _)| restore == Restore::Append && self.contains(name)) {
             return Err(format!("Library {} already exists", String::from_utf8_lossy(name)));
         }
-        let staying = self.by_name.iter().filter(|(name, _)| !others.contains(name));
-        let mut functions = staying.flat_map(|(_, library)| &library.functions);
-        match functions.find(|function| others.functions.contains_key(&small(function.name()))) {
+        let replaced = others.by_name.keys().filter_map(|name| self.by_name.get(name));
+        let freed: BTreeSet<&[u8]> = replaced.flat_map(|library| &library.functions).map(Function::name).collect();
+        match others.functions.keys().filter_map(|name| self.functions.get(name)).find(|function| !freed.contains(function.name())) {
             Some(function) => Err(format!("Function {} already exists", String::from_utf8_lossy(function.name()))),
             None => Ok(()),
         }
@@ -155,6 +162,7 @@ impl Libraries {
     pub(crate) fn join(&mut self, others: Libraries, restore: Restore) -> Vec<i32> {
         let mut gone = if restore == Restore::Flush { std::mem::take(self).clear() } else { Vec::new() };
         gone.extend(others.by_name.keys().filter_map(|name| self.remove(name)).flatten());
+        self.code_bytes += others.code_bytes;
         self.by_name.extend(others.by_name);
         self.functions.extend(others.functions);
         gone

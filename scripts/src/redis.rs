@@ -132,6 +132,9 @@ fn check_permission(lua: Lua) -> i32 {
     };
     match seat.host().and_then(|host| host.permits(words)) {
         Some(permitted) => answer(lua, permitted),
+        None if seat.host().is_some_and(|host| host.has_wrong_arity(words)) => {
+            complain(lua, "Wrong number of args for redis.acl_check_cmd()")
+        }
         None => complain(lua, "Invalid command passed to redis.acl_check_cmd()"),
     }
 }

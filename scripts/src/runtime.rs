@@ -183,6 +183,11 @@ impl Runtime {
         self.libraries.iter()
     }
 
+    /// The total size of all library sources, in bytes.
+    pub fn libraries_bytes(&self) -> usize {
+        self.libraries.code_bytes()
+    }
+
     /// Runs a library's text and answers what it registers.
     fn register(&self, text: &[u8], host: &mut dyn Host) -> Result<Vec<Registered>, String> {
         let chunk = self.machine.compile(text, b"@user_function").map_err(|message| format!("Error compiling function: {message}"))?;

@@ -189,9 +189,9 @@ impl View {
             "blocked_clients": self.sum(|core| core.blocked.clients + core.paused),
             "tracking_clients": self.sum(|core| core.trackers),
             "pubsub_clients": self.sum(|core| core.listeners),
-            "watching_clients": 0,
+            "watching_clients": self.sum(|core| core.watchers),
             "clients_in_timeout_table": self.sum(|core| core.blocked.timed),
-            "total_watched_keys": 0,
+            "total_watched_keys": self.sum(|core| core.watched_keys),
             "total_blocking_keys": self.sum(|core| core.blocked.keys),
             "total_blocking_keys_on_nokey": self.sum(|core| core.blocked.keys_minded),
         );
@@ -200,6 +200,7 @@ impl View {
     fn tell_memory<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
         let Usage { shard_bytes, held, resident_bytes: resident, .. } = self.usage;
         let settings = ctx.settings();
+        let (script_vm, function_vm) = (self.sum(|core| core.script_vm_bytes), self.sum(|core| core.function_vm_bytes));
         let ((scripts, scripts_bytes), (libraries, libraries_bytes)) = (ctx.shared().scripts.texts(), ctx.shared().scripts.libraries());
         let used = self.usage.used_bytes();
         let peak = ctx.shared().memory_bytes_peak().max(used);
@@ -224,16 +225,16 @@ impl View {
             "total_system_memory": machine_bytes(),
             "total_system_memory_human": human(machine_bytes()),
             "available_memory": available_bytes(),
-            "used_memory_lua": 0,
-            "used_memory_vm_eval": 0,
-            "used_memory_lua_human": "0B",
+            "used_memory_lua": script_vm,
+            "used_memory_vm_eval": script_vm,
+            "used_memory_lua_human": human(script_vm),
             "used_memory_scripts_eval": scripts_bytes,
             "number_of_cached_scripts": scripts,
-            "number_of_functions": 0,
+            "number_of_functions": self.sum(|core| core.functions),
             "number_of_libraries": libraries,
-            "used_memory_vm_functions": 0,
-            "used_memory_vm_total": 0,
-            "used_memory_vm_total_human": "0B",
+            "used_memory_vm_functions": function_vm,
+            "used_memory_vm_total": script_vm + function_vm,
+            "used_memory_vm_total_human": human(script_vm + function_vm),
             "used_memory_functions": libraries_bytes,
             "used_memory_scripts": scripts_bytes + libraries_bytes,
             "used_memory_scripts_human": human((scripts_bytes + libraries_bytes) as u64),

@@ -57,6 +57,8 @@ pub(super) fn waitaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     }
     let (until, proto) = (timeout_of(ctx, timeout), request.proto);
     match (local, replicas) {
+        // A script cannot block, and its writes are not logged before it ends.
+        _ if ctx.connection().is_none() => tell_synced(false, &mut reply),
         (0, ..=0) if !logs => tell_synced(false, &mut reply),
         // Nothing to wait for; how it stands is told all the same.
         (0, ..=0) => ctx.scatter(

@@ -155,6 +155,10 @@ impl<K: Kernel> Core<K> {
 
     /// Lets the connection wait for what cannot come: it is answered with `reply` at `until`, and runs nothing else before.
     pub(crate) fn wait_for_timeout(&mut self, id: ConnId, until: MonotonicNs, reply: Vec<u8>) {
+        if let Some((_, script_reply)) = &mut self.commands.script_reply {
+            // A script cannot block, so its timeout expires immediately.
+            return script_reply.extend(reply);
+        }
         self.scatter_to(id, &[], ShardQuery::Sync, Box::new(|_, _, _, _| unreachable!("nobody was asked")));
         self.set_gather_timeout(id, until, reply);
     }

@@ -379,6 +379,16 @@ pub struct CoreStats {
     pub copies: (u64, u64),
     /// Ways in which keys begin that somebody tracks; the same on every core.
     pub prefixes: u64,
+    /// Clients that watch at least one key.
+    pub watchers: u64,
+    /// Keys of this shard that are watched.
+    pub watched_keys: u64,
+    /// Memory of the Lua VM that runs scripts and functions.
+    pub script_vm_bytes: u64,
+    /// Memory of the function registry's Lua VM. Zero except on the core that owns the registry.
+    pub function_vm_bytes: u64,
+    /// Functions in that registry.
+    pub functions: u64,
     /// Messages that this core dropped because another did not keep up.
     pub messages_dropped: u64,
     /// Connections whose requests wait.

@@ -89,7 +89,7 @@ impl<K: Kernel> Core<K> {
         let mut line = String::new();
         let _ = writeln!(
             line,
-            "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub={} multi=-1 watch=0 qbuf={} qbuf-free={} \
+            "id={} addr={} laddr={} fd={} name={} age={} idle={} flags={} db={} sub={} psub={} ssub={} multi={} watch={} qbuf={} qbuf-free={} \
              argv-mem=0 multi-mem=0 rbs={} rbp=0 obl={} oll={} omem={} tot-mem={} events={} cmd={} user={} redir={} resp={} lib-name={} \
              lib-ver={} durability={}",
             conn.client_id,
@@ -104,6 +104,8 @@ impl<K: Kernel> Core<K> {
             listens(ChannelKind::Channel),
             listens(ChannelKind::Pattern),
             listens(ChannelKind::Shard),
+            conn.multi.as_ref().filter(|_| conn.modes.has(Modes::MULTI)).map_or(-1, |multi| multi.queued().len() as i64),
+            conn.multi.as_ref().map_or(0, |multi| multi.watched_count()),
             // As Redis has it: what is not understood yet.
             conn.input.len().saturating_sub(understood),
             conn.input.capacity() - conn.input.len(),

@@ -25,8 +25,8 @@ use std::sync::Arc;
 /// The core that keeps them: [`shards::LIBRARIES_AT`] is the first partition, and so the first core's, however many there are.
 pub(crate) const LIBRARIAN: CoreId = CoreId(0);
 
-/// The sources of all libraries, in the order of their names.
-pub(crate) type Sources = Vec<Arc<[u8]>>;
+/// The libraries that one edition changes: each name with its new source, or `None` if it was deleted.
+pub(crate) type Sources = Vec<(Box<[u8]>, Option<Arc<[u8]>>)>;
 
 /// What one core needs to change them.
 #[derive(Default)]
@@ -39,6 +39,18 @@ pub(crate) struct FunctionRegistry {
     newest: Lsn,
     /// Names of those that this version could not load: kept for one that can.
     left_out: BTreeSet<Box<[u8]>>,
+}
+
+impl FunctionRegistry {
+    /// Memory used by the Lua VM that holds every library.
+    pub(crate) fn vm_bytes(&self) -> u64 {
+        self.runtime.as_ref().map_or(0, Runtime::memory_used_bytes) as u64
+    }
+
+    /// The number of registered functions.
+    pub(crate) fn function_count(&self) -> u64 {
+        self.runtime.iter().flat_map(Runtime::libraries).map(|(_, library)| library.functions().len() as u64).sum()
+    }
 }
 
 /// What all copies of all libraries may take of `maxmemory`: this part of it.
@@ -137,7 +149,7 @@ impl<K: Kernel> Core<K> {
         let change = Change::of(request).expect("whoever asks has looked");
         // Every core has them, the one that keeps them twice more.
         let copies = u64::from(self.placement.core_count()) + 2;
-        let sources_bytes = self.executor.shard.libraries().iter().map(|(_, code)| code.len()).sum::<usize>() + change.new_bytes();
+        let sources_bytes = self.functions.runtime.as_ref().map_or(0, Runtime::libraries_bytes) + change.new_bytes();
         let bytes_max = self.executor.settings.memory_bytes_max / MEMORY_PART;
         if change.new_bytes() > 0 && bytes_max > 0 && sources_bytes as u64 * copies > bytes_max {
             reply.raw(OUT_OF_MEMORY);
@@ -150,8 +162,13 @@ impl<K: Kernel> Core<K> {
             Ok(Some(name)) => reply.bulk(name),
             Err(why) => reply.error(why),
         }
-        if changed.is_ok() {
-            self.keep_libraries(&runtime, request, now);
+        if let Ok(loaded) = changed {
+            let steps = match (&change, loaded) {
+                (Change::Load { code, .. }, Some(name)) => vec![(name.into(), Some((*code).into()))],
+                (Change::Delete { name }, _) => vec![((*name).into(), None)],
+                _ => self.diff_libraries(&runtime, matches!(change, Change::Flush)),
+            };
+            self.keep_libraries(steps, request, now);
         }
         self.functions.runtime = Some(runtime);
         // Also an error tells of what is there.
@@ -160,17 +177,17 @@ impl<K: Kernel> Core<K> {
         ShardResponse::Reply { bytes, keys: 0 }
     }
 
-    /// Makes shard, log, replicas and shelf have what the runtime has after a request.
-    fn keep_libraries(&mut self, runtime: &Runtime, request: &Request, now: u64) {
+    /// The changes that make the shard's libraries match the runtime's. Only a flush deletes libraries that failed to load.
+    fn diff_libraries(&self, runtime: &Runtime, is_flush: bool) -> Sources {
         let wanted: BTreeMap<&[u8], &[u8]> = runtime.libraries().map(|(name, library)| (name, library.code())).collect();
+        let mut steps = self.executor.shard.libraries().steps_to(&wanted);
+        steps.retain(|(name, code)| code.is_some() || is_flush || !self.functions.left_out.contains(name));
+        steps.into_iter().map(|(name, code)| (name, code.map(Arc::from))).collect()
+    }
+
+    /// Applies changes to the shard, the WAL and the replicas, and publishes them to all cores once they are durable.
+    fn keep_libraries(&mut self, steps: Sources, request: &Request, now: u64) {
         let crate::exec::executor::Executor { shard, journal, effects, .. } = &mut self.executor;
-        let left_out = &mut self.functions.left_out;
-        if COMMANDS_BY_NUMBER[usize::from(request.command)].full_name == "function|flush" {
-            left_out.clear();
-        }
-        left_out.retain(|name| !wanted.contains_key(&**name));
-        let mut steps = shard.libraries().steps_to(&wanted);
-        steps.retain(|(name, code)| code.is_some() || !left_out.contains(name));
         if steps.is_empty() {
             return;
         }
@@ -178,10 +195,11 @@ impl<K: Kernel> Core<K> {
         if logs {
             journal.begin_group();
         }
-        for (name, code) in steps {
-            shard.store_library(&name, code);
+        for (name, code) in &steps {
+            self.functions.left_out.remove(name);
+            shard.store_library(name, code.as_deref());
             if logs {
-                journal.store_library(&name, code, now);
+                journal.store_library(name, code.as_deref(), now);
             }
         }
         if logs {
@@ -194,10 +212,10 @@ impl<K: Kernel> Core<K> {
             payload
         });
         self.functions.edition += 1;
-        let (edition, sources) = (self.functions.edition, shard.libraries().iter().map(|(_, code)| code.clone()).collect());
+        let edition = self.functions.edition;
         match journal.park_until(journal.ladder().strongest(), self.functions.newest) {
-            Lsn(0) => self.shared.scripts.put_libraries(edition, sources),
-            until => self.after_commit(until, CommitWaiter::Libraries(edition, sources)),
+            Lsn(0) => self.shared.scripts.put_libraries(edition, steps),
+            until => self.after_commit(until, CommitWaiter::Libraries(edition, steps)),
         }
     }
 
@@ -210,14 +228,11 @@ impl<K: Kernel> Core<K> {
         for (name, code) in self.executor.shard.libraries().iter() {
             if let Err(why) = runtime.library_load(code, false, &mut Listener) {
                 self.functions.left_out.insert(name.into());
-                tracing::error!(
-                    "the library of functions {} cannot be loaded by this version, and is left out: {why}",
-                    String::from_utf8_lossy(name)
-                );
+                tracing::error!("skipping function library {}, which this version cannot load: {why}", String::from_utf8_lossy(name));
             }
         }
         self.functions.edition += 1;
-        let sources = runtime.libraries().map(|(_, library)| library.code().into()).collect();
+        let sources = runtime.libraries().map(|(name, library)| (name.into(), Some(library.code().into()))).collect();
         self.shared.scripts.put_libraries(self.functions.edition, sources);
         self.functions.runtime = Some(runtime);
     }

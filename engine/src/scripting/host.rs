@@ -14,11 +14,13 @@ use crate::psync::replica::state::READ_ONLY;
 use crate::pubsub::Publication;
 use crate::runtime::core::Core;
 use crate::scripting::functions::Sources;
+use crate::scripting::libraries::SharedLibraries;
+use crate::scripting::reads::ScriptReads;
 use crate::txn::locks::Request;
 use crate::txn::multi::{Image, Pause, Progress, reaches_far, seen_of};
 use crate::txn::shard_transfer::TransferredShard;
 use netio::Kernel;
-use scripts::{Answer, Call, Digest, Function, Host, Level, Library, Pulse, Restore, Runtime, Script, Step};
+use scripts::{Answer, Call, Digest, Function, Host, Level, Library, Pulse, Runtime, Script, Step};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Resolved, Spread, keys_of, resolve, validate};
 use shards::wal::Lsn;
 use shards::wire::{Args, Proto, Reply, Span};
@@ -50,7 +52,7 @@ pub struct ScriptCache {
     /// How often it was emptied.
     flushes: AtomicU64,
     /// All libraries of functions, as far as no crash takes them back.
-    libraries: Mutex<Sources>,
+    libraries: Mutex<SharedLibraries>,
     /// Which edition of them that is, see [`crate::scripting::functions`].
     edition: AtomicU64,
 }
@@ -98,13 +100,10 @@ impl ScriptCache {
         self.texts.lock().expect("nobody panics with it").by_digest.get(&digest).map(|(text, _)| text.clone())
     }
 
-    /// Puts libraries there, unless there are newer ones.
+    /// Publishes the changes of one edition to all cores.
     pub(crate) fn put_libraries(&self, edition: u64, sources: Sources) {
         let mut libraries = self.libraries.lock().expect("nobody panics with it");
-        if edition > self.edition.load(Ordering::Acquire) {
-            *libraries = sources;
-            self.edition.store(edition, Ordering::Release);
-        }
+        self.edition.store(libraries.publish(edition, sources), Ordering::Release);
     }
 
     /// How many texts there are, and their bytes.
@@ -116,7 +115,7 @@ impl ScriptCache {
     /// How many libraries of functions there are, and their bytes.
     pub(crate) fn libraries(&self) -> (usize, usize) {
         let libraries = self.libraries.lock().expect("nobody panics with it");
-        (libraries.len(), libraries.iter().map(|code| code.len()).sum())
+        libraries.usage()
     }
 
     /// Forgets all scripts.
@@ -143,8 +142,6 @@ pub(crate) struct LocalScripts {
     error_is_counted: bool,
     /// `DEBUG SET-DISABLE-DENY-SCRIPTS`: scripts may call `DEBUG`.
     may_debug: bool,
-    /// A script has read something.
-    pub(crate) has_read: bool,
 }
 
 impl LocalScripts {
@@ -166,17 +163,9 @@ impl LocalScripts {
         }
     }
 
-    /// Makes a core's libraries be these.
-    fn take_edition(&mut self, runtime: &mut Runtime, shelf: &ScriptCache, libraries: &[Arc<[u8]>]) {
-        let edition = shelf.edition.load(Ordering::Acquire);
-        if self.edition != edition {
-            let codes: Vec<&[u8]> = libraries.iter().map(|code| &code[..]).collect();
-            match runtime.libraries_restore(&codes, Restore::Flush, &mut Listener) {
-                Ok(()) => self.edition = edition,
-                // They were loaded elsewhere, but a script here may have taken the memory: until it ends, those that were known stay.
-                Err(why) => tracing::warn!("libraries of functions cannot be loaded on this core yet: {why}"),
-            }
-        }
+    /// Memory used by this core's Lua VM.
+    pub(crate) fn vm_bytes(&self) -> u64 {
+        self.runtime.as_ref().map_or(0, Runtime::memory_used_bytes) as u64
     }
 
     /// Whether the script of a request has reached for keys of other cores before.
@@ -192,8 +181,8 @@ impl LocalScripts {
         }
         if self.roamers.insert(digest) {
             tracing::info!(
-                "script {} uses keys of several cores that it does not declare: it is run on all of them together, which is slower; \
-                 give its keys a common {{hash tag}} to keep it on one",
+                "script {} accesses undeclared keys on other shards and must lock all shards, which is slower; \
+                 give its keys a common {{hash tag}} to keep it on one shard",
                 String::from_utf8_lossy(&digest)
             );
         }
@@ -225,6 +214,8 @@ pub(crate) struct ScriptScope {
     roams: bool,
     /// What to put back then.
     pub(crate) image: Image,
+    /// The keys read so far, if the client tracks them.
+    pub(crate) reads: Option<ScriptReads>,
     /// What it has published, to be heard when it has come to its end.
     said: Vec<Publication>,
 }
@@ -319,7 +310,11 @@ impl<K: Kernel> Core<K> {
         let shelf = &self.shared.scripts;
         if shelf.edition.load(Ordering::Acquire) != self.scripts.edition {
             let libraries = shelf.libraries.lock().expect("nobody panics with it");
-            self.scripts.take_edition(runtime, shelf, &libraries);
+            match libraries.update(runtime, self.scripts.edition) {
+                Ok(edition) => self.scripts.edition = edition,
+                // A running script may hold the memory. The next call retries.
+                Err(error) => tracing::warn!("cannot load function libraries on this core yet: {error}"),
+            }
         }
     }
 
@@ -523,6 +518,10 @@ impl<K: Kernel> Host for ScriptHost<'_, K> {
         log(level, text);
     }
 
+    fn has_wrong_arity(&mut self, words: &[&[u8]]) -> bool {
+        matches!(resolve(Request::of(0, Db(0), Proto::Resp2, words.iter().copied()).args()), Resolved::WrongArity { .. })
+    }
+
     fn clock_seconds(&mut self) -> f64 {
         self.core.kernel.stamp_ns() as f64 / 1e9
     }
@@ -604,7 +603,10 @@ impl<K: Kernel> ScriptHost<'_, K> {
         }
         // One that has written is not left half done for want of memory.
         let granted = self.footing.flags.allow_oom || self.footing.has_written;
-        self.core.scripts.has_read |= command.flags.has(Flags::READONLY);
+        if let Some(reads) = &mut self.footing.reads {
+            reads.record_read(request);
+            reads.record_write(request);
+        }
         if self.loans.is_empty() {
             let Core { executor, kernel, .. } = &mut *self.core;
             executor.granted = granted;
@@ -654,7 +656,9 @@ impl<K: Kernel> ScriptHost<'_, K> {
         let args = request.args();
         let mut reply = Reply::new(out, request.proto);
         match name {
-            "ping" | "echo" => self.core.serve_script(request, out),
+            "ping" | "echo" | "wait" | "waitaof" => self.core.serve_script(request, out),
+            "cluster|keyslot" if self.node.is_some() => reply.integer(Slot::of(args.get(2)).0.into()),
+            _ if name.starts_with("cluster|") && self.node.is_none() => self.core.serve_script(request, out),
             // Its entries all have the same clock, but who waits in a loop must see the time pass.
             "time" => tell_time(self.core.kernel.precise_now(), &mut reply),
             "select" => {

@@ -2,3 +2,5 @@
 
 pub(crate) mod functions;
 pub(crate) mod host;
+mod libraries;
+pub(crate) mod reads;

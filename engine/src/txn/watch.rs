@@ -37,6 +37,11 @@ pub struct Watched {
 }
 
 impl Watches {
+    /// The number of watched keys.
+    pub(crate) fn len(&self) -> usize {
+        self.keys.len()
+    }
+
     /// Whether nobody watches anything.
     pub(crate) fn is_empty(&self) -> bool {
         self.keys.is_empty()

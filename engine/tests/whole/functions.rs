@@ -155,3 +155,27 @@ fn libraries_have_their_part_of_the_memory_and_no_more() {
     assert_eq!(ask(&mut world, &mut client, &["SET", "k", &large("b")]), "+OK", "there is room for keys");
     assert_eq!(world.ask(&mut client, "FCALL a 0").to_string(), ":1");
 }
+
+#[test]
+fn changing_one_library_does_not_recompile_the_others() {
+    simulation::check(
+        r##"
+        a> FUNCTION LOAD "#!lua name=counter\nlocal n = 0 redis.register_function('count', function() n = n + 1 return n end)"
+        = "counter"
+        a> FUNCTION LOAD "#!lua name=old\nredis.register_function('f', function() return 1 end)"
+        = "old"
+        a> FCALL count 1 a
+        = :1
+        a> FUNCTION DELETE old
+        = +OK
+        a> FUNCTION LOAD "#!lua name=new\nredis.register_function('f', function() return 2 end)"
+        = "new"
+        a> FCALL f 1 a
+        = :2
+        a> FCALL count 1 a
+        = :2
+        a> INFO memory
+        = …number_of_functions:2…
+        "##,
+    );
+}

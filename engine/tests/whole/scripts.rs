@@ -560,3 +560,16 @@ fn a_script_that_waits_for_the_clock_comes_to_its_end() {
         assert!(turn < 100, "time stands still");
     }
 }
+
+#[test]
+fn blocking_commands_return_immediately() {
+    const CALL: &str = "return redis.pcall(unpack(ARGV))";
+    check(&[
+        (&["RPUSH", "a", "x", "y"], ":2"),
+        (&["EVAL", CALL, "0", "BLPOP", "b", "a", "0"], "[\"a\" \"x\"]"),
+        (&["EVAL", CALL, "0", "BLMOVE", "a", "b", "LEFT", "LEFT", "0"], "\"y\""),
+        (&["EVAL", CALL, "0", "BZPOPMIN", "a", "0"], "nil"),
+        (&["EVAL", CALL, "0", "WAIT", "1", "0"], ":0"),
+        (&["EVAL", CALL, "0", "WAITAOF", "0", "1", "0"], "[:0 :0]"),
+    ]);
+}

@@ -289,18 +289,47 @@ fn who_listens_to_beginnings_hears_once_a_turn() {
 
 /// All keys that a script declares count as read if it has read anything.
 #[test]
-fn what_a_script_reads_is_a_copy_too() {
-    let mut world = World::new(Recipe::new(3, 1));
-    let (mut client, mut other) = (world.client(), world.client());
-    for line in ["HELLO 3", "CLIENT TRACKING ON"] {
-        world.ask(&mut client, line);
+fn the_keys_that_a_script_reads_are_tracked_instead_of_those_it_declares() {
+    // The loop makes the script outlast its time slice.
+    for (seed, cores, prologue) in [(1, 1, ""), (2, 3, ""), (3, 1, "for i = 1, 5e6 do end"), (4, 3, "for i = 1, 5e6 do end")] {
+        let mut world = World::new(Recipe::new(seed, cores));
+        for (declared, read) in [("a", "{a}1"), ("b", "{b}1"), ("c", "{c}1"), ("a", "b")] {
+            let script = format!(
+                r#"
+                a> HELLO 3
+                = …
+                a> CLIENT TRACKING ON
+                = +OK
+                a> EVAL "redis.call('SET', '{read}', 1) {prologue} return redis.call('GET', '{read}')" 1 {declared}
+                = "1"
+                b> SET {declared} 1
+                = +OK
+                a> SET {read} 2
+                = +OK
+                = >["invalidate" ["{read}"]]
+                a> EVAL "redis.call('GET', '{read}') return redis.call('INCR', '{read}')" 1 {declared}
+                = :3
+                = >["invalidate" ["{read}"]]
+                "#
+            );
+            simulation::play(&mut world, &script);
+        }
     }
-    client.send_words(&[b"EVAL", b"return redis.call('SET', 'other', 1)", b"1", b"k"]);
-    assert_eq!(world.reply(&mut client).to_string(), "+OK");
-    world.ask(&mut other, "SET k 1");
-    assert_eq!(world.ask(&mut client, "PING").to_string(), "+PONG");
-    client.send_words(&[b"EVAL", b"return redis.call('GET', 'other')", b"1", b"k"]);
-    assert_eq!(world.reply(&mut client).to_string(), "\"1\"");
-    world.ask(&mut other, "SET k 2");
-    assert_eq!(world.reply(&mut client).to_string(), ">[\"invalidate\" [\"k\"]]");
+}
+
+#[test]
+fn commands_with_a_key_count_are_tracked() {
+    simulation::check(
+        r#"
+        a> HELLO 3
+        = …
+        a> CLIENT TRACKING ON
+        = +OK
+        a> SINTERCARD 2 a b
+        = :0
+        a> SADD b 1
+        = :1
+        = >["invalidate" ["b"]]
+        "#,
+    );
 }

@@ -368,3 +368,21 @@ fn through_a_cores_own_port_its_keys_are_all_that_there_are() {
         assert_eq!(world.ask(&mut client, "MGET a b c {c}2").to_string(), "[\"1\" \"2\" \"5\" nil]", "{empty:?}");
     }
 }
+
+#[test]
+fn watched_keys_and_queued_commands_are_counted() {
+    simulation::check(
+        "
+        a> WATCH a b
+        = +OK
+        a> MULTI
+        = +OK
+        a> GET a
+        = +QUEUED
+        b> CLIENT LIST
+        = …multi=1 watch=2…
+        b> INFO clients
+        = …watching_clients:1…total_watched_keys:2…
+        ",
+    );
+}

@@ -21,10 +21,10 @@ use crate::persistence::commit::CommitLog;
 use crate::pubsub::{Message, Name};
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
-use crate::txn::multi::{Transaction, is_script};
+use crate::txn::multi::{Outcome, Replies, Transaction, is_script};
 use netio::{ConnId, Kernel};
 use shards::Slot;
-use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Keys, Spread, keys_of};
+use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, Spread, keys_of};
 use shards::modified_keys::{Fate, ModifiedKeys, Touch};
 use shards::wire::{Proto, Reply};
 use std::collections::HashSet;
@@ -93,7 +93,7 @@ impl TrackingOptions {
 
     /// Whether the keys of this command are to be remembered. Of a script that is known when it has run.
     fn counts(&self, command: &Command) -> bool {
-        self.counts_reads() && command.flags.has(Flags::READONLY) && !matches!(command.keys, Keys::Counted { .. })
+        self.counts_reads() && command.flags.has(Flags::READONLY) && matches!(command.handler, Handler::Shard(_))
     }
 }
 
@@ -190,32 +190,36 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// A connection's scripts have read something, or may have: then all keys that they declare count as read. `late` if they have run here,
-    /// and nobody has been told yet what they wrote.
-    pub(crate) fn remember_scripts(&mut self, id: ConnId, requests: &[Request], late: bool) {
-        if self.connection(id).and_then(|conn| conn.caching.as_ref()).is_some_and(|caching| caching.counts_reads()) {
-            let keys = requests.iter().filter(|request| is_script(request)).flat_map(keys_read).collect();
-            if late {
-                self.tracking.late.push((TrackingClient { core: self.id, conn: id }, keys));
-            } else {
-                self.remember_on_owners(id, keys);
-            }
+    /// The connection as a tracking client, if the reads of its current command are tracked.
+    pub(crate) fn read_tracker(&mut self, id: ConnId) -> Option<TrackingClient> {
+        let is_tracked = self.connection(id)?.caching.as_ref()?.counts_reads();
+        is_tracked.then_some(TrackingClient { core: self.id, conn: id })
+    }
+
+    /// Tracks the keys that scripts read on this shard, starting after the invalidations for their own writes.
+    pub(crate) fn remember_script_reads(&mut self, tracker: TrackingClient, replies: &Replies) {
+        self.tracking.late.push((tracker, replies.script_reads.keys()));
+    }
+
+    /// Invalidates the keys that a connection's transaction wrote after one of its scripts had read them.
+    pub(crate) fn invalidate_script_reads(&mut self, id: ConnId, outcome: &Outcome) {
+        let Outcome::Done(replies) = outcome else { return };
+        for keys in replies.script_reads.invalidations() {
+            self.on_invalidation(id, keys, Concern::Read { is_own: true });
         }
     }
 
-    /// The keys that a connection keeps copies of when these have run; those that its scripts declare are among them.
+    /// The keys that a connection keeps copies of when these have run, apart from those that scripts read.
     pub(crate) fn keys_cached(&mut self, id: ConnId, requests: &[Request]) -> Vec<Box<[u8]>> {
         let Some(caching) = self.connection(id).and_then(|conn| conn.caching.as_ref()) else { return Vec::new() };
-        let counts = |request: &&Request| {
-            caching.counts(COMMANDS_BY_NUMBER[usize::from(request.command)]) || caching.counts_reads() && is_script(request)
-        };
+        let counts = |request: &&Request| caching.counts(COMMANDS_BY_NUMBER[usize::from(request.command)]);
         requests.iter().filter(counts).flat_map(keys_read).collect()
     }
 
     /// A marked transaction of another core's connection has run here, as far as it comes now: what it read is remembered when it was told
     /// what it wrote.
     pub(crate) fn remember_transaction(&mut self, cacher: TrackingClient, transaction: &Transaction) {
-        let reads = |request: &&Request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::READONLY) || is_script(request);
+        let reads = |request: &&Request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::READONLY) && !is_script(request);
         self.tracking.late.push((cacher, transaction.requests.iter().filter(reads).flat_map(keys_read).collect()));
     }
 

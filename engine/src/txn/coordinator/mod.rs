@@ -453,7 +453,8 @@ impl<K: Kernel> Core<K> {
         let Operation::Transaction(transaction) = &joint.errand else { return HashMap::new() };
         let (id, requests) = (joint.ticket.conn, transaction.requests.clone());
         let mut read = HashMap::new();
-        for key in self.keys_cached(id, &requests) {
+        let script_reads = joint.replies.as_ref().map(|replies| replies.script_reads.keys()).unwrap_or_default();
+        for key in self.keys_cached(id, &requests).into_iter().chain(script_reads) {
             let (_, keys) = read
                 .entry(self.placement.core_of(Slot::of(&key)))
                 .or_insert_with(|| (TrackingClient { core: self.id, conn: id }, Vec::new()));
@@ -502,7 +503,8 @@ impl<K: Kernel> Core<K> {
         let clocks = loans.iter().map(|(_, lent)| lent.clock_ms());
         let (transaction, now) = (transaction.clone(), clocks.fold(joint.now.max(self.now.wall.0), u64::max));
         joint.now = now;
-        self.begin_on_loans(number, transaction, loans, now);
+        let conn = joint.ticket.conn;
+        self.begin_on_loans(number, conn, transaction, loans, now);
     }
 
     /// A transaction has run on the shards that were lent, or was cut off: gives them back.

@@ -25,6 +25,7 @@ use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::persistence::wal::buffer::DISK_FULL;
 use crate::pubsub::tracking::TrackingClient;
 use crate::runtime::core::Core;
+use crate::scripting::reads::ScriptReads;
 use crate::txn::locks::Request;
 use crate::txn::scratch_shard::first_key_hashed;
 use crate::txn::shard_transfer::TransferredShard;
@@ -84,6 +85,8 @@ impl Outcome {
 pub struct Replies {
     bytes: Vec<u8>,
     ends: Vec<usize>,
+    /// What scripts read to produce them. Empty unless the client tracks keys.
+    pub(crate) script_reads: ScriptReads,
 }
 
 impl Replies {
@@ -225,12 +228,12 @@ pub(crate) enum Ran {
 
 impl<K: Kernel> Core<K> {
     /// Runs a transaction if this core has all it needs. Else it is to be sent.
-    pub(crate) fn run_if_own(&mut self, transaction: &Transaction) -> Option<Ran> {
+    pub(crate) fn run_if_own(&mut self, transaction: &Transaction, tracker: Option<TrackingClient>) -> Option<Ran> {
         let is_elsewhere = |transaction: &Transaction| transaction.cores(self).iter().any(|core| *core != self.id);
         if self.placement.core_count() > 1 && (is_elsewhere(transaction) || transaction.empties_node()) {
             return None;
         }
-        match self.run_transaction(transaction) {
+        match self.run_transaction(transaction, tracker) {
             Ran::Through(Outcome::Busy, _) => None,
             Ran::Through(Outcome::Roams, _) => {
                 self.scripts.note_roamer(&transaction.requests[0]);
@@ -244,7 +247,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn send_transaction(&mut self, ticket: ReplyHandle, transaction: Transaction) {
         match transaction.cores(self)[..] {
             [core] if core != self.id => {
-                if !self.keys_cached(ticket.conn, &transaction.requests).is_empty() {
+                if self.read_tracker(ticket.conn).is_some() {
                     self.mark_tracked(core, ticket);
                 }
                 self.executor.metrics.hops += 1;
@@ -262,17 +265,17 @@ impl<K: Kernel> Core<K> {
 
     /// Runs a transaction of another core's connection, all of whose keys are here.
     pub(crate) fn on_transaction(&mut self, from: CoreId, ticket: ReplyHandle, transaction: &Transaction) {
-        let is_marked = self.tracking.take_mark(from, ticket);
+        let tracker = self.tracking.take_mark(from, ticket).then_some(TrackingClient { core: from, conn: ticket.conn });
         // A request that this connection sent before may still wait here.
         if self.executor.holds.is_asking(from, ticket.conn) {
             return self.tell_home(from, ticket, Outcome::Busy, Lsn(0));
         }
-        match self.run_transaction(transaction) {
+        match self.run_transaction(transaction, tracker) {
             Ran::Through(outcome, until) => self.tell_home(from, ticket, outcome, until),
             Ran::Partly(suspended) => self.keep_suspended(*suspended, ReplyTarget::Home(from, ticket)),
         }
-        if is_marked {
-            self.remember_transaction(TrackingClient { core: from, conn: ticket.conn }, transaction);
+        if let Some(tracker) = tracker {
+            self.remember_transaction(tracker, transaction);
         }
         self.run_key_hooks_for(from, ticket.conn);
         self.remember_late();
@@ -287,7 +290,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Runs a transaction on this core's shard, unless somebody holds one of its keys.
-    fn run_transaction(&mut self, transaction: &Transaction) -> Ran {
+    fn run_transaction(&mut self, transaction: &Transaction, tracker: Option<TrackingClient>) -> Ran {
         let now = self.now_ms();
         let Core { executor, watches, transfer, .. } = self;
         if transaction.is_held(executor) || transfer.is_busy() {
@@ -300,7 +303,7 @@ impl<K: Kernel> Core<K> {
             return Ran::Through(Outcome::Refused(why), Lsn(0));
         }
         executor.begin_group();
-        self.begin_progress(transaction.clone(), now)
+        self.begin_progress(transaction.clone(), now, tracker)
     }
 }
 

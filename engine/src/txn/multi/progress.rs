@@ -6,16 +6,18 @@
 use super::{Outcome, Ran, Replies, Transaction, is_script, seen_of};
 use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
+use crate::pubsub::tracking::TrackingClient;
 use crate::runtime::core::Core;
 use crate::scripting::host::ScriptScope;
+use crate::scripting::reads::ScriptReads;
 use crate::txn::locks::{LockScope, TxnId};
 use crate::txn::shard_transfer::TransferredShard;
-use netio::Kernel;
+use netio::{ConnId, Kernel};
 use scripts::Run;
 use shards::wal::Lsn;
 
 /// What is answered when the server ends before a script does.
-pub(crate) const CUT_OFF: &[u8] = b"-ERR the server is stopping: the script was ended, and nothing of it has happened\r\n";
+pub(crate) const CUT_OFF: &[u8] = b"-ERR the server is stopping: the script was aborted and its writes were discarded\r\n";
 
 /// See the head of this file.
 #[derive(Debug)]
@@ -64,18 +66,23 @@ pub(crate) enum ReplyTarget {
 }
 
 impl Progress {
-    pub(crate) fn new(transaction: Transaction, now: u64, loans: Vec<(CoreId, Box<TransferredShard>)>) -> Progress {
-        Progress { transaction, replies: Replies::default(), now, until: Lsn(0), loans, footing: ScriptScope::default(), run: None }
+    pub(crate) fn new(transaction: Transaction, now: u64, loans: Vec<(CoreId, Box<TransferredShard>)>, is_tracked: bool) -> Progress {
+        let mut footing = ScriptScope::default();
+        footing.reads = is_tracked.then(ScriptReads::default);
+        Progress { transaction, replies: Replies::default(), now, until: Lsn(0), loans, footing, run: None }
     }
 }
 
 impl<K: Kernel> Core<K> {
     /// Runs a transaction on this core's shard, whose group has begun.
-    pub(super) fn begin_progress(&mut self, transaction: Transaction, now: u64) -> Ran {
-        let mut progress = Progress::new(transaction, now, Vec::new());
+    pub(super) fn begin_progress(&mut self, transaction: Transaction, now: u64, tracker: Option<TrackingClient>) -> Ran {
+        let mut progress = Progress::new(transaction, now, Vec::new(), tracker.is_some());
         match self.advance(&mut progress) {
             Pause::Done => {
                 self.executor.end_group(now);
+                if let Some(tracker) = tracker {
+                    self.remember_script_reads(tracker, &progress.replies);
+                }
                 Ran::Through(Outcome::Done(progress.replies), progress.until)
             }
             Pause::Roams => {
@@ -95,8 +102,15 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Runs a transaction on lent shards, and tells its coordinator.
-    pub(crate) fn begin_on_loans(&mut self, number: u64, transaction: Transaction, loans: Vec<(CoreId, Box<TransferredShard>)>, now: u64) {
-        let mut progress = Progress::new(transaction, now, loans);
+    pub(crate) fn begin_on_loans(
+        &mut self,
+        number: u64,
+        conn: ConnId,
+        transaction: Transaction,
+        loans: Vec<(CoreId, Box<TransferredShard>)>,
+        now: u64,
+    ) {
+        let mut progress = Progress::new(transaction, now, loans, self.read_tracker(conn).is_some());
         progress.loans.iter_mut().for_each(|(_, lent)| lent.begin_group());
         self.go_on(Suspended { progress, hold: None, teller: ReplyTarget::Joint(number) });
     }
@@ -155,6 +169,11 @@ impl<K: Kernel> Core<K> {
             self.take_back_script(footing.image, &transcript, &gone, now);
             (Outcome::Roams, Lsn(0))
         };
+        if let Outcome::Done(replies) = &outcome {
+            self.remember_script_reads(TrackingClient { core: home, conn: ticket.conn }, replies);
+            self.run_key_hooks_for(home, ticket.conn);
+            self.remember_late();
+        }
         self.take_late();
         self.wake_waiters(hold);
         self.tell_home(home, ticket, outcome, until);
@@ -165,6 +184,9 @@ impl<K: Kernel> Core<K> {
         let requests = progress.transaction.requests.clone();
         let mut stamp_ns = self.kernel.stamp_ns();
         while let Some(request) = requests.get(progress.replies.count()) {
+            if let Some(reads) = &mut progress.footing.reads {
+                reads.record_write(request);
+            }
             if is_script(request) {
                 match self.run_script(progress, request) {
                     Pause::Done => stamp_ns = self.kernel.stamp_ns(),
@@ -181,6 +203,7 @@ impl<K: Kernel> Core<K> {
                 progress.replies.push(|out| self.run_on_lent(request, loans, progress.now, true, out));
             }
         }
+        progress.replies.script_reads = progress.footing.reads.take().unwrap_or_default();
         Pause::Done
     }
 }

@@ -103,6 +103,11 @@ impl Multi {
         &self.queued
     }
 
+    /// The number of keys that the connection watches.
+    pub(crate) fn watched_count(&self) -> usize {
+        self.watched.len()
+    }
+
     /// Whether its connection has begun nothing here that is not answered by itself.
     pub(crate) fn is_closed(&self) -> bool {
         !self.is_open && self.watched.is_empty()
@@ -166,8 +171,8 @@ impl<K: Kernel> Core<K> {
 
     /// Runs a transaction of a connection and answers into `out`, or sends it where it can run.
     pub(crate) fn begin_transaction(&mut self, id: ConnId, under_way: RunningExec, out: &mut Vec<u8>) {
-        self.scripts.has_read = false;
-        let ran = self.run_if_own(&under_way.transaction);
+        let tracker = self.read_tracker(id);
+        let ran = self.run_if_own(&under_way.transaction, tracker);
         let requests = &under_way.transaction.requests;
         let has_run = matches!(ran, Some(Ran::Through(..)));
         if has_run {
@@ -176,10 +181,9 @@ impl<K: Kernel> Core<K> {
             // Before it runs.
             self.remember_held(id, requests);
         }
-        if !has_run || self.scripts.has_read {
-            self.remember_scripts(id, requests, has_run);
-        }
+
         if let Some(Ran::Through(outcome, until)) = ran {
+            self.invalidate_script_reads(id, &outcome);
             return self.tell_outcome(id, under_way, outcome, until, Some(out));
         }
         let Some(conn) = self.connection(id) else { return };
@@ -289,6 +293,7 @@ impl<K: Kernel> Core<K> {
     /// What came of a transaction that had to go elsewhere.
     pub(crate) fn on_outcome(&mut self, ticket: ReplyHandle, outcome: Outcome) {
         let id = ticket.conn;
+        self.invalidate_script_reads(id, &outcome);
         let Some(multi) = self.connection(id).and_then(|conn| conn.multi.as_mut()) else { return };
         if matches!(outcome, Outcome::Busy | Outcome::Roams) {
             let transaction = multi.under_way.as_ref().expect("it was sent").transaction.clone();

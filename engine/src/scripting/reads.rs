@@ -1,0 +1,64 @@
+//! Keys that scripts read on behalf of a client with `CLIENT TRACKING` enabled.
+
+use crate::persistence::wal::buffer::written;
+use crate::pubsub::Name;
+use crate::pubsub::tracking::Invalidation;
+use crate::txn::locks::Request;
+use shards::command::{COMMANDS_BY_NUMBER, Flags, keys_of};
+use std::collections::BTreeMap;
+
+/// Memory for the keys of one transaction. Beyond it the client is told to drop its whole cache.
+const BYTES_MAX: usize = 16 << 20;
+
+/// Approximate memory per key, besides its name.
+const KEY_OVERHEAD_BYTES: usize = 48;
+
+/// The keys that a transaction's scripts read, whether declared or not.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ScriptReads {
+    /// Each key, and whether the transaction wrote it after reading it.
+    keys: BTreeMap<Box<[u8]>, bool>,
+    bytes: usize,
+}
+
+impl ScriptReads {
+    /// Records the keys of a read-only command.
+    pub(crate) fn record_read(&mut self, request: &Request) {
+        let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
+        if !command.flags.has(Flags::READONLY) {
+            return;
+        }
+        for key in keys_of(command, args).map(|index| args.get(index)) {
+            if self.bytes <= BYTES_MAX && !self.keys.contains_key(key) {
+                self.bytes += key.len() + KEY_OVERHEAD_BYTES;
+                self.keys.insert(key.into(), false);
+            }
+        }
+    }
+
+    /// Marks the keys that a write command may change as stale, if they were read before.
+    pub(crate) fn record_write(&mut self, request: &Request) {
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        if self.keys.is_empty() || !command.flags.has(Flags::WRITE) {
+            return;
+        }
+        for (_, key) in written(command, request.args(), request.db, None) {
+            if let Some(is_stale) = self.keys.get_mut(key) {
+                *is_stale = true;
+            }
+        }
+    }
+
+    /// The keys to add to their owners' tracking tables.
+    pub(crate) fn keys(&self) -> Vec<Box<[u8]>> {
+        self.keys.keys().cloned().collect()
+    }
+
+    /// The invalidations that must follow the transaction's reply.
+    pub(crate) fn invalidations(&self) -> Vec<Invalidation> {
+        if self.bytes > BYTES_MAX {
+            return vec![None];
+        }
+        self.keys.iter().filter(|(_, is_stale)| **is_stale).map(|(key, _)| Some([Name::from(&**key)].into())).collect()
+    }
+}
