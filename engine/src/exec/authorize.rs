@@ -1,5 +1,4 @@
-//! Whose connection it is, and whether its requests may run: what asks [`shards::acl::Permissions::check`] for every request of a
-//! connection that is not allowed everything, and remembers what was refused.
+//! Authenticates connections and authorizes their requests with [`shards::acl::Permissions::check`]. Denials go to `ACL LOG`.
 
 use crate::auth::Origin;
 use crate::auth::audit::cut;
@@ -17,15 +16,15 @@ use shards::wire::Args;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// What whoever has failed too often is told, without a look at what they say.
+/// The error for a locked-out client, whose credentials are not checked.
 fn locked_out(wait_s: u64) -> String {
     format!("LOCKED too many failed logins, try again in {wait_s} seconds")
 }
 
 impl<K: Kernel> Core<K> {
-    /// Logs the connection in as the user of this name, if `word` is a password or a token of theirs; without a name as whoever's token it is.
-    /// A failure is remembered for `ACL LOG`, and is the error to be answered. None if it takes long to tell: then the request, which must have
-    /// changed nothing so far, is served again when it is known.
+    /// Authenticates as `name` with the password or token `word`; without a name, as the token's owner. Failures go to `ACL LOG`.
+    /// Returns `None` if verification continues in the background. The request then runs again, so it must have had no effect
+    /// yet.
     pub(crate) fn log_in(&mut self, id: ConnId, request: &Request, name: Option<&[u8]>, word: &[u8]) -> Option<Result<(), String>> {
         let (limits, now_ms, origin) = (self.executor.settings.login_limits, self.now_ms(), self.place_of(id));
         let tried = name.unwrap_or_default();
@@ -65,14 +64,14 @@ impl<K: Kernel> Core<K> {
         conn.modes.set(Modes::GUEST, false);
         conn.belong_to(user);
         conn.hold_until(until_s);
-        // The gateway says who asks with each request: only what is wrong is worth a line.
+        // The gateway authenticates on every request, so only its failures are audited.
         if !conn.is_gateway() {
             self.tell_login(id, &name, b"+OK");
         }
         Some(Ok(()))
     }
 
-    /// Whether somebody who says this and nothing else says who they are.
+    /// Whether `word` is a token, which identifies a user without a username.
     pub(crate) fn is_token(&self, word: &[u8]) -> bool {
         read_token(word).is_some() || self.executor.settings.jwt.trust(word).is_some()
     }
@@ -83,7 +82,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// From now on the gateway asks for nobody, whatever it said before.
+    /// Resets a gateway connection to unauthenticated.
     pub(crate) fn forget_caller(&mut self, id: ConnId) {
         let default = self.auth.users().default_user().clone();
         if let Some(conn) = self.connection(id) {
@@ -92,26 +91,26 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Where a client is, for those who count what comes from there; of the gateway's, whom it asks for.
+    /// The client's origin for login lockouts. For the gateway, this is the proxied client.
     pub(crate) fn place_of(&mut self, id: ConnId) -> Origin {
         let asked_for = self.connection(id).and_then(|conn| conn.origin()?.parse::<SocketAddr>().ok());
         Origin::new(asked_for.or_else(|| self.kernel.peer_addr(id)).map(|peer| peer.ip()))
     }
 
-    /// Whether protected mode turns away somebody at this address, who needs no password.
+    /// Whether protected mode rejects a client at this address.
     pub(crate) fn is_shut_to_origin(&self, origin: &str) -> bool {
         let is_near = origin.parse::<SocketAddr>().is_ok_and(|peer| peer.ip().to_canonical().is_loopback());
         self.executor.settings.protected_mode && self.auth.users().default_user().needs_no_password && !is_near
     }
 
-    /// Whether protected mode turns away whoever has just connected.
+    /// Whether protected mode rejects this new connection.
     pub(crate) fn is_shut_to(&self, id: ConnId) -> bool {
         self.executor.settings.protected_mode
             && self.auth.users().default_user().needs_no_password
             && self.kernel.peer_addr(id).is_some_and(|peer| !peer.ip().to_canonical().is_loopback())
     }
 
-    /// Serves those again whose passwords were compared.
+    /// Reruns the logins whose background verification has finished.
     pub(crate) fn poll_logins(&mut self) {
         if !self.auth.is_verifying() {
             return;
@@ -129,8 +128,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Why the connection's user may not run this command, as an error to answer; none if it may. A refusal is remembered for
-    /// `ACL LOG`. To be asked whenever a command is about to run, or to be queued to run later.
+    /// Returns the ACL error for this command, if any, and records it in `ACL LOG`. Call before running or queuing any command.
     pub(crate) fn denial(&mut self, id: ConnId, command: u16, args: Args<'_>) -> Option<Vec<u8>> {
         let conn = self.connection(id)?;
         let (context, db) = match conn.multi.as_ref().and_then(|multi| multi.db_next()) {
@@ -141,7 +139,7 @@ impl<K: Kernel> Core<K> {
         Some(denial.error(self.connection(id)?.user_name(), COMMANDS_BY_NUMBER[usize::from(command)]))
     }
 
-    /// The same for a command that was allowed when it was queued, and is about to run with `EXEC`.
+    /// Rechecks a queued command at `EXEC`, since permissions may have changed.
     pub(crate) fn denial_late(&mut self, id: ConnId, request: &Request) -> Option<String> {
         let is_for_anybody = COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::NO_AUTH);
         if !is_for_anybody && !self.connection(id)?.authenticated {
@@ -170,13 +168,14 @@ impl<K: Kernel> Core<K> {
         Some(denial)
     }
 
-    /// Whether a user may run this on that database, for whoever asks beside a connection.
+    /// Checks a user's permissions without a connection.
     pub(crate) fn judge(&self, user: &User, command: u16, args: Args<'_>, db: Db) -> Result<(), Denial> {
         let settings = &self.executor.settings;
         user.rights.check(command, args, db, &|word| settings.db_meant(word))
     }
 
-    /// Whose a connection is, for what is decided later or elsewhere; none if it may do everything and nobody wants to know.
+    /// Captures the connection's identity for checks made later or on another core. `None` if it is unrestricted and auditing is
+    /// off.
     pub(crate) fn caller(&mut self, id: ConnId) -> Option<Arc<Caller>> {
         let is_audited = self.shared.audit.is_on();
         let user = self.connection(id).filter(|conn| is_audited || conn.modes.has(Modes::CHECKED))?.user.clone()?;
@@ -184,7 +183,7 @@ impl<K: Kernel> Core<K> {
         Some(Arc::new(Caller { user, client }))
     }
 
-    /// Why a script may not run this command for its caller, as an error.
+    /// The ACL error, if any, for a command that a script calls on behalf of `caller`.
     pub(crate) fn denial_in_script(&mut self, caller: &Caller, request: &Request) -> Option<String> {
         let args = request.args();
         let denial = self.judge(&caller.user, request.command, args, request.db).err()?;
@@ -215,7 +214,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Remembers what somebody was refused.
+    /// Counts a denial and records it in `ACL LOG`.
     pub(crate) fn note_refusal(&mut self, id: ConnId, reason: &'static str, context: Context, object: &[u8], user: &[u8]) {
         self.count_refusal(reason);
         let client = self.client_line(id).unwrap_or_default().trim_end().to_owned();
@@ -224,8 +223,8 @@ impl<K: Kernel> Core<K> {
         self.shared.access.refusals().note(refusal, self.executor.settings.refusals_max);
     }
 
-    /// Takes the users as they are now: whoever's rights changed has the new ones from its next request on, and whoever's user is gone
-    /// is closed, as is who listens to what it may not hear any more.
+    /// Loads the current users. New permissions apply from the next request. Closes connections whose user was deleted or that
+    /// subscribe to a channel they may no longer read.
     pub(crate) fn refresh_users(&mut self) {
         let users = self.shared.access.users(&self.executor.settings);
         if Arc::ptr_eq(&users, self.auth.users()) {
@@ -242,14 +241,14 @@ impl<K: Kernel> Core<K> {
                         orphans.push(conn.id);
                     }
                 }
-                // It says anew for whom it asks before each request.
+                // The gateway authenticates again before each request.
                 None if conn.is_gateway() => {
                     conn.belong_to(users.default_user().clone());
                     conn.authenticated = false;
                 }
                 None => orphans.push(conn.id),
             }
-            // Who never said who it is may run commands for as long as nobody has to say so.
+            // Anonymous clients may run commands only while the default user needs no password.
             if (!conn.authenticated && !conn.modes.has(Modes::DOOR)) || conn.modes.has(Modes::GUEST) {
                 conn.authenticated = users.default_user().is_open();
                 conn.modes.set(Modes::GUEST, conn.authenticated);
@@ -261,7 +260,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Closes a connection whose user is gone. One that is owed the answer to what it asked, such as the end of its own user, gets it.
+    /// Closes a connection that lost its user. A command in progress, such as deleting that user, gets its reply first.
     fn close_orphan(&mut self, id: ConnId) {
         let default = self.auth.users().default_user().clone();
         let Some(conn) = self.connection(id) else { return };

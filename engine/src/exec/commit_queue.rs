@@ -14,37 +14,37 @@ use crate::txn::multi::Outcome;
 use netio::ConnId;
 use shards::wal::Lsn;
 
-/// Bytes of answers to other cores that may wait before no more is taken from them.
+/// Limit on queued response bytes. Above it, no requests are accepted from other cores.
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 
-/// One thing that waits.
+/// Output that waits for a commit.
 pub(crate) enum CommitWaiter {
     /// A connection whose first pending reply waits.
     Conn(ConnId),
-    /// A reply whose place in its connection's order was reserved before.
+    /// A reply with a reserved slot.
     Reply(ReplyHandle, Vec<u8>),
     /// The answer to another core's request.
     Answer(CoreId, ReplyHandle, Vec<u8>),
-    /// What another core's client has waited for.
+    /// The reply to another core's blocked client.
     Served(CoreId, ReplyHandle, Vec<u8>),
-    /// What came of a transaction of another core's connection.
+    /// The result of another core's transaction.
     Outcome(CoreId, ReplyHandle, Box<Outcome>),
-    /// The answer to a question that every core is asked.
+    /// A scatter-gather response.
     Finding(CoreId, ReplyHandle, Box<ShardResponse>),
-    /// A message about what was done; with a ticket, its publisher waits for the count.
+    /// A pub/sub message that reveals a write. With a handle, the publisher awaits the receiver count.
     Publication(Option<ReplyHandle>, Publication),
-    /// News for another core's client, behind the answers that it may belong to.
+    /// An invalidation for another core's client. It must follow the responses that it may invalidate.
     Stale(CoreId, Box<MeshMessage>),
-    /// Libraries of functions, and which edition of them.
+    /// Function libraries and their version.
     Libraries(u64, Sources),
-    /// A grant that shows keys.
+    /// A lock grant that includes key contents.
     Held(Box<LockReply>),
-    /// A part of a command over several cores.
+    /// This core's part of a cross-shard reply.
     Settled(TxnId, Vec<u8>),
 }
 
-/// Everything that waits on one core. Bounded by what it is for: connections have a bound for pending replies, other cores are
-/// not listened to while [`CommitQueue::is_full`], and of the rest there is one per command over several cores.
+/// One core's commit waiters. Bounded indirectly: connections limit their pending replies, requests from other cores stop while
+/// [`CommitQueue::is_full`], and a cross-shard operation adds one waiter.
 #[derive(Default)]
 pub(crate) struct CommitQueue {
     waiting: Vec<(Lsn, CommitWaiter)>,
@@ -53,7 +53,7 @@ pub(crate) struct CommitQueue {
     deferred: Vec<DeferredResponse>,
 }
 
-/// An answer that has seen parts of commands over several cores, of which other cores may not have theirs yet.
+/// A response that observed cross-shard writes which other cores may not have logged yet.
 pub(crate) struct DeferredResponse {
     pub(crate) parts: Vec<TxnId>,
     pub(crate) from: CoreId,
@@ -70,7 +70,7 @@ impl CommitQueue {
         self.waiting.push((until, parked));
     }
 
-    /// Takes a connection's name if its first pending reply waits for the log.
+    /// Queues the connection if its first pending reply waits for a commit.
     pub(crate) fn park_connection(&mut self, log: &mut impl CommitLog, conn: &mut Connection) {
         if let Some(Pending::Parked(until, _)) = conn.pending.back() {
             log.request_commit(*until);
@@ -97,22 +97,22 @@ impl CommitQueue {
         self.waiting.is_empty()
     }
 
-    /// How much waits.
+    /// The number of waiters.
     pub(crate) fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Whether so much waits for other cores that no more should be taken from them. Ends with a sync, not with a lane.
+    /// Whether to stop accepting requests from other cores. Only a commit clears this, so it does not depend on the mesh.
     pub(crate) fn is_full(&self) -> bool {
         self.answer_bytes > ANSWER_BYTES_MAX
     }
 
-    /// Bytes it holds.
+    /// Memory used, in bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.waiting.capacity() * size_of::<(Lsn, CommitWaiter)>() + self.answer_bytes
     }
 
-    /// Takes out what waits no longer, in the order in which it came. Looks at everything: each sync ends about half of the waiting.
+    /// Removes the committed waiters in arrival order. A linear scan suffices, since each sync releases about half of them.
     pub(crate) fn release(&mut self, log: &impl CommitLog) -> Vec<CommitWaiter> {
         let committed = log.committed();
         let mut released = Vec::new();

@@ -1,4 +1,4 @@
-//! The general way of a request: whatever it is, whoever asks. The fast way in [`crate::exec::pipeline`] is a shortcut through it.
+//! The general request path and the handlers for mesh messages. [`crate::exec::pipeline`] has the fast path.
 
 use crate::commands::CommandContext;
 use crate::exec::blocking::may_wait;
@@ -24,11 +24,11 @@ use shards::wire::{Malformed, Proto, Reply};
 use shards::{Db, Slot};
 use std::collections::VecDeque;
 
-/// What a client that listens may run in RESP2.
+/// Commands allowed to a RESP2 subscriber.
 const ALLOWED_TO_LISTENERS: &[&str] =
     &["ping", "psubscribe", "punsubscribe", "quit", "reset", "ssubscribe", "subscribe", "sunsubscribe", "unsubscribe"];
 
-/// The span of another's trace in which a request is made.
+/// The caller's trace span for a request.
 struct Span {
     /// W3C's `traceparent`.
     parent: String,
@@ -36,7 +36,7 @@ struct Span {
 }
 
 impl<K: Kernel> Core<K> {
-    /// Sends one request where it belongs, and its reply, if there is one already, to `output`.
+    /// Executes or forwards one request. An immediate reply is appended to `output`.
     pub(crate) fn dispatch(&mut self, id: ConnId, route: Route, request: Request, hash: u32, slot: Slot, output: &mut Vec<u8>) {
         let Some(conn) = self.connection(id) else { return };
         conn.totals.commands += 1;
@@ -49,7 +49,7 @@ impl<K: Kernel> Core<K> {
             }
         }
         if matches!(route, Route::Engine | Route::Everywhere | Route::Joint | Route::Wait(_)) {
-            // What this core alone is asked is settled at once: what was answered before must already stand in front of it.
+            // These routes may complete synchronously, so earlier replies must already be in the connection's output.
             conn.output.append(output);
         }
         self.executor.metrics.count_requests(request.db, 1);
@@ -80,7 +80,7 @@ impl<K: Kernel> Core<K> {
             self.spoil_multi(id);
             match rejected.map(|command| COMMANDS_BY_NUMBER[usize::from(command)].full_name) {
                 Some("exec") => self.abort_multi(id, &mut reply),
-                // The gateway has sent the rest already, and none of it may run by itself.
+                // The gateway has already sent the remaining commands, and they must not run outside the transaction.
                 Some("multi") if self.connection(id).is_some_and(|conn| conn.is_gateway()) => self.begin_spoiled_multi(id),
                 _ => {}
             }
@@ -110,16 +110,16 @@ impl<K: Kernel> Core<K> {
                 Route::Unresolved | Route::Moved | Route::CrossSlot => unreachable!("refused above"),
             }
         }
-        // It may have run elsewhere, or not at all.
+        // The flag is still set if the request was forwarded or rejected.
         self.executor.notices_next = false;
         if is_told && let Some(conn) = self.clients.get(id) {
             self.audit.executed(&context!(self), conn, command, &reply);
         }
         let Some(conn) = self.connection(id) else { return };
-        // Answers to subscriptions are messages themselves.
+        // Subscription confirmations are push messages, which `CLIENT REPLY` does not suppress.
         let is_message =
             reply.first() != Some(&b'-') && COMMANDS_BY_NUMBER[usize::from(command)].flags.has(Flags::PUBSUB | Flags::NOSCRIPT);
-        // `CLIENT REPLY ON` is answered, whatever was said before it.
+        // Checked after execution, so that `CLIENT REPLY ON` gets its reply.
         if (conn.modes.has(Modes::REPLY_SKIP) || conn.modes.has(Modes::REPLY_OFF)) && !is_message {
             reply.clear();
         }
@@ -146,7 +146,7 @@ impl<K: Kernel> Core<K> {
             self.trace_request(id, command, until, span.as_ref(), &reply);
         }
         if self.executor.shard.has_touched() {
-            // What this client is told of it stands behind what it was answered.
+            // Notifications for this client must follow its reply.
             if let Some(conn) = self.connection(id) {
                 conn.output.append(output);
             }
@@ -155,7 +155,7 @@ impl<K: Kernel> Core<K> {
         self.remember_late();
     }
 
-    /// Has a request traced that the gateway makes for somebody who wants that. Its own words are nobody's request.
+    /// Starts a span if the gateway requested tracing. `GATEWAY` commands themselves are not traced.
     fn begin_span(&mut self, id: ConnId, command: u16) -> Option<Span> {
         let conn = self.connection(id).filter(|conn| conn.modes.has(Modes::TRACED))?;
         let parent = conn.names.as_ref().map(|names| names.trace.clone())?;
@@ -166,13 +166,13 @@ impl<K: Kernel> Core<K> {
         Some(Span { parent, began_ns: self.kernel.stamp_ns() })
     }
 
-    /// Follows what has been run, or begun, for a client: its reply is the newest of those that it has not been sent.
+    /// Traces the request just executed or started, whose reply is the connection's newest unsent one.
     #[cold]
     fn trace_request(&mut self, id: ConnId, command: u16, until: Lsn, span: Option<&Span>, reply: &[u8]) {
         let Core { clients, kernel, executor, traces, arrival, .. } = self;
         let Some(conn) = clients.get(id) else { return };
         let noticed = executor.noticed.take();
-        // What has no reply here may have been answered already, or its client does not want to hear of it.
+        // An empty reply can also mean that it was already delivered or is suppressed.
         let is_away = reply.is_empty() && conn.newest_reply().is_some_and(|sequence| conn.owes(sequence));
         let mut follow = |parent: &str, noticed: TraceSample| {
             if is_away { traces.send_off(conn, parent, noticed) } else { traces.follow(conn, until, parent, noticed) }
@@ -183,7 +183,7 @@ impl<K: Kernel> Core<K> {
             }
             return;
         };
-        // What is queued in a transaction runs with `EXEC`, and that is told as one.
+        // Queued commands are traced as part of `EXEC`.
         if reply == b"+QUEUED\r\n" {
             return;
         }
@@ -196,7 +196,7 @@ impl<K: Kernel> Core<K> {
         follow(parent, TraceSample { is_traced: true, ..noticed.arrived(*arrival) });
     }
 
-    /// Whether a replica says anything but how far it is: an answer would stand in the middle of its stream.
+    /// Whether a replica sent anything but `REPLCONF`. A reply would corrupt its replication stream.
     fn is_out_of_place(&mut self, id: ConnId, route: Route, command: u16) -> bool {
         let is_replica = self.connection(id).is_some_and(|conn| conn.modes.has(Modes::REPLICA));
         let is_odd = is_replica && (route == Route::Unresolved || COMMANDS_BY_NUMBER[usize::from(command)].full_name != "replconf");
@@ -206,7 +206,7 @@ impl<K: Kernel> Core<K> {
         is_odd
     }
 
-    /// Answers why a request is not run, if it is not.
+    /// Writes an error to `reply` if the request must be rejected.
     fn refuse(&mut self, id: ConnId, route: Route, request: &Request, slot: Slot, authenticated: bool, reply: &mut Reply<'_>) {
         if route == Route::Unresolved {
             return resolve(request.args()).refuse(request.args(), reply);
@@ -233,7 +233,7 @@ impl<K: Kernel> Core<K> {
                 command.full_name
             ));
         }
-        // What other cores have is not touched by a script on this one's keys.
+        // A busy script on this shard does not block requests for other shards.
         let is_about_all = self.placement.core_count() == 1 && !command.flags.has(Flags::ALLOW_BUSY);
         let is_ours = matches!(route, Route::Own | Route::Everywhere) || route == Route::Wait(Some(self.id));
         if self.transfer.is_busy() && (is_about_all || is_ours) {
@@ -254,7 +254,7 @@ impl<K: Kernel> Core<K> {
             }
             Route::Engine if command.flags.has(Flags::DENYOOM) && !self.executor.has_room(self.now.wall.0) => reply.raw(OUT_OF_MEMORY),
             Route::Joint | Route::Wait(None) if command.flags.has(Flags::WRITE) => {
-                // Once its parts are under way it must happen on every core.
+                // Check now: once started, a cross-shard write must succeed on every core.
                 let Executor { journal, .. } = &self.executor;
                 let unlogged = if journal.is_on() { journal.refusal(command, request.args(), request.db, 0) } else { None };
                 let now = self.now.wall.0;
@@ -266,7 +266,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Bytes that are no request: says so, closes.
+    /// Reports a protocol error and closes the connection.
     pub(crate) fn hang_up(&mut self, id: ConnId, reason: Malformed, output: &mut Vec<u8>) {
         let Some(conn) = self.connection(id) else { return };
         conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
@@ -286,7 +286,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Runs it, or lets it wait for a held key. Up to where the log must be durable before the reply may leave.
+    /// Runs a local request or queues it behind a key lock. Returns the LSN that the reply must wait for.
     fn run_own_request(&mut self, id: ConnId, request: Request, hash: u32, slot: Slot, reply: &mut Vec<u8>) -> Lsn {
         let is_tracked = self.is_tracked(id, &request);
         if let Some(held) = held_key(request.command, request.args(), request.db, &self.executor.holds) {
@@ -307,7 +307,7 @@ impl<K: Kernel> Core<K> {
         until
     }
 
-    /// Runs a request on this core's shard, now. Up to where the log must be durable before the reply may leave.
+    /// Runs a request on this shard immediately. Returns the LSN that the reply must wait for.
     pub(crate) fn execute(&mut self, request: &Request, hash: u32, slot: Slot, reply: &mut Vec<u8>) -> Lsn {
         let args = request.args();
         let job = Job {
@@ -330,11 +330,11 @@ impl<K: Kernel> Core<K> {
         self.send_request(ticket, to, request, hash, slot);
     }
 
-    /// Sends a request to another core, whose answer takes a place that was reserved.
+    /// Forwards a request to another core. The response fills the reserved reply slot.
     pub(crate) fn send_request(&mut self, ticket: ReplyHandle, to: CoreId, request: Request, hash: u32, slot: Slot) {
         self.executor.metrics.hops += 1;
         if self.is_tracked(ticket.conn, &request) {
-            // In front of it on the same lane.
+            // The marker precedes the request on the same queue.
             self.mark_tracked(to, ticket);
         }
         let Request { command, db, proto, no_touch, bytes, spans } = request;
@@ -351,13 +351,13 @@ impl<K: Kernel> Core<K> {
         });
     }
 
-    /// Takes what other cores answered.
+    /// Handles responses from other cores.
     pub(crate) fn poll_responses(&mut self) {
         while let Some((from, mut parcel)) = self.mesh.next_answers() {
             let mut items = parcel.take_items();
             for item in items.drain(..) {
                 match item {
-                    // Most are.
+                    // The common case.
                     MeshMessage::Answer { ticket, reply } => self.complete_reply(ticket, parcel.bytes(&reply)),
                     other => self.on_message(from, other, None),
                 }
@@ -366,9 +366,9 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Takes what other cores ask, as long as they can be answered.
+    /// Handles requests from other cores while there is capacity for the responses.
     pub(crate) fn poll_requests(&mut self) {
-        // What a line waits for must go on, or what waits for the line never would.
+        // Keep accepting requests during a durability barrier: it depends on them, so stopping would deadlock.
         while !self.waits_for_disk() || self.txn.is_at_barrier() {
             let Some((from, mut parcel)) = self.mesh.next_asks() else { return };
             if let Some(Departure { sent_ns, .. }) = parcel.departure
@@ -376,7 +376,7 @@ impl<K: Kernel> Core<K> {
             {
                 self.executor.metrics.lane.record(self.kernel.stamp_ns().saturating_sub(sent_ns));
             }
-            // Another core may have seen the end of recovery earlier; what it asks for is there.
+            // The sender may have seen recovery finish before this core did.
             self.poll_recovery();
             let mut items = parcel.take_items();
             for item in &items {
@@ -396,7 +396,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Puts a message for a core, which may be this one.
+    /// Sends a message to a core, or handles it directly if that is this core.
     pub(crate) fn send_message(&mut self, to: CoreId, way: Channel, item: MeshMessage) {
         if to == self.id { self.on_message(to, item, None) } else { self.mesh.put(to, way, item) }
     }
@@ -437,7 +437,7 @@ impl<K: Kernel> Core<K> {
 
     fn on_request(&mut self, from: CoreId, ask: ForwardedRequest, parcel: &MessageBatch) {
         let args = parcel.args(&ask);
-        // One that has to wait is not to leave it to the next.
+        // Take the flag, so that a deferred request does not pass it on to the next one.
         let is_traced = std::mem::take(&mut self.executor.notices_next);
         if self.transfer.is_busy() {
             return self.answer_busy(from, ask.ticket);
@@ -462,7 +462,7 @@ impl<K: Kernel> Core<K> {
         (executor.noticed, executor.notices_next) = (None, is_traced);
         let mut is_syncing = false;
         if executor.journal.is_on() {
-            // Only when it has run is it known whether its answer must wait.
+            // Whether the response must wait for a commit is only known after execution.
             let mut reply = Vec::new();
             executor.run(&job, &mut reply, kernel.stamp_ns(), || kernel.stamp_ns());
             match executor.take_depends() {
@@ -491,7 +491,7 @@ impl<K: Kernel> Core<K> {
         self.run_key_hooks_for(from, ask.ticket.conn);
     }
 
-    /// Answers a question that every core is asked, when what it tells of is durable.
+    /// Answers a scatter-gather query once the writes it observed are durable.
     pub(crate) fn on_query(&mut self, from: CoreId, ticket: ReplyHandle, question: &ShardQuery) {
         if !self.transfer.is_at_hand() && !matches!(question, ShardQuery::KillScript { .. } | ShardQuery::RunningScript) {
             if self.transfer.is_busy() && question.only_looks() {
@@ -504,7 +504,7 @@ impl<K: Kernel> Core<K> {
         }
         let finding = Box::new(self.answer_query(question));
         let until = self.executor.take_depends();
-        // No hold stands in the way of who looks at all keys.
+        // Whole-keyspace reads bypass key locks, so they can observe incomplete cross-shard writes.
         let sees_parts = matches!(question, ShardQuery::Run(..)) && self.executor.journal.ladder().parks_reads();
         let parts = if sees_parts { self.wal.open_parts() } else { Vec::new() };
         if !parts.is_empty() {
@@ -513,13 +513,13 @@ impl<K: Kernel> Core<K> {
         self.send_response(from, ticket, finding, until);
     }
 
-    /// Ends a command's hold, and goes on with those who waited for it.
+    /// Releases an operation's key locks and resumes their waiters.
     pub(crate) fn wake_waiters(&mut self, joint: crate::txn::locks::TxnId) {
         let waiters = self.executor.holds.release(joint);
         self.run_waiters(waiters);
     }
 
-    /// Goes on with those who waited for a hold, and grants the core to who wants it whole once nobody holds a key.
+    /// Resumes lock waiters, then grants a pending whole-shard lock if no key is locked.
     pub(crate) fn run_waiters(&mut self, waiters: VecDeque<Waiter>) {
         self.run_key_hooks();
         self.resume_blocked();
@@ -574,7 +574,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Gives a connection a reply it was owed.
+    /// Fills a reserved reply slot.
     pub(crate) fn complete_reply(&mut self, ticket: ReplyHandle, reply: &[u8]) {
         if !self.audit.is_empty()
             && let Some(conn) = self.clients.get(ticket.conn)
@@ -599,7 +599,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Lets a connection publish if everything it asked for before has happened.
+    /// Resumes a stalled publisher once its earlier requests have taken effect.
     pub(crate) fn end_order(&mut self, id: ConnId) {
         if self.connection(id).is_some_and(|conn| conn.stalls.has(Stalls::ORDER) && !conn.awaits_effects()) {
             self.unstall(id, Stalls::ORDER);

@@ -46,21 +46,21 @@ impl<K: Kernel> EngineCommands<K> {
     }
 }
 
-/// A question that was put to every core, at the core that asked.
+/// A pending scatter-gather query, on the core that started it.
 struct Gather<K: Kernel> {
     waiting: usize,
     findings: Vec<ShardResponse>,
-    /// None if the reply was given without waiting any longer.
+    /// `None` once the query has timed out.
     then: Option<OnGathered<K>>,
-    /// When, and with what reply, that happens.
+    /// The deadline and the reply to send then.
     timeout: Option<(MonotonicNs, Vec<u8>)>,
 }
 
-/// The connection of a script that is answered.
+/// The placeholder connection for commands called by scripts.
 const NO_CONNECTION: ConnId = ConnId { index: u32::MAX, generation: 0 };
 
 impl<K: Kernel> Core<K> {
-    /// Answers a command of the engine.
+    /// Runs an engine command and records its metrics.
     pub(crate) fn serve(&mut self, id: ConnId, request: Request, reply: &mut Vec<u8>) {
         let started_ns = self.kernel.stamp_ns();
         self.scripts.take_error_counted();
@@ -79,7 +79,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Answers a command of the engine that a script has called. A script waits for nobody: what every core would be asked, only this one is.
+    /// Runs an engine command for a script. Scripts cannot wait, so scatter-gather queries only reach this core.
     #[cold]
     pub(crate) fn serve_script(&mut self, request: &Request, reply: &mut Vec<u8>) {
         self.commands.script_reply = Some((request.proto, Vec::new()));
@@ -89,7 +89,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Remembers a slow command of the engine, without its secrets.
+    /// Records a slow engine command with its secrets redacted.
     #[cold]
     fn note_slow(&mut self, id: ConnId, request: &Request, ns: u64) {
         let words = redaction::shown(request.command, request.args());
@@ -112,14 +112,13 @@ impl<K: Kernel> Core<K> {
         handler(&mut CommandContext::new(self, id), request, reply);
     }
 
-    /// Puts a question to every core, this one included; `then` makes the connection's reply when all have answered.
-    /// The connection runs nothing else until then.
+    /// Queries all cores, including this one. The connection stalls until `then` has built the reply from the responses.
     pub(crate) fn scatter(&mut self, id: ConnId, question: ShardQuery, then: OnGathered<K>) {
         let cores: Vec<CoreId> = self.placement.cores().collect();
         self.scatter_to(id, &cores, question, then);
     }
 
-    /// Puts a question to some cores.
+    /// Like [`Core::scatter`], for the given cores.
     pub(crate) fn scatter_to(&mut self, id: ConnId, cores: &[CoreId], question: ShardQuery, then: OnGathered<K>) {
         if let Some((proto, mut told)) = self.commands.script_reply.take() {
             let finding = self.answer_query(&question);
@@ -144,8 +143,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// The connection's gather is answered with `reply` at `until`, should it not have come to its end; or before, if nobody is
-    /// left to hear it.
+    /// Makes the connection's pending query time out with `reply` at `until`, or earlier if the client disconnects.
     pub(crate) fn set_gather_timeout(&mut self, id: ConnId, until: MonotonicNs, reply: Vec<u8>) {
         if let Some(gather) = self.gather_of(id).and_then(|ticket| self.commands.gathers.get_mut(&ticket)) {
             gather.timeout = Some((until, reply));
@@ -153,7 +151,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Lets the connection wait for what cannot come: it is answered with `reply` at `until`, and runs nothing else before.
+    /// Stalls the connection until `until`, then sends `reply`.
     pub(crate) fn wait_for_timeout(&mut self, id: ConnId, until: MonotonicNs, reply: Vec<u8>) {
         if let Some((_, script_reply)) = &mut self.commands.script_reply {
             // A script cannot block, so its timeout expires immediately.
@@ -163,8 +161,7 @@ impl<K: Kernel> Core<K> {
         self.set_gather_timeout(id, until, reply);
     }
 
-    /// The connection's gather, if it is still under way, and will not come to its end by itself: from now on the answer is `reply`
-    /// when the time is over, or at once.
+    /// Replaces the timeout reply of a pending query. With `at_once`, it times out immediately.
     pub(crate) fn set_timeout_reply(&mut self, ticket: ReplyHandle, reply: Vec<u8>, at_once: bool) {
         let Some(gather) = self.commands.gathers.get_mut(&ticket).filter(|gather| gather.timeout.is_some()) else { return };
         if let Some((until, last)) = &mut gather.timeout {
@@ -176,20 +173,20 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// The gather of this connection that has not been answered; the last one, where a transaction began several.
+    /// The connection's pending query; the newest, if a transaction started several.
     pub(crate) fn gather_of(&self, id: ConnId) -> Option<ReplyHandle> {
         let waiting = self.commands.gathers.iter().filter(|(ticket, gather)| ticket.conn == id && gather.then.is_some());
         waiting.map(|(ticket, _)| *ticket).max_by_key(|ticket| ticket.sequence)
     }
 
-    /// Lets a connection go on, unless it has another gather under way.
+    /// Resumes the connection unless it has another pending query.
     pub(crate) fn end_gather_stall(&mut self, id: ConnId) {
         if self.gather_of(id).is_none() {
             self.unstall(id, Stalls::JOINT);
         }
     }
 
-    /// Answers those who have waited long enough, who are about to be closed, or who do not listen any more.
+    /// Sends timeout replies for expired queries, for disconnected clients, and during shutdown.
     pub(crate) fn expire_gathers(&mut self) {
         let now = if self.is_draining() { NEVER } else { self.now.monotonic };
         let waiting = self.commands.gathers.iter().filter_map(|(ticket, gather)| Some((*ticket, gather.timeout.as_ref()?.0)));
@@ -212,7 +209,7 @@ impl<K: Kernel> Core<K> {
         self.clients.get(id).is_some_and(|conn| conn.id == id && !conn.ended)
     }
 
-    /// Another core's answer, or this one's own.
+    /// Collects one core's response, and replies after the last one.
     pub(crate) fn on_response(&mut self, ticket: ReplyHandle, finding: ShardResponse) {
         let gather = self.commands.gathers.get_mut(&ticket).expect("a gather ends with its last finding");
         gather.findings.push(finding);

@@ -1,7 +1,7 @@
-//! Who must hear of a changed key before the next command runs on its core.
+//! Notifies key-change observers (`WATCH`, blocked clients, tracking, keyspace notifications) before the next command runs.
 //!
-//! The shard tells what a command touched (see `shards::modified_keys`) while at least one onlooker is there; [`Core::run_key_hooks`] hands it
-//! on, in order. It is called behind every command that ran here, whoever sent it, and behind everything that lets keys go by themselves.
+//! While there is an observer, the shard records modified keys (see `shards::modified_keys`). [`Core::run_key_hooks`] delivers
+//! them in order. It must be called after every command on this shard, and after expiry and eviction.
 
 use crate::mesh::slot_map::CoreId;
 use crate::pubsub::tracking::TrackingClient;
@@ -10,7 +10,7 @@ use netio::{ConnId, Kernel};
 use shards::events::Classes;
 
 impl<K: Kernel> Core<K> {
-    /// An onlooker came or went. While there is none a command pays for one branch.
+    /// Call when an observer is added or removed. Without observers, a command pays for one branch.
     pub(crate) fn update_key_hooks(&mut self) {
         if !self.transfer.is_out() {
             let classes = self.executor.notices.classes();
@@ -20,7 +20,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Hands on what was touched since the last time. Those who hear of it may touch more.
+    /// Delivers the keys modified since the last call. Observers may modify further keys.
     #[inline]
     pub(crate) fn run_key_hooks(&mut self) {
         if self.executor.shard.has_touched() {
@@ -28,7 +28,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// The same where it is known whose command it was.
+    /// Like [`Core::run_key_hooks`], when the client that made the change is known.
     #[inline]
     pub(crate) fn run_key_hooks_for(&mut self, core: CoreId, conn: ConnId) {
         if self.executor.shard.has_touched() {
@@ -41,7 +41,7 @@ impl<K: Kernel> Core<K> {
         let now = self.now_ms();
         while self.executor.shard.has_touched() {
             if self.executor.notices.is_on() {
-                // What no command did: the clock, or the want of room.
+                // Changes not made by a command: expiry and eviction.
                 self.executor.name_events(None);
             }
             let notices = self.executor.notices.take();

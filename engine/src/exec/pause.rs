@@ -9,8 +9,7 @@ use netio::{ConnId, Kernel};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 
 impl<K: Kernel> Core<K> {
-    /// Whether a command of the engine has to wait for the end of a pause: if only writes do, one that runs others that write, or tells
-    /// replicas something.
+    /// Whether an engine command must wait for the pause to end. A write pause only delays commands that may write or propagate.
     pub(crate) fn waits_for_pause(&mut self, id: ConnId, request: &Request) -> bool {
         let Some(Pause { writes_only, .. }) = self.clients.pause() else { return false };
         if self.connection(id).is_none_or(|conn| !conn.authenticated || conn.modes.has(Modes::SOURCE)) {
@@ -23,14 +22,14 @@ impl<K: Kernel> Core<K> {
         if writes_only { self.may_write(request) } else { !is_for_operators(request) }
     }
 
-    /// Whether a request may change keys, or tells replicas something.
+    /// Whether a request may modify keys or propagate to replicas.
     fn may_write(&mut self, request: &Request) -> bool {
         let flags = COMMANDS_BY_NUMBER[usize::from(request.command)].flags;
         if is_script(request) { !self.script_flags(request).no_writes } else { flags.has(Flags::WRITE) || flags.has(Flags::MAY_REPLICATE) }
     }
 }
 
-/// Whether a command goes on while all others are paused.
+/// Whether a command is exempt from `CLIENT PAUSE ALL`.
 fn is_for_operators(request: &Request) -> bool {
     let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
     let flags = command.flags;

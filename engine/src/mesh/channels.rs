@@ -1,4 +1,4 @@
-//! The other cores of this process: lanes to and from them, and who must be woken.
+//! The SPSC queues between each pair of cores, and the wakeup protocol.
 
 use crate::mesh::message::{BATCHES_IN_FLIGHT_MAX, MeshMessage, MessageBatch};
 use crate::mesh::slot_map::{CoreId, SlotMap};
@@ -8,15 +8,15 @@ use netio::{Kernel, Wake};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 
-/// Parcels kept for reuse.
+/// Maximum message batches kept for reuse.
 const SPARE_MAX: usize = 64;
 
-/// Which of the two kinds of lanes; see [`crate::mesh::message`].
+/// One of the two queues to a core; see [`crate::mesh::message`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Channel {
-    /// Work for the other core.
+    /// Requests.
     Ask,
-    /// The end of work it gave us.
+    /// Responses.
     Answer,
 }
 
@@ -29,7 +29,7 @@ pub struct Mesh<W: Wake> {
     spare: Vec<MessageBatch>,
 }
 
-/// Whether a core may be waiting in its kernel. Written by that core, read by those who send to it.
+/// Whether a core may be blocked in the kernel. Written by that core and read by senders.
 #[repr(align(128))]
 struct Sleeping(AtomicBool);
 
@@ -41,14 +41,14 @@ struct Link<W: Wake> {
     asks_in: Receiver<MessageBatch>,
     answers_out: Sender<MessageBatch>,
     answers_in: Receiver<MessageBatch>,
-    /// Being filled in this turn.
+    /// The batch being filled in this iteration.
     asks: MessageBatch,
     answers: MessageBatch,
     wake: bool,
 }
 
 impl<W: Wake> Mesh<W> {
-    /// The views of all cores, in their order.
+    /// Creates the endpoints of all cores, in core order.
     pub fn all(placement: SlotMap) -> Vec<Mesh<W>> {
         let sleeping: Arc<[Sleeping]> = placement.cores().map(|_| Sleeping(AtomicBool::new(false))).collect();
         let mut views: Vec<Mesh<W>> = placement
@@ -82,7 +82,7 @@ impl<W: Wake> Mesh<W> {
         views
     }
 
-    /// Gives the handles that wake the cores, in their order.
+    /// Sets the wakers, given in core order.
     pub fn set_wakers(&mut self, wakers: &[W]) {
         for link in &mut self.links {
             link.waker = Some(wakers[usize::from(link.core.0)].clone());
@@ -94,10 +94,10 @@ impl<W: Wake> Mesh<W> {
         self.links.iter().map(|link| link.core).collect::<Vec<_>>().into_iter()
     }
 
-    /// The parcel that will leave for `core` at the end of this turn.
+    /// The batch to send to `core` at the end of this iteration.
     ///
     /// # Panics
-    /// If `core` is this one.
+    /// If `core` is this core.
     #[inline]
     pub fn outbox(&mut self, core: CoreId, way: Channel) -> &mut MessageBatch {
         let link = self.link(core);
@@ -107,34 +107,34 @@ impl<W: Wake> Mesh<W> {
         }
     }
 
-    /// Puts one message for `core`.
+    /// Queues a message for `core`.
     pub fn put(&mut self, core: CoreId, way: Channel, item: MeshMessage) {
         self.outbox(core, way).put(item);
     }
 
-    /// Whether nothing more should be asked of `core` for now: the parcel for it is full and the lane has no room.
+    /// Whether backpressure applies: both the request batch and the queue to `core` are full.
     #[inline]
     pub fn is_congested(&mut self, core: CoreId) -> bool {
         let link = self.link(core);
         link.asks.is_heavy() && link.asks_out.is_full()
     }
 
-    /// Whether that is so for any core.
+    /// Whether any core is congested.
     pub fn any_congested(&mut self) -> bool {
         self.links.iter_mut().any(|link| link.asks.is_heavy() && link.asks_out.is_full())
     }
 
-    /// Whether what is put for `core` leaves at the end of this turn.
+    /// Whether the request queue to `core` can take this iteration's batch.
     pub fn has_room(&mut self, core: CoreId) -> bool {
         !self.link(core).asks_out.is_full()
     }
 
-    /// The next parcel of answers, and who sent it.
+    /// The next response batch and its sender.
     pub fn next_answers(&mut self) -> Option<(CoreId, MessageBatch)> {
         self.links.iter_mut().find_map(|link| Some((link.core, link.answers_in.receive()?)))
     }
 
-    /// The next parcel of requests, and who sent it; only from cores that can take the answers.
+    /// The next request batch and its sender. Skips cores whose response queue is backed up.
     pub fn next_asks(&mut self) -> Option<(CoreId, MessageBatch)> {
         self.links.iter_mut().find_map(|link| {
             if link.answers.is_heavy() {
@@ -144,15 +144,14 @@ impl<W: Wake> Mesh<W> {
         })
     }
 
-    /// Takes a parcel back for reuse.
+    /// Keeps a batch for reuse.
     pub fn recycle(&mut self, parcel: MessageBatch, items: Vec<MeshMessage>) {
         if self.spare.len() < SPARE_MAX {
             self.spare.push(parcel.recycle(items));
         }
     }
 
-    /// Sends everything put in this turn, and wakes those who may sleep. `arrival` is that of the turn's requests, if anybody
-    /// wants to know where their time goes.
+    /// Sends this iteration's batches and wakes sleeping receivers. `arrival` is set if requests are being timed.
     pub fn publish<K: Kernel<Waker = W>>(&mut self, kernel: &mut K, arrival: Option<Arrival>) {
         let mut sent = false;
         if self.links.iter().any(|link| !link.asks.is_empty()) {
@@ -175,7 +174,7 @@ impl<W: Wake> Mesh<W> {
         }
     }
 
-    /// Announces that this core is about to wait. `false` if something has arrived meanwhile: then it must not.
+    /// Announces that this core is about to sleep. Returns `false` if it must not, because work is pending.
     pub fn may_sleep(&mut self) -> bool {
         if self.links.is_empty() {
             return true;
@@ -190,7 +189,7 @@ impl<W: Wake> Mesh<W> {
         true
     }
 
-    /// This core turns again.
+    /// Clears this core's sleeping flag.
     #[inline]
     pub fn awake(&mut self) {
         if std::mem::take(&mut self.asleep) {
@@ -198,14 +197,14 @@ impl<W: Wake> Mesh<W> {
         }
     }
 
-    /// Whether a lane holds something that can be taken, or a parcel waits for room.
+    /// Whether any batch is waiting to be received or sent.
     pub fn has_work(&mut self) -> bool {
         self.links
             .iter_mut()
             .any(|link| !link.answers_in.is_empty() || !link.asks_in.is_empty() || !link.asks.is_empty() || !link.answers.is_empty())
     }
 
-    /// Bytes of parcels being filled or kept.
+    /// Memory of the outgoing and spare batches.
     pub fn memory_bytes(&self) -> usize {
         self.links.iter().map(|link| link.asks.memory_bytes() + link.answers.memory_bytes()).sum::<usize>()
             + self.spare.iter().map(MessageBatch::memory_bytes).sum::<usize>()
@@ -219,7 +218,7 @@ impl<W: Wake> Mesh<W> {
 }
 
 impl<W: Wake> Link<W> {
-    /// Sends the parcel being filled, if there is one and the lane has room. Whether it was sent.
+    /// Sends the current batch unless it is empty or the queue is full. Returns whether it was sent.
     fn publish(&mut self, way: Channel, spare: &mut Vec<MessageBatch>) -> bool {
         let (parcel, lane) = match way {
             Channel::Ask => (&mut self.asks, &mut self.asks_out),

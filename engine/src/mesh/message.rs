@@ -1,7 +1,7 @@
-//! What travels on a lane: all of a turn's messages from one core to one other, in one piece.
+//! Cross-core messages, batched per destination and event-loop iteration.
 //!
-//! Requests and answers travel on lanes of their own. A core always takes answers, because they end work; it takes
-//! requests only while it can put answers. So two cores that are both full cannot wait for each other.
+//! Requests and responses use separate queues. A core always accepts responses, and accepts requests only while it can respond.
+//! Two congested cores therefore cannot deadlock.
 
 use crate::exec::blocking::WaitStep;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
@@ -19,105 +19,105 @@ use shards::{Db, Slot};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Bytes one parcel should hold before the sender looks for room on the lane. A single request may be larger.
+/// The size at which a batch counts as full. A single request may exceed it.
 pub const BATCH_BYTES_TARGET: usize = 256 * 1024;
 
-/// Parcels under way from one core to another before the sender is pushed back.
+/// Batches in flight on one queue before backpressure applies.
 pub const BATCHES_IN_FLIGHT_MAX: usize = 16;
 
-/// All of a turn's messages to one core. `bytes` and `spans` are shared by its items.
+/// One iteration's messages to one core. The messages share `bytes` and `spans`.
 #[derive(Default)]
 pub struct MessageBatch {
     bytes: Vec<u8>,
     spans: Vec<Span>,
     items: Vec<MeshMessage>,
-    /// Bytes that its items refer to and that lie elsewhere.
+    /// Bytes that the messages reference outside this batch.
     bytes_elsewhere: usize,
-    /// When its requests left, if anybody wants to know.
+    /// The send time, if requests are being timed.
     pub(crate) departure: Option<Departure>,
 }
 
 /// One message.
 pub enum MeshMessage {
-    /// Run a request on the shard of its key, answer with its reply.
+    /// A request forwarded to the shard that owns its keys.
     Ask(ForwardedRequest),
     /// The reply to an [`MeshMessage::Ask`].
     Answer {
-        /// Who asked.
+        /// The reply slot.
         ticket: ReplyHandle,
-        /// The reply, in the parcel's bytes.
+        /// The reply's range in the batch's bytes.
         reply: Range<u32>,
     },
-    /// The request that comes next on this lane is traced.
+    /// Marks the next request on this queue as traced.
     Notice,
-    /// What is known of a request that was answered, or that will be when the log has it.
+    /// The trace sample of a forwarded request, whose reply may still await a commit.
     Noticed(ReplyHandle, Box<TraceSample>),
-    /// What has become of a request that is in your slow log. Not answered.
+    /// Final timings for an entry in the receiver's slow log. No response.
     Fate(Box<TraceCompletion>),
-    /// Run a transaction, all of whose keys are this core's, answer with what came of it.
+    /// A transaction whose keys all belong to the receiver.
     Transaction(ReplyHandle, Box<Transaction>),
     /// The answer to an [`MeshMessage::Transaction`].
     Outcome(ReplyHandle, Box<Outcome>),
-    /// A client watches these keys no longer. Not answered.
+    /// Stops watching these keys. No response.
     Unwatch(Vec<Watched>),
-    /// A step of a command on keys of several cores.
+    /// Requests locks for a cross-shard operation.
     Hold(Box<LockRequest>),
-    /// What became of an [`MeshMessage::Hold`].
+    /// The response to [`MeshMessage::Hold`].
     Held(Box<LockReply>),
-    /// Ends an [`MeshMessage::Hold`]: does the held work, lets go.
+    /// Executes the receiver's part of the operation and releases its locks.
     Settle(Box<Commit>),
     /// The reply to an [`MeshMessage::Settle`].
     Settled {
-        /// Whose part is done.
+        /// The operation.
         joint: TxnId,
         /// This core's part of the reply.
         reply: Vec<u8>,
-        /// So much could be cut by now that nobody may be told before the next line, see [`crate::persistence::wal::barrier`].
+        /// Too many writes are at risk, so the reply must wait for the next barrier. See [`crate::persistence::wal::barrier`].
         late: bool,
     },
-    /// Every part of a command over several cores is durable, or logged where that is enough: ends what was still held for it.
+    /// Releases an operation's remaining locks once all its parts are durable, or logged if the policy requires no more.
     Release(TxnId),
-    /// A step of a line through all streams. Ends no work, but is taken like an answer: whoever waits for a line takes no requests.
+    /// A durability barrier step. Uses the response channel, because a core waiting for a barrier may not accept requests.
     Line(BarrierStep),
-    /// About a client that waits for a key. To its home core it travels with the answers, as it can end a wait.
+    /// Concerns a blocked client. Steps sent to its home core use the response channel, as they can end a wait.
     Wait(WaitStep),
-    /// A question every core answers.
+    /// A scatter-gather query.
     Question(ReplyHandle, Box<ShardQuery>),
     /// The answer to an [`MeshMessage::Question`].
     Finding(ReplyHandle, Box<ShardResponse>),
-    /// Lines for those in `MONITOR`. Not answered.
+    /// `MONITOR` output. No response.
     Feed(Arc<[u8]>),
-    /// Tell this to your listeners; answered with their number if there is a ticket.
+    /// A message for the receiver's subscribers. With a handle, the response is their number.
     Publication(Option<ReplyHandle>, Arc<Publication>),
     /// The answer to an [`MeshMessage::Publication`].
     Heard(ReplyHandle, u64),
-    /// What this request reads is kept by its client; it comes next on this lane.
+    /// Marks the next request on this queue as coming from a tracking client.
     Tracked(ReplyHandle),
-    /// A client has read these keys, which are still held for it.
+    /// A tracking client has read these keys, which are still locked for it.
     Cached(TrackingClient, Vec<Box<[u8]>>),
-    /// A client wants to hear of all keys that begin in one of these ways; no longer, if there are none.
+    /// Sets a client's broadcast tracking prefixes. An empty list removes them.
     Listen(TrackingClient, Vec<Box<[u8]>>),
-    /// A client has copies that are out of date.
+    /// An invalidation for a tracking client.
     Stale(ConnId, Invalidation, Concern),
-    /// The same, to be told to somebody else.
+    /// An invalidation for a tracking client's redirect target.
     Redirected(ConnId, TrackingClient, Invalidation),
-    /// That one is gone.
+    /// The client's redirect target has disconnected.
     RedirectLost(ConnId),
-    /// A database was emptied on another core alone.
+    /// A database was flushed on the sender's shard only.
     Emptied,
-    /// Clients hold too much together, and the largest is yours.
+    /// Total client memory is over the limit, and the receiver has the largest client.
     Relieve,
-    /// About replicas. Not answered.
+    /// A replication message. No response.
     Replica(Box<PsyncMessage>),
 }
 
-/// A request that travels.
+/// A request forwarded to another core.
 pub struct ForwardedRequest {
-    /// Where the reply belongs.
+    /// The reply slot.
     pub ticket: ReplyHandle,
     /// The command's number.
     pub command: u16,
-    /// The connection's dialect.
+    /// The connection's protocol version.
     pub proto: Proto,
     /// The connection's database.
     pub db: Db,
@@ -127,18 +127,18 @@ pub struct ForwardedRequest {
     pub hash: u32,
     /// The first key's slot.
     pub slot: Slot,
-    /// The request, in the parcel's bytes.
+    /// The request's range in the batch's bytes.
     pub request: Range<u32>,
-    /// Its arguments, in the parcel's spans, relative to the request.
+    /// The range of its arguments in the batch's spans. Span offsets are relative to the request.
     pub spans: Range<u32>,
 }
 
-/// Where a reply belongs: the n-th reply of a connection of the asking core.
+/// Identifies a reserved reply slot of a connection on the requesting core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ReplyHandle {
-    /// The connection on the asking core.
+    /// The connection.
     pub conn: ConnId,
-    /// Its reply's number.
+    /// The reply's sequence number.
     pub sequence: u32,
 }
 
@@ -148,17 +148,17 @@ impl MessageBatch {
         self.items.is_empty()
     }
 
-    /// Whether it should be sent before more is put in.
+    /// Whether the batch is full and should be sent.
     pub fn is_heavy(&self) -> bool {
         self.weight_bytes() >= BATCH_BYTES_TARGET || self.items.len() >= 4096
     }
 
-    /// Bytes of its messages, those that lie elsewhere included.
+    /// Payload size, including externally referenced bytes.
     pub fn weight_bytes(&self) -> usize {
         self.bytes.len() + self.bytes_elsewhere
     }
 
-    /// Bytes it occupies.
+    /// Memory used, in bytes.
     pub fn memory_bytes(&self) -> usize {
         self.bytes.capacity()
             + self.bytes_elsewhere
@@ -166,18 +166,18 @@ impl MessageBatch {
             + self.items.capacity() * size_of::<MeshMessage>()
     }
 
-    /// Puts a message that refers to nothing in this parcel.
+    /// Appends a self-contained message.
     pub fn put(&mut self, item: MeshMessage) {
         self.items.push(item);
     }
 
-    /// Puts a message that refers to so many bytes elsewhere.
+    /// Appends a message that references `bytes` of external data.
     pub fn put_heavy(&mut self, item: MeshMessage, bytes: usize) {
         self.bytes_elsewhere += bytes;
         self.items.push(item);
     }
 
-    /// Puts a request; `seal` gets where its bytes and spans lie.
+    /// Appends a request. `seal` builds the message from its byte and span ranges.
     pub fn put_request(&mut self, request: &[u8], spans: &[Span], seal: impl FnOnce(Range<u32>, Range<u32>) -> ForwardedRequest) {
         let bytes_from = self.bytes.len() as u32;
         let spans_from = self.spans.len() as u32;
@@ -186,19 +186,19 @@ impl MessageBatch {
         self.items.push(MeshMessage::Ask(seal(bytes_from..self.bytes.len() as u32, spans_from..self.spans.len() as u32)));
     }
 
-    /// Puts a reply that `write` appends to the parcel's bytes.
+    /// Appends the reply that `write` produces.
     pub fn put_answer(&mut self, ticket: ReplyHandle, write: impl FnOnce(&mut Vec<u8>)) {
         let from = self.bytes.len() as u32;
         write(&mut self.bytes);
         self.items.push(MeshMessage::Answer { ticket, reply: from..self.bytes.len() as u32 });
     }
 
-    /// Takes the messages out; [`MessageBatch::args`] and [`MessageBatch::bytes`] still serve them.
+    /// Takes the messages. [`MessageBatch::args`] and [`MessageBatch::bytes`] remain valid for them.
     pub fn take_items(&mut self) -> Vec<MeshMessage> {
         std::mem::take(&mut self.items)
     }
 
-    /// A travelling request's arguments.
+    /// The arguments of a forwarded request.
     pub fn args(&self, ask: &ForwardedRequest) -> Args<'_> {
         Args::new(
             &self.bytes[ask.request.start as usize..ask.request.end as usize],
@@ -206,12 +206,12 @@ impl MessageBatch {
         )
     }
 
-    /// Bytes of this parcel.
+    /// A range of the batch's bytes.
     pub fn bytes(&self, range: &Range<u32>) -> &[u8] {
         &self.bytes[range.start as usize..range.end as usize]
     }
 
-    /// Empties it for the next turn. Keeps allocations of ordinary size only.
+    /// Clears the batch for reuse, dropping oversized allocations.
     pub fn recycle(mut self, items: Vec<MeshMessage>) -> MessageBatch {
         self.items = items;
         self.items.clear();

@@ -1,4 +1,4 @@
-//! Questions that every core answers: clients, counts, settings. Control rate; never on the way of a key.
+//! Scatter-gather queries and their per-shard responses. These serve control commands, not the data path.
 
 use crate::config::settings::Settings;
 use crate::exec::blocking::{BlockedStats, UnblockReason};
@@ -23,149 +23,149 @@ use shards::Slot;
 use shards::shard::{Counts, Cursor, Memory};
 use std::sync::Arc;
 
-/// What a core is asked.
+/// A query to one core.
 #[derive(Clone, Debug)]
 pub enum ShardQuery {
     /// Run this request, which has no key, on the shard.
     Run(crate::txn::locks::Request, u64),
-    /// What have you counted?
+    /// Returns the core's statistics.
     Stats,
-    /// Start counting again.
+    /// Resets the statistics.
     ResetStats,
-    /// These keys of yours are watched from now on.
+    /// Watches the local keys among these.
     Watch(Vec<DbKey>),
-    /// Pack those of these keys that are yours, and watch them.
+    /// Serializes and watches the local keys among these, for `MIGRATE`.
     Pack {
-        /// Which.
+        /// The keys.
         keys: Vec<DbKey>,
-        /// Hold them for as long as they are watched.
+        /// Also lock the keys while they are watched.
         holds: bool,
     },
-    /// Remove those of these keys that are yours and still as they were. They are watched no longer.
+    /// Unwatches the local keys among these and deletes those that are unchanged.
     LetGo(Vec<Watched>),
-    /// What do the identifiers of this `XREAD` mean now, as far as its keys are yours?
+    /// Resolves the relative stream IDs of an `XREAD` for local keys.
     Pin(crate::txn::locks::Request),
-    /// Change the node's libraries of functions like this. Asked of the core that keeps them.
+    /// Changes the function libraries. Sent to the core that owns them.
     ChangeLibraries(crate::txn::locks::Request),
-    /// End the script that takes long on you.
+    /// Kills the long-running script.
     KillScript {
-        /// It is a function that is meant.
+        /// `FUNCTION KILL` rather than `SCRIPT KILL`.
         functions: bool,
     },
-    /// Which script takes long.
+    /// Returns the long-running script.
     RunningScript,
-    /// Is everything durable that you have done? Answered when it is.
+    /// Responds once all logged writes are durable.
     Sync,
-    /// Which of your clients match?
+    /// Lists the matching clients.
     Clients(ClientFilter),
-    /// Close those of your clients that match and were connected by that moment: one that was closed may be back on another core.
+    /// Closes the matching clients that had connected by this time. This spares a client that has reconnected to another core.
     Kill(ClientFilter, MonotonicNs),
-    /// End the wait of your client of this number, or say where it waits.
+    /// Unblocks the client with this ID, or returns the core that owns its wait.
     Unblock(u64, UnblockReason),
-    /// End the wait of a client for your keys.
+    /// Unblocks a client that is blocked on local keys.
     EndWait {
-        /// Whose client it is.
+        /// The core that owns the connection.
         home: CoreId,
-        /// Which reply it waits for.
+        /// The reply slot.
         ticket: ReplyHandle,
-        /// Why.
+        /// The reason.
         ending: UnblockReason,
     },
-    /// Your newest slow requests.
+    /// Returns the newest slow log entries.
     Slowlog {
-        /// At most so many.
+        /// Maximum number of results.
         count_max: usize,
     },
-    /// Which of your keys are asked for most?
+    /// Returns the most accessed keys.
     HotKeys {
-        /// At most so many.
+        /// Maximum number of results.
         count_max: usize,
     },
-    /// Which of your keys take most memory?
+    /// Returns the largest keys.
     BigKeys {
-        /// At most so many.
+        /// Maximum number of results.
         count_max: usize,
     },
-    /// Which traces have you finished?
+    /// Takes the finished traces.
     Traces,
-    /// How many do you keep?
+    /// Returns the length of the slow log.
     SlowlogLen,
-    /// Forget them.
+    /// Clears the slow log.
     SlowlogReset,
-    /// Listen where these settings say as well, if that is possible everywhere.
+    /// Opens the additional listeners that these settings need.
     OpenListeners(Arc<Settings>),
-    /// It was not: listen only where the settings in force say.
+    /// Reverts `OpenListeners` after it failed on some core.
     CloseListeners,
-    /// These settings hold from now on.
+    /// Applies new settings.
     Settings(Arc<Settings>),
-    /// The users have changed: look again.
+    /// Reloads the users.
     Users,
-    /// Run no command (or no writing command) of clients until this monotonic moment.
+    /// `CLIENT PAUSE`.
     Pause {
-        /// Nanoseconds.
+        /// The end of the pause, in monotonic nanoseconds.
         until_ns: u64,
-        /// Reads go on.
+        /// Pause only writes.
         writes_only: bool,
     },
-    /// Your slow moments.
+    /// Returns the latency events.
     Latency,
-    /// Forget those of these names, or all.
+    /// Resets the named latency events, or all if empty.
     LatencyReset(Vec<String>),
-    /// Somebody watches all commands. That nobody does any more is found out in the next round.
+    /// Enables the `MONITOR` feed. The periodic tick disables it when no monitor is left.
     Monitored,
-    /// Which keys of this slot do you have, in database 0?
+    /// Lists the keys of a slot in database 0.
     KeysInSlot {
         /// The slot; a core that does not own it has none.
         slot: Slot,
-        /// At most so many.
+        /// Maximum number of results.
         count_max: usize,
     },
-    /// How many keys of this slot do you have, in database 0?
+    /// Counts the keys of a slot in database 0.
     CountInSlot(Slot),
-    /// `DEBUG OBJECT`, asked of the core that has the key.
+    /// `DEBUG OBJECT`, sent to the key's owner.
     DebugObject(crate::txn::locks::Request, u64),
-    /// Stop everything for so long.
+    /// `DEBUG SLEEP`.
     Sleep {
-        /// Nanoseconds.
+        /// The end of the pause, in monotonic nanoseconds.
         ns: u64,
     },
-    /// Whether to remove keys when their time comes.
+    /// Enables or disables active expiry.
     ActiveExpire(bool),
     /// Whether scripts may use `DEBUG`.
     DebugInScripts(bool),
-    /// A number that says what your databases hold.
+    /// Returns a digest of all databases.
     Digest,
-    /// The same for the values of some keys, of which you may have none.
+    /// Returns digests of these keys' values. The keys need not be local.
     DigestValues(shards::Db, Vec<Vec<u8>>),
-    /// Write every value in the format of files, and take it from there.
+    /// Serializes and reloads every value, for `DEBUG RELOAD`.
     Reload,
-    /// Make those of many keys that are yours and not there yet.
+    /// Creates the missing local keys of `DEBUG POPULATE`.
     Populate(Arc<Population>),
-    /// How does replication stand? Asked of core 0.
+    /// Returns the replication status. Sent to core 0.
     Standing,
-    /// What do your clients listen to, of what matches?
+    /// Lists the subscribed names that match a pattern.
     Listened {
         /// Channels, patterns or shard channels.
         space: ChannelKind,
-        /// Everything, if there is none.
+        /// `None` matches all names.
         pattern: Option<Vec<u8>>,
     },
-    /// Which connection has this number?
+    /// Finds a connection by client ID.
     FindClient(u64),
-    /// Remove the next keys of this database that begin like this. Each core has a place to go on from.
+    /// Deletes the next batch of keys with a prefix.
     Erase {
-        /// Where.
+        /// The database.
         db: shards::Db,
-        /// How they begin.
+        /// The key prefix.
         prefix: Arc<[u8]>,
-        /// How far each core is.
+        /// Each core's scan cursor.
         places: Arc<[(CoreId, Cursor)]>,
     },
-    /// From now on this client wants to hear of all keys that begin in one of these ways.
+    /// Sets a client's broadcast tracking prefixes.
     Listen(TrackingClient, Vec<Box<[u8]>>),
-    /// How many of your clients listen to each of these?
+    /// Counts the subscribers of each name.
     Listeners {
-        /// See above.
+        /// Channels, patterns or shard channels.
         space: ChannelKind,
         /// Exact names.
         names: Vec<Vec<u8>>,
@@ -173,7 +173,7 @@ pub enum ShardQuery {
 }
 
 impl ShardQuery {
-    /// Whether nothing but the answer is lost if it is not answered.
+    /// Whether the query can be rejected without losing a state change.
     pub(crate) fn only_looks(&self) -> bool {
         matches!(
             self,
@@ -192,27 +192,27 @@ impl ShardQuery {
     }
 }
 
-/// Keys of `DEBUG POPULATE`.
+/// Arguments of `DEBUG POPULATE`.
 #[derive(Clone, Debug)]
 pub struct Population {
-    /// Where.
+    /// The database.
     pub db: shards::Db,
-    /// How many.
+    /// The number of keys.
     pub count: u64,
-    /// What they are called, in front of `:` and a number.
+    /// Keys are named `<prefix>:<number>`.
     pub prefix: Vec<u8>,
-    /// How long their values are; as long as their text if zero.
+    /// The value size; zero leaves values unpadded.
     pub value_bytes: usize,
 }
 
-/// Which clients are meant; all conditions must hold.
+/// Selects the clients that meet all conditions.
 #[derive(Clone, Debug, Default)]
 pub struct ClientFilter {
     /// One of these ids, if any are given.
     pub ids: Vec<u64>,
     /// With this peer address.
     pub addr: Option<String>,
-    /// Having dialled this address.
+    /// With this local address.
     pub laddr: Option<String>,
     /// Of this type.
     pub kind: Option<ClientKind>,
@@ -220,25 +220,25 @@ pub struct ClientFilter {
     pub user: Option<Vec<u8>>,
     /// Older than this many seconds.
     pub age_s_min: Option<u64>,
-    /// Not this one.
+    /// Excluding this client ID.
     pub skip: Option<u64>,
 }
 
-/// Types of clients as `CLIENT LIST` knows them. There are normal ones and replicas so far.
+/// The client types of `CLIENT LIST TYPE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientKind {
-    /// Anybody, those in `MONITOR` included.
+    /// An ordinary client or a monitor.
     Normal,
-    /// A server this one follows.
+    /// This server's primary.
     Master,
-    /// A server that follows this one.
+    /// A replica of this server.
     Replica,
     /// A subscriber.
     Pubsub,
 }
 
 impl ClientKind {
-    /// The type of this name, in any case.
+    /// Parses a type name, ignoring case.
     pub fn named(name: &[u8]) -> Option<ClientKind> {
         match name.to_ascii_lowercase().as_slice() {
             b"normal" => Some(ClientKind::Normal),
@@ -250,91 +250,91 @@ impl ClientKind {
     }
 }
 
-/// What a core answers.
+/// One core's response to a [`ShardQuery`].
 #[derive(Clone, Debug)]
 pub enum ShardResponse {
     /// The request's reply.
     Reply {
-        /// In the asking connection's dialect.
+        /// Encoded in the client's protocol version.
         bytes: Vec<u8>,
         /// How many keys this core has in the request's database.
         keys: u64,
     },
-    /// Counts.
+    /// Statistics.
     Stats(Box<CoreStats>),
     /// Lines of `CLIENT LIST`, by client id.
     Clients(Vec<(u64, String)>),
-    /// A client waits for keys of that core.
+    /// The client is blocked on that core's keys.
     Waits(CoreId, ReplyHandle),
-    /// How many were closed.
+    /// The number of clients closed.
     Killed(u64),
     /// Slow requests, the newest first.
     Slowlog(Vec<SlowRequest>),
-    /// Keys that are asked for most.
+    /// The most accessed keys.
     HotKeys(Vec<HotKey>),
-    /// Keys that take most memory.
+    /// The largest keys.
     BigKeys(Vec<BigKey>),
     /// Requests that were traced.
     Traces(Vec<Trace>),
-    /// Slow moments.
+    /// Latency events.
     Latency(Vec<Event>),
     /// Keys.
     Keys(Vec<Vec<u8>>),
-    /// The words of a request, as this core understands them.
+    /// The request's arguments, with this core's stream IDs resolved.
     Pinned(CoreId, Vec<Vec<u8>>),
-    /// The command of a script that takes long, and for how many milliseconds it has run.
+    /// The long-running script's command and its run time in milliseconds.
     Running(Option<Box<(crate::txn::locks::Request, u64)>>),
-    /// What came of [`ShardQuery::KillScript`].
+    /// The result of [`ShardQuery::KillScript`].
     Killing(Killed),
-    /// Packed keys, and keys that somebody holds.
+    /// The serialized keys, and the keys that were locked.
     Packed(Vec<Packed>, Vec<DbKey>),
     /// Keys that were changed, and so were not removed.
     Stayed(Vec<DbKey>),
-    /// What is known of watched keys.
+    /// The state of the watched keys.
     Watched(Vec<Watched>),
     /// A number.
     Count(u64),
-    /// Keys that were removed by the way they begin.
+    /// The progress of [`ShardQuery::Erase`].
     Erased(Box<Erased>),
     /// A connection, if there is one.
     Client(Option<ConnId>),
     /// Numbers, in the order in which they were asked for.
     Counts(Vec<u64>),
-    /// It failed, and why.
+    /// An error message.
     Failed(String),
-    /// How replication stands, if this core knows.
+    /// The replication status, if this core has it.
     Standing(Option<Box<PrimaryStatus>>),
-    /// A script has the shard that would have to be looked at, and takes long.
+    /// A long-running script is using the shard.
     Busy,
     /// Done.
     Done,
 }
 
-/// Keys of one database, on one core or on all.
+/// Statistics of one database, for one core or all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DbStats {
     /// Keys.
     pub keys: u64,
-    /// Of those, keys with a deadline.
+    /// Keys with an expiry time.
     pub timed: u64,
-    /// Hashes with fields that have deadlines.
+    /// Hashes with expiring fields.
     pub hashes_timed: u64,
-    /// The mean time that keys with a deadline have left.
+    /// The mean remaining TTL of expiring keys.
     pub ttl_ms_mean: u64,
     /// Memory of keys and their values.
     pub bytes: u64,
     /// Connections that have selected it.
     pub clients: u64,
-    /// Requests that these and others have sent for it.
+    /// Commands received.
     pub commands: u64,
-    /// Times that its clients waited because of its rate.
+    /// How often the rate limit delayed a client.
     pub waits: u64,
-    /// Writes and connections that its limits refused.
+    /// Writes and connections rejected by quotas.
     pub refusals: u64,
 }
 
 impl DbStats {
-    /// Adds another core's keys.
+    /// Adds another core's statistics.
     pub fn merge(&mut self, other: &DbStats) {
         let ttl_ms = self.ttl_ms_mean * self.timed + other.ttl_ms_mean * other.timed;
         self.keys += other.keys;
@@ -349,35 +349,35 @@ impl DbStats {
     }
 }
 
-/// Names of which a core tells the hashes, so that one that is listened to on several cores is counted once. With more, sums are told.
+/// Maximum channel name hashes that a core reports for deduplication across cores. Above it, the counts are summed.
 pub const LISTENED_MAX: usize = 4096;
 
-/// What one core has counted and holds.
+/// One core's statistics.
 #[derive(Clone, Debug)]
 pub struct CoreStats {
-    /// Who answers.
+    /// The responding core.
     pub core: CoreId,
-    /// Counts of requests.
+    /// Request metrics.
     pub metrics: Metrics,
-    /// Counts of the shard.
+    /// Shard counters.
     pub counts: Counts,
     /// By database.
     pub dbs: Vec<DbStats>,
-    /// Connections now.
+    /// Open connections.
     pub clients: u64,
     /// Of those, through the core's own port.
     pub cluster_clients: u64,
     /// Connections in `MONITOR`.
     pub monitors: u64,
-    /// Connections that listen to anything.
+    /// Connections with subscriptions.
     pub listeners: u64,
-    /// What they listen to: channels, patterns, shard channels. At most [`LISTENED_MAX`] hashes of names each, and how many there are.
+    /// For channels, patterns and shard channels: up to [`LISTENED_MAX`] name hashes, and the number of names.
     pub listened: [(Vec<u32>, u64); 3],
     /// Connections that track keys.
     pub trackers: u64,
-    /// Keys of this core of which clients have copies, and how many copies that makes.
+    /// Tracked keys, and tracked key-client pairs.
     pub copies: (u64, u64),
-    /// Ways in which keys begin that somebody tracks; the same on every core.
+    /// Broadcast tracking prefixes; the same on every core.
     pub prefixes: u64,
     /// Clients that watch at least one key.
     pub watchers: u64,
@@ -391,66 +391,66 @@ pub struct CoreStats {
     pub functions: u64,
     /// Messages that this core dropped because another did not keep up.
     pub messages_dropped: u64,
-    /// Connections whose requests wait.
+    /// Stalled connections.
     pub stalled: u64,
-    /// Who waits for a key.
+    /// Blocked clients.
     pub blocked: BlockedStats,
     /// Connections that `CLIENT PAUSE` makes wait.
     pub paused: u64,
-    /// Requests waiting for held keys.
+    /// Requests waiting for key locks.
     pub waiting: u64,
-    /// Where the shard's memory is.
+    /// The shard's memory breakdown.
     pub memory: Memory,
-    /// Large values that are being taken apart.
+    /// Large values being freed incrementally.
     pub removed_large: u64,
-    /// What it holds beside its shard.
+    /// Memory used outside the shard.
     pub held: MemoryUsage,
-    /// The largest input buffer and the largest output buffer of a client.
+    /// The largest client input buffer.
     pub client_input_max: u64,
-    /// See above.
+    /// The largest client output buffer.
     pub client_output_max: u64,
-    /// Lines not shown to those in `MONITOR` because there were too many.
+    /// `MONITOR` lines dropped under load.
     pub monitor_lines_dropped: u64,
-    /// What was logged; none without a directory.
+    /// WAL statistics; `None` without a data directory.
     pub log: Option<LogStats>,
-    /// How replication stands, if this core knows.
+    /// The replication status, if this core has it.
     pub replication: Option<Box<PrimaryStatus>>,
-    /// Changes of the shard that no snapshot shows.
+    /// Changes since the last snapshot.
     pub changes_unsaved: u64,
-    /// By how many milliseconds the entry clock is ahead of the machine's.
+    /// How far the entry clock is ahead of the system clock.
     pub clock_ahead_ms: u64,
     /// Nanoseconds this core has run.
     pub age_ns: u64,
 }
 
-/// One core's log.
+/// One core's WAL statistics.
 #[derive(Clone, Copy, Debug)]
 pub struct LogStats {
-    /// What its writer has done.
+    /// The writer's counters.
     pub counts: LogCounts,
-    /// Number of the newest entry.
+    /// The newest LSN.
     pub lsn: u64,
-    /// Up to where it is durable.
+    /// The newest durable LSN.
     pub synced_lsn: u64,
     /// Bytes of entries that wait to be written.
     pub waiting_bytes: u64,
-    /// Replies and other things that wait for it; a connection counts once.
+    /// Commit waiters; a connection counts once.
     pub parked: u64,
-    /// The disk's next file could not be made.
+    /// The next segment could not be created.
     pub is_low: bool,
     /// Writes are refused, because the disk is full.
     pub refuses: bool,
 }
 
-/// What a core can say of `SCRIPT KILL`.
+/// One core's result of `SCRIPT KILL` or `FUNCTION KILL`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Killed {
-    /// It has no script that takes long.
+    /// No long-running script.
     None,
-    /// What takes long is a function, and a script was meant, or the other way round.
+    /// A function is running but a script was targeted, or vice versa.
     Other,
-    /// That has written already.
+    /// The script has already written and cannot be killed.
     HasWritten,
-    /// It ends now.
+    /// The script is being killed.
     Yes,
 }

@@ -1,4 +1,4 @@
-//! Which core owns which slot. Fixed for the life of the process.
+//! Maps hash slots to cores. Fixed for the life of the process.
 
 use shards::key::PARTITION_COUNT;
 use shards::slot::SLOT_COUNT;
@@ -9,7 +9,7 @@ use std::ops::Range;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CoreId(pub u16);
 
-/// Cores a process may have: each owns at least one partition.
+/// The maximum core count. Each core owns at least one partition.
 pub const CORE_COUNT_MAX: u16 = PARTITION_COUNT;
 
 /// Divides the partitions over the cores in contiguous, almost equal ranges.

@@ -1,19 +1,18 @@
-//! A bounded queue from one core to one other: single producer, single consumer, no lock.
+//! A bounded, lock-free single-producer single-consumer queue.
 //!
-//! A full lane refuses, it never drops and never grows; the sender keeps what it could not send and pushes back to its
-//! sockets. After Lamport's ring with cached indices (see also the `SPSC` queues of folly and rigtorp): each side rereads
-//! the other's index only when its cached copy says full or empty, so that in steady flow the two cores exchange one
-//! cache line per batch instead of one per element.
+//! A full queue rejects the element, and the sender applies backpressure to its sockets. This is Lamport's ring buffer with
+//! cached indices, as in the SPSC queues of folly and rigtorp. Each side reloads the other's index only when its cached copy
+//! indicates full or empty, so the cores exchange one cache line per batch instead of one per element.
 
 use std::cell::UnsafeCell;
 use std::mem::MaybeUninit;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Opens a lane that holds at most `capacity` elements.
+/// Creates a queue for `capacity` elements.
 ///
 /// # Panics
-/// If `capacity` is no power of two.
+/// If `capacity` is not a power of two.
 pub fn lane<T: Send>(capacity: usize) -> (Sender<T>, Receiver<T>) {
     assert!(capacity.is_power_of_two());
     let slots = (0..capacity).map(|_| UnsafeCell::new(MaybeUninit::uninit())).collect();
@@ -27,9 +26,9 @@ struct CachePadded(AtomicUsize);
 
 struct Ring<T> {
     slots: Box<[UnsafeCell<MaybeUninit<T>>]>,
-    /// Next element to take. Written by the receiver only. Counts up for ever; its low bits are the position.
+    /// The next index to read. Written only by the receiver. Its low bits select the slot.
     head: CachePadded,
-    /// Next element to put. Written by the sender only.
+    /// The next index to write. Written only by the sender.
     tail: CachePadded,
 }
 
@@ -49,13 +48,13 @@ impl<T> Ring<T> {
 impl<T> Drop for Ring<T> {
     fn drop(&mut self) {
         for index in *self.head.0.get_mut()..*self.tail.0.get_mut() {
-            // SAFETY: both ends are gone, and head..tail were put and never taken.
+            // SAFETY: both ends are dropped, and the slots in head..tail are initialized and unread.
             unsafe { (*self.slot(index)).assume_init_drop() };
         }
     }
 }
 
-/// The end that puts. Owned by the sending core.
+/// The producer end.
 pub struct Sender<T> {
     ring: Arc<Ring<T>>,
     tail: usize,
@@ -63,12 +62,12 @@ pub struct Sender<T> {
 }
 
 impl<T: Send> Sender<T> {
-    /// Puts an element, or gives it back when the lane is full. Visible to the receiver at once.
+    /// Enqueues an element, or returns it if the queue is full. The receiver can see it immediately.
     pub fn send(&mut self, element: T) -> Result<(), T> {
         if self.is_full() {
             return Err(element);
         }
-        // SAFETY: the lane is not full, so this slot lies outside head..tail and belongs to the sender.
+        // SAFETY: the queue is not full, so this slot is outside head..tail and belongs to the sender.
         unsafe { (*self.ring.slot(self.tail)).write(element) };
         self.tail = self.tail.wrapping_add(1);
         self.ring.tail.0.store(self.tail, Ordering::Release);
@@ -85,7 +84,7 @@ impl<T: Send> Sender<T> {
     }
 }
 
-/// The end that takes. Owned by the receiving core.
+/// The consumer end.
 pub struct Receiver<T> {
     ring: Arc<Ring<T>>,
     head: usize,
@@ -98,15 +97,15 @@ impl<T: Send> Receiver<T> {
         if self.is_empty() {
             return None;
         }
-        // SAFETY: the lane is not empty, so this slot was put and lies inside head..tail; after the store below it
-        // belongs to the sender again, and it is read out only once.
+        // SAFETY: the queue is not empty, so this slot is inside head..tail and initialized. It is read only once, because the
+        // store below returns it to the sender.
         let element = unsafe { (*self.ring.slot(self.head)).assume_init_read() };
         self.head = self.head.wrapping_add(1);
         self.ring.head.0.store(self.head, Ordering::Release);
         Some(element)
     }
 
-    /// Whether there is nothing to take.
+    /// Whether the queue is empty.
     pub fn is_empty(&mut self) -> bool {
         if self.head == self.tail_seen {
             self.tail_seen = self.ring.tail.0.load(Ordering::Acquire);

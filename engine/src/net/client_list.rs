@@ -13,7 +13,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 impl<K: Kernel> Core<K> {
-    /// Lines of this core's clients that match, with their numbers.
+    /// The IDs and `CLIENT LIST` lines of the matching clients.
     pub(crate) fn client_lines(&mut self, filter: &ClientFilter) -> Vec<(u64, String)> {
         let ids = self.matching_clients(filter);
         ids.into_iter()
@@ -24,16 +24,15 @@ impl<K: Kernel> Core<K> {
             .collect()
     }
 
-    /// Closes this core's clients that match. One that waits for a command on several cores, such as whoever asks, gets its
-    /// reply first: it comes at once. So does one that waits for a key, should something have been taken for it already. The gateway's are
-    /// no client's own: others would lose their answers with them.
+    /// Closes the matching clients. A client in a cross-shard command (such as the caller) gets its reply first, as does a
+    /// blocked client that was already served. Gateway connections are skipped because many clients share them.
     pub(crate) fn close_clients(&mut self, filter: &ClientFilter, connected_by: MonotonicNs) -> u64 {
         let mut closed = 0;
         for id in self.matching_clients(filter) {
             let Some(conn) = self.connection(id).filter(|conn| conn.since <= connected_by && !conn.is_gateway()) else { continue };
             closed += 1;
             if conn.modes.has(Modes::SOURCE) {
-                // The connection to the other server is meant. What came of it is still taken.
+                // Cut the link to the primary instead. Data already received is still applied.
                 self.shared.following.cut();
                 continue;
             }
@@ -47,7 +46,7 @@ impl<K: Kernel> Core<K> {
         closed
     }
 
-    /// One that hung up while it waited for a key is not here any more, though the key's core may not know it yet.
+    /// Excludes blocked clients that have disconnected, even if the key's owner does not know yet.
     fn matching_clients(&self, filter: &ClientFilter) -> Vec<ConnId> {
         let now = self.now.monotonic;
         self.clients
@@ -66,7 +65,7 @@ impl<K: Kernel> Core<K> {
             .collect()
     }
 
-    /// Ends the wait of one of this core's clients, or says where that is decided.
+    /// Unblocks a local client, or returns the core that owns its wait.
     pub(crate) fn unblock_client(&mut self, client_id: u64, ending: UnblockReason) -> ShardResponse {
         let id = self.clients.iter().find(|conn| conn.client_id == client_id).map(|conn| conn.id);
         match id.map(|id| self.end_early(id, ending)) {
@@ -76,7 +75,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// One line of `CLIENT LIST`, its end included.
+    /// One line of `CLIENT LIST`, including the newline.
     pub(crate) fn client_line(&self, id: ConnId) -> Option<String> {
         let conn = self.clients.get(id)?;
         let now = self.now.monotonic;
@@ -106,7 +105,7 @@ impl<K: Kernel> Core<K> {
             listens(ChannelKind::Shard),
             conn.multi.as_ref().filter(|_| conn.modes.has(Modes::MULTI)).map_or(-1, |multi| multi.queued().len() as i64),
             conn.multi.as_ref().map_or(0, |multi| multi.watched_count()),
-            // As Redis has it: what is not understood yet.
+            // As in Redis, `qbuf` counts only unparsed bytes.
             conn.input.len().saturating_sub(understood),
             conn.input.capacity() - conn.input.len(),
             conn.output.capacity(),

@@ -1,4 +1,4 @@
-//! One client: what it said of itself, what it has not yet been told, and why it waits.
+//! Per-connection state: identity, modes, buffers, reply ordering and stall reasons.
 
 use crate::auth::User;
 use crate::config::settings::{ClientClass, OutputLimit, Settings};
@@ -16,78 +16,78 @@ use std::sync::Arc;
 
 /// One accepted connection. An idle one owns no buffer.
 pub struct Connection {
-    /// The kernel's name for it.
+    /// The I/O backend's handle.
     pub id: ConnId,
-    /// The number clients see, unique in this process.
+    /// The `CLIENT ID`, unique in this process.
     pub client_id: u64,
-    /// Which listener it came through; says whether keys of other cores are answered with `MOVED`.
+    /// The listener that accepted the connection.
     pub listener: ListenerId,
-    /// The database its commands work on.
+    /// The selected database.
     pub db: Db,
-    /// Its dialect.
+    /// The protocol version.
     pub proto: Proto,
     /// Whether it may run commands.
     pub authenticated: bool,
-    /// Whose it is. Until it has said so, the default user's.
+    /// The authenticated user, initially the default user.
     pub user: Option<Arc<User>>,
-    /// Its TLS, if it speaks that.
+    /// The TLS session, if any.
     pub(crate) tls: Option<Box<Session>>,
-    /// Modes and marks.
+    /// Mode flags.
     pub modes: Modes,
-    /// What it has gathered for a transaction.
+    /// Transaction state.
     pub multi: Option<Box<Multi>>,
-    /// What it calls itself and its library. Most clients say so, idle floods do not.
+    /// Client metadata, allocated on demand to keep idle connections small.
     pub names: Option<Box<Names>>,
-    /// When it came.
+    /// The time of connection.
     pub since: MonotonicNs,
-    /// When it last sent something.
+    /// The time of the last input.
     pub active: MonotonicNs,
     /// Its last command's number, for `CLIENT LIST`.
     pub last_command: Option<u16>,
 
-    /// Bytes received and not yet run: the beginning of a request, or all of a stalled client's.
+    /// Unexecuted input: an incomplete request, or the backlog of a stalled client.
     pub input: ReadBuffer,
-    /// Bytes of input without which the request at its start cannot be whole; less than that is never too much.
+    /// The minimum length of the incomplete request. Reading is never paused below it.
     pub input_bytes_wanted: usize,
-    /// Its first bytes are in the batch; what comes now goes behind them.
+    /// Earlier input is in the current batch, so new input must queue behind it.
     pub queued: bool,
-    /// How far the request at the start of `input` was understood.
+    /// Parser state for the incomplete request at the start of `input`.
     pub partial: Option<Box<Partial>>,
     /// Replies that are complete and wait for the socket.
     pub output: Vec<u8>,
-    /// A rest of output is with the kernel.
+    /// An asynchronous send is in flight.
     pub sending: bool,
-    /// When the socket last took something while a rest was under way.
+    /// When an asynchronous send last made progress.
     pub progress: MonotonicNs,
-    /// Bytes of the rest under way.
+    /// The size of the in-flight send buffer.
     pub sending_bytes: usize,
-    /// Since when its output is above the soft limit of its class, as far as the sweeps have seen.
+    /// When a sweep first saw the output above the soft limit.
     pub over_soft_since: Option<MonotonicNs>,
-    /// Why its requests are not run at the moment.
+    /// Why execution is stalled.
     pub stalls: Stalls,
     /// Receiving is paused.
     pub paused: bool,
-    /// Its first pending reply waits for the log, and its name is where such names are (see `parking`).
+    /// The connection is in the commit queue, because its first pending reply awaits a commit.
     pub parked: bool,
     /// The peer has finished sending: close once everything has been answered.
     pub ended: bool,
-    /// Replies that other cores still owe, and those behind them, in order.
+    /// Replies that cannot be sent yet, in request order.
     pub pending: VecDeque<Pending>,
     /// Number of the reply at the front of `pending`.
     pub sequence_front: u32,
-    /// How many replies other cores may owe this client. Grows while they are small, see [`Connection::note_answer`].
+    /// The limit on outstanding replies from other cores. See [`Connection::note_answer`].
     pub window: u16,
-    /// Bytes of the replies in `pending` that are ready but not yet due.
+    /// Bytes of completed replies in `pending`.
     pub pending_bytes: usize,
     /// Commands run, bytes in and out; shown by `CLIENT LIST`.
     pub totals: Totals,
-    /// What it listens to and has heard; none for most.
+    /// Subscriptions and queued push messages.
     pub ear: Option<Box<Subscriber>>,
-    /// How it wants to hear of keys that it has copies of.
+    /// `CLIENT TRACKING` options.
     pub caching: Option<Box<TrackingOptions>>,
 }
 
-/// What a client called itself.
+/// Optional client metadata.
 #[derive(Clone, Debug, Default)]
 pub struct Names {
     /// By `CLIENT SETNAME` or `HELLO … SETNAME`.
@@ -96,11 +96,11 @@ pub struct Names {
     pub lib_name: String,
     /// By `CLIENT SETINFO LIB-VER`.
     pub lib_version: String,
-    /// The address of whom the gateway asks for.
+    /// The address of the client that the gateway is proxying.
     pub origin: String,
-    /// Until when the token holds with which it logged in, in seconds since 1970.
+    /// When the login token expires, in Unix seconds.
     pub until_s: Option<u64>,
-    /// In which span that one asks, in the words of W3C's `traceparent`.
+    /// The proxied client's W3C `traceparent`.
     pub trace: String,
 }
 
@@ -115,7 +115,7 @@ pub struct Totals {
     pub bytes_out: u64,
 }
 
-/// Modes and marks of a connection, a set of bits.
+/// A connection's mode flags.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Modes(u32);
 
@@ -136,7 +136,7 @@ macro_rules! modes {
 }
 
 modes! {
-    /// Close after the output has left; run nothing more.
+    /// Run no more requests, and close once the output is sent.
     CLOSE_AFTER_REPLY = 0;
     /// `CLIENT REPLY OFF`.
     REPLY_OFF = 1;
@@ -158,38 +158,38 @@ modes! {
     CLUSTER_PORT = 9;
     /// Came through a Unix socket.
     UNIX = 10;
-    /// A replica: keys and what is written are sent to it, and it says how far it is.
+    /// A replica, which receives the replication stream and acknowledges offsets.
     REPLICA = 11;
     /// `MULTI`: commands are queued.
     MULTI = 12;
-    /// Speaks TLS.
+    /// Uses TLS.
     TLS = 15;
-    /// Came through the gateway's door: allowed nothing before it has proven to be the gateway.
+    /// Connected through the gateway socket. May run nothing until it presents the secret.
     DOOR = 13;
-    /// It is the gateway, and asks for others.
+    /// The authenticated gateway, acting for its clients.
     GATEWAY = 14;
-    /// The server that this one follows speaks through it.
+    /// Carries the replication stream from this server's primary.
     SOURCE = 19;
-    /// It does not read, and is served all the same up to [`AHEAD_BYTES_MAX`]: it may be one that reads when it has asked for everything.
+    /// Not reading replies, but still served up to [`AHEAD_BYTES_MAX`], since it may write a whole pipeline before reading.
     AHEAD = 20;
     /// Has subscriptions.
     LISTENER = 16;
-    /// Has subscriptions and speaks RESP2, where every reply could be taken for a message: only a few commands are run.
+    /// A RESP2 subscriber. Only a few commands are allowed, because replies could be mistaken for messages.
     CONFINED = 17;
-    /// `CLIENT TRACKING ON`: keeps copies of what it reads.
+    /// `CLIENT TRACKING ON`.
     CACHES = 18;
-    /// What it asks is traced: see `GATEWAY TRACE`.
+    /// Requests are traced; see `GATEWAY TRACE`.
     TRACED = 21;
-    /// A request is being answered. The reply of an `EXEC` may leave in pieces, and what the client is told meanwhile must not come between them.
+    /// A reply is being built. Push messages are held back, so that they cannot split a multi-part `EXEC` reply.
     ANSWERING = 22;
-    /// Its user may not do everything: every request is asked for.
+    /// The user is restricted, so every request needs an ACL check.
     CHECKED = 30;
-    /// May run commands only because nobody has to say who it is; if that ends, it has to.
+    /// Authenticated only because the default user needs no password. Revoked when that changes.
     GUEST = 31;
 }
 
 impl Modes {
-    /// Modes that every single request must look at; a connection in one of them takes the general way.
+    /// Modes that force the general request path.
     pub const PER_REQUEST: Modes = Modes(
         Self::REPLY_OFF.0
             | Self::REPLY_SKIP_NEXT.0
@@ -201,17 +201,17 @@ impl Modes {
             | Self::CACHES.0
             | Self::TRACED.0,
     );
-    /// Those, and what every request is looked at for before it takes the short way.
+    /// Modes that need a check before each request can take the fast path.
     pub const LOOKED_AT: Modes = Modes(Self::PER_REQUEST.0 | Self::CHECKED.0);
-    /// Those who have no limits of clients: replicas have their own, the followed server must be heard, and the gateway speaks for many.
+    /// Exempt from client limits: replicas have their own, the primary must not be dropped, and the gateway serves many clients.
     pub const UNWEIGHED: Modes = Modes(Self::REPLICA.0 | Self::SOURCE.0 | Self::GATEWAY.0);
-    /// Modes of clients that listen more than they ask.
+    /// Clients that mostly receive, and are exempt from the idle timeout.
     pub const LISTENS: Modes = Modes(Self::MONITOR.0 | Self::REPLICA.0 | Self::LISTENER.0);
 
-    /// What a client may be in that is passed on to another process: it is told of, or follows from whose it is.
+    /// Modes that survive a hot restart: they are either transferred or derived from the user.
     pub const PASSED_ON: Modes = Modes(Self::UNIX.0 | Self::CLUSTER_PORT.0 | Self::READONLY.0 | Self::CHECKED.0 | Self::GUEST.0);
 
-    /// Whether no mode is on but these.
+    /// Whether these flags are a subset of `modes`.
     pub fn is_within(self, modes: Modes) -> bool {
         self.0 & !modes.0 == 0
     }
@@ -227,24 +227,24 @@ impl Modes {
     }
 }
 
-/// Why a connection's requests are not run at the moment, a set of bits.
+/// The set of reasons why a connection's requests are not being executed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stalls(u8);
 
 impl Stalls {
     /// Its reader is slow: output waits for the socket.
     pub const OUTPUT: Stalls = Stalls(1 << 0);
-    /// A command on several cores, or a survey, is under way: what follows must see its effect.
+    /// A cross-shard operation or scatter-gather query is in progress, and later requests must see its effects.
     pub const JOINT: Stalls = Stalls(1 << 1);
-    /// A lane is full, or other cores owe it too many replies.
+    /// Backpressure: a mesh queue or the WAL buffer is full, or too many replies are pending.
     pub const LANE: Stalls = Stalls(1 << 2);
     /// `CLIENT PAUSE`, or `DEBUG SLEEP` elsewhere.
     pub const PAUSE: Stalls = Stalls(1 << 3);
-    /// It waits for a key, see `blocked`.
+    /// Blocked on a key; see [`crate::exec::blocking`].
     pub const WAIT: Stalls = Stalls(1 << 4);
-    /// Its namespace has run as many requests as it may for now.
+    /// The namespace has reached its rate limit.
     pub const RATE: Stalls = Stalls(1 << 5);
-    /// It is about to publish, and what it asked for before is not answered: whoever hears the message must find that done.
+    /// A publish waits for the client's earlier requests, so that subscribers can see their effects.
     pub const ORDER: Stalls = Stalls(1 << 6);
 
     /// Whether any reason holds.
@@ -263,50 +263,49 @@ impl Stalls {
     }
 }
 
-/// A reply that cannot leave yet.
+/// A reply that cannot be sent yet.
 pub enum Pending {
-    /// Another core owes it.
+    /// Reserved, but not yet received.
     Owed,
-    /// It is here, but one before it is not.
+    /// Complete, but behind an earlier pending reply.
     Ready(Vec<u8>),
-    /// It is here, and tells of what is durable only when the log is, up to there.
+    /// Complete, but waiting for this LSN to be durable.
     Parked(Lsn, Vec<u8>),
-    /// Owed, but the client asked not to be told.
+    /// Reserved, and suppressed by `CLIENT REPLY`.
     OwedSilently,
-    /// Other cores owe how many have heard a message, which itself has left.
+    /// Awaits the receiver count of a message that was already published.
     OwedCount {
-        /// The client asked not to be told.
+        /// Suppressed by `CLIENT REPLY`.
         silent: bool,
     },
 }
 
-/// About what a TLS session holds while nothing is under way.
+/// Approximate memory of an idle TLS session.
 const TLS_BYTES: usize = 4 * 1024;
 
 /// Input that may pile up before receiving is paused, unless it is one large request.
 const INPUT_BYTES_PILED: usize = 256 * 1024;
-/// The same for a client that has not said who it is. One such request fits, and there may be thousands of them.
+/// The input limit for unauthenticated clients. It fits one request, and is small because there may be thousands of them.
 const INPUT_BYTES_PILED_STRANGER: usize = 32 * 1024;
 const _: () = assert!(INPUT_BYTES_PILED_STRANGER >= shards::wire::Limits::UNAUTHENTICATED.bulk_bytes_max);
 
 /// The largest single reply: a string of the largest size with its header.
 const REPLY_BYTES_MAX: usize = 512 * 1024 * 1024 + 64;
 
-/// What may wait in either direction for a client that asks on without reading, where it is let go on.
+/// The input and output limit for a client in [`Modes::AHEAD`].
 pub const AHEAD_BYTES_MAX: usize = 12 * 1024 * 1024;
 
-/// Output of one connection in one turn before it is sent. More in one burst overruns socket buffers and costs latency.
+/// Output is flushed at this size within an iteration. Larger bursts overrun socket buffers and add latency.
 pub const OUTPUT_BURST_BYTES: usize = 256 * 1024;
 
-/// Replies other cores may owe one client at the start, and at most. The start is what a client may make others hold in
-/// memory before anything is known of the size of its replies.
+/// The initial and maximum reply window. The initial value bounds memory use before reply sizes are known.
 const WINDOW_START: u16 = 32;
 const WINDOW_MAX: u16 = 1024;
 /// A reply larger than this shrinks the window.
 const ANSWER_BYTES_LARGE: usize = 16 * 1024;
 
 impl Connection {
-    /// Whether what came is sealed. On a port that takes both, the first byte of a connection tells.
+    /// Whether the input is TLS. On a port that also accepts plaintext, the first byte decides.
     #[inline]
     pub(crate) fn is_sealed(&mut self, received: &[u8]) -> bool {
         let Some(tls) = &mut self.tls else { return false };
@@ -356,19 +355,19 @@ impl Connection {
         }
     }
 
-    /// Input that may pile up before receiving is paused: a bound for its kind, or what the request at its start is known to need.
+    /// The input size at which reading pauses: the limit for this kind of client, or the size of the incomplete request if
+    /// larger.
     pub fn input_bytes_piled_max(&self) -> usize {
         let piled = match self.is_known() {
             true if self.modes.has(Modes::AHEAD) => AHEAD_BYTES_MAX,
             true => INPUT_BYTES_PILED,
             false => INPUT_BYTES_PILED_STRANGER,
         };
-        // Of a request with very many arguments only the next one is known to come. An eighth more lets it grow without a pause for each piece, which
-        // would move all that is there.
+        // Only the next argument's size is known. An extra eighth avoids pausing, and so copying the buffer, for each argument.
         piled.max(self.input_bytes_wanted + self.input_bytes_wanted / 8)
     }
 
-    /// The class whose output limits hold for it.
+    /// The client's output buffer limit class.
     pub fn class(&self) -> ClientClass {
         if self.modes.has(Modes::MONITOR) || self.modes.has(Modes::REPLICA) {
             ClientClass::Replica
@@ -384,8 +383,8 @@ impl Connection {
         self.output.len() + self.sending_bytes + self.told_bytes()
     }
 
-    /// How many those may be at once; the connection is closed above it. There is no limit for ordinary clients unless the operator sets one,
-    /// and then it holds as it is. Others have one by default, which must not refuse a listener its reply or a replica its key.
+    /// The output size above which the connection is closed. For normal clients and monitors, the configured limit applies
+    /// exactly. For subscribers and replicas, it is raised to fit the largest single reply.
     pub fn output_bytes_max(&self, settings: &Settings) -> usize {
         if self.is_gateway() {
             return usize::MAX;
@@ -399,13 +398,12 @@ impl Connection {
         }
     }
 
-    /// Of those, bytes of messages that it shares with others who hear them.
+    /// Bytes of queued push messages, which are shared with other subscribers.
     pub fn told_bytes(&self) -> usize {
         self.ear.as_ref().map_or(0, |ear| ear.told_bytes())
     }
 
-    /// Lets it hear a message after the replies that were due before. Bytes that it has not been sent of what it heard, and whether its
-    /// name must be put among those who are to be sent something.
+    /// Queues a push message after earlier replies. Returns the unsent bytes and whether the caller must schedule a flush.
     pub(crate) fn hear(&mut self, message: &Arc<Message>) -> (usize, bool) {
         let (is_answering, is_free) = (self.modes.has(Modes::ANSWERING), self.is_free_to_hear());
         let ear = self.ear.get_or_insert_default();
@@ -422,24 +420,24 @@ impl Connection {
         (self.pending_bytes, false)
     }
 
-    /// Whether no reply is due before what it hears now. What a key is waited for comes some time, or never.
+    /// Whether no reply must precede a new push message. A blocked command does not count, since it may never complete.
     fn is_free_to_hear(&self) -> bool {
         self.pending.is_empty() || (self.stalls.has(Stalls::WAIT) && self.pending.len() == 1)
     }
 
-    /// Puts what it has heard into its output, so that what comes next comes after it. What it hears while it is answered stays where it is.
+    /// Moves queued push messages to the output, so that later replies follow them. Does nothing while a reply is being built.
     pub fn catch_up(&mut self) {
         if self.may_be_told() {
             self.ear.as_deref_mut().expect("it has heard something").move_to(&mut self.output);
         }
     }
 
-    /// Whether it has heard something that may leave behind its output.
+    /// Whether queued push messages can be sent after the current output.
     pub fn may_be_told(&self) -> bool {
         self.told_bytes() > 0 && !self.modes.has(Modes::ANSWERING)
     }
 
-    /// All parts of a reply have their places: what it has heard meanwhile comes right behind them.
+    /// Ends a reply. Push messages received meanwhile follow it directly.
     pub(crate) fn end_answer(&mut self) {
         self.modes.set(Modes::ANSWERING, false);
         if self.told_bytes() > 0 && !self.is_free_to_hear() {
@@ -449,14 +447,14 @@ impl Connection {
         }
     }
 
-    /// Brings the marks of listeners up to date, after its subscriptions or its dialect changed.
+    /// Updates the subscriber flags after a change of subscriptions or protocol.
     pub fn mark_listener(&mut self) {
         let listens = self.ear.as_ref().is_some_and(|ear| ear.listens());
         self.modes.set(Modes::LISTENER, listens);
         self.modes.set(Modes::CONFINED, listens && self.proto == Proto::Resp2);
     }
 
-    /// Whether it has been above the soft limit for too long. To be asked now and then: what happens between is not seen.
+    /// Whether the output has exceeded the soft limit for too long. Sampled, so dips between calls go unnoticed.
     pub fn is_over_soft_limit(&mut self, limit: OutputLimit, now: MonotonicNs) -> bool {
         if limit.soft_bytes == 0 || self.output_bytes() <= limit.soft_bytes {
             self.over_soft_since = None;
@@ -466,19 +464,19 @@ impl Connection {
         now.since(since) > u64::from(limit.soft_s) * 1_000_000_000
     }
 
-    /// Number of the next place in the order of replies.
+    /// The sequence number of the next reply slot.
     pub fn sequence_next(&self) -> u32 {
         self.sequence_front.wrapping_add(self.pending.len() as u32)
     }
 
-    /// Whether a reply that has this place or a later one is still to come, and stands in the way of the client's next request.
+    /// Whether a reply at or after `sequence` is outstanding. Receiver counts are ignored.
     pub fn is_owed_since(&self, sequence: u32) -> bool {
-        // Negative where that place has left already.
+        // Negative if that reply was already sent.
         let first = sequence.wrapping_sub(self.sequence_front) as i32;
         self.pending.iter().skip(first.max(0) as usize).any(|pending| matches!(pending, Pending::Owed | Pending::OwedSilently))
     }
 
-    /// Reserves the next place in the order of replies, and says its number.
+    /// Reserves the next reply slot and returns its sequence number.
     pub fn reserve_reply(&mut self) -> u32 {
         let sequence = self.sequence_next();
         let silent = self.modes.has(Modes::REPLY_OFF) || self.modes.has(Modes::REPLY_SKIP);
@@ -486,7 +484,7 @@ impl Connection {
         sequence
     }
 
-    /// [`Connection::reserve_reply`] for how many have heard a message. Nothing has to wait for that.
+    /// Reserves a slot for a publish's receiver count. Later requests need not wait for it.
     pub fn reserve_count(&mut self) -> u32 {
         let sequence = self.reserve_reply();
         let last = self.pending.back_mut().expect("just put there");
@@ -499,32 +497,32 @@ impl Connection {
         self.pending.len().checked_sub(1).map(|last| self.sequence_front.wrapping_add(last as u32))
     }
 
-    /// Whether other cores owe it this reply.
+    /// Whether this reply is outstanding.
     pub fn owes(&self, sequence: u32) -> bool {
         let pending = self.pending.get(sequence.wrapping_sub(self.sequence_front) as usize);
         matches!(pending, Some(Pending::Owed | Pending::OwedSilently | Pending::OwedCount { .. }))
     }
 
-    /// Whether something it asked for may not have happened yet, or could be lost by a crash.
+    /// Whether an earlier request may be unexecuted or not yet durable.
     pub fn awaits_effects(&self) -> bool {
         self.pending.iter().any(|pending| matches!(pending, Pending::Owed | Pending::OwedSilently | Pending::Parked(..)))
     }
 
-    /// Whether another reply may be owed to it by other cores.
+    /// Whether the reply window allows forwarding another request.
     pub fn window_is_open(&self) -> bool {
         self.pending.len() < usize::from(self.window) && self.pending_bytes < OUTPUT_BURST_BYTES
     }
 
-    /// Learns from the size of a reply how many may be under way. Small replies let the window grow, as TCP's slow start
-    /// does; a large one cuts it so that one client cannot make other cores hold many of them.
+    /// Adapts the reply window. Small replies grow it, like TCP slow start. A large one halves it, which limits the memory that
+    /// one client can occupy on other cores.
     fn note_answer(&mut self, bytes: usize) {
         self.window = if bytes > ANSWER_BYTES_LARGE { (self.window / 2).max(2) } else { (self.window + 1).min(WINDOW_MAX) };
     }
 
-    /// Takes a reply that was owed, and moves everything that is now due to `output`; the log is durable up to `synced`.
+    /// Fills a reserved slot and moves the replies that are now sendable to `output`. `synced` is the durable LSN.
     ///
     /// # Panics
-    /// If no such reply is owed: cores answer each ticket once.
+    /// If the slot does not exist. Each handle must be completed exactly once.
     pub fn settle_reply(&mut self, sequence: u32, reply: &[u8], synced: Lsn) {
         self.note_answer(reply.len());
         let position = sequence.wrapping_sub(self.sequence_front) as usize;
@@ -532,7 +530,7 @@ impl Connection {
         let silent = matches!(self.pending[position], Pending::OwedSilently | Pending::OwedCount { silent: true });
         let reply = if silent { &[][..] } else { reply };
         if position == 0 {
-            // Whoever waited for a key was told that before it was served.
+            // Push messages received while blocked precede the reply.
             self.catch_up();
             self.output.extend_from_slice(reply);
             self.pending.pop_front();
@@ -544,16 +542,16 @@ impl Connection {
         }
     }
 
-    /// Queues a reply of this core behind those still owed. Only while some are.
+    /// Queues a local reply behind the pending ones. Call only if some are pending.
     pub fn queue_ready(&mut self, reply: &[u8]) {
         self.queue_reply(Lsn(0), reply, Lsn(u64::MAX));
     }
 
-    /// Queues a reply of this core that may leave when the log is durable up to `until`, behind those that are still owed or wait.
-    /// What was appended to the log after `taken` will be durable together, more or less, and so such replies wait as one.
+    /// Queues a local reply that must wait for the LSN `until`. Entries after `taken` usually become durable together, so their
+    /// replies are merged.
     pub fn queue_reply(&mut self, until: Lsn, reply: &[u8], taken: Lsn) {
         self.pending_bytes += reply.len();
-        // Not its own place in the order: nobody will ask for it by number, and places are counted by `Owed` only.
+        // Merging is safe because only reserved slots are looked up by sequence number.
         match self.pending.back_mut() {
             Some(Pending::Ready(last)) if until == Lsn(0) => last.extend_from_slice(reply),
             Some(Pending::Parked(last_until, last)) if until <= *last_until || *last_until > taken => {
@@ -565,12 +563,12 @@ impl Connection {
         }
     }
 
-    /// What the first pending reply waits for, if it waits for the log.
+    /// The LSN that the first pending reply waits for, if any.
     pub fn waits_until(&self) -> Option<Lsn> {
         if let Some(Pending::Parked(until, _)) = self.pending.front() { Some(*until) } else { None }
     }
 
-    /// Moves the first pending replies to `output` that wait for nothing; the log is durable up to `synced`.
+    /// Moves the leading sendable replies to `output`. `synced` is the durable LSN.
     pub fn release_ready(&mut self, synced: Lsn) {
         loop {
             let reply = match self.pending.front_mut() {
@@ -585,7 +583,7 @@ impl Connection {
         }
     }
 
-    /// What counts as its client's: the memory that it holds, and messages that others may have still to be sent as well.
+    /// Memory charged to this client, including shared push messages.
     pub fn weight_bytes(&self) -> usize {
         self.memory_bytes() + self.told_bytes()
     }

@@ -1,7 +1,7 @@
-//! The way in for the gateway: the process beside this one that speaks HTTP and gRPC, and asks the cores in its clients' names.
+//! The internal socket for the gateway, the child process that serves HTTP and gRPC.
 //!
-//! It comes through a socket of its own, proves with a secret that it is the one that this server started, and says before each request
-//! for whom it asks. From there on a request is one like any other: the same commands, rights, limits and counts.
+//! The gateway authenticates with a secret from this server, and identifies its client before each request. The request is then
+//! subject to the usual commands, ACLs, limits and metrics.
 
 use crate::net::connection::{Connection, Modes};
 use ring::digest::{SHA256, digest};
@@ -11,25 +11,25 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
-/// What a server's gateway is to serve.
+/// The gateway's configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GatewayConfig {
-    /// Where to speak HTTP. Port 0 takes any that is free.
+    /// HTTP listen addresses. Port 0 picks a free port.
     pub http: Vec<SocketAddr>,
-    /// Where to speak gRPC.
+    /// gRPC listen addresses.
     pub grpc: Vec<SocketAddr>,
-    /// Whoever speaks no TLS is turned away.
+    /// Rejects plaintext clients.
     pub only_tls: bool,
-    /// The collector that gets traces, if any does.
+    /// The OTLP collector for traces.
     pub otlp_endpoint: Option<String>,
-    /// The store that its clients may have backups put into.
+    /// The destination of backups requested through the gateway.
     pub backup_to: Option<String>,
 }
 
-/// Where one of its faces listens.
+/// The HTTP or gRPC port setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GatewayPort {
-    /// Nowhere.
+    /// Disabled.
     Off,
     /// On this port, at the server's addresses.
     At(u16),
@@ -58,19 +58,19 @@ impl std::str::FromStr for GatewayPort {
 /// Bytes of the secret.
 const SECRET_BYTES: usize = 32;
 
-/// Where the gateway comes in, and what it has to know.
+/// The address and secret of the gateway socket.
 #[derive(Clone)]
 pub struct GatewaySocket {
-    /// The socket, in no file system: see [`netio::Listen::Unix`].
+    /// An abstract socket name; see [`netio::Listen::Unix`].
     pub socket: PathBuf,
     secret: Arc<Zeroizing<String>>,
 }
 
 impl GatewaySocket {
-    /// A door that nobody else can know.
+    /// Generates a random name and secret.
     ///
     /// # Panics
-    /// If the system has no random numbers.
+    /// If the system RNG fails.
     pub fn new() -> GatewaySocket {
         let mut bytes = Zeroizing::new([0; SECRET_BYTES + 8]);
         SystemRandom::new().fill(&mut *bytes).expect("the system gives random numbers");
@@ -84,7 +84,7 @@ impl GatewaySocket {
         &self.secret
     }
 
-    /// Whether this is the secret. How long that takes tells nothing of how much of it is right.
+    /// Checks the secret. Compares digests, so that timing does not reveal a partial match.
     pub fn opens_to(&self, word: &[u8]) -> bool {
         let digest = |word: &[u8]| digest(&SHA256, word);
         digest(word).as_ref() == digest(self.secret.as_bytes()).as_ref()
@@ -104,23 +104,23 @@ impl std::fmt::Debug for GatewaySocket {
 }
 
 impl Connection {
-    /// Whether it is the gateway's, which has proven it.
+    /// Whether this is an authenticated gateway connection.
     pub(crate) fn is_gateway(&self) -> bool {
         self.modes.has(Modes::GATEWAY)
     }
 
-    /// Whether its requests may be as large as those of clients who have logged in. The gateway's may at any time: what somebody asks whose
-    /// password is wrong stands in front of what others ask.
+    /// Whether the request size limits for authenticated clients apply. They always do for the gateway, where a request with bad
+    /// credentials shares the connection with other clients' requests.
     pub(crate) fn is_known(&self) -> bool {
         self.authenticated || self.is_gateway()
     }
 
-    /// Whether it came through the gateway's door and has proven nothing. Anybody on this machine can knock there.
+    /// Whether this connection to the gateway socket has yet to present the secret. Any local process can connect.
     pub(crate) fn is_at_the_door(&self) -> bool {
         self.modes.has(Modes::DOOR) && !self.is_gateway()
     }
 
-    /// For whom the gateway asks: where that client is.
+    /// The address of the client that the gateway is proxying.
     pub(crate) fn origin(&self) -> Option<&str> {
         self.names.as_ref().map(|names| names.origin.as_str()).filter(|origin| self.is_gateway() && !origin.is_empty())
     }

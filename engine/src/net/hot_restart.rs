@@ -1,11 +1,11 @@
-//! One process takes the place of another while clients stay connected: the part of the cores, on both sides.
+//! The workers' side of a hot restart, which replaces the process while clients stay connected.
 //!
-//! The server that is to go starts the program anew and leaves it its listening sockets. If it keeps nothing on disk, it gives it its keys as well,
-//! as to a replica. Then it ends as ever, but for its clients: each one that was answered is passed on, as a socket with a few words about it,
-//! and goes on with the new server without noticing. Who cannot be passed on is answered and closed: clients that speak TLS, and those in
-//! the middle of something that the new server would have to know, such as subscriptions, transactions, or a wait for a key.
+//! The old server starts the new one and passes it the listening sockets. Without a data directory, it also replicates its keys
+//! to it. It then shuts down normally, but transfers each idle client's socket and session state. Clients that cannot be
+//! transferred get their replies and are closed: TLS clients and those with subscriptions, transactions, tracking or a blocking
+//! command.
 //!
-//! The new server stands aside until it has the data: it opens its gateway's door and no other listener, and clients wait in their sockets.
+//! Until it has the data, the new server only listens on its gateway socket, and client input waits in the kernel.
 
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Modes, Names};
@@ -26,92 +26,92 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// How often a thread looks whether the cores have come further.
+/// The polling interval of the restart thread.
 const LOOK: Duration = Duration::from_millis(2);
 
-/// On the board: what the threads beside the cores and the cores tell each other of it.
+/// Hot restart state shared between the restart thread and the workers.
 #[derive(Debug, Default)]
 pub struct HotRestart {
-    /// Nobody is let in yet.
+    /// Clients are not accepted yet.
     is_aside: AtomicBool,
-    /// Cores that are not on their way in any more, of a server that took another's place.
+    /// The number of cores that have completed the takeover.
     settled: AtomicUsize,
-    /// Connections of this process itself, for core 0.
+    /// In-process connections for core 0 to adopt.
     callers: Mutex<Vec<UnixStream>>,
-    /// Clients of the server before this one.
+    /// Clients transferred from the old server.
     guests: Mutex<Vec<(TransferredClient, OwnedFd)>>,
-    /// Where this server's clients go when it ends.
+    /// The channel to the new server.
     heir: OnceLock<FdChannel>,
-    /// Bytes of the stream to replicas when it had ended.
+    /// The final replication offset.
     said: AtomicU64,
 }
 
-/// What the two processes say to each other, the old one first.
+/// Messages between the old and the new process, in protocol order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RestartMessage {
-    /// The new one has been started, says who did it.
+    /// From the launcher: the new process has started.
     Launched {
-        /// Its process.
+        /// The new process's ID.
         pid: u32,
     },
-    /// It could not be.
+    /// The new process could not be started.
     NotLaunched {
-        /// What the system said.
+        /// The OS error.
         why: String,
     },
-    /// With a socket on which the old one listens.
+    /// Carries a listening socket.
     Listener,
-    /// That was all. With a connection to the old one if its keys have to be taken from there.
+    /// All listeners were sent. Carries a connection to the old server if keys must be replicated from it.
     Begin,
-    /// The new one has what it needs, and the old one can end.
+    /// The new server is ready for the old one to shut down.
     Ready,
-    /// With a client that was answered.
+    /// Carries an idle client's socket.
     Guest(TransferredClient),
-    /// A script that clients may ask for by its digest.
+    /// A script cache entry.
     Script {
-        /// Its text.
+        /// The source.
         text: String,
         /// Only `SCRIPT FLUSH` removes it.
         stays: bool,
     },
-    /// The old one has let go of everything.
+    /// The old server has released all resources.
     Ended {
-        /// How long its stream to replicas was.
+        /// Its final replication offset.
         said: u64,
     },
-    /// The new one serves.
+    /// The new server is accepting clients.
     Serving {
-        /// Its process.
+        /// The new process's ID.
         pid: u32,
     },
 }
 
 impl RestartMessage {
-    /// Says it, with a copy of a socket.
+    /// Sends the message, optionally with a duplicate of a socket.
     ///
     /// # Errors
-    /// Those of [`FdChannel::say`].
+    /// See [`FdChannel::say`].
     pub fn say(&self, passage: &FdChannel, socket: Option<BorrowedFd<'_>>) -> io::Result<()> {
         passage.say(&serde_json::to_vec(self)?, socket)
     }
 
-    /// Waits for the next. `None` when the other process is gone.
+    /// Waits for the next message. Returns `None` if the other process has closed the channel.
     ///
     /// # Errors
-    /// If it is none.
+    /// If reading or decoding fails.
     pub fn hear(passage: &FdChannel) -> io::Result<Option<(RestartMessage, Option<OwnedFd>)>> {
         let Some((words, socket)) = passage.hear()? else { return Ok(None) };
         Ok(Some((serde_json::from_slice(&words)?, socket)))
     }
 }
 
-/// A client that is passed on, in a few words.
+/// The session state of a transferred client.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransferredClient {
     core: u16,
     db: u16,
     resp3: bool,
-    /// Who it has proven to be.
+    /// The authenticated user.
     user: Option<String>,
     name: String,
     lib_name: String,
@@ -122,38 +122,38 @@ pub struct TransferredClient {
 }
 
 impl HotRestart {
-    /// Lets nobody in until [`HotRestart::let_in`].
+    /// Accepts no clients until [`HotRestart::let_in`].
     pub(crate) fn stand_aside(&self) {
         self.is_aside.store(true, Ordering::Release);
     }
 
-    /// Every core listens and takes its guests, within a tenth of a second.
+    /// Makes every core listen and adopt its transferred clients on its next periodic tick.
     pub fn let_in(&self) {
         self.is_aside.store(false, Ordering::Release);
     }
 
-    /// Whether every one of so many cores listens where it will, which takes a server that took another's place two tenths of a second.
+    /// Whether all `cores` have opened their listeners, which takes two periodic ticks.
     pub fn is_settled(&self, cores: usize) -> bool {
         self.settled.load(Ordering::Acquire) >= cores
     }
 
-    /// A client of the server before this one.
+    /// Queues a transferred client for adoption.
     pub fn welcome(&self, guest: TransferredClient, socket: OwnedFd) {
         lock(&self.guests).push((guest, socket));
     }
 
-    /// From now on clients of a server that ends are passed on. Once.
+    /// Sets the channel to which clients are transferred at shutdown. Call only once.
     pub fn pass_on_to(&self, heir: FdChannel) {
         let known = self.heir.set(heir);
         assert!(known.is_ok(), "a server has one heir");
     }
 
-    /// Who takes this server's place, if somebody does.
+    /// The channel to the new server, during a hot restart.
     pub fn heir(&self) -> Option<&FdChannel> {
         self.heir.get()
     }
 
-    /// Opens a connection to this server on which everything is allowed. Core 0 takes it within a tenth of a second, once there is no loading.
+    /// Opens an unrestricted in-process connection. Core 0 adopts it on its next periodic tick after recovery.
     pub fn call(&self) -> io::Result<UnixStream> {
         let (ours, theirs) = UnixStream::pair()?;
         lock(&self.callers).push(theirs);
@@ -171,10 +171,10 @@ impl HotRestart {
 }
 
 impl SharedState {
-    /// Follows the server before this one over this connection to it, and waits until all of its keys are here.
+    /// Replicates from the old server over `from`, and waits for the full sync.
     ///
     /// # Errors
-    /// If the connection ends before that.
+    /// If the connection closes first.
     pub fn receive_keys(&self, from: OwnedFd) -> Result<(), String> {
         self.following.be_given(from);
         while !self.following.is_up() {
@@ -186,10 +186,10 @@ impl SharedState {
         Ok(())
     }
 
-    /// Waits until everything is here that the server before this one has said, which is gone by now, and leads from then on.
+    /// Waits for the rest of the old server's replication stream, up to offset `said`, then becomes a primary.
     ///
     /// # Errors
-    /// If something is missing, or the cores do not answer. Clients must not be let in then.
+    /// If data is missing or the cores do not respond. Clients must not be accepted in that case.
     pub fn lead_after(&self, said: u64) -> Result<(), String> {
         while !self.following.is_heard_out() {
             thread::sleep(LOOK);
@@ -204,19 +204,19 @@ impl SharedState {
     }
 }
 
-/// Whether a core lets clients in.
+/// Whether a core accepts clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum AcceptState {
     #[default]
     Open,
-    /// Only through the gateway's door.
+    /// Only on the gateway socket.
     Aside,
-    /// Since the last round. All cores have taken their listening sockets by the next.
+    /// Opened on the last periodic tick. By the next, all cores have claimed their listening sockets.
     Opened,
 }
 
 impl<K: Kernel> Core<K> {
-    /// The part of a server that takes another's place, ten times a second.
+    /// Advances the new server's takeover on each periodic tick.
     pub(crate) fn poll_hot_restart(&mut self) {
         match self.listeners.state() {
             AcceptState::Open => {}
@@ -236,7 +236,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Takes connections of this process itself, which may do everything.
+    /// Adopts the unrestricted in-process connections.
     pub(crate) fn take_callers(&mut self) {
         for caller in std::mem::take(&mut *lock(&self.shared.clone().succession.callers)) {
             if let Some(conn) = self.adopt_socket(caller.into()) {
@@ -250,7 +250,7 @@ impl<K: Kernel> Core<K> {
         let is_mine = |(guest, _): &mut (TransferredClient, OwnedFd)| guest.core % self.placement.core_count() == self.id.0;
         let guests: Vec<_> = lock(&shared.succession.guests).extract_if(.., is_mine).collect();
         for (guest, socket) in guests {
-            // Whoever is not known any more has to say who it is, on a connection of its own.
+            // A client whose user no longer exists is closed and must reconnect.
             let user = guest.user.as_ref().map(|name| self.auth.users().get(name.as_bytes()).filter(|user| user.is_on).cloned());
             if matches!(user, Some(None)) || guest.db >= self.executor.settings.db_count {
                 continue;
@@ -266,7 +266,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Passes on every client that was answered, if there is somebody to take them. Whether some will be ready after a turn.
+    /// Transfers idle clients to the new server, if any. Returns whether more may be ready after another iteration.
     pub(crate) fn transfer_clients(&mut self) -> bool {
         let shared = self.shared.clone();
         let Some(heir) = shared.succession.heir() else { return false };
@@ -275,7 +275,7 @@ impl<K: Kernel> Core<K> {
         for conn in self.clients.iter().filter(|conn| conn.is_plain()) {
             match self.transferable_client(conn) {
                 Some(guest) => guests.push((conn.id, guest)),
-                // It was about to be passed on when more came from it.
+                // More input arrived while the client was being detached.
                 None if !conn.paused => {
                     self.kernel.resume_receive(conn.id);
                     is_any_left = true;
@@ -291,13 +291,13 @@ impl<K: Kernel> Core<K> {
             if let Err(error) = RestartMessage::Guest(guest).say(heir, Some(socket.as_fd())) {
                 tracing::warn!(%error, "a client cannot be passed on, and is closed");
             }
-            // The kernel has forgotten it.
+            // The socket is already detached, so this only frees the connection's state.
             self.close(id);
         }
         is_any_left
     }
 
-    /// What there is to say of a client that has been answered.
+    /// The client's session state, or `None` if it is not idle.
     fn transferable_client(&self, conn: &Connection) -> Option<TransferredClient> {
         let is_busy = conn.sending || conn.queued || conn.ended || conn.stalls.any();
         if is_busy || !(conn.input.is_empty() && conn.output.is_empty() && conn.pending.is_empty()) {
@@ -322,7 +322,7 @@ impl<K: Kernel> Core<K> {
 }
 
 impl Connection {
-    /// Whether nothing holds it here but what it has asked for.
+    /// Whether the connection can be transferred once it is idle.
     fn is_plain(&self) -> bool {
         self.tls.is_none()
             && self.multi.as_ref().is_none_or(|multi| multi.is_closed())

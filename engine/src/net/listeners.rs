@@ -1,7 +1,7 @@
-//! Where a core listens: at the addresses that every core shares, and at a port of its own where cores show themselves as cluster nodes.
+//! A core's listening sockets: the addresses shared by all cores, and its per-core cluster port.
 //!
-//! `CONFIG SET` of `port` or `bind` moves a server that runs. What is new is opened on every core before anything is closed on one, so that
-//! an address which cannot be had leaves everything as it was. Connections outlive the listener that they came through.
+//! When `CONFIG SET` changes `port` or `bind`, all cores open the new listeners before any closes an old one, so a failure
+//! changes nothing. Connections outlive their listener.
 
 use crate::config::settings::Settings;
 use crate::exec::context::WorkerContext;
@@ -14,7 +14,7 @@ use netio::{Kernel, Listen, ListenError, ListenerId, inherited_listeners};
 struct Listener {
     id: ListenerId,
     at: Listen,
-    /// What it makes of a client.
+    /// The initial modes of accepted connections.
     modes: Modes,
 }
 
@@ -45,7 +45,7 @@ impl Listeners {
         self.is_stopped = true;
     }
 
-    /// Listens wherever these settings say, and still where it did; or only where it did, if that is not possible.
+    /// Opens the additional listeners that `settings` need. On failure, closes those it just opened.
     pub(crate) fn open_all<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>, settings: &Settings) -> Result<(), ListenError> {
         if self.is_stopped {
             return Ok(());
@@ -69,18 +69,17 @@ impl Listeners {
         Ok(())
     }
 
-    /// Listens where the settings in force say, and nowhere else. What is new among them is open already, unless somebody else moved the
-    /// server at the same time.
+    /// Makes the listeners match the current settings. New ones are already open, unless a concurrent `CONFIG SET` interfered.
     pub(crate) fn sync<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>) {
         let settings = cx.executor.settings.clone();
         if let Err(error) = self.open_all(cx, &settings) {
-            // Better to listen where nobody asked for than nowhere.
+            // Keep the old listeners rather than have none.
             return tracing::error!(core = cx.id.0, "{error}");
         }
         self.close_unwanted(cx);
     }
 
-    /// Listens only where the settings say.
+    /// Closes the listeners that the current settings do not name.
     pub(crate) fn close_unwanted<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>) {
         let wanted = self.wanted(cx.id, &cx.executor.settings);
         self.open.retain(|listener| {
@@ -117,17 +116,17 @@ impl Listeners {
         shared.chain(own).chain(sealed).chain(door).collect()
     }
 
-    /// What a listener makes of a client; none if it was closed.
+    /// The initial connection modes for a listener; `None` if it was closed.
     pub(crate) fn modes_from(&self, id: ListenerId) -> Option<Modes> {
         self.open.iter().find(|listener| listener.id == id).map(|listener| listener.modes)
     }
 
-    /// The port that every core shares, as it really is.
+    /// The bound port that all cores share.
     pub(crate) fn main_port(&self, kernel: &impl Kernel) -> Option<u16> {
         let shared = self.open.iter().filter(|listener| !listener.modes.has(Modes::CLUSTER_PORT) && !listener.modes.has(Modes::DOOR));
         shared.filter_map(|listener| kernel.listener_addr(listener.id)).map(|addr| addr.port()).next()
     }
-    /// The server before this one had more cores than this, and a listening socket for each: clients may wait in any.
+    /// Adopts the surplus listeners of an old server that had more cores, since clients may be queued on any of them.
     pub(crate) fn open_inherited<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>) {
         let settings = cx.executor.settings.clone();
         for (at, modes) in self.wanted(cx.id, &settings) {

@@ -1,35 +1,35 @@
-//! Bytes received and not yet run. Consumed from the front without moving what is behind.
+//! A connection's input buffer. Consuming from the front does not move the remaining bytes.
 
-/// A queue of bytes in one piece.
+/// A contiguous byte queue.
 #[derive(Debug, Default)]
 pub struct ReadBuffer {
     bytes: Vec<u8>,
-    /// Where what is left begins.
+    /// The offset of the first unconsumed byte.
     from: usize,
-    /// When the oldest of it came, by the clock that times requests.
+    /// Arrival time of the oldest byte, on the request timing clock.
     pub came_ns: u64,
 }
 
 impl ReadBuffer {
-    /// Bytes that were put together elsewhere.
+    /// Wraps existing bytes.
     pub fn of(bytes: Vec<u8>) -> ReadBuffer {
         ReadBuffer { bytes, from: 0, came_ns: 0 }
     }
 
-    /// What is left.
+    /// The unconsumed bytes.
     #[inline]
     pub fn as_slice(&self) -> &[u8] {
         &self.bytes[self.from..]
     }
 
-    /// More is about to come, at this moment.
+    /// Records the arrival time of input about to be appended.
     pub fn came(&mut self, now_ns: u64) {
         if self.is_empty() {
             self.came_ns = now_ns;
         }
     }
 
-    /// How much is left.
+    /// The number of unconsumed bytes.
     #[inline]
     pub fn len(&self) -> usize {
         self.bytes.len() - self.from
@@ -46,8 +46,8 @@ impl ReadBuffer {
         self.bytes.capacity()
     }
 
-    /// Appends. What was consumed is left behind when room is needed, so that each byte moves twice on average at most and the
-    /// allocation is at most twice what was ever left in it.
+    /// Appends bytes, compacting when capacity runs out. On average a byte moves at most twice, and capacity stays within twice
+    /// the peak length.
     pub fn extend(&mut self, more: &[u8]) {
         let needed = self.len() + more.len();
         if self.from > 0 && self.bytes.len() + more.len() > self.bytes.capacity() {
@@ -63,7 +63,8 @@ impl ReadBuffer {
         self.bytes.extend_from_slice(more);
     }
 
-    /// Before appending `more` bytes of a request that has `wanted` bytes at least: its last growth is for it alone, not for twice as much.
+    /// Call before appending `more` bytes of a request of at least `wanted` bytes. Makes the final growth exact instead of
+    /// doubling.
     pub fn grow_towards(&mut self, wanted: usize, more: usize) {
         let needed = self.bytes.len() + more;
         if self.from == 0 && (self.bytes.capacity() + 1..=wanted).contains(&needed) && wanted < 2 * needed {
@@ -71,14 +72,14 @@ impl ReadBuffer {
         }
     }
 
-    /// Gives back what growing has left over: for input that will not grow for a while.
+    /// Releases spare capacity. Use when reading is paused.
     pub fn shrink(&mut self) {
         self.bytes.drain(..self.from);
         self.from = 0;
         self.bytes.shrink_to_fit();
     }
 
-    /// Forgets the first `count` bytes; the allocation too if none are left, because an idle connection owns no buffer.
+    /// Drops the first `count` bytes. Frees the allocation when empty, so that idle connections own no buffer.
     pub fn consume(&mut self, count: usize) {
         self.from += count;
         assert!(self.from <= self.bytes.len());

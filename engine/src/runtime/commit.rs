@@ -39,12 +39,12 @@ impl<K: Kernel> Core<K> {
         self.send_message(to, Channel::Answer, MeshMessage::Finding(handle, response));
     }
 
-    /// Whether nothing more should be run, because too much waits for the disk already.
+    /// Whether WAL backpressure should stop execution.
     pub(crate) fn waits_for_disk(&self) -> bool {
         self.commit_queue.is_full() || self.executor.journal.is_backlogged()
     }
 
-    /// What is answered next is told when all that was logged is durable.
+    /// Makes the next reply wait until everything logged so far is durable.
     pub(crate) fn depend_on_all(&mut self) {
         let journal = &self.executor.journal;
         if journal.appended() > journal.committed() {
@@ -52,7 +52,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Lets go what has waited for the log long enough.
+    /// Delivers the waiters whose LSN is committed.
     pub(crate) fn release_committed(&mut self) {
         let safe = self.executor.journal.committed();
         if !self.traces.is_empty() {

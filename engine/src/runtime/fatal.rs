@@ -1,14 +1,14 @@
-//! How a core ends that was not told to.
+//! Fatal errors that stop a worker.
 
 use std::fmt;
 use std::io;
 
-/// Why a core stopped by itself.
+/// The error that stopped a worker.
 #[derive(Debug)]
 pub enum FatalError {
-    /// Its kernel failed.
+    /// The I/O backend failed.
     Kernel(io::Error),
-    /// Its log could not be written or synced: the step, the file, and the system's reason. Nothing that waited for it was told.
+    /// A WAL write or sync failed; names the step, file and OS error. No reply that waited for it was sent.
     Log(String),
 }
 

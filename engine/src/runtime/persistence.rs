@@ -16,7 +16,7 @@ use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wal::{Generation, NodeId};
 
 impl<K: Kernel> Core<K> {
-    /// Begins to recover the directory, if there is one.
+    /// Starts recovery, if there is a data directory.
     pub(crate) fn begin_recovery(&mut self, settings: &Settings) {
         let Some(dir) = &settings.dir else { return self.shared.system.start_in_memory(&self.executor.settings, self.auth.users()) };
         self.shared.loading.begin();
@@ -25,7 +25,7 @@ impl<K: Kernel> Core<K> {
             Some(Recovery::new(self.id, self.placement, self.shared.clone(), DataDir::new(dir), settings.keys.clone(), chance, self.now));
     }
 
-    /// Whether recovery is under way: nobody is served yet.
+    /// Whether recovery is in progress.
     pub fn is_loading(&self) -> bool {
         self.recovery.is_some()
     }
@@ -35,12 +35,13 @@ impl<K: Kernel> Core<K> {
         self.recovery.as_ref().is_none_or(Recovery::knows_users)
     }
 
-    /// Why the directory is not served, if it is not.
+    /// The error, if recovery failed.
     pub fn refusal(&self) -> Option<RecoveryError> {
         self.shared.loading.refusal()
     }
 
-    /// Whether a request waits for the end of recovery. Who starts a new server and its application together is not refused for that moment.
+    /// Whether to delay a request until recovery ends. This spares `LOADING` errors for applications started together with a new
+    /// server.
     pub(crate) fn waits_for_load(&mut self, id: ConnId, request: &Request) -> bool {
         if let Some(recovery) = self.recovery.as_ref().filter(|recovery| !recovery.knows_users()) {
             return self.waits_for_users(id, COMMANDS_BY_NUMBER[usize::from(request.command)], recovery.delays_requests());

@@ -1,4 +1,4 @@
-//! The whole server: starts one thread per core, gives them each other, and waits until all have stopped.
+//! Starts one worker thread per core, connects them, and waits for them to stop.
 
 use crate::config::settings::Settings;
 use crate::memory;
@@ -19,33 +19,33 @@ use std::thread;
 
 /// A running server.
 pub struct Server {
-    /// What all cores see.
+    /// State shared by all cores.
     pub shared: Arc<SharedState>,
-    /// What the backend said of itself on the first core.
+    /// The I/O backend's capabilities, as reported by core 0.
     pub facts: Facts,
     /// The settings it was started with, ports filled in.
     pub settings: Arc<Settings>,
     threads: Vec<thread::JoinHandle<Result<(), FatalError>>>,
 }
 
-/// Why a server did not start, or stopped by itself.
+/// Why the server failed to start or stopped unexpectedly.
 #[derive(Debug)]
 pub enum ServerError {
     /// A core could not open its ring or its epoll instance.
     Open(CoreId, String),
     /// An address could not be listened on.
     Listen(netio::ListenError),
-    /// A port of a core's own could not be listened on.
+    /// A per-core port could not be bound.
     ListenAsNode(CoreId, netio::ListenError),
     /// A thread could not be started.
     Thread(io::Error),
-    /// The directory does not say whether its data is whole.
+    /// The replica state file could not be read.
     Note(io::Error),
-    /// A core stopped by itself while it ran.
+    /// A worker hit a fatal error.
     Turn(CoreId, FatalError),
-    /// A core's thread ended without a word.
+    /// A worker thread exited without reporting a result.
     Lost(CoreId),
-    /// The directory cannot be served as it is.
+    /// Recovery failed.
     Refused(RecoveryError),
 }
 
@@ -75,13 +75,13 @@ impl fmt::Display for ServerError {
 
 impl std::error::Error for ServerError {}
 
-/// What the starter tells a core's thread; one that gave up hangs up instead.
+/// A startup command to a worker. Closing the channel aborts startup.
 enum WorkerCommand<W> {
     Listen(Vec<W>),
     Serve,
 }
 
-/// What a core's thread tells the starter.
+/// A worker's startup progress.
 enum WorkerEvent<W> {
     Open(CoreId, W, Facts),
     Listening(CoreId, Option<u16>, Prefaulter),
@@ -89,7 +89,7 @@ enum WorkerEvent<W> {
 }
 
 impl Server {
-    /// Starts a server on kernels that `open` makes, each on its own core's thread.
+    /// Starts a server. Each worker calls `open` on its own thread to create its I/O backend.
     pub fn start<K, F>(settings: Settings, open: F) -> Result<Server, ServerError>
     where
         K: Kernel + 'static,
@@ -147,7 +147,7 @@ impl Server {
         let wakers: Vec<K::Waker> = wakers.into_iter().flatten().collect();
         let mut port = settings.port;
         let mut grounds = Vec::new();
-        // One after the other: the first core finds out whether another process has the port.
+        // Bind sequentially, so that the first core detects another process on the port.
         for gate in &gates {
             let _ = gate.send(WorkerCommand::Listen(wakers.clone()));
             match heard.recv() {
@@ -162,7 +162,7 @@ impl Server {
             }
         }
         prefault::start(grounds, settings.cpus.clone()).map_err(ServerError::Thread)?;
-        // Nobody is answered by a server that may not come to be.
+        // Serve only after every core is listening.
         for gate in &gates {
             let _ = gate.send(WorkerCommand::Serve);
         }
@@ -171,7 +171,7 @@ impl Server {
         Ok(Server { shared, facts: facts.expect("core 0 opened"), settings, threads })
     }
 
-    /// Waits until every core has stopped. The first failure, if any.
+    /// Waits for all workers to stop. Returns the first error.
     pub fn join(self) -> Result<(), ServerError> {
         let mut failure = None;
         for (index, thread) in self.threads.into_iter().enumerate() {
@@ -231,14 +231,14 @@ fn run_core<K: Kernel>(
     let Ok(WorkerCommand::Serve) = orders.recv() else { return Ok(()) };
     let ended = core.run();
     if let Err(halt) = &ended {
-        // A core that failed serves nobody; the others must not pretend that all is well.
+        // One shard is unavailable, so the other cores must stop too.
         tracing::error!(core = id.0, "{halt}");
         core.shared.fail();
     }
     ended
 }
 
-/// Keeps this thread on one processor. Refused in some containers; then the scheduler decides, which is slower and not wrong.
+/// Pins this thread to a CPU. Some containers forbid this, which only costs performance.
 fn pin(cpu: usize) {
     if let Err(error) = netio::placement::pin_thread(&[cpu]) {
         tracing::warn!(cpu, %error, "cannot pin a core's thread; the scheduler will move it about");

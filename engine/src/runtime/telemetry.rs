@@ -10,7 +10,7 @@ use crate::txn::locks::Request;
 use netio::{ConnId, Kernel};
 
 impl<K: Kernel> Core<K> {
-    /// A request of a client of this core was noticed by the core that ran it.
+    /// Handles the trace sample of a request that another core executed.
     pub(crate) fn on_trace_sample(&mut self, ticket: ReplyHandle, noticed: TraceSample) {
         let now_ns = self.kernel.stamp_ns();
         let conn = self.clients.get(ticket.conn);
@@ -43,7 +43,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Shows a request to those who watch.
+    /// Adds a request to the `MONITOR` feed.
     #[cold]
     pub(crate) fn show_monitors(&mut self, id: ConnId, request: &Request) {
         let Some(conn) = self.clients.get(id) else { return };
@@ -54,13 +54,13 @@ impl<K: Kernel> Core<K> {
         self.monitors.record(self.now, &addr, request);
     }
 
-    /// Gives lines to this core's watchers.
+    /// Delivers lines to this core's monitors.
     pub(crate) fn on_monitor_feed(&mut self, feed: &[u8]) {
         for id in self.monitors.connections().iter().copied() {
-            // Who has not been answered yet would take the first line for the answer.
+            // A client still awaiting the reply to `MONITOR` would mistake the first line for it.
             let Some(conn) = self.clients.get_mut(id).filter(|conn| conn.modes.has(Modes::MONITOR)) else { continue };
             if conn.modes.has(Modes::ANSWERING) {
-                // Nor may a line come between the parts of a reply.
+                // A line must not split a multi-part reply.
                 conn.hear(&self.pubsub.message(feed.to_vec()));
                 continue;
             }

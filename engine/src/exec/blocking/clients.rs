@@ -1,4 +1,4 @@
-//! The connections of this core that wait, wherever their keys are, and the attempts for those whose keys are on several cores.
+//! Tracks this core's blocked connections, and retries those whose keys span several cores.
 
 use super::{Client, UnblockReason, WaitRegistration, WaitStep, awaited, is_nothing, moment_after};
 use crate::mesh::channels::Channel;
@@ -13,46 +13,46 @@ use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, keys_of, streams};
 use shards::wire::Reply;
 
-/// One connection that waits.
+/// A blocked connection.
 pub(crate) struct BlockedClient {
     ticket: ReplyHandle,
     place: WaitLocation,
 }
 
 enum WaitLocation {
-    /// All of its keys are there, and all that is to be decided.
+    /// That core owns all the keys and decides how the wait ends.
     Core(CoreId),
-    /// Its keys are on several cores, and this one conducts it.
+    /// The keys span several cores, and this core coordinates.
     Here(Box<Search>),
 }
 
 struct Search {
     request: Request,
-    /// Who knows that it waits.
+    /// The cores on which the client is registered.
     cores: Vec<CoreId>,
     until: Option<MonotonicNs>,
     /// An attempt is under way.
     is_trying: bool,
-    /// Who has offered it a chance and was not told what became of it.
+    /// The cores that await the outcome of their offer.
     offers: Vec<CoreId>,
-    /// It has found nothing at least once.
+    /// At least one attempt has found no data.
     has_looked: bool,
-    /// One came during the attempt, which may not have seen the key.
+    /// An offer arrived during the attempt, which may have missed that key.
     tries_again: bool,
-    /// It is over with the attempt, if that finds nothing.
+    /// Unblocks the client if the current attempt finds no data.
     ending: Option<UnblockReason>,
 }
 
-/// What became of the wish to end a wait.
+/// The result of trying to unblock a client.
 pub(crate) enum Ended {
-    /// It is over, or there was none.
+    /// Decided locally; `true` if the client was blocked.
     Decided(bool),
     /// That core decides.
     AskedOf(CoreId, ReplyHandle),
 }
 
 impl<K: Kernel> Core<K> {
-    /// Begins a request that may wait: its keys are on core `to`, or on several.
+    /// Starts a blocking request whose keys are on core `to`, or on several cores if `None`.
     pub(crate) fn begin_wait(&mut self, id: ConnId, to: Option<CoreId>, request: Request, hash: u32, slot: Slot) {
         if to.is_none() && streams::floats(request.args()) {
             return self.pin_and_wait(id, request);
@@ -75,7 +75,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Finds out from all cores what a request means that asks for what comes from now on, and then begins it.
+    /// Resolves relative stream IDs such as `$` on all cores, then starts the blocking request.
     fn pin_and_wait(&mut self, id: ConnId, request: Request) {
         let question = ShardQuery::Pin(request.clone());
         let then = move |core: &mut Core<K>, id: ConnId, findings: Vec<ShardResponse>, _: &mut Reply<'_>| {
@@ -108,7 +108,7 @@ impl<K: Kernel> Core<K> {
             });
             joining[place].1.keys.push(key.into());
         }
-        // A request that will be refused waits for nothing.
+        // An invalid timeout does not matter: the command will fail.
         let until = moment_after(self.now.monotonic, patience.ms(request.args()).unwrap_or(0));
         if let Some(until) = until {
             self.blocked.due.insert((until, ticket.conn));
@@ -130,13 +130,13 @@ impl<K: Kernel> Core<K> {
         self.begin_cross_shard_for(ticket, request);
     }
 
-    /// Whether a client waits already for what another attempt is made for.
+    /// Whether an earlier attempt for this request found no data.
     pub(crate) fn has_looked(&self, ticket: ReplyHandle) -> bool {
         let vigil = self.blocked.vigils.get(&ticket.conn).filter(|vigil| vigil.ticket == ticket);
         matches!(vigil, Some(BlockedClient { place: WaitLocation::Here(search), .. }) if search.has_looked)
     }
 
-    /// Whether the wait that an attempt is made for is over whatever it finds. The first attempt has all the time it needs.
+    /// Whether the wait ends regardless of what the current attempt finds. The first attempt never times out.
     pub(crate) fn is_over(&mut self, ticket: ReplyHandle) -> bool {
         let Some(search) = self.search(ticket) else { return false };
         search.ending.is_some_and(|ending| search.has_looked || !matches!(ending, UnblockReason::Timeout))
@@ -149,9 +149,9 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// A key that one of this core's connections waits for has changed at another core, which waits for the outcome.
+    /// Handles an offer: an awaited key changed on core `from`, which waits for the outcome.
     pub(super) fn take_offer(&mut self, from: CoreId, ticket: ReplyHandle) {
-        // If it waits no longer, that core has been told.
+        // If the client is no longer blocked, that core has already been notified.
         let Some(search) = self.search(ticket) else { return };
         search.offers.push(from);
         if search.is_trying {
@@ -165,7 +165,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Whether a command on several cores found nothing and its client waits on.
+    /// Handles a cross-shard attempt that found no data. Returns `true` if the caller must not send `reply`.
     pub(crate) fn goes_on_waiting(&mut self, ticket: ReplyHandle, reply: &[u8]) -> bool {
         if !is_nothing(reply) {
             return false;
@@ -191,7 +191,7 @@ impl<K: Kernel> Core<K> {
         true
     }
 
-    /// A connection got the reply that it waited for, if it is this one.
+    /// Unblocks the connection if `ticket` is the reply it was waiting for.
     pub(crate) fn end_blocked(&mut self, ticket: ReplyHandle) {
         if self.blocked.vigils.get(&ticket.conn).is_some_and(|vigil| vigil.ticket == ticket) {
             self.forget_blocked(ticket.conn, false);
@@ -199,7 +199,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// A connection does not wait any more, or is gone: whoever knows that it waits is told.
+    /// Deregisters an unblocked or closed connection from all cores.
     pub(crate) fn forget_blocked(&mut self, id: ConnId, is_gone: bool) {
         let Some(vigil) = self.blocked.vigils.remove(&id) else { return };
         if !matches!(vigil.place, WaitLocation::Core(core) if core == self.id) {
@@ -220,13 +220,13 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Ends a connection's wait, if it waits and nothing was found for it yet.
+    /// Unblocks a connection, unless it has already been served.
     pub(crate) fn leave_wait(&mut self, id: ConnId, ending: UnblockReason) {
         if matches!(ending, UnblockReason::Gone)
             && self.blocked.vigils.contains_key(&id)
             && let Some(conn) = self.connection(id)
         {
-            // It is not answered, and so must not hear of anything else.
+            // This request gets no reply, so no later request may get one either.
             conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
         }
         if let Ended::AskedOf(core, ticket) = self.end_early(id, ending) {
@@ -234,7 +234,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// The same, for those who must know what became of it.
+    /// Unblocks a connection locally, or returns the core that must decide.
     pub(crate) fn end_early(&mut self, id: ConnId, ending: UnblockReason) -> Ended {
         let Some(vigil) = self.blocked.vigils.get_mut(&id) else { return Ended::Decided(false) };
         let ticket = vigil.ticket;
@@ -253,7 +253,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Ends those waits that this core conducts and that have lasted long enough.
+    /// Times out the waits that this core coordinates.
     pub(super) fn end_overdue_searches(&mut self) {
         while let Some((until, id)) = self.blocked.due.first().copied().filter(|(until, _)| *until <= self.now.monotonic) {
             self.blocked.due.remove(&(until, id));
@@ -261,7 +261,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// No connection of this core waits any more, as far as that can be said here.
+    /// Unblocks all of this core's connections. Waits owned by other cores end asynchronously.
     pub(crate) fn leave_all_waits(&mut self, ending: UnblockReason) {
         let mut waiting: Vec<ConnId> = self.blocked.vigils.keys().copied().collect();
         waiting.sort_unstable();

@@ -1,22 +1,20 @@
-//! Clients that wait for a key: `BLPOP` and all that may find nothing and would rather wait.
+//! Blocking commands such as `BLPOP`.
 //!
-//! Such a command is run like any other. If its reply is that there is nothing, the client waits: its connection runs nothing else, and its
-//! place in the order of replies is kept. Two ways, by where the keys are:
+//! The command first runs normally. On a null reply the client blocks: its connection stalls and its reply slot stays reserved.
+//! The *home core* is the one that owns the connection.
 //!
-//! - **All on one core.** That core has everything: it keeps the request (see [`waitlist`]), runs it again when one of the keys has
-//!   changed, before the next command there, and knows when the time is over. Whatever ends the wait is said there, in one answer to the
-//!   client's home core. A client that is to leave (`CLIENT UNBLOCK`, its socket was closed) is looked for at that core: either it has
-//!   been served, and that answer is on its way, or nothing is taken for it any more.
-//! - **On several.** The home core has everything (see [`home`]), and the others only know that the client waits. One whose key changed
-//!   offers it a turn and lets nobody else have one meanwhile; the home core makes the attempt as any command on several cores, and if there
-//!   was nothing for it says so, whereupon the next has a turn. Only the home core ever takes something for the client, so nothing can
-//!   cross. It tells the others of the client before its first attempt: lanes keep the order, so a key that changes behind the attempt's
-//!   look is offered. Offers during an attempt lead to one more.
+//! - **Keys on one core.** That core stores the request (see [`waitlist`]), owns the timeout, and reruns the request when a key
+//!   changes, before any other command. It ends the wait with exactly one response to the home core. It also decides `CLIENT
+//!   UNBLOCK` and disconnects, so either the client was already served or nothing more is popped for it.
+//! - **Keys on several cores.** The home core coordinates (see [`clients`]). When a key changes, its owner sends an *offer* and
+//!   suspends that key's queue. The home core retries the request as a cross-shard operation, and declines the offer if it finds
+//!   no data. Only the home core pops for the client, so pops cannot race. It registers the client before the first attempt, and
+//!   mesh queues are FIFO, so no change is missed. Offers received during an attempt cause one more attempt.
 //!
-//! In the first case no other command can come between a push and whoever waited for it. In the second it can: a plain `LPOP` takes what
-//! was on offer, and the client goes on waiting. Newcomers that would wait themselves stand behind the offer.
+//! In the first case no command can run between a push and the blocked pop. In the second, a plain `LPOP` can take the offered
+//! element, and the client stays blocked. New blocking commands queue behind the offer.
 //!
-//! What a hold (see [`crate::txn::locks`]) covers is not looked at: those turns are had when it ends.
+//! Waiters on a locked key (see [`crate::txn::locks`]) are served when the lock is released.
 
 mod clients;
 mod sockets;
@@ -44,45 +42,44 @@ pub(crate) use sockets::Sockets;
 use std::collections::{BTreeSet, HashMap};
 use waitlist::{Client, Stake, Waiter, Waitlist};
 
-/// Chances to take something that a core gives before it looks at its sockets again. Where more clients than that wait for one key, others
-/// may run commands between them.
+/// Maximum retries per event-loop iteration. With more waiters on one key, other commands may run between them.
 const CHANCES_PER_TURN_MAX: usize = 4096;
 
-/// One core's part in waiting.
+/// One core's state for blocking commands.
 #[derive(Default)]
 pub(crate) struct Blocked {
-    /// Who waits for keys of this core.
+    /// Clients blocked on this core's keys.
     list: Waitlist,
-    /// Chances given in this turn.
+    /// Retries made in this iteration.
     chances: usize,
-    /// Clients that are to leave although their request has not been run: it stands behind a hold.
+    /// Clients to unblock whose request has not run yet because it waits for a key lock.
     leaving: Vec<(Client, UnblockReason)>,
-    /// This core's connections that wait.
+    /// This core's blocked connections.
     vigils: HashMap<ConnId, BlockedClient>,
-    /// Of those that this core conducts: when they have lasted long enough.
+    /// Timeouts of the waits that this core coordinates.
     due: BTreeSet<(MonotonicNs, ConnId)>,
 }
 
 impl Blocked {
-    /// Whether changed keys of this core are of interest.
+    /// Whether any client is blocked on this core's keys.
     pub(crate) fn listens(&self) -> bool {
         self.list.len() > 0
     }
 
-    /// What there is to count.
+    /// Statistics for `INFO`.
     pub(crate) fn stats(&self) -> BlockedStats {
         let (keys, keys_minded) = self.list.key_counts();
         let timed = (self.list.timed() + self.due.len()) as u64;
         BlockedStats { clients: self.vigils.len() as u64, timed, keys, keys_minded }
     }
 
-    /// A turn of the core begins.
+    /// Resets the retry budget at the start of an iteration.
     #[inline]
     pub(crate) fn begin_turn(&mut self) {
         self.chances = 0;
     }
 
-    /// A key is not what it was, or a whole database.
+    /// Records a change to a key or a whole database.
     pub(crate) fn note(&mut self, touch: Touch<'_>) {
         match touch {
             Touch::Key(db, key, _) => self.list.note_key(db, key),
@@ -90,12 +87,12 @@ impl Blocked {
         }
     }
 
-    /// Ten times a second: something may have become due for those who wait for what others leave lying.
+    /// On each periodic tick, retries the clients that wait to claim idle stream entries.
     pub(crate) fn note_time(&mut self) {
         self.list.note_time();
     }
 
-    /// When the next wait has lasted long enough.
+    /// The earliest timeout, or zero if a key is ready.
     pub(crate) fn due(&self) -> MonotonicNs {
         if self.list.has_ready() {
             return MonotonicNs(0);
@@ -105,33 +102,33 @@ impl Blocked {
     }
 }
 
-/// Who waits, and for what.
+/// Counts of blocked clients and their keys.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BlockedStats {
-    /// Connections of this core that wait.
+    /// Blocked connections on this core.
     pub clients: u64,
-    /// Waits that this core will end.
+    /// Waits whose timeout this core owns.
     pub timed: u64,
-    /// Keys of this core that somebody waits for.
+    /// This core's keys that have waiters.
     pub keys: u64,
-    /// Of those, keys whose end somebody waits for as well.
+    /// Of those, the keys whose deletion also unblocks a waiter.
     pub keys_minded: u64,
 }
 
-/// What cores tell each other of those who wait.
+/// A cross-core message about a blocked client.
 #[derive(Clone, Debug)]
 pub enum WaitStep {
-    /// To a core with some of its keys: a client waits for these.
+    /// To a key owner: registers the client.
     Join(Box<WaitRegistration>),
-    /// To a core that made an offer: there was nothing for the client, and it waits on.
+    /// To a key owner: declines its offer. The client stays blocked.
     Pass(ReplyHandle),
-    /// To a core where a client waits: it does not any more. Where that core has all of its keys, it gives the last answer.
+    /// To a key owner: deregisters the client. An owner of all the keys sends the final reply.
     Leave(ReplyHandle, UnblockReason),
     /// To the client's home core: one of its keys has changed.
     Offer(ReplyHandle),
 }
 
-/// A client that waits for keys of several cores, as one of them sees it.
+/// One core's share of a wait that spans several cores.
 #[derive(Clone, Debug)]
 pub struct WaitRegistration {
     ticket: ReplyHandle,
@@ -141,16 +138,16 @@ pub struct WaitRegistration {
     is_restless: bool,
 }
 
-/// Why a wait is over although there was nothing.
+/// Why a client is unblocked without data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnblockReason {
-    /// The time is over, or somebody else said so.
+    /// The timeout expired, or `CLIENT UNBLOCK ... TIMEOUT`.
     Timeout,
-    /// Somebody else ended it with an error.
+    /// `CLIENT UNBLOCK ... ERROR`.
     Error,
-    /// The client does not listen any more.
+    /// The connection is closing.
     Gone,
-    /// This server follows another one from now on, and takes nothing for its clients.
+    /// This server became a replica.
     Follows,
 }
 
@@ -170,18 +167,18 @@ impl UnblockReason {
     }
 }
 
-/// Whether a request may wait if there is nothing for it.
+/// Whether the request can block.
 #[inline]
 pub(crate) fn may_wait(command: &Command, args: Args<'_>) -> bool {
     command.flags.has(Flags::BLOCKING) && command.patience.is_some_and(|patience| patience.ms(args).is_some())
 }
 
-/// Whether a reply is that there is nothing.
+/// Whether the reply is null.
 pub(crate) fn is_nothing(reply: &[u8]) -> bool {
     matches!(reply, b"*-1\r\n" | b"$-1\r\n" | b"_\r\n")
 }
 
-/// The keys that a request waits for, without repeats. Where it moves something, not the one it goes to.
+/// The distinct keys that a request blocks on. Excludes the destination of a move.
 fn awaited<'a>(command: &'a Command, args: Args<'a>) -> Vec<&'a [u8]> {
     let count = if command.key_specs[1].is_some() { 1 } else { usize::MAX };
     let mut keys: Vec<&[u8]> = keys_of(command, args).take(count).map(|index| args.get(index)).collect();
@@ -189,13 +186,13 @@ fn awaited<'a>(command: &'a Command, args: Args<'a>) -> Vec<&'a [u8]> {
     keys
 }
 
-/// The moment that lies so many milliseconds ahead; none if that means for ever.
+/// The deadline `ms` from now; `None` for 0, which means no timeout.
 fn moment_after(now: MonotonicNs, ms: u64) -> Option<MonotonicNs> {
     (ms > 0).then(|| MonotonicNs(now.0.saturating_add(ms.saturating_mul(1_000_000))))
 }
 
 impl<K: Kernel> Core<K> {
-    /// Runs a request that may wait and whose keys are all here, or lets it wait for a key that is held.
+    /// Runs a blocking request on local keys, or queues it behind a key lock.
     fn take_wait(&mut self, ticket: ReplyHandle, request: Request, hash: u32, slot: Slot) {
         if let Some(held) = held_key(request.command, request.args(), request.db, &self.executor.holds) {
             let (db, held): (Db, Box<[u8]>) = (request.db, held.into());
@@ -204,8 +201,7 @@ impl<K: Kernel> Core<K> {
         self.attempt(self.id, ticket, request, hash, slot);
     }
 
-    /// Runs a request that may wait, of a connection of core `home`; all of its keys are here and not held. Answers it, or lets its
-    /// client wait.
+    /// Runs a blocking request from core `home`, then replies or blocks the client. All keys must be local and unlocked.
     pub(crate) fn attempt(&mut self, home: CoreId, ticket: ReplyHandle, request: Request, hash: u32, slot: Slot) {
         let client = Client { home, ticket };
         if let Some(position) = self.blocked.leaving.iter().position(|(leaving, _)| *leaving == client) {
@@ -230,7 +226,7 @@ impl<K: Kernel> Core<K> {
         self.update_key_hooks();
     }
 
-    /// Runs a request. Its reply, and up to where the log must be durable before it may leave; `None` if there is nothing for it.
+    /// Runs the request once. Returns the reply and the LSN it must wait for, or `None` if there is no data.
     fn try_once(&mut self, request: &Request, hash: u32, slot: Slot) -> Option<(Vec<u8>, Lsn)> {
         let mut reply = Vec::new();
         self.executor.may_wait = true;
@@ -239,13 +235,13 @@ impl<K: Kernel> Core<K> {
         (!is_nothing(&reply)).then_some((reply, until))
     }
 
-    /// The same request for what comes from now on, whenever it runs. Its keys must be here.
+    /// Replaces relative stream IDs such as `$` with their current values. Only valid for local keys.
     pub(crate) fn pin(&self, request: &Request) -> Request {
         let words = streams::pinned(&self.executor.shard, request.db, request.args(), self.now_ms());
         Request { no_touch: request.no_touch, ..Request::of(request.command, request.db, request.proto, words.iter().map(|word| &**word)) }
     }
 
-    /// Gives a client its reply, wherever it is.
+    /// Sends a reply to a local or remote client once `until` is committed.
     fn answer(&mut self, client: Client, reply: &[u8], until: Lsn) {
         let Client { home, ticket } = client;
         match (home == self.id, until) {
@@ -256,8 +252,8 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Gives a client what it has waited for. Messages travel with requests, and so does this, behind those that were published before. Only a
-    /// copy that its client keeps has to come in front of the news that it is out of date, which travel with answers.
+    /// Replies to a client that was blocked. The request channel keeps the reply behind earlier pub/sub messages. A reply that
+    /// the client may cache uses the response channel instead, so that it precedes its invalidation.
     fn answer_served(&mut self, client: Client, request: &Request, reply: Vec<u8>, until: Lsn) {
         let Client { home, ticket } = client;
         let may_be_copy = COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::READONLY) && !self.tracking.is_idle();
@@ -270,7 +266,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Gives those a chance who wait for keys that have changed.
+    /// Retries the clients that are blocked on changed keys.
     #[inline]
     pub(crate) fn serve_blocked(&mut self) {
         if self.blocked.list.has_ready() {
@@ -286,7 +282,7 @@ impl<K: Kernel> Core<K> {
                     return self.blocked.list.put_back((db, key));
                 }
                 if self.executor.holds.is_held_whole() {
-                    // The shard may even be lent to who holds it.
+                    // The shard may have been transferred to the lock holder.
                     break self.blocked.list.postpone((db, key));
                 }
                 let now = self.now_ms();
@@ -311,7 +307,7 @@ impl<K: Kernel> Core<K> {
                     self.end_wait(client, UnblockReason::Gone);
                     continue;
                 }
-                // As in Redis, which looks for its keys only when it comes.
+                // As in Redis, only the first attempt counts as a keyspace hit or miss.
                 let counts = self.executor.shard.pause_lookup_counts();
                 let outcome = self.try_once(&request, hash, slot);
                 self.executor.shard.resume_lookup_counts(counts);
@@ -327,14 +323,14 @@ impl<K: Kernel> Core<K> {
         self.update_key_hooks();
     }
 
-    /// A command has let go of its keys: those whose chance had to wait for that have it now.
+    /// Retries the postponed waiters after key locks were released.
     pub(crate) fn resume_blocked(&mut self) {
         self.blocked.list.resume_held();
         self.serve_blocked();
         self.run_key_hooks();
     }
 
-    /// Goes on where the last turn had to stop, and ends the waits that have lasted long enough.
+    /// Finishes the retries left from the last iteration, then handles timeouts.
     pub(crate) fn expire_waits(&mut self) {
         self.serve_blocked();
         self.run_key_hooks();
@@ -344,7 +340,7 @@ impl<K: Kernel> Core<K> {
         self.end_overdue_searches();
     }
 
-    /// What another core says, or this one itself.
+    /// Handles a [`WaitStep`] from any core, including this one.
     pub(crate) fn on_wait_step(&mut self, from: CoreId, step: WaitStep) {
         match step {
             WaitStep::Join(joining) => {
@@ -363,7 +359,7 @@ impl<K: Kernel> Core<K> {
         self.run_key_hooks();
     }
 
-    /// Ends a wait at this core. Whether there was one: if not, the client has been served.
+    /// Ends a wait on this core. Returns `false` if the client was already served.
     pub(crate) fn end_wait_of(&mut self, home: CoreId, ticket: ReplyHandle, ending: UnblockReason) -> bool {
         let ended = self.end_wait(Client { home, ticket }, ending);
         self.serve_blocked();
@@ -385,7 +381,7 @@ impl<K: Kernel> Core<K> {
             let metrics = &mut self.executor.metrics;
             metrics.count_run(request.command, 0, self.executor.settings.latency_tracking);
             metrics.count_failure(request.command, &reply);
-            // That there was nothing tells of whoever took the last of it.
+            // A null reply reveals the write that emptied the key, so it must wait for that write.
             let keys: Vec<DbKey> = waiter.keys.iter().map(|key| (waiter.db, key.clone())).collect();
             let until = if self.executor.journal.is_on() { self.reply_lsn(&keys) } else { Lsn(0) };
             self.answer(client, &reply, until);

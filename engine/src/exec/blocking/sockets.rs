@@ -1,7 +1,7 @@
-//! Sockets of clients that wait for keys of other cores.
+//! The sockets of clients that are blocked on other cores' keys.
 //!
-//! Only a client's home core is told that the client has gone, and the core that has the key may give it something in the meantime: it would
-//! be lost, although whoever put it there did so after the client had closed its connection. So who gives looks at the socket first.
+//! Only the home core sees a disconnect. Until it reports that, the key's owner could pop an element for the client and lose it,
+//! even one pushed after the disconnect. The owner therefore checks the socket before popping.
 
 use super::waitlist::Client;
 use crate::mesh::message::ReplyHandle;
@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use std::os::fd::RawFd;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// By the home core and the connection: on the board. A home core takes a socket away before it closes it.
+/// Sockets by home core and connection, shared by all cores. The home core removes a socket before closing it.
 #[derive(Debug, Default)]
 pub(crate) struct Sockets(Mutex<HashMap<(CoreId, ConnId), RawFd>>);
 
@@ -20,17 +20,17 @@ impl Sockets {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A client begins to wait.
+    /// Registers the socket of a client that blocks.
     pub(super) fn put(&self, home: CoreId, conn: ConnId, socket: RawFd) {
         self.lock().insert((home, conn), socket);
     }
 
-    /// It does not wait any more, or is about to be closed.
+    /// Removes the socket of an unblocked or closing client.
     pub(super) fn take_away(&self, home: CoreId, conn: ConnId) {
         self.lock().remove(&(home, conn));
     }
 
-    /// Whether a client that waits has ended its connection. A system call, with the lock held: so the socket is not another's yet.
+    /// Whether the client has disconnected. Holds the lock during the system call, so that the descriptor cannot be reused.
     pub(super) fn has_left(&self, Client { home, ticket: ReplyHandle { conn, .. } }: Client) -> bool {
         self.lock().get(&(home, conn)).is_some_and(|socket| netio::has_ended(*socket))
     }

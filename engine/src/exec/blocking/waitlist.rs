@@ -1,11 +1,11 @@
-//! Who waits for keys of this core, in the order in which they came.
+//! FIFO queues of the clients that are blocked on this core's keys.
 //!
-//! A key that changed is ready: its waiters have their turns, the longest waiting first, until nothing is left for them. Where all keys of a
-//! client are here, a turn is its command run again. Where some are on other cores, a turn is an offer to the client's home core, and the
-//! queue stands still until that has said what became of it.
+//! A changed key becomes ready, and its waiters are retried in arrival order until no data is left. If all of a client's keys are
+//! local, a retry reruns its command. Otherwise it is an offer to the client's home core, which suspends the queue until
+//! answered.
 //!
-//! The list knows no shard and no connection: [`super`] does what it says. Its size is bounded by the number of connections, of
-//! which each waits once.
+//! This module touches no shard or connection; [`super`] does. Its size is bounded because a connection blocks on one request at
+//! a time.
 
 use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
@@ -19,24 +19,24 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 /// A connection, and the reply that it waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Client {
-    /// Whose connection it is.
+    /// The core that owns the connection.
     pub(crate) home: CoreId,
-    /// Where the reply belongs.
+    /// The reserved reply slot.
     pub(crate) ticket: ReplyHandle,
 }
 
-/// One client, and what is to be done when it has its turn.
+/// A blocked client and how to retry it.
 #[derive(Clone, Debug)]
 pub(crate) struct Waiter {
     pub(crate) client: Client,
     pub(crate) db: Db,
-    /// Without repeats.
+    /// Distinct keys.
     pub(crate) keys: Vec<Box<[u8]>>,
     pub(crate) patience: Patience,
     pub(crate) stake: Stake,
-    /// Time alone may bring something for it.
+    /// Can become ready through elapsed time alone.
     pub(crate) is_restless: bool,
-    /// When it is answered that there was nothing; only where all of its keys are here.
+    /// The timeout. Set only if all keys are local.
     pub(crate) until: Option<MonotonicNs>,
 }
 
@@ -49,69 +49,69 @@ pub(crate) enum Stake {
     Part,
 }
 
-/// See the head of this file.
+/// All waiters on one core's keys.
 #[derive(Default)]
 pub(crate) struct Waitlist {
     waiters: HashMap<u64, Waiter>,
     numbers: HashMap<Client, u64>,
     next: u64,
-    /// By database, then by key: a queue for each kind of value that somebody waits for.
+    /// One queue per database, key and awaited value type.
     queues: BTreeMap<Db, HashMap<Box<[u8]>, Vec<Queue>>>,
     due: BTreeSet<(MonotonicNs, u64)>,
-    /// Those for whom time alone may bring something.
+    /// Waiters that can become ready through elapsed time alone.
     restless: BTreeSet<u64>,
-    /// Keys whose waiters have not all had their turn since they changed.
+    /// Changed keys with waiters still to retry.
     ready: VecDeque<DbKey>,
-    /// Those of them that a command on several cores holds.
+    /// Ready keys that are postponed by a key lock.
     held: Vec<DbKey>,
 }
 
 struct Queue {
     kind: Kind,
     waiting: BTreeSet<u64>,
-    /// How many of them mind that the key is gone.
+    /// The number of waiters that unblock when the key is deleted.
     minders: usize,
-    /// Those with lower numbers have had their turn since the key last changed.
+    /// Waiters with lower numbers have been retried since the key last changed.
     turn: u64,
-    /// Whom the key is offered to.
+    /// The waiter with an outstanding offer.
     offered: Option<u64>,
-    /// The key changed, and not everybody has had a turn.
+    /// The key changed and some waiters have not been retried yet.
     is_moving: bool,
 }
 
 impl Waitlist {
-    /// How many wait.
+    /// The number of waiters.
     pub(crate) fn len(&self) -> usize {
         self.waiters.len()
     }
 
-    /// How many of them will be told that it has lasted long enough.
+    /// The number of waiters with a timeout.
     pub(crate) fn timed(&self) -> usize {
         self.due.len()
     }
 
-    /// For how many keys they wait, and how many of those somebody minds the end of.
+    /// The number of awaited keys, and of those whose deletion unblocks a waiter.
     pub(crate) fn key_counts(&self) -> (u64, u64) {
         let queues = || self.queues.values().flat_map(HashMap::values);
         (queues().count() as u64, queues().filter(|queues| queues.iter().any(|queue| queue.minders > 0)).count() as u64)
     }
 
-    /// Whether some key's waiters are to have their turns.
+    /// Whether any key has waiters to retry.
     #[inline]
     pub(crate) fn has_ready(&self) -> bool {
         !self.ready.is_empty()
     }
 
-    /// Whether somebody's turn at one of these keys is not over: who comes now stands behind.
+    /// Whether any of these keys has a retry or offer pending, so that a new client must queue.
     pub(crate) fn is_contested(&self, db: Db, keys: &[&[u8]]) -> bool {
         let Some(queues) = self.queues.get(&db) else { return false };
         keys.iter().any(|key| queues.get(*key).into_iter().flatten().any(|queue| queue.is_moving || queue.offered.is_some()))
     }
 
-    /// Somebody waits from now on, behind all others.
+    /// Appends a waiter.
     ///
     /// # Panics
-    /// If it waits already: its connection runs nothing else meanwhile.
+    /// If the client is already blocked.
     pub(crate) fn join(&mut self, waiter: Waiter) {
         let number = self.next;
         self.next += 1;
@@ -143,7 +143,7 @@ impl Waitlist {
         self.waiters.insert(number, waiter);
     }
 
-    /// Somebody waits no longer. `None` if it did not.
+    /// Removes a waiter, if present.
     pub(crate) fn leave(&mut self, client: Client) -> Option<Waiter> {
         let number = self.numbers.remove(&client)?;
         let waiter = self.waiters.remove(&number).expect("whoever has a number waits");
@@ -175,14 +175,14 @@ impl Waitlist {
         Some(waiter)
     }
 
-    /// A key is not what it was: all who wait for it have a turn again.
+    /// Marks a changed key ready and restarts its queues.
     pub(crate) fn note_key(&mut self, db: Db, key: &[u8]) {
         let Some(queues) = self.queues.get_mut(&db).and_then(|queues| queues.get_mut(key)) else { return };
         queues.iter_mut().for_each(Queue::restart);
         self.ready.push_back((db, key.into()));
     }
 
-    /// Time has passed: who may have something of that has a turn again.
+    /// Marks the keys of time-dependent waiters ready.
     pub(crate) fn note_time(&mut self) {
         let keys: BTreeSet<DbKey> = self
             .restless
@@ -193,7 +193,7 @@ impl Waitlist {
         keys.iter().for_each(|(db, key)| self.note_key(*db, key));
     }
 
-    /// No key of a database is what it was. Those for which somebody has waited longest come first.
+    /// Marks all awaited keys of a database ready, oldest waiter first.
     pub(crate) fn note_database(&mut self, db: Db) {
         let Some(queues) = self.queues.get_mut(&db) else { return };
         let mut keys: Vec<(u64, Box<[u8]>)> = Vec::new();
@@ -206,49 +206,48 @@ impl Waitlist {
         self.ready.extend(keys.into_iter().map(|(_, key)| (db, key)));
     }
 
-    /// The next key whose waiters are to have their turns.
+    /// Takes the next ready key.
     pub(crate) fn next_ready(&mut self) -> Option<DbKey> {
         self.ready.pop_front()
     }
 
-    /// Everybody has had a turn at this key, or the queue stands still.
+    /// Call when all of the key's waiters were retried or its queue is suspended.
     pub(crate) fn end_turns(&mut self, db: Db, key: &[u8]) {
         let queues = self.queues.get_mut(&db).and_then(|queues| queues.get_mut(key));
         queues.into_iter().flatten().for_each(|queue| queue.is_moving = false);
     }
 
-    /// The key cannot be looked at before a command on several cores lets go of it, or of another.
+    /// Postpones a ready key until a key lock is released.
     pub(crate) fn postpone(&mut self, key: DbKey) {
         self.held.push(key);
     }
 
-    /// Not all turns could be had now.
+    /// Requeues a key whose retries did not fit into this iteration.
     pub(crate) fn put_back(&mut self, key: DbKey) {
         self.ready.push_front(key);
     }
 
-    /// Some command has let go of its keys.
+    /// Makes postponed keys ready again after a lock release.
     pub(crate) fn resume_held(&mut self) {
         self.ready.extend(self.held.drain(..));
     }
 
-    /// Whose turn it is at a key, which holds this kind of value now, or nothing. `None` if everybody has had one, or if the queue
-    /// stands still.
+    /// The next waiter to retry, given the key's current type. `None` if all were retried or the queue is suspended.
     pub(crate) fn turn(&self, db: Db, key: &[u8], kind: Option<Kind>) -> Option<&Waiter> {
         self.queues.get(&db)?.get(key)?.iter().filter(|queue| queue.offered.is_none()).find_map(|queue| {
-            // Something else under the key is as good as nothing.
+            // A value of another type counts as a missing key.
             let is_there = kind == Some(queue.kind);
             let mut waiters = queue.waiting.range(queue.turn..).map(|number| &self.waiters[number]);
             if is_there || queue.minders > 0 { waiters.find(|waiter| is_there || waiter.patience.minds_removal) } else { None }
         })
     }
 
-    /// Somebody has had a turn at a key, and waits on.
+    /// Records a retry that left the client blocked.
     pub(crate) fn end_turn(&mut self, client: Client, key: &[u8]) {
         self.with_queue(client, key, |queue, number| queue.turn = number + 1);
     }
 
-    /// A key is offered to somebody, at whose home core the attempt is made.
+    /// Records an offer to the client's home core and suspends the queue.
     pub(crate) fn offer(&mut self, client: Client, key: &[u8]) {
         self.with_queue(client, key, |queue, number| (queue.turn, queue.offered) = (number + 1, Some(number)));
     }
@@ -260,7 +259,7 @@ impl Waitlist {
         change(queues.iter_mut().find(|queue| queue.kind == waiter.patience.kind).expect("and for this kind"), *number);
     }
 
-    /// What was offered to somebody was not for it: the others go on.
+    /// Resumes the queues whose offer the client declined.
     pub(crate) fn pass(&mut self, client: Client) {
         let Some(number) = self.numbers.get(&client) else { return };
         let waiter = &self.waiters[number];
@@ -275,12 +274,12 @@ impl Waitlist {
         }
     }
 
-    /// When the first of them will have waited long enough.
+    /// The earliest timeout.
     pub(crate) fn due(&self) -> Option<MonotonicNs> {
         self.due.first().map(|(due, _)| *due)
     }
 
-    /// Somebody who has waited long enough.
+    /// A client whose timeout has expired.
     pub(crate) fn overdue(&self, now: MonotonicNs) -> Option<Client> {
         self.due.first().filter(|(due, _)| *due <= now).map(|(_, number)| self.waiters[number].client)
     }
@@ -378,7 +377,7 @@ mod tests {
         let ready: Vec<DbKey> = std::iter::from_fn(|| list.next_ready()).collect();
         assert_eq!(ready, [(Db(0), b"a".as_slice().into()), (Db(0), b"b".as_slice().into())]);
         assert_eq!((turn(&list, "a", None), turn(&list, "b", None)), (Some(2), Some(3)));
-        // Something else took its place.
+        // A value of another type replaced the key.
         assert_eq!((turn(&list, "b", Some(Kind::String)), turn(&list, "a", Some(Kind::List))), (Some(3), Some(1)));
     }
 }

@@ -1,8 +1,7 @@
-//! Received bytes to requests, and requests to where they run.
+//! The fast path: parses, routes and executes the input of one event-loop iteration.
 //!
-//! A turn's bytes are parsed first, all of them, and each request's key is hashed on the way. While they run, the buckets and
-//! then the records of the requests behind are asked for, over all connections of the turn. So cache misses overlap instead
-//! of waiting in line, and what was asked for is still there when its turn comes.
+//! All input is parsed first, and keys are hashed while parsing. During execution, the buckets and then the records of upcoming
+//! requests are prefetched across all connections, so that cache misses overlap.
 
 use crate::auth::audit::is_told;
 use crate::auth::audit::key_filter::KeyFilter;
@@ -29,39 +28,38 @@ mod prefetch;
 mod router;
 mod tenants;
 
-/// Requests parsed of one connection in one turn. The rest waits for the next turn, so that one pipeline does not starve
-/// the others.
+/// Maximum requests parsed per connection and iteration, so that one pipeline cannot starve other clients.
 const REQUESTS_PER_RUN_MAX: usize = 1024;
 
-/// Requests of a pipeline that are timed together if they are alike and quick, at most.
+/// Maximum requests in a timing batch.
 const TIMED_TOGETHER_MAX: usize = 8;
 
-/// What arrived in a turn.
+/// The input of one iteration.
 #[derive(Default)]
 pub(crate) struct Batch {
     runs: Vec<Run>,
     requests: Vec<ParsedRequest>,
     spans: Vec<Span>,
-    /// What they will look for.
+    /// Lookups to prefetch.
     ahead: Prefetcher,
-    /// Whose bytes these are.
+    /// The namespaces with input in this batch.
     tenants: Tenants,
 }
 
 /// Consecutive bytes of one connection.
 struct Run {
     conn: ConnId,
-    /// When the oldest of them came, by the clock that times requests.
+    /// Arrival time of the oldest byte, on the request timing clock.
     came_ns: u64,
     source: Source,
     requests: Range<usize>,
-    /// Bytes of whole requests; what follows is the beginning of one.
+    /// The length of the complete requests.
     whole_bytes: usize,
-    /// What follows cannot be understood.
+    /// A protocol error after the complete requests.
     malformed: Option<Malformed>,
-    /// What follows is the beginning of a request, and more bytes are needed.
+    /// The input ends in an incomplete request.
     incomplete: bool,
-    /// How far it was understood.
+    /// Parser state of the incomplete request.
     partial: Option<Box<Partial>>,
 }
 
@@ -80,13 +78,13 @@ struct ParsedRequest {
     command: u16,
     /// Which argument is the first key, 0 if none is.
     key_index: u8,
-    /// It has others beside that.
+    /// The request has more than one key.
     has_more_keys: bool,
     slot: Slot,
     hash: u32,
-    /// The connection's database when it was parsed: what is asked for ahead goes by it.
+    /// The connection's database at parse time, used for prefetching.
     db: Db,
-    /// The next one is timed with it.
+    /// The next request is in the same timing batch.
     begins_streak: bool,
 }
 
@@ -97,31 +95,31 @@ pub(crate) enum Route {
     Own,
     /// To one other core.
     Hop(CoreId),
-    /// To several cores, held together; or to one, held whole.
+    /// To a cross-shard operation, which locks keys or whole shards.
     Joint,
-    /// May wait if there is nothing for it: to the core that owns its keys, or to several.
+    /// A blocking command: to the core that owns its keys, or `None` for several.
     Wait(Option<CoreId>),
     /// To every core.
     Everywhere,
     /// To the engine itself.
     Engine,
-    /// To the core whose port the client should have used.
+    /// Rejected with `MOVED`.
     Moved,
-    /// Nowhere: its keys are in different slots, and the port is one core's own.
+    /// Rejected with `CROSSSLOT`, on a per-core port.
     CrossSlot,
-    /// Nowhere: it is no command, or has too few arguments.
+    /// Rejected: unknown command or wrong arity.
     Unresolved,
 }
 
-/// Why a run's loop returns to its caller, which may touch more than the loop can.
+/// Why the fast loop returns to its caller, which has access to the whole core.
 enum Pause {
     /// All requests ran.
     Done,
     /// Output should be sent first.
     Output,
-    /// The last request changed what somebody must hear of first; then the next one must wait, if there is a reason.
+    /// Key hooks must run. Afterwards the connection stalls for the given reason, if any.
     Touched(Option<Stalls>),
-    /// The next request belongs to the caller.
+    /// The next request needs the general path.
     Engine,
     /// The next request must wait.
     Stall(Stalls),
@@ -133,19 +131,19 @@ impl Batch {
         self.runs.is_empty()
     }
 
-    /// A buffer arrived for a connection that had nothing waiting.
+    /// Adds a receive buffer of a connection that has no buffered input.
     pub(crate) fn take_buffer(&mut self, conn: ConnId, db: Db, buffer: BufferId, came_ns: u64) {
         self.tenants.note(db);
         self.runs.push(Run::new(conn, came_ns, Source::Buffer(buffer)));
     }
 
-    /// A connection's own input is to be run.
+    /// Adds a connection's buffered input.
     pub(crate) fn take_input(&mut self, conn: ConnId, db: Db, input: ReadBuffer) {
         self.tenants.note(db);
         self.runs.push(Run::new(conn, input.came_ns, Source::Input(input)));
     }
 
-    /// Parses everything taken.
+    /// Parses all input in the batch.
     pub(crate) fn parse<K: Kernel>(&mut self, core: &mut Core<K>) {
         for index in 0..self.runs.len() {
             let mut run = std::mem::replace(
@@ -171,7 +169,7 @@ impl Batch {
         }
         let mut router = Router::new(*placement, *id, conn.modes.has(Modes::CLUSTER_PORT));
         let mut partial = conn.partial.take();
-        // What an unknown client sends after AUTH must be judged after AUTH has run.
+        // Parse one request at a time until authenticated, because `AUTH` changes the limits for the next.
         let mut requests_max = if conn.is_known() { self.tenants.requests_max(conn.db) } else { 1 };
         let is_metered = executor.quotas.are_metered() && conn.is_tenant();
         if is_metered {
@@ -224,7 +222,7 @@ impl Batch {
             match parsed {
                 Parsed::Request { bytes: length } => {
                     partial = None;
-                    // Filled in where it stays: moved, it would be read back while it is still on its way to the cache.
+                    // Filled in place: moving it afterwards would stall on reading back the pending stores.
                     let place = self.requests.len();
                     self.requests.push(ParsedRequest::new(at, length, spans_from..self.spans.len(), conn.db));
                     let parsee = self.requests.last_mut().expect("just pushed");
@@ -251,7 +249,7 @@ impl Batch {
                     run.incomplete = true;
                     if partial.is_none() && bytes[at] == b'*' {
                         let mut begun = Box::<Partial>::default();
-                        // Understood up to here once, so that the rest of a long request is not read again and again.
+                        // Save the parser state, so that a long request is not parsed repeatedly.
                         let _ = begun.advance(&bytes[at..], &limits);
                         partial = Some(begun);
                     }
@@ -271,8 +269,8 @@ impl Batch {
         }
     }
 
-    /// Parses a request that begins as the last one does, up to the end of its key, and so goes where that went. Its length; `None` if it does
-    /// not begin so, or is not whole.
+    /// Parses a request with the same command and key as the previous one, reusing its route. Returns its length, or `None` if
+    /// the prefix differs or the request is incomplete.
     #[inline]
     fn parse_alike(&mut self, bytes: &[u8], at: usize, beginning: &Beginning<'_>, limits: &Limits, shard: &Shard) -> Option<usize> {
         if !bytes.starts_with(beginning.bytes) {
@@ -313,7 +311,7 @@ impl Batch {
         self.ahead.clear();
     }
 
-    /// Out of line: within its caller the loop over requests keeps less in registers.
+    /// Not inlined, so that the request loop has more registers available.
     #[inline(never)]
     fn run_one<K: Kernel>(&self, core: &mut Core<K>, mut run: Run) {
         let id = run.conn;
@@ -335,7 +333,7 @@ impl Batch {
                 Pause::Output => core.flush(id, &mut output),
                 Pause::Stall(reason) => core.clients.stall(id, reason),
                 Pause::Touched(reason) => {
-                    // What this client is told of it stands behind what it was answered.
+                    // Notifications for this client must follow its reply.
                     if let Some(conn) = core.connection(id) {
                         conn.output.append(&mut output);
                     }
@@ -361,7 +359,7 @@ impl Batch {
                     next += 1;
                     core.dispatch(id, route, request, hash, slot, &mut output);
                     if let Some(conn) = core.connection(id).filter(|conn| conn.told_bytes() > 0) {
-                        // What it told itself comes after the answer and before the next one.
+                        // Messages that the command sent to its own client go between this reply and the next.
                         conn.output.append(&mut output);
                         conn.catch_up();
                     }
@@ -391,7 +389,7 @@ impl Batch {
         core.reply_buffer = output;
     }
 
-    /// Keeps what was not run, and gives the buffer back.
+    /// Saves the unexecuted input and releases the receive buffer.
     fn keep_rest<K: Kernel>(&self, core: &mut Core<K>, run: &mut Run, from: usize, all_ran: bool) {
         let id = run.conn;
         let Core { clients, kernel, .. } = core;
@@ -410,7 +408,7 @@ impl Batch {
                 }
             };
             conn.input_bytes_wanted = conn.partial.as_ref().map_or(0, |partial| rest.len() + partial.missing_bytes_min(rest.as_slice()));
-            // Bytes that came later in this turn are behind those that were not run.
+            // Input received later in this iteration goes after the unexecuted input.
             let more_came = !conn.input.is_empty();
             if !rest.is_empty() {
                 rest.extend(conn.input.as_slice());
@@ -419,7 +417,7 @@ impl Batch {
             }
             if !conn.stalls.any() {
                 let waits = conn.input.is_empty() || (all_ran && run.incomplete && !more_came);
-                // Nothing more can be run without more bytes, or most of what had piled up was run.
+                // Resume reading if more input is needed or the backlog has drained.
                 if conn.paused && (waits || conn.input.len() <= conn.input_bytes_piled_max()) {
                     conn.paused = false;
                     kernel.resume_receive(id);
@@ -434,10 +432,10 @@ impl Batch {
         }
     }
 
-    /// Runs requests while they are this core's own or one hop away; everything else is the caller's.
+    /// Executes or forwards single-shard requests until one needs the caller.
     fn run_own<K: Kernel>(&self, core: &mut Core<K>, run: &Run, next: &mut usize, output: &mut Vec<u8>, stamp_ns: &mut u64) -> Pause {
         let now = core.now.wall.0;
-        // Somebody has to look at every request: those who watch, or whoever says that nothing is served yet.
+        // In these states, every request takes the general path.
         let mut observed = core.monitors.is_active() || core.is_loading() || core.transfer.is_busy() || core.lacks_replicas();
         let (mut is_read_only, is_veiled) = (core.is_read_only(), core.read_restriction().is_some());
         let is_audited = core.shared.audit.is_on();
@@ -474,7 +472,7 @@ impl Batch {
             let spans = &self.spans[request.spans.clone()];
             let args = Args::new(&bytes[request.start..request.end], spans);
             if !plain || !matches!(request.route, Route::Own | Route::Hop(_)) {
-                // The slow way asks every question; most connections never see it.
+                // The full checks, which most connections skip.
                 match conn.gate(request.route, request.command, args, pause, observed || (is_read_only && request.writes())) {
                     Gate::Engine => break Pause::Engine,
                     Gate::Stall(reason) => break Pause::Stall(reason),
@@ -508,13 +506,13 @@ impl Batch {
                         };
                         executor.holds.wait(conn.db, held, Waiter::Own(ticket, request.hash, request.slot, own));
                         *next += 1;
-                        // What follows must see its effect, also on those of its keys that nobody holds.
+                        // Later requests must see this one's effects, including those on unlocked keys.
                         break Pause::Stall(Stalls::JOINT);
                     }
                     let no_touch = conn.modes.has(Modes::NO_TOUCH);
                     let job = Job { command: request.command, args, key, db: conn.db, proto: conn.proto, now, no_touch };
                     let from = output.len();
-                    // Where touched keys are told of, each request that touches one ends the loop.
+                    // With key hooks active, any write can end the loop, so timing is not batched.
                     executor.streak.goes_on = request.begins_streak && !executor.shard.notes_touched();
                     *stamp_ns = executor.run(&job, output, *stamp_ns, || kernel.stamp_ns());
                     let mut until = Lsn(0);
@@ -595,13 +593,13 @@ impl ParsedRequest {
         COMMANDS_BY_NUMBER[usize::from(self.command)].flags.has(Flags::WRITE)
     }
 
-    /// Whether any of its keys begins like that.
+    /// Whether any of the request's keys matches a prefix.
     #[inline(never)]
     fn touches(&self, args: Args<'_>, prefixes: &KeyFilter) -> bool {
         keys_of(COMMANDS_BY_NUMBER[usize::from(self.command)], args).any(|index| prefixes.cover(args.get(index)))
     }
 
-    /// A request of `length` bytes from `start` on, not yet looked at.
+    /// An unrouted request of `length` bytes at `start`.
     #[inline]
     fn new(start: usize, length: usize, spans: Range<usize>, db: Db) -> ParsedRequest {
         ParsedRequest {
@@ -619,7 +617,7 @@ impl ParsedRequest {
         }
     }
 
-    /// Where its key is to be looked for; `request` is its place in the turn.
+    /// The key to prefetch; `request` is the index in the batch.
     #[inline]
     fn sought_key(&self, request: usize) -> PrefetchedKey {
         PrefetchedKey { request, db: self.db, slot: self.slot, hash: self.hash }
@@ -631,8 +629,8 @@ impl Run {
         Run { conn, came_ns, source, requests: 0..0, whole_bytes: 0, malformed: None, incomplete: false, partial: None }
     }
 
-    /// Inline commands at the beginning of `bytes` in array form, and how many bytes they were; `None` if there are none.
-    /// Arrays behind them end it, as they end a run the other way round.
+    /// Converts leading inline commands to RESP arrays, stopping at the first array. Returns the bytes consumed and the converted
+    /// requests, or `None` if there are none.
     fn inline_requests(bytes: &[u8], limits: &Limits, requests_max: usize) -> Option<(usize, Vec<u8>)> {
         if bytes.first().is_none_or(|first| *first == b'*') {
             return None;
@@ -659,7 +657,7 @@ pub(crate) fn first_key<'a>(command: u16, args: Args<'a>, hash: u32, slot: Slot)
     Key { bytes: index.map_or(b"", |index| args.get(index)), hash, slot }
 }
 
-/// What the slow way says to a request.
+/// Whether a request may take the fast path.
 enum Gate {
     Open,
     Engine,
@@ -681,12 +679,12 @@ impl Connection {
             return Gate::Stall(Stalls::PAUSE);
         }
         let is_plain = !observed && !self.modes.has(Modes::PER_REQUEST) && matches!(route, Route::Own | Route::Hop(_));
-        // What is refused is refused where it is remembered, and where namespaces have names.
+        // Denials take the general path, which records them and resolves namespace names.
         if !is_plain || self.check(command, args, self.db, &by_number).is_err() { Gate::Engine } else { Gate::Open }
     }
 }
 
-/// The first key of a request that somebody holds; an empty one if it has none and is about all that somebody holds.
+/// The request's first locked key. A keyless request yields an empty key if the whole shard is locked.
 pub(crate) fn held_key<'a>(command: u16, args: Args<'a>, db: Db, holds: &crate::txn::locks::KeyLocks) -> Option<&'a [u8]> {
     if holds.is_held_whole() {
         return Some(keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args).next().map_or(b"", |index| args.get(index)));

@@ -1,32 +1,31 @@
-//! Cache lines of requests that are about to run, asked for before they do.
+//! Prefetches cache lines for upcoming requests.
 //!
-//! Of a key first the bucket is asked for, and some requests later the record that the bucket names; then the same of the element that a request looks for
-//! in a large collection. Each step is taken for several requests at once, so that what they miss in the caches comes at the same time. Everything here is a
-//! hint: a key or a collection that has changed in between makes it useless, never wrong.
+//! There are four stages, a few requests apart: the key's bucket, its record, and then the bucket and record of the element in a
+//! large collection. Each stage covers several requests at once, so that their cache misses overlap. Prefetches are only hints: a
+//! key that changes in between does not affect correctness.
 
 use shards::{Db, Shard, Slot, SoughtIn};
 use std::cell::Cell;
 
-/// How many requests before it runs each step is taken for a request. Far enough that a miss is over in time (at about 100 ns a request), near enough that
-/// what came is not pushed out of the first cache again.
+/// Prefetch distances in requests: long enough to hide a miss (a request takes about 100 ns), short enough to stay in L1.
 const KEY_BUCKETS: usize = 32;
 const KEY_RECORDS: usize = 22;
 const ELEMENT_BUCKETS: usize = 12;
 const ELEMENT_RECORDS: usize = 2;
 
-/// Requests for which steps are taken in one go: fewer than there are between two steps, each of which reads what the one before it has asked for.
+/// Requests prefetched at once. Less than the gap between stages, because each stage reads what the previous one fetched.
 const STRIDE: usize = 6;
 const _: () =
     assert!(KEY_BUCKETS > KEY_RECORDS + STRIDE && KEY_RECORDS > ELEMENT_BUCKETS + STRIDE && ELEMENT_BUCKETS > ELEMENT_RECORDS + STRIDE);
 
-/// What the requests of a turn will look for on this core, in their order.
+/// The local lookups of a batch, in request order.
 #[derive(Default)]
 pub(super) struct Prefetcher {
     keys: Vec<PrefetchedKey>,
     elements: Vec<PrefetchedElement>,
-    /// For how many of each every step has been taken.
+    /// The progress of each stage.
     taken: Cell<Taken>,
-    /// The request before which there is nothing to ask for.
+    /// The request index at which to prefetch next.
     due: Cell<usize>,
 }
 
@@ -38,7 +37,7 @@ struct Taken {
     element_records: usize,
 }
 
-/// Where a key's record is found. The place of its request says when.
+/// A key's table position and the index of its request.
 #[derive(Clone, Copy)]
 pub(super) struct PrefetchedKey {
     pub(super) request: usize,
@@ -48,7 +47,7 @@ pub(super) struct PrefetchedKey {
 }
 
 impl PrefetchedKey {
-    /// Whether two requests have the same key, as far as one can tell here.
+    /// Whether the keys are probably equal; only hashes are compared.
     #[inline]
     fn is_same(self, other: PrefetchedKey) -> bool {
         (self.hash, self.slot, self.db) == (other.hash, other.slot, other.db)
@@ -58,24 +57,24 @@ impl PrefetchedKey {
 struct PrefetchedElement {
     key: PrefetchedKey,
     hash: u32,
-    /// Known from the first step on.
+    /// Set by the element bucket stage.
     collection: Cell<Option<SoughtIn>>,
 }
 
 impl Prefetcher {
-    /// A request will look for a key.
+    /// Registers a key lookup.
     #[inline]
     pub(super) fn seek(&mut self, key: PrefetchedKey) {
         self.keys.push(key);
     }
 
-    /// A request will look for an element with this hash in the collection of a key.
+    /// Registers a lookup of an element in the key's collection.
     #[inline]
     pub(super) fn seek_element(&mut self, key: PrefetchedKey, hash: u32) {
         self.elements.push(PrefetchedElement { key, hash, collection: Cell::new(None) });
     }
 
-    /// Request `next` runs now: asks for what those behind it will need.
+    /// Call before running request `next`, to prefetch for the following ones.
     #[inline]
     pub(super) fn look(&self, shard: &Shard, next: usize) {
         if next >= self.due.get() {
@@ -115,7 +114,7 @@ impl Prefetcher {
         self.due.set(if is_over { usize::MAX } else { until });
     }
 
-    /// The turn is over.
+    /// Resets for the next batch.
     pub(super) fn clear(&mut self) {
         self.keys.clear();
         self.elements.clear();
@@ -124,7 +123,7 @@ impl Prefetcher {
     }
 }
 
-/// Those from `taken` on that are due; they count as taken.
+/// Returns the due items from `taken` on, and advances `taken`.
 #[inline]
 fn due<'a, T>(all: &'a [T], taken: &mut usize, is_due: impl Fn(&T) -> bool) -> &'a [T] {
     let from = *taken;
@@ -145,7 +144,7 @@ mod tests {
         let key = |request: usize| PrefetchedKey { request, db: Db(0), slot: Slot(0), hash: request as u32 };
         let mut ahead = Prefetcher::default();
         for turn in 0..2 {
-            // Requests without keys lie between, and the last ones have none.
+            // Keyless requests are interleaved and also end the batch.
             (0..200).filter(|request| request % 3 != 0).for_each(|request| ahead.seek(key(request)));
             (100..150).for_each(|request| ahead.seek_element(key(request), 7));
             let before = |requests: usize| (0..requests.min(200)).filter(|request| request % 3 != 0).count();

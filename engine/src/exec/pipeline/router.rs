@@ -1,4 +1,4 @@
-//! Where each request of one connection goes.
+//! Routes requests by command and key.
 
 use super::{ParsedRequest, Route};
 use crate::exec::blocking::may_wait;
@@ -7,66 +7,65 @@ use shards::command::{COMMANDS, COMMANDS_BY_NUMBER, Command, Flags, Handler, Key
 use shards::wire::{Args, Span};
 use shards::{Key, Shard, Slot};
 
-/// What decides where requests of one connection go.
+/// Routing state for one connection's pipeline.
 pub(super) struct Router<'a> {
     placement: SlotMap,
     me: CoreId,
     /// The connection came through this core's own port.
     moved: bool,
-    /// The last command that was found by its name alone: pipelines repeat theirs.
+    /// The last command resolved without a subcommand. Pipelines often repeat commands.
     last: Option<(&'a [u8], usize, u16)>,
-    /// The last key: pipelines often work on one.
+    /// The last key. Pipelines often repeat keys.
     last_key: Option<Key<'a>>,
-    /// The last request had the key of the one before it.
+    /// The last two requests had the same key.
     repeats_key: bool,
-    /// How the last request begins, if others that begin so go where it went.
+    /// The last request's prefix, if it determines the route.
     beginning: Option<Beginning<'a>>,
 }
 
-/// The beginning of a request up to the end of its only key. Pipelines often do the same to one key many times; then these bytes need only be
-/// compared, and neither read nor looked up again.
+/// A request's prefix through its only key. When a pipeline repeats it, one comparison replaces parsing, hashing and routing.
 #[derive(Clone, Copy)]
 pub(super) struct Beginning<'a> {
     pub(super) bytes: &'a [u8],
-    /// Arguments behind the key.
+    /// The number of arguments after the key.
     pub(super) args_behind: usize,
     /// The command's [`element`](Command::element).
     pub(super) element: usize,
-    /// The command never takes long.
+    /// The command has the `FAST` flag.
     pub(super) is_quick: bool,
 }
 
 impl Beginning<'_> {
-    /// Arguments that it has: the command's name, and the key.
+    /// Arguments in the prefix: the command name and the key.
     pub(super) const ARGS: usize = 2;
 }
 
 impl<'a> Router<'a> {
-    /// For a connection of core `me`; `moved` says that it came through that core's own port.
+    /// A router for core `me`. `moved` is set for connections to its per-core port.
     pub(super) fn new(placement: SlotMap, me: CoreId, moved: bool) -> Router<'a> {
         Router { placement, me, moved, last: None, last_key: None, repeats_key: false, beginning: None }
     }
 
-    /// How the next request must begin to go where the last one went.
+    /// The prefix with which the next request can reuse the last route.
     #[inline]
     pub(super) fn beginning(&self) -> Option<Beginning<'a>> {
         self.beginning
     }
 
-    /// Whether the last request had the key of the one before it. Only for one that has a key.
+    /// Whether the last two requests had the same key. Only valid after a request with a key.
     #[inline]
     pub(super) fn repeats_key(&self) -> bool {
         self.repeats_key
     }
 
-    /// Remembers how a request begins whose route is known. Its key was the last one's too, so it may well be the next one's.
+    /// Caches the prefix of a routed request whose key was repeated, and is likely to be again.
     fn note_beginning(&mut self, request: &'a [u8], spans: &[Span], command: &Command, route: Route) {
         let is_told_by_key = matches!(command.keys, Keys::Range { first: 1, last: 1, .. })
             && !command.flags.has(Flags::BLOCKING)
             && !command.flags.has(Flags::TOUCHES_ARBITRARY_KEYS)
             && matches!(route, Route::Own | Route::Hop(_));
         self.beginning = is_told_by_key.then(|| {
-            // With the two bytes that end the key.
+            // Include the CRLF after the key.
             let end = (spans[1].start + spans[1].len) as usize + 2;
             Beginning {
                 bytes: &request[..end],
@@ -77,7 +76,7 @@ impl<'a> Router<'a> {
         });
     }
 
-    /// Sends away what the engine runs for others' slots, such as subscriptions to shard channels, where a core is a node of its own.
+    /// On a per-core port, applies `MOVED` and `CROSSSLOT` to engine commands such as `SSUBSCRIBE`.
     #[cold]
     fn route_by_slot<'k>(&self, mut names: impl Iterator<Item = &'k [u8]>, parsee: &mut ParsedRequest) {
         let Some(first) = names.next() else { return };
@@ -104,7 +103,7 @@ impl<'a> Router<'a> {
         Some(number)
     }
 
-    /// Hashes a key, unless it is the last one again. Whether it is.
+    /// Hashes a key or reuses the last hash. Also returns whether it was reused.
     #[inline]
     fn hash(&mut self, bytes: &'a [u8], shard: &Shard) -> (Key<'a>, bool) {
         // Keys that differ mostly do so at their end.
@@ -119,7 +118,7 @@ impl<'a> Router<'a> {
         (key, false)
     }
 
-    /// Finds out where a request goes.
+    /// Resolves the command and sets the request's route.
     #[inline]
     pub(super) fn route(&mut self, request: &'a [u8], spans: &[Span], shard: &Shard, parsee: &mut ParsedRequest) {
         self.beginning = None;
@@ -138,9 +137,9 @@ impl<'a> Router<'a> {
         if command.spread == Spread::Everywhere {
             parsee.route = match (self.placement.core_count(), command.flags.has(Flags::WRITE)) {
                 (1, _) => Route::Own,
-                // Nobody may see it half done, nor may it fall between the parts of another.
+                // Must be atomic, and must not interleave with another cross-shard operation.
                 (_, true) => Route::Joint,
-                // Through a core's own port a client sees a node, and asks every node itself.
+                // A cluster client treats each core as a node and queries them all itself.
                 (_, false) if self.moved => Route::Own,
                 (_, false) => Route::Everywhere,
             };
@@ -185,7 +184,7 @@ impl<'a> Router<'a> {
         let reaches_far =
             self.placement.core_count() > 1 && command.flags.has(Flags::TOUCHES_ARBITRARY_KEYS) && sort::names_by_pattern(args);
         if reaches_far && matches!(parsee.route, Route::Own | Route::Hop(_)) {
-            // Which cores have what it reads is not known yet.
+            // The keys it reads, and so their cores, are not known yet.
             parsee.route = Route::Joint;
         }
         parsee.route = self.waiting(parsee.route, command, args);
@@ -194,7 +193,7 @@ impl<'a> Router<'a> {
         }
     }
 
-    /// The route of a request that may wait, by the one it would have if it did not.
+    /// Converts `route` to [`Route::Wait`] if the request can block.
     #[inline]
     fn waiting(&self, route: Route, command: &Command, args: Args<'_>) -> Route {
         match route {

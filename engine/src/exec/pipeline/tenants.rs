@@ -1,17 +1,17 @@
-//! Whose bytes a turn runs, and how much of it each namespace may have.
+//! Shares each event-loop iteration fairly between namespaces.
 
 use super::REQUESTS_PER_RUN_MAX;
 use shards::Db;
 
-/// Requests of one namespace in one turn where others have some too, or one of each of its connections: so nobody waits long for who sends most.
+/// Requests per namespace and iteration when several namespaces have input. Every connection still gets at least one.
 const REQUESTS_PER_NAMESPACE: usize = 1024;
 
-/// The namespaces that have sent something, and how many connections of each.
+/// The namespaces with input, and their numbers of active connections.
 #[derive(Debug, Default)]
 pub(super) struct Tenants(Vec<(Db, usize)>);
 
 impl Tenants {
-    /// A connection of this one has sent something.
+    /// Counts a connection with input.
     #[inline]
     pub(super) fn note(&mut self, db: Db) {
         match self.0.iter_mut().find(|(known, _)| *known == db) {
@@ -20,7 +20,7 @@ impl Tenants {
         }
     }
 
-    /// How many requests of one of its connections are parsed at once.
+    /// The request limit for one connection of this namespace.
     pub(super) fn requests_max(&self, db: Db) -> usize {
         if self.0.len() <= 1 {
             return REQUESTS_PER_RUN_MAX;
@@ -29,7 +29,7 @@ impl Tenants {
         (REQUESTS_PER_NAMESPACE / count).clamp(1, REQUESTS_PER_RUN_MAX)
     }
 
-    /// The turn is over.
+    /// Resets for the next batch.
     pub(super) fn clear(&mut self) {
         self.0.clear();
     }
