@@ -51,11 +51,11 @@ pub(crate) async fn export(pool: Pool, collector: Collector) {
     // A provider may already be installed.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut builder = reqwest::Client::builder().timeout(EXPORT_TIMEOUT).default_headers(headers());
-if collector.endpoint.starts_with("http://") {
-// Plain HTTP must also work on a system without CA certificates.
-builder = builder.tls_certs_only([]);
-}
-let client = match builder.build() {
+    if collector.endpoint.starts_with("http://") {
+        // Plain HTTP must also work on a system without CA certificates.
+        builder = builder.tls_certs_only([]);
+    }
+    let client = match builder.build() {
         Ok(client) => client,
         Err(error) => return tracing::error!(%error, "trace export is disabled: cannot create the HTTP client"),
     };

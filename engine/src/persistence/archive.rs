@@ -54,10 +54,13 @@ impl ArchiveOptions {
         let ArchiveOptions { store, every_s, kept_bytes } = self;
         let Some(store) = store else {
             let alone = every_s.is_some() || kept_bytes.is_some();
-            return if alone { Err(ConfigError::Conflict("--archive-every-s and --archive-kept-bytes need --archive".into())) } else { Ok(None) };
+            return if alone {
+                Err(ConfigError::Conflict("--archive-every-s and --archive-kept-bytes need --archive".into()))
+            } else {
+                Ok(None)
+            };
         };
-        let dir =
-            dir.ok_or_else(|| ConfigError::Conflict("--archive requires a data directory; start the server with --dir".into()))?;
+        let dir = dir.ok_or_else(|| ConfigError::Conflict("--archive requires a data directory; start the server with --dir".into()))?;
         let kept_bytes_max = kept_bytes.map_or(Ok(KEPT_BYTES_MAX), |text| parse_bytes(&text));
         let kept_bytes_max = kept_bytes_max.map_err(|why| ConfigError::syntax("--archive-kept-bytes", why))?;
         Ok(Some(ArchiveConfig { dir, store, every: Duration::from_secs(every_s.unwrap_or(EVERY_S).into()), kept_bytes_max }))

@@ -35,29 +35,18 @@ const NAMESPACE: &[u8] = b"namespace/";
 const CONFIGURED: &[u8] = b"configured/";
 
 /// Why stored system records cannot be used. The server then refuses to start, rather than run with weaker protection.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum SystemRecordError {
     /// The named record was written by a newer release.
+    #[error("system record '{}' has an unsupported format version; use a newer release", .0.escape_ascii())]
     Version(Vec<u8>),
     /// The named record cannot be parsed or applied, for the given reason.
+    #[error("cannot load system record '{}': {}", .0.escape_ascii(), .1)]
     Invalid(Vec<u8>, String),
     /// The records handed over in a hot restart are incomplete.
+    #[error("the previous process sent incomplete system records")]
     Truncated,
 }
-
-impl std::fmt::Display for SystemRecordError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Version(name) => {
-                write!(f, "system record '{}' has an unsupported format version; use a newer release", name.escape_ascii())
-            }
-            Self::Invalid(name, why) => write!(f, "cannot load system record '{}': {why}", name.escape_ascii()),
-            Self::Truncated => f.write_str("the previous process sent incomplete system records"),
-        }
-    }
-}
-
-impl std::error::Error for SystemRecordError {}
 
 /// Tracks which definitions have been logged. Shared by all workers.
 #[derive(Default)]

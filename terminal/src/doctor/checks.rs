@@ -102,6 +102,11 @@ fn access(facts: &Facts) -> Option<Finding> {
     let is_protected = facts.config.get("protected-mode").is_some_and(|mode| mode == "yes") && facts.is_local;
     let listening = if bind.is_empty() { "unknown addresses".to_owned() } else { bind.to_owned() };
     match (asks, is_open) {
+        (true, _) if !facts.open_users.is_empty() => {
+            let found = format!("password required on {listening}, except for {}", facts.open_users.join(", "));
+            let (reason, fix) = ("Anyone who can connect can log in as a `nopass` user.", "run `ACL SETUSER NAME >PASSWORD`");
+            if is_open { finding(CHECK, Verdict::Bad, found, reason, fix) } else { good(CHECK, found) }
+        }
         (true, _) => good(CHECK, format!("password required on {listening}")),
         (false, true) if !is_protected => {
             let reason = "Anyone who can connect can read, modify and delete all data.";
@@ -208,6 +213,7 @@ mod tests {
             info: Info::parse(&info.replace(' ', "\n")),
             config: config.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
             asks_for_password: Some(true),
+            open_users: Vec::new(),
             is_local: true,
             machine: Some(machine),
         }
@@ -276,6 +282,9 @@ mod tests {
         check(&open("127.0.0.1 -::1", "no"), &[]);
         check(&open("* -::*", "yes"), &[]);
         check(&open("0.0.0.0", "no"), &[("access", Verdict::Bad)]);
+        let with_open_user = |bind| Facts { asks_for_password: Some(true), open_users: vec!["app".into()], ..open(bind, "yes") };
+        check(&with_open_user("0.0.0.0"), &[("access", Verdict::Bad)]);
+        check(&with_open_user("127.0.0.1"), &[]);
         check(&Facts { is_local: false, machine: None, config: Default::default(), ..open("", "") }, &[("access", Verdict::Bad)]);
     }
 }

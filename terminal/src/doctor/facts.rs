@@ -25,6 +25,8 @@ pub(super) struct Facts {
     pub(super) config: BTreeMap<String, String>,
     /// Whether somebody without a password is refused.
     pub(super) asks_for_password: Option<bool>,
+    /// Enabled users that accept any password. Empty if `ACL LIST` is not permitted.
+    pub(super) open_users: Vec<String>,
     /// Whether we came from this machine.
     pub(super) is_local: bool,
     pub(super) machine: Option<Machine>,
@@ -67,7 +69,16 @@ impl Facts {
         });
         let config: BTreeMap<String, String> = config.collect();
         let machine = endpoint.is_local().then(|| Machine::read(&info, config.get("dir").map(String::as_str)));
-        Ok(Facts { asks_for_password: asks_for_password(endpoint, login), is_local: endpoint.is_local(), machine, info, config })
+        let acl = link.ask("ACL LIST").unwrap_or(Value::Null);
+        let open_users = acl.parts().iter().filter_map(|line| open_user(&text(line)?)).collect();
+        Ok(Facts {
+            asks_for_password: asks_for_password(endpoint, login),
+            open_users,
+            is_local: endpoint.is_local(),
+            machine,
+            info,
+            config,
+        })
     }
 }
 
@@ -77,10 +88,19 @@ fn asks_for_password(endpoint: &Endpoint, login: &Login) -> Option<bool> {
     let mut link = Link::connect(endpoint, &nobody, NAME, WaitPolicy::short()).ok()?;
     match link.call(&["PING"]).ok()? {
         Value::Error(text) if text.starts_with("NOAUTH") => Some(true),
+        Value::Error(text) if text.starts_with("NOPERM") => Some(false),
+        Value::Error(text) if text.starts_with("LOADING") => None,
         // Another reason than a missing password.
         Value::Error(_) => login.password.is_some().then_some(true),
         _ => Some(false),
     }
+}
+
+/// The name in an `ACL LIST` line, if that user can log in without a password.
+fn open_user(line: &str) -> Option<String> {
+    let words: Vec<&str> = line.split(' ').collect();
+    let ["user", name, rules @ ..] = words.as_slice() else { return None };
+    (rules.contains(&"on") && rules.contains(&"nopass")).then(|| name.escape_debug().to_string())
 }
 
 impl Machine {

@@ -3,6 +3,7 @@
 use crate::tools::running_settings;
 use crate::{EXIT_FAILED, EXIT_USAGE, complain, print_out};
 use clap::{Args, Subcommand};
+use engine::auth::Protection;
 use engine::config::args::{LoadedConfig, ServerArgs};
 use engine::config::catalog::{Description, descriptions};
 use engine::config::settings::{HIDDEN, Settings};
@@ -56,8 +57,15 @@ pub(crate) fn run(options: ConfigOptions) -> ExitCode {
 }
 
 fn check(loaded: &LoadedConfig) -> ExitCode {
-    loaded.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
-    print_out(b"the configuration is valid\n", ExitCode::SUCCESS)
+    let settings = &loaded.config.settings;
+    let protection = Protection::configured(settings);
+    loaded.warnings.iter().chain(protection.warnings()).for_each(|warning| eprintln!("warning: {warning}"));
+    let mut out = format!("the configuration is valid\nconfigured password: {protection}\n");
+    // The stored users are not read, because that takes a recovery and a server may be using the directory.
+    if let Some(dir) = settings.dir.as_ref().filter(|dir| dir.exists()) {
+        out += &format!("users stored in {} can override this; see the startup banner or `corewheel doctor`\n", dir.display());
+    }
+    print_out(out.as_bytes(), ExitCode::SUCCESS)
 }
 
 fn describe(names: &[String]) -> ExitCode {
@@ -107,7 +115,8 @@ fn diff(settings: &Settings, address: &str) -> ExitCode {
         Err(why) => return complain(EXIT_USAGE, &why),
     };
     let mut out = String::new();
-    for (name, value) in settings.pairs().filter(|(_, value)| value != HIDDEN) {
+    let is_stored = |name: &str, value: &str| name == "namespaces" && value.is_empty() && settings.dir.is_some();
+    for (name, value) in settings.pairs().filter(|(name, value)| value != HIDDEN && !is_stored(name, value)) {
         if let Some(now) = running.get(name).filter(|now| **now != value) {
             out += &format!("{name}: {now} now, {value} after a restart\n");
         }

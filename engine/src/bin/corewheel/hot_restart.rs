@@ -18,7 +18,7 @@ use engine::runtime::server::Server;
 use engine::shared_state::SharedState;
 use netio::{FdChannel, Listen, Process, inherited_listeners};
 use std::ffi::OsString;
-use std::io;
+use std::io::{self, PipeReader, Read, Write};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -147,13 +147,27 @@ fn installed_program() -> io::Result<PathBuf> {
     Ok(replaced.unwrap_or(path))
 }
 
+/// Sends `Ended`. Without a data directory, the system records follow through an attached pipe.
+fn send_ended(shared: &SharedState, successor: &FdChannel) -> io::Result<()> {
+    let ended = RestartMessage::Ended { said: shared.succession.said() };
+    let Some(records) = shared.export_system_records() else { return ended.say(successor, None) };
+    let (reader, mut writer) = io::pipe()?;
+    ended.say(successor, Some(reader.as_fd()))?;
+    drop(reader);
+    // An older release closes the pipe unread.
+    if let Err(error) = writer.write_all(&records) {
+        tracing::warn!(%error, "the new process did not take over the users and namespaces");
+    }
+    Ok(())
+}
+
 /// Completes the handover after the workers have stopped. The gateway runs until its replacement is up.
 pub(crate) fn end(shared: &SharedState, heir: &FdChannel, gateway_process: Option<GatewayProcess>) -> ExitCode {
     for (text, stays) in shared.scripts.all() {
         // Clients must reload oversized or non-UTF-8 scripts, as after any restart.
         let _ = RestartMessage::Script { text: String::from_utf8_lossy(&text).into_owned(), stays }.say(heir, None);
     }
-    let told = RestartMessage::Ended { said: shared.succession.said() }.say(heir, None).and_then(|()| RestartMessage::hear(heir));
+    let told = send_ended(shared, heir).and_then(|()| RestartMessage::hear(heir));
     if let Some(gateway_process) = gateway_process {
         gateway_process.end();
     }
@@ -181,6 +195,12 @@ pub(crate) fn start(mut config: ServerConfig) -> Result<(Server, Predecessor), S
     let machine = start(config)?;
     machine.shared.receive_keys(keys)?;
     let handover = predecessor.succeed()?;
+    if let Some(mut pipe) = handover.system_records.as_ref() {
+        let mut records = Vec::new();
+        pipe.read_to_end(&mut records).map_err(|error| format!("cannot receive the users and namespaces: {error}"))?;
+        // The promotion below makes every worker adopt them.
+        machine.shared.import_system_records(&records, &machine.settings).map_err(|error| error.to_string())?;
+    }
     machine.shared.lead_after(handover.said)?;
     handover.pass_to(&machine.shared)?;
     Ok((machine, predecessor))
@@ -198,6 +218,7 @@ struct Handover {
     guests: Vec<(TransferredClient, OwnedFd)>,
     scripts: Vec<(String, bool)>,
     said: u64,
+    system_records: Option<PipeReader>,
 }
 
 impl Predecessor {
@@ -228,7 +249,9 @@ impl Predecessor {
             match RestartMessage::hear(&self.channel).ok().flatten().ok_or_else(gone)? {
                 (RestartMessage::Guest(guest), Some(socket)) => guests.push((guest, socket)),
                 (RestartMessage::Script { text, stays }, _) => scripts.push((text, stays)),
-                (RestartMessage::Ended { said }, _) => return Ok(Handover { guests, scripts, said }),
+                (RestartMessage::Ended { said }, pipe) => {
+                    return Ok(Handover { guests, scripts, said, system_records: pipe.map(PipeReader::from) });
+                }
                 _ => {}
             }
         }

@@ -1,0 +1,146 @@
+"""Users and namespaces across backup, restore, hot restart and replication, with real server processes."""
+
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from judge import resp
+from judge.server import Server
+
+COREWHEEL = os.environ["COREWHEEL"]
+CHANGES = "NAMESPACE CREATE shop max-keys 2 => 1; ACL SETUSER accounting on >pw role=read-only; ACL SETUSER default >secret"
+PROTECTED = "GET k => NOAUTH; AUTH accounting pw; SET k v => NOPERM; SELECT shop; AUTH secret"
+
+
+def server(*flags: str | Path) -> Server:
+    return Server([COREWHEEL, "server"], extra=["--http-port", "off", "--grpc-port", "off", "--cluster-ports", "off", *map(str, flags)])
+
+
+def tool(*arguments: str | Path) -> str:
+    result = subprocess.run([COREWHEEL, *arguments], capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result
+    return result.stdout + result.stderr
+
+
+def wait_until(condition: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + 60
+    while not condition():
+        if time.monotonic() > deadline:
+            raise TimeoutError
+        time.sleep(0.02)
+
+
+def run(target: Server, script: str) -> None:
+    """Runs `COMMAND => REPLY PREFIX` steps on one connection, retrying while the server loads. The default reply is OK."""
+    with target.client() as client:
+        for step in script.split("; "):
+            command, _, expected = step.partition(" => ")
+            while (reply := client.pipeline_raw([command.split()])[0]).startswith(b"-LOADING"):
+                time.sleep(0.02)
+            assert reply[1:].decode().startswith(expected or "OK"), (step, reply, target.log())
+
+
+def encrypted_backup_and_restore(root: Path) -> None:
+    (root / "key").write_text("\ufeff1 " + "ab" * 32 + " # current\r\n", encoding="utf-8")
+    key: list[str | Path] = ["--encryption-key-file", root / "key"]
+    with server("--dir", root / "data", *key) as source:
+        run(source, CHANGES + "; SAVE; ACL SETUSER temporary on >pw")
+        time.sleep(0.1)
+        before_deletion = str(time.time_ns() // 1_000_000)
+        time.sleep(0.1)
+        run(source, "AUTH secret; ACL DELUSER temporary => 1")
+        tool("backup", "create", "--dir", root / "data", "--to", root / "store")
+    tool("check", root / "data", *key)
+    assert not any(b"accounting" in path.read_bytes() for path in root.rglob("*") if path.is_file())
+    for name, flags, reply in [("latest", [], "WRONGPASS"), ("earlier", ["--to-time", before_deletion], "OK")]:
+        tool("restore", "--from", root / "store", "--dir", root / name, *flags, *key)
+        with server("--dir", root / name, *key) as restored:
+            run(restored, f"{PROTECTED}; AUTH temporary pw => {reply}")
+            assert "password required" in " ".join(restored.log().split()), restored.log()
+
+
+def hot_restart(root: Path) -> None:
+    for flags in ([], ["--dir", str(root)]):
+        with server(*flags) as old, old.client() as admin:
+            run(old, CHANGES)
+            admin.call("AUTH", "secret")
+            wait_until(lambda: "durability " in old.log())
+            os.kill(old.pid, signal.SIGUSR2)
+            wait_until(lambda: not old.alive())
+            successor = int(resp.info(admin, "server")["process_id"])
+            try:
+                run(old, PROTECTED)
+            finally:
+                os.kill(successor, signal.SIGKILL)
+
+
+def full_sync_from_a_primary(root: Path) -> None:
+    with server() as primary, server("--dir", root) as replica, replica.client() as admin:
+        run(replica, f"{CHANGES}; REPLICAOF 127.0.0.1 {primary.port}")
+        admin.call("AUTH", "secret")
+        wait_until(lambda: resp.info(admin, "replication")["master_link_status"] == "up")
+        run(replica, "AUTH secret; REPLICAOF NO ONE")
+        replica.kill()
+        replica.start()
+        run(replica, PROTECTED)
+
+
+def namespace_file_migrates(root: Path) -> None:
+    with server("--dir", root) as upgraded:
+        run(upgraded, "SET k v")
+        upgraded.stop()
+        (root / "namespaces").write_text("1 name=shop max-keys=2\n2 name=old\n", encoding="utf-8")
+        for script in ["NAMESPACE DROP old", "SELECT old => ERR", "SELECT old => ERR"]:
+            upgraded.start()
+            run(upgraded, f"SELECT shop; MSET {{a}}1 v {{a}}2 v {{a}}3 v => OOM; {script}")
+            upgraded.kill()
+        assert not (root / "namespaces").exists()
+
+
+def changes_after_config_rewrite_survive(root: Path) -> None:
+    (root / "server.toml").write_text("", encoding="utf-8")
+    with server("--dir", root / "data", "--config", root / "server.toml") as rewritten:
+        run(rewritten, CHANGES + "; ACL SETUSER temporary on >pw; CONFIG REWRITE; ACL DELUSER temporary => 1")
+        rewritten.kill()
+        rewritten.start()
+        run(rewritten, PROTECTED + "; AUTH temporary pw => WRONGPASS")
+
+
+def protection_is_reported(root: Path) -> None:
+    acl = root / "users.acl"
+    acl.write_text("", encoding="utf-8")
+    report = tool("config", "check", "--bind", "0.0.0.0", "--aclfile", acl)
+    assert "without a password" in report and "users.acl defines no user" in report, report
+    acl.write_text("user default on >secret ~* +@all\n", encoding="utf-8")
+    assert "warning" not in tool("config", "check", "--bind", "0.0.0.0", "--aclfile", acl)
+    with server("--aclfile", acl) as protected:
+        wait_until(lambda: "  password " in protected.log())
+        assert "password    required" in protected.log(), protected.log()
+        run(protected, "AUTH secret; ACL SETUSER guest on nopass")
+        url = f"redis://default:secret@127.0.0.1:{protected.port}"
+        doctor = subprocess.run([COREWHEEL, "doctor", "-u", url], capture_output=True, text=True, check=False)
+        assert "except for guest" in doctor.stdout, doctor
+
+
+def main() -> None:
+    for case in (
+        encrypted_backup_and_restore,
+        full_sync_from_a_primary,
+        namespace_file_migrates,
+        changes_after_config_rewrite_survive,
+        hot_restart,
+        protection_is_reported,
+    ):
+        with tempfile.TemporaryDirectory() as root:
+            case(Path(root))
+        print("ok", case.__name__)
+
+
+if __name__ == "__main__":
+    main()
