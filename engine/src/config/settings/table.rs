@@ -694,6 +694,27 @@ pub static SETTINGS: &[Setting] = &[
         set: Some(|s, text| keep(&mut s.tls.cert_file, path_of(text))),
     },
     Setting {
+        name: "tls-client-cert-file",
+        summary: "Certificate chain for outgoing connections (PEM). Default: tls-cert-file.",
+        kind: Text("a path"),
+        get: |s| shown_path(s.tls.client_cert_file.as_ref()),
+        set: Some(|s, text| keep(&mut s.tls.client_cert_file, path_of(text))),
+    },
+    Setting {
+        name: "tls-client-key-file",
+        summary: "Private key of tls-client-cert-file (PEM).",
+        kind: Text("a path"),
+        get: |s| shown_path(s.tls.client_key_file.as_ref()),
+        set: Some(|s, text| keep(&mut s.tls.client_key_file, path_of(text))),
+    },
+    Setting {
+        name: "tls-cluster",
+        summary: "Use TLS for MIGRATE.",
+        kind: Switch,
+        get: |s| yes(s.tls.cluster),
+        set: Some(|s, text| keep(&mut s.tls.cluster, text == "yes")),
+    },
+    Setting {
         name: "tls-key-file",
         summary: "Private key of the server certificate (PEM).",
         kind: Text("a path"),
@@ -721,6 +742,20 @@ pub static SETTINGS: &[Setting] = &[
             }
             Ok(())
         }),
+    },
+    Setting {
+        name: "tls-replication",
+        summary: "Use TLS to connect to the primary.",
+        kind: Switch,
+        get: |s| yes(s.tls.replication),
+        set: Some(|s, text| keep(&mut s.tls.replication, text == "yes")),
+    },
+    Setting {
+        name: "tls-verify-hostname",
+        summary: "On outgoing connections, require the server's certificate to match its hostname.",
+        kind: Switch,
+        get: |s| yes(!s.tls.skips_hostname),
+        set: Some(|s, text| keep(&mut s.tls.skips_hostname, text == "no")),
     },
     Setting {
         name: "trace-sample",
