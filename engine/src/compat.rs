@@ -167,8 +167,9 @@ pub mod prefixes {
 
 pub mod remote {
     pub use crate::psync::upstream::{
-        Address, Answer, CommandClass as Meaning, Next, Password, Peer, Requests, UpstreamError as Trouble, put_store,
+        Address, Answer, CommandClass as Meaning, Next, Password, Requests, UpstreamError as Trouble, put_store,
     };
+    pub type Peer<S = std::net::TcpStream> = crate::psync::upstream::Peer<S>;
 }
 
 pub mod replica {

@@ -48,13 +48,12 @@ const PURE: &[Pure] = &[
             "engine/src/net/gateway_socket.rs", // the same, to be handed on
             "engine/src/bin/corewheel/main.rs",
             "engine/src/bin/corewheel/demo.rs",
-            "engine/src/persistence/data_dir.rs", // small files, replaced when somebody says something new
-            "engine/src/namespaces/file.rs",      // one of them
+            "engine/src/compat.rs",                    // a released type alias
+            "engine/src/persistence/data_dir.rs",      // small files, replaced when somebody says something new
+            "engine/src/namespaces/file.rs",           // one of them
             "engine/src/bin/corewheel/hot_restart.rs", // the program, while another takes its place
             "engine/src/bin/corewheel/healthcheck.rs",
             "engine/src/memory/mod.rs",
-            "engine/src/migration/sender.rs", // a thread of its own, for `MIGRATE`
-            "engine/src/migration/pool.rs",   // connections that it leaves for the next
             "engine/src/bin/corewheel/tools/",
             "engine/src/telemetry/capacity_forecast.rs", // a thread of its own, for what the disk has left
             "engine/src/config/args/mod.rs",

@@ -12,7 +12,6 @@ use crate::shared_state::SharedState;
 use shards::rdb::{Entry, Item, ReadError, Reader, Value};
 use shards::wire::put_request;
 use std::io::{self, BufRead, BufReader, Write};
-use std::net::TcpStream;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
@@ -119,7 +118,10 @@ impl Link {
         let following = &board.following;
         following.tell(|report| report.stage = Stage::Connecting);
         let mut master = self.reach(order)?;
-        if !following.keep(order.number, master.input.get_ref().try_clone().map_err(UpstreamError::step("replication socket"))?) {
+        if !following.keep(
+            order.number,
+            master.input.get_ref().socket().try_clone().map(Into::into).map_err(UpstreamError::step("replication socket"))?,
+        ) {
             return Ok(());
         }
         // Some may not ask this: what has no place here is then found when it comes.
@@ -194,12 +196,13 @@ impl Link {
     fn reach(&self, order: &Order) -> Result<Peer, UpstreamError> {
         let mut master = if order.origin.is_before() {
             let given = self.board.following.take_given().ok_or_else(|| UpstreamError::new("the previous process has exited"))?;
-            Peer::over(given, "previous process")
+            Peer::over(client::Stream::plain(given), "previous process")
         } else {
             let user = Some(order.user.clone()).filter(|user| !user.is_empty());
             let address = Address { host: order.origin.host.clone(), port: order.origin.port, user };
             let password = order.password.as_ref().map(|secret| Password(secret.bytes().to_vec()));
-            let mut master = Peer::reach("master", &address, order.from)?;
+            let tls = order.tls.clone().map_err(UpstreamError::new)?;
+            let mut master = Peer::dial("master", &address, order.from, tls.as_ref())?;
             // In the words that people look for in the logs of Redis.
             master
                 .log_in(&address, password.as_ref())
@@ -209,7 +212,7 @@ impl Link {
         master.set_silence_max(order.timeout).map_err(UpstreamError::step("replication socket"))?;
         master.demand(&[b"PING"])?;
         // Old servers do not know all of this, and do without.
-        master.call(&[b"REPLCONF", b"listening-port", self.port.to_string().as_bytes()])?;
+        master.call(&[b"REPLCONF", b"listening-port", order.tls_port.unwrap_or(self.port).to_string().as_bytes()])?;
         announce_capabilities(&mut master)?;
         Ok(master)
     }
@@ -374,7 +377,7 @@ fn has_place(db: u32, order: &Order) -> Result<(), UpstreamError> {
 
 /// The command stream and the offset applied so far.
 struct Stream {
-    requests: Requests<BufReader<TcpStream>>,
+    requests: Requests<BufReader<client::Stream>>,
     track: OffsetTracker,
     inlet: Applier,
     acknowledged: Instant,

@@ -80,6 +80,9 @@ struct Order {
     password: Option<Secret>,
     timeout: Duration,
     from: Option<IpAddr>,
+    tls: Result<Option<client::TlsConfig>, &'static str>,
+    /// The port announced to the primary when the link uses TLS.
+    tls_port: Option<u16>,
     /// How many databases there are here.
     db_count: u16,
     /// Whether anything is logged here.
@@ -144,6 +147,12 @@ impl ReplicaControl {
             orders.cut();
             orders.report = Report { down_ms: now_ms, ..Report::default() };
         }
+        // An established link must not stay in plaintext once tls-replication is enabled.
+        let switches_tls = |order: &Order| !order.origin.is_before() && (order.tls != Ok(None)) != settings.tls.replication;
+        if orders.order.as_ref().is_some_and(switches_tls) {
+            orders.number += 1;
+            orders.cut();
+        }
         orders.reign += u64::from(settings.origin.is_none());
         let (number, reign) = (orders.number, orders.reign);
         orders.order = settings.origin.clone().map(|origin| Order {
@@ -152,6 +161,8 @@ impl ReplicaControl {
             password: settings.origin_password.clone(),
             timeout: Duration::from_secs(settings.replica_timeout_s.into()),
             from: settings.origin_from,
+            tls: settings.tls.outgoing(settings.tls.replication),
+            tls_port: settings.tls.port.filter(|_| settings.tls.replication),
             db_count: settings.db_count,
             logs: settings.ladder().logs(),
             number,

@@ -51,7 +51,7 @@ impl Answer {
 }
 
 /// A blocking connection to another server.
-pub struct Peer<S = TcpStream> {
+pub struct Peer<S = Stream> {
     /// The buffered stream, for reading an RDB transfer or a replication stream directly.
     pub input: BufReader<S>,
     /// The server's role and address, for error messages.

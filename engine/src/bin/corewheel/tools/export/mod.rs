@@ -9,6 +9,7 @@ use super::import::report::columns;
 use super::progress::Progress;
 use super::{Outcome, Stop, ToolError, bytes_text, conclude, now_ms};
 use clap::Args;
+use client::TlsOptions;
 use engine::psync::upstream::{Address, Answer, Password, Peer};
 use formats::{Format, Sink, count_again};
 use shards::rdb::{self, Dialect, Value};
@@ -65,6 +66,9 @@ pub(crate) struct ExportOptions {
     /// Hide the progress display.
     #[arg(long, short)]
     quiet: bool,
+
+    #[command(flatten)]
+    tls: TlsOptions,
 }
 
 const EXAMPLES: &str = "Examples:
@@ -86,12 +90,12 @@ fn parse_target(text: &str) -> Result<Dialect, &'static str> {
 /// Runs `corewheel export`.
 pub(crate) fn run(options: ExportOptions) -> ExitCode {
     conclude(|stop| {
-        let address = Address::parse("--from", &options.from)?;
+        let (address, tls) = Address::parse_with_tls("--from", &options.from, &options.tls)?;
         let password = Password::find(options.from_password_file.as_deref(), FROM_PASSWORD)?;
         if options.file.exists() && !options.force {
             return Err(ToolError::usage(format!("{} exists; replace it with --force", options.file.display())));
         }
-        let peer = Peer::connect("source", &address, password.as_ref())?;
+        let peer = Peer::open("source", &address, password.as_ref(), tls.as_ref())?;
         let draft = Draft::of(&options.file);
         let output = draft.open()?;
         let progress = Progress::new("export", None, options.quiet);

@@ -18,6 +18,7 @@ use super::progress::Progress;
 use super::{Outcome, Stop, ToolError, conclude};
 use checkpoint::{Position, PositionFile};
 use clap::{Args, ValueEnum};
+use client::{TlsConfig, TlsOptions};
 use commands::{Commands, Replay};
 use engine::psync::upstream::{Address, Next, Password, Peer, Requests, stream_database};
 use files::Parts;
@@ -87,6 +88,9 @@ pub(crate) struct ImportOptions {
     /// Hide the progress display.
     #[arg(long, short)]
     quiet: bool,
+
+    #[command(flatten)]
+    tls: TlsOptions,
 }
 
 /// How to treat keys that already exist in the target.
@@ -110,9 +114,9 @@ Exit codes: 0 success; 1 import or verification failed; 2 usage error; 3 finishe
 pub(crate) fn run(options: ImportOptions) -> ExitCode {
     conclude(|stop| {
         if let Some(address) = options.live_source() {
-            let address = Address::parse("SOURCE", address)?;
+            let (address, tls) = options.server("SOURCE", address)?;
             let password = Password::find(options.from_password_file.as_deref(), FROM_PASSWORD)?;
-            return psync::run(&options, &address, password.as_ref(), PositionFile::new(options.position.clone()), stop);
+            return psync::run(&options, &address, password.as_ref(), tls.as_ref(), PositionFile::new(options.position.clone()), stop);
         }
         if options.follow {
             return Err(ToolError::usage("--follow needs a running server as the source: redis://host:port"));
@@ -132,6 +136,15 @@ pub(crate) fn run(options: ImportOptions) -> ExitCode {
 }
 
 impl ImportOptions {
+    /// Parses the source or target address. If only the other one is a `rediss://` URL, the TLS options are meant for that one.
+    fn server(&self, flag: &str, address: &str) -> Result<(Address, Option<TlsConfig>), ToolError> {
+        let is_tls = |address: &str| self.tls.tls || address.starts_with("rediss://");
+        if !is_tls(address) && (is_tls(&self.to) || self.live_source().is_some_and(is_tls)) {
+            return Ok((Address::parse(flag, address)?, None));
+        }
+        Ok(Address::parse_with_tls(flag, address, &self.tls)?)
+    }
+
     fn live_source(&self) -> Option<&str> {
         self.source.to_str().filter(|source| source.starts_with("redis://") || source.starts_with("rediss://"))
     }
@@ -202,9 +215,9 @@ impl Import {
         mut position: Position,
         bytes: Option<u64>,
     ) -> Result<Import, ToolError> {
-        let address = Address::parse("--to", &options.to)?;
+        let (address, tls) = options.server("--to", &options.to)?;
         let password = Password::find(options.to_password_file.as_deref(), TO_PASSWORD)?;
-        let mut peer = Peer::connect("target", &address, password.as_ref())?;
+        let mut peer = Peer::open("target", &address, password.as_ref(), tls.as_ref())?;
         let occupied = position.tally.total() == 0 && peer.key_counts()?.iter().any(|(_, keys)| *keys > 0);
         position.started_empty |= position.tally.total() == 0 && !occupied;
         Ok(Import {

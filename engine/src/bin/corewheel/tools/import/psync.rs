@@ -8,12 +8,12 @@ use super::probe::{Scan, query, select};
 use super::verify::{KeyState, Verdict};
 use super::{Import, ImportOptions};
 use crate::tools::{Outcome, Stop, ToolError};
+use client::{Stream, TlsConfig};
 use engine::psync::upstream::{Address, Answer, Next, Password, Peer, Requests, announce_capabilities};
 use shards::rdb::{self, Entry, Reader};
 use shards::wire::put_request;
 use std::collections::HashSet;
 use std::io::{BufReader, Write};
-use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 /// How long to wait for the next command before looking at everything else.
@@ -28,6 +28,7 @@ pub(crate) fn run(
     options: &ImportOptions,
     address: &Address,
     password: Option<&Password>,
+    tls: Option<&TlsConfig>,
     file: PositionFile,
     stop: Stop,
 ) -> Result<Outcome, ToolError> {
@@ -46,8 +47,8 @@ pub(crate) fn run(
     };
     let continues = resumed.is_some();
     let position = resumed.unwrap_or_else(|| Position::start(place.clone()));
-    let control = Peer::connect("source", address, password)?;
-    let master = Peer::connect("source", address, password)?;
+    let control = Peer::open("source", address, password, tls)?;
+    let master = Peer::open("source", address, password, tls)?;
     let mut import = Import::connect(options, stop, file, position, None)?;
     if import.occupied && !continues && !import.replace {
         return Err(ToolError::usage(
@@ -83,7 +84,7 @@ fn stopped(import: &Import) -> Outcome {
 }
 
 /// Asks to be a replica and reads the keys, or goes on where an earlier import was. None if it was stopped meanwhile.
-fn begin(import: &mut Import, mut master: Peer, place: &str) -> Result<Option<Requests<BufReader<TcpStream>>>, ToolError> {
+fn begin(import: &mut Import, mut master: Peer, place: &str) -> Result<Option<Requests<BufReader<Stream>>>, ToolError> {
     announce_capabilities(&mut master)?;
     let from = import.position.source.split_once(' ').map(|(_, id)| id.to_owned());
     let mut ask = Vec::new();
@@ -132,7 +133,7 @@ struct Live<'a> {
     import: &'a mut Import,
     /// A second connection to the source, for questions.
     control: Peer,
-    requests: Requests<BufReader<TcpStream>>,
+    requests: Requests<BufReader<Stream>>,
     commands: Commands,
     acknowledged: Instant,
     /// When the expiry horizon was last maintained.
