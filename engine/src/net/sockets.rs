@@ -157,6 +157,9 @@ impl<K: Kernel> Core<K> {
         let conn = clients.get_mut(id).expect("whoever receives is there");
         let tls = conn.tls.as_deref_mut().expect("it speaks TLS");
         let opened = tls.open(kernel.bytes(buffer), &mut plain);
+        if opened == Opened::Broken {
+            tls.log_failure(kernel.peer_addr(id), kernel.stamp_ns());
+        }
         kernel.release(buffer);
         let has_output = tls.has_word();
         let is_heard = !conn.modes.has(Modes::CLOSE_AFTER_REPLY);

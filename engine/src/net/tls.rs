@@ -2,12 +2,13 @@
 //!
 //! Input is decrypted before parsing and output is encrypted just before sending. Reloading certificates only affects new connections.
 
-use client::certificate::{load_identity, load_roots};
+use client::certificate::{explain, load_identity, load_roots};
 use client::{TlsConfig, TlsOptions};
 use rustls::server::{NoClientAuth, WebPkiClientVerifier};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ServerConfig, ServerConnection, SupportedProtocolVersion};
 use rustls_pki_types::CertificateDer;
+use std::cell::Cell;
 use std::io::{self, Read, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -204,6 +205,20 @@ impl Session {
             }
         }
         Opened::Open
+    }
+
+    /// Logs why the session is [`Opened::Broken`], at most once per second on each core. Traffic that is not TLS is ignored.
+    #[cold]
+    pub(crate) fn log_failure(&mut self, peer: Option<impl std::fmt::Display>, now_ns: u64) {
+        thread_local!(static LAST_SECOND: Cell<Option<u64>> = const { Cell::new(None) });
+        let second = now_ns / 1_000_000_000;
+        // A failed session keeps returning its error.
+        if let Err(error) = self.tls.process_new_packets()
+            && !matches!(error, rustls::Error::InvalidMessage(_))
+            && LAST_SECOND.replace(Some(second)) != Some(second)
+        {
+            tracing::warn!(peer = peer.map(tracing::field::display), "TLS connection failed: {}", explain(&error));
+        }
     }
 
     /// Returns the client certificate's common name once, if it is used for authentication.
