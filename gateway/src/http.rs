@@ -14,7 +14,6 @@ mod keys;
 mod limits;
 mod namespaces;
 mod openapi;
-mod openmetrics;
 mod slowlog;
 mod snapshots;
 mod status;

@@ -6,6 +6,7 @@ use crate::commands::{CommandContext, config, metrics, stats_of};
 use crate::config::settings::SETTINGS;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::net::connection::Modes;
+use crate::telemetry::prometheus::Format;
 use crate::telemetry::request_trace::Trace;
 use crate::txn::locks::Request;
 use netio::Kernel;
@@ -203,15 +204,20 @@ pub(super) fn tell_tls<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
     }
 }
 
-/// `GATEWAY METRICS`: everything that is counted, in the text format of Prometheus.
+/// `GATEWAY METRICS [OPENMETRICS]`: all metrics, in Prometheus text format by default.
 pub(super) fn tell_metrics<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
         return Reply::new(out, request.proto).error(NOT_THE_GATEWAY);
     }
+    let format = match request.args().len() {
+        2 => Format::Prometheus,
+        3 if request.args().get(2).eq_ignore_ascii_case(b"openmetrics") => Format::OpenMetrics,
+        _ => return Reply::new(out, request.proto).error("ERR syntax error"),
+    };
     ctx.scatter(
         ShardQuery::Stats,
-        Box::new(|ctx, findings, reply| {
-            let text = metrics::exposition(ctx, &stats_of(findings));
+        Box::new(move |ctx, findings, reply| {
+            let text = metrics::exposition(ctx, &stats_of(findings), format);
             reply.bulk(text.as_bytes());
         }),
     );

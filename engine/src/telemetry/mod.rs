@@ -6,5 +6,6 @@ pub mod latency;
 pub mod logging;
 pub mod metrics;
 pub(crate) mod monitor;
+pub mod prometheus;
 pub mod request_trace;
 pub mod slowlog;

@@ -1,7 +1,6 @@
 //! Liveness, readiness and metrics endpoints.
 
 use super::error::ApiError;
-use super::openmetrics;
 use crate::pool::Pool;
 use axum::extract::State;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
@@ -32,13 +31,11 @@ pub(super) async fn ready(State(pool): State<Pool>) -> Result<&'static str, ApiE
     responses((status = 200, description = "Prometheus text format, or OpenMetrics if the Accept header lists it.", body = String))
 )]
 pub(super) async fn metrics(State(pool): State<Pool>, headers: HeaderMap) -> Result<impl IntoResponse, ApiError> {
-    let accepts = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok()).any(|value| value.contains(openmetrics::TYPE));
-    match pool.ask_as_gateway(&["GATEWAY", "METRICS"]).await? {
-        Value::Bulk(text) if accepts => {
-            let text = openmetrics::of_text(&String::from_utf8_lossy(&text));
-            Ok(([(CONTENT_TYPE, "application/openmetrics-text; version=1.0.0; charset=utf-8")], text.into_bytes()))
-        }
-        Value::Bulk(text) => Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text)),
-        _ => Err(ApiError::internal()),
-    }
+    let mut accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    let (command, content_type): (&[&str], _) = if accepted.any(|value| value.contains("application/openmetrics-text")) {
+        (&["GATEWAY", "METRICS", "OPENMETRICS"], "application/openmetrics-text; version=1.0.0; charset=utf-8")
+    } else {
+        (&["GATEWAY", "METRICS"], "text/plain; version=0.0.4; charset=utf-8")
+    };
+    Ok(([(CONTENT_TYPE, content_type)], crate::answer::text(pool.ask_as_gateway(command).await?)?))
 }

@@ -84,11 +84,11 @@ const GATEWAY: &[Command] = &[
         .flags(&[Flags::LOADING, Flags::STALE])
         .categories(&[Category::Connection])
         .says("", "Lists these subcommands."),
-    Command::new("gateway|metrics", 2, Engine)
+    Command::new("gateway|metrics", -2, Engine)
         .about("connection", "7.4.0", "O(n) in the commands that were called")
         .flags(FOR_GATEWAY)
         .categories(&[Category::Connection])
-        .says("", "Tells everything that is counted, in the text format of Prometheus."),
+        .says("[OPENMETRICS]", "Returns all metrics in Prometheus text or OpenMetrics format."),
     Command::new("gateway|open", 3, Engine)
         .about("connection", "7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
