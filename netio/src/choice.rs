@@ -60,7 +60,7 @@ impl FromStr for Choice {
             "auto" => Ok(Choice::Auto),
             "uring" | "io_uring" => Ok(Choice::Uring),
             "epoll" => Ok(Choice::Epoll),
-            other => Err(format!("`{other}` is none of auto, uring, epoll")),
+            other => Err(format!("invalid I/O backend `{other}`: expected auto, uring or epoll")),
         }
     }
 }

@@ -140,7 +140,7 @@ impl UnixSocket {
         attempts: u32,
     ) -> Result<Arc<UnixSocket>, (&'static str, io::Error)> {
         let is_abstract = path.as_os_str().as_bytes().starts_with(b"@");
-        let path = if is_abstract { path.to_owned() } else { absolute(path).map_err(|e| ("find the folder of the socket", e))? };
+        let path = if is_abstract { path.to_owned() } else { absolute(path).map_err(|e| ("find the socket directory", e))? };
         let mut sockets = lock(&UNIX_SOCKETS);
         if let Some(socket) = sockets.get(&path).and_then(Weak::upgrade) {
             return Ok(socket);
@@ -208,7 +208,7 @@ fn patiently(attempts: u32, mut attempt: impl FnMut() -> io::Result<()>) -> io::
 /// Removes a socket file that nobody listens on. Anything else in the way is an error.
 fn remove_if_stale(path: &Path, address: &Address) -> io::Result<()> {
     if !std::fs::symlink_metadata(path)?.file_type().is_socket() {
-        return Err(io::Error::new(io::ErrorKind::AlreadyExists, "a file that is not a socket is in the way"));
+        return Err(io::Error::new(io::ErrorKind::AlreadyExists, "the path exists and is not a socket"));
     }
     let probe = open(libc::AF_UNIX, true)?;
     // SAFETY: the address is valid for reading `address.len()` bytes.
@@ -221,7 +221,7 @@ fn remove_if_stale(path: &Path, address: &Address) -> io::Result<()> {
 
 /// The path with its folder resolved, so that two spellings are one socket.
 pub(crate) fn absolute(path: &Path) -> io::Result<PathBuf> {
-    let name = path.file_name().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the path names no file"))?;
+    let name = path.file_name().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the path has no file name"))?;
     let folder = match path.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,
         _ => Path::new("."),
@@ -293,7 +293,7 @@ impl Address {
         if bytes.len() >= UNIX_PATH_BYTES_MAX || bytes.contains(&0) {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidInput,
-                format!("the path of a Unix socket holds at most {} bytes", UNIX_PATH_BYTES_MAX - 1),
+                format!("a Unix socket path can be at most {} bytes", UNIX_PATH_BYTES_MAX - 1),
             ));
         }
         Ok(match bytes.strip_prefix(b"@") {

@@ -1,4 +1,4 @@
-//! What is shown of a request to whoever watches: everything but secrets, and of long arguments their beginning.
+//! Redacts secrets and truncates arguments for `MONITOR`, the slow log and the audit log.
 
 use shards::acl::Permissions;
 use shards::command::COMMANDS_BY_NUMBER;

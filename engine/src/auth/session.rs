@@ -12,12 +12,12 @@ use shards::command::{Resolved, resolve};
 use shards::wire::Args;
 use std::sync::Arc;
 
-/// What a client of another machine is told in protected mode. Clients look for the first word.
+/// The error for remote clients in protected mode. Clients match its prefix.
 pub(crate) const PROTECTED: &[u8] =
-    b"-DENIED This server is in protected mode: it takes clients of other machines only when the default user \
-needs a password. Set one (requirepass), or set protected-mode to no.\r\n";
+    b"-DENIED This server is in protected mode: remote clients are rejected while the default user has no password. Set one \
+      (requirepass), or set protected-mode to no.\r\n";
 
-/// A login that failed, whatever was wrong with it: nobody learns which names exist.
+/// The same error for every failed login, so that usernames cannot be enumerated.
 pub(crate) const WRONG_PASS: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 
 /// One core's view of the users, and its logins in progress.
@@ -118,7 +118,7 @@ impl Connection {
         self.names.as_ref().and_then(|names| names.until_s).is_some_and(|until_s| until_s <= now_s) && !self.is_gateway()
     }
 
-    /// Whether its user may run this on that database, and on others that it means, as [`Rights::check`](shards::acl::Rights::check). Costs one
+    /// Whether its user may run this on that database, and on others that it means, as [`shards::acl::Permissions::check`]. Costs one
     /// bit for who may do everything.
     #[inline]
     pub(crate) fn check(&self, command: u16, args: Args<'_>, db: Db, find: Find<'_>) -> Result<(), Denial> {

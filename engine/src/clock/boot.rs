@@ -1,4 +1,4 @@
-//! Time and chance before the first kernel exists: for the process' name and start. Nothing on a turn may use this.
+//! Time and entropy for startup, before an I/O backend exists. The event loop must not use them.
 
 use netio::{MonotonicNs, Now, WallMs};
 use std::collections::hash_map::RandomState;

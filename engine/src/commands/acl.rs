@@ -12,7 +12,7 @@ use shards::wire::{Args, Reply};
 
 const NO_SUCH_USER: &[u8] = b"There is no such user";
 
-/// Seconds that a token may hold, if not for ever: ten years.
+/// The longest finite token lifetime: ten years.
 const TOKEN_S_MAX: u64 = 10 * 366 * 86_400;
 
 const NO_FILE: &str = "ERR This Redis instance is not configured to use an ACL file. You may want to specify users via the ACL SETUSER command \
@@ -293,7 +293,7 @@ pub(super) fn dryrun<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
 
 /// `ACL LOG [count | RESET]`
 pub(super) fn log<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
-    /// Entries that are told without being asked for more.
+    /// The default number of entries.
     const COUNT: i64 = 10;
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);

@@ -1,4 +1,4 @@
-//! `CLIENT`: looking at connections, naming them, closing them, making them wait.
+//! The `CLIENT` commands.
 
 use crate::auth::Users;
 use crate::commands::{CommandContext, sum_of};
@@ -12,7 +12,7 @@ use shards::command::errors;
 use shards::number;
 use shards::wire::{Args, Reply};
 
-/// Bytes of a name or of a library's name that are kept.
+/// The maximum length of a client or library name.
 const NAME_BYTES_MAX: usize = 4096;
 
 /// `CLIENT ID`

@@ -1,10 +1,10 @@
-//! `CLUSTER`: every core as a node, so that cluster clients send each key straight to the core that has it.
+//! The `CLUSTER` commands. Each core appears as a node, so that cluster clients send keys directly to their owner.
 //!
-//! The address of a node is the one the client dialled, with the core's own port; never an empty host, which several clients
-//! cannot use. Which core has which slot is fixed for the life of the process.
+//! A node's address is the host that the client connected to, with the per-core port. It is never empty, since several clients
+//! cannot handle that. Slot assignment is fixed for the life of the process.
 //!
-//! Only who came through a core's own port is told. Several clients ask every server whether it is a cluster, and one that took the
-//! main port for a node would do without databases and without commands on keys of several cores, which work there.
+//! Only per-core ports report a cluster. Some clients auto-detect clusters, and on the main port would then needlessly disable
+//! databases and cross-slot commands.
 
 use crate::commands::CommandContext;
 use crate::commands::NO_CLUSTER;
@@ -65,7 +65,7 @@ pub(super) fn cluster<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
         b"links" => reply.array(0),
         b"count-failure-reports" => ctx.with_node(args.get(2), &mut reply, |reply| reply.integer(0)),
         b"replicas" | b"slaves" => ctx.with_node(args.get(2), &mut reply, |reply| reply.array(0)),
-        _ => reply.error("ERR the nodes are the cores of one server and their slots are fixed; this cluster cannot be changed"),
+        _ => reply.error("ERR the cluster topology cannot be changed: its nodes are the cores of one server"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! `COMMAND` and every `HELP`: the table tells of itself.
+//! `COMMAND` and the `HELP` subcommands, generated from the command table.
 
 use crate::commands::CommandContext;
 use crate::txn::locks::Request;

@@ -1,4 +1,4 @@
-//! `PING`, `ECHO`, `HELLO`, `AUTH`, `SELECT`, `QUIT`, `RESET` and the words of cluster clients: a connection about itself.
+//! Connection commands: `PING`, `ECHO`, `HELLO`, `AUTH`, `SELECT`, `QUIT`, `RESET` and the cluster client modes.
 
 use crate::auth::DEFAULT_USER;
 use crate::commands::CommandContext;

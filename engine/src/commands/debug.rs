@@ -1,4 +1,4 @@
-//! `DEBUG`: for tests. Only who sits on this machine may use it, unless `enable-debug-command` says otherwise.
+//! `DEBUG`, for tests. Restricted to local clients unless `enable-debug-command` is changed.
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{Population, ShardQuery, ShardResponse};
@@ -12,7 +12,7 @@ use shards::wire::{Args, Proto, Reply};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest that `DEBUG SLEEP` stops everything.
+/// The maximum duration of `DEBUG SLEEP`.
 const SLEEP_S_MAX: f64 = 60.0;
 const SLEEP_BOUNDS: &str = "ERR the time to sleep must be between 0 and 60 seconds";
 
@@ -105,7 +105,7 @@ pub(crate) fn debug_in_script(args: Args<'_>, reply: &mut Reply<'_>) {
             }
             None => reply.error(SLEEP_BOUNDS),
         },
-        _ => reply.error("ERR of DEBUG scripts can use PROTOCOL and SLEEP"),
+        _ => reply.error("ERR scripts may only call DEBUG PROTOCOL and DEBUG SLEEP"),
     }
 }
 
@@ -195,29 +195,29 @@ fn help(reply: &mut Reply<'_>) {
     const LINES: &[&str] = &[
         "DEBUG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:",
         "DIGEST",
-        "    A number that two servers share exactly if they hold the same data.",
+        "    Return a digest of the dataset.",
         "DIGEST-VALUE <key> [<key> ...]",
-        "    The same for single values, whatever their keys are called.",
+        "    Return a digest of each key's value, independent of the key name.",
         "ERROR <message>",
-        "    Answers an error of these words.",
+        "    Return an error reply with the given text.",
         "LOG <message>",
-        "    Writes a line to the server's log.",
+        "    Write a message to the server log.",
         "OBJECT <key>",
-        "    Tells how a key is kept.",
+        "    Show low-level information about a key.",
         "POPULATE <count> [<prefix>] [<size>]",
-        "    Makes so many keys with strings, unless they are there.",
+        "    Create <count> string keys, skipping those that exist.",
         "PROTOCOL <type>",
-        "    Answers an example of a type of the protocol.",
+        "    Return a sample reply of the given RESP type.",
         "RELOAD",
-        "    Writes every value in the format of RDB files and reads it back.",
+        "    Serialize every value in RDB format and load it back.",
         "SET-ACTIVE-EXPIRE (0|1)",
-        "    Whether keys are removed when their time comes; reads never see them either way.",
+        "    Enable or disable active expiry. Reads never return expired keys.",
         "SET-DISABLE-DENY-SCRIPTS (0|1)",
-        "    Whether scripts may use PROTOCOL and SLEEP.",
+        "    Allow or deny DEBUG PROTOCOL and DEBUG SLEEP in scripts.",
         "SLEEP <seconds>",
-        "    Stops every core for some seconds.",
+        "    Block every core for the given number of seconds.",
         "STRINGMATCH-LEN <length> <pattern>",
-        "    Matches a pattern against so many letters a.",
+        "    Match <pattern> against <length> repetitions of 'a'.",
         "HELP",
         "    Prints this help.",
     ];

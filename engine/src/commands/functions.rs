@@ -1,4 +1,4 @@
-//! `FUNCTION …`: libraries of functions, which every core has. `FCALL` runs like a script, see [`crate::scripting::host`].
+//! The `FUNCTION` commands. `FCALL` runs like a script; see [`crate::scripting::host`].
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};

@@ -1,4 +1,4 @@
-//! `GATEWAY`: what the gateway of this server says of itself and of those it asks for. Nobody else may.
+//! The internal `GATEWAY` commands, which only this server's gateway may use.
 
 use crate::auth::session::PROTECTED;
 use crate::auth::session::WRONG_PASS;
@@ -13,7 +13,7 @@ use netio::Kernel;
 use shards::command::{COMMANDS_BY_NUMBER, errors, find};
 use shards::wire::Reply;
 
-const NOT_THE_GATEWAY: &str = "ERR only this server's own gateway may say that";
+const NOT_THE_GATEWAY: &str = "ERR this command is reserved for the server's gateway";
 
 /// `GATEWAY OPEN secret`
 pub(super) fn open<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
@@ -48,7 +48,7 @@ pub(super) fn act_as<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
     };
     // A gateway that waits would hold up all that it asks for. What it asks for now is one request, or a batch of them.
     if !ctx.take_rate_token(db) {
-        return reply.error("LIMIT the namespace has run as many requests as it may in a second; try again");
+        return reply.error("LIMIT namespace rate limit exceeded; try again");
     }
     let origin = String::from_utf8_lossy(args.get(3)).into_owned();
     if let Some(conn) = ctx.connection() {
@@ -104,7 +104,8 @@ fn set_trace<K: Kernel>(ctx: &mut CommandContext<'_, K>, parent: String) {
 }
 
 /// `GATEWAY TRACES`: the requests that were traced since this was asked last. Of each: its `traceparent`, command, database, the first word of the
-/// error that it was answered with, the core whose client it was, when it came in nanoseconds since 1970, and the parts of [`Times`].
+/// error that it was answered with, the core whose client it was, when it came in nanoseconds since 1970, and the parts of
+/// [`Times`](crate::telemetry::request_trace::Times).
 pub(super) fn tell_traces<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
         return Reply::new(out, request.proto).error(NOT_THE_GATEWAY);

@@ -1,4 +1,4 @@
-//! `HOTKEYS` and `BIGKEYS`: the keys of all cores that are asked for most, and those that take most memory.
+//! `HOTKEYS` and `BIGKEYS`: the most accessed and the largest keys across all cores.
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
@@ -9,7 +9,7 @@ use shards::command::errors;
 use shards::number;
 use shards::wire::Reply;
 
-/// Keys that are told if nobody says how many, and at most.
+/// The default and maximum number of keys returned.
 const COUNT_DEFAULT: usize = 10;
 const COUNT_MAX: usize = 1000;
 

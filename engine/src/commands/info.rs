@@ -1,8 +1,6 @@
-//! `INFO`: how the server is doing, in the sections and fields that exporters, consoles and frameworks read, and in two of our
-//! own, `engine` and `cores`.
+//! `INFO`: the standard Redis sections, plus `engine` and `cores`.
 //!
-//! Every figure is true of this server; where Redis has a figure for something that does not exist here (a fork, a module, a
-//! script), the value is the one Redis shows when it is not in use.
+//! Fields for features that do not exist here, such as forks and modules, have the value that Redis reports when they are unused.
 
 use crate::commands::CommandContext;
 use crate::commands::memory::Usage;
@@ -21,7 +19,7 @@ use std::collections::HashSet;
 use std::fs;
 use std::io::Write;
 
-/// Sections in the order in which they are told.
+/// Sections in output order.
 const SECTIONS: &[&str] = &[
     "server",
     "clients",
@@ -40,7 +38,7 @@ const SECTIONS: &[&str] = &[
     "keyspace",
 ];
 
-/// Those that are told only when asked for by name, by `all` or by `everything`.
+/// Sections returned only by name or with `all` or `everything`.
 const NOT_BY_DEFAULT: &[&str] = &["commandstats", "latencystats"];
 
 /// `INFO [section ...]`
@@ -75,7 +73,7 @@ fn wanted_sections<'a>(words: impl Iterator<Item = &'a [u8]>) -> Vec<&'static st
     SECTIONS.iter().filter(|section| all || (default && !NOT_BY_DEFAULT.contains(section)) || says(section)).copied().collect()
 }
 
-/// Everything `INFO` tells, gathered once.
+/// The statistics gathered for one `INFO` reply.
 struct View {
     cores: Vec<CoreStats>,
     metrics: Metrics,
@@ -618,7 +616,7 @@ fn tell_cpu(text: &mut Vec<u8>) {
 
 /// User, system, and both of children that ended, in seconds, from a `stat` file of the process file system.
 pub(super) fn cpu_times(stat: &str) -> Option<[f64; 4]> {
-    /// Ticks per second that Linux shows to programs, on every architecture.
+    /// Linux's `USER_HZ`.
     const TICKS: f64 = 100.0;
     // The name may hold anything, even a parenthesis: fields are counted from behind the last one.
     let fields: Vec<&str> = stat.rsplit_once(") ")?.1.split_ascii_whitespace().collect();

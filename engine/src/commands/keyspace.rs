@@ -1,5 +1,5 @@
-//! Commands without keys that every core answers for its own shard: `DBSIZE`, `KEYS`, `RANDOMKEY`; and `SCAN`, which asks one
-//! core after the other. They hold nothing. Those that write, such as `FLUSHALL`, hold every core, see [`crate::txn::coordinator`].
+//! Whole-keyspace reads. `DBSIZE`, `KEYS` and `RANDOMKEY` use scatter-gather, and `SCAN` visits shards in order. They take no
+//! locks. Writes such as `FLUSHALL` lock every shard; see [`crate::txn::coordinator`].
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
@@ -64,14 +64,14 @@ impl<K: Kernel> CommandContext<'_, K> {
     }
 }
 
-/// How a step of `SCAN` begins after which nothing is left on its shard.
+/// The prefix of a `SCAN` reply that exhausts its shard.
 const SCAN_ENDED: &[u8] = b"*2\r\n$1\r\n0\r\n";
 
-/// Keys that were found on cores which have come to their end.
+/// Keys collected from exhausted shards.
 #[derive(Default)]
 struct Found {
     count: usize,
-    /// As they stand in a reply.
+    /// The keys, RESP-encoded.
     bytes: Vec<u8>,
 }
 
@@ -111,7 +111,7 @@ fn count_wanted(args: Args<'_>) -> usize {
     count.map_or(COUNT_USUAL, |count| usize::try_from(count).unwrap_or(usize::MAX))
 }
 
-/// A shard's cursor has its partition in the high half. Partitions are owned in ascending ranges, so that a cursor says whose it is.
+/// A cursor's high half is its partition. Cores own ascending partition ranges, so the cursor identifies its core.
 const PARTITION_SHIFT: u32 = 32;
 
 /// Whose turn it is in a `SCAN`.

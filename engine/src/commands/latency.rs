@@ -1,4 +1,4 @@
-//! `LATENCY`: slow moments and histograms of all cores.
+//! The `LATENCY` commands: latency events and histograms, merged across cores.
 
 use crate::commands::CommandContext;
 use crate::commands::{merged_metrics, sum_of};
@@ -64,36 +64,33 @@ pub(super) fn doctor<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Requ
 
 fn advice(events: &[Event], threshold_ms: u64) -> String {
     if threshold_ms == 0 {
-        return "Slow moments are not being watched. Switch that on with \"CONFIG SET latency-monitor-threshold <milliseconds>\"; 100 \
-                is a good start, 1 costs nothing either.\n"
+        return "Latency monitoring is disabled. Enable it with \"CONFIG SET latency-monitor-threshold <milliseconds>\"; 100 is \
+                a good start, and even 1 adds little overhead.\n"
             .to_owned();
     }
     if events.is_empty() {
-        return format!("Nothing took {threshold_ms} ms or more. There is nothing to improve.\n");
+        return format!("No latency spikes of {threshold_ms} ms or more were observed.\n");
     }
-    let mut text = String::from("Slow moments, worst second by worst second:\n\n");
+    let mut text = String::from("Latency spikes (the worst sample of each second):\n\n");
     for (number, event) in events.iter().enumerate() {
         let count = event.samples.len() as u64;
         let mean: u64 = event.samples.iter().map(|sample| sample.ms).sum::<u64>() / count;
-        text += &format!(
-            "{}. {}: {count} slow seconds, {mean} ms on average, {} ms at worst.\n",
-            number + 1,
-            event.moment.name(),
-            event.ms_max
-        );
+        text +=
+            &format!("{}. {}: {count} latency spikes, average {mean} ms, maximum {} ms.\n", number + 1, event.moment.name(), event.ms_max);
     }
     text += "\n";
     for event in events {
         text += match event.moment.name() {
             "command" => {
-                "- Some commands work through much data at once. SLOWLOG GET names them; prefer SCAN to KEYS, and fetch large values in pieces.\n"
+                "- Some commands process a lot of data at once. Find them with SLOWLOG GET, prefer SCAN to KEYS, and read large \
+                 values in ranges.\n"
             }
             "fast-command" => {
-                "- Commands that cost next to nothing took long: the processor was busy with something else. Give each core a processor of \
-                 its own (--cores), and look for other processes and for swapping.\n"
+                "- Fast commands were slow, which suggests CPU contention. Give each core a dedicated CPU (--cores), and check \
+                 for competing processes and swapping.\n"
             }
-            "expire-cycle" => "- Many keys ended at the same moment. Spread their times: add a random part to each time to live.\n",
-            _ => "- Making room took long. Raise maxmemory, or let keys expire before memory is full.\n",
+            "expire-cycle" => "- Many keys expired at the same time. Add random jitter to their TTLs.\n",
+            _ => "- Eviction was slow. Raise maxmemory, or let keys expire before memory is full.\n",
         };
     }
     text
@@ -262,6 +259,6 @@ mod tests {
         assert!(advice(&[], 0).contains("latency-monitor-threshold"));
         assert!(advice(&[], 5).contains("5 ms"));
         let event = Event { moment: LatencyEventKind::ExpireCycle, samples: [Sample { at_s: 1, ms: 7 }].into(), ms_max: 7 };
-        assert!(advice(&[event], 5).contains("random part"));
+        assert!(advice(&[event], 5).contains("random jitter"));
     }
 }

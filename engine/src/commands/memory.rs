@@ -1,4 +1,4 @@
-//! `MEMORY`: where memory goes, and what to do about it. `MEMORY USAGE` is the shards'.
+//! The `MEMORY` commands, except `MEMORY USAGE`, which runs on a shard.
 
 use crate::commands::CommandContext;
 use crate::memory::{MemoryUsage, resident_bytes};
@@ -8,13 +8,13 @@ use netio::Kernel;
 use shards::shard::Memory;
 use shards::wire::Reply;
 
-/// The sums that `MEMORY` and `INFO memory` tell.
+/// Totals for `MEMORY` and `INFO memory`.
 pub(super) struct Usage {
-    /// Where the shards' memory is.
+    /// The shards' memory breakdown.
     pub(super) memory: Memory,
-    /// All of that.
+    /// Total shard memory.
     pub(super) shard_bytes: u64,
-    /// What cores hold beside them.
+    /// Memory used outside the shards.
     pub(super) held: MemoryUsage,
     /// The largest input a client has waiting.
     pub(super) client_input_max: u64,
@@ -22,7 +22,7 @@ pub(super) struct Usage {
     pub(super) client_output_max: u64,
     /// Keys of all databases.
     pub(super) keys: u64,
-    /// What is resident of the process.
+    /// The process's resident set size.
     pub(super) resident_bytes: u64,
 }
 
@@ -164,48 +164,48 @@ fn advice(usage: &Usage, max: u64, machine: u64, policy: &str, evicted: u64) -> 
     if limited > max / 100 * 90 {
         found.push(if policy == "noeviction" {
             format!(
-                "Memory is {} % full and nothing may be evicted: soon writes will be refused with OOM. Raise maxmemory, let keys expire, \
-                 or choose a maxmemory-policy that evicts.",
+                "Memory is {} % full and eviction is disabled, so writes will soon fail with OOM. Raise maxmemory, let keys \
+                 expire, or choose a maxmemory-policy that evicts.",
                 100 * limited / max.max(1)
             )
         } else {
             format!(
-                "Memory is {} % full; {evicted} keys were evicted so far by {policy}. That is normal for a cache. If hits suffer (INFO \
-                 stats, keyspace_misses), raise maxmemory.",
+                "Memory is {} % full; {evicted} keys were evicted by {policy}. This is normal for a cache. If the hit rate \
+                 drops (keyspace_misses in INFO stats), raise maxmemory.",
                 100 * limited / max.max(1)
             )
         });
     }
     if max > machine / 100 * 95 {
         found.push(format!(
-            "maxmemory is {} MiB, but this machine or container has {} MiB. The system may kill the server before it evicts; leave a tenth \
-             to socket buffers and page tables.",
+            "maxmemory is {} MiB, but this machine or container has {} MiB. The OOM killer may stop the server before it \
+             evicts; leave 10 % for socket buffers and page tables.",
             max / MIB,
             machine / MIB
         ));
     }
     if usage.held.connections > (used / 2).max(64 * MIB) {
         found.push(format!(
-            "Connections hold {} MiB, more than the data. CLIENT LIST shows in qbuf and omem who sends much at once or does not read; \
-             client-output-buffer-limit closes them earlier.",
+            "Client buffers use {} MiB, more than the dataset. Check qbuf and omem in CLIENT LIST, and set \
+             client-output-buffer-limit to close slow readers earlier.",
             usage.held.connections / MIB
         ));
     }
     if usage.client_output_max > 32 * MIB {
         found.push(format!(
-            "One client has {} MiB of replies waiting. It asks for more than it reads: smaller pipelines or smaller values help.",
+            "One client has {} MiB of unread replies. Use smaller pipelines or smaller values.",
             usage.client_output_max / MIB
         ));
     }
     if usage.resident_bytes > used.saturating_add(256 * MIB) && usage.fragmentation() > 1.5 {
         found.push(format!(
-            "The process holds {} MiB more than is in use: memory freed lately and not yet returned. MEMORY PURGE asks for it back; if it \
-             does not go, a restart will.",
+            "Resident memory exceeds used memory by {} MiB, because freed memory has not been returned to the OS. Run MEMORY \
+             PURGE, or restart the server if that does not help.",
             (usage.resident_bytes - used) / MIB
         ));
     }
     if found.is_empty() {
-        return "Nothing is odd about the memory in use.\n".to_owned();
+        return "No memory problems detected.\n".to_owned();
     }
     let mut text = String::new();
     for (number, line) in found.iter().enumerate() {
@@ -221,7 +221,7 @@ pub(super) fn malloc_stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request:
         let mut text = format!("allocator: mimalloc for buffers, each core's own arenas for records\nresident: {}\n", usage.resident_bytes);
         for core in &cores {
             text += &format!(
-                "core {}: records and tables {}, connections {}, kernel buffers {}, lanes {}\n",
+                "core {}: records and tables {}, connections {}, kernel buffers {}, cross-core queues {}\n",
                 core.core.0, core.memory.resident, core.held.connections, core.held.kernel, core.held.lanes
             );
         }
@@ -261,16 +261,16 @@ mod tests {
 
     #[test]
     fn advice_is_given_where_something_is_odd() {
-        assert!(advice(&usage(GIB / 2, 0), GIB, 4 * GIB, "noeviction", 0).starts_with("Nothing"));
+        assert!(advice(&usage(GIB / 2, 0), GIB, 4 * GIB, "noeviction", 0).starts_with("No memory problems"));
         assert!(advice(&usage(GIB, 0), GIB, 4 * GIB, "noeviction", 0).contains("OOM"));
         assert!(advice(&usage(GIB, 0), GIB, 4 * GIB, "allkeys-lru", 7).contains("7 keys were evicted"));
-        assert!(advice(&usage(GIB / 4, 0), GIB, GIB, "noeviction", 0).contains("may kill"));
-        assert!(advice(&usage(GIB / 8, GIB / 4), GIB, 4 * GIB, "noeviction", 0).contains("Connections hold"));
+        assert!(advice(&usage(GIB / 4, 0), GIB, GIB, "noeviction", 0).contains("OOM killer"));
+        assert!(advice(&usage(GIB / 8, GIB / 4), GIB, 4 * GIB, "noeviction", 0).contains("Client buffers use"));
         let mut bloated = usage(GIB / 2, 0);
         bloated.resident_bytes = 2 * GIB;
         assert!(advice(&bloated, GIB, 4 * GIB, "noeviction", 0).contains("MEMORY PURGE"));
         let mut slow = usage(GIB / 2, 0);
         slow.client_output_max = 33 << 20;
-        assert!(advice(&slow, GIB, 4 * GIB, "noeviction", 0).contains("33 MiB of replies"));
+        assert!(advice(&slow, GIB, 4 * GIB, "noeviction", 0).contains("33 MiB of unread replies"));
     }
 }

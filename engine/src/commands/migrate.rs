@@ -1,4 +1,4 @@
-//! `MIGRATE`: what is asked. What becomes of it is in [`crate::migration`].
+//! Parses `MIGRATE`. It runs in [`crate::migration`].
 
 use crate::commands::CommandContext;
 use crate::migration::{Plan, Target, in_db};
@@ -11,7 +11,7 @@ use shards::wire::{Args, Reply};
 use std::time::Duration;
 use zeroize::Zeroizing;
 
-/// How long each step may take if it is not said, in milliseconds.
+/// The default timeout of each step.
 const TIMEOUT_MS: u64 = 1000;
 
 /// `MIGRATE host port key | "" destination-db timeout [COPY] [REPLACE] [AUTH password | AUTH2 username password] [KEYS key [key ...]]`

@@ -1,6 +1,6 @@
-//! Commands the engine answers itself: about connections, settings, counts and the other cores.
+//! Commands that the engine handles rather than a shard: connections, settings, statistics and administration.
 //!
-//! A file per noun. Each handler is a [`CommandHandler`]; what needs every core's word is a [`Gather`].
+//! Each is a [`CommandHandler`]. Those that need data from every core finish in a [`GatherCallback`].
 
 mod acl;
 mod client;
@@ -43,18 +43,18 @@ use netio::Kernel;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::wire::Reply;
 
-/// The version of Redis whose behaviour clients may expect. Some refuse to work with less; none may see more than there is.
+/// The advertised Redis version. Some clients require a minimum, but it must not promise unimplemented features.
 pub(crate) const REDIS_VERSION: &str = "7.4.1";
 
-/// What cluster commands are answered when cores do not show themselves as nodes. Clients look for these very words.
+/// The error for cluster commands outside cluster mode. Clients match this exact text.
 const NO_CLUSTER: &str = "ERR This instance has cluster support disabled";
 
-/// Answers one command of one connection.
+/// Handles one command.
 ///
-/// Writes exactly one reply to the last argument; or none, if it began a survey, which will.
+/// Writes exactly one reply to the last argument, unless it starts a scatter-gather query that will reply.
 pub(crate) type CommandHandler<K> = fn(&mut CommandContext<'_, K>, &Request, &mut Vec<u8>);
 
-/// Makes one reply out of all cores' findings, which come in no particular order; or none, if it began another survey, which will.
+/// Builds the reply from the cores' responses, which arrive in any order. Writes nothing if it starts another query.
 pub(crate) type GatherCallback<K> = Box<dyn FnOnce(&mut CommandContext<'_, K>, Vec<ShardResponse>, &mut Reply<'_>) + Send>;
 
 /// The handlers by command number.

@@ -1,4 +1,4 @@
-//! `MODULE`: the truth about the modules there are not.
+//! The `MODULE` commands. Modules are not supported.
 
 use crate::commands::CommandContext;
 use crate::txn::locks::Request;
@@ -12,5 +12,5 @@ pub(super) fn list<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Reques
 
 /// `MODULE LOAD`, `LOADEX`, `UNLOAD`
 pub(super) fn refuse<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
-    Reply::new(out, request.proto).error("ERR this server loads no modules");
+    Reply::new(out, request.proto).error("ERR modules are not supported");
 }

@@ -15,7 +15,7 @@ use shards::wire::{Args, Reply};
 use shards::{Db, Kind, number};
 use std::sync::Arc;
 
-/// Times that [`erase`] goes through a namespace at most: whoever writes such keys all the while is not waited for.
+/// Maximum passes of [`erase`], so that it ends even if matching keys keep being written.
 const PASSES_MAX: u64 = 8;
 
 /// `NAMESPACE CREATE name [DB index] [setting value ...]`
@@ -148,11 +148,11 @@ struct Errand {
     prefix: Arc<[u8]>,
     keys: [u64; Kind::ALL.len()],
     bytes: u64,
-    /// Times that all keys were looked at.
+    /// The number of passes over the namespace.
     passes: u64,
-    /// Keys that this pass has met, those included that stayed because somebody held them.
+    /// Matching keys in this pass, including locked ones that were skipped.
     met: u64,
-    /// Who has not come to the end of this pass, and how far it is.
+    /// The cursors of the cores that have not finished this pass.
     places: Vec<(CoreId, Cursor)>,
 }
 

@@ -1,4 +1,4 @@
-//! `SAVE`, `BGSAVE`, `BGREWRITEAOF` and `LASTSAVE`: snapshots, by Redis' names.
+//! Snapshot commands: `SAVE`, `BGSAVE`, `BGREWRITEAOF` and `LASTSAVE`.
 
 use crate::commands::CommandContext;
 use crate::mesh::message::ReplyHandle;
@@ -8,8 +8,8 @@ use netio::Kernel;
 use shards::command::errors;
 use shards::wire::Reply;
 
-/// The answer where there is nowhere to save to.
-const NO_DIRECTORY: &str = "ERR nothing can be saved: this server keeps its data in memory only (start it with --dir)";
+/// The error when there is no data directory.
+const NO_DIRECTORY: &str = "ERR cannot save without a data directory (start the server with --dir)";
 
 /// `SAVE`: the client waits until the snapshot counts. Nobody else does.
 pub(super) fn save<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {

@@ -1,4 +1,4 @@
-//! `SUBSCRIBE`, `PUBLISH`, `PUBSUB` and their kin. How messages travel is in [`crate::pubsub`].
+//! The pub/sub commands. Delivery is in [`crate::pubsub`].
 
 use crate::commands::CommandContext;
 use crate::exec::commit_queue::CommitWaiter;

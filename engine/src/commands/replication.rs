@@ -1,5 +1,4 @@
-//! Replicas as clients meet them: `REPLCONF`, `PSYNC`, `SYNC`, `WAIT`, `ROLE`, `REPLICAOF`. What becomes of them is in
-//! [`crate::psync::primary`].
+//! Replication commands: `REPLCONF`, `PSYNC`, `SYNC`, `WAIT`, `ROLE`, `REPLICAOF` and `FAILOVER`. See [`crate::psync`].
 
 use crate::clock::NEVER;
 use crate::commands::CommandContext;
@@ -17,7 +16,7 @@ use shards::command::errors;
 use shards::number;
 use shards::wire::{Args, Reply};
 
-/// The longest address that a replica may say it has.
+/// The maximum length of a replica's announced address.
 const ADDRESS_BYTES_MAX: usize = 255;
 
 /// `REPLCONF option value ...`
@@ -103,7 +102,7 @@ fn admit<K: Kernel>(ctx: &mut CommandContext<'_, K>, known: Option<(String, u64)
     }
     let Some(conn) = ctx.connection() else { return };
     if !conn.pending.is_empty() {
-        return reply.error("ERR replies to earlier commands are still due: wait for them before SYNC or PSYNC");
+        return reply.error("ERR SYNC and PSYNC are invalid with pending output");
     }
     let introduction = Handshake { is_plain, ..introduction };
     let peer = ctx.kernel().peer_addr(ctx.conn_id()).map_or_else(String::new, |addr| addr.ip().to_canonical().to_string());
@@ -147,7 +146,7 @@ pub(super) fn replicaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Re
     if settings.origin.as_ref() == Some(&origin) {
         return reply.status("OK Already connected to specified master");
     }
-    tracing::info!("this server is told to follow {origin}");
+    tracing::info!("REPLICAOF: replicating from {origin}");
     ctx.lead_by(Some(origin));
 }
 
@@ -171,7 +170,7 @@ pub(super) fn failover<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
     );
 }
 
-/// What `FAILOVER` asks for.
+/// The arguments of `FAILOVER`.
 struct Takeover {
     target: Option<(String, u16)>,
     has_timeout: bool,
@@ -222,7 +221,8 @@ impl Takeover {
                 Some(_) => {}
             }
         }
-        "ERR this server cannot follow the replica that takes over; stop writing, WAIT, tell the replica REPLICAOF NO ONE, and point clients there"
+        "ERR coordinated failover is not supported; stop writes, run WAIT, run REPLICAOF NO ONE on the replica, and \
+         redirect clients to it"
     }
 }
 

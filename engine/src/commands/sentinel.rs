@@ -1,7 +1,6 @@
-//! `SENTINEL`: who leads and who follows, for clients that are configured to ask a Sentinel first.
+//! `SENTINEL` discovery, for clients that locate the primary through a Sentinel.
 //!
-//! This server is asked as if it were one, and names itself at the address that the client dialled. It watches nobody, holds no votes and
-//! changes nothing: who is to take over is decided elsewhere.
+//! The server reports itself at the address that the client connected to. It does no monitoring, voting or failover.
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
@@ -14,7 +13,7 @@ use shards::wire::Reply;
 
 const UNKNOWN: &str = "ERR No such master with that name";
 
-/// What is told of one server: fields and their values.
+/// One server's fields and values.
 type Facts = Vec<(&'static str, String)>;
 
 /// `SENTINEL` and its subcommands.

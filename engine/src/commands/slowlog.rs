@@ -9,7 +9,7 @@ use netio::Kernel;
 use shards::number;
 use shards::wire::Reply;
 
-/// Entries that `SLOWLOG GET` shows if nobody says how many.
+/// The default count of `SLOWLOG GET`.
 const COUNT_DEFAULT: usize = 10;
 
 /// `SLOWLOG GET [count]`; -1 for all.

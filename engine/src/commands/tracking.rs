@@ -1,4 +1,4 @@
-//! `CLIENT TRACKING`, `CACHING`, `TRACKINGINFO`, `GETREDIR`: how a client wants to hear of keys it has copies of.
+//! Client-side caching commands: `CLIENT TRACKING`, `CACHING`, `TRACKINGINFO` and `GETREDIR`.
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};

@@ -201,7 +201,7 @@ impl<K: Kernel> Core<K> {
         let is_replica = self.connection(id).is_some_and(|conn| conn.modes.has(Modes::REPLICA));
         let is_odd = is_replica && (route == Route::Unresolved || COMMANDS_BY_NUMBER[usize::from(command)].full_name != "replconf");
         if is_odd {
-            tracing::warn!("a replica sent a command that is not for replicas; connection closed");
+            tracing::warn!("a replica sent a command other than REPLCONF; connection closed");
         }
         is_odd
     }
@@ -274,7 +274,7 @@ impl<K: Kernel> Core<K> {
         if let Some(text) = reason.text() {
             Reply::new(&mut reply, Proto::Resp2).error(&text);
         } else {
-            tracing::warn!("possible cross-protocol attack: a client speaks HTTP on the Redis port; connection closed");
+            tracing::warn!("possible cross-protocol attack: HTTP request on the Redis port; connection closed");
         }
         if conn.pending.is_empty() {
             output.extend_from_slice(&reply);

@@ -1,8 +1,7 @@
-//! `maxmemory-clients`: what clients may hold together. Above it those who hold most are closed, until the others fit.
+//! Client eviction: closes the largest clients while their total memory exceeds `maxmemory-clients`.
 //!
-//! A client is weighed when what it holds may have changed: when it is sent something, and when its input piles up. Without a limit nobody is.
-//! Each core closes its own clients; on the board each says how much its clients hold and how much the largest of them does, so that cores
-//! agree on who goes first.
+//! If a limit is set, a client is measured when output is sent or input accumulates. Each core closes its own clients, and
+//! publishes its total and its largest client, so that the cores agree on the victim.
 
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
@@ -10,10 +9,10 @@ use crate::net::connection::Modes;
 use crate::runtime::core::Core;
 use netio::{ConnId, Kernel};
 
-/// What the clients of one core hold.
+/// Memory used by one core's clients.
 #[derive(Debug, Default)]
 pub(crate) struct ClientMemory {
-    /// As it was last weighed, by the connection's place.
+    /// The last measurement, by connection index.
     weights: Vec<usize>,
     sum: usize,
 }

@@ -1,4 +1,4 @@
-//! How much memory there is to use: the machine's, or what its container was given.
+//! Detects host and cgroup memory limits, and divides `maxmemory` between the cores.
 
 pub(crate) mod clients;
 pub(crate) mod prefault;
@@ -10,7 +10,7 @@ use crate::runtime::core::Core;
 use netio::{Kernel, MonotonicNs};
 use std::fs;
 
-/// The share of it that is used when nobody says otherwise. The rest is for the kernel's socket buffers and page tables.
+/// The default `maxmemory`, as a share of available memory. The rest is left for socket buffers and page tables.
 const DEFAULT_SHARE_PERCENT: u64 = 80;
 
 /// The default of `maxmemory`: a share of the smallest of the machine's memory and the control groups' limits.
@@ -88,26 +88,26 @@ fn parse_limit(text: &str) -> Option<u64> {
     text.trim().parse().ok()
 }
 
-/// What a client holds when it goes, from which on others may have it at once. Less waits for the next round.
+/// Closing a client of this size updates the budget immediately. Smaller ones wait for the periodic tick.
 const CLIENT_BYTES_LARGE: usize = 16 * 1024;
 
-/// How often a core that is short of memory asks whether there is more by now.
+/// How often a core that is short of memory recomputes its share.
 const SHARE_NS: u64 = 1_000_000;
 
-/// What a core holds beside its shard, in bytes.
+/// A core's memory use outside its shard, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MemoryUsage {
-    /// Connections and their buffers, but none of replicas.
+    /// Connections and their buffers, excluding replicas.
     pub connections: u64,
     /// Rings and receive buffers.
     pub kernel: u64,
-    /// Lanes and parcels.
+    /// Mesh queues and message batches.
     pub lanes: u64,
-    /// What was logged and is not written, and who waits for it.
+    /// WAL buffers and commit waiters.
     pub log: u64,
-    /// What replicas that come back may want.
+    /// The replication backlog.
     pub backlog: u64,
-    /// What waits for replicas. It counts under no limit but their own: what is evicted is told them, and would make it more.
+    /// Replica output. Excluded from `maxmemory`, because propagating evictions would increase it.
     pub replicas: u64,
 }
 
@@ -131,7 +131,7 @@ impl MemoryUsage {
 /// One core's part of `maxmemory`.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryBudget {
-    /// What this core holds beside its shard, as of the last round.
+    /// Memory used outside the shard, as of the last periodic tick.
     overhead_bytes: usize,
     taken: MonotonicNs,
 }

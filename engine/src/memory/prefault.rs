@@ -1,4 +1,4 @@
-//! The thread that prepares memory for all shards, out of the cores' way; see [`shards::Prefaulter`].
+//! The background thread that prefaults memory for all shards; see [`shards::Prefaulter`].
 
 use shards::Prefaulter;
 use std::io;
@@ -11,7 +11,7 @@ pub(crate) fn start(grounds: Vec<Prefaulter>, cores: Vec<usize>) -> io::Result<(
 
 fn keep(grounds: &[Prefaulter], cores: &[usize]) {
     if let Err(error) = keep_apart(cores) {
-        tracing::warn!(%error, "cannot keep a thread out of the cores' way; memory is not prepared ahead of need");
+        tracing::warn!(%error, "cannot isolate the prefault thread from the workers; memory prefaulting is disabled");
         return;
     }
     for ground in grounds {

@@ -50,7 +50,7 @@ impl std::str::FromStr for GatewayPort {
     fn from_str(text: &str) -> Result<GatewayPort, String> {
         match text {
             "off" | "no" => Ok(GatewayPort::Off),
-            _ => text.parse().map(GatewayPort::At).map_err(|_| format!("'{text}': write a port below 65536, or off")),
+            _ => text.parse().map(GatewayPort::At).map_err(|_| format!("invalid port '{text}': expected 0 to 65535, or off")),
         }
     }
 }

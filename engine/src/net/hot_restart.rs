@@ -179,7 +179,7 @@ impl SharedState {
         self.following.be_given(from);
         while !self.following.is_up() {
             if self.following.is_heard_out() {
-                return Err("it did not give all of its keys".into());
+                return Err("the connection closed before the full sync completed".into());
             }
             thread::sleep(LOOK);
         }
@@ -196,7 +196,7 @@ impl SharedState {
         }
         let report = self.following.report();
         if self.following.is_half() || report.stage != Stage::Waiting || report.offset < said {
-            return Err(format!("of {said} bytes that the server before this one has said, {} have come", report.offset));
+            return Err(format!("incomplete replication stream from the old server: expected {said} bytes, got {}", report.offset));
         }
         let caller = self.succession.call().map_err(|error| error.to_string())?;
         let led = Peer::over(caller, "server itself").demand(&[b"REPLICAOF", b"NO", b"ONE"]);
@@ -289,7 +289,7 @@ impl<K: Kernel> Core<K> {
                 continue;
             };
             if let Err(error) = RestartMessage::Guest(guest).say(heir, Some(socket.as_fd())) {
-                tracing::warn!(%error, "a client cannot be passed on, and is closed");
+                tracing::warn!(%error, "cannot transfer a client to the new process; connection closed");
             }
             // The socket is already detached, so this only frees the connection's state.
             self.close(id);

@@ -1,7 +1,7 @@
-//! What this core's sockets bring, and what is sent to them: bytes on their way to requests, replies on theirs to clients.
+//! Socket I/O: accepting, receiving, sending and closing.
 //!
-//! A connection that cannot go on is stalled, for one reason or several, and keeps what it receives meanwhile, up to a bound; when the last
-//! reason ends it is made ready. One that does not read, or is idle for too long, is closed.
+//! A stalled connection buffers input up to a limit, and is scheduled again when its last stall reason clears. Connections that
+//! stop reading or stay idle for too long are closed.
 
 use crate::auth::session::PROTECTED;
 use crate::config::settings::ClientClass;
@@ -14,26 +14,26 @@ use netio::{BufferId, ConnId, Event, Kernel, ListenerId};
 use shards::Db;
 use std::os::fd::OwnedFd;
 
-/// Connections beyond `maxclients` for whoever looks after the server.
+/// Connections allowed on the gateway socket beyond `maxclients`.
 const DOOR_CLIENTS_MAX: u64 = 32;
 
-/// Room for what TLS puts around a reply of ordinary size.
+/// Capacity reserved for TLS record overhead.
 const SEAL_BYTES: usize = 64;
 
-/// How long a client takes nothing before it is served on, in nanoseconds.
+/// How long a send must be stalled before the client enters [`Modes::AHEAD`].
 const AHEAD_AFTER_NS: u64 = 50_000_000;
 
-/// The part of `maxmemory` that may be held for such clients, on all cores together; and how many of them there may be on a core in any case.
+/// Such clients may buffer `maxmemory / AHEAD_SHARE` in total, but each core allows at least `AHEAD_CLIENTS_MIN` of them.
 const AHEAD_SHARE: u64 = 16;
 const AHEAD_CLIENTS_MIN: usize = 2;
-/// What whoever connects is told if the namespace in which all begin has as many clients as it may.
+/// The error for a new connection when namespace 0, where all clients start, is at its client limit.
 const NAMESPACE_FULL: &[u8] = b"-ERR max number of clients reached for namespace 0\r\n";
 
-/// The allocation of a rest that a connection keeps for its next output.
+/// The largest send buffer kept for reuse.
 const OUTPUT_BYTES_KEPT: usize = 64 * 1024;
 
 impl<K: Kernel> Core<K> {
-    /// Takes what the machine has to tell.
+    /// Handles I/O completions.
     pub(crate) fn on_io_events(&mut self, events: &mut Vec<Event>) {
         for event in events.drain(..) {
             match event {
@@ -50,10 +50,10 @@ impl<K: Kernel> Core<K> {
     fn accept(&mut self, listener: ListenerId, id: ConnId) {
         let Some(modes) = self.listeners.modes_from(listener) else { return self.kernel.close(id) };
         self.executor.metrics.connections_total += 1;
-        // Who looks after the server must get in when clients do not.
+        // Operators must be able to connect when the server is full.
         let more = if modes.has(Modes::DOOR) { DOOR_CLIENTS_MAX } else { 0 };
         let is_full = self.shared.client_count() >= u64::from(self.executor.settings.clients_max) + more;
-        // Whoever came at the last moment goes to the process that takes over.
+        // During a hot restart, late clients are accepted and transferred.
         let is_over = self.stop != Stop::Running && self.shared.succession.heir().is_none();
         if is_over || is_full {
             return self.reject_connection(id, modes, b"-ERR max number of clients reached\r\n");
@@ -61,7 +61,7 @@ impl<K: Kernel> Core<K> {
         if self.is_shut_to(id) {
             return self.reject_connection(id, modes, PROTECTED);
         }
-        // The cores' own ports take whoever speaks TLS, and whoever does not for as long as the main port does.
+        // Per-core ports accept TLS, and also plaintext if the main port does.
         let settings = &self.executor.settings;
         let (is_own_port, is_sealed) = (modes.has(Modes::CLUSTER_PORT), modes.has(Modes::TLS));
         let may_be_plain = is_own_port && settings.has_plain_port();
@@ -81,7 +81,7 @@ impl<K: Kernel> Core<K> {
         self.keep_connection(conn);
     }
 
-    /// Takes the connection through which the followed server speaks, if one was made. It may do everything.
+    /// Adopts the unrestricted connection that carries the primary's stream, if one is waiting.
     pub(crate) fn adopt_source(&mut self) {
         let Some(mut conn) = self.shared.following.take_caller().and_then(|socket| self.adopt_socket(socket.into())) else { return };
         conn.authenticated = true;
@@ -89,7 +89,7 @@ impl<K: Kernel> Core<K> {
         self.keep_connection(conn);
     }
 
-    /// A connection that came through no listener.
+    /// Creates a connection from an existing socket.
     pub(crate) fn adopt_socket(&mut self, socket: OwnedFd) -> Option<Connection> {
         let id = self.kernel.adopt(socket)?;
         let client_id = self.clients.next_id(self.id, self.placement.core_count());
@@ -103,9 +103,9 @@ impl<K: Kernel> Core<K> {
 
     fn reject_connection(&mut self, id: ConnId, modes: Modes, why: &[u8]) {
         self.executor.metrics.connections_rejected += 1;
-        // Who speaks TLS could not read it.
+        // A TLS client could not read a plaintext error.
         if !modes.has(Modes::TLS) {
-            // The socket's buffer is empty, so this always fits; if not, the close says it too.
+            // Best effort; the socket buffer is empty, so the error should fit.
             let _ = self.kernel.send(id, why);
         }
         self.kernel.close(id);
@@ -150,7 +150,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Takes what a TLS client has sent: first out of its seal, then as from anybody.
+    /// Decrypts TLS input and buffers the plaintext.
     fn receive_tls(&mut self, id: ConnId, buffer: BufferId) {
         let mut plain = std::mem::take(&mut self.tls_buffer);
         let Core { clients, kernel, .. } = self;
@@ -179,7 +179,7 @@ impl<K: Kernel> Core<K> {
         }
         match opened {
             Opened::Broken => {
-                // It is told why, in as far as the protocol has words for it, unless it has not even taken what came before.
+                // Send the TLS alert, unless an earlier send is still in flight.
                 if self.connection(id).is_some_and(|conn| !conn.sending) {
                     self.flush_tls(id, &mut Vec::new());
                 }
@@ -196,7 +196,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// [`Core::flush`] for TLS clients: everything in one piece, sealed.
+    /// [`Core::flush`] for TLS clients: encrypts all output into one buffer.
     fn flush_tls(&mut self, id: ConnId, more: &mut Vec<u8>) {
         let Core { clients, kernel, executor, .. } = self;
         let Some(conn) = clients.get_mut(id) else {
@@ -224,7 +224,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Bounds what a connection may have waiting, and runs it if nothing holds it up.
+    /// Enforces the input limits, and schedules the connection unless it is stalled.
     fn input_grew(&mut self, id: ConnId) {
         let query_bytes_max = self.executor.settings.query_bytes_max;
         let Some(conn) = self.connection(id) else { return };
@@ -256,10 +256,10 @@ impl<K: Kernel> Core<K> {
         conn.ended = true;
         let has_runs = conn.queued;
         self.leave_wait(id, UnblockReason::Gone);
-        // What it sent before is still answered; the runs of this turn come first.
+        // Requests already received, including those in this batch, still get replies.
         self.clients.mark_dirty(id);
         if !has_runs {
-            // One that has nothing under way is gone before anybody asks who is here.
+            // Close an idle connection now, so that `CLIENT LIST` in this iteration omits it.
             self.flush(id, &mut Vec::new());
             self.close_if_finished(id);
         }
@@ -283,10 +283,10 @@ impl<K: Kernel> Core<K> {
     }
 
     pub(crate) fn run_ready(&mut self) {
-        // Those that become ready meanwhile have their next turn, so that nobody starves the sockets.
+        // Connections that become ready meanwhile wait for the next iteration, so that I/O is not starved.
         for id in self.clients.take_ready() {
             let Some(conn) = self.connection(id) else { continue };
-            // More than one thing may have made it ready. The second time its input is in the batch, which is not to have none.
+            // A connection can be listed twice. The second time, its input is in the batch and only looks empty.
             if conn.stalls.any() || conn.queued {
                 continue;
             }
@@ -296,7 +296,7 @@ impl<K: Kernel> Core<K> {
             }
             let Some(conn) = self.connection(id) else { continue };
             if conn.modes.has(Modes::CLOSE_AFTER_REPLY) {
-                // It came before that was decided. A client that went away while it waited would take its answer for the one it never got.
+                // Discard earlier input: an unblocked client would mistake the next reply for the one it never got.
                 conn.input = ReadBuffer::default();
             }
             if !conn.input.is_empty() {
@@ -317,7 +317,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Ends one reason; runs the connection's requests if it was the last.
+    /// Clears one stall reason, and schedules the connection if it was the last.
     pub(crate) fn unstall(&mut self, id: ConnId, reason: Stalls) {
         if reason == Stalls::JOINT && self.resume_exec(id) {
             return;
@@ -333,7 +333,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Sends a connection's output, `more` after what it already had; keeps what the socket does not take.
+    /// Sends the connection's output followed by `more`, and buffers what the socket does not accept.
     pub(crate) fn flush(&mut self, id: ConnId, more: &mut Vec<u8>) {
         self.send_output(id, more);
         if !self.traces.is_empty() {
@@ -350,7 +350,7 @@ impl<K: Kernel> Core<K> {
         if conn.sending || !conn.output.is_empty() {
             conn.output.append(more);
         }
-        // Before anything is sent, so that of a reply above the limit nothing is.
+        // Check first, so that no part of an oversized reply is sent.
         if conn.output_bytes() + more.len() > conn.output_bytes_max(&self.executor.settings) {
             more.clear();
             self.executor.metrics.closed_output_over_limit += 1;
@@ -400,7 +400,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Leaves to the machine what a socket did not take; the connection runs nothing until it has left, or until [`Core::let_ahead`] lets it.
+    /// Sends the remainder asynchronously. The connection stalls until that completes or [`Core::let_ahead`] resumes it.
     pub(crate) fn send_rest(&mut self, id: ConnId, rest: Vec<u8>, from: usize) {
         let now = self.now.monotonic;
         let Some(conn) = self.connection(id) else { return };
@@ -415,7 +415,7 @@ impl<K: Kernel> Core<K> {
         self.kernel.send_rest(id, rest, from);
     }
 
-    /// Closes a connection that has nothing more to do and was told so, by itself or by us.
+    /// Closes a connection that either side has ended, once all replies are sent.
     pub(crate) fn close_if_finished(&mut self, id: ConnId) {
         let Some(conn) = self.connection(id) else { return };
         let answered = !conn.sending && conn.output.is_empty() && conn.pending.is_empty();
@@ -443,7 +443,7 @@ impl<K: Kernel> Core<K> {
             && !conn.sending
             && let Some(tls) = &mut conn.tls
         {
-            // Without a last word a client cannot tell an end from a cut. Whether it hears it is not ours to know.
+            // Best-effort close_notify, so that the client can distinguish a close from truncation.
             let mut word = Vec::new();
             tls.close(&mut word);
             let _ = self.kernel.send(id, &word);
@@ -454,7 +454,7 @@ impl<K: Kernel> Core<K> {
         }
         self.shared.publish_clients(self.id, self.clients.count());
         self.account_client(id);
-        // Before its socket may be another's.
+        // Deregister before the descriptor can be reused.
         self.forget_blocked(id, true);
         self.kernel.close(id);
         self.monitors.remove(id, self.id, &self.shared);
@@ -464,8 +464,8 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Lets clients go on that have taken nothing of their replies for a while. Many write all of a long pipeline before they read the first
-    /// reply; were they not heard, both sides would wait for ever. Not more of them than there is memory for.
+    /// Resumes clients that have not read their replies for a while, within a memory budget. Many clients write a whole pipeline
+    /// before reading, and would otherwise deadlock.
     pub(crate) fn let_ahead(&mut self) {
         let share_bytes = self.executor.settings.memory_bytes_max / AHEAD_SHARE / u64::from(self.placement.core_count());
         let clients_max = (share_bytes as usize / (2 * AHEAD_BYTES_MAX)).max(AHEAD_CLIENTS_MIN);

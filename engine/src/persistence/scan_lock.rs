@@ -1,15 +1,15 @@
-//! Whose turn it is to walk a shard: one walk at a time, partition by partition, and whoever waits comes next.
+//! A fair lock for a shard's point-in-time scan. Snapshots and full syncs take turns, one partition at a time.
 
-/// Who walks shards.
+/// A user of the scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scanner {
-    /// A snapshot on its way into a file.
+    /// The snapshot writer.
     Snapshot,
-    /// Keys on their way to a replica.
+    /// A replica's full sync.
     Replica,
 }
 
-/// The one walk that a core's shard may have under way.
+/// Allows one scan of a shard at a time.
 #[derive(Debug, Default)]
 pub struct ScanLock {
     inside: Option<Scanner>,

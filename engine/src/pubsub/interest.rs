@@ -1,8 +1,7 @@
-//! Which cores somebody listens on: the words a publisher reads, so that no core is bothered with what nobody there hears.
+//! A shared bitmap of the cores that have subscribers, so that publishers can skip the rest.
 //!
-//! Channels share a bucket by their hash, and a bucket has one bit for each core. A bit that is set may mean another channel; one that
-//! is not set means nobody. A core changes its own bits only, and only when somebody is the first or the last to listen; between that
-//! the words stay in every core's cache, and reading them costs a publisher one look.
+//! Channels hash to buckets with one bit per core. False positives are possible, false negatives are not. A core changes only its
+//! own bits, and only for a bucket's first or last subscription, so the bitmap usually stays in every core's cache.
 
 use crate::mesh::slot_map::CoreId;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,12 +9,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Buckets that channels are spread over.
 pub(super) const BUCKET_COUNT: usize = 1 << 15;
 
-/// The bits of all cores.
+/// The subscriber bitmap of all cores.
 pub struct Interest {
     /// Words a bucket has: one for every 64 cores.
     words: usize,
     buckets: Box<[AtomicU64]>,
-    /// Cores that listen to patterns, and so to every channel.
+    /// Cores with pattern subscriptions, which may match any channel.
     patterns: Box<[AtomicU64]>,
 }
 

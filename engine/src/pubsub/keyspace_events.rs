@@ -1,8 +1,8 @@
-//! Keyspace notifications: what happened to keys, published on channels that are named after the key and after the event.
+//! Keyspace notifications.
 //!
-//! What a command did is named where it runs, by `shards::events`, and published behind its answer; where it runs for keys of several
-//! cores, when all of them have it. Like an answer, a notice leaves when what it tells of is as durable as its namespace wants. Nothing
-//! of this costs anything while `notify-keyspace-events` is empty.
+//! `shards::events` names the events where the command runs. They are published after its reply, and for a cross-shard command
+//! after all parts are applied. Like replies, they wait for the namespace's durability level. There is no cost while
+//! `notify-keyspace-events` is empty.
 
 use crate::exec::executor::Executor;
 use crate::pubsub::Publication;
@@ -14,7 +14,7 @@ use shards::events::{Classes, name_touches};
 use shards::wal::Lsn;
 use shards::wire::Args;
 
-/// What is to be told of keys.
+/// The enabled event classes and the pending events.
 #[derive(Debug, Default)]
 pub struct KeyspaceEvents {
     classes: Classes,

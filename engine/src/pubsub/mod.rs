@@ -1,15 +1,12 @@
-//! Publish and subscribe over all cores.
+//! Pub/sub delivery across cores. The commands are in [`crate::commands`].
 //!
-//! A client listens on the core where it is connected. What is published on any core is told to the listeners there at once, and
-//! travels over the lanes to the other cores where somebody may listen, as one allocation for all of them. Lanes keep their order, so
-//! every listener hears a publisher's messages once and in the order in which they were published; and a publisher is not heard before
-//! what it asked for earlier has happened (see [`Stalls::ORDER`](crate::net::connection::Stalls::ORDER)).
+//! Subscriptions live on the connection's core. A message is delivered locally at once, and sent as one shared allocation to the
+//! cores that may have subscribers. Mesh queues are FIFO, so a subscriber gets each publisher's messages once and in order. A
+//! publish waits for the client's earlier requests (see [`Stalls::ORDER`](crate::net::connection::Stalls::ORDER)).
 //!
-//! A message is written down once for each dialect and core, and then belongs to all who hear it. Nobody waits for a listener: one that
-//! does not read is closed at the limit of its class. Listeners are sent what they heard a few at a time, so that a message to thousands
-//! does not hold up everybody else's turn; who is told faster than that gets several messages in one send.
-//!
-//! Nothing here is a rule of a command: those are in `serve::pubsub`.
+//! A message is encoded once per protocol version and core. Slow subscribers block nobody; they are closed at their output limit.
+//! Each event-loop iteration flushes a limited number of subscribers, so that a large fan-out does not delay other clients.
+//! Messages that accumulate meanwhile are sent together.
 
 mod interest;
 pub mod keyspace_events;
@@ -41,28 +38,28 @@ use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Listeners that are sent something in one turn. A send is several microseconds, most of them in the machine.
+/// Subscribers flushed per iteration. A send takes several microseconds, mostly in the kernel.
 const LISTENERS_PER_TURN: usize = 64;
 
-/// Messages times listeners that one turn may tell before whoever publishes more waits for the next.
+/// Deliveries per iteration after which publishers wait for the next.
 const TOLD_PER_TURN_MAX: usize = 16 * 1024;
 
-/// Bytes of messages that may wait for room on the lane to one core. Only what nobody can be made to wait for gets so far: news of
-/// changed keys, and what scripts publish. More of it is dropped.
+/// The limit on messages queued for one congested core; more are dropped. Only sources without backpressure reach it: keyspace
+/// notifications and scripts.
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// One core's part of it.
+/// One core's pub/sub state.
 #[derive(Default)]
 pub(crate) struct Pubsub {
     audience: Subscriptions,
-    /// Clients that have been told something and not been sent it.
+    /// Subscribers with unsent messages.
     listeners: VecDeque<ConnId>,
-    /// Publishers that wait to know how many have heard them on other cores.
+    /// Publishers awaiting receiver counts from other cores.
     tallies: HashMap<ReplyHandle, ReceiverCount>,
-    /// Bytes of messages that somebody has still to be sent.
+    /// The total size of unsent messages.
     message_bytes: Arc<AtomicUsize>,
     told_in_turn: usize,
-    /// Where messages are put together for one send.
+    /// A buffer for coalescing messages.
     room: Vec<u8>,
     /// Messages that were dropped because a core did not keep up.
     dropped: u64,
@@ -73,7 +70,7 @@ struct ReceiverCount {
     heard: u64,
 }
 
-/// A message to a channel, as it travels.
+/// A published message, as sent between cores.
 #[derive(Debug)]
 pub struct Publication {
     is_shard: bool,
@@ -101,7 +98,7 @@ impl Publication {
     }
 }
 
-/// One message in the dialects of those who hear it, each written when it is first needed.
+/// A message, encoded lazily for each protocol version.
 struct EncodedMessage<'a> {
     words: &'a [&'a [u8]],
     total: &'a Arc<AtomicUsize>,
@@ -169,7 +166,7 @@ impl Pubsub {
         self.told_in_turn >= TOLD_PER_TURN_MAX
     }
 
-    /// Bytes of messages that somebody has still to be sent.
+    /// The total size of unsent messages.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.message_bytes.load(Ordering::Relaxed) + self.room.capacity()
     }

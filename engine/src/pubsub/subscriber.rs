@@ -1,20 +1,20 @@
-//! What one client listens to, and what it has been told and not yet sent.
+//! One client's subscriptions and unsent push messages.
 //!
-//! A message lies in memory once for all who hear it; a client that is slow holds no copy, only its place in line. Before a client's next
-//! requests are run, what it has heard is put into its output, so that answers and messages leave in the order in which they came to be.
+//! Subscribers share messages, so a slow client holds only references. Its queue is moved to its output before its next requests
+//! run, which keeps replies and messages in order.
 
 use super::subscriptions::{ChannelKind, Name};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Bytes that are put together for one send. A message larger than that travels alone.
+/// The limit for coalescing messages into one send. Larger messages are sent alone.
 const BURST_BYTES: usize = 64 * 1024;
 
-/// Bytes for one client or many, in one dialect.
+/// An encoded message, shared by its recipients.
 pub(crate) struct Message {
     bytes: Vec<u8>,
-    /// What all messages of this core take together.
+    /// The total size of this core's live messages.
     total: Arc<AtomicUsize>,
 }
 
@@ -36,7 +36,7 @@ impl Drop for Message {
     }
 }
 
-/// One client's subscriptions and what it waits to be sent.
+/// One client's subscriptions and message queue.
 #[derive(Default)]
 pub struct Subscriber {
     channels: BTreeSet<Name>,
@@ -44,7 +44,7 @@ pub struct Subscriber {
     shards: BTreeSet<Name>,
     told: VecDeque<Arc<Message>>,
     told_bytes: usize,
-    /// Its name is among those who are to be sent something.
+    /// The client is scheduled for a flush.
     pub(crate) is_queued: bool,
 }
 
@@ -129,9 +129,9 @@ impl Subscriber {
 
 /// Bytes for one send.
 pub(crate) enum Burst<'a> {
-    /// One message, which others may hear too.
+    /// One shared message.
     Shared(Arc<Message>),
-    /// Several, put together for this client.
+    /// Several messages, coalesced for this client.
     Own(&'a [u8]),
 }
 

@@ -1,7 +1,6 @@
-//! Who on one core listens to what.
+//! One core's subscription table.
 //!
-//! Names are kept once, however many listen. What other cores must know of it is told to [`Interest`] by the first and the last who
-//! listens in a bucket.
+//! Subscribers share one copy of each name. A bucket's first and last subscription update [`Interest`].
 
 use super::interest::{BUCKET_COUNT, Interest};
 use crate::mesh::slot_map::CoreId;
@@ -30,7 +29,7 @@ pub(crate) struct Subscriptions {
     channels: HashMap<Name, BTreeSet<ConnId>>,
     shards: HashMap<Name, BTreeSet<ConnId>>,
     patterns: BTreeMap<Name, BTreeSet<ConnId>>,
-    /// Channels of each bucket that somebody here listens to. Empty until somebody does.
+    /// The number of subscribed channels in each bucket. Allocated on first use.
     buckets: Vec<u32>,
 }
 

@@ -21,8 +21,8 @@ impl From<io::Error> for FatalError {
 impl fmt::Display for FatalError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            FatalError::Kernel(error) => write!(f, "waiting for the kernel failed: {error}"),
-            FatalError::Log(why) => write!(f, "the log cannot go on: {why}"),
+            FatalError::Kernel(error) => write!(f, "I/O polling failed: {error}"),
+            FatalError::Log(why) => write!(f, "fatal WAL error: {why}"),
         }
     }
 }

@@ -56,13 +56,13 @@ impl fmt::Display for ServerError {
             ServerError::Listen(error) => {
                 write!(f, "{error}")?;
                 if error.cause.kind() == io::ErrorKind::AddrInUse {
-                    write!(f, "\n  Another server listens there. Choose another port with --port, or stop the other server.")?;
+                    write!(f, "\n  The address is in use. Choose another port with --port, or stop the other server.")?;
                 }
                 Ok(())
             }
             ServerError::ListenAsNode(core, error) => {
-                write!(f, "{error}\n  This would be the port of core {} alone. ", core.0)?;
-                write!(f, "Choose where the cores' own ports begin with --cluster-port-first, or do without them with --cluster-ports off.")
+                write!(f, "{error}\n  This is the cluster port of core {}. ", core.0)?;
+                write!(f, "Move the per-core ports with --cluster-port-first, or disable them with --cluster-ports off.")
             }
             ServerError::Thread(error) => write!(f, "cannot start a thread: {error}"),
             ServerError::Note(error) => write!(f, "cannot read the file `following` in the directory: {error}"),
@@ -241,6 +241,6 @@ fn run_core<K: Kernel>(
 /// Pins this thread to a CPU. Some containers forbid this, which only costs performance.
 fn pin(cpu: usize) {
     if let Err(error) = netio::placement::pin_thread(&[cpu]) {
-        tracing::warn!(cpu, %error, "cannot pin a core's thread; the scheduler will move it about");
+        tracing::warn!(cpu, %error, "cannot pin a worker thread to its CPU; continuing unpinned");
     }
 }

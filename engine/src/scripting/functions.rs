@@ -1,8 +1,8 @@
-//! The node's libraries of functions, where they are changed: on the core that owns their partition.
+//! Changes to function libraries, serialized on the core that owns their partition.
 //!
-//! Every change comes here, one after the other. It is tried in a runtime that runs nothing else, then it is in this core's shard and
-//! log, and when the log says that no crash takes it back it is on the shelf that all cores share (see [`crate::scripting::host`]). From there
-//! each core takes the libraries that it runs. So nobody sees or calls a function that could be gone after a crash.
+//! A change is validated in a dedicated Lua VM and applied to the shard and WAL. Once committed, it is published to the shared
+//! script cache (see [`crate::scripting::host`]), from which each core loads it. Clients therefore never see a function before it
+//! is committed.
 
 use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::OUT_OF_MEMORY;
@@ -22,22 +22,22 @@ use shards::wire::Reply;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The core that keeps them: [`shards::LIBRARIES_AT`] is the first partition, and so the first core's, however many there are.
+/// The owner of the libraries. [`shards::LIBRARIES_AT`] is the first partition, which always belongs to core 0.
 pub(crate) const LIBRARIAN: CoreId = CoreId(0);
 
 /// The libraries that one edition changes: each name with its new source, or `None` if it was deleted.
 pub(crate) type Sources = Vec<(Box<[u8]>, Option<Arc<[u8]>>)>;
 
-/// What one core needs to change them.
+/// The owning core's state for changing libraries.
 #[derive(Default)]
 pub(crate) struct FunctionRegistry {
-    /// Made with the first library. It has what the shard has.
+    /// The validation VM, which mirrors the shard. Created on first use.
     runtime: Option<Runtime>,
     /// Counts the changes.
     edition: u64,
-    /// The newest entry about them.
+    /// The LSN of the last change.
     newest: Lsn,
-    /// Names of those that this version could not load: kept for one that can.
+    /// Libraries that this version cannot load. They are preserved for one that can.
     left_out: BTreeSet<Box<[u8]>>,
 }
 
@@ -53,10 +53,10 @@ impl FunctionRegistry {
     }
 }
 
-/// What all copies of all libraries may take of `maxmemory`: this part of it.
+/// All copies of all libraries may use `maxmemory / MEMORY_PART`.
 const MEMORY_PART: u64 = 4;
 
-/// A change that was asked for.
+/// A requested change.
 pub(crate) enum Change<'a> {
     Load { code: &'a [u8], replaces: bool },
     Delete { name: &'a [u8] },

@@ -1,8 +1,7 @@
-//! Scripts on this core: what they find when they call the server.
+//! The server interface that scripts call, and the script cache.
 //!
-//! A script's commands run on the shards that its transaction has at hand, see [`crate::txn::multi`]. Each is logged and told to replicas
-//! as if a client had sent it, all of them as one; so nobody has to run the script again. Its texts are on a shelf that all cores
-//! share: one that came to one core can be called by its digest on every other.
+//! A script's commands run on its transaction's shards (see [`crate::txn::multi`]). They are logged and propagated as one atomic
+//! group, so recovery and replicas never rerun the script. All cores share the cache, so `EVALSHA` works on any core.
 
 use crate::auth::Caller;
 use crate::auth::audit::events::record_script_call;
@@ -30,37 +29,37 @@ use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-/// How long a script runs before its core has a turn, in nanoseconds.
+/// How long a script runs before yielding to the event loop.
 const SLICE_NS: u64 = 5_000_000;
 
-/// The same in pulses of the runtime, for a clock that stands still.
+/// The time slice in VM hook calls, in case the clock does not advance.
 const SLICE_PULSES: u32 = 100;
 
-/// Texts that came with `EVAL` and are on the shelf; those of `SCRIPT LOAD` stay until `SCRIPT FLUSH`.
+/// Maximum cached `EVAL` scripts. Scripts from `SCRIPT LOAD` stay until `SCRIPT FLUSH`.
 const PASSING_TEXTS_MAX: usize = 500;
 
-/// Scripts that are known to reach for keys of other cores.
+/// Maximum scripts remembered as accessing undeclared keys on other shards.
 const ROAMERS_MAX: usize = 4096;
 
-/// Memory of one command of a script that is kept for the next.
+/// The largest request buffer kept between a script's commands.
 const REQUEST_BYTES_KEPT: usize = 64 * 1024;
 
-/// The texts of all scripts, for all cores. A core takes the lock when it meets a script for the first time.
+/// Script sources, shared by all cores. A core takes the lock only on its first use of a script.
 #[derive(Debug, Default)]
 pub struct ScriptCache {
     texts: Mutex<Texts>,
-    /// How often it was emptied.
+    /// The number of flushes.
     flushes: AtomicU64,
-    /// All libraries of functions, as far as no crash takes them back.
+    /// The committed function libraries.
     libraries: Mutex<SharedLibraries>,
-    /// Which edition of them that is, see [`crate::scripting::functions`].
+    /// The libraries' current edition; see [`crate::scripting::functions`].
     edition: AtomicU64,
 }
 
 #[derive(Debug, Default)]
 struct Texts {
     by_digest: HashMap<Digest, (Arc<[u8]>, bool)>,
-    /// Those that may go, the oldest first.
+    /// Evictable scripts, oldest first.
     passing: std::collections::VecDeque<Digest>,
 }
 
@@ -128,17 +127,17 @@ impl ScriptCache {
 /// One core's scripts.
 #[derive(Default)]
 pub(crate) struct LocalScripts {
-    /// Made with the first script.
+    /// The Lua VM, created on first use.
     runtime: Option<Runtime>,
-    /// How often the common shelf had been emptied when this core last looked.
+    /// The shared cache's flush count when last checked.
     flushes: u64,
     /// Which edition of the libraries this core has.
     edition: u64,
-    /// Scripts, by the argument that names them, that have reached for keys of other cores.
+    /// Scripts known to access undeclared keys on other shards.
     roamers: HashSet<Digest>,
     /// Used again for each command of a script.
     request: Option<Request>,
-    /// The last script ended with an error that was counted when the command failed that it comes from.
+    /// The last script's error was already counted for the command that raised it.
     error_is_counted: bool,
     /// `DEBUG SET-DISABLE-DENY-SCRIPTS`: scripts may call `DEBUG`.
     may_debug: bool,
@@ -197,26 +196,26 @@ fn digest_of_request(request: &Request) -> Digest {
     }
 }
 
-/// What a script has done so far.
+/// The state of a running script.
 #[derive(Debug, Default)]
 pub(crate) struct ScriptScope {
     /// The database that its commands work on, if a script is under way.
     db: Option<Db>,
-    /// What it says of itself.
+    /// The script's declared flags.
     flags: scripts::Flags,
-    /// The last error that one of its commands was answered, which is counted.
+    /// The last command error, which has already been counted.
     error: Vec<u8>,
     /// It has changed something, and cannot be killed any more.
     pub(crate) has_written: bool,
-    /// It is to end.
+    /// A kill was requested.
     pub(crate) is_killed: bool,
-    /// It reached for keys of other cores.
+    /// The script accessed undeclared keys on other shards.
     roams: bool,
-    /// What to put back then.
+    /// The undo log for that case.
     pub(crate) image: Image,
     /// The keys read so far, if the client tracks them.
     pub(crate) reads: Option<ScriptReads>,
-    /// What it has published, to be heard when it has come to its end.
+    /// Messages to publish when the script ends.
     said: Vec<Publication>,
 }
 
@@ -429,13 +428,13 @@ impl<K: Kernel> Core<K> {
     }
 }
 
-/// What can be called.
+/// A script or function to run.
 enum Named {
     Script(Script),
     Function(Function),
 }
 
-/// The server for a library that is being loaded: it can only be told something.
+/// The host while a library loads. It only supports logging.
 pub(crate) struct Listener;
 
 impl Host for Listener {
@@ -460,12 +459,12 @@ impl Host for Listener {
     }
 }
 
-/// The server, for one slice of one script.
+/// The host for one time slice of a script.
 struct ScriptHost<'a, K: Kernel> {
     core: &'a mut Core<K>,
-    /// Whose rights the script has; none if it may do everything.
+    /// The user for ACL checks; `None` if unrestricted.
     caller: Option<&'a Caller>,
-    /// The shards at hand; none if it is this core's own, in its place.
+    /// The transferred shards; empty when running directly on the local shard.
     loans: &'a mut Vec<(CoreId, Box<TransferredShard>)>,
     /// See [`crate::txn::multi::Transaction::node`].
     node: Option<CoreId>,

@@ -1,6 +1,6 @@
-//! When memory and the disk will be full, if they go on filling as they do.
+//! Forecasts when memory and the disk will be full at the current growth rate.
 //!
-//! A thread of its own looks now and then, because a core must not wait for a disk that does not answer. Whoever asks reads what it found.
+//! A background thread takes the samples, because a core must not block on an unresponsive disk.
 
 use crate::config::settings::Settings;
 use crate::shared_state::SharedState;
@@ -9,16 +9,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Between two looks.
+/// The sampling interval.
 const EVERY: Duration = Duration::from_secs(10);
-/// Looks that are remembered: an hour's.
+/// Samples retained: one hour.
 const LOOKS_MAX: usize = 360;
-/// With fewer nothing is foretold: two minutes' worth.
+/// Samples needed for a forecast: two minutes.
 const LOOKS_MIN: usize = 12;
-/// What is further away than 90 days is not foretold either.
+/// The forecast horizon: 90 days.
 const FULL_IN_S_MAX: f64 = 90.0 * 86_400.0;
 
-/// What was found, on the board. Growth in bytes a second, which may be negative.
+/// The latest estimates. Growth is in bytes per second and may be negative.
 #[derive(Debug, Default)]
 pub struct CapacityForecast {
     memory_growth: AtomicU64,
@@ -71,7 +71,7 @@ pub fn watch(board: Arc<SharedState>, settings: &Settings) -> std::io::Result<()
     Ok(())
 }
 
-/// The last hour of something that grows and shrinks: a line through it, so that neither a snapshot nor a burst decides alone.
+/// A linear fit over the last hour, so that one snapshot or burst does not dominate.
 #[derive(Debug, Default)]
 struct Trend(VecDeque<(f64, f64)>);
 

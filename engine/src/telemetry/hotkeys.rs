@@ -1,76 +1,76 @@
-//! Which keys of a core are asked for most, and which are largest.
+//! Per-core hot-key and big-key statistics.
 //!
-//! Seen by looking at one request in some dozens, and a few keys further ten times a second, never by going through all at once. What is kept
-//! is bounded; on the way of a request stands one subtraction.
+//! They come from request sampling and an incremental scan on each periodic tick. Memory use is bounded, and an unsampled request
+//! costs one subtraction.
 
 use shards::command::{Command, Flags, keys_of};
 use shards::shard::Cursor;
 use shards::wire::Args;
 use shards::{Db, Key, Shard};
 
-/// Keys that are kept of each kind.
+/// The number of hot keys, and of big keys, to retain.
 const KEYS_MAX: usize = 64;
-/// Bytes of a name that is kept. Longer ones are passed over.
+/// Longer key names are ignored.
 const NAME_BYTES_MAX: usize = 1024;
-/// Keys of one request that are looked at.
+/// Maximum keys sampled per request.
 const KEYS_PER_LOOK: usize = 8;
-/// So many bytes of a request count as one request more: what is large is seen when it is written.
+/// This many bytes count as one more request for sampling, so that large writes are likely to be seen.
 const REQUEST_BYTES: usize = 4096;
-/// What is left of a count after a second: about the last eight seconds are told.
+/// The decay factor per second, which gives a window of about eight seconds.
 const KEPT: f32 = 0.875;
-/// Counts that are forgotten.
+/// Counts below this are dropped.
 const COLD: f32 = 1.0;
-/// Keys that are passed in one [`KeyStats::stroll`]: ten thousand a second.
+/// Keys scanned per [`KeyStats::stroll`]: about ten thousand per second.
 const KEYS_PER_STROLL: usize = 1024;
 
-/// A key that is asked for often.
+/// A frequently accessed key.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HotKey {
-    /// Where it is.
+    /// The database.
     pub db: Db,
     /// Its name.
     pub key: Box<[u8]>,
-    /// Requests a second that read it, of about the last eight seconds. An estimate.
+    /// Estimated reads per second over about the last eight seconds.
     pub reads: f32,
-    /// The same for those that write.
+    /// Estimated writes per second.
     pub writes: f32,
 }
 
 /// A key that takes much memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BigKey {
-    /// Where it is.
+    /// The database.
     pub db: Db,
     /// Its name.
     pub key: Box<[u8]>,
-    /// Everything that goes when it goes.
+    /// The memory that deleting the key would free.
     pub bytes: usize,
-    /// As `TYPE` says it.
+    /// The name that `TYPE` returns.
     pub kind: &'static str,
 }
 
-/// What a core has seen of its keys.
+/// One core's key statistics.
 #[derive(Debug, Default)]
 pub struct KeyStats {
-    /// How much may pass before the next look.
+    /// The countdown to the next sample.
     left: u32,
-    /// One request in so many is looked at; 0 for none.
+    /// The sampling interval in requests; 0 disables sampling.
     every: u32,
-    /// Its keys are remembered: else it is only looked at to be traced.
+    /// Whether samples update the key statistics, or only drive tracing.
     remembers: bool,
     chance: u32,
     hot: Vec<HotKey>,
     judged: Judged,
     big: Vec<Weighed>,
-    /// What must be exceeded to come among the largest: nothing as long as there is room.
+    /// The size needed to enter the big-key list; zero until the list is full.
     big_bytes_least: usize,
-    /// Which of the largest is weighed again next.
+    /// The next big key to measure again.
     big_next: usize,
-    /// Where the stroll goes on.
+    /// The scan cursor.
     place: (Db, Cursor),
 }
 
-/// A large key, by what its value has. Its memory is told when somebody asks: of a large collection that takes longer.
+/// A big key, ranked by value size. Its memory use is computed on demand, since that is slower for large collections.
 #[derive(Debug)]
 struct Weighed {
     db: Db,
@@ -78,11 +78,11 @@ struct Weighed {
     value_bytes: usize,
 }
 
-/// What hot keys are found and judged by, in the order of their names. Apart from those, so that all are gone through in a few steps.
+/// The hot keys' hashes and weights, in arrays parallel to the key list for fast searching.
 #[derive(Debug)]
 struct Judged {
     hashes: [u32; KEYS_MAX],
-    /// Requests of each, and of the key whose place it took.
+    /// Each key's request count, including that of the key it replaced.
     weights: [f32; KEYS_MAX],
 }
 

@@ -1,22 +1,22 @@
-//! Slow moments, for `LATENCY`: by kind of event, the worst of each second that was over the threshold.
+//! The latency monitor: the worst spike above the threshold, per event kind and second.
 //!
-//! Bounded: few kinds of event, and [`SAMPLES_MAX`] seconds of each.
+//! Each kind retains [`SAMPLES_MAX`] samples.
 
 use std::collections::VecDeque;
 
-/// Seconds kept of one kind of event, as in Redis.
+/// Samples retained per event kind, as in Redis.
 pub const SAMPLES_MAX: usize = 160;
 
-/// What was slow.
+/// The kind of latency event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LatencyEventKind {
-    /// A command that may take time.
+    /// A command without the `FAST` flag.
     Command,
     /// A command of constant or logarithmic cost.
     FastCommand,
-    /// Removing what was due.
+    /// Active expiry.
     ExpireCycle,
-    /// Making room for a write.
+    /// Eviction before a write.
     EvictionCycle,
 }
 
@@ -32,23 +32,23 @@ impl LatencyEventKind {
     }
 }
 
-/// One second in which something was slow.
+/// One second with a latency spike.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {
     /// Seconds since 1970.
     pub at_s: u64,
-    /// The worst of that second.
+    /// The highest latency in that second.
     pub ms: u64,
 }
 
-/// What is known of one kind of event.
+/// The history of one event kind.
 #[derive(Clone, Debug)]
 pub struct Event {
-    /// What was slow.
+    /// The kind of latency event.
     pub moment: LatencyEventKind,
     /// The newest last.
     pub samples: VecDeque<Sample>,
-    /// The worst ever.
+    /// The all-time maximum.
     pub ms_max: u64,
 }
 
@@ -63,7 +63,7 @@ impl Event {
     }
 }
 
-/// The slow moments of one core.
+/// One core's latency events.
 #[derive(Debug)]
 pub struct LatencyMonitor {
     threshold_ns: u64,

@@ -1,4 +1,4 @@
-//! What a core counts. Written by that core only, read by asking it; nothing here is shared.
+//! Per-core counters and histograms. They are not shared; other cores read them through scatter-gather.
 
 use shards::Db;
 use shards::command::COMMAND_COUNT;
@@ -94,20 +94,20 @@ impl CommandCount {
     }
 }
 
-/// Everything a core counts.
+/// One core's metrics.
 #[derive(Clone, Debug)]
 pub struct Metrics {
     /// By command number.
     pub commands: Vec<CommandCount>,
     /// Commands run for clients of this core.
     pub commands_total: u64,
-    /// The same by database; those that were never asked may be missing.
+    /// Commands by database. Unused databases may be absent.
     pub commands_by_db: Vec<u64>,
     /// Commands of this core's clients that ran on another core.
     pub hops: u64,
-    /// Commands on keys of several cores.
+    /// Cross-shard operations.
     pub joints: u64,
-    /// Of those, how often a key was busy and the cores were asked one after the other.
+    /// Cross-shard operations that fell back to ordered locking.
     pub joints_ordered: u64,
     /// Connections accepted.
     pub connections_total: u64,
@@ -121,7 +121,7 @@ pub struct Metrics {
     pub bytes_in: u64,
     /// Bytes sent.
     pub bytes_out: u64,
-    /// Error replies, by their first word; bounded, see [`Metrics::count_error`].
+    /// Error replies by prefix. Bounded; see [`Metrics::count_error`].
     pub errors: Vec<(Vec<u8>, u64)>,
     /// Error replies.
     pub errors_total: u64,
@@ -133,33 +133,33 @@ pub struct Metrics {
     pub closed_input_over_limit: u64,
     /// Clients closed because their output grew over its limit.
     pub closed_output_over_limit: u64,
-    /// Clients closed because all together held too much.
+    /// Clients evicted by `maxmemory-clients`.
     pub closed_for_memory: u64,
     /// Times a client was paused because it did not read.
     pub pauses: u64,
-    /// Requests pushed back because a lane was full.
+    /// Requests delayed by mesh backpressure.
     pub lane_pushbacks: u64,
     /// Failed logins.
     pub auth_failures: u64,
-    /// Requests refused because their user may not run the command …
+    /// ACL denials for a command.
     pub denied_commands: u64,
-    /// … not on that database …
+    /// ACL denials for a database.
     pub denied_databases: u64,
-    /// … not on that key …
+    /// ACL denials for a key.
     pub denied_keys: u64,
-    /// … or not on that channel.
+    /// ACL denials for a channel.
     pub denied_channels: u64,
-    /// How long what clients sent was in line before the first of it ran.
+    /// The time from receiving input to executing its first request.
     pub queue: Latency,
-    /// How long requests from other cores were on their lane.
+    /// The time that forwarded requests spent in mesh queues.
     pub lane: Latency,
-    /// Turns.
+    /// Event-loop iterations.
     pub turns: u64,
-    /// Nanoseconds spent working, sleep and fruitless looking excluded: the core's true utilisation.
+    /// Time spent working, excluding sleep and idle polling.
     pub busy_ns: u64,
-    /// The longest turn.
+    /// The longest iteration.
     pub turn_ns_max: u64,
-    /// Records the wheel has not come to yet.
+    /// Expired records not yet removed.
     pub wheel_backlog: u64,
     /// Commands per second in the last samples of 100 ms.
     pub rate: Rate,
@@ -171,7 +171,7 @@ pub struct Metrics {
     pub rate_busy: Rate,
 }
 
-/// The errors that are counted by name. A client that makes up names cannot make this grow.
+/// Maximum distinct error prefixes, so that clients cannot grow the table without bound.
 const ERROR_NAMES_MAX: usize = 64;
 
 impl Default for Metrics {

@@ -15,7 +15,7 @@ use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use std::io::Write;
 use std::sync::Arc;
 
-/// What one core shows the others in one turn.
+/// The limit on one core's feed per event-loop iteration.
 const FEED_BYTES_MAX: usize = 1024 * 1024;
 
 /// One core's monitor connections and outgoing feed.

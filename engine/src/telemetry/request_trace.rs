@@ -1,7 +1,7 @@
-//! Where the time of single requests went: of those that were slow, and of those that are traced.
+//! Per-stage timing of slow and traced requests.
 //!
-//! A request is noticed when it has run. From there its reply is followed until the socket has it, on the core whose client waits for it;
-//! another core that ran it sends what it knows behind the answer. All others cost one look at whether there is anything to follow.
+//! A trace starts after execution, and the connection's core tracks the reply until it is sent. For a forwarded request, the
+//! executing core sends its sample after the response. Untraced requests cost one check.
 
 use crate::exec::context::WorkerContext;
 use crate::exec::executor::first_word_of_error;
@@ -13,30 +13,30 @@ use netio::{ConnId, Kernel};
 use shards::Db;
 use shards::wal::Lsn;
 
-/// Requests that one core follows at a time. Of more only is known how long they ran.
+/// Maximum active traces per core. Beyond it, only execution time is recorded.
 const UNDER_WAY_MAX: usize = 256;
-/// Traces that wait to be asked for.
+/// Maximum finished traces awaiting collection.
 const FINISHED_MAX: usize = 1024;
 
-/// Where the time of one request went, in nanoseconds.
+/// One request's time per stage, in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Times {
-    /// Reading it, and all that came in the same turn: nothing runs before that is done.
+    /// Parsing the whole batch, which precedes any execution.
     pub parse_ns: u64,
-    /// In line before it ran, or left for another core.
+    /// Waiting to be executed or forwarded.
     pub queue_ns: u64,
-    /// On the way to another core, in line there, and back.
+    /// The round trip to another core, including queueing there.
     pub hop_ns: u64,
-    /// Running.
+    /// Execution.
     pub apply_ns: u64,
-    /// Until the log had on the disk what its reply tells of.
+    /// Waiting for the WAL commit.
     pub sync_ns: u64,
-    /// Behind the replies before it, until the socket had it.
+    /// Waiting for earlier replies and the socket.
     pub send_ns: u64,
 }
 
 impl Times {
-    /// Names of the parts, in the order in which they happen.
+    /// The stage names, in order.
     pub const NAMES: [&'static str; 6] = ["parse", "queue", "hop", "apply", "sync", "send"];
 
     /// The parts, in that order.
@@ -50,42 +50,42 @@ impl Times {
     }
 }
 
-/// When something arrived, and how long it took to read what arrived with it.
+/// A batch's arrival and parse time.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Arrival {
-    /// When the turn began in which it came.
+    /// The start of the iteration that received it.
     pub came_ns: u64,
-    /// Reading all that came then.
+    /// The time spent parsing the batch.
     pub parse_ns: u64,
 }
 
 /// When requests left for another core.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Departure {
-    /// Of the turn's requests.
+    /// When the requests arrived.
     pub arrival: Arrival,
-    /// When the lane had them.
+    /// When they were put on the mesh queue.
     pub sent_ns: u64,
 }
 
-/// A request that is to be followed, as the core knows it that ran it.
+/// The executing core's measurements of a slow or traced request.
 #[derive(Clone, Debug, Default)]
 pub struct TraceSample {
     /// Where it is in the slow log.
     pub slow: Option<SlowlogRef>,
-    /// It is to be told as a trace.
+    /// Whether to export a trace.
     pub is_traced: bool,
     /// The command's number.
     pub command: u16,
     /// Its database.
     pub db: Db,
-    /// The first word of the error that it was answered with.
+    /// The error prefix, if the request failed.
     pub error: Option<Box<str>>,
-    /// What is known so far.
+    /// The stages measured so far.
     pub times: Times,
-    /// When it had run.
+    /// When execution ended.
     pub ended_ns: u64,
-    /// Its answer waits for the log of that core.
+    /// The reply awaits a commit on the executing core.
     pub is_syncing: bool,
 }
 
@@ -108,10 +108,10 @@ impl TraceSample {
     }
 }
 
-/// Which requests are traced that nobody has asked to trace.
+/// Samples requests for tracing.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Tracer {
-    /// One in so many; 0 for none.
+    /// The sampling interval in requests; 0 disables sampling.
     pub every: u32,
     passed: u32,
 }
@@ -128,10 +128,10 @@ impl Tracer {
     }
 }
 
-/// A request that has been answered.
+/// A finished trace.
 #[derive(Clone, Debug)]
 pub struct Trace {
-    /// Who asked, in the words of W3C's `traceparent`; empty if this is where it begins.
+    /// The caller's W3C `traceparent`; empty for a root span.
     pub parent: Box<str>,
     /// See [`TraceSample`].
     pub command: u16,
@@ -139,20 +139,20 @@ pub struct Trace {
     pub db: Db,
     /// See [`TraceSample`].
     pub error: Option<Box<str>>,
-    /// The core whose client it was.
+    /// The connection's core.
     pub core: CoreId,
-    /// When it came, in nanoseconds since 1970.
+    /// The arrival time in Unix nanoseconds.
     pub came_unix_ns: u64,
-    /// Where its time went.
+    /// The time per stage.
     pub times: Times,
 }
 
-/// What is written into a slow log when it is known.
+/// Data added to a slow log entry after its reply is sent.
 #[derive(Clone, Debug)]
 pub struct TraceCompletion {
-    /// The request's number there.
+    /// The entry's ID.
     pub slow: u64,
-    /// Where its time went.
+    /// The time per stage.
     pub times: Times,
     /// The client's address.
     pub client_addr: String,
@@ -165,7 +165,7 @@ struct ActiveTrace {
     /// Its reply's number, if it was queued behind others.
     place: Option<u32>,
     stage: Stage,
-    /// Since when.
+    /// When the current stage began.
     since_ns: u64,
     parent: Box<str>,
     noticed: TraceSample,
@@ -173,15 +173,15 @@ struct ActiveTrace {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Other cores have a part in it.
+    /// Waiting for other cores.
     Away,
-    /// This core's log has not got it.
+    /// Waiting for this core's WAL.
     Syncing(Lsn),
-    /// Its reply is on its way to the socket.
+    /// Waiting to be sent.
     Sending,
 }
 
-/// The requests that a core follows.
+/// One core's active and finished traces.
 #[derive(Default)]
 pub(crate) struct ActiveTraces {
     under_way: Vec<ActiveTrace>,

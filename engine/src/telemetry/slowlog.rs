@@ -1,4 +1,4 @@
-//! The last requests that took long, for `SLOWLOG`. Bounded in entries and in bytes per entry.
+//! The slow log. The number and size of entries are bounded.
 
 use crate::mesh::slot_map::CoreId;
 use crate::telemetry::request_trace::{Times, TraceCompletion};
@@ -22,7 +22,7 @@ pub struct SlowRequest {
     pub ns: u64,
     /// Its arguments, shortened.
     pub args: Vec<Vec<u8>>,
-    /// Where the time went from its arrival to its reply. More than how long it ran is known a little later, and not for every request.
+    /// The time per stage. Stages other than execution are added later, and not for every request.
     pub times: Times,
     /// The client's address, empty until its reply has been sent when the request came from another core.
     pub client_addr: String,
@@ -30,12 +30,12 @@ pub struct SlowRequest {
     pub client_name: String,
 }
 
-/// Where a slow request is kept, for whoever learns more about it.
+/// Identifies a slow log entry for later completion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlowlogRef {
-    /// Whose log it is in.
+    /// The core that has the entry.
     pub core: CoreId,
-    /// Its number there.
+    /// The entry's ID.
     pub id: u64,
 }
 
@@ -46,7 +46,7 @@ pub struct Slowlog {
     requests: VecDeque<SlowRequest>,
     entries_max: usize,
     slower_than_ns: u64,
-    /// The next number. All cores count together, because nothing else orders what they note within one moment.
+    /// The next ID. Shared by all cores, so that entries with equal timestamps are ordered.
     id_next: Arc<AtomicU64>,
 }
 

@@ -12,37 +12,37 @@ use crate::txn::locks::Work;
 use netio::{Kernel, MonotonicNs};
 use shards::wal::{Lsn, PartMode};
 
-/// Lines, as one core knows them.
+/// One core's barrier state.
 #[derive(Default)]
 pub(crate) struct Barriers {
-    /// The last that this core has drawn, and the last that is safe.
+    /// The last barrier placed on this core, and the last one completed.
     drawn: u64,
     safe: u64,
-    /// One is about to be drawn: no work begins that would cross it.
+    /// A barrier is about to be placed, so no cross-shard write may start.
     paused: bool,
-    /// This core has nothing under way that would.
+    /// This core is committing no cross-shard write.
     quiet: bool,
-    /// How far the log must be durable before this core says so of the line it has drawn.
+    /// The LSN that must be synced before this core reports the barrier as durable.
     mark: Option<Lsn>,
-    /// Core 0 was asked for one.
+    /// A barrier was requested from core 0.
     asked: bool,
-    /// Commands of this core whose parts are being made, and would be cut.
+    /// This core's cross-shard writes being committed that recovery could truncate.
     settling: usize,
-    /// Their work, where it waits for the line. No more than there are commands over several cores.
+    /// Work deferred until the barrier is placed. At most one entry per operation.
     deferred: Vec<(u64, Vec<Work>)>,
-    /// The line that makes safe all that this core's commands have done.
+    /// The barrier that commits all of this core's cross-shard writes.
     needed: u64,
-    /// Replies that wait for a line. One for a connection at most.
+    /// Replies waiting for a barrier. At most one per connection.
     behind: Vec<(u64, ReplyHandle, End)>,
-    /// Core 0's: the line that is not safe yet.
+    /// The barrier in progress. Core 0 only.
     drawing: Option<BarrierRound>,
 }
 
-/// A line on its way, at core 0.
+/// Core 0's state for a barrier in progress.
 #[derive(Clone, Copy)]
 struct BarrierRound {
     number: u64,
-    /// Cores that have nothing under way, and then those that are durable up to it.
+    /// The numbers of cores that have reported `Quiet` and `Durable`.
     quiet: u16,
     durable: u16,
 }

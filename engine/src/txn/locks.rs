@@ -1,17 +1,16 @@
-//! Keys held together for a command on several cores, so that nobody sees it half done.
+//! Key locks that make cross-shard commands atomic.
 //!
-//! A command whose keys live on several cores takes a hold on its keys on every core before it changes any. First it
-//! asks all cores at once and none waits; if one refuses, it lets go and asks core after core in ascending order, and then
-//! each waits until its keys are free. Whoever waits holds only keys of lower cores, so a circle is impossible.
-//! While a key is held, other requests for it wait here, in order.
+//! A command locks all its keys before changing any. It first tries all cores at once without waiting. On a conflict it releases
+//! its locks and reacquires them in ascending core order, waiting at each. This order prevents deadlock. Requests for a locked
+//! key wait in FIFO order.
 //!
-//! A command on everything (`FLUSHALL`, `FLUSHDB`, `SWAPDB`) holds every core whole, by the same two steps. Where keys are held
-//! already, its second step claims the core first: no further hold is given, requests go on, and it is granted when the last key
-//! is let go. So it is not starved, and whoever it waits for waits for higher cores only.
+//! `FLUSHALL`, `FLUSHDB` and `SWAPDB` lock whole shards in the same two phases. If keys are locked, the second phase first claims
+//! the shard: requests continue, no new lock is granted, and the claim succeeds when the last key is released. It cannot starve,
+//! and the holders it waits for only wait for higher cores.
 //!
-//! A core never waits for anything else while it holds, and a hold always ends with one [`Commit`]. Where the work is logged as
-//! parts on several cores, keys stay held after it until every part is durable, and a release ends the hold: a crash that leaves
-//! only some of the parts takes all of them back, and nobody may have seen one.
+//! A lock holder waits for nothing else, and always finishes with one [`Commit`]. If the write is logged on several cores, the
+//! keys stay locked until all parts are durable and a release arrives: recovery discards an incomplete write, so no client may
+//! have seen it.
 
 use crate::mesh::message::{ForwardedRequest, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
@@ -25,44 +24,44 @@ use shards::wire::{Proto, Span};
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
 
-/// One command on several cores: who coordinates it, and its number there.
+/// Identifies a cross-shard operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TxnId {
-    /// The core where the command arrived.
+    /// The coordinating core.
     pub core: CoreId,
-    /// Counted by that core.
+    /// A sequence number on that core.
     pub number: u64,
 }
 
-/// Asks a core to hold keys.
+/// Requests locks on one core.
 #[derive(Clone, Debug)]
 pub struct LockRequest {
-    /// For whom.
+    /// The operation.
     pub joint: TxnId,
-    /// What to hold.
+    /// What to lock.
     pub extent: LockScope,
-    /// Wait until they are free, or refuse at once.
+    /// Wait on a conflict instead of failing.
     pub wait: bool,
-    /// Make room for a write first, refuse if there is none.
+    /// Evict keys if needed, and fail if memory is exhausted.
     pub room: bool,
-    /// Refuse if a namespace has no room for what may be made of the keys.
+    /// Fail if the write could exceed a namespace quota.
     pub adds: bool,
-    /// Refuse if the log has no room for a write.
+    /// Fail if the WAL's disk is full.
     pub write: bool,
-    /// Wait even for a script that takes long: its client waits for keys, and would wait for as long as it takes.
+    /// Wait even for a busy script, because the command is a blocking one.
     pub patient: bool,
-    /// What to answer with the grant.
+    /// The data to return with the grant.
     pub look: ReadKind,
-    /// The entry's clock, the same on every core of one command.
+    /// The operation's timestamp, the same on all cores.
     pub now: u64,
 }
 
-/// What is held of a core.
+/// The scope of a lock.
 #[derive(Clone, Debug)]
 pub enum LockScope {
     /// These keys, without repeats.
     Keys(Vec<DbKey>),
-    /// Every key of every database, those that are not there included.
+    /// The whole shard, including keys that do not exist.
     Whole,
 }
 
@@ -76,7 +75,7 @@ impl LockScope {
     }
 }
 
-/// What a grant brings along.
+/// The data to return with a grant.
 #[derive(Clone, Debug)]
 pub enum ReadKind {
     /// Nothing.
@@ -85,9 +84,9 @@ pub enum ReadKind {
     Reply(Request),
     /// The records of these keys, in the command's order.
     Records(Vec<(Db, Box<[u8]>)>),
-    /// Which of these keys are there.
+    /// Which of these keys exist.
     Presence(Vec<DbKey>),
-    /// The core's shard, unless a key that this transaction watches is not as it was.
+    /// The shard itself, unless a key watched by the transaction has changed.
     Loan(Transaction),
 }
 
@@ -98,7 +97,7 @@ pub struct Request {
     pub command: u16,
     /// The connection's database.
     pub db: Db,
-    /// Its dialect.
+    /// The protocol version.
     pub proto: Proto,
     /// It asked for `CLIENT NO-TOUCH`.
     pub no_touch: bool,
@@ -125,37 +124,37 @@ impl Request {
     }
 }
 
-/// What became of a [`LockRequest`].
+/// The response to a [`LockRequest`].
 #[derive(Debug)]
 pub struct LockReply {
-    /// For whom.
+    /// The operation.
     pub joint: TxnId,
-    /// Who answers.
+    /// The responding core.
     pub core: CoreId,
     /// The answer.
     pub outcome: LockOutcome,
 }
 
-/// The answer to a [`LockRequest`].
+/// The result of a [`LockRequest`]. Only `Granted` leaves anything locked.
 #[derive(Debug)]
 pub enum LockOutcome {
-    /// The keys are held; with what was asked for.
+    /// The locks were acquired; includes the requested data.
     Granted(KeyView),
-    /// A key is held by somebody else, and waiting was not wanted. Nothing is held.
+    /// There was a conflict, and the request did not allow waiting.
     Busy,
-    /// There is no room for a write. Nothing is held.
+    /// A memory limit or quota rejects the write.
     NoRoom(&'static [u8]),
-    /// The log's disk has none. Nothing is held.
+    /// The WAL's disk is full.
     NoDisk,
-    /// A key that was to be brought elsewhere is too long for that. Nothing is held.
+    /// A value is too large to copy between shards.
     TooLong,
-    /// A watched key is not as it was. Nothing is held.
+    /// A watched key changed.
     Changed,
-    /// A script has the core's shard, and takes long. Nothing is held.
+    /// A long-running script is using the shard.
     InScript,
 }
 
-/// What [`ReadKind`] saw.
+/// The data requested by a [`ReadKind`].
 #[derive(Debug)]
 pub enum KeyView {
     /// Nothing was asked for.
@@ -164,35 +163,35 @@ pub enum KeyView {
     Reply(Vec<u8>),
     /// Records, `None` where there is no such key.
     Records(Vec<Option<Vec<u8>>>),
-    /// Whether each key is there.
+    /// Whether each key exists.
     Presence(Vec<bool>),
     /// The core's shard.
     Loan(Box<TransferredShard>),
 }
 
-/// Ends a hold.
+/// Executes a participant's work and ends its lock.
 #[derive(Debug)]
 pub struct Commit {
-    /// Whose.
+    /// The operation.
     pub joint: TxnId,
-    /// What to do before letting go.
+    /// The work to do before unlocking.
     pub work: Work,
-    /// How many cores have a part of it.
+    /// The number of participants.
     pub cores: usize,
-    /// Set if the log must keep what is done together with what other cores do.
+    /// Set if the WAL entry must be atomic with those of other cores.
     pub part: Option<PartTag>,
-    /// The entry's clock.
+    /// The operation's timestamp.
     pub now: u64,
-    /// The core's shard, if it was lent.
+    /// The participant's shard, if it was transferred.
     pub loan: Option<Box<TransferredShard>>,
-    /// Keys of this core of which a client keeps copies, as they are now.
+    /// Keys to add to the participant's tracking table.
     pub read: Option<KeysRead>,
 }
 
 /// A key of a database.
 pub type DbKey = (Db, Box<[u8]>);
 
-/// A key and the record that it has, or gets.
+/// A key with its current or new record.
 #[derive(Clone, Debug)]
 pub struct Replacement {
     /// Its database.
@@ -201,41 +200,41 @@ pub struct Replacement {
     pub key: Box<[u8]>,
     /// `None` if it is not there, or is to be removed.
     pub record: Option<Vec<u8>>,
-    /// What clients read of it is as it was: only the groups of a stream have changed.
+    /// Only a stream's consumer groups changed, not the value that clients read.
     pub is_kept: bool,
 }
 
-/// What to do before letting go.
+/// The work to do before unlocking.
 #[derive(Clone, Debug)]
 pub enum Work {
     /// Nothing. No answer is sent.
     Nothing,
     /// Run this request and answer with its reply.
     Run(Request),
-    /// Put these records.
+    /// Store these records.
     Store(Vec<Replacement>),
 }
 
-/// Who waits for a key, or for all.
+/// A request waiting for a lock.
 pub enum Waiter {
     /// A request of one of this core's own connections.
     Own(ReplyHandle, u32, shards::Slot, Request),
     /// A request of another core's connection.
     Ask(CoreId, ForwardedRequest, Request),
-    /// A hold of another command.
+    /// Another operation's lock request.
     Hold(Box<LockRequest>),
 }
 
-/// What is held of one core.
+/// One core's lock table.
 #[derive(Default)]
 pub struct KeyLocks {
     keys: HashMap<DbKey, Queue>,
-    /// The command that holds the core whole, or will.
+    /// The holder or claimant of the whole-shard lock.
     whole: Option<Whole>,
     joints: HashMap<TxnId, Vec<DbKey>>,
     waiters: usize,
-    /// Connections of other cores whose request waits: how many do, and for which key. Their later requests wait behind it, or a
-    /// request on several keys would be overtaken by one on those that nobody holds.
+    /// For each remote connection with waiting requests: their count and the awaited key. Its later requests queue there too, or
+    /// they could overtake a multi-key request on its unlocked keys.
     asking: HashMap<(CoreId, ConnId), (usize, DbKey)>,
 }
 
@@ -247,18 +246,18 @@ struct Queue {
 struct Whole {
     owner: TxnId,
     waiting: VecDeque<Waiter>,
-    /// Not granted before the last key is let go.
+    /// The claim, to be granted when the last key lock is released.
     draining: Option<Box<LockRequest>>,
 }
 
-/// In whose way a hold is.
+/// The conflict that prevents a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Busy {
-    /// Somebody holds this key.
+    /// This key is locked.
     Key(DbKey),
-    /// Somebody holds the core whole, or has claimed it.
+    /// The whole shard is locked or claimed.
     Whole,
-    /// The core is wanted whole, and keys are held.
+    /// A whole-shard lock was requested while keys are locked.
     Keys,
 }
 

@@ -1,7 +1,7 @@
-//! A shard that is nobody's: where a command runs whose keys live on several cores.
+//! A temporary shard for executing cross-shard commands.
 //!
-//! The records are brought here, the command's own handler runs as anywhere else, and what it changed is told. Slow and always
-//! right: every command on keys can be run so.
+//! The records are copied in, the normal handler runs, and the changes are returned. This is slow, but works for any command on
+//! keys.
 
 use crate::exec::executor::{Executor, Job};
 use crate::txn::locks::{Replacement, Request};
@@ -13,7 +13,7 @@ use shards::wire::Args;
 use shards::{Db, Key, KeySeed, Shard, ShardConfig};
 use std::collections::HashMap;
 
-/// Made when it is first needed, kept between uses. Empty then.
+/// Created on first use, and kept empty between uses.
 #[derive(Default)]
 pub(crate) struct ScratchShard(Option<Shard>);
 

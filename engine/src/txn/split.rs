@@ -1,4 +1,4 @@
-//! A command whose keys live on several cores, cut up: which keys are whose, what each core is asked, and one reply out of theirs.
+//! Splits a cross-shard command into per-shard requests and merges their replies.
 
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::txn::locks::{DbKey, Request};
@@ -9,11 +9,11 @@ use shards::{Db, EntryId};
 use std::collections::HashSet;
 use std::hash::Hash;
 
-/// What one core has of a command.
+/// One shard's part of a command.
 #[derive(Clone, Debug)]
 pub(crate) struct Portion {
     pub(crate) core: CoreId,
-    /// The keys, without repeats; none if the command is on everything.
+    /// The distinct keys; empty for a whole-keyspace command.
     pub(crate) keys: Vec<DbKey>,
     /// Their positions among the command's keys, repeats included.
     positions: Vec<usize>,

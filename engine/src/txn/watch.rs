@@ -1,7 +1,7 @@
-//! Keys that clients watch: whether each is still as it was, which is what `EXEC` asks.
+//! Change detection for `WATCH`.
 //!
-//! The core that owns a key counts who watches it and remembers when it was last touched. A client keeps what it was told of each, and
-//! sends that along with its transaction, to be compared where and when the transaction runs.
+//! A key's owner keeps its watcher count and version. The connection stores the version it saw and sends it with the transaction,
+//! which compares the two when it runs.
 
 use crate::txn::locks::{DbKey, TxnId};
 use shards::Shard;
@@ -12,27 +12,27 @@ use std::collections::HashMap;
 #[derive(Debug, Default)]
 pub(crate) struct Watches {
     keys: HashMap<DbKey, Watch>,
-    /// Touches of watched keys so far.
+    /// The number of modifications to watched keys; the source of versions.
     touches: u64,
 }
 
 #[derive(Debug)]
 struct Watch {
-    /// How many times it is watched. The key is forgotten with the last.
+    /// The number of watchers. The entry is removed at zero.
     watchers: u32,
-    /// The number of its last touch.
+    /// The key's version.
     touched: u64,
     exists: bool,
 }
 
-/// What a client knows of a key that it watches.
+/// A key's state when it was watched.
 #[derive(Clone, Debug)]
 pub struct Watched {
-    /// Which.
+    /// The key.
     pub key: DbKey,
     touched: u64,
     existed: bool,
-    /// The hold that keeps it as it is for as long as it is watched.
+    /// A lock held for as long as the key is watched.
     pub(crate) hold: Option<TxnId>,
 }
 

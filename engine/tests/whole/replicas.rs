@@ -437,7 +437,7 @@ fn a_replica_goes_on_where_it_was_as_long_as_that_is_kept() {
         let mut replica = Replica::follow(&mut world, &mut client, |_| {});
         replica.catch_up(&mut world, &mut client);
         for (line, refusal) in [
-            ("FAILOVER", "-ERR this server cannot follow the replica that takes over"),
+            ("FAILOVER", "-ERR coordinated failover is not supported"),
             ("FAILOVER TO 10.1.1.1 7", "-ERR FAILOVER target HOST and PORT is not a replica."),
             ("FAILOVER FORCE", "-ERR FAILOVER with force option requires both a timeout and target HOST and IP."),
         ] {

@@ -613,7 +613,7 @@ fn words_about_the_server() {
         a> REPLICAOF host port
         = -ERR Invalid master port
         a> BGSAVE
-        = -ERR nothing can be saved: …
+        = -ERR cannot save without a data directory …
         a> SHUTDOWN ABORT
         = -ERR No shutdown in progress.
         a> SHUTDOWN SAVE NOSAVE
@@ -647,7 +647,7 @@ fn words_about_the_server() {
         a> LATENCY LATEST
         = []
         a> MEMORY DOCTOR
-        = "Nothing is odd about the memory in use.\n"
+        = "No memory problems detected.\n"
         a> MEMORY PURGE
         = +OK
         a> DEBUG SLEEP 0
@@ -799,7 +799,7 @@ fn cores_show_themselves_as_cluster_nodes() {
         b@0> CLUSTER SHARDS
         = [{"slots" [:0 :5439] "nodes" [{"id" "…" "port" :7000 "ip" "10.0.0.1" "endpoint" "10.0.0.1" "role" "master" "replication-offset" :0 "health" "online"}]} …]
         b@0> CLUSTER MEET 1.2.3.4 5
-        = -ERR the nodes are the cores of one server and their slots are fixed; this cluster cannot be changed
+        = -ERR the cluster topology cannot be changed: its nodes are the cores of one server
         b@0> GET foo
         = -MOVED 12182 10.0.0.1:7002
         b@0> SELECT 1

@@ -420,6 +420,6 @@ fn one_snapshot_is_made_at_a_time_and_only_where_there_is_a_directory() {
     let mut world = World::new(Recipe::new(7, 2));
     let mut client = world.client();
     for line in ["SAVE", "BGSAVE", "BGREWRITEAOF"] {
-        assert!(world.ask(&mut client, line).to_string().starts_with("-ERR nothing can be saved"), "{line}");
+        assert!(world.ask(&mut client, line).to_string().starts_with("-ERR cannot save without a data directory"), "{line}");
     }
 }

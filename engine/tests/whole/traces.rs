@@ -68,7 +68,7 @@ fn what_the_gateway_wants_traced_is_told_once_whoever_ran_it() {
             assert_eq!(counted(&traces), expected, "seed {seed}, {cores} cores");
             assert!(traces.iter().all(|trace| trace.parts()[5].integer() > 0 && trace.parts()[6..].iter().all(|part| part.integer() >= 0)));
             assert_eq!(take(&mut world, &mut gateway).len(), 0, "they are told once");
-            assert!(world.ask(&mut client, "GATEWAY TRACES").to_string().starts_with("-ERR only"));
+            assert!(world.ask(&mut client, "GATEWAY TRACES").to_string().starts_with("-ERR this command is reserved"));
         }
     }
 }

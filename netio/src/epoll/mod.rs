@@ -133,7 +133,7 @@ impl Epoll {
         kernel.facts.features = vec![Feature {
             name: "precise wait",
             present: kernel.precise_wait,
-            remark: if kernel.precise_wait { "" } else { "Linux 5.11 brings it; timers are late by up to a millisecond" },
+            remark: if kernel.precise_wait { "" } else { "needs Linux 5.11; timers may be up to 1 ms late" },
         }];
         Ok(kernel)
     }

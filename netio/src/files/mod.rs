@@ -50,7 +50,7 @@ impl Files {
                 Ok(worker) => self.worker = Some(worker),
                 Err(cause) => {
                     let buffer_bytes = job.request.buffer_bytes();
-                    let failure = FileFailure { step: "start the thread for files", path: None, cause, buffer: job.request.into_buffer() };
+                    let failure = FileFailure { step: "start the file I/O thread", path: None, cause, buffer: job.request.into_buffer() };
                     return self.answer(job.token, buffer_bytes, Err(failure), ready);
                 }
             }

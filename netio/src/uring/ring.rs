@@ -299,16 +299,16 @@ impl Traits {
     pub(super) fn features(&self) -> Vec<Feature> {
         let feature = |name, present, remark| Feature { name, present, remark: if present { "" } else { remark } };
         vec![
-            feature("single issuer", self.single_issuer, "Linux 6.0 brings it; costs a little locking"),
-            feature("deferred task work", self.deferred_task_work, "Linux 6.1 brings it; completions interrupt other work of the core"),
-            feature("cooperative task work", self.cooperative_task_work, "Linux 5.19 brings it; completions arrive by interrupt"),
-            feature("submit all", self.submit_all, "Linux 5.18 brings it; a refused submission costs one more call"),
-            feature("registered ring", self.registered_ring, "Linux 5.18 brings it; every call looks the ring's descriptor up"),
+            feature("single issuer", self.single_issuer, "needs Linux 6.0; adds some locking overhead"),
+            feature("deferred task work", self.deferred_task_work, "needs Linux 6.1; completions interrupt the worker"),
+            feature("cooperative task work", self.cooperative_task_work, "needs Linux 5.19; completions arrive by interrupt"),
+            feature("submit all", self.submit_all, "needs Linux 5.18; a failed submission costs an extra syscall"),
+            feature("registered ring", self.registered_ring, "needs Linux 5.18; each syscall looks up the ring descriptor"),
             // Without it there is no ring at all, see `Refused`.
             feature("provided-buffer ring", true, ""),
-            feature("multishot receive", self.multishot_receive, "Linux 6.0 brings it; every receive is asked for one by one"),
-            feature("gathered waits", self.gathering, "Linux 6.12 brings it; a busy core wakes more often"),
-            feature("ring messages", self.ring_messages, "Linux 5.18 brings it; cores wake each other through an eventfd"),
+            feature("multishot receive", self.multishot_receive, "needs Linux 6.0; each receive is submitted separately"),
+            feature("gathered waits", self.gathering, "needs Linux 6.12; a busy core wakes more often"),
+            feature("ring messages", self.ring_messages, "needs Linux 5.18; cores wake each other through an eventfd"),
         ]
     }
 }

@@ -1,4 +1,4 @@
-//! What goes into the audit log and the access log: what a client did or tried, and what came of it, which may be known only later.
+//! Builds audit log and access log events. An event is held until its request's result is known.
 
 use crate::auth::Caller;
 use crate::auth::audit::{WORDS_MAX, cut, is_told};
@@ -13,12 +13,12 @@ use crate::txn::multi::Outcome;
 use netio::{ConnId, Kernel};
 use shards::command::{COMMANDS_BY_NUMBER, keys_of};
 
-/// How an entry begins that tells of a transaction.
+/// The first word of a transaction's event.
 const EXEC: &str = "EXEC";
 
-/// Something that was begun, until it is known what came of it.
+/// An event that awaits its result.
 struct PendingEvent {
-    /// The place of its answer.
+    /// The request's reply slot.
     ticket: ReplyHandle,
     user: Vec<u8>,
     from: String,

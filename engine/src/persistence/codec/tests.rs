@@ -1,4 +1,4 @@
-//! What is sealed comes out again, and nothing else does.
+//! Tests that payloads round-trip and that tampered ones are rejected.
 
 use super::*;
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! A file from front to back, with the next chunks on their way while one is looked at.
+//! Sequential file reading with read-ahead.
 
 use crate::persistence::task::{Answer, Open, TaskContext};
 use netio::file::FILE_ALIGN_BYTES;
@@ -6,10 +6,10 @@ use netio::{Aligned, FileDone, FileFailure, FileRequest};
 use std::collections::VecDeque;
 use std::path::Path;
 
-/// Bytes read at once. Large enough that a request costs nothing, small enough that several fit a cache.
+/// The read size: large enough to amortize a request, small enough that several chunks fit in the CPU cache.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// Reads under way.
+/// Reads in flight.
 const AHEAD: usize = 2;
 
 /// The chunks of a file, in order.

@@ -1,53 +1,53 @@
-//! What a start has to read: which streams, from which entry on, and what is missing of them. It knows names and what openings say, and
-//! touches no file: recovery and `corewheel check` ask the same questions here.
+//! Determines which WALs recovery needs, from which LSN, and which files are missing. It works on file names and generation
+//! manifests without I/O, and is shared with `corewheel check`.
 
 use shards::wal::{FoundPart, Generation, GenerationManifest, Lsn, Manifest, StreamId};
 use std::collections::BTreeMap;
 
-/// What a directory's names and openings tell of its log.
+/// A directory's generation manifests and WAL segment names.
 #[derive(Debug, Default)]
 pub struct History {
-    /// By generation, those that can be read.
+    /// The readable generation manifests.
     pub openings: BTreeMap<Generation, GenerationManifest>,
-    /// The numbers of every stream's segments, ascending.
+    /// Each WAL's segment numbers, ascending.
     pub streams: BTreeMap<StreamId, Vec<u64>>,
 }
 
-/// A stream that has to be read, and what is known of it before.
+/// A WAL that recovery must read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequiredStream {
-    /// Whose, and when.
+    /// Its core and generation.
     pub id: StreamId,
-    /// Its segments, without a gap between them; at least one.
+    /// Its consecutive segments; at least one.
     pub segments: Vec<u64>,
-    /// The number of a segment that is missing behind those, though there are later ones.
+    /// The next segment's number, if it is missing but later ones exist.
     pub missing: Option<u64>,
-    /// The first entry that has to be there.
+    /// The first required LSN.
     pub from: Lsn,
     /// The first entry that may have to be applied.
     pub replay_from: Lsn,
     /// The last entry that a snapshot was built upon.
     pub durable: Lsn,
-    /// The first entry that is not there, where a later generation has decided it.
+    /// The exclusive end LSN, if a later generation has fixed it.
     pub decided: Option<Lsn>,
 }
 
-/// A file that must be there and is not.
+/// A required file that is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Missing {
-    /// What a generation has decided.
+    /// A generation manifest.
     Opening(Generation),
-    /// A stream's segment of this number, or all of them.
+    /// One or all segments of a WAL.
     Segment {
-        /// Whose.
+        /// The WAL.
         id: StreamId,
-        /// Which.
+        /// The segment number.
         seq: u64,
-        /// Whether there is no other of the stream.
+        /// The WAL has no segments at all.
         all: bool,
         /// The first entry that was needed.
         from: Lsn,
-        /// The first entry that is not there, where a later generation has decided it.
+        /// The exclusive end LSN, if a later generation has fixed it.
         decided: Option<Lsn>,
     },
 }

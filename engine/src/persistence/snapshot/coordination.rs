@@ -1,4 +1,4 @@
-//! Snapshots as all cores see them: which is being made, how far everybody is, and what became of the last one.
+//! Snapshot state shared by all cores: requests, progress and the last result.
 
 use super::writer::Written;
 use crate::mesh::slot_map::SlotMap;
@@ -6,30 +6,30 @@ use shards::wal::{Generation, Lsn, Manifest, StreamId};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Snapshots, on the board of all cores.
+/// Snapshot state shared by all cores.
 #[derive(Default)]
 pub struct Snapshots {
-    /// How many were begun. Every core takes part in each.
+    /// The number of snapshots started. Every core takes part in each.
     begun: AtomicU64,
-    /// How many have ended, whole or not.
+    /// The number of snapshots finished or failed.
     ended: AtomicU64,
     cancelled: AtomicBool,
     wanted: AtomicBool,
-    /// The one that is wanted is to make the log short.
+    /// The requested snapshot is a WAL rewrite.
     rewrites: AtomicBool,
-    /// What is logged goes on from something that is in no log. The number of the first snapshot that has it; `u64::MAX` before
-    /// it has a number, 0 if nothing is missing.
+    /// The base snapshot needed after logging was enabled on existing data: its number, `u64::MAX` until it is requested, or 0 if
+    /// none is needed.
     base: AtomicU64,
     meeting: Mutex<Coordination>,
 }
 
-/// What the cores tell each other.
+/// The results that the cores exchange.
 #[derive(Default)]
 struct Coordination {
-    /// There is a directory, and its data is there.
+    /// The data directory has been recovered.
     open: bool,
     making: Option<InProgress>,
-    /// What is kept, oldest first.
+    /// Retained snapshots, oldest first.
     kept: Vec<Arc<RetainedSnapshot>>,
     id_next: u64,
     progress: Progress,
@@ -39,27 +39,27 @@ struct Coordination {
 #[derive(Default)]
 struct InProgress {
     id: u64,
-    /// It is to make the log short.
+    /// The snapshot is a WAL rewrite.
     rewrites: bool,
     prepared: Vec<(StreamId, Lsn)>,
     written: Vec<Written>,
     failure: Option<String>,
-    /// Cores whose part has come to nothing.
+    /// Cores whose part failed or was cancelled.
     given_up: u16,
-    /// The oldest snapshot that is kept, once this one is.
+    /// The oldest retained snapshot, set when this one commits.
     floor: Option<Arc<RetainedSnapshot>>,
-    /// Cores that have deleted what nobody needs any more.
+    /// Cores that have removed their obsolete WAL segments.
     compacted: u16,
 }
 
-/// What all cores have written.
+/// The output of all cores.
 pub(crate) struct Together {
     pub(crate) files: Vec<Written>,
-    /// Where each stream's log begins that goes with it.
+    /// The LSN at which each WAL continues the snapshot.
     pub(crate) log_start: Vec<(StreamId, Lsn)>,
 }
 
-/// A snapshot that is kept, as far as compaction must know it.
+/// The metadata of a retained snapshot that compaction needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RetainedSnapshot {
     pub(crate) id: u64,
@@ -67,18 +67,18 @@ pub(crate) struct RetainedSnapshot {
     pub(crate) log_start: Vec<(StreamId, Lsn)>,
 }
 
-/// What is told of snapshots.
+/// Snapshot status for `INFO`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// When the last whole one was made: milliseconds since 1970; 0 if there is none.
+    /// The time of the last successful snapshot in Unix milliseconds, or 0.
     pub saved_ms: u64,
-    /// When the one under way was begun, on the entry clock.
+    /// The start of the snapshot in progress, on the entry clock.
     pub begun_ms: Option<u64>,
     /// How long the last one took.
     pub took_ms: Option<u64>,
     /// Why the last one failed, if it did.
     pub failure: Option<String>,
-    /// Made since the start.
+    /// Snapshots completed since startup.
     pub count: u64,
 }
 

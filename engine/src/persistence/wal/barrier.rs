@@ -1,31 +1,37 @@
-//! Lines through the streams of all cores that no command over several cores crosses: what a crash takes back ends at the last of them.
+//! Durability barriers: consistent cuts across all WALs that split no cross-shard write. Recovery never truncates before the last
+//! completed barrier.
 //!
-//! Where a period is the strongest promise, keys are not held until every part of a command is durable, and a crash that leaves only
-//! some of the parts ends the streams there. What came behind goes with them, and with it parts of other commands, whose streams then
-//! end earlier still: without a line nothing bounds how far back that goes (see `docs/internals/persistence.md`).
+//! If `periodic` is the strongest durability level, key locks are released before all parts of a write are durable. When a crash
+//! loses some parts, recovery truncates the other WALs at that write. This can discard parts of other cross-shard writes and
+//! force further truncation. Only barriers bound that cascade (see `docs/internals/persistence.md`).
 //!
-//! Core 0 draws a line when somebody asks: it lets all cores finish the commands whose parts they are having made and begin no others
-//! ([`BarrierStep::Pause`], [`BarrierStep::Quiet`]); then every core notes where its stream stands ([`BarrierStep::Draw`]), goes on, and says
-//! when it is durable up to there ([`BarrierStep::Durable`]). When all have, it is safe, and so is all before it ([`BarrierStep::Safe`]).
-//! The pause is two messages each way between cores, once in three eighths of the period at most, and only while there are such
-//! commands. Nothing else waits for it.
+//! Core 0 runs a barrier on request:
+//!
+//! 1. All cores finish the cross-shard writes they are committing and start no more ([`BarrierStep::Pause`],
+//!    [`BarrierStep::Quiet`]).
+//! 2. Each core records its LSN and resumes ([`BarrierStep::Draw`]), then reports when that LSN is durable
+//!    ([`BarrierStep::Durable`]).
+//! 3. Once all have reported, everything before the barrier is committed ([`BarrierStep::Safe`]).
+//!
+//! The pause costs two messages in each direction and delays only cross-shard writes. It occurs at most once per 3/8 of the sync
+//! period, and only while there are such writes.
 
 use crate::persistence::wal::policy::Level;
 
-/// What cores say to each other about a line, by its number. The first three go to core 0 and come from it.
+/// A barrier protocol message to or from core 0. The number identifies the barrier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BarrierStep {
-    /// To core 0: something here needs a line.
+    /// To core 0: requests a barrier.
     Want,
-    /// Begin no work that would cross it.
+    /// From core 0: start no cross-shard writes.
     Pause(u64),
-    /// To core 0: none is under way here.
+    /// To core 0: no cross-shard write is being committed.
     Quiet(u64),
-    /// It is here; go on.
+    /// From core 0: record the current LSN and resume.
     Draw(u64),
-    /// To core 0: this core's stream is durable up to it.
+    /// To core 0: the WAL is durable up to the barrier.
     Durable(u64),
-    /// Every stream is.
+    /// From core 0: all WALs are durable up to the barrier.
     Safe(u64),
 }
 

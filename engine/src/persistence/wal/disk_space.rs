@@ -1,18 +1,18 @@
-//! Whether there is room for the log.
+//! Tracks whether the WAL has disk space.
 
-/// What is known of the disk.
+/// The state of the WAL's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum DiskSpace {
-    /// Nothing speaks against writing on.
+    /// No shortage is known.
     #[default]
     Enough,
-    /// The next file could not be made; what is left of this one is used up.
+    /// The next segment could not be created. Writes continue in the current one.
     Low,
-    /// Writes are refused. What is left is for what must be said without being asked: evictions, and the end.
+    /// Writes are rejected. The remaining space is reserved for evictions and shutdown.
     Full,
 }
 
-/// The reserve: bytes of the last file that only evictions and the end may use.
+/// Bytes of the last segment reserved for evictions and shutdown.
 const RESERVE_BYTES: u64 = 8 * 1024 * 1024;
 
 impl DiskSpace {

@@ -1,4 +1,4 @@
-//! A core's log: what is written when, and what becomes of it.
+//! The per-core write-ahead log (WAL).
 
 pub mod barrier;
 pub mod buffer;
@@ -10,16 +10,16 @@ mod writer;
 pub(crate) use worker::Wal;
 pub use writer::LogCounts;
 
-/// Who began something with a file: the top byte of its token.
+/// The subsystem that made a file request, stored in the top byte of its token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileOwner {
-    /// The writer of the log.
+    /// The WAL writer.
     Log,
     /// One core's share of a snapshot.
     Snapshot,
     /// Recovery.
     Load,
-    /// Whoever keeps the snapshots of all cores, and deletes what is not needed.
+    /// The snapshot coordinator.
     Keeper,
 }
 

@@ -1,10 +1,9 @@
-//! Clients that keep copies of what they read, and are told when a key is not what it was: `CLIENT TRACKING`.
+//! Client-side caching (`CLIENT TRACKING`).
 //!
-//! The core that owns a key remembers who has read it, at the moment when the read runs, so that no change falls between. It tells them
-//! over the lane on which the answers travel, behind the answer: a client never hears that a copy is out of date before it has the copy.
-//! What happens then (nothing, a message, or a message to somebody else) is decided where the client is connected.
+//! A key's owner registers the reader when the read executes, so no change is missed. Invalidations use the response channel, so
+//! they never overtake the reply they invalidate. The connection's core decides whether to deliver, redirect or drop them.
 //!
-//! Clients that want to hear of all keys that begin in some way are known to every core.
+//! Clients in broadcast mode are registered on every core.
 
 mod table;
 
@@ -30,47 +29,47 @@ use shards::wire::{Proto, Reply};
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// Keys that are not what they were; `None` for all there are.
+/// The invalidated keys; `None` means all.
 pub type Invalidation = Option<Arc<[Name]>>;
 
-/// How a client has to do with a key that it is told of.
+/// Why a client receives an invalidation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Concern {
-    /// It has read it.
+    /// The client read the key.
     Read {
-        /// And changed it itself.
+        /// The client made the change itself.
         is_own: bool,
     },
-    /// It listens to all keys that begin so.
+    /// The key matches one of the client's broadcast prefixes.
     Listens {
-        /// And has changed it itself.
+        /// The client made the change itself.
         is_own: bool,
     },
 }
 
-/// The channel on which clients of RESP2 hear of them.
+/// The invalidation channel for RESP2 clients.
 const CHANNEL: &[u8] = b"__redis__:invalidate";
 
 /// How a client wants its reads to be tracked.
 #[derive(Debug, Default)]
 pub struct TrackingOptions {
-    /// Who is told instead: the number that clients see, and where it is connected.
+    /// The `REDIRECT` target's client ID and connection.
     pub(crate) redirect: Option<(u64, TrackingClient)>,
-    /// That one is gone.
+    /// The redirect target has disconnected.
     pub(crate) redirect_lost: bool,
-    /// Told of all keys that begin in these ways, whether it has read them or not.
+    /// The `BCAST` prefixes.
     pub(crate) prefixes: Vec<Box<[u8]>>,
-    /// The same as `prefixes` having any.
+    /// `BCAST`; true exactly if `prefixes` is not empty.
     pub(crate) is_broadcast: bool,
-    /// Only reads behind `CLIENT CACHING YES` count.
+    /// `OPTIN`: track only reads after `CLIENT CACHING YES`.
     pub(crate) opts_in: bool,
-    /// Reads behind `CLIENT CACHING NO` do not.
+    /// `OPTOUT`: skip reads after `CLIENT CACHING NO`.
     pub(crate) opts_out: bool,
-    /// Not told of what it changes itself.
+    /// `NOLOOP`: no invalidations for the client's own writes.
     pub(crate) no_loop: bool,
-    /// What `CLIENT CACHING` said of the next command.
+    /// The `CLIENT CACHING` choice for the next command.
     pub(crate) next: Option<bool>,
-    /// And of the one that runs now.
+    /// The `CLIENT CACHING` choice for the current command.
     now: Option<bool>,
 }
 

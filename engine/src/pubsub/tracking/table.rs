@@ -1,7 +1,6 @@
-//! Who keeps copies of one core's keys.
+//! The tracking table: which clients cache this core's keys.
 //!
-//! A key is forgotten when its keepers are told that it changed; they have to read it again. There is a bound for keys: with one more,
-//! the one that was first read longest ago is given up, and its keepers are told as if it had changed.
+//! An invalidation removes the key until it is read again. When the table is full, the oldest key is evicted and invalidated.
 
 use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
@@ -9,34 +8,34 @@ use crate::pubsub::Name;
 use netio::ConnId;
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
 
-/// A client that keeps copies of what it reads.
+/// A client with tracking enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TrackingClient {
-    /// Where it is connected.
+    /// The connection's core.
     pub core: CoreId,
-    /// As which connection.
+    /// The connection.
     pub conn: ConnId,
 }
 
-/// Keys of one core that a client has read, to keep copies of them.
+/// Keys of one core that a tracking client has read.
 pub type KeysRead = (TrackingClient, Vec<Box<[u8]>>);
 
-/// What one core knows of copies.
+/// One core's tracking table.
 #[derive(Debug, Default)]
 pub(crate) struct TrackingTable {
     keys: HashMap<Name, TrackedKey>,
-    /// Keys in the order in which they came, by number. Some have gone since, or have come again under another number.
+    /// Keys in insertion order, with their sequence numbers. Contains stale entries for removed or reinserted keys.
     order: VecDeque<(u64, Name)>,
     number_next: u64,
-    /// All keepers of all keys.
+    /// The number of key-client pairs.
     keepers: usize,
-    /// Clients of all cores that want to hear of all keys that begin in some way.
+    /// The broadcast clients of all cores.
     listeners: Vec<BroadcastClient>,
-    /// Requests on their way here whose keys are to be remembered when they run.
+    /// Pending requests whose keys are to be tracked when they run.
     marks: HashSet<(CoreId, ReplyHandle)>,
-    /// What those have to be told at the end of this turn. As long as what one turn can change.
+    /// Broadcast invalidations to send at the end of this iteration. Bounded by one iteration's writes.
     news: Vec<PendingInvalidations>,
-    /// What a transaction has read that ran here, as it left it: to be remembered when it was told what it has touched before.
+    /// A transaction's reads, to be tracked after the invalidations for its own writes.
     pub(super) late: Vec<KeysRead>,
     /// Clients of this core that track keys in any way.
     pub(super) clients: usize,
@@ -45,7 +44,7 @@ pub(crate) struct TrackingTable {
 #[derive(Debug)]
 struct TrackedKey {
     number: u64,
-    /// In order.
+    /// Sorted.
     keepers: Vec<TrackingClient>,
 }
 
@@ -55,12 +54,12 @@ struct BroadcastClient {
     prefixes: Vec<Box<[u8]>>,
 }
 
-/// News for one client: keys that begin in the same way.
+/// Pending broadcast invalidations for one client and prefix.
 #[derive(Debug)]
 pub(super) struct PendingInvalidations {
     pub(super) cacher: TrackingClient,
     prefix: usize,
-    /// It has changed them itself.
+    /// The client made the changes itself.
     pub(super) is_own: bool,
     pub(super) keys: BTreeSet<Name>,
 }

@@ -1,7 +1,7 @@
-//! Commands on several cores that need one element of all that their keys hold: nobody copies a list of a million to take its head.
+//! Cross-shard commands that need only one element, and so avoid copying whole collections.
 //!
-//! Keys are held as for any command on several cores. Then the first core that has anything runs the command as it came, to which the
-//! other keys are not there (`BLPOP`, `LMPOP`, `ZMPOP`); or what moves is looked at, and each core does its half (`LMOVE`).
+//! Keys are locked as usual. For pops (`BLPOP`, `LMPOP`, `ZMPOP`), the owner of the first existing key runs the unchanged command
+//! and sees the remote keys as missing. For moves (`LMOVE`), the element is read first, then one core pops and the other pushes.
 
 use super::{End, Operation};
 use crate::exec::blocking::{is_nothing, may_wait};

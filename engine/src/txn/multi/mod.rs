@@ -1,12 +1,11 @@
-//! Several commands that nobody sees half done: `EXEC`, and scripts.
+//! Atomic execution of `EXEC` and scripts.
 //!
-//! Where all keys are on one core, the transaction runs there in one go, sent on if it must be. Where they are on several, or somebody
-//! holds one of them, it is a work of [`crate::txn::coordinator`]: the cores lend their shards (see [`crate::txn::shard_transfer`]), and it runs on them here.
-//! Either way the log has it whole or not at all, and so do replicas.
+//! A single-shard transaction runs on the owning core, and is forwarded if necessary. If it spans shards or a key is locked,
+//! [`crate::txn::coordinator`] transfers the shards to the connection's core (see [`crate::txn::shard_transfer`]). Either way, it
+//! is atomic in the WAL and on replicas.
 //!
-//! A script may reach for keys that nobody has declared. Where one on a single core's keys reaches for another core's, what it has done
-//! is undone ([`undo`]), and it runs again on all cores' shards. One that takes long is left in the middle now and then, so that its core
-//! can turn ([`progress`]).
+//! If a single-shard script accesses an undeclared key on another shard, it is rolled back ([`undo`]) and rerun with all shards.
+//! Long scripts yield to the event loop ([`progress`]).
 
 mod progress;
 pub(crate) mod session;
@@ -36,31 +35,31 @@ use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Keys, Spread, keys_of,
 use shards::wal::Lsn;
 use std::sync::Arc;
 
-/// What is to be run.
+/// A transaction to execute.
 #[derive(Clone, Debug, Default)]
 pub struct Transaction {
-    /// Whose it is, if scripts in it may not do everything.
+    /// The user for ACL checks in scripts, if restricted.
     pub caller: Option<Arc<Caller>>,
-    /// In order. All run on a shard.
+    /// The shard commands, in order.
     pub requests: Arc<[Request]>,
-    /// What must be as it was.
+    /// Keys that must be unchanged.
     pub watched: Arc<[Watched]>,
-    /// It came through this core's own port: to its client, the keys of this core are all that there are.
+    /// Set for a per-core port, whose clients see only that core's keys.
     pub node: Option<CoreId>,
 }
 
-/// What came of it.
+/// The result of a transaction.
 #[derive(Clone, Debug)]
 pub enum Outcome {
     /// All ran.
     Done(Replies),
-    /// A watched key is not as it was. Nothing ran.
+    /// A watched key changed. Nothing ran.
     Changed,
-    /// There is no room for what it writes, in these words. Nothing ran.
+    /// Rejected with this error for lack of capacity. Nothing ran.
     Refused(&'static [u8]),
-    /// Somebody holds a key of it. Nothing ran.
+    /// A key is locked. Nothing ran.
     Busy,
-    /// A script reached for keys of other cores. Nothing ran that was not undone.
+    /// A script accessed another shard's keys and was rolled back.
     Roams,
 }
 
@@ -80,7 +79,7 @@ impl Outcome {
     }
 }
 
-/// Replies, one behind the other.
+/// Concatenated replies.
 #[derive(Clone, Debug, Default)]
 pub struct Replies {
     bytes: Vec<u8>,
@@ -218,11 +217,11 @@ pub(crate) fn is_script(request: &Request) -> bool {
     matches!(command.handler, Handler::Engine) && matches!(command.keys, Keys::Counted { .. })
 }
 
-/// How a transaction went on one core.
+/// The result of running a transaction on one core.
 pub(crate) enum Ran {
-    /// To its end, with up to where the log must be durable before that may be told.
+    /// Finished; the reply must wait for this LSN.
     Through(Outcome, Lsn),
-    /// Not yet: a script takes long.
+    /// Suspended in a long-running script.
     Partly(Box<Suspended>),
 }
 

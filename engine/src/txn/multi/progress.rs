@@ -1,7 +1,7 @@
-//! A transaction under way: how far it is, and on whose shards it runs.
+//! Runs transactions and suspends long scripts.
 //!
-//! Commands take no time that matters, scripts may. One that runs longer than a slice is suspended; then the shards it runs on are kept
-//! here as loans, this core's own among them, and every turn goes on with it for another slice.
+//! A script that exceeds its time slice is suspended. It keeps ownership of its shards, including this core's, and resumes for
+//! one slice per event-loop iteration.
 
 use super::{Outcome, Ran, Replies, Transaction, is_script, seen_of};
 use crate::mesh::message::ReplyHandle;
@@ -16,52 +16,52 @@ use netio::{ConnId, Kernel};
 use scripts::Run;
 use shards::wal::Lsn;
 
-/// What is answered when the server ends before a script does.
+/// The error for a script aborted by shutdown.
 pub(crate) const CUT_OFF: &[u8] = b"-ERR the server is stopping: the script was aborted and its writes were discarded\r\n";
 
-/// See the head of this file.
+/// The execution state of a transaction.
 #[derive(Debug)]
 pub(crate) struct Progress {
     pub(crate) transaction: Transaction,
     pub(crate) replies: Replies,
-    /// The clock of all its entries.
+    /// The timestamp of all its WAL entries.
     pub(crate) now: u64,
-    /// Up to where the log must be durable before anybody may be told.
+    /// The LSN that the reply must wait for.
     pub(crate) until: Lsn,
-    /// The shards it runs on; none while it runs on this core's own, in its place.
+    /// The transferred shards; empty when running directly on the local shard.
     pub(crate) loans: Vec<(CoreId, Box<TransferredShard>)>,
-    /// What its script, if one has begun, has done so far.
+    /// The current script's state.
     pub(crate) footing: ScriptScope,
-    /// The script that was left in the middle.
+    /// The suspended script.
     pub(crate) run: Option<Run>,
 }
 
-/// Why a transaction is left.
+/// Why execution returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Pause {
-    /// All of it has run.
+    /// The transaction finished.
     Done,
-    /// Its script has had its slice.
+    /// The script used up its time slice.
     Suspended,
-    /// Its script reached for keys of other cores.
+    /// The script accessed another shard's keys.
     Roams,
 }
 
-/// A transaction whose script takes long.
+/// A transaction with a suspended script.
 #[derive(Debug)]
 pub(crate) struct Suspended {
     pub(crate) progress: Progress,
-    /// Who holds this core whole for it; none if the loans are a joint transaction's.
+    /// The lock on the local shard; `None` if a cross-shard operation holds the locks.
     hold: Option<TxnId>,
     teller: ReplyTarget,
 }
 
-/// Who is told of its end.
+/// Where to send the result.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReplyTarget {
-    /// The core of the connection that it came from.
+    /// The connection's core.
     Home(CoreId, ReplyHandle),
-    /// The coordinator of loans, by number.
+    /// The cross-shard operation with this number.
     Joint(u64),
 }
 

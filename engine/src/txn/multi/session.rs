@@ -19,29 +19,29 @@ use shards::wal::Lsn;
 use shards::wire::Reply;
 use shards::{Db, Slot, number};
 
-/// What a connection has gathered since `MULTI` or `WATCH`.
+/// A connection's queued commands and watched keys.
 #[derive(Debug, Default)]
 pub struct Multi {
-    /// `MULTI` was said.
+    /// Inside `MULTI`.
     is_open: bool,
-    /// A command was refused: `EXEC` will be.
+    /// A command was rejected, so `EXEC` will abort.
     is_spoiled: bool,
     queued: Vec<Request>,
     queued_bytes: usize,
     /// The database that the next command works on.
     db: Db,
     watched: Vec<Watched>,
-    /// What was sent to be run.
+    /// The transaction being executed.
     under_way: Option<RunningExec>,
-    /// What is left of an `EXEC`, one of whose commands waits for its answer.
+    /// The rest of an `EXEC` that is waiting for an engine command.
     rest: Option<Rest>,
 }
 
-/// What was sent to be run, and how its client is to be answered.
+/// A running transaction and the layout of its reply.
 #[derive(Debug)]
 pub(crate) struct RunningExec {
     transaction: Transaction,
-    /// Of `EXEC`, commands in order: those that run on a shard are in the transaction. None for a command that is one by itself.
+    /// The commands of an `EXEC`, in order. `None` for a standalone command.
     steps: Option<Vec<Step>>,
 }
 
@@ -51,7 +51,7 @@ enum Step {
     Shard,
     /// The engine answers it.
     Engine(Request),
-    /// Not allowed any more, for this reason.
+    /// Denied by an ACL change since it was queued.
     Denied(String),
 }
 
@@ -60,9 +60,9 @@ enum Step {
 struct Rest {
     steps: std::vec::IntoIter<Step>,
     replies: Replies,
-    /// Replies that were told.
+    /// The number of replies already emitted.
     told: usize,
-    /// Up to where the log must be durable for them.
+    /// The LSN that the replies must wait for.
     until: Lsn,
 }
 
@@ -128,7 +128,7 @@ impl Multi {
     }
 }
 
-/// Commands that are carried out at once in the middle of a transaction.
+/// Commands that run immediately inside `MULTI`.
 const NEVER_QUEUED: [&str; 6] = ["discard", "exec", "multi", "quit", "reset", "watch"];
 
 impl<K: Kernel> Core<K> {

@@ -1,4 +1,4 @@
-//! What the journal says of commands: that it is enough to do them again, and no more than happened.
+//! Tests that logged entries reproduce exactly what the commands did.
 
 use super::*;
 use crate::config::settings::Settings;
