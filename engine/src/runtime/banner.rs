@@ -62,7 +62,8 @@ pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> Str
         line("without", missing.join(", "));
     }
     line("cores", format!("{} (CPUs {})", settings.cpus.len(), ranges(&settings.cpus)));
-    line("listening", format!("{} port {}", settings.bind.join(" and "), settings.port));
+    let plain = settings.has_plain_port().then(|| format!("{} port {}", settings.bind.join(" and "), settings.port));
+    line("listening", plain.unwrap_or_else(|| "no plaintext TCP port".to_owned()));
     if let Some(path) = &settings.unix_socket {
         line("", format!("unix socket {}", path.display()));
     }

@@ -126,7 +126,7 @@ fn add_rules(rules: &mut Vec<String>, entry: &Entry) -> Result<(), SettingError>
     let values = entry.value.as_array().map_or(std::slice::from_ref(&entry.value), Vec::as_slice);
     let lines: Option<Vec<String>> = values.iter().map(|line| line.as_str().map(str::to_owned)).collect();
     let lines = lines.ok_or_else(|| SettingError::Invalid("expected a string or a list of strings".into()))?;
-    if rules.is_empty() || entry.syntax == Syntax::Redis {
+    if rules.is_empty() || entry.syntax == Syntax::Redis || entry.flag_index.is_some() {
         rules.splice(0..0, lines);
     }
     Ok(())

@@ -32,7 +32,7 @@ pub(super) struct Entry {
     /// Line number in a `redis.conf`.
     line: Option<usize>,
     /// Position among the flags.
-    flag_index: Option<usize>,
+    pub(super) flag_index: Option<usize>,
 }
 
 /// Whether an entry follows Corewheel's conventions, or those of `redis.conf` and `redis-server`.

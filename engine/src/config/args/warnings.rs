@@ -13,7 +13,11 @@ pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<Strin
     }
     let is_set_to = |name, value| sources.get(name).is_some() && settings.value(name).as_deref() == Some(value);
     let has_wal = settings.ladder().logs();
-    let durability = [
+    let differences = [
+        (
+            sources.text("hide-user-data-from-log").is_some_and(|value| value.eq_ignore_ascii_case("yes")),
+            "hide-user-data-from-log: recovery and replication errors may still name keys; restrict access to the log",
+        ),
         (
             sources.has_redis_conf() && settings.dir.is_none() && !is_set_to("save", ""),
             "nothing is persisted because dir is not set; Redis would save snapshots in the working directory",
@@ -27,7 +31,7 @@ pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<Strin
             "aof-load-truncated: a torn, unsynced WAL tail is always discarded; missing synced data always prevents startup",
         ),
     ];
-    warnings.extend(durability.into_iter().filter(|(applies, _)| *applies).map(|(_, warning)| warning.to_owned()));
+    warnings.extend(differences.into_iter().filter(|(applies, _)| *applies).map(|(_, warning)| warning.to_owned()));
     let redis_data = ["dbfilename", "appenddirname", "appendfilename"].map(|name| Some(settings.dir.as_ref()?.join(sources.text(name)?)));
     for path in redis_data.into_iter().flatten().filter(|path| path.exists() && Some(path) != settings.dir.as_ref()) {
         warnings.push(format!("Redis data in {} is not loaded at startup; use `corewheel import`", path.display()));

@@ -22,7 +22,6 @@ const PLAIN_KEY: &str = "decrypt the key with `openssl pkey` and restrict its fi
 /// Directives that prevent startup rather than being ignored.
 pub const UNSUPPORTED: &[Unsupported] = &[
     unsupported("cluster-enabled", "no", "this server cannot join a Redis Cluster; for cluster clients, use cluster-ports"),
-    unsupported("hide-user-data-from-log", "no", "restrict access to the log"),
     unsupported("import-mode", "no", "use `corewheel import`"),
     unsupported("loadmodule", "", "modules cannot be loaded"),
     unsupported("propagation-error-behavior", "ignore", "monitor the replica's log"),
@@ -91,6 +90,7 @@ pub(in crate::config) const DISCARDED: &[&str] = &[
     "enable-protected-configs",
     "extended-redis-compatibility",
     "hash-seed",
+    "hide-user-data-from-log",
     "ignore-warnings",
     "io-threads",
     "io-threads-do-reads",

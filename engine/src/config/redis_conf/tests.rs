@@ -107,6 +107,7 @@ fn directives_and_flags_have_their_redis_meaning() {
     assert_eq!(password(&settings("", "--requirepass 'a \"b'")), b"a \"b");
     assert!(!settings("port 0\nunixsocket $DIR/socket", "").has_plain_port());
     assert_eq!(settings("user a on\nuser b on", "--user c on ~*").users.unwrap().iter().count(), 4);
+    assert_eq!(settings("", "--user a --set user=b").users.unwrap().iter().count(), 3);
 }
 
 #[test]
