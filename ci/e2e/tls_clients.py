@@ -89,6 +89,8 @@ class TlsClients(unittest.TestCase):
             self.assertEqual(run(f"{cli} {flags} PING"), "PONG\n")
         self.assertIn("requires a client certificate", run(f"cli --tls --insecure -p {port} PING", 6))
         self.assertIn("requires TLS", run(f"status -p {port}", 6))
+        diff = f"config diff --running rediss://localhost:{port} {MUTUAL} --sni other.example"
+        self.assertIn(f"tls-port: {port} now", run(diff, 1))
         self.assertIn("require --tls", run(f"cli -p {server.port} --cacert ca.crt PING", 2))
         admin.call("CONFIG", "SET", "tls-cert-file", "self.crt", "tls-key-file", "self.key")
         self.assertEqual(run(f"{cli} --cacert self.crt PING"), "PONG\n")

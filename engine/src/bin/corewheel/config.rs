@@ -41,6 +41,8 @@ enum Action {
         #[arg(long, default_value = "127.0.0.1:6379", value_name = "ADDRESS")]
         running: String,
         #[command(flatten)]
+        tls: Box<client::TlsOptions>,
+        #[command(flatten)]
         options: Box<ServerArgs>,
     },
 }
@@ -51,7 +53,7 @@ pub(crate) fn run(options: ConfigOptions) -> ExitCode {
         Action::Check(options) => options.load().map(|loaded| check(&loaded)),
         Action::Show { changed, options } => options.load().map(|loaded| show(&loaded, changed)),
         Action::Describe { names } => Ok(describe(&names)),
-        Action::Diff { running, options } => options.load().map(|loaded| diff(&loaded.config.settings, &running)),
+        Action::Diff { running, tls, options } => options.load().map(|loaded| diff(&loaded.config.settings, &running, &tls)),
     };
     result.unwrap_or_else(|error| complain(EXIT_USAGE, &error))
 }
@@ -109,8 +111,8 @@ fn show(LoadedConfig { config, sources, .. }: &LoadedConfig, changed: bool) -> E
     print_out(out.as_bytes(), ExitCode::SUCCESS)
 }
 
-fn diff(settings: &Settings, address: &str) -> ExitCode {
-    let running = match running_settings(address) {
+fn diff(settings: &Settings, address: &str, tls: &client::TlsOptions) -> ExitCode {
+    let running = match running_settings(address, tls) {
         Ok(running) => running,
         Err(why) => return complain(EXIT_USAGE, &why),
     };

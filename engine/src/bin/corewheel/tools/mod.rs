@@ -96,11 +96,11 @@ impl Stop {
 }
 
 /// The settings of a running server, by name. Its password is in the environment.
-pub(crate) fn running_settings(address: &str) -> Result<BTreeMap<String, String>, String> {
+pub(crate) fn running_settings(address: &str, tls: &client::TlsOptions) -> Result<BTreeMap<String, String>, String> {
     let read = || -> Result<Answer, ToolError> {
-        let address = Address::parse("--running", address)?;
+        let (address, tls) = Address::parse_with_tls("--running", address, tls)?;
         let password = Password::find(None, "COREWHEEL_PASSWORD")?;
-        Ok(Peer::connect("server", &address, password.as_ref())?.demand(&[&b"CONFIG"[..], b"GET", b"*"])?)
+        Ok(Peer::open("server", &address, password.as_ref(), tls.as_ref())?.demand(&[&b"CONFIG"[..], b"GET", b"*"])?)
     };
     let words = match read().map_err(|trouble| trouble.to_string())? {
         Answer::Array(words) => words,
