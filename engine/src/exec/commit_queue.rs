@@ -144,6 +144,7 @@ impl CommitWaiter {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::persistence::wal::buffer::WalBuffer;
 
     fn conn(index: u32) -> CommitWaiter {
         CommitWaiter::Conn(ConnId { index, generation: 0 })
@@ -151,13 +152,14 @@ mod tests {
 
     #[test]
     fn each_leaves_when_what_it_tells_of_is_durable_and_not_before() {
-        let mut parking = CommitQueue::default();
+        let (mut parking, mut log) = (CommitQueue::default(), WalBuffer::default());
         for (index, until) in [(0, 7), (1, 3), (2, 7), (3, 9)] {
-            parking.park(Lsn(until), conn(index));
+            parking.park(&mut log, Lsn(until), conn(index));
         }
-        assert_eq!(parking.wanted(), Lsn(9));
-        let released = |parking: &mut CommitQueue, synced| {
-            let all = parking.release(Lsn(synced));
+        assert_eq!(log.requested(), Lsn(9));
+        let mut released = |parking: &mut CommitQueue, synced| {
+            log.note_synced(Lsn(synced));
+            let all = parking.release(&log);
             all.iter().map(|parked| if let CommitWaiter::Conn(id) = parked { id.index } else { u32::MAX }).collect::<Vec<_>>()
         };
         assert_eq!(released(&mut parking, 2), [0; 0]);
@@ -168,13 +170,14 @@ mod tests {
 
     #[test]
     fn answers_that_wait_have_a_bound() {
-        let mut parking = CommitQueue::default();
+        let (mut parking, mut log) = (CommitQueue::default(), WalBuffer::default());
         let ticket = ReplyHandle { conn: ConnId { index: 0, generation: 0 }, sequence: 0 };
         while !parking.is_full() {
-            parking.park(Lsn(1), CommitWaiter::Answer(CoreId(1), ticket, vec![0; 1000]));
+            parking.park(&mut log, Lsn(1), CommitWaiter::Answer(CoreId(1), ticket, vec![0; 1000]));
         }
         assert!(parking.memory_bytes() < 2 * ANSWER_BYTES_MAX + (1 << 20));
-        parking.release(Lsn(1));
+        log.note_synced(Lsn(1));
+        parking.release(&log);
         assert!(!parking.is_full() && parking.is_empty());
     }
 }
