@@ -35,7 +35,7 @@ pub enum Expiry {
     Never,
     /// The deadline it had, if any.
     Keep,
-    /// A new deadline. The caller has checked that it lies ahead. One past [`Deadline::MAX`] becomes [`Deadline::FAR`].
+    /// A new deadline. The caller has checked that it lies ahead.
     At(Deadline),
 }
 
@@ -378,7 +378,7 @@ impl Shard {
             self.touch_key(db, key.bytes, Fate::Made);
         }
         self.touch_key(db, key.bytes, Fate::Written);
-        let bytes = Shape { key_bytes: key.bytes.len(), value_bytes: value.len(), has_deadline: deadline.is_some() }.bytes();
+        let bytes = Shape::new(key.bytes.len(), value.len(), deadline).bytes();
         let field_end = if tag.is_timed() { FieldEnds::take(value).and_then(|(ends, _)| ends.first) } else { None };
         if tag.is_large() {
             self.larges.settle(LargeId::of_value(value), Some(db));
@@ -533,9 +533,10 @@ impl Shard {
         if self.walked == key.partition().0 {
             self.leave_before(db, key.hash, key.bytes, Some(old));
         }
-        let bytes = Shape { has_deadline: deadline.is_some(), ..self.record(old).shape() }.bytes();
+        let bytes = Shape::new(key.bytes.len(), self.record(old).shape().value_bytes, deadline).bytes();
         self.dbs[usize::from(db.0)].note_deadline(old_deadline, deadline);
-        if let (Some(_), Some(later)) = (old_deadline, deadline)
+        if let (Some(before), Some(later)) = (old_deadline, deadline)
+            && before.is_wide() == later.is_wide()
             && may_stay_armed(armed, old_wake, wake)
         {
             record::set_deadline(self.heap.bytes_mut(old), later);

@@ -612,3 +612,17 @@ fn what_one_namespace_lost_stays_lost_and_nothing_else_goes() {
         assert_eq!(world.ask(&mut client, "GET kept").to_string(), "\"old\"");
     }
 }
+
+#[test]
+fn far_expiry_times_are_exact_after_recovery() {
+    let mut world = world(1, 3, "batch");
+    let mut client = world.client();
+    for line in ["RPUSH a x", "EXPIREAT a 1800000000000", "SAVE", "COPY a b", "RPUSH b y", "SET c v EXAT 1800000000000"] {
+        world.ask(&mut client, line);
+    }
+    lose_power(&mut world, 2);
+    let mut client = world.client();
+    for key in ["a", "b", "c"] {
+        assert_eq!(world.ask(&mut client, &format!("PEXPIRETIME {key}")).to_string(), ":1800000000000000", "{key}");
+    }
+}

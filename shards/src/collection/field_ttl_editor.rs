@@ -264,7 +264,7 @@ impl Shard {
         let had_field_deadlines = record.has_field_deadlines();
         self.dbs[usize::from(db.0)].note_field_deadlines(had_field_deadlines, field_end.is_some());
         let wake = earlier(deadline, field_end);
-        let bytes = Shape { key_bytes: key.len(), value_bytes: value.len(), has_deadline: deadline.is_some() }.bytes();
+        let bytes = Shape::new(key.len(), value.len(), deadline).bytes();
         if self.heap.fits_exactly(old, bytes) && may_stay_armed(is_armed, old_wake, wake) {
             let target = self.heap.bytes_mut(old);
             record::write(target, tag, access, deadline, &key, value);

@@ -149,7 +149,7 @@ impl Members {
     ) -> (bool, Handle) {
         let Seat { hash, found } = seat;
         debug_assert!(found.is_none_or(|(_, handle)| record(heap, handle).key() == member), "the members have changed since");
-        let bytes = Shape { key_bytes: member.len(), value_bytes: value.len(), has_deadline: deadline.is_some() }.bytes();
+        let bytes = Shape::new(member.len(), value.len(), deadline).bytes();
         let mark = if self.leaving.is_some() { self.leave_early(heap, hash, found.map(|(_, handle)| handle)) } else { 0 };
         if let Some((_, handle)) = found
             && heap.fits_exactly(handle, bytes)

@@ -77,7 +77,7 @@ impl Shard {
     pub(crate) fn whole<'s>(&self, record: Record<'s>) -> Cow<'s, [u8]> {
         let Some(value) = self.flattened(record) else { return Cow::Borrowed(record.bytes()) };
         let (key, deadline) = (record.key(), record.deadline());
-        let shape = Shape { key_bytes: key.len(), value_bytes: value.len(), has_deadline: deadline.is_some() };
+        let shape = Shape::new(key.len(), value.len(), deadline);
         let mut bytes = vec![0; shape.bytes()];
         record::write(&mut bytes, record.tag().with_large(false), record.access(), deadline, key, &value);
         Cow::Owned(bytes)

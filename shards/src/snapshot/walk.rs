@@ -112,7 +112,7 @@ impl Collection {
 
     /// A record of its own for a part.
     fn record_of(&self, value: &[u8]) -> Vec<u8> {
-        let shape = Shape { key_bytes: self.key.len(), value_bytes: value.len(), has_deadline: self.deadline.is_some() };
+        let shape = Shape::new(self.key.len(), value.len(), self.deadline);
         let mut bytes = vec![0; shape.bytes()];
         record::write(&mut bytes, self.tag, self.access, self.deadline, &self.key, value);
         bytes

@@ -2,6 +2,9 @@
 //!
 //! `head (6) | long lengths (8, if either length needs more than a byte) | expiry time (6, optional) | key | value`
 //!
+//! A deadline that needs more than 48 bits is *wide*. Its record uses the long lengths, and the two length bytes of the head, which
+//! are otherwise zero in that layout, hold bits 48 to 62 and a marker bit.
+//!
 //! The same little-endian, unaligned layout is used in memory, in the WAL, in snapshots and in messages, and is read in place. A
 //! 16-byte key with a 16-byte value takes 38 bytes, or 44 with an expiry time. Records in the shard's heap are trusted; all others
 //! must first pass [`Record::check`], which validates the layout and lengths.
@@ -85,16 +88,22 @@ impl Tag {
 pub struct Deadline(pub u64);
 
 impl Deadline {
-    /// The last moment a record can say exactly, in the year 10889.
+    /// The latest deadline that fits the compact layout, in the year 10889.
     pub const MAX: Deadline = Deadline((1 << 48) - 2);
 
-    /// What every later deadline becomes: the last moment that a client can ask for.
+    /// The latest deadline that a client can set. The compact layout stores it as all ones.
     pub const FAR: Deadline = Deadline(i64::MAX as u64);
 
     /// The deadline a record will have when it is given this one.
     #[inline]
     pub(crate) fn kept(self) -> Deadline {
-        if self > Deadline::MAX { Deadline::FAR } else { self }
+        self.min(Deadline::FAR)
+    }
+
+    /// Whether it needs the wide layout.
+    #[inline]
+    pub(crate) fn is_wide(self) -> bool {
+        self > Deadline::MAX && self < Deadline::FAR
     }
 }
 
@@ -202,15 +211,24 @@ const FLAG_ARMED: u8 = 0x40;
 /// room for other parts to come (version, lease, label).
 const FLAG_EXTENDED: u8 = 0x80;
 
+/// Marks a wide deadline, in the last byte of the head of a record with long lengths.
+const WIDE_MARK: u8 = 0x80;
+
 /// The lengths that decide a record's layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shape {
     pub(crate) key_bytes: usize,
     pub(crate) value_bytes: usize,
     pub(crate) has_deadline: bool,
+    pub(crate) is_wide: bool,
 }
 
 impl Shape {
+    #[inline]
+    pub(crate) fn new(key_bytes: usize, value_bytes: usize, deadline: Option<Deadline>) -> Shape {
+        Shape { key_bytes, value_bytes, has_deadline: deadline.is_some(), is_wide: deadline.is_some_and(Deadline::is_wide) }
+    }
+
     /// Length of the whole record.
     #[inline]
     pub(crate) fn bytes(self) -> usize {
@@ -219,7 +237,7 @@ impl Shape {
 
     #[inline]
     fn is_long(self) -> bool {
-        self.key_bytes > 0xFF || self.value_bytes > 0xFF
+        self.key_bytes > 0xFF || self.value_bytes > 0xFF || self.is_wide
     }
 
     #[inline]
@@ -270,7 +288,7 @@ impl<'a> Record<'a> {
             _ if is_timed => field_ttl::check(record.value()),
             _ => Pack::check(*kind, record.value()),
         };
-        if is_long != record.shape().is_long() || (is_long && !blank) || !is_whole {
+        if is_long != record.shape().is_long() || (is_long && !blank && !record.deadline().is_some_and(Deadline::is_wide)) || !is_whole {
             return Err(MalformedRecord);
         }
         Ok(record)
@@ -309,7 +327,9 @@ impl<'a> Record<'a> {
     #[inline]
     pub(crate) fn shape(self) -> Shape {
         let (key_bytes, value_bytes) = self.lengths();
-        Shape { key_bytes, value_bytes, has_deadline: self.head().kind_flags & FLAG_DEADLINE != 0 }
+        let head = self.head();
+        let is_wide = head.kind_flags & FLAG_LONG != 0 && head.value_bytes & WIDE_MARK != 0;
+        Shape { key_bytes, value_bytes, has_deadline: head.kind_flags & FLAG_DEADLINE != 0, is_wide }
     }
 
     /// Exactly the record's bytes.
@@ -355,11 +375,16 @@ impl<'a> Record<'a> {
         if self.head().kind_flags & FLAG_DEADLINE == 0 {
             return None;
         }
-        let start = self.shape().deadline_start();
+        let shape = self.shape();
+        let start = shape.deadline_start();
         let mut bytes = [0; 8];
         bytes[..DEADLINE_BYTES].copy_from_slice(&self.0[start..start + DEADLINE_BYTES]);
+        if shape.is_wide {
+            bytes[DEADLINE_BYTES..].copy_from_slice(&[self.head().key_bytes, self.head().value_bytes & !WIDE_MARK]);
+            return Some(Deadline(u64::from_le_bytes(bytes)));
+        }
         let deadline = Deadline(u64::from_le_bytes(bytes));
-        Some(deadline.kept())
+        Some(if deadline > Deadline::MAX { Deadline::FAR } else { deadline })
     }
 
     /// Whether its time has come, or that of its last field.
@@ -431,7 +456,7 @@ pub(crate) fn write(target: &mut [u8], tag: Tag, access: u32, deadline: Option<D
 
 /// The same for all but the value. Returns where that starts.
 pub(crate) fn write_front(target: &mut [u8], tag: Tag, access: u32, deadline: Option<Deadline>, key: &[u8], value_bytes: usize) -> usize {
-    let shape = Shape { key_bytes: key.len(), value_bytes, has_deadline: deadline.is_some() };
+    let shape = Shape::new(key.len(), value_bytes, deadline);
     let [access_0, access_1, access_2, _] = access.to_le_bytes();
     let Tag(mut flags) = tag;
     if shape.is_long() {
@@ -452,12 +477,16 @@ pub(crate) fn write_front(target: &mut [u8], tag: Tag, access: u32, deadline: Op
     start + key.len()
 }
 
-/// Changes the deadline of a record that has one.
+/// Changes the deadline of a record that has one of the same width.
 #[inline]
 pub(crate) fn set_deadline(target: &mut [u8], deadline: Deadline) {
     debug_assert!(target[0] & FLAG_DEADLINE != 0);
     let start = HEAD_BYTES + if target[0] & FLAG_LONG != 0 { LONG_BYTES } else { 0 };
-    target[start..start + DEADLINE_BYTES].copy_from_slice(&deadline.0.min(Deadline::MAX.0 + 1).to_le_bytes()[..DEADLINE_BYTES]);
+    let bytes = deadline.kept().0.to_le_bytes();
+    target[start..start + DEADLINE_BYTES].copy_from_slice(&bytes[..DEADLINE_BYTES]);
+    if deadline.is_wide() {
+        target[4..HEAD_BYTES].copy_from_slice(&[bytes[6], bytes[7] | WIDE_MARK]);
+    }
 }
 
 /// Changes the value's length of a record whose layout stays (see [`Shape::keeps_layout`]) and returns the value.
@@ -511,7 +540,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn written(deadline: Option<u64>, key: &[u8], value: &[u8]) -> Vec<u8> {
-        let shape = Shape { key_bytes: key.len(), value_bytes: value.len(), has_deadline: deadline.is_some() };
+        let shape = Shape::new(key.len(), value.len(), deadline.map(Deadline));
         let mut bytes = vec![0xEE; shape.bytes()];
         write(&mut bytes, Tag::of(Kind::String), 0x0012_3456, deadline.map(Deadline), key, value);
         bytes
@@ -527,6 +556,11 @@ mod tests {
 
     #[test]
     fn the_layout_is_for_ever() {
+        assert_eq!(written(Some(Deadline::FAR.0), b"k", b"v"), b"\x10\x56\x34\x12\x01\x01\xff\xff\xff\xff\xff\xffkv");
+        assert_eq!(
+            written(Some(0x0807_0605_0403_0201), b"k", b"v"),
+            b"\x30\x56\x34\x12\x07\x88\x01\0\0\0\x01\0\0\0\x01\x02\x03\x04\x05\x06kv"
+        );
         assert_eq!(written(Some(0x0605_0403_0201), b"k", b"v"), b"\x10\x56\x34\x12\x01\x01\x01\x02\x03\x04\x05\x06kv");
         let mut expected = b"\x20\x56\x34\x12\x00\x00\x01\x00\x00\x00\x00\x01\x00\x00k".to_vec();
         expected.extend([7; 256]);
@@ -569,7 +603,7 @@ mod tests {
     proptest! {
         #[test]
         fn what_is_written_is_read(key in prop::collection::vec(any::<u8>(), 0..300), value in prop::collection::vec(any::<u8>(), 0..600),
-                                   deadline in prop::option::of(prop_oneof![0..=Deadline::MAX.0, Just(Deadline::FAR.0)]), armed: bool, access in 0u32..1 << 24) {
+                                   deadline in prop::option::of(prop_oneof![0..=Deadline::MAX.0, 0..Deadline::FAR.0, Just(Deadline::FAR.0)]), armed: bool, access in 0u32..1 << 24) {
             let mut bytes = written(deadline, &key, &value);
             set_armed(&mut bytes, armed);
             set_access(&mut bytes, access);
