@@ -60,6 +60,16 @@ def compare(ours: Any, reference: Any, *command: Any) -> None:
     assert actual == expected, f"seed {SEED}: {command}: {actual!r}, but Redis 8 replies {expected!r}"
 
 
+def check_consumer_active_time(ours: Any, reference: Any, redis7: Server) -> None:
+    ours.call("XGROUP", "CREATE", "idle", "g", "$", "MKSTREAM")
+    ours.call("XGROUP", "CREATECONSUMER", "idle", "g", "c")
+    for target in (ours, reference):
+        target.call("RESTORE", "restored", 0, ours.call("DUMP", "idle"))
+        assert target.call("XINFO", "CONSUMERS", "restored", "g")[0][-2:] == [b"inactive", -1]
+    reply = ours.call("MIGRATE", "127.0.0.1", redis7.port, "idle", 0, 10000)
+    assert redis7.client().call("EXISTS", "idle") == 1, reply
+
+
 def main() -> None:
     rng = random.Random(SEED)
     with (
@@ -73,6 +83,7 @@ def main() -> None:
         for call in SCRIPT_CALLS:
             compare(ours, reference, "EVAL", "return redis.pcall(unpack(ARGV))", 0, *call.split())
         compare(ours, reference, "EVAL", "return redis.acl_check_cmd('get')", 0)
+        check_consumer_active_time(ours, reference, redis7)
 
         replica.call("REPLICAOF", "127.0.0.1", server.port)
         deadline = time.monotonic() + 60

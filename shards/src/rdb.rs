@@ -33,6 +33,7 @@ pub use functions::{decode_functions, encode_functions};
 pub use pieces::{Binding, Leaf};
 pub use reader::{Entry, Item, Position, Reader, Value};
 pub use source::ReadError;
+pub use stream::without_active_times;
 use structure::Family;
 pub use structure::OtherKind;
 pub use writer::Writer;

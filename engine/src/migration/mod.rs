@@ -260,7 +260,7 @@ impl<K: Kernel> Core<K> {
                 self.leave_watched(&[watched]);
                 continue;
             }
-            packed.push(Packed { watched, payload: payload.to_vec(), ttl_ms });
+            packed.push(Packed { watched, payload: shards::rdb::without_active_times(payload), ttl_ms });
         }
         self.executor.depends = until;
         self.update_key_hooks();

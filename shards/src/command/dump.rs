@@ -16,6 +16,11 @@ pub fn dump(shard: &mut Shard, call: &mut Call<'_, '_>) {
     if !shard.is_portable(call.db, &call.key, call.now) {
         return call.reply.error(errors::TOO_LONG_TO_CARRY);
     }
+    if let Ok(Some(found)) = shard.find_stream(call.db, &call.key, call.now)
+        && let Some(payload) = rdb::stream::payload_with_active_times(shard.stream(found))
+    {
+        return call.reply.bulk(&payload);
+    }
     let mut payload = Vec::new();
     shard.encode_value(call.db, &call.key, call.now, &mut payload);
     call.reply.bulk(&payload);

@@ -40,7 +40,7 @@ impl Dialect {
 
     /// Whether a payload from our `DUMP` is encoded differently in some dialect.
     pub fn matters_for(payload: &[u8]) -> bool {
-        matches!(payload.first(), Some(&(TYPE_TIMED_HASH | stream::TYPE_WRITTEN)))
+        matches!(payload.first(), Some(&(TYPE_TIMED_HASH | stream::TYPE_WRITTEN | stream::TYPE_WITH_ACTIVE_TIMES)))
             && decode(payload).is_ok_and(|value| value.collection().is_some_and(|value| value.depends_on_dialect()))
     }
 

@@ -29,6 +29,10 @@ pub(super) use parts::Parts;
 /// The form that is written: every server that knows all that there is here reads it.
 pub(super) const TYPE_WRITTEN: u8 = 19;
 
+/// The type and RDB version of Redis 7.2. Only `DUMP` writes them.
+pub(super) const TYPE_WITH_ACTIVE_TIMES: u8 = 21;
+const VERSION_WITH_ACTIVE_TIMES: u16 = 11;
+
 /// The shortest string whose back-length differs between servers.
 const AMBIGUOUS_BYTES_MIN: usize = 16_378;
 
@@ -42,6 +46,35 @@ const NODE_BYTES: usize = 4096;
 /// Appends a stream that was packed. `text` writes strings.
 pub(super) fn encode(packed: &[u8], back: BackLength, text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
     let stream = Stream::unpack(packed, NodeLimits::default()).expect("packed by us");
+    encode_stream(&stream, false, back, text, out);
+}
+
+/// The `DUMP` payload of a stream whose consumers' active times would be lost in type 19. `None` for other streams.
+pub(crate) fn payload_with_active_times(stream: &Stream) -> Option<Vec<u8>> {
+    let mut consumers = stream.groups().flat_map(|(_, group)| group.consumers());
+    if consumers.all(|(_, consumer)| consumer.active_ms == Some(consumer.seen_ms)) {
+        return None;
+    }
+    let mut payload = vec![TYPE_WITH_ACTIVE_TIMES];
+    encode_stream(stream, true, super::Dialect::default().back_length(), encode_text, &mut payload);
+    append_footer(VERSION_WITH_ACTIVE_TIMES, 0, &mut payload);
+    Some(payload)
+}
+
+/// Converts one of our `DUMP` payloads so that Redis 7.0 accepts it if it is a stream. Other payloads are copied.
+pub fn without_active_times(payload: &[u8]) -> Vec<u8> {
+    if payload.first() == Some(&TYPE_WITH_ACTIVE_TIMES)
+        && let Ok(value) = super::decode(payload)
+        && let Some(stream) = value.collection()
+    {
+        let mut converted = Vec::new();
+        stream.encode(&mut converted);
+        return converted;
+    }
+    payload.to_vec()
+}
+
+fn encode_stream(stream: &Stream, active_times: bool, back: BackLength, text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
     let mut nodes = Nodes { text, back, count: 0, written: Vec::new(), open: None };
     stream.entries().visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |entry| {
         nodes.add(&entry);
@@ -53,7 +86,7 @@ pub(super) fn encode(packed: &[u8], back: BackLength, text: fn(&[u8], &mut Vec<u
     encode_length(stream.entries().len(), out);
     let first = stream.entries().first().map_or(EntryId::MIN, |entry| entry.id);
     [stream.last(), first, stream.last_removed()].iter().for_each(|id| encode_id(*id, out));
-    encode_tail(&stream, text, out);
+    encode_tail(stream, active_times, text, out);
 }
 
 /// Whether a packed stream has a field or value for which servers disagree on the encoding.
@@ -75,7 +108,7 @@ pub(crate) fn has_ambiguous_entry(stream: &Stream) -> bool {
 pub(crate) fn rebuild_with_commands(stream: &Stream, key: &[u8], expires_at: &[u8], emit: &mut dyn FnMut(&[&[u8]])) {
     // No nodes, length 0, and 0-0 as the last, first and last deleted ID.
     let mut payload = vec![TYPE_WRITTEN, 0, 0, 0, 0, 0, 0, 0, 0];
-    encode_tail(stream, encode_text, &mut payload);
+    encode_tail(stream, false, encode_text, &mut payload);
     append_footer(VERSION_WRITTEN, 0, &mut payload);
     emit(&[b"RESTORE", key, expires_at, &payload, b"REPLACE", b"ABSTTL"]);
     stream.entries().visit(EntryId::MIN, EntryId::MAX, Toward::Newer, &mut |entry| {
@@ -112,12 +145,12 @@ impl Decoded<'static> {
 }
 
 /// Appends the entries-added counter and the consumer groups.
-fn encode_tail(stream: &Stream, text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
+fn encode_tail(stream: &Stream, active_times: bool, text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
     encode_length(stream.added() as usize, out);
     encode_length(stream.groups().len(), out);
     for (name, group) in stream.groups() {
         encode_group_head(name, group, text, out);
-        encode_group(group, text, out);
+        encode_group(group, active_times, text, out);
     }
 }
 
@@ -128,14 +161,16 @@ fn encode_group_head(name: &[u8], group: &Group, text: fn(&[u8], &mut Vec<u8>), 
     encode_length(group.read.map_or(usize::MAX, |read| read as usize), out);
 }
 
-fn encode_group(group: &Group, text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
+fn encode_group(group: &Group, active_times: bool, text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
     encode_length(group.pending_len(), out);
     for (id, pending) in group.pending_from(EntryId::MIN) {
         encode_pending(id, pending, out);
     }
     encode_length(group.consumers().len(), out);
     for (_, consumer) in group.consumers() {
-        encode_consumer_head(consumer.name(), consumer.seen_ms, consumer.pending_len(), text, out);
+        // "Never active" is -1.
+        let times = [consumer.seen_ms, consumer.active_ms.unwrap_or(u64::MAX)];
+        encode_consumer_head(consumer.name(), &times[..=usize::from(active_times)], consumer.pending_len(), text, out);
         consumer.pending_from(EntryId::MIN).for_each(|id| out.extend_from_slice(&raw(id)));
     }
 }
@@ -147,9 +182,9 @@ fn encode_pending(id: EntryId, pending: Pending, out: &mut Vec<u8>) {
 }
 
 /// What stands before the identifiers of what is pending of a consumer.
-fn encode_consumer_head(name: &[u8], seen_ms: u64, pending: usize, text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
+fn encode_consumer_head(name: &[u8], times_ms: &[u64], pending: usize, text: fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
     text(name, out);
-    out.extend_from_slice(&seen_ms.to_le_bytes());
+    times_ms.iter().for_each(|time| out.extend_from_slice(&time.to_le_bytes()));
     encode_length(pending, out);
 }
 

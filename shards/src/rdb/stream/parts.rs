@@ -110,7 +110,7 @@ impl Parts {
 impl Open {
     fn close_consumer(&mut self, text: fn(&[u8], &mut Vec<u8>)) {
         let Some(consumer) = self.last.take() else { return };
-        super::encode_consumer_head(&consumer.name, consumer.seen_ms, consumer.len, text, self.consumers.end());
+        super::encode_consumer_head(&consumer.name, &[consumer.seen_ms], consumer.len, text, self.consumers.end());
         self.consumers.append(consumer.pending);
         self.consumers_len += 1;
     }
