@@ -373,7 +373,7 @@ impl Lua {
     /// Text only: compiled code could break what Lua takes for granted.
     pub(crate) fn load(self, text: &[u8], name: i32) -> Outcome {
         if text.first() == Some(&ffi::LUA_SIGNATURE[0]) {
-            self.push_bytes(b"compiled code is not taken, only text");
+            self.push_bytes(b"loading Lua bytecode is not allowed");
             return Outcome::Syntax;
         }
         let mut rest = Text { start: text.as_ptr(), length: text.len() };

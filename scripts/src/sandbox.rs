@@ -281,7 +281,7 @@ fn install_libraries(lua: Lua, originals: i32, machine: &Vm) {
 fn report_missing(lua: Lua) -> i32 {
     match lua.bytes(2) {
         Some(name) => lua.fail_about("Script attempted to access nonexistent global variable '", name, "'"),
-        None => lua.fail(format_args!("a global variable has a name, not a {}", lua.kind_name(2))),
+        None => lua.fail(format_args!("global variable name must be a string, not a {}", lua.kind_name(2))),
     }
 }
 

@@ -97,7 +97,7 @@ pub(super) fn debug<K: Kernel>(_ctx: &mut CommandContext<'_, K>, request: &Reque
     let mut reply = Reply::new(out, request.proto);
     match request.args().get(2).to_ascii_lowercase().as_slice() {
         b"no" => reply.ok(),
-        b"yes" | b"sync" => reply.error("ERR there is no debugger for scripts"),
+        b"yes" | b"sync" => reply.error("ERR the script debugger is not supported"),
         _ => reply.error("ERR Use SCRIPT DEBUG YES/SYNC/NO"),
     }
 }

@@ -11,27 +11,30 @@ pub(super) const COMMANDS: &[Command] = &[
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
-        .says("key [NX | XX] [CH] (longitude:double latitude:double member)...", "Puts members at places on the earth."),
+        .says(
+            "key [NX | XX] [CH] (longitude:double latitude:double member)...",
+            "Stores members with their coordinates in a geospatial index.",
+        ),
     Command::new("geodist", -4, Shard(geo::geodist))
         .about("geo", "3.2.0", "O(1)")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
-        .says("key member1 member2 [M | KM | FT | MI]", "Tells how far two members are from each other."),
+        .says("key member1 member2 [M | KM | FT | MI]", "Computes the distance between two members."),
     Command::new("geohash", -2, Shard(geo::geohash))
-        .about("geo", "3.2.0", "O(n) in the members asked for")
+        .about("geo", "3.2.0", "O(n) in the members requested")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
-        .says("key [member...]", "Tells the geohashes of members."),
+        .says("key [member...]", "Returns the geohashes of members."),
     Command::new("geopos", -2, Shard(geo::geopos))
-        .about("geo", "3.2.0", "O(n) in the members asked for")
+        .about("geo", "3.2.0", "O(n) in the members requested")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
-        .says("key [member...]", "Tells where members are."),
+        .says("key [member...]", "Returns the coordinates of members."),
     Command::new("georadius", -6, Shard(search::georadius))
-        .about("geo", "3.2.0", "O(n + log m) in the members near the circle and all of them")
+        .about("geo", "3.2.0", "O(n + log m) in the members near the circle and in the index")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS])
         .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
@@ -40,20 +43,20 @@ pub(super) const COMMANDS: &[Command] = &[
         .says(
             "key longitude:double latitude:double radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT \
              count [ANY]] [ASC | DESC] [STORE storekey:key | STOREDIST storedistkey:key]",
-            "Answers the members within a distance of a place, or keeps them under another key. GEOSEARCH does the same.",
+            "Returns or stores the members within a radius of a point. Superseded by GEOSEARCH.",
         ),
     Command::new("georadius_ro", -6, Shard(search::georadius_ro))
-        .about("geo", "3.2.10", "O(n + log m) in the members near the circle and all of them")
+        .about("geo", "3.2.10", "O(n + log m) in the members near the circle and in the index")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says(
             "key longitude:double latitude:double radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT \
              count [ANY]] [ASC | DESC]",
-            "Answers the members within a distance of a place. GEOSEARCH does the same.",
+            "Returns the members within a radius of a point. Superseded by GEOSEARCH.",
         ),
     Command::new("georadiusbymember", -5, Shard(search::georadiusbymember))
-        .about("geo", "3.2.0", "O(n + log m) in the members near the circle and all of them")
+        .about("geo", "3.2.0", "O(n + log m) in the members near the circle and in the index")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS])
         .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
@@ -62,20 +65,19 @@ pub(super) const COMMANDS: &[Command] = &[
         .says(
             "key member radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC] \
              [STORE storekey:key | STOREDIST storedistkey:key]",
-            "Answers the members within a distance of another one, or keeps them under another key. GEOSEARCH does the \
-             same.",
+            "Returns or stores the members within a radius of another member. Superseded by GEOSEARCH.",
         ),
     Command::new("georadiusbymember_ro", -5, Shard(search::georadiusbymember_ro))
-        .about("geo", "3.2.10", "O(n + log m) in the members near the circle and all of them")
+        .about("geo", "3.2.10", "O(n + log m) in the members near the circle and in the index")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says(
             "key member radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC]",
-            "Answers the members within a distance of another one. GEOSEARCH does the same.",
+            "Returns the members within a radius of another member. Superseded by GEOSEARCH.",
         ),
     Command::new("geosearch", -7, Shard(search::geosearch))
-        .about("geo", "6.2.0", "O(n + log m) in the members near the shape and all of them")
+        .about("geo", "6.2.0", "O(n + log m) in the members near the shape and in the index")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
@@ -83,10 +85,10 @@ pub(super) const COMMANDS: &[Command] = &[
             "key (FROMMEMBER member | FROMLONLAT longitude:double latitude:double) (BYRADIUS radius:double (M | KM | FT | \
              MI) | BYBOX width:double height:double (M | KM | FT | MI)) [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] \
              [WITHDIST] [WITHHASH]",
-            "Answers the members in a circle or a box around a place or a member.",
+            "Returns the members in a circle or box around a point or member.",
         ),
     Command::new("geosearchstore", -8, Shard(search::geosearchstore))
-        .about("geo", "6.2.0", "O(n + log m) in the members near the shape and all of them")
+        .about("geo", "6.2.0", "O(n + log m) in the members near the shape and in the index")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .categories(&[Category::Geo])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
@@ -96,6 +98,6 @@ pub(super) const COMMANDS: &[Command] = &[
             "destination:key source:key (FROMMEMBER member | FROMLONLAT longitude:double latitude:double) (BYRADIUS \
              radius:double (M | KM | FT | MI) | BYBOX width:double height:double (M | KM | FT | MI)) [ASC | DESC] [COUNT \
              count [ANY]] [STOREDIST]",
-            "Keeps the members in a circle or a box around a place or a member under another key.",
+            "Stores the result of a GEOSEARCH in another key.",
         ),
 ];

@@ -12,39 +12,39 @@ pub(super) const COMMANDS: &[Command] = &[
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .element(2)
-        .says("key field...", "Removes fields of a hash; the key goes with the last one."),
+        .says("key field...", "Deletes hash fields, and the key if none remain."),
     Command::new("hexists", 3, Shard(hashes::hexists))
         .about("hash", "2.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO])
         .element(2)
-        .says("key field", "Tells whether a hash has a field."),
+        .says("key field", "Checks whether a hash has a field."),
     Command::new("hexpire", -6, Shard(hash_expire::hexpire))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
-        .says("key seconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Gives fields of a hash a time to live in seconds."),
+        .says("key seconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Sets the TTL of hash fields, in seconds."),
     Command::new("hexpireat", -6, Shard(hash_expire::hexpireat))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
-        .says("key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Sets the second at which fields of a hash stop existing."),
+        .says("key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Sets the expiry time of hash fields, in Unix seconds."),
     Command::new("hexpiretime", -5, Shard(hash_expire::hexpiretime))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
-        .says("key FIELDS numfields:integer field...", "Tells the second at which fields of a hash stop existing."),
+        .says("key FIELDS numfields:integer field...", "Returns the expiry time of hash fields, in Unix seconds."),
     Command::new("hget", 3, Shard(hashes::hget))
         .about("hash", "2.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .element(2)
-        .says("key field", "Reads the value of a field of a hash."),
+        .says("key field", "Reads one hash field."),
     Command::new("hgetall", 2, Shard(hashes::hgetall))
         .about("hash", "2.0.0", "O(n) in the fields of the hash")
         .flags(&[Flags::READONLY])
@@ -63,21 +63,21 @@ pub(super) const COMMANDS: &[Command] = &[
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
-        .says("key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] FIELDS numfields:integer field...", "Reads fields of a hash and may change when they stop existing."),
+        .says("key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] FIELDS numfields:integer field...", "Reads hash fields and optionally changes their TTL."),
     Command::new("hincrby", 4, Shard(hashes::hincrby))
         .about("hash", "2.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
         .element(2)
-        .says("key field increment", "Adds a whole number to the value of a field of a hash; a missing one counts as 0."),
+        .says("key field increment", "Adds an integer to a hash field; a missing field counts as 0."),
     Command::new("hincrbyfloat", 4, Shard(hashes::hincrbyfloat))
         .about("hash", "2.6.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
         .element(2)
-        .says("key field increment:double", "Adds a fraction to the value of a field of a hash; a missing one counts as 0."),
+        .says("key field increment:double", "Adds a floating-point number to a hash field; a missing field counts as 0."),
     Command::new("hkeys", 2, Shard(hashes::hkeys))
         .about("hash", "2.0.0", "O(n) in the fields of the hash")
         .flags(&[Flags::READONLY])
@@ -97,91 +97,91 @@ pub(super) const COMMANDS: &[Command] = &[
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .element(2)
-        .says("key field...", "Reads the values of several fields of a hash; what is missing is nil."),
+        .says("key field...", "Reads several hash fields; missing fields are nil."),
     Command::new("hmset", -4, Shard(hashes::hmset))
         .about("hash", "2.0.0", "O(n) in the pairs")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .element(2)
-        .says("key (field value)...", "The old name of HSET, which answers OK."),
+        .says("key (field value)...", "Legacy form of HSET that replies OK."),
     Command::new("hpersist", -5, Shard(hash_expire::hpersist))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
-        .says("key FIELDS numfields:integer field...", "Lets fields of a hash exist until they are removed."),
+        .says("key FIELDS numfields:integer field...", "Clears the TTL of hash fields."),
     Command::new("hpexpire", -6, Shard(hash_expire::hpexpire))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
-        .says("key milliseconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Gives fields of a hash a time to live in milliseconds."),
+        .says("key milliseconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Sets the TTL of hash fields, in milliseconds."),
     Command::new("hpexpireat", -6, Shard(hash_expire::hpexpireat))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
-        .says("key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Sets the millisecond at which fields of a hash stop existing."),
+        .says("key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields:integer field...", "Sets the expiry time of hash fields, in Unix milliseconds."),
     Command::new("hpexpiretime", -5, Shard(hash_expire::hpexpiretime))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
-        .says("key FIELDS numfields:integer field...", "Tells the millisecond at which fields of a hash stop existing."),
+        .says("key FIELDS numfields:integer field...", "Returns the expiry time of hash fields, in Unix milliseconds."),
     Command::new("hpttl", -5, Shard(hash_expire::hpttl))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
-        .says("key FIELDS numfields:integer field...", "Tells how many milliseconds fields of a hash have left."),
+        .says("key FIELDS numfields:integer field...", "Returns the remaining TTL of hash fields, in milliseconds."),
     Command::new("hrandfield", -2, Shard(hashes::hrandfield))
         .about("hash", "6.2.0", "O(n) in the fields returned")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output"])
-        .says("key [count [WITHVALUES]]", "Answers fields of a hash picked by chance."),
+        .says("key [count [WITHVALUES]]", "Returns random fields of a hash."),
     Command::new("hscan", -3, Shard(scan::hscan))
-        .about("hash", "2.8.0", "O(1) for each step, O(n) for all of the hash")
+        .about("hash", "2.8.0", "O(1) for each call, O(n) for a full scan")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output"])
-        .says("key cursor [MATCH pattern] [COUNT count] [NOVALUES]", "Walks through the fields of a hash in steps."),
+        .says("key cursor [MATCH pattern] [COUNT count] [NOVALUES]", "Scans the fields of a hash with a cursor."),
     Command::new("hset", -4, Shard(hashes::hset))
         .about("hash", "2.0.0", "O(n) in the pairs")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .element(2)
-        .says("key (field value)...", "Gives fields of a hash values; starts a hash if there is none."),
+        .says("key (field value)...", "Sets hash fields, creating the hash if needed."),
     Command::new("hsetex", -6, Shard(hash_expire::hsetex))
         .about("hash", "8.0.0", "O(n) in the pairs")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
-        .says("key [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL] FIELDS numfields:integer (field value)...", "Gives fields of a hash values and says when they stop existing."),
+        .says("key [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL] FIELDS numfields:integer (field value)...", "Sets hash fields together with their TTL."),
     Command::new("hsetnx", 4, Shard(hashes::hsetnx))
         .about("hash", "2.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Insert])
         .element(2)
-        .says("key field value", "Gives a field of a hash a value only if it has none."),
+        .says("key field value", "Sets a hash field unless it exists."),
     Command::new("hstrlen", 3, Shard(hashes::hstrlen))
         .about("hash", "3.2.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO])
         .element(2)
-        .says("key field", "Tells how many bytes the value of a field of a hash has."),
+        .says("key field", "Returns the length of a hash field's value, in bytes."),
     Command::new("httl", -5, Shard(hash_expire::httl))
         .about("hash", "7.4.0", "O(n) in the fields")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
-        .says("key FIELDS numfields:integer field...", "Tells how many seconds fields of a hash have left."),
+        .says("key FIELDS numfields:integer field...", "Returns the remaining TTL of hash fields, in seconds."),
     Command::new("hvals", 2, Shard(hashes::hvals))
         .about("hash", "2.0.0", "O(n) in the fields of the hash")
         .flags(&[Flags::READONLY])

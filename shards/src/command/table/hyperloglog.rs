@@ -11,20 +11,20 @@ pub(super) const COMMANDS: &[Command] = &[
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::Hyperloglog])
         .key(1, &[KeyAccess::RW, KeyAccess::Insert])
-        .says("key [element...]", "Adds elements to a HyperLogLog, and tells whether that changed what it estimates."),
+        .says("key [element...]", "Adds elements to a HyperLogLog and reports whether it changed."),
     Command::new("pfcount", -2, Shard(hyperloglog::pfcount))
         .about("hyperloglog", "2.8.9", "O(1) for one key, O(n) in the keys for more, with a large constant")
         .flags(&[Flags::READONLY, Flags::MAY_REPLICATE])
         .categories(&[Category::Hyperloglog])
         .keys(1, -1, 1, &[KeyAccess::RW, KeyAccess::Access])
         .spread(Spread::Borrow)
-        .says("key...", "Estimates how many different elements were added to any of the keys."),
+        .says("key...", "Estimates the number of distinct elements in the union of HyperLogLogs."),
     Command::new("pfdebug", 3, Shard(hyperloglog::pfdebug))
         .about("hyperloglog", "2.8.9", "O(1), with a large constant")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::ADMIN])
         .categories(&[Category::Hyperloglog])
         .key(2, &[KeyAccess::RW, KeyAccess::Access])
-        .says("(GETREG | DECODE | ENCODING | TODENSE) key", "Shows how a HyperLogLog is kept, for tests."),
+        .says("(GETREG | DECODE | ENCODING | TODENSE) key", "Shows the internal representation of a HyperLogLog, for testing."),
     Command::new("pfmerge", -2, Shard(hyperloglog::pfmerge))
         .about("hyperloglog", "2.8.9", "O(n) in the keys, with a large constant")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
@@ -32,10 +32,10 @@ pub(super) const COMMANDS: &[Command] = &[
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Insert])
         .keys(2, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
-        .says("destkey:key [sourcekey:key...]", "Adds to a HyperLogLog everything that was added to others."),
+        .says("destkey:key [sourcekey:key...]", "Stores the union of HyperLogLogs in a destination key."),
     Command::new("pfselftest", 1, Engine)
-        .about("hyperloglog", "2.8.9", "some ten milliseconds")
+        .about("hyperloglog", "2.8.9", "Tens of milliseconds")
         .flags(&[Flags::ADMIN])
         .categories(&[Category::Hyperloglog])
-        .says("", "Checks that the estimates are as good as they should be."),
+        .says("", "Checks the accuracy of the HyperLogLog implementation."),
 ];

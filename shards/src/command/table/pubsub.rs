@@ -12,67 +12,67 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::new("psubscribe", -2, Engine)
         .about("pubsub", "2.0.0", "O(n) in the patterns")
         .flags(LISTENING)
-        .says("pattern...", "Listens to every channel whose name matches."),
+        .says("pattern...", "Subscribes to channels by pattern."),
     Command::new("publish", 3, Engine)
         .about("pubsub", "2.0.0", "O(n) in the subscribers and in all patterns")
         .flags(SPEAKING)
-        .says("channel message", "Tells a message to whoever listens to the channel."),
+        .says("channel message", "Sends a message to the subscribers of a channel."),
     Command::new("pubsub", -2, Container)
-        .about("pubsub", "2.8.0", "depends on the subcommand")
+        .about("pubsub", "2.8.0", "Depends on the subcommand")
         .subcommands(PUBSUB)
-        .says("", "Tells who listens to what."),
+        .says("", "Inspects channels and subscriptions."),
     Command::new("punsubscribe", -1, Engine)
         .about("pubsub", "2.0.0", "O(n) in the patterns")
         .flags(LISTENING)
-        .says("[pattern...]", "Listens to these patterns no longer, or to none."),
+        .says("[pattern...]", "Unsubscribes from the given patterns, or from all."),
     Command::new("spublish", 3, Engine)
         .about("pubsub", "7.0.0", "O(n) in the subscribers")
         .flags(SPEAKING)
         .key(1, &[KeyAccess::NotKey])
-        .says("shardchannel message", "Tells a message to whoever listens to the shard channel."),
+        .says("shardchannel message", "Sends a message to the subscribers of a shard channel."),
     Command::new("ssubscribe", -2, Engine)
         .about("pubsub", "7.0.0", "O(n) in the channels")
         .flags(LISTENING)
         .keys(1, -1, 1, &[KeyAccess::NotKey])
-        .says("shardchannel...", "Listens to shard channels, each of which belongs to a slot as a key does."),
+        .says("shardchannel...", "Subscribes to shard channels, which hash to slots like keys."),
     Command::new("subscribe", -2, Engine)
         .about("pubsub", "2.0.0", "O(n) in the channels")
         .flags(LISTENING)
-        .says("channel...", "Listens to channels."),
+        .says("channel...", "Subscribes to channels."),
     Command::new("sunsubscribe", -1, Engine)
         .about("pubsub", "7.0.0", "O(n) in the channels")
         .flags(LISTENING)
         .keys(1, -1, 1, &[KeyAccess::NotKey])
-        .says("[shardchannel...]", "Listens to these shard channels no longer, or to none."),
+        .says("[shardchannel...]", "Unsubscribes from the given shard channels, or from all."),
     Command::new("unsubscribe", -1, Engine)
         .about("pubsub", "2.0.0", "O(n) in the channels")
         .flags(LISTENING)
-        .says("[channel...]", "Listens to these channels no longer, or to none."),
+        .says("[channel...]", "Unsubscribes from the given channels, or from all."),
 ];
 
 const PUBSUB: &[Command] = &[
     Command::new("pubsub|channels", -2, Engine)
         .about("pubsub", "2.8.0", "O(n) in the channels")
         .flags(ASKING)
-        .says("[pattern]", "Lists the channels that somebody listens to."),
+        .says("[pattern]", "Lists the channels that have subscribers."),
     Command::new("pubsub|help", 2, Engine)
         .about("pubsub", "6.2.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .says("", "Lists these subcommands."),
+        .says("", "Lists the subcommands."),
     Command::new("pubsub|numpat", 2, Engine)
         .about("pubsub", "2.8.0", "O(n) in the patterns")
         .flags(ASKING)
-        .says("", "Counts the patterns that somebody listens to."),
+        .says("", "Counts the patterns that have subscribers."),
     Command::new("pubsub|numsub", -2, Engine)
-        .about("pubsub", "2.8.0", "O(n) in the channels asked for")
+        .about("pubsub", "2.8.0", "O(n) in the channels requested")
         .flags(ASKING)
-        .says("[channel...]", "Counts who listens to each of these channels."),
+        .says("[channel...]", "Counts the subscribers of each given channel."),
     Command::new("pubsub|shardchannels", -2, Engine)
         .about("pubsub", "7.0.0", "O(n) in the channels")
         .flags(ASKING)
-        .says("[pattern]", "Lists the shard channels that somebody listens to."),
+        .says("[pattern]", "Lists the shard channels that have subscribers."),
     Command::new("pubsub|shardnumsub", -2, Engine)
-        .about("pubsub", "7.0.0", "O(n) in the channels asked for")
+        .about("pubsub", "7.0.0", "O(n) in the channels requested")
         .flags(ASKING)
-        .says("[shardchannel...]", "Counts who listens to each of these shard channels."),
+        .says("[shardchannel...]", "Counts the subscribers of each given shard channel."),
 ];

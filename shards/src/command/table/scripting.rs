@@ -13,49 +13,49 @@ const RO: &[KeyAccess] = &[KeyAccess::RO, KeyAccess::Access];
 /// In alphabetical order.
 pub(super) const COMMANDS: &[Command] = &[
     Command::new("eval", -3, Engine)
-        .about("scripting", "2.6.0", "that of the script")
+        .about("scripting", "2.6.0", "Depends on the script")
         .flags(RUNS)
         .categories(&[Category::Scripting])
         .counted(2, RW)
-        .says("script numkeys:integer [key...] [arg...]", "Runs a Lua script as one: nobody sees it half done."),
+        .says("script numkeys:integer [key...] [arg...]", "Runs a Lua script atomically."),
     Command::new("eval_ro", -3, Engine)
-        .about("scripting", "7.0.0", "that of the script")
+        .about("scripting", "7.0.0", "Depends on the script")
         .flags(RUNS_RO)
         .categories(&[Category::Scripting])
         .counted(2, RO)
-        .says("script numkeys:integer [key...] [arg...]", "Runs a Lua script that writes nothing."),
+        .says("script numkeys:integer [key...] [arg...]", "Runs a read-only Lua script."),
     Command::new("evalsha", -3, Engine)
-        .about("scripting", "2.6.0", "that of the script")
+        .about("scripting", "2.6.0", "Depends on the script")
         .flags(RUNS)
         .categories(&[Category::Scripting])
         .counted(2, RW)
-        .says("sha1 numkeys:integer [key...] [arg...]", "Runs a Lua script that the server knows, by the digest of its text."),
+        .says("sha1 numkeys:integer [key...] [arg...]", "Runs a cached Lua script, identified by its SHA-1."),
     Command::new("evalsha_ro", -3, Engine)
-        .about("scripting", "7.0.0", "that of the script")
+        .about("scripting", "7.0.0", "Depends on the script")
         .flags(RUNS_RO)
         .categories(&[Category::Scripting])
         .counted(2, RO)
-        .says("sha1 numkeys:integer [key...] [arg...]", "Runs a Lua script that the server knows, and that writes nothing."),
+        .says("sha1 numkeys:integer [key...] [arg...]", "Runs a cached read-only Lua script, identified by its SHA-1."),
     Command::new("fcall", -3, Engine)
-        .about("scripting", "7.0.0", "that of the function")
+        .about("scripting", "7.0.0", "Depends on the function")
         .flags(RUNS)
         .categories(&[Category::Scripting])
         .counted(2, RW)
-        .says("function numkeys:integer [key...] [arg...]", "Calls a function of a library as one: nobody sees it half done."),
+        .says("function numkeys:integer [key...] [arg...]", "Calls a library function atomically."),
     Command::new("fcall_ro", -3, Engine)
-        .about("scripting", "7.0.0", "that of the function")
+        .about("scripting", "7.0.0", "Depends on the function")
         .flags(RUNS_RO)
         .categories(&[Category::Scripting])
         .counted(2, RO)
-        .says("function numkeys:integer [key...] [arg...]", "Calls a function that writes nothing."),
+        .says("function numkeys:integer [key...] [arg...]", "Calls a read-only library function."),
     Command::new("function", -2, Container)
-        .about("scripting", "7.0.0", "depends on the subcommand")
+        .about("scripting", "7.0.0", "Depends on the subcommand")
         .subcommands(FUNCTION)
-        .says("", "Keeps libraries of functions."),
+        .says("", "Manages function libraries."),
     Command::new("script", -2, Container)
-        .about("scripting", "2.6.0", "depends on the subcommand")
+        .about("scripting", "2.6.0", "Depends on the subcommand")
         .subcommands(SCRIPT)
-        .says("", "Keeps scripts, and ends them."),
+        .says("", "Manages cached and running scripts."),
 ];
 
 const FUNCTION: &[Command] = &[
@@ -69,7 +69,7 @@ const FUNCTION: &[Command] = &[
         .about("scripting", "7.0.0", "O(n) in the bytes of all libraries")
         .flags(SAYS)
         .categories(&[Category::Scripting])
-        .says("", "Answers all libraries as bytes for FUNCTION RESTORE."),
+        .says("", "Serializes all libraries for FUNCTION RESTORE."),
     Command::new("function|flush", -2, Engine)
         .about("scripting", "7.0.0", "O(n) in the functions")
         .flags(&[Flags::NOSCRIPT, Flags::WRITE])
@@ -86,7 +86,7 @@ const FUNCTION: &[Command] = &[
         .flags(&[Flags::NOSCRIPT, Flags::ALLOW_BUSY])
         .categories(&[Category::Scripting])
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
-        .says("", "Ends a function that takes too long, if it has written nothing yet."),
+        .says("", "Aborts a long-running function that has not written anything."),
     Command::new("function|list", -2, Engine)
         .about("scripting", "7.0.0", "O(n) in the functions")
         .flags(SAYS)
@@ -98,13 +98,13 @@ const FUNCTION: &[Command] = &[
         .flags(&[Flags::NOSCRIPT, Flags::WRITE, Flags::DENYOOM])
         .categories(&[Category::Scripting])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
-        .says("[REPLACE] function-code", "Makes a library of functions out of its source."),
+        .says("[REPLACE] function-code", "Compiles a library and registers its functions."),
     Command::new("function|restore", -3, Engine)
         .about("scripting", "7.0.0", "O(n) in the bytes of the libraries")
         .flags(&[Flags::NOSCRIPT, Flags::WRITE, Flags::DENYOOM])
         .categories(&[Category::Scripting])
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
-        .says("serialized-value [FLUSH | APPEND | REPLACE]", "Brings back libraries from what FUNCTION DUMP gave."),
+        .says("serialized-value [FLUSH | APPEND | REPLACE]", "Loads libraries from a FUNCTION DUMP payload."),
     Command::new("function|stats", 2, Engine)
         .about("scripting", "7.0.0", "O(n) in the libraries")
         .flags(&[Flags::NOSCRIPT, Flags::ALLOW_BUSY])
@@ -118,19 +118,19 @@ const SCRIPT: &[Command] = &[
         .about("scripting", "3.2.0", "O(1)")
         .flags(SAYS)
         .categories(&[Category::Scripting])
-        .says("(YES | SYNC | NO)", "There is no debugger: only NO is taken."),
+        .says("(YES | SYNC | NO)", "Accepts only NO: the script debugger is not supported."),
     Command::new("script|exists", -3, Engine)
-        .about("scripting", "2.6.0", "O(n) in the scripts asked for")
+        .about("scripting", "2.6.0", "O(n) in the scripts requested")
         .flags(SAYS)
         .categories(&[Category::Scripting])
         .tips(&["request_policy:all_shards", "response_policy:agg_logical_and"])
-        .says("sha1...", "Says of each digest whether the server knows its script."),
+        .says("sha1...", "Checks which of the given SHA-1 digests are in the script cache."),
     Command::new("script|flush", -2, Engine)
-        .about("scripting", "2.6.0", "O(n) in the scripts known")
+        .about("scripting", "2.6.0", "O(n) in the cached scripts")
         .flags(SAYS)
         .categories(&[Category::Scripting])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
-        .says("[ASYNC | SYNC]", "Forgets all scripts."),
+        .says("[ASYNC | SYNC]", "Empties the script cache."),
     Command::new("script|help", 2, Engine)
         .about("scripting", "5.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
@@ -141,11 +141,11 @@ const SCRIPT: &[Command] = &[
         .flags(&[Flags::NOSCRIPT, Flags::ALLOW_BUSY])
         .categories(&[Category::Scripting])
         .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
-        .says("", "Ends a script that takes too long, if it has written nothing yet."),
+        .says("", "Aborts a long-running script that has not written anything."),
     Command::new("script|load", 3, Engine)
         .about("scripting", "2.6.0", "O(n) in the length of the script")
         .flags(&[Flags::NOSCRIPT, Flags::STALE])
         .categories(&[Category::Scripting])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
-        .says("script", "Compiles a script and keeps it; answers its digest."),
+        .says("script", "Compiles and caches a script, and returns its SHA-1."),
 ];

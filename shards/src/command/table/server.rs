@@ -7,22 +7,22 @@ use crate::command::{dump, keys, object};
 /// In alphabetical order.
 pub(super) const COMMANDS: &[Command] = &[
     Command::new("acl", -2, Container)
-        .about("server", "6.0.0", "depends on the subcommand")
+        .about("server", "6.0.0", "Depends on the subcommand")
         .subcommands(ACL)
-        .says("", "Says who may use the server, and for what."),
+        .says("", "Manages users, roles and permissions."),
     Command::new("bgrewriteaof", 1, Engine)
         .about("server", "1.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING])
-        .says("", "Refused: there is no log to rewrite."),
+        .says("", "Compacts the WAL by taking a background snapshot."),
     Command::new("bgsave", -1, Engine)
         .about("server", "1.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING])
-        .says("[SCHEDULE]", "Refused: there is nowhere to save to."),
+        .says("[SCHEDULE]", "Starts a snapshot in the background."),
     Command::new("bigkeys", -1, Engine)
         .about("server", "7.4.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT])
         .tips(&["nondeterministic_output"])
-        .says("[COUNT count]", "Lists the keys that take most memory, without looking at all."),
+        .says("[COUNT count]", "Lists the largest keys without a full scan."),
     Command::new("command", -1, Engine)
         .about("server", "2.8.13", "O(n) in the commands")
         .flags(&[Flags::LOADING, Flags::STALE])
@@ -31,7 +31,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .subcommands(COMMAND)
         .says("", "Describes every command."),
     Command::new("config", -2, Container)
-        .about("server", "2.0.0", "depends on the subcommand")
+        .about("server", "2.0.0", "Depends on the subcommand")
         .subcommands(CONFIG)
         .says("", "Reads and changes settings."),
     Command::new("dbsize", 1, Shard(keys::dbsize))
@@ -42,22 +42,22 @@ pub(super) const COMMANDS: &[Command] = &[
         .tips(&["request_policy:all_shards", "response_policy:agg_sum"])
         .says("", "Counts the keys of the database."),
     Command::new("debug", -2, Engine)
-        .about("server", "1.0.0", "depends on the subcommand")
+        .about("server", "1.0.0", "Depends on the subcommand")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .says("subcommand [arg...]", "For tests: sleeps, looks inside, breaks things on purpose."),
+        .says("subcommand [arg...]", "Provides inspection and control operations for testing."),
     Command::new("failover", -1, Engine)
         .about("server", "6.2.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::STALE])
-        .says("[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]", "Refused: who takes over is not decided here."),
+        .says("[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]", "Not supported: promote a replica with REPLICAOF NO ONE."),
     Command::new("flushall", -1, Shard(keys::flushall))
-        .about("server", "1.0.0", "O(1), memory is given back later")
+        .about("server", "1.0.0", "O(1), memory is freed later")
         .flags(&[Flags::WRITE])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .spread(Spread::Everywhere)
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
         .says("[ASYNC | SYNC]", "Empties every database."),
     Command::new("flushdb", -1, Shard(keys::flushdb))
-        .about("server", "1.0.0", "O(1), memory is given back later")
+        .about("server", "1.0.0", "O(1), memory is freed later")
         .flags(&[Flags::WRITE])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .spread(Spread::Everywhere)
@@ -67,54 +67,51 @@ pub(super) const COMMANDS: &[Command] = &[
         .about("server", "7.4.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT])
         .tips(&["nondeterministic_output"])
-        .says("[COUNT count]", "Lists the keys that are asked for most, by a sample of requests."),
+        .says("[COUNT count]", "Lists the most frequently accessed keys, based on sampled requests."),
     Command::new("info", -1, Engine)
         .about("server", "1.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
         .categories(&[Category::Dangerous])
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
-        .says("[section...]", "Tells how the server is doing."),
+        .says("[section...]", "Reports server status and statistics."),
     Command::new("lastsave", 1, Engine)
         .about("server", "1.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE, Flags::FAST])
         .categories(&[Category::Admin, Category::Dangerous])
         .tips(&["nondeterministic_output"])
-        .says("", "Tells when data was last saved; the start, as nothing ever is."),
+        .says("", "Returns the time of the last snapshot, in Unix seconds."),
     Command::new("latency", -2, Container)
-        .about("server", "2.8.13", "depends on the subcommand")
+        .about("server", "2.8.13", "Depends on the subcommand")
         .subcommands(LATENCY)
-        .says("", "Looks into slow moments."),
+        .says("", "Inspects latency spikes and histograms."),
     Command::new("lolwut", -1, Engine)
         .about("server", "5.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
-        .says("[VERSION version]", "Draws the cores at work."),
+        .says("[VERSION version]", "Draws the server's cores as text art."),
     Command::new("memory", -2, Container)
-        .about("server", "4.0.0", "depends on the subcommand")
+        .about("server", "4.0.0", "Depends on the subcommand")
         .subcommands(MEMORY)
-        .says("", "Tells where memory goes."),
+        .says("", "Reports memory usage."),
     Command::new("module", -2, Container)
-        .about("server", "4.0.0", "depends on the subcommand")
+        .about("server", "4.0.0", "Depends on the subcommand")
         .subcommands(MODULE)
-        .says("", "About modules, of which this server has none."),
+        .says("", "Accepted for compatibility; modules are not supported."),
     Command::new("monitor", 1, Engine)
         .about("server", "1.0.0", "O(1) for each command seen")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .says("", "Shows every command as it arrives."),
     Command::new("psync", -3, Engine)
-        .about("server", "2.8.0", "O(n) in all keys, or in what was missed")
+        .about("server", "2.8.0", "O(n) in all keys, or in the backlog sent")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_MULTI, Flags::NO_ASYNC_LOADING])
-        .says(
-            "replicationid offset:integer",
-            "Makes the client a replica: it is sent what it missed, or all keys, and then what is written.",
-        ),
+        .says("replicationid offset:integer", "Starts replication to the caller with a partial or full resynchronization."),
     Command::new("replconf", -1, Engine)
         .about("server", "3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::ALLOW_BUSY])
-        .says("[option value]...", "What a replica says of itself, and how far it is."),
+        .says("[option value]...", "Reports a replica's capabilities and offset to its primary."),
     Command::new("replicaof", 3, Engine)
         .about("server", "5.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::STALE, Flags::NO_ASYNC_LOADING])
-        .says("(host port | NO ONE)", "Follows nobody: NO ONE is accepted, a leader is refused; `corewheel import` brings its data."),
+        .says("(host port | NO ONE)", "Replicates from another server, or stops replicating with NO ONE."),
     Command::new("restore-asking", -4, Shard(dump::restore))
         .about("server", "3.0.0", "O(n) in the size of the value")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::ASKING])
@@ -122,29 +119,29 @@ pub(super) const COMMANDS: &[Command] = &[
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .says(
             "key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]",
-            "RESTORE for a slot that is on its way to this node.",
+            "RESTORE for a slot that is being imported.",
         ),
     Command::new("role", 1, Engine)
         .about("server", "2.8.12", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST])
         .categories(&[Category::Admin, Category::Dangerous])
-        .says("", "Tells whether this server leads or follows, and whom."),
+        .says("", "Reports whether this server is a primary or a replica, with its replication state."),
     Command::new("save", 1, Engine)
         .about("server", "1.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING, Flags::NO_MULTI])
-        .says("", "Refused: there is nowhere to save to."),
+        .says("", "Takes a snapshot and replies when it is complete."),
     Command::new("shutdown", -1, Engine)
         .about("server", "1.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::ALLOW_BUSY, Flags::NO_MULTI])
-        .says("[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]", "Stops the server in good order."),
+        .says("[NOSAVE | SAVE] [NOW] [FORCE] [ABORT]", "Stops the server gracefully."),
     Command::new("slaveof", 3, Engine)
         .about("server", "1.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::STALE, Flags::NO_ASYNC_LOADING])
-        .says("(host port | NO ONE)", "The old name of REPLICAOF."),
+        .says("(host port | NO ONE)", "Legacy alias of REPLICAOF."),
     Command::new("slowlog", -2, Container)
-        .about("server", "2.2.12", "depends on the subcommand")
+        .about("server", "2.2.12", "Depends on the subcommand")
         .subcommands(SLOWLOG)
-        .says("", "Looks at the commands that took long."),
+        .says("", "Inspects the log of slow commands."),
     Command::new("swapdb", 3, Shard(keys::swapdb))
         .about("server", "4.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
@@ -154,12 +151,12 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::new("sync", 1, Engine)
         .about("server", "1.0.0", "O(n) in all keys")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_MULTI, Flags::NO_ASYNC_LOADING])
-        .says("", "Sends all keys as one RDB file, and then what is written."),
+        .says("", "Sends an RDB snapshot, followed by the replication stream."),
     Command::new("time", 1, Engine)
         .about("server", "2.6.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE, Flags::FAST])
         .tips(&["nondeterministic_output"])
-        .says("", "Tells the server's time: seconds and microseconds."),
+        .says("", "Returns the server's time: seconds and microseconds."),
 ];
 
 const ACL: &[Command] = &[
@@ -167,7 +164,7 @@ const ACL: &[Command] = &[
         .about("server", "7.4.0", "O(n) in the users")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
-        .says("username name [EX seconds]", "Makes an API token for a user, and tells it this once."),
+        .says("username name [EX seconds]", "Creates an API token for a user; the token is shown only once."),
     Command::new("acl|cat", -2, Engine)
         .about("server", "6.0.0", "O(n) in the commands")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
@@ -176,12 +173,12 @@ const ACL: &[Command] = &[
         .about("server", "7.4.0", "O(n) in the users")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
-        .says("role...", "Removes roles that no user has."),
+        .says("role...", "Deletes roles that are not assigned to any user."),
     Command::new("acl|deltoken", 4, Engine)
         .about("server", "7.4.0", "O(n) in the users")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
-        .says("username name", "Takes an API token away."),
+        .says("username name", "Revokes an API token."),
     Command::new("acl|deluser", -3, Engine)
         .about("server", "6.0.0", "O(n) in the connections")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
@@ -190,35 +187,35 @@ const ACL: &[Command] = &[
     Command::new("acl|dryrun", -4, Engine)
         .about("server", "7.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .says("username command [arg...]", "Tells whether a user might run a command, without running it."),
+        .says("username command [arg...]", "Checks whether a user may run a command, without running it."),
     Command::new("acl|genpass", -2, Engine)
         .about("server", "6.0.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .says("[bits]", "Makes up a password."),
+        .says("[bits]", "Generates a random password."),
     Command::new("acl|getrole", 3, Engine)
         .about("server", "7.4.0", "O(n) in the users")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .says("role", "Tells what a role may do, and who has it."),
+        .says("role", "Returns a role's permissions and users."),
     Command::new("acl|getuser", 3, Engine)
         .about("server", "6.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .says("username", "Tells what a user may do."),
+        .says("username", "Returns a user's permissions."),
     Command::new("acl|help", 2, Engine)
         .about("server", "6.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .says("", "Lists these subcommands."),
+        .says("", "Lists the subcommands."),
     Command::new("acl|list", 2, Engine)
         .about("server", "6.0.0", "O(n) in the users")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .says("", "Lists the users as the rules that make them."),
+        .says("", "Lists all users as ACL rules."),
     Command::new("acl|load", 2, Engine)
         .about("server", "6.0.0", "O(n) in the users")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .says("", "Takes the users from the file named by aclfile."),
+        .says("", "Loads users from the file named by aclfile."),
     Command::new("acl|log", -2, Engine)
         .about("server", "6.0.0", "O(n) in the entries")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .says("[count | RESET]", "Lists what users were refused."),
+        .says("[count | RESET]", "Lists recent denied commands and failed logins."),
     Command::new("acl|roles", 2, Engine)
         .about("server", "7.4.0", "O(n) in the roles")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
@@ -232,12 +229,12 @@ const ACL: &[Command] = &[
         .about("server", "7.4.0", "O(n) in the rules and the users")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
-        .says("role [rule...]", "Makes a role, or changes what all who have it may do."),
+        .says("role [rule...]", "Creates a role or changes its permissions."),
     Command::new("acl|setuser", -3, Engine)
         .about("server", "6.0.0", "O(n) in the rules")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
-        .says("username [rule...]", "Makes a user, or changes what it may do."),
+        .says("username [rule...]", "Creates a user or changes its credentials and permissions."),
     Command::new("acl|users", 2, Engine)
         .about("server", "6.0.0", "O(n) in the users")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
@@ -245,7 +242,7 @@ const ACL: &[Command] = &[
     Command::new("acl|whoami", 2, Engine)
         .about("server", "6.0.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .says("", "Tells which user this connection is."),
+        .says("", "Returns this connection's username."),
 ];
 
 const COMMAND: &[Command] = &[
@@ -253,28 +250,28 @@ const COMMAND: &[Command] = &[
         .about("server", "2.8.13", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
         .categories(&[Category::Connection])
-        .says("", "Tells how many commands there are."),
+        .says("", "Counts the supported commands."),
     Command::new("command|docs", -2, Engine)
         .about("server", "7.0.0", "O(n) in the commands named")
         .flags(&[Flags::LOADING, Flags::STALE])
         .categories(&[Category::Connection])
         .tips(&["nondeterministic_output_order"])
-        .says("[command-name...]", "Explains commands."),
+        .says("[command-name...]", "Returns the summary and syntax of commands."),
     Command::new("command|getkeys", -3, Engine)
         .about("server", "2.8.13", "O(n) in the arguments")
         .flags(&[Flags::LOADING, Flags::STALE])
         .categories(&[Category::Connection])
-        .says("command [arg...]", "Picks the keys out of a command."),
+        .says("command [arg...]", "Lists the keys in a command line."),
     Command::new("command|getkeysandflags", -3, Engine)
         .about("server", "7.0.0", "O(n) in the arguments")
         .flags(&[Flags::LOADING, Flags::STALE])
         .categories(&[Category::Connection])
-        .says("command [arg...]", "Picks the keys out of a command and tells what happens to each."),
+        .says("command [arg...]", "Lists the keys in a command line, with their access flags."),
     Command::new("command|help", 2, Engine)
         .about("server", "5.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
         .categories(&[Category::Connection])
-        .says("", "Lists these subcommands."),
+        .says("", "Lists the subcommands."),
     Command::new("command|info", -2, Engine)
         .about("server", "2.8.13", "O(n) in the commands named")
         .flags(&[Flags::LOADING, Flags::STALE])
@@ -293,26 +290,26 @@ const CONFIG: &[Command] = &[
     Command::new("config|get", -3, Engine)
         .about("server", "2.0.0", "O(n) in the settings")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
-        .says("parameter...", "Reads the settings that match."),
+        .says("parameter...", "Reads the settings that match a pattern."),
     Command::new("config|help", 2, Engine)
         .about("server", "5.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .says("", "Lists these subcommands."),
+        .says("", "Lists the subcommands."),
     Command::new("config|resetstat", 2, Engine)
         .about("server", "2.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
-        .says("", "Starts all statistics over."),
+        .says("", "Resets all statistics."),
     Command::new("config|rewrite", 2, Engine)
         .about("server", "2.8.0", "O(n) in the settings")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
-        .says("", "Writes the settings now in force to the configuration file."),
+        .says("", "Writes the current settings to the configuration file."),
     Command::new("config|set", -4, Engine)
         .about("server", "2.0.0", "O(n) in the settings named")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
-        .says("(parameter value)...", "Changes settings, all of them or none."),
+        .says("(parameter value)...", "Changes one or more settings atomically."),
 ];
 
 const LATENCY: &[Command] = &[
@@ -320,51 +317,51 @@ const LATENCY: &[Command] = &[
         .about("server", "2.8.13", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
-        .says("", "Says in words what was slow and what may help."),
+        .says("", "Explains recent latency spikes and suggests remedies."),
     Command::new("latency|graph", 3, Engine)
         .about("server", "2.8.13", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
-        .says("event", "Draws the recent slow moments of one kind."),
+        .says("event", "Plots the recent latency spikes of an event."),
     Command::new("latency|help", 2, Engine)
         .about("server", "2.8.13", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .says("", "Lists these subcommands."),
+        .says("", "Lists the subcommands."),
     Command::new("latency|histogram", -2, Engine)
         .about("server", "7.0.0", "O(n) in the commands named")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
-        .says("[command...]", "Tells how long commands took, as cumulative counts."),
+        .says("[command...]", "Returns cumulative latency histograms by command."),
     Command::new("latency|history", 3, Engine)
         .about("server", "2.8.13", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
-        .says("event", "Lists the recent slow moments of one kind."),
+        .says("event", "Lists the recent latency spikes of an event."),
     Command::new("latency|latest", 2, Engine)
         .about("server", "2.8.13", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["nondeterministic_output", "request_policy:all_nodes", "response_policy:special"])
-        .says("", "Lists the last slow moment of every kind."),
+        .says("", "Lists the latest latency spike of each event."),
     Command::new("latency|reset", -2, Engine)
         .about("server", "2.8.13", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:agg_sum"])
-        .says("[event...]", "Forgets slow moments."),
+        .says("[event...]", "Clears the recorded latency spikes."),
 ];
 
 const MEMORY: &[Command] = &[
     Command::new("memory|doctor", 2, Engine)
         .about("server", "4.0.0", "O(1)")
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
-        .says("", "Says in words what is odd about the memory in use."),
+        .says("", "Explains unusual memory usage."),
     Command::new("memory|help", 2, Engine)
         .about("server", "4.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .says("", "Lists these subcommands."),
+        .says("", "Lists the subcommands."),
     Command::new("memory|malloc-stats", 2, Engine)
         .about("server", "4.0.0", "O(1)")
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
-        .says("", "Prints what the allocator knows of itself."),
+        .says("", "Prints allocator statistics."),
     Command::new("memory|purge", 2, Engine)
         .about("server", "4.0.0", "O(1)")
         .tips(&["request_policy:all_shards", "response_policy:all_succeeded"])
@@ -372,36 +369,36 @@ const MEMORY: &[Command] = &[
     Command::new("memory|stats", 2, Engine)
         .about("server", "4.0.0", "O(1)")
         .tips(&["nondeterministic_output", "request_policy:all_shards", "response_policy:special"])
-        .says("", "Tells how much memory each part of the server uses."),
+        .says("", "Reports memory usage by component."),
     Command::new("memory|usage", -3, Shard(object::memory_usage))
         .about("server", "4.0.0", "O(1)")
         .flags(&[Flags::READONLY])
         .key(2, &[KeyAccess::RO])
-        .says("key [SAMPLES count]", "Tells how many bytes a key takes, everything counted."),
+        .says("key [SAMPLES count]", "Returns a key's memory usage in bytes, including overhead."),
 ];
 
 const MODULE: &[Command] = &[
     Command::new("module|help", 2, Engine)
         .about("server", "5.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .says("", "Lists these subcommands."),
+        .says("", "Lists the subcommands."),
     Command::new("module|list", 2, Engine)
         .about("server", "4.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT])
         .tips(&["nondeterministic_output_order"])
-        .says("", "Lists the modules: none."),
+        .says("", "Returns an empty list: modules are not supported."),
     Command::new("module|load", -3, Engine)
         .about("server", "4.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING])
-        .says("path [arg...]", "Refused: this server loads no modules."),
+        .says("path [arg...]", "Not supported: this server loads no modules."),
     Command::new("module|loadex", -3, Engine)
         .about("server", "7.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING])
-        .says("path [CONFIG name value]... [ARGS arg...]", "Refused: this server loads no modules."),
+        .says("path [CONFIG name value]... [ARGS arg...]", "Not supported: this server loads no modules."),
     Command::new("module|unload", 3, Engine)
         .about("server", "4.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::NO_ASYNC_LOADING])
-        .says("name", "Refused: this server loads no modules."),
+        .says("name", "Not supported: this server loads no modules."),
 ];
 
 const SLOWLOG: &[Command] = &[
@@ -413,7 +410,7 @@ const SLOWLOG: &[Command] = &[
     Command::new("slowlog|help", 2, Engine)
         .about("server", "6.2.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
-        .says("", "Lists these subcommands."),
+        .says("", "Lists the subcommands."),
     Command::new("slowlog|len", 2, Engine)
         .about("server", "2.2.12", "O(1)")
         .flags(&[Flags::ADMIN, Flags::LOADING, Flags::STALE])
@@ -423,10 +420,10 @@ const SLOWLOG: &[Command] = &[
         .about("server", "2.2.12", "O(n) in the entries")
         .flags(&[Flags::ADMIN, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "response_policy:all_succeeded"])
-        .says("", "Forgets the slow commands."),
+        .says("", "Clears the slow log."),
     Command::new("slowlog|times", -2, Engine)
         .about("server", "7.4.0", "O(n) in the entries returned")
         .flags(&[Flags::ADMIN, Flags::LOADING, Flags::STALE])
         .tips(&["request_policy:all_nodes", "nondeterministic_output"])
-        .says("[count]", "Lists the newest slow commands with where their time went."),
+        .says("[count]", "Lists the newest slow commands with their time per stage."),
 ];

@@ -12,7 +12,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .categories(&[Category::Set])
         .key(1, &[KeyAccess::RW, KeyAccess::Insert])
         .element(2)
-        .says("key member...", "Adds members to a set; starts a set if there is none."),
+        .says("key member...", "Adds members to a set, creating it if needed."),
     Command::new("scard", 2, Shard(sets::scard))
         .about("set", "1.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
@@ -26,7 +26,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .keys(1, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .tips(&["nondeterministic_output_order"])
-        .says("key...", "Lists what is in the first of several sets and in no other."),
+        .says("key...", "Returns the members of the first set that are in none of the others."),
     Command::new("sdiffstore", -3, Shard(sets::sdiffstore))
         .about("set", "1.0.0", "O(n) in the members of all sets")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
@@ -34,7 +34,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .keys(2, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
-        .says("destination:key key...", "Puts what is in the first of several sets and in no other under another key."),
+        .says("destination:key key...", "Stores the result of an SDIFF in another key."),
     Command::new("sinter", -2, Shard(sets::sinter))
         .about("set", "1.0.0", "O(n*m) in the members of the smallest set and the sets")
         .flags(&[Flags::READONLY])
@@ -42,14 +42,14 @@ pub(super) const COMMANDS: &[Command] = &[
         .keys(1, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .tips(&["nondeterministic_output_order"])
-        .says("key...", "Lists what is in all of several sets."),
+        .says("key...", "Returns the members common to all given sets."),
     Command::new("sintercard", -3, Shard(sets::sintercard))
         .about("set", "7.0.0", "O(n*m) in the members of the smallest set and the sets")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Set])
         .counted(1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
-        .says("numkeys:integer key... [LIMIT limit:integer]", "Counts what is in all of several sets, up to a limit if asked."),
+        .says("numkeys:integer key... [LIMIT limit:integer]", "Counts the members common to all given sets, up to an optional limit."),
     Command::new("sinterstore", -3, Shard(sets::sinterstore))
         .about("set", "1.0.0", "O(n*m) in the members of the smallest set and the sets")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
@@ -57,14 +57,14 @@ pub(super) const COMMANDS: &[Command] = &[
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .keys(2, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
-        .says("destination:key key...", "Puts what is in all of several sets under another key."),
+        .says("destination:key key...", "Stores the result of an SINTER in another key."),
     Command::new("sismember", 3, Shard(sets::sismember))
         .about("set", "1.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Set])
         .key(1, &[KeyAccess::RO])
         .element(2)
-        .says("key member", "Tells whether a set has a member."),
+        .says("key member", "Checks whether a set has a member."),
     Command::new("smembers", 2, Shard(sets::smembers))
         .about("set", "1.0.0", "O(n) in the members of the set")
         .flags(&[Flags::READONLY])
@@ -73,12 +73,12 @@ pub(super) const COMMANDS: &[Command] = &[
         .tips(&["nondeterministic_output_order"])
         .says("key", "Lists all members of a set."),
     Command::new("smismember", -3, Shard(sets::smismember))
-        .about("set", "6.2.0", "O(n) in the members asked for")
+        .about("set", "6.2.0", "O(n) in the members requested")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::Set])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .element(2)
-        .says("key member...", "Tells of several members whether a set has them."),
+        .says("key member...", "Checks several values for membership in a set."),
     Command::new("smove", 4, Shard(sets::smove))
         .about("set", "1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
@@ -93,28 +93,28 @@ pub(super) const COMMANDS: &[Command] = &[
         .categories(&[Category::Set])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .tips(&["nondeterministic_output"])
-        .says("key [count]", "Removes members of a set picked by chance, and answers them."),
+        .says("key [count]", "Removes and returns random members of a set."),
     Command::new("srandmember", -2, Shard(sets::srandmember))
         .about("set", "1.0.0", "O(n) in the members returned")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Set])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output"])
-        .says("key [count]", "Answers members of a set picked by chance."),
+        .says("key [count]", "Returns random members of a set."),
     Command::new("srem", -3, Shard(sets::srem))
         .about("set", "1.0.0", "O(n) in the members removed")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Set])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .element(2)
-        .says("key member...", "Removes members of a set; the key goes with the last one."),
+        .says("key member...", "Removes members from a set, and the key if none remain."),
     Command::new("sscan", -3, Shard(scan::sscan))
-        .about("set", "2.8.0", "O(1) for each step, O(n) for all of the set")
+        .about("set", "2.8.0", "O(1) for each call, O(n) for a full scan")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Set])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .tips(&["nondeterministic_output"])
-        .says("key cursor [MATCH pattern] [COUNT count]", "Walks through the members of a set in steps."),
+        .says("key cursor [MATCH pattern] [COUNT count]", "Scans the members of a set with a cursor."),
     Command::new("sunion", -2, Shard(sets::sunion))
         .about("set", "1.0.0", "O(n) in the members of all sets")
         .flags(&[Flags::READONLY])
@@ -122,7 +122,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .keys(1, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
         .tips(&["nondeterministic_output_order"])
-        .says("key...", "Lists what is in any of several sets."),
+        .says("key...", "Returns the members that are in any of the given sets."),
     Command::new("sunionstore", -3, Shard(sets::sunionstore))
         .about("set", "1.0.0", "O(n) in the members of all sets")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
@@ -130,5 +130,5 @@ pub(super) const COMMANDS: &[Command] = &[
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .keys(2, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Borrow)
-        .says("destination:key key...", "Puts what is in any of several sets under another key."),
+        .says("destination:key key...", "Stores the result of an SUNION in another key."),
 ];

@@ -13,7 +13,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
-        .says("key group id...", "Tells a group that entries were dealt with. Counts those that were pending."),
+        .says("key group id...", "Acknowledges entries in a consumer group and counts those that were pending."),
     Command::new("xackdel", -6, Shard(streams::xackdel))
         .about("stream", "8.2.0", "O(log n) for each entry and group")
         .flags(&[Flags::WRITE, Flags::FAST])
@@ -31,17 +31,17 @@ pub(super) const COMMANDS: &[Command] = &[
         .tips(&["nondeterministic_output"])
         .says(
             "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [(MAXLEN | MINID) [= | ~] threshold [LIMIT count]] (* | id) (field value)...",
-            "Adds an entry to the end of a stream, which is started if there is none, and may cut off old ones.",
+            "Appends an entry to a stream, creating it if needed, and optionally trims it.",
         ),
     Command::new("xautoclaim", -6, Shard(streams::xautoclaim))
-        .about("stream", "6.2.0", "O(log n) for each entry looked at, of which there are ten times COUNT at most")
+        .about("stream", "6.2.0", "O(log n) for each entry examined, of which there are ten times COUNT at most")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .tips(&["nondeterministic_output"])
         .says(
             "key group consumer min-idle-time start:string [COUNT count] [JUSTID]",
-            "Lets a consumer take over entries that were given out long ago and are still pending.",
+            "Scans for idle pending entries and transfers them to a consumer.",
         ),
     Command::new("xclaim", -6, Shard(streams::xclaim))
         .about("stream", "5.0.0", "O(log n) for each entry")
@@ -52,14 +52,14 @@ pub(super) const COMMANDS: &[Command] = &[
         .says(
             "key group consumer min-idle-time id... [IDLE ms:integer] [TIME unix-time-milliseconds] [RETRYCOUNT count] [FORCE] [JUSTID] \
              [LASTID lastid]",
-            "Lets a consumer take over entries that are pending, whoever has them.",
+            "Transfers the given pending entries to a consumer.",
         ),
     Command::new("xdel", -3, Shard(streams::xdel))
         .about("stream", "5.0.0", "O(log n) for each entry")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
-        .says("key id...", "Removes entries of a stream. Counts those that were there."),
+        .says("key id...", "Deletes stream entries and counts those that existed."),
     Command::new("xdelex", -5, Shard(streams::xdelex))
         .about("stream", "8.2.0", "O(log n) for each entry and group")
         .flags(&[Flags::WRITE, Flags::FAST])
@@ -71,11 +71,11 @@ pub(super) const COMMANDS: &[Command] = &[
         ),
     Command::new("xgroup", -2, Container)
         .about("stream", "5.0.0", "Depends on the subcommand")
-        .says("", "Makes, changes and removes groups that read streams.")
+        .says("", "Manages consumer groups.")
         .subcommands(XGROUP),
     Command::new("xinfo", -2, Container)
         .about("stream", "5.0.0", "Depends on the subcommand")
-        .says("", "Describes streams and who reads them.")
+        .says("", "Describes streams, consumer groups and consumers.")
         .subcommands(XINFO),
     Command::new("xlen", 2, Shard(streams::xlen))
         .about("stream", "5.0.0", "O(1)")
@@ -91,14 +91,14 @@ pub(super) const COMMANDS: &[Command] = &[
         .tips(&["nondeterministic_output"])
         .says(
             "key group [[IDLE min-idle-time] start:string end:string count [consumer]]",
-            "Tells which entries were given to consumers of a group and not acknowledged, or how many.",
+            "Lists or summarizes a group's delivered but unacknowledged entries.",
         ),
     Command::new("xrange", -4, Shard(streams::xrange))
         .about("stream", "5.0.0", "O(log n) to find the first, O(n) in the entries returned")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
-        .says("key start:string end:string [COUNT count]", "Reads the entries between two identifiers."),
+        .says("key start:string end:string [COUNT count]", "Reads the stream entries in an ID range."),
     Command::new("xread", -4, Shard(streams::xread))
         .about("stream", "5.0.0", "O(log n) for each stream, O(n) in the entries returned")
         .flags(&[Flags::READONLY])
@@ -106,10 +106,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .categories(&[Category::Stream])
         .streams(1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Read)
-        .says(
-            "[COUNT count] [BLOCK milliseconds] STREAMS key... id...",
-            "Reads what came to streams after the entries that the reader knows, and may wait for it.",
-        ),
+        .says("[COUNT count] [BLOCK milliseconds] STREAMS key... id...", "Reads stream entries after the given IDs, optionally blocking."),
     Command::new("xreadgroup", -7, Shard(streams::xreadgroup))
         .about("stream", "5.0.0", "O(log n) for each stream and each entry returned")
         .flags(&[Flags::WRITE])
@@ -120,14 +117,14 @@ pub(super) const COMMANDS: &[Command] = &[
         .spread(Spread::Borrow)
         .says(
             "GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time:integer] [NOACK] STREAMS key... id...",
-            "Gives a consumer entries that nobody of its group was given, and may wait for some; or once more those that it has.",
+            "Delivers new entries to a group's consumer, optionally blocking, or rereads its pending entries.",
         ),
     Command::new("xrevrange", -4, Shard(streams::xrevrange))
         .about("stream", "5.0.0", "O(log n) to find the last, O(n) in the entries returned")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
-        .says("key end:string start:string [COUNT count]", "Reads the entries between two identifiers, the last one first."),
+        .says("key end:string start:string [COUNT count]", "Reads the stream entries in an ID range, newest first."),
     Command::new("xsetid", -3, Shard(streams::xsetid))
         .about("stream", "5.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
@@ -135,7 +132,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .says(
             "key last-id [ENTRIESADDED entries-added:integer] [MAXDELETEDID max-deleted-id]",
-            "Sets what a stream remembers of its past: its last identifier, how many entries it had. For copies.",
+            "Sets a stream's last ID and counters; used for replication.",
         ),
     Command::new("xtrim", -4, Shard(streams::xtrim))
         .about("stream", "5.0.0", "O(n) in the nodes of entries removed")
@@ -145,7 +142,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .tips(&["nondeterministic_output"])
         .says(
             "key (MAXLEN | MINID) [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]",
-            "Removes the oldest entries of a stream: all but so many, or those before an identifier.",
+            "Removes the oldest entries of a stream, by maximum length or minimum ID.",
         ),
 ];
 
@@ -155,7 +152,7 @@ const XGROUP: &[Command] = &[
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .categories(&[Category::Stream])
         .key(2, &[KeyAccess::RW, KeyAccess::Insert])
-        .says("key group (id | $) [MKSTREAM] [ENTRIESREAD entries-read:integer]", "Makes a group that reads a stream from an entry on."),
+        .says("key group (id | $) [MKSTREAM] [ENTRIESREAD entries-read:integer]", "Creates a consumer group that starts after a given ID."),
     Command::new("xgroup|createconsumer", 5, Shard(streams::xgroup_createconsumer))
         .about("stream", "6.2.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
@@ -167,13 +164,13 @@ const XGROUP: &[Command] = &[
         .flags(&[Flags::WRITE])
         .categories(&[Category::Stream])
         .key(2, &[KeyAccess::RW, KeyAccess::Delete])
-        .says("key group consumer", "Removes a consumer and forgets what it had pending. Counts that."),
+        .says("key group consumer", "Deletes a consumer and its pending entries, and counts those entries."),
     Command::new("xgroup|destroy", 4, Shard(streams::xgroup_destroy))
         .about("stream", "5.0.0", "O(1); its pending entries are freed later")
         .flags(&[Flags::WRITE])
         .categories(&[Category::Stream])
         .key(2, &[KeyAccess::RW, KeyAccess::Delete])
-        .says("key group", "Removes a group."),
+        .says("key group", "Deletes a consumer group."),
     Command::new("xgroup|help", 2, Engine)
         .about("stream", "5.0.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
@@ -184,7 +181,7 @@ const XGROUP: &[Command] = &[
         .flags(&[Flags::WRITE])
         .categories(&[Category::Stream])
         .key(2, &[KeyAccess::RW, KeyAccess::Update])
-        .says("key group (id | $) [ENTRIESREAD entries-read:integer]", "Sets the last entry that a group was given."),
+        .says("key group (id | $) [ENTRIESREAD entries-read:integer]", "Moves a consumer group's read position."),
 ];
 
 const XINFO: &[Command] = &[
@@ -211,5 +208,5 @@ const XINFO: &[Command] = &[
         .flags(&[Flags::READONLY])
         .categories(&[Category::Stream])
         .key(2, &[KeyAccess::RO, KeyAccess::Access])
-        .says("key [FULL [COUNT count]]", "Describes a stream, and with FULL who reads it."),
+        .says("key [FULL [COUNT count]]", "Describes a stream; FULL adds its entries, groups and consumers."),
 ];

@@ -11,19 +11,19 @@ pub(super) const COMMANDS: &[Command] = &[
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Insert])
-        .says("key value", "Adds bytes to the end of a string; starts one if there is none."),
+        .says("key value", "Appends bytes to a string, creating it if needed."),
     Command::new("decr", 2, Shard(counters::decr))
         .about("string", "1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
-        .says("key", "Takes one from a whole number; a missing key counts as 0."),
+        .says("key", "Subtracts 1 from an integer; a missing key counts as 0."),
     Command::new("decrby", 3, Shard(counters::decrby))
         .about("string", "1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
-        .says("key decrement", "Takes a whole number from a whole number; a missing key counts as 0."),
+        .says("key decrement", "Subtracts an amount from an integer; a missing key counts as 0."),
     Command::new("delex", -2, Shard(strings::delex))
         .about("string", "8.4.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
@@ -31,20 +31,20 @@ pub(super) const COMMANDS: &[Command] = &[
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .says(
             "key [IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest]",
-            "Removes a key on a condition on its value or on the digest of that.",
+            "Deletes a key if its value or digest meets a condition.",
         ),
     Command::new("delifeq", 3, Shard(strings::delifeq))
         .about("string", "9.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
-        .says("key value", "Removes a key only if it holds exactly this string: the safe way to give a lock back."),
+        .says("key value", "Deletes a key only if it holds the given string, for example to release a lock."),
     Command::new("digest", 2, Shard(strings::digest))
         .about("string", "8.4.0", "O(n) in the length of the string")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
-        .says("key", "Answers the XXH3 digest of a string, for conditions of SET and DELEX."),
+        .says("key", "Returns the XXH3 digest of a string, for conditions of SET and DELEX."),
     Command::new("get", 2, Shard(strings::get))
         .about("string", "1.0.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
@@ -64,38 +64,38 @@ pub(super) const COMMANDS: &[Command] = &[
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
         .says(
             "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST]",
-            "Reads a string and moves its deadline in the same step.",
+            "Reads a string and optionally changes its TTL.",
         ),
     Command::new("getrange", 4, Shard(strings::getrange))
         .about("string", "2.4.0", "O(n) in the bytes returned")
         .flags(&[Flags::READONLY])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
-        .says("key start end", "Reads the part of a string between two positions, the last one included."),
+        .says("key start end", "Reads an inclusive byte range of a string."),
     Command::new("getset", 3, Shard(strings::getset))
         .about("string", "1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
-        .says("key value", "Puts a new string and answers the old one. SET with GET does the same."),
+        .says("key value", "Sets a string and returns the old value. Superseded by SET with GET."),
     Command::new("incr", 2, Shard(counters::incr))
         .about("string", "1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
-        .says("key", "Adds one to a whole number; a missing key counts as 0."),
+        .says("key", "Adds 1 to an integer; a missing key counts as 0."),
     Command::new("incrby", 3, Shard(counters::incrby))
         .about("string", "1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
-        .says("key increment", "Adds a whole number to a whole number; a missing key counts as 0."),
+        .says("key increment", "Adds an amount to an integer; a missing key counts as 0."),
     Command::new("incrbyfloat", 3, Shard(counters::incrbyfloat))
         .about("string", "2.6.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
-        .says("key increment:double", "Adds a fraction to a number; a missing key counts as 0."),
+        .says("key increment:double", "Adds a floating-point amount to a number; a missing key counts as 0."),
     Command::new("lcs", -3, Shard(lcs::lcs))
         .about("string", "7.0.0", "O(n*m) in the lengths of both strings")
         .flags(&[Flags::READONLY])
@@ -104,7 +104,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .spread(Spread::Borrow)
         .says(
             "key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]",
-            "Finds the longest sequence of bytes that both strings hold in the same order.",
+            "Computes the longest common subsequence of two strings.",
         ),
     Command::new("mget", -2, Shard(strings::mget))
         .about("string", "1.0.0", "O(n) in the keys")
@@ -113,7 +113,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .keys(1, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
         .spread(Spread::Gather)
         .tips(&["request_policy:multi_shard"])
-        .says("key...", "Reads several strings at one moment; what is missing, or no string, is nil."),
+        .says("key...", "Reads several strings atomically; missing keys and other types are nil."),
     Command::new("mset", -3, Shard(strings::mset))
         .about("string", "1.0.1", "O(n) in the keys")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
@@ -121,7 +121,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .keys(1, -1, 2, &[KeyAccess::OW, KeyAccess::Update])
         .spread(Spread::Each)
         .tips(&["request_policy:multi_shard", "response_policy:all_succeeded"])
-        .says("(key value)...", "Puts several strings at one moment."),
+        .says("(key value)...", "Sets several strings atomically."),
     Command::new("msetex", -4, Shard(strings::msetex))
         .about("string", "8.4.0", "O(n) in the keys")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
@@ -132,7 +132,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says(
             "numkeys:integer (key value)... [NX | XX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
              unix-time-milliseconds | KEEPTTL]",
-            "Puts several strings with one deadline, or none if one of the keys is not as it must be.",
+            "Sets several strings with a shared TTL, with an optional condition on all keys.",
         ),
     Command::new("msetnx", -3, Shard(strings::msetnx))
         .about("string", "1.0.1", "O(n) in the keys")
@@ -140,13 +140,13 @@ pub(super) const COMMANDS: &[Command] = &[
         .categories(&[Category::String])
         .keys(1, -1, 2, &[KeyAccess::OW, KeyAccess::Insert])
         .spread(Spread::Borrow)
-        .says("(key value)...", "Puts several strings, or none if any of the keys exists."),
+        .says("(key value)...", "Sets several strings, or none if any of the keys exists."),
     Command::new("psetex", 4, Shard(strings::psetex))
         .about("string", "2.6.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
-        .says("key milliseconds value", "Puts a string that lives for some milliseconds."),
+        .says("key milliseconds value", "Sets a string with a TTL in milliseconds."),
     Command::new("set", -3, Shard(strings::set))
         .about("string", "1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
@@ -155,36 +155,36 @@ pub(super) const COMMANDS: &[Command] = &[
         .says(
             "key value [NX | XX | IFEQ ifeq-value | IFNE ifne-value | IFDEQ ifdeq-digest | IFDNE ifdne-digest] [GET] \
              [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
-            "Puts a string, whatever the key held; on a condition and with a deadline if asked.",
+            "Sets a key to a string, with an optional condition and TTL.",
         ),
     Command::new("setex", 4, Shard(strings::setex))
         .about("string", "2.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
-        .says("key seconds value", "Puts a string that lives for some seconds."),
+        .says("key seconds value", "Sets a string with a TTL in seconds."),
     Command::new("setnx", 3, Shard(strings::setnx))
         .about("string", "1.0.0", "O(1)")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::OW, KeyAccess::Insert])
-        .says("key value", "Puts a string only if its key is free."),
+        .says("key value", "Sets a string unless the key exists."),
     Command::new("setrange", 4, Shard(strings::setrange))
         .about("string", "2.2.0", "O(n) in the bytes written")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
-        .says("key offset value", "Overwrites a string from a position on; zeros fill a gap."),
+        .says("key offset value", "Overwrites a string from an offset, padding with zeros if needed."),
     Command::new("strlen", 2, Shard(strings::strlen))
         .about("string", "2.2.0", "O(1)")
         .flags(&[Flags::READONLY, Flags::FAST])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RO])
-        .says("key", "Tells how many bytes a string has."),
+        .says("key", "Returns the length of a string, in bytes."),
     Command::new("substr", 4, Shard(strings::getrange))
         .about("string", "1.0.0", "O(n) in the bytes returned")
         .flags(&[Flags::READONLY])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
-        .says("key start end", "The old name of GETRANGE."),
+        .says("key start end", "Legacy alias of GETRANGE."),
 ];

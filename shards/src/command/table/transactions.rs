@@ -9,26 +9,26 @@ pub(super) const COMMANDS: &[Command] = &[
         .about("transactions", "2.0.0", "O(n) in the commands queued")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST, Flags::ALLOW_BUSY])
         .categories(&[Category::Transaction])
-        .says("", "Forgets the commands queued since MULTI, and the watched keys."),
+        .says("", "Drops the commands queued since MULTI and unwatches all keys."),
     Command::new("exec", 1, Engine)
-        .about("transactions", "1.2.0", "that of the commands queued")
+        .about("transactions", "1.2.0", "Depends on the commands queued")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::SKIP_SLOWLOG])
         .categories(&[Category::Transaction])
-        .says("", "Runs the commands queued since MULTI as one, unless a watched key was changed."),
+        .says("", "Runs the commands queued since MULTI atomically, unless a watched key changed."),
     Command::new("multi", 1, Engine)
         .about("transactions", "1.2.0", "O(1)")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST, Flags::ALLOW_BUSY])
         .categories(&[Category::Transaction])
-        .says("", "Begins a transaction: what follows is queued until EXEC."),
+        .says("", "Begins a transaction; later commands are queued until EXEC."),
     Command::new("unwatch", 1, Engine)
         .about("transactions", "2.2.0", "O(n) in the keys watched")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST, Flags::ALLOW_BUSY])
         .categories(&[Category::Transaction])
-        .says("", "Watches no key any more."),
+        .says("", "Stops watching all keys."),
     Command::new("watch", -2, Engine)
         .about("transactions", "2.2.0", "O(1) for each key")
         .flags(&[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::FAST, Flags::ALLOW_BUSY])
         .categories(&[Category::Transaction])
         .keys(1, -1, 1, &[KeyAccess::RO])
-        .says("key...", "Lets the next EXEC run only if these keys are still as they are now."),
+        .says("key...", "Aborts the next EXEC if any of these keys changes first."),
 ];
