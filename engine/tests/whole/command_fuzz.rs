@@ -144,6 +144,8 @@ impl Server {
         let start = |cores, context| {
             let mut world = if has_wal { durable::world(seed, cores, "batch") } else { World::new(Recipe::new(seed, cores)) };
             let mut client = world.client();
+            // Namespace rules read a command's keys before its handler runs.
+            assert_eq!(world.ask(&mut client, "NAMESPACE CONFIG 0 default-ttl 1000000 max-keys 1000000").to_string(), "+OK");
             assert_eq!(world.ask(&mut client, LIBRARY).to_string(), "\"l\"");
             world.ask(&mut client, "SCRIPT LOAD 'return 1'");
             Server { world, client, context }
