@@ -573,3 +573,9 @@ fn blocking_commands_return_immediately() {
         (&["EVAL", CALL, "0", "WAITAOF", "0", "1", "0"], "[:0 :0]"),
     ]);
 }
+
+#[test]
+fn a_script_that_restarts_on_all_shards_does_not_lose_stream_entries() {
+    const READ: &str = "local read = redis.call('XREADGROUP', 'GROUP', 'g', 'c', 'STREAMS', 'a', '>') redis.call('GET', 'b') return #read";
+    check(&[(&["XADD", "a", "1", "f", "v"], "\"1-0\""), (&["XGROUP", "CREATE", "a", "g", "0"], "+OK"), (&["EVAL", READ, "1", "a"], ":1")]);
+}

@@ -8,7 +8,7 @@ use crate::persistence::wal::buffer::{WalBuffer, written};
 use crate::runtime::core::Core;
 use crate::txn::locks::{DbKey, Request};
 use netio::Kernel;
-use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, validate};
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Keys, Spread, validate};
 use std::collections::BTreeMap;
 
 /// Records as they were before a script first wrote to them; none where there was no such key.
@@ -22,7 +22,8 @@ impl Image {
         if !command.flags.has(Flags::WRITE) {
             return true;
         }
-        if command.spread == Spread::Everywhere {
+        // `XREADGROUP` changes streams, which cannot be saved, although its keys are declared read-only.
+        if command.spread == Spread::Everywhere || command.keys == Keys::Streams {
             return false;
         }
         let args = request.args();
