@@ -56,6 +56,11 @@ class Scripting(unittest.TestCase):
         self.assertIn("(key:<number>) remain on the target in database 3", run(bench))
         self.assertNotIn("remain", run(f"{bench} --ratio 1:0"))
 
+    def test_doctor_without_admin_permissions(self) -> None:
+        self.client.call("ACL", "SETUSER", "viewer", "on", ">secret", "+info")
+        command = [COREWHEEL, *f"doctor -p {self.server.port} --user viewer -a secret".split()]
+        self.assertIn(b"io backend", subprocess.run(command, capture_output=True, timeout=60, check=False).stdout)
+
     def test_closed_pipe(self) -> None:
         port = self.server.port
         self.client.call("SET", "k", "v")

@@ -6,7 +6,7 @@ use crate::ToolError;
 use crate::host::Host;
 use crate::info::Info;
 use crate::link::{Link, WaitPolicy};
-use crate::reply::{pairs, text};
+use crate::reply::{pairs, parts, text};
 use crate::target::Login;
 use crate::tune::{self, Matter, Needs};
 use client::Endpoint;
@@ -70,7 +70,7 @@ impl Facts {
         let config: BTreeMap<String, String> = config.collect();
         let machine = endpoint.is_local().then(|| Machine::read(&info, config.get("dir").map(String::as_str)));
         let acl = link.ask("ACL LIST").unwrap_or(Value::Null);
-        let open_users = acl.parts().iter().filter_map(|line| open_user(&text(line)?)).collect();
+        let open_users = parts(&acl).iter().filter_map(|line| open_user(&text(line)?)).collect();
         Ok(Facts {
             asks_for_password: asks_for_password(endpoint, login),
             open_users,
