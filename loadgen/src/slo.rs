@@ -158,7 +158,7 @@ mod tests {
             ("p99<1", "unit"),
             ("p99<0ms", "must be positive"),
             ("p99<fast", "start with a number"),
-            ("errors<200%", "share"),
+            ("errors<200%", "invalid percentage"),
         ] {
             let error = Slo::parse(text).unwrap_err();
             assert!(error.contains(reason), "{text}: {error}");
