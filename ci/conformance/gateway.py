@@ -523,7 +523,7 @@ def case_backups(place):
                 file.seek(1000)
                 file.write(b"damage")
             assert check(at.ask("POST", path, timeout=60), 200).json["files_damaged"] == 1
-            assert "not what was written" in at.ask("GET", "/v1/backups").json["failure"]
+            assert "verification of" in at.ask("GET", "/v1/backups").json["failure"]
             at.server.stop()
         with open(audit, encoding="utf-8") as file:
             told = [(line["user"], line["result"]) for line in map(json.loads, file) if line["what"] == ["backup", "create"]]

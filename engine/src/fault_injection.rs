@@ -28,10 +28,12 @@ pub enum Bug {
     TailNotSyncedAfterKill,
     /// What is durable on one core counts as safe although a crash could cut it for the sake of another.
     CutTakenForSafe,
+    /// A cross-shard command advances the clock of a participant's WAL, but not the clock that its commands execute with.
+    ClocksNotMerged,
 }
 
 impl Bug {
-    /// Every one.
+    /// The faults that show without clock drift between cores.
     pub const ALL: [Bug; 12] = [
         Bug::SyncSkipped,
         Bug::AckedBeforeSync,

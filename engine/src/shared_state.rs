@@ -3,7 +3,7 @@
 
 use crate::auth::Access;
 use crate::auth::audit::Audit;
-use crate::config::settings::LatestSettings;
+use crate::config::settings::{LatestSettings, Settings};
 use crate::exec::blocking::Sockets;
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::migration::Idle;
@@ -11,7 +11,7 @@ use crate::namespaces::quota::Uses;
 use crate::net::hot_restart::HotRestart;
 use crate::persistence::archive::Archive;
 use crate::persistence::recovery::RecoveryState;
-use crate::persistence::snapshot::Snapshots;
+use crate::persistence::snapshot::{AfterSave, FinalSave, SaveOutcome, Snapshots};
 use crate::psync::replica::ReplicaControl;
 use crate::pubsub::Interest;
 use crate::scripting::host::ScriptCache;
@@ -30,6 +30,8 @@ pub struct SharedState {
     pub loading: RecoveryState,
     /// Snapshots, and how far the one under way is.
     pub snapshots: Snapshots,
+    /// The snapshot that precedes a shutdown.
+    pub(crate) final_save: FinalSave,
     /// The texts of all scripts.
     pub scripts: ScriptCache,
     /// Whether the log is archived, and how far.
@@ -107,6 +109,7 @@ impl SharedState {
             loading: RecoveryState::none(),
             scripts: ScriptCache::default(),
             snapshots: Snapshots::default(),
+            final_save: FinalSave::default(),
             archive: Archive::default(),
             settings: LatestSettings::default(),
             audit: Audit::default(),
@@ -134,6 +137,16 @@ impl SharedState {
     /// Says that the server is to stop soon. Clients are served as before.
     pub fn drain(&self) {
         self.draining.store(true, Ordering::Release);
+    }
+
+    /// Reverts [`SharedState::drain`].
+    pub(crate) fn cancel_drain(&self) {
+        self.draining.store(false, Ordering::Release);
+    }
+
+    /// Starts the final snapshot, if stopping without one would lose data.
+    pub fn save_if_needed(&self, settings: &Settings, after: AfterSave) -> Option<SaveOutcome> {
+        (self.loading.is_over() && FinalSave::is_needed(settings, &self.snapshots)).then(|| self.final_save.request(after))
     }
 
     /// Whether the server is to stop: soon, or now.

@@ -103,7 +103,16 @@ impl Backups {
     /// Verifies a backup; `id` must come from [`Self::list`]. Returns `None` if it is still running.
     pub(crate) async fn verify(self: &Arc<Self>, id: &str) -> Result<Option<Backup>, BackupError> {
         let Source { store, .. } = self.source.clone().ok_or(BackupError::NoStore)?;
-        self.begin(vec!["verify".to_owned(), "--from".to_owned(), store, "--backup".to_owned(), id.to_owned()]).await
+        // A trial restore would compete with the server for memory.
+        self.begin(vec![
+            "verify".to_owned(),
+            "--checksums-only".to_owned(),
+            "--from".to_owned(),
+            store,
+            "--backup".to_owned(),
+            id.to_owned(),
+        ])
+        .await
     }
 
     /// Starts a job that continues even if the client disconnects.

@@ -102,7 +102,18 @@ impl Shard {
         if !self.doomed.is_empty() || self.larges.has_doomed() || self.wheel.is_sweeping() {
             return Some(Deadline(0));
         }
-        if self.keeps_expired { None } else { self.wheel.next_at().map(Deadline) }
+        self.next_expiry().map(Deadline)
+    }
+
+    /// A lower bound on the expiry times of the keys and fields that active expiry has yet to remove.
+    pub fn next_expiry(&self) -> Option<u64> {
+        if self.keeps_expired { None } else { self.wheel.next_at() }
+    }
+
+    /// The earliest expiry time of a key or any of its fields, even if that time has passed.
+    pub fn first_expiry(&self, db: Db, key: &Key<'_>) -> Option<u64> {
+        let (_, handle) = self.locate(db, key)?;
+        self.record(handle).wakes_at().map(|at| at.0)
     }
 
     /// Records that put-off work has still to touch: cleared databases, entries on their way down the wheel.

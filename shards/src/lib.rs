@@ -22,7 +22,7 @@ pub mod number;
 pub mod propagation;
 mod quota;
 pub mod rdb;
-mod replay;
+pub mod replay;
 mod rng;
 mod scan;
 pub mod shard;

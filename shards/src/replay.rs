@@ -4,6 +4,10 @@
 //! [`Shard::tick`] between entries of different streams: their clocks run apart, and what one of them would remove may
 //! still be there for another's next entry.
 
+mod skew;
+
+pub use skew::{Divergence, Resolution, StreamReplay};
+
 use crate::collection::LargeId;
 use crate::command::{COMMANDS_BY_NUMBER, Call, Command, Handler, Resolved, keys_of, resolve};
 use crate::key::{Db, Key, PARTITION_COUNT, PartitionId};
@@ -13,7 +17,7 @@ use crate::shard::Shard;
 use crate::slot::Slot;
 use crate::storage::record::Record;
 use crate::system::SYSTEM_DB;
-use crate::wal::{Body, Entry, LogError, PARTITION_ALL, Words};
+use crate::wal::{Body, Entry, LogError, PARTITION_ALL};
 use crate::wire::{Args, Proto, Reply, Span};
 
 /// Memory that replaying uses again and again.
@@ -38,6 +42,16 @@ impl Shard {
     /// If this version would never have written such an entry. Then nothing was changed, and the shard's state is not what
     /// the log says.
     pub fn replay(&mut self, entry: &Entry<'_>, partitions: &dyn Fn(u16) -> bool) -> Result<(), LogError> {
+        self.replay_with(entry, partitions, |shard, command| command.run(shard, entry.clock_ms).map(drop).map_err(refused))
+    }
+
+    /// Validates and applies an entry, leaving commands on keys to `run`.
+    fn replay_with(
+        &mut self,
+        entry: &Entry<'_>,
+        partitions: &dyn Fn(u16) -> bool,
+        run: impl FnOnce(&mut Shard, &mut LoggedCommand<'_>) -> Result<(), LogError>,
+    ) -> Result<(), LogError> {
         if entry.db == SYSTEM_DB {
             return self.replay_system_record(entry, partitions);
         }
@@ -61,7 +75,15 @@ impl Shard {
             return Ok(());
         }
         match entry.body {
-            Body::Command(words) => self.replay_command(entry, words),
+            Body::Command(words) => {
+                let Replaying { mut spans, mut reply } = std::mem::take(&mut self.replaying);
+                let result =
+                    self.logged_command(entry, words.spans(&mut spans), &mut reply).and_then(|mut command| run(self, &mut command));
+                reply.clear();
+                reply.shrink_to(REPLY_BYTES_KEPT);
+                self.replaying = Replaying { spans, reply };
+                result
+            }
             Body::Store { key, record: Some(record) } => {
                 let key = self.key_in(entry, key)?;
                 self.import(entry.db, &key, record, entry.clock_ms).map_err(|_| refused("a record that is none"))
@@ -75,16 +97,7 @@ impl Shard {
         }
     }
 
-    fn replay_command(&mut self, entry: &Entry<'_>, words: Words<'_>) -> Result<(), LogError> {
-        let Replaying { mut spans, mut reply } = std::mem::take(&mut self.replaying);
-        let result = self.run_again(entry, words.spans(&mut spans), &mut reply);
-        reply.clear();
-        reply.shrink_to(REPLY_BYTES_KEPT);
-        self.replaying = Replaying { spans, reply };
-        result
-    }
-
-    fn run_again(&mut self, entry: &Entry<'_>, args: Args<'_>, reply: &mut Vec<u8>) -> Result<(), LogError> {
+    fn logged_command<'a>(&self, entry: &Entry<'_>, args: Args<'a>, reply: &'a mut Vec<u8>) -> Result<LoggedCommand<'a>, LogError> {
         let (command, handler) = command_of(args)?;
         let mut keys = keys_of(command, args);
         let Some(first) = keys.next() else { return Err(refused(format!("{} has no keys", command.full_name))) };
@@ -92,12 +105,7 @@ impl Shard {
         for index in keys {
             in_partition(entry, Slot::of(args.get(index)))?;
         }
-        let mut call = Call { args, key, db: entry.db, now: entry.clock_ms, reply: Reply::new(reply, Proto::Resp2) };
-        handler(self, &mut call);
-        match reply.first() {
-            Some(b'-') => Err(refused(format!("{} answers {}", command.full_name, String::from_utf8_lossy(reply).trim_end()))),
-            _ => Ok(()),
-        }
+        Ok(LoggedCommand { command, handler, args, key, db: entry.db, reply })
     }
 
     /// Commands on everything, done for some partitions only.
@@ -174,6 +182,29 @@ impl Shard {
 /// Entries are filtered by partition, so one that touches another than it says would be replayed in the wrong place.
 fn in_partition(entry: &Entry<'_>, slot: Slot) -> Result<(), LogError> {
     if PartitionId::of(slot).0 == entry.partition { Ok(()) } else { Err(refused("a key outside its entry's partition")) }
+}
+
+/// A validated command from the WAL.
+struct LoggedCommand<'a> {
+    command: &'static Command,
+    handler: ShardHandler,
+    args: Args<'a>,
+    key: Key<'a>,
+    db: Db,
+    reply: &'a mut Vec<u8>,
+}
+
+impl LoggedCommand<'_> {
+    /// Runs the command at `now`. Returns whether it changed anything, or its error.
+    fn run(&mut self, shard: &mut Shard, now: u64) -> Result<bool, String> {
+        let changes = shard.changes();
+        self.reply.clear();
+        (self.handler)(shard, &mut Call { args: self.args, key: self.key, db: self.db, now, reply: Reply::new(self.reply, Proto::Resp2) });
+        match self.reply.first() {
+            Some(b'-') => Err(format!("{} answers {}", self.command.full_name, String::from_utf8_lossy(self.reply).trim_end())),
+            _ => Ok(shard.changes() != changes),
+        }
+    }
 }
 
 type ShardHandler = fn(&mut Shard, &mut Call<'_, '_>);

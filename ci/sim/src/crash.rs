@@ -363,7 +363,7 @@ impl CrashWorld {
         }
         // The fewest buffers that do: opening them is most of what a start costs here.
         let options = Options { receive_buffers: 64, ..Options::default() };
-        self.cores = open_cores(&self.net, cores, self.settings.clone(), options, self.chance.bits());
+        (self.cores, _) = open_cores(&self.net, cores, self.settings.clone(), options, self.chance.bits());
     }
 
     /// Lets the crash come at the operation on files of this number from now.
@@ -580,7 +580,8 @@ impl CrashWorld {
     fn shut_down(&mut self) -> Result<(), Stopped> {
         self.arm(None);
         if let Some(reader) = &mut self.reader {
-            reader.client.send_words(&[b"SHUTDOWN"]);
+            // A faulty disk may fail the final snapshot.
+            reader.client.send_words(&[b"SHUTDOWN", b"FORCE"]);
         }
         for _ in 0..PASSES_MAX {
             if self.cores.iter().all(Core::is_stopped) {

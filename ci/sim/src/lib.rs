@@ -5,6 +5,7 @@
 
 mod collections;
 pub mod crash;
+pub mod drift;
 pub mod history;
 pub mod model;
 pub mod plan;
@@ -84,6 +85,7 @@ pub struct World {
     /// What the operator set, for the next start.
     settings: Settings,
     starts: u64,
+    shared: Arc<SharedState>,
 }
 
 impl World {
@@ -92,15 +94,34 @@ impl World {
         let Recipe { seed, cores, cluster_ports, network, mut settings } = recipe;
         let net = SimNet::new(seed, network);
         settings.cluster_port_first = cluster_ports.then_some(CLUSTER_PORT_FIRST);
-        let cores = open_cores(&net, cores, settings.clone(), Options::default(), seed ^ 0x5eed);
-        World { net, cores, seed, settings, starts: 1 }
+        let (cores, shared) = open_cores(&net, cores, settings.clone(), Options::default(), seed ^ 0x5eed);
+        World { net, cores, seed, settings, starts: 1, shared }
     }
 
     /// Kills the server and starts it again on so many cores, on the same disk. Every client's connection is gone.
     pub fn restart(&mut self, cores: u16) {
         self.cores.clear();
         self.starts += 1;
-        self.cores = open_cores(&self.net, cores, self.settings.clone(), Options::default(), self.seed ^ 0x5eed ^ self.starts << 32);
+        (self.cores, self.shared) =
+            open_cores(&self.net, cores, self.settings.clone(), Options::default(), self.seed ^ 0x5eed ^ self.starts << 32);
+    }
+
+    /// Runs until recovery has finished, and panics if it fails.
+    #[track_caller]
+    pub fn recover(&mut self) {
+        let shared = self.shared.clone();
+        self.run_until("recovery", |_| shared.loading.is_over() || shared.loading.refusal().is_some());
+        assert_eq!(shared.loading.refusal(), None, "seed {}", self.seed);
+        self.turn_all();
+    }
+
+    /// Cuts the power, then restarts on `cores` cores and recovers.
+    #[track_caller]
+    pub fn power_cycle(&mut self, cores: u16) {
+        self.cores.clear();
+        self.net.disk(0).lose_power();
+        self.restart(cores);
+        self.recover();
     }
 
     /// What the operator sets, for the next start.
@@ -205,7 +226,7 @@ impl World {
 }
 
 /// The cores of one server, listening for everybody.
-fn open_cores(net: &SimNet, cores: u16, mut settings: Settings, options: Options, seed: u64) -> Vec<Core<Sim>> {
+fn open_cores(net: &SimNet, cores: u16, mut settings: Settings, options: Options, seed: u64) -> (Vec<Core<Sim>>, Arc<SharedState>) {
     let placement = SlotMap::new(cores);
     let main: SocketAddr = MAIN.parse().expect("an address");
     settings.listens = vec![Listen::Tcp(main)];
@@ -218,7 +239,7 @@ fn open_cores(net: &SimNet, cores: u16, mut settings: Settings, options: Options
     let shared = Arc::new(SharedState::new(placement, now.wall, now.monotonic, || chance.bits()));
     let kernels: Vec<Sim> = placement.cores().map(|_| net.kernel(options.clone())).collect();
     let wakers: Vec<_> = kernels.iter().map(Kernel::waker).collect();
-    placement
+    let cores = placement
         .cores()
         .zip(kernels)
         .zip(Mesh::all(placement))
@@ -228,7 +249,8 @@ fn open_cores(net: &SimNet, cores: u16, mut settings: Settings, options: Options
             core.listen().expect("nobody else listens in this world");
             core
         })
-        .collect()
+        .collect();
+    (cores, shared)
 }
 
 /// One connection, and what it has not yet sent or looked at.

@@ -16,17 +16,33 @@ pub struct EntryClock {
     /// By how much it was ahead the last time it was asked.
     ahead_us: u64,
     last: MonotonicNs,
+    /// The latest timestamp received from another core.
+    observed: WallMs,
 }
 
 impl EntryClock {
     /// A clock that says what the machine says.
     pub fn new(now: Now) -> EntryClock {
-        EntryClock { last_us: micros(now), ahead_from: None, ahead_us: 0, last: now.monotonic }
+        EntryClock { last_us: micros(now), ahead_from: None, ahead_us: 0, last: now.monotonic, observed: WallMs(0) }
     }
 
     /// The machine's moment with this clock's wall time.
     #[inline]
     pub fn advance(&mut self, now: Now) -> Now {
+        let now = self.advance_local(now);
+        self.observe(self.observed.0, now)
+    }
+
+    /// Merges a timestamp from another core into `now`, as a Lamport clock does. The clock then waits there for the system clock:
+    /// running on from it, as after [`EntryClock::raise`], would let cores push each other further ahead with every message.
+    #[inline]
+    pub(crate) fn observe(&mut self, ms: u64, now: Now) -> Now {
+        self.observed = self.observed.max(WallMs(ms));
+        if now.wall < self.observed { Now { wall: self.observed, wall_us_part: 0, ..now } } else { now }
+    }
+
+    #[inline]
+    fn advance_local(&mut self, now: Now) -> Now {
         let wall_us = micros(now);
         if self.ahead_from.is_none() && wall_us >= self.last_us {
             self.last_us = wall_us;
@@ -97,6 +113,14 @@ mod tests {
         // The other has caught up: from here on they agree again.
         assert_eq!(clock.advance(at(1_000_100, 60_000_000)), at(1_000_100, 60_000_000));
         assert_eq!(clock.ahead_ms(), 0);
+    }
+
+    #[test]
+    fn an_observed_timestamp_is_a_floor_and_adds_no_drift() {
+        let mut clock = EntryClock::new(at(0, 1_000_000));
+        assert_eq!(clock.observe(1_005, at(0, 1_000_000)).wall, WallMs(1_005));
+        assert_eq!(clock.advance(at(2_000, 1_002_000)).wall, WallMs(1_005));
+        assert_eq!(clock.advance(at(9_000, 1_009_000)), at(9_000, 1_009_000));
     }
 
     #[test]

@@ -13,6 +13,7 @@ use crate::mesh::scatter_gather::ShardQuery;
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::migration::Plan;
 use crate::net::connection::{Connection, Modes, Stalls};
+use crate::persistence::snapshot::AfterSave;
 use crate::persistence::wal::buffer::WalBuffer;
 use crate::psync::primary::{Handshake, SyncRequest};
 use crate::psync::replica::Release;
@@ -223,6 +224,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         fn after_commit(&mut self, until: Lsn, waiter: CommitWaiter);
         fn now_ms(&self) -> u64;
         fn begin_stop(&mut self);
+        fn save_and_stop(&mut self, handle: ReplyHandle, after: AfterSave);
         fn is_loading(&self) -> bool;
         fn knows_users(&self) -> bool;
         fn wait_for_snapshot(&mut self, handle: ReplyHandle, number: u64);

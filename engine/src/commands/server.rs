@@ -2,7 +2,10 @@
 
 use crate::clock::NEVER;
 use crate::commands::{CommandContext, stats_of};
+use crate::mesh::message::ReplyHandle;
 use crate::mesh::scatter_gather::ShardQuery;
+use crate::net::connection::Stalls;
+use crate::persistence::snapshot::{AfterSave, FinalSave};
 use crate::txn::locks::Request;
 use netio::{Kernel, MonotonicNs, Now};
 use shards::command::errors;
@@ -97,29 +100,35 @@ fn tell_synced(is_synced: bool, reply: &mut Reply<'_>) {
 pub(super) fn shutdown<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
-    let (mut save, mut nosave, mut abort, mut hurry) = (false, false, false, false);
+    let (mut save, mut nosave, mut abort, mut now, mut force) = (false, false, false, false, false);
     for word in args.iter_from(1) {
         match word.to_ascii_lowercase().as_slice() {
             b"save" => save = true,
             b"nosave" => nosave = true,
             b"abort" => abort = true,
-            b"now" | b"force" => hurry = true,
+            b"now" => now = true,
+            b"force" => force = true,
             _ => return reply.error(errors::SYNTAX),
         }
     }
-    if (abort && (save || nosave || hurry)) || (save && nosave) {
+    if (abort && (save || nosave || now || force)) || (save && nosave) {
         return reply.error(errors::SYNTAX);
     }
     if abort {
-        return reply.error("ERR No shutdown in progress.");
+        return if ctx.shared().final_save.abort() { reply.status("OK") } else { reply.error("ERR No shutdown in progress.") };
     }
-    // An orderly end makes the whole log durable; what is in no log is for SAVE.
-    if save && !ctx.settings().ladder().logs_all() {
-        return reply.error(
-            "ERR Errors trying to SHUTDOWN. Not everything is logged (durability none), and so SHUTDOWN cannot save it. Use SHUTDOWN NOSAVE.",
-        );
+    let settings = ctx.settings();
+    if save && !force && settings.dir.is_none() {
+        return reply.error("ERR Errors trying to SHUTDOWN. The server has no data directory (--dir) to save to. Use SHUTDOWN NOSAVE.");
     }
-    tracing::info!("a client asked for the end: SHUTDOWN");
+    tracing::info!("SHUTDOWN requested by a client");
+    let can_save = settings.dir.is_some() && !ctx.is_loading() && !ctx.shared().is_stopping();
+    if can_save && !nosave && (save || FinalSave::is_needed(settings, &ctx.shared().snapshots)) {
+        let Some(conn) = ctx.connection() else { return };
+        let handle = ReplyHandle { conn: conn.id, sequence: conn.reserve_reply() };
+        ctx.stall(Stalls::JOINT);
+        return ctx.save_and_stop(handle, if force { AfterSave::ForceStop } else { AfterSave::Stop });
+    }
     ctx.shared().stop();
     ctx.begin_stop();
 }

@@ -332,13 +332,18 @@ impl Executor {
         self.shard.drain_expired(&mut |db, key| expired.push((db, key.into())));
         let mut fields: Vec<(DbKey, Box<[u8]>)> = Vec::new();
         let is_heard = self.effects.is_heard();
+        let mut hashes: Vec<Box<[u8]>> = Vec::new();
         self.shard.drain_expired_fields(&mut |field| {
+            if hashes.last().is_none_or(|last| **last != *field.key) {
+                hashes.push(field.key.into());
+            }
             if is_heard {
                 fields.push(((field.db, field.key.into()), field.name.into()));
             }
         });
         self.effects.record_field_removals(&self.shard, &fields, now, is_settled);
         if self.journal.is_on() {
+            expired.iter().map(|(_, key)| key).chain(&hashes).for_each(|key| self.journal.note_expired(&self.shard.key(key), now));
             victims.iter().for_each(|(db, key)| self.journal.evict(*db, &self.shard.key(key), now));
         }
         expired.iter().chain(&victims).for_each(|(db, key)| self.effects.record_removal(*db, key));

@@ -1,12 +1,13 @@
 //! The directory a server keeps: which file is where.
 //!
-//! `lock` · `node` · `following` · `namespaces` · `log/g{generation}-c{core}-{seq}.log` · `log/g{generation}.open` · `snap/{id}/c{core}.snap` ·
+//! `lock` · `node` · `following` · `unlogged` · `namespaces` · `log/g{generation}-c{core}-{seq}.log` · `log/g{generation}.open` · `snap/{id}/c{core}.snap` ·
 //! `snap/{id}/manifest`. What ends in `.tmp` is not finished and means nothing; what ends in `.kept` is log that is not needed any more and
 //! waits for the archive.
 
 use shards::wal::{Generation, MANIFEST_NAME, StreamId, opening_name, segment_name, snapshot_file_name, snapshot_name};
 use std::fs::{self, File};
 use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// What an unfinished file ends in.
@@ -57,6 +58,11 @@ impl DataDir {
         self.root.join("namespaces")
     }
 
+    /// Exists while some writes bypass the WAL; see [`crate::persistence::snapshot::Unlogged`].
+    pub fn unlogged(&self) -> PathBuf {
+        self.root.join("unlogged")
+    }
+
     /// Every core's log, and the openings.
     pub fn log(&self) -> PathBuf {
         self.root.join("log")
@@ -93,13 +99,29 @@ impl DataDir {
     }
 }
 
+/// Creates or truncates a file. A new file is accessible only to its owner.
+///
+/// # Errors
+/// Any I/O error.
+pub fn create_private(path: &Path) -> io::Result<File> {
+    File::options().write(true).create(true).truncate(true).mode(0o600).open(path)
+}
+
+/// Creates a directory and its missing parents, accessible only to their owner.
+///
+/// # Errors
+/// Any I/O error.
+pub fn create_private_dir(path: impl AsRef<Path>) -> io::Result<()> {
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
 /// Writes a small file, durably. A crash leaves all of it, or what was there before.
 ///
 /// # Errors
 /// Those of the disk.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let aside = unfinished(path);
-    let mut file = File::create(&aside)?;
+    let mut file = create_private(&aside)?;
     file.write_all(bytes)?;
     file.sync_all()?;
     fs::rename(&aside, path)?;

@@ -52,6 +52,7 @@ struct State {
     act: Option<Act>,
     rest: Rest,
     now_ms: u64,
+    read_only: bool,
 }
 
 /// A sequence of steps under way.
@@ -65,7 +66,15 @@ pub(crate) struct Task<T> {
 impl<T> Task<T> {
     /// A task that has not begun, and whose file requests it makes.
     pub(crate) fn new<F: Future<Output = T> + 'static>(owner: FileOwner, steps: impl FnOnce(TaskContext) -> F) -> Task<T> {
-        let state = State { requests: Vec::new(), answers: HashMap::new(), number_next: 0, act: None, rest: Rest::Turn, now_ms: 0 };
+        let state = State {
+            requests: Vec::new(),
+            answers: HashMap::new(),
+            number_next: 0,
+            act: None,
+            rest: Rest::Turn,
+            now_ms: 0,
+            read_only: false,
+        };
         let desk = TaskContext(Rc::new(RefCell::new(state)));
         Task { future: Box::pin(steps(desk.clone())), desk, owner }
     }
@@ -138,6 +147,20 @@ impl TaskContext {
         self.begin(request).await
     }
 
+    /// Makes [`TaskContext::change`], [`TaskContext::write_file`] and the methods built on them succeed without doing anything.
+    pub(crate) fn set_read_only(&self) {
+        self.0.borrow_mut().read_only = true;
+    }
+
+    fn is_read_only(&self) -> bool {
+        self.0.borrow().read_only
+    }
+
+    /// Performs a request that changes the file system and returns no data.
+    pub(crate) async fn change(&self, request: FileRequest) -> Result<(), FileFailure> {
+        if self.is_read_only() { Ok(()) } else { self.ask(request).await.map(drop) }
+    }
+
     /// Opens a file to read from.
     pub(crate) async fn open(&self, path: &Path, direct: bool) -> Result<Open, FileFailure> {
         self.opened(FileRequest::OpenRead { path: path.to_owned(), direct }).await
@@ -158,6 +181,9 @@ impl TaskContext {
     /// Makes a small file durable under its name, whole or not at all, replacing what had that name. Zeros are added up to a multiple
     /// of 4096 bytes.
     pub(crate) async fn write_file(&self, path: &Path, bytes: &[u8]) -> Result<(), FileFailure> {
+        if self.is_read_only() {
+            return Ok(());
+        }
         let begun = unfinished(path);
         let open = self.create(&begun, 0).await?;
         let mut buffer = Aligned::with_capacity(bytes.len());
@@ -171,17 +197,17 @@ impl TaskContext {
 
     /// Makes a directory, unless there is one.
     pub(crate) async fn make_directory(&self, path: &Path) -> Result<(), FileFailure> {
-        self.ask(FileRequest::MakeDirectory { path: path.to_owned() }).await.map(|_| ())
+        self.change(FileRequest::MakeDirectory { path: path.to_owned() }).await
     }
 
     /// Makes the names in a directory durable.
     pub(crate) async fn sync_directory(&self, path: &Path) -> Result<(), FileFailure> {
-        self.ask(FileRequest::SyncDirectory { path: path.to_owned() }).await.map(|_| ())
+        self.change(FileRequest::SyncDirectory { path: path.to_owned() }).await
     }
 
     /// Removes a file, or an empty directory.
     pub(crate) async fn unlink(&self, path: &Path) -> Result<(), FileFailure> {
-        self.ask(FileRequest::Unlink { path: path.to_owned() }).await.map(|_| ())
+        self.change(FileRequest::Unlink { path: path.to_owned() }).await
     }
 
     /// Lets go of a file of the log: deletes it, or leaves it for the archive under another name.
@@ -189,14 +215,17 @@ impl TaskContext {
         if !is_archived {
             return self.unlink(path).await;
         }
-        self.ask(FileRequest::Rename { from: path.to_owned(), to: kept(path) }).await.map(|_| ())
+        self.change(FileRequest::Rename { from: path.to_owned(), to: kept(path) }).await
     }
 
     /// What is in a directory, by name.
     pub(crate) async fn list(&self, path: &Path) -> Result<Vec<Listed>, FileFailure> {
-        match self.ask(FileRequest::List { path: path.to_owned() }).await? {
-            FileDone::Listed(listed) => Ok(listed),
-            other => unreachable!("listing was answered with {other:?}"),
+        match self.ask(FileRequest::List { path: path.to_owned() }).await {
+            Ok(FileDone::Listed(listed)) => Ok(listed),
+            // The task only pretended to create it.
+            Err(failure) if self.is_read_only() && failure.cause.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
+            Err(failure) => Err(failure),
+            Ok(other) => unreachable!("listing was answered with {other:?}"),
         }
     }
 

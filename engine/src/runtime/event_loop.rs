@@ -257,6 +257,7 @@ impl<K: Kernel> Core<K> {
         if self.may_expire_keys() {
             self.retain_some();
         }
+        self.poll_final_save();
         if let Some(pause) = self.clients.pause()
             && pause.until <= self.now.monotonic
         {

@@ -1,11 +1,14 @@
 //! Worker threads and the event loop that drives every subsystem.
 
 pub mod banner;
+mod clock;
 mod commit;
 pub mod core;
+pub mod dry_run;
 mod event_loop;
 pub(crate) mod fatal;
 mod persistence;
 mod queries;
 pub mod server;
+mod shutdown;
 mod telemetry;

@@ -222,7 +222,7 @@ impl<K: Kernel> Core<K> {
             key,
             db: request.db,
             proto: request.proto,
-            now: now.max(self.now_ms()),
+            now: self.merge_clock(now),
             no_touch: request.no_touch,
         };
         let Core { kernel, executor, .. } = self;
@@ -253,6 +253,7 @@ impl<K: Kernel> Core<K> {
     /// Runs `DEBUG OBJECT` on this core's shard.
     fn run_debug_object(&mut self, request: &Request, now: u64) -> ShardResponse {
         debug_assert_eq!(COMMANDS_BY_NUMBER[usize::from(request.command)].full_name, "debug");
+        let now = self.merge_clock(now);
         let mut bytes = Vec::new();
         let args: Args<'_> = request.args();
         let shard = &mut self.executor.shard;

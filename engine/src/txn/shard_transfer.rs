@@ -45,6 +45,8 @@ pub struct TransferredShard {
     is_spoiled: bool,
     /// Keys have come from other shards, or have gone there.
     has_moved: bool,
+    /// The owner's clock at the transfer.
+    clock_ms: u64,
 }
 
 impl fmt::Debug for TransferredShard {
@@ -59,9 +61,9 @@ impl TransferredShard {
         !self.transcript.is_blank()
     }
 
-    /// The clock of its log's newest entry: nothing may happen to it before that.
+    /// The earliest time at which commands may run on it: keys that expire before then may already be gone.
     pub(crate) fn clock_ms(&self) -> u64 {
-        self.transcript.clock_ms()
+        self.clock_ms
     }
 
     /// What happens to it until [`TransferredShard::end_group`] is one for replicas. Its log has no other way.
@@ -179,6 +181,7 @@ impl<K: Kernel> Core<K> {
             effects: std::mem::take(&mut self.executor.effects),
             is_spoiled: false,
             has_moved: false,
+            clock_ms: self.now_ms(),
         })
     }
 
@@ -196,7 +199,7 @@ impl<K: Kernel> Core<K> {
     }
 
     fn take_shard_back(&mut self, lent: TransferredShard) -> WalBuffer {
-        let TransferredShard { shard, transcript, effects, is_spoiled, has_moved } = lent;
+        let TransferredShard { shard, transcript, effects, is_spoiled, has_moved, .. } = lent;
         assert!(std::mem::take(&mut self.transfer.is_out), "it was lent once");
         self.transfer.is_busy = false;
         self.transfer.stand_in = Some(std::mem::replace(&mut self.executor.shard, shard));

@@ -32,6 +32,8 @@ mod notices;
 mod pubsub;
 /// What a directory is recovered to, and what is refused.
 mod recovery;
+/// Replay reproduces execution, whatever the clocks do.
+mod replay_clock;
 /// Servers of another kind that follow this one.
 mod replicas;
 /// Scripts.
@@ -42,6 +44,8 @@ mod sealed;
 mod serve;
 /// Several cores and clients at once: order, and commands on many keys.
 mod several;
+/// The snapshot that precedes a shutdown.
+mod shutdown;
 /// Requests that took long, of all cores.
 mod slowlog;
 /// Snapshots: made while commands go on, kept, recovered from, and what they make superfluous.

@@ -8,7 +8,7 @@ use std::io;
 use std::mem;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::Path;
 
 /// What direct transfers are aligned to at least, whatever a file system says: the smallest sector there is.
@@ -95,7 +95,7 @@ fn create(path: &Path, bytes: u64) -> Result<OpenFile, FileFailure> {
 /// Opens for reading what exists, or makes what does not; past the page cache where that is wanted and possible. Says whether it was.
 fn open(path: &Path, makes: bool, direct: bool) -> io::Result<(File, bool)> {
     let mut options = OpenOptions::new();
-    options.read(true).write(makes).create_new(makes);
+    options.read(true).write(makes).create_new(makes).mode(0o600);
     if direct {
         match options.custom_flags(libc::O_DIRECT).open(path) {
             // The file system knows no direct transfers. It may have found out only after it made the file: one that was there before
@@ -241,7 +241,7 @@ fn unlink(path: &Path) -> io::Result<()> {
 }
 
 fn make_directory(path: &Path) -> io::Result<()> {
-    match fs::create_dir(path) {
+    match fs::DirBuilder::new().mode(0o700).create(path) {
         Err(cause) if cause.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => Ok(()),
         made => made,
     }
@@ -284,7 +284,7 @@ pub fn disk_space(path: &Path) -> io::Result<Space> {
 }
 
 fn lock(path: &Path) -> io::Result<File> {
-    let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
+    let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(io::ErrorKind::WouldBlock.into()),

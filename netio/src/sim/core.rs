@@ -217,7 +217,7 @@ impl Kernel for Sim {
         let events_before = events.len();
         let events_max = events_before + self.options.events_per_turn_max;
         events.append(&mut self.ready);
-        self.now = self.net.borrow().now();
+        self.now = self.net.borrow().now_of(self.core);
         if self.net.borrow_mut().take_woken(self.core) {
             events.push(Event::Woken);
         }

@@ -146,6 +146,11 @@ impl SimNet {
         self.0.borrow_mut().move_wall_clock(by_ms);
     }
 
+    /// Lets each core's wall clock lag by less than `max_ms`, as it does during a long event-loop iteration. Zero turns drift off.
+    pub fn set_clock_drift(&self, max_ms: u64) {
+        self.0.borrow_mut().drift_ms = max_ms;
+    }
+
     /// Whether some core has something to look at now, so that time should not move before it is turned.
     pub fn busy(&self) -> bool {
         self.0.borrow().busy()

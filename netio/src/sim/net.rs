@@ -27,6 +27,7 @@ pub(super) struct Net {
     agenda: BinaryHeap<Reverse<(u64, u64, Happening)>>,
     planned_count: u64,
     digest: u64,
+    pub(super) drift_ms: u64,
     port_next: u16,
     /// What the cores of each process write to.
     disks: BTreeMap<u32, SimDisk>,
@@ -139,6 +140,7 @@ impl Net {
             links: Vec::new(),
             agenda: BinaryHeap::new(),
             planned_count: 0,
+            drift_ms: 0,
             digest: mixed(seed),
             port_next: 20_000,
             disks: BTreeMap::new(),
@@ -151,6 +153,13 @@ impl Net {
             wall: WallMs(self.options.wall_start_ms + self.now_ns / 1_000_000),
             wall_us_part: (self.now_ns / 1_000 % 1_000) as u16,
         }
+    }
+
+    /// The time as one core reads it. Under drift, each core's wall clock advances in steps, out of phase with the others.
+    pub(super) fn now_of(&self, core: usize) -> Now {
+        let now = self.now();
+        let Some(lag_ms) = (now.wall.0 + core as u64 * self.drift_ms * 3 / 8).checked_rem(self.drift_ms) else { return now };
+        Now { wall: WallMs(now.wall.0.saturating_sub(lag_ms)), wall_us_part: 0, ..now }
     }
 
     pub(super) fn move_wall_clock(&mut self, by_ms: i64) {

@@ -70,3 +70,14 @@ fn every_planted_fault_is_found() {
     }
     assert!(missed.is_empty(), "{SEEDS} seeds do not find {missed:?}");
 }
+
+/// The fault also produces the WALs of earlier releases, all of which must open.
+#[test]
+fn clock_drift_finds_unmerged_clocks() {
+    let runs: Vec<_> =
+        (1..=12).map(|seed| fault_injection::with(Some(Bug::ClocksNotMerged), || simulation::drift::compare(seed))).collect();
+    assert!(runs.iter().any(|run| run.live != run.replayed), "{runs:?}");
+    for resolution in [": recovered;", ": ambiguous;"] {
+        assert!(runs.iter().flat_map(|run| &run.report).any(|line| line.contains(resolution)), "{resolution} {runs:?}");
+    }
+}

@@ -20,6 +20,7 @@ use daemon::Daemon;
 use engine::config::args::{IoChoice, LoadedConfig, ServerArgs, ServerConfig};
 use engine::config::settings::{Settings, addresses};
 use engine::mesh::slot_map::CoreId;
+use engine::persistence::snapshot::AfterSave;
 use engine::runtime::banner::banner;
 use engine::runtime::server::{Server, ServerError};
 use engine::shared_state::SharedState;
@@ -361,8 +362,8 @@ pub(crate) fn heed_signals(machine: &Server, signals: Signals, mut reloader: Opt
         let mut restart: Option<JoinHandle<()>> = None;
         while let Ok(signal) = signals.wait() {
             match (signal, reloader.as_mut().zip(door.as_ref())) {
-                (Signal::Stop(name), _) if !shared.is_leaving() => leave(name, &shared, shared.settings.get(&settings).drain_delay_s),
-                (Signal::Stop(name), _) if !shared.is_stopping() => stop(name, &shared),
+                (Signal::Stop(name), _) if !shared.is_leaving() => leave(name, &shared, &settings),
+                (Signal::Stop(name), _) if !shared.is_stopping() => stop(name, &shared, &settings),
                 (Signal::Stop(_), _) => std::process::exit(i32::from(EXIT_FAILED)),
                 (Signal::GiveWay, None) => tracing::info!("SIGUSR2: hot restart is not available in this mode"),
                 (Signal::GiveWay, Some(_)) if restart.as_ref().is_some_and(|restart| !restart.is_finished()) => {
@@ -393,28 +394,32 @@ pub(crate) fn heed_signals(machine: &Server, signals: Signals, mut reloader: Opt
     }
 }
 
-/// Fails the readiness probe, keeps serving for `delay_s`, then stops.
-fn leave(signal: &'static str, shared: &Arc<SharedState>, delay_s: u32) {
+/// Fails the readiness probe, keeps serving for `drain-delay-s`, then stops.
+fn leave(signal: &'static str, shared: &Arc<SharedState>, settings: &Arc<Settings>) {
+    let delay_s = shared.settings.get(settings).drain_delay_s;
     sd_notify::notify("STOPPING=1");
     if delay_s == 0 {
-        return stop(signal, shared);
+        return stop(signal, shared, settings);
     }
     tracing::info!("{signal}: draining; /readyz now fails, and shutdown begins in {delay_s} s or at the next signal");
     shared.drain();
-    let state = shared.clone();
+    let (state, initial) = (shared.clone(), settings.clone());
     let wait = move || {
         std::thread::sleep(Duration::from_secs(delay_s.into()));
         if !state.is_stopping() {
-            stop("drain-delay-s elapsed", &state);
+            stop("drain-delay-s elapsed", &state, &initial);
         }
     };
     if let Err(error) = std::thread::Builder::new().name("drain".into()).spawn(wait) {
         tracing::warn!(%error, "cannot start the drain timer; stopping now");
-        stop(signal, shared);
+        stop(signal, shared, settings);
     }
 }
 
-fn stop(why: &str, shared: &SharedState) {
+fn stop(why: &str, shared: &SharedState, settings: &Arc<Settings>) {
+    if shared.save_if_needed(&shared.settings.get(settings), AfterSave::Stop).is_some() {
+        return;
+    }
     tracing::info!("{why}: shutting down after in-flight requests complete");
     shared.stop();
 }

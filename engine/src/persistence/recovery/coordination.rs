@@ -6,8 +6,10 @@ use super::NodeIdentity;
 use super::error::RecoveryError;
 use super::inventory::Inventory;
 use super::log_scan::ScanResult;
+use super::report::{ReplayReport, correction_marker};
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use shards::Db;
+use shards::replay::Divergence;
 use shards::wal::{Entry, Lsn, PARTITION_ALL, StreamId};
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -34,6 +36,7 @@ struct Coordination {
     birth: Option<NodeIdentity>,
     ready: HashSet<CoreId>,
     refusal: Option<RecoveryError>,
+    report: ReplayReport,
 }
 
 /// One attempt, with one snapshot or with none.
@@ -64,6 +67,13 @@ pub(crate) struct Decision {
 }
 
 impl Decision {
+    /// Whether replay corrects inaccurate timestamps in a WAL. It must not if a server has already started without the corrections and
+    /// logged more, because those later entries depend on the uncorrected state.
+    pub(crate) fn corrects(&self, stream: StreamId) -> bool {
+        self.dropped.contains(&correction_marker(stream))
+            || !self.ends.iter().any(|(later, end)| later.generation > stream.generation && *end > Lsn(1))
+    }
+
     /// Whether an entry does not count: its command is not whole, or its namespace goes on from what is gone. What empties a
     /// namespace counts all the same.
     pub(crate) fn leaves_out(&self, stream: StreamId, lsn: Lsn, entry: &Entry<'_>) -> bool {
@@ -119,6 +129,15 @@ impl RecoveryState {
     /// Why the directory cannot be served, if it cannot.
     pub fn refusal(&self) -> Option<RecoveryError> {
         self.meeting().refusal.clone()
+    }
+
+    /// The entries that did not replay as they were executed.
+    pub fn report(&self) -> ReplayReport {
+        self.meeting().report.clone()
+    }
+
+    pub(crate) fn note_divergence(&self, stream: StreamId, lsn: Lsn, divergence: Divergence) {
+        self.meeting().report.add(stream, lsn, divergence);
     }
 
     fn meeting(&self) -> MutexGuard<'_, Coordination> {

@@ -38,7 +38,7 @@ impl Inventory {
     pub(crate) async fn find(desk: &TaskContext, directory: &DataDir, chance: [u8; 16], now_ms: u64) -> Result<Inventory, RecoveryError> {
         desk.make_directory(directory.root()).await?;
         sync_parent(desk, directory).await?;
-        desk.ask(FileRequest::Lock { path: directory.lock() })
+        desk.change(FileRequest::Lock { path: directory.lock() })
             .await
             .map_err(|failure| RecoveryError::locking(directory.root(), failure))?;
         for path in [directory.log(), directory.snapshots()] {
@@ -197,6 +197,16 @@ pub(crate) async fn delete_snapshot(desk: &TaskContext, directory: &DataDir, id:
 
 async fn find_node(desk: &TaskContext, directory: &DataDir, chance: [u8; 16], now_ms: u64, is_new: bool) -> Result<NodeId, RecoveryError> {
     let there = list_finished(desk, directory.root()).await?;
+    for path in there.iter().map(|entry| directory.root().join(&entry.name)) {
+        if path == directory.unlogged() {
+            desk.unlink(&path).await?;
+        } else if is_redis_data(&path) {
+            tracing::warn!(
+                "{0} contains Redis data, which is not loaded at startup; load it with `corewheel import {0} --to HOST:PORT`",
+                path.display()
+            );
+        }
+    }
     if there.iter().any(|entry| entry.name == "node") {
         return read_node(desk, directory).await;
     }
@@ -218,6 +228,11 @@ async fn find_node(desk: &TaskContext, directory: &DataDir, chance: [u8; 16], no
     };
     desk.write_file(&directory.node(), &header.to_bytes()).await?;
     Ok(NodeId(chance))
+}
+
+fn is_redis_data(path: &Path) -> bool {
+    path.ends_with("appendonlydir")
+        || path.extension().is_some_and(|end| end.eq_ignore_ascii_case("rdb") || end.eq_ignore_ascii_case("aof"))
 }
 
 async fn read_node(desk: &TaskContext, directory: &DataDir) -> Result<NodeId, RecoveryError> {

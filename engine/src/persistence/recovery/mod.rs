@@ -7,15 +7,19 @@
 
 mod chunks;
 mod coordination;
+mod dry_run;
 mod error;
 mod inventory;
 mod log_scan;
 mod plan;
 mod replay;
+mod report;
 mod snapshot_load;
 mod system_records;
 
 pub use coordination::RecoveryState;
+pub(crate) use dry_run::dry_run_task;
+pub use report::ReplayReport;
 
 pub(crate) use chunks::Chunks;
 pub use error::{Damage, Loss, RecoveryError};
@@ -261,7 +265,11 @@ impl Start {
         ends.extend(decision.streams.iter().filter(|stream| !stream.is_decided).map(|stream| (stream.id, decision.ends[&stream.id])));
         ends.sort_unstable();
         let mut dropped: Vec<(StreamId, u16, u64)> = decision.dropped.iter().copied().collect();
+        let report = self.board.loading.report();
+        report.lines().for_each(|line| tracing::warn!("{line}"));
+        dropped.extend(report.markers());
         dropped.sort_unstable();
+        dropped.dedup();
         let opening = GenerationManifest {
             node: home.node,
             generation: home.generation,

@@ -8,6 +8,7 @@ use crate::fault_injection::{Bug, planted};
 use crate::persistence::codec::{DecodeError, Decoder};
 use netio::Aligned;
 use shards::key::PARTITION_COUNT;
+use shards::replay::{Divergence, StreamReplay};
 use shards::wal::{
     FRAME_HEADER_BYTES, FrameHeader, FrameKind, Generation, LogError, Lsn, Manifest, PARTITION_ALL, Scan, SegmentHeader, StreamId, entries,
 };
@@ -43,6 +44,8 @@ struct Replayer {
     /// Opens the frames of the segment being read.
     unseal: Decoder,
     error: Option<DecodeError>,
+    replay: StreamReplay,
+    diverged: Vec<(Lsn, Divergence)>,
 }
 
 impl ReplayScope {
@@ -88,7 +91,7 @@ impl ReplayScope {
                 while from < bytes.len() && under_way.is_going_on() {
                     let to = (from + SLICE_BYTES).min(bytes.len());
                     (under_way, bytes) = reader.desk.act(move |executor| under_way.feed(bytes, from..to, executor)).await;
-                    loading.note_progress(std::mem::take(&mut under_way.bytes), std::mem::take(&mut under_way.applied));
+                    under_way.publish(loading);
                     from = to;
                 }
                 reading.chunks.give_back(bytes);
@@ -107,7 +110,7 @@ impl ReplayScope {
         }
         let Some(applying) = applying else { return Ok(0) };
         let mut applying = reader.desk.act(move |executor| applying.finish(executor)).await;
-        loading.note_progress(std::mem::take(&mut applying.bytes), std::mem::take(&mut applying.applied));
+        applying.publish(loading);
         let last = stream.segments.last().expect("a stream that is needed has a segment");
         if let Some(error) = applying.error.take() {
             return Err(reader.unopened(stream.id, *last, &error));
@@ -140,11 +143,19 @@ impl ReplayScope {
             bytes: 0,
             unseal,
             error: None,
+            replay: StreamReplay::new(decision.corrects(stream.id)),
+            diverged: Vec::new(),
         }
     }
 }
 
 impl Replayer {
+    /// Publishes the progress and the divergences since the last call.
+    fn publish(&mut self, loading: &RecoveryState) {
+        loading.note_progress(std::mem::take(&mut self.bytes), std::mem::take(&mut self.applied));
+        self.diverged.drain(..).for_each(|(lsn, divergence)| loading.note_divergence(self.id, lsn, divergence));
+    }
+
     fn is_going_on(&self) -> bool {
         self.error.is_none() && self.next < self.end
     }
@@ -174,8 +185,23 @@ impl Replayer {
         read: impl FnOnce(&mut Option<Scan>, &mut dyn FnMut(&FrameHeader, &[u8])) -> Result<(), LogError>,
         executor: &mut Executor,
     ) {
-        let Replayer { id, end, next, partitions, as_of, decision, scan, clock_ms, applied, bytes, unseal, error } = self;
-        let mut frame = Frame { id: *id, end: *end, partitions, as_of, decision, executor, next, clock_ms, applied, bytes, unseal, error };
+        let Replayer { id, end, next, partitions, as_of, decision, scan, clock_ms, applied, bytes, unseal, error, replay, diverged } = self;
+        let mut frame = Frame {
+            id: *id,
+            end: *end,
+            partitions,
+            as_of,
+            decision,
+            executor,
+            next,
+            clock_ms,
+            applied,
+            bytes,
+            unseal,
+            error,
+            replay,
+            diverged,
+        };
         let read = read(scan, &mut |header, payload| frame.take(header, payload));
         if let Err(why) = read {
             self.error.get_or_insert(DecodeError::Damaged(why));
@@ -197,6 +223,8 @@ struct Frame<'a> {
     bytes: &'a mut u64,
     unseal: &'a mut Decoder,
     error: &'a mut Option<DecodeError>,
+    replay: &'a mut StreamReplay,
+    diverged: &'a mut Vec<(Lsn, Divergence)>,
 }
 
 impl Frame<'_> {
@@ -225,6 +253,7 @@ impl Frame<'_> {
                 *self.clock_ms = (*self.clock_ms).max(entry.clock_ms);
                 let is_mine = entry.partition == PARTITION_ALL || self.partitions.contains(&entry.partition);
                 if !is_mine || self.decision.leaves_out(self.id, lsn, &entry) {
+                    self.replay.skip(&entry);
                     return Ok(());
                 }
                 *self.applied += 1;
@@ -233,7 +262,9 @@ impl Frame<'_> {
                 if planted(Bug::EntryReplayedTwice) && lsn.0 + 1 == header.first_lsn.0 + u64::from(header.entry_count) {
                     self.executor.shard.replay(&entry, &is_wanted)?;
                 }
-                self.executor.shard.replay(&entry, &is_wanted)
+                let divergence = self.replay.apply(&mut self.executor.shard, &entry, &is_wanted)?;
+                self.diverged.extend(divergence.map(|divergence| (lsn, divergence)));
+                Ok(())
             });
             if let Err(error) = applied {
                 let place = header.at + FRAME_HEADER_BYTES as u64 + error.place;

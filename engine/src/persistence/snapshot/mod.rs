@@ -6,9 +6,14 @@
 
 mod coordination;
 mod coordinator;
+mod final_save;
+mod unlogged;
 mod writer;
 
 pub use coordination::{Progress, Snapshots};
+pub(crate) use final_save::SaveStep;
+pub use final_save::{AfterSave, FinalSave, SaveOutcome};
+pub use unlogged::Unlogged;
 
 use crate::exec::context::WorkerContext;
 use crate::mesh::message::ReplyHandle;
@@ -19,6 +24,7 @@ use crate::persistence::recovery::NodeIdentity;
 use crate::persistence::task::{Outcome, Rest, Task};
 use crate::persistence::wal::FileOwner;
 use crate::persistence::wal::Wal;
+use crate::persistence::wal::policy::DurabilityPolicy;
 use coordination::RetainedSnapshot;
 use coordinator::Coordinator;
 use netio::{Kernel, MonotonicNs};
@@ -62,6 +68,10 @@ pub(crate) struct Snapshotter {
     /// Core 0's: what the logs held at the start.
     log_bytes_found: u64,
     retry_next: MonotonicNs,
+    /// Clients whose `SHUTDOWN` waits for the final save.
+    stopping: Vec<(ReplyHandle, SaveOutcome)>,
+    /// Core 0 only: the policy in the `unlogged` file.
+    unlogged: Option<DurabilityPolicy>,
 }
 
 /// One core's part of one snapshot.
@@ -101,7 +111,31 @@ impl Snapshotter {
             log_bytes_begun: 0,
             log_bytes_found,
             retry_next: now,
+            stopping: Vec::new(),
+            unlogged: None,
         }
+    }
+
+    pub(crate) fn await_final_save(&mut self, client: ReplyHandle, outcome: SaveOutcome) {
+        self.stopping.push((client, outcome));
+    }
+
+    /// Removes and returns the clients whose final save has ended.
+    pub(crate) fn take_final_save_clients(&mut self) -> Vec<ReplyHandle> {
+        self.stopping.extract_if(.., |(_, outcome)| outcome.get().is_some()).map(|(client, _)| client).collect()
+    }
+
+    /// Starts a task that updates the `unlogged` file, if it is out of date. Returns whether it did.
+    fn record_policy(&mut self, policy: &DurabilityPolicy, snapshots: &Snapshots) -> bool {
+        let unlogged = (!policy.logs_all()).then_some(policy);
+        // A WAL that has just been enabled is incomplete until its base snapshot exists.
+        if unlogged == self.unlogged.as_ref() || snapshots.needs_base() {
+            return false;
+        }
+        self.unlogged = unlogged.cloned();
+        let directory = self.directory.clone();
+        self.keeper = Some(self.task(FileOwner::Keeper, |desk| unlogged::record(desk, directory, unlogged.cloned())));
+        true
     }
 
     /// No two tasks' file requests have the same numbers: an answer that nobody waits for any more may come late.
@@ -184,6 +218,9 @@ impl Snapshotter {
                     self.retry_next = MonotonicNs(cx.now.monotonic.0 + RETRY_NS);
                 }
             }
+            return;
+        }
+        if self.record_policy(cx.executor.journal.ladder(), &cx.shared.snapshots) {
             return;
         }
         let Some(id) = cx.shared.snapshots.begin(cx.now.wall.0) else { return };

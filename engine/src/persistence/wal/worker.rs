@@ -42,6 +42,7 @@ impl Wal {
         writer.set_sealing(settings.log_compression, &settings.keys);
         self.writer = Some(writer);
         cx.executor.shard.note_victims(true);
+        cx.executor.shard.note_expired(true);
         cx.executor.journal.open(clock_floor_ms);
     }
 

@@ -338,7 +338,7 @@ impl<K: Kernel> Core<K> {
             PsyncMessage::Cancel(_) => self.cancel_share(),
             PsyncMessage::Off => {
                 self.executor.effects.turn_off();
-                self.executor.shard.note_expired(false);
+                self.executor.shard.note_expired(self.wal.exists());
                 // A log still wants to know who was evicted.
                 self.executor.shard.note_victims(self.wal.exists());
             }

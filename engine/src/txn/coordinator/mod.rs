@@ -200,6 +200,7 @@ impl<K: Kernel> Core<K> {
 
     /// Another core's command wants keys of this one, or all of it.
     pub(crate) fn on_lock_request(&mut self, hold: LockRequest) {
+        self.merge_clock(hold.now);
         if self.transfer.is_busy() && (!hold.patient || self.is_draining()) {
             return self.answer_hold(hold.joint, LockOutcome::InScript, Lsn(0));
         }
@@ -216,9 +217,10 @@ impl<K: Kernel> Core<K> {
             self.wake_waiters(hold.joint);
             return self.answer_hold(hold.joint, LockOutcome::NoDisk, Lsn(0));
         }
-        let has_room = !hold.room || self.executor.shard.make_room(hold.now);
+        let now = self.now_ms();
+        let has_room = !hold.room || self.executor.shard.make_room(now);
         if hold.room {
-            self.executor.tell_removed(hold.now.max(self.now_ms()));
+            self.executor.tell_removed(now);
             self.run_key_hooks();
         }
         let refusal = if has_room { self.refusal_of_hold(hold) } else { Some(OUT_OF_MEMORY) };
@@ -230,17 +232,16 @@ impl<K: Kernel> Core<K> {
             && self.executor.shard.keeps_expired()
             && let LockScope::Keys(keys) = &hold.extent
         {
-            keys.iter().for_each(|(db, key)| self.executor.revive(*db, key, hold.now));
+            keys.iter().for_each(|(db, key)| self.executor.revive(*db, key, now));
         }
         if let ReadKind::Records(keys) = &hold.look {
             let shard = &self.executor.shard;
-            if !keys.iter().all(|(db, key)| shard.is_portable(*db, &shard.key(key), hold.now)) {
+            if !keys.iter().all(|(db, key)| shard.is_portable(*db, &shard.key(key), now)) {
                 self.wake_waiters(hold.joint);
                 return self.answer_hold(hold.joint, LockOutcome::TooLong, Lsn(0));
             }
         }
         if let ReadKind::Loan(transaction) = &hold.look {
-            let now = hold.now.max(self.now_ms());
             let is_mine = |key: &[u8]| self.placement.core_of(Slot::of(key)) == self.id;
             if transaction.is_disturbed(&self.executor, &self.watches, is_mine, now) {
                 self.wake_waiters(hold.joint);
@@ -256,7 +257,7 @@ impl<K: Kernel> Core<K> {
         if !hold.adds || !self.executor.quotas.rule_writes() {
             return None;
         }
-        let now = hold.now.max(self.now_ms());
+        let now = self.now_ms();
         let (placement, id) = (self.placement, self.id);
         match &hold.look {
             ReadKind::Loan(transaction) => {
@@ -278,6 +279,7 @@ impl<K: Kernel> Core<K> {
 
     /// What was asked for, and up to where the log must be durable before it may be shown.
     fn look(&mut self, hold: &LockRequest) -> (KeyView, Lsn) {
+        let now = self.now_ms();
         match &hold.look {
             ReadKind::Nothing => (KeyView::Nothing, Lsn(0)),
             // What it shows is not ahead of this core's log: that has a part of whatever comes of it.
@@ -285,33 +287,34 @@ impl<K: Kernel> Core<K> {
             ReadKind::Reply(request) => {
                 // Who waits has looked before, and a write only finds out what it will do.
                 let paused = (hold.patient || hold.write).then(|| self.executor.shard.pause_lookup_counts());
-                let reply = self.run_part(request, hold.now);
+                let reply = self.run_part(request, now);
                 if let Some(counts) = paused {
                     self.executor.shard.resume_lookup_counts(counts);
                 }
                 (KeyView::Reply(reply), self.executor.take_depends())
             }
             ReadKind::Presence(keys) => {
-                let there = keys.iter().map(|(db, key)| self.executor.shard.peek(*db, &self.executor.shard.key(key), hold.now).is_some());
+                let there = keys.iter().map(|(db, key)| self.executor.shard.peek(*db, &self.executor.shard.key(key), now).is_some());
                 (KeyView::Presence(there.collect()), self.reply_lsn(keys))
             }
             ReadKind::Records(keys) => {
-                let (shard, until) = (&self.executor.shard, self.reply_lsn(keys));
-                (KeyView::Records(keys.iter().map(|(db, key)| shard.export(*db, &shard.key(key), hold.now)).collect()), until)
+                let (until, shard) = (self.reply_lsn(keys), &self.executor.shard);
+                (KeyView::Records(keys.iter().map(|(db, key)| shard.export(*db, &shard.key(key), now)).collect()), until)
             }
         }
     }
 
     /// Up to where the log must be durable before anybody may be told what these keys hold.
-    pub(crate) fn reply_lsn(&self, keys: &[DbKey]) -> Lsn {
-        let Executor { shard, journal, .. } = &self.executor;
+    pub(crate) fn reply_lsn(&mut self, keys: &[DbKey]) -> Lsn {
+        let now = self.now_ms();
+        let Executor { shard, journal, .. } = &mut self.executor;
+        keys.iter().for_each(|(db, key)| journal.observe_key(shard, *db, &shard.key(key), now));
         let fresh = |(db, key): &DbKey| journal.park_until(journal.ladder().level(*db), journal.fresh_of(&shard.key(key)));
         keys.iter().map(fresh).max().unwrap_or_default()
     }
 
     /// Runs a request of one core's keys, or of all it has. What its reply depends on is the executor's to say.
     fn run_part(&mut self, request: &Request, now: u64) -> Vec<u8> {
-        let now = now.max(self.now_ms());
         let mut reply = Vec::new();
         let args = request.args();
         let key = first_key_hashed(request.command, args, &self.executor.shard);
@@ -504,6 +507,7 @@ impl<K: Kernel> Core<K> {
         let (transaction, now) = (transaction.clone(), clocks.fold(joint.now.max(self.now.wall.0), u64::max));
         joint.now = now;
         let conn = joint.ticket.conn;
+        self.merge_clock(now);
         self.begin_on_loans(number, conn, transaction, loans, now);
     }
 
@@ -575,11 +579,17 @@ impl<K: Kernel> Core<K> {
     /// The work of a command over several cores on this one. Ends the hold, unless it is kept until other cores' parts are durable.
     pub(crate) fn on_commit(&mut self, settle: Commit) {
         let Commit { joint, work, cores, part, now, loan, read } = settle;
-        let now = now.max(self.now_ms());
+        let merged = self.merge_clock(now);
+        // Commands on a transferred shard have already run, at the coordinator's time.
+        let now = if loan.is_some() { now } else { merged };
         let part_mode = part.as_ref().map(|part| part.mode);
         let held = part_mode == Some(PartMode::Held) && !planted(Bug::HoldsReleasedEarly);
         if let Some(part) = part {
             self.draw_before(&part);
+            if !planted(Bug::ClocksNotMerged) {
+                // Recovery recognizes a WAL with unreliable timestamps by a part that advances the clock itself.
+                self.executor.journal.log_clock(now);
+            }
             self.executor.journal.begin_part(part);
         }
         let cut = part_mode == Some(PartMode::Cut);
@@ -641,8 +651,10 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Up to where the log must be durable before anybody may be told of any key of this core.
-    pub(crate) fn seen_until(&self) -> Lsn {
-        let journal = &self.executor.journal;
+    pub(crate) fn seen_until(&mut self) -> Lsn {
+        let now = self.now_ms();
+        let Executor { shard, journal, .. } = &mut self.executor;
+        journal.observe_all(shard, now);
         if journal.is_on() { journal.park_until(journal.ladder().strongest(), journal.last()) } else { Lsn(0) }
     }
 

@@ -79,6 +79,7 @@ impl WalBuffer {
         transcript.clock_ms = self.clock_ms;
         self.last.0 -= u64::from(transcript.filling.count);
         self.clock_ms = group.clock_ms;
+        self.expiry.settled_ms = 0;
         if count_before == 0 {
             self.ages.pop_back();
         } else {
@@ -104,6 +105,7 @@ impl WalBuffer {
 
     /// Appends what a transcript says, as this core's own. The keys that were written; `None` if it was all of them.
     pub(crate) fn take_in(&mut self, shard: &Shard, transcript: WalBuffer) -> Option<Vec<DbKey>> {
+        self.adopt_expiry(&transcript);
         let Payload { bytes, count, clock_ms, .. } = transcript.filling;
         let (mut keys, mut is_everything) = (Vec::new(), false);
         let mut spans = Vec::new();

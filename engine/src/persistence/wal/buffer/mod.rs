@@ -4,6 +4,7 @@
 //! become durable, and the journal tells how long a reply must wait for that. An entry touches keys of one partition, or of all;
 //! a command on several partitions of a core becomes a group of entries, which is in one frame.
 
+mod expiry;
 mod group;
 
 use crate::exec::executor::Job;
@@ -13,6 +14,7 @@ use crate::persistence::commit::CommitLog;
 use crate::persistence::wal::barrier::line_after_ns;
 use crate::persistence::wal::policy::{DurabilityPolicy, Level};
 use crate::txn::locks::TxnId;
+use expiry::Expiry;
 use group::Group;
 use netio::MonotonicNs;
 use shards::command::spec::{KeyAccess, KeySpec};
@@ -127,6 +129,7 @@ pub struct WalBuffer {
     fresh: Box<[Lsn]>,
     /// The newest entry that touched all keys.
     fresh_all: Lsn,
+    expiry: Expiry,
     cuts: Cuts,
     part: Option<PartTag>,
     group: Option<Group>,
@@ -162,6 +165,7 @@ impl Default for WalBuffer {
             ticked: MonotonicNs(0),
             fresh: Box::default(),
             fresh_all: Lsn(0),
+            expiry: Expiry::default(),
             cuts: Cuts::default(),
             part: None,
             group: None,
@@ -574,7 +578,7 @@ impl WalBuffer {
         self.cores = cores;
     }
 
-    /// Numbers the next entry, and says its clock.
+    /// Assigns the next LSN and returns the timestamp to log, which is the one the entry was executed with.
     #[inline]
     fn next_entry(&mut self, now: u64) -> u64 {
         self.clock_ms = self.clock_ms.max(now);
@@ -587,7 +591,7 @@ impl WalBuffer {
             self.ages.push_back((self.last, self.now));
         }
         filling.count += 1;
-        self.clock_ms
+        if planted(Bug::ClocksNotMerged) { self.clock_ms } else { now }
     }
 
     fn close_if_large(&mut self) {
@@ -626,6 +630,9 @@ impl WalBuffer {
         let level = if wrote && self.mixed { self.ladder.strongest() } else { self.ladder.level(job.db) };
         if matches!(level, Level::None) || (!wrote && !self.parks_reads) || (!wrote && planted(Bug::ReadNotParked)) {
             return Lsn(0);
+        }
+        if job.now > self.expiry.settled_ms {
+            self.observe_command(shard, job, command);
         }
         let told = match command.keys {
             _ if !self.parks_reads => self.last,

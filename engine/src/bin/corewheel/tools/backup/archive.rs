@@ -369,13 +369,13 @@ mod tests {
         keeper.carry().unwrap();
         let catalogs = |case: &Case| objects(&case.store()).into_iter().filter(|name| name.ends_with("catalog.json")).collect::<Vec<_>>();
         assert_eq!(catalogs(&case).len(), 3);
-        crate::tools::backup::verify(&case.store(), None, false).unwrap();
+        crate::tools::backup::verify(&case.store(), None, None, false).unwrap();
         for name in catalogs(&case) {
             Store::open(&case.store()).unwrap().delete(&name).unwrap();
         }
         write_segment(&case.data(), A, 0, 1, &[(10, false, None), (20, false, None), (30, false, None)], &[]);
         keeper.carry().unwrap();
         assert_eq!(catalogs(&case).len(), 1);
-        crate::tools::backup::verify(&case.store(), None, false).unwrap();
+        crate::tools::backup::verify(&case.store(), None, None, false).unwrap();
     }
 }

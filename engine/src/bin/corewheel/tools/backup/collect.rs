@@ -9,7 +9,8 @@
 use super::wal_reader::{Question, names, read_full, streams};
 use crate::tools::ToolError;
 use crate::tools::now_ms;
-use engine::persistence::data_dir::{DataDir, KEPT, kept};
+use engine::persistence::data_dir::{DataDir, KEPT, create_private_dir, kept};
+use engine::persistence::snapshot::Unlogged;
 use shards::wal::{
     GenerationManifest, MANIFEST_NAME, Manifest, NodeId, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, Tail, opening_generation,
     segment_name, segment_of, snapshot_file_name, snapshot_id,
@@ -41,6 +42,10 @@ pub(crate) struct Gathered {
     pub(crate) files: Vec<Source>,
     /// The newest snapshot, if there is one.
     pub(crate) snapshot: Option<u64>,
+    /// When that snapshot was started.
+    pub(crate) snapshot_ms: Option<u64>,
+    /// Set if some of the server's writes bypass the WAL.
+    pub(crate) unlogged: Option<Unlogged>,
     links: PathBuf,
     _lock: File,
 }
@@ -78,10 +83,14 @@ impl Gathered {
         let node = read_node(&directory.node())?;
         let lock = super::dir_store::lock(&root.join(LOCK), "another backup of this directory is being taken")?;
         let links = root.join(LINKS);
-        let mut gathered = Gathered { node, clock_ms: 0, files: Vec::new(), snapshot: None, links, _lock: lock };
+        let unlogged = read_present(&directory.unlogged())?.and_then(|bytes| Unlogged::parse(&bytes));
+        // With the WAL off, an unchanged directory does not mean unchanged data.
+        let wal_off_ms = unlogged.as_ref().filter(|unlogged| !unlogged.policy.logs()).map(|unlogged| unlogged.since_ms);
+        let mut gathered =
+            Gathered { node, clock_ms: 0, files: Vec::new(), snapshot: None, snapshot_ms: None, unlogged, links, _lock: lock };
         for _ in 0..TRIES {
             gathered.clear()?;
-            let settled_ms = latest_clock(&directory, node)?;
+            let settled_ms = latest_clock(&directory, node, wal_off_ms.unwrap_or_else(now_ms))?;
             gathered.clock_ms = settled_ms;
             thread::sleep(SETTLE);
             if gathered.link(&directory, scope)? {
@@ -118,7 +127,7 @@ impl Gathered {
                 return Ok(newest_manifest(directory)?.is_none());
             }
         };
-        self.snapshot = Some(manifest.id);
+        (self.snapshot, self.snapshot_ms) = (Some(manifest.id), Some(manifest.created_ms));
         self.clock_ms = self.clock_ms.max(manifest.clock_ms).max(manifest.created_ms);
         if scope.snapshot == Some(manifest.id) {
             self.link_log(directory, scope)?;
@@ -161,7 +170,7 @@ impl Gathered {
     fn add(&mut self, directory: &DataDir, from: &str, name: &str) -> Result<bool, ToolError> {
         let (from, path) = (directory.root().join(from), self.links.join(name));
         let folder = path.parent().expect("a file is in a directory");
-        fs::create_dir_all(folder).map_err(ToolError::step(format!("cannot make {}", folder.display())))?;
+        create_private_dir(folder).map_err(ToolError::step(format!("cannot make {}", folder.display())))?;
         match fs::hard_link(&from, &path) {
             Ok(()) => {
                 let bytes = fs::metadata(&path).map_err(ToolError::step(format!("cannot look at {}", path.display())))?.len();
@@ -201,9 +210,8 @@ fn read_settled(question: &Question<'_>) -> Result<Vec<(u64, u64)>, ToolError> {
     Ok(stream.checked(question.log)?.segments)
 }
 
-/// No earlier than any entry that is on the disk, nor than now.
-fn latest_clock(directory: &DataDir, node: NodeId) -> Result<u64, ToolError> {
-    let mut clock_ms = now_ms();
+/// The latest timestamp on disk, or `clock_ms` if that is later.
+fn latest_clock(directory: &DataDir, node: NodeId, mut clock_ms: u64) -> Result<u64, ToolError> {
     let log = directory.log();
     for name in names(&log)? {
         if let Some(generation) = opening_generation(&name) {

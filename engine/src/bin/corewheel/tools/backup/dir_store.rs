@@ -3,12 +3,16 @@
 
 use super::store::{LOCK, Object};
 use crate::tools::ToolError;
+use engine::persistence::data_dir::{create_private, create_private_dir};
 use std::fs::{self, File, TryLockError};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 /// What an object ends in until it is whole.
 const UNFINISHED: &str = ".tmp";
+
+/// The root-owned directory at the top of an ext4 volume.
+pub(super) const LOST_AND_FOUND: &str = "lost+found";
 
 /// A directory of objects.
 pub(crate) struct DirStore {
@@ -27,7 +31,7 @@ impl DirStore {
 
     /// The same, made if it is not there.
     pub(crate) fn make(root: &str) -> Result<DirStore, ToolError> {
-        fs::create_dir_all(root).map_err(ToolError::step(format!("cannot make the store {root}")))?;
+        create_private_dir(root).map_err(ToolError::step(format!("cannot make the store {root}")))?;
         Ok(DirStore { root: PathBuf::from(root) })
     }
 
@@ -60,7 +64,7 @@ impl DirStore {
             let data = entry.metadata().map_err(trouble)?;
             // A name that is not text is none of ours.
             let Some(name) = entry.file_name().to_str().map(|name| format!("{folder}{name}")) else { continue };
-            if data.is_dir() {
+            if data.is_dir() && name != LOST_AND_FOUND {
                 listed.push(Listed::Folder(name));
             } else if data.is_file() {
                 listed.push(Listed::Object(Object { name, bytes: data.len() }));
@@ -82,7 +86,7 @@ impl DirStore {
         self.make_folder(folder)?;
         let begun = self.root.join(format!("{name}{UNFINISHED}"));
         let trouble = |what: &str, path: &Path| ToolError::step(format!("cannot {what} {}", path.display()));
-        let mut file = File::create(&begun).map_err(trouble("create", &begun))?;
+        let mut file = create_private(&begun).map_err(trouble("create", &begun))?;
         let made = fill(&mut file)?;
         file.sync_all().map_err(trouble("sync", &begun))?;
         fs::rename(&begun, &path).map_err(trouble("rename", &begun))?;
@@ -98,9 +102,7 @@ impl DirStore {
         let above = folder.parent().expect("the store itself is there");
         self.make_folder(above)?;
         let trouble = || ToolError::step(format!("cannot make {}", folder.display()));
-        fs::create_dir(folder)
-            .or_else(|error| if error.kind() == ErrorKind::AlreadyExists { Ok(()) } else { Err(error) })
-            .map_err(trouble())?;
+        create_private_dir(folder).map_err(trouble())?;
         sync_folder(above).map_err(trouble())
     }
 
@@ -141,7 +143,7 @@ pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
 /// Locks a file, which is made if it is not there, for this process. `taken` says who else may have it.
 pub(crate) fn lock(path: &Path, taken: &str) -> Result<File, ToolError> {
     let trouble = || ToolError::step(format!("cannot lock {}", path.display()));
-    let file = File::options().create(true).truncate(false).write(true).open(path).map_err(trouble())?;
+    let file = create_private(path).map_err(trouble())?;
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(ToolError::new(format!("{}: {taken}", path.display()))),

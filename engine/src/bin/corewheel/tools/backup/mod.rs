@@ -6,6 +6,7 @@ pub(crate) mod collect;
 pub(crate) mod dir_store;
 pub(crate) mod history;
 pub(crate) mod object;
+mod replay;
 pub(crate) mod restore;
 pub(crate) mod restore_point;
 pub(crate) mod store;
@@ -18,10 +19,12 @@ use catalog::{Catalog, Kept, catalog_names, node_text};
 use clap::{Args, Subcommand};
 use collect::{Gathered, Scope, Source};
 use engine::clock::timestamp;
-use engine::config::args::human_bytes;
+use engine::config::args::{human_bytes, read_given_keys};
+use engine::persistence::keyring::Keyring;
 use engine::psync::replica::StateFile;
 use history::{Keep, catalogs, unneeded};
 use object::{checksum, pack, unpack};
+use restore::TrialError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -72,7 +75,7 @@ enum What {
         #[arg(long)]
         json: bool,
     },
-    /// Read everything again and compare it with what was written.
+    /// Verify checksums, then restore each backup under $TMPDIR and replay it as a server start would.
     Verify {
         /// The store.
         #[arg(long, value_name = "STORE")]
@@ -80,7 +83,13 @@ enum What {
         /// Only this backup.
         #[arg(long, value_name = "ID")]
         backup: Option<String>,
-        /// As JSON, a line for each backup.
+        /// Verify checksums only, without the trial restore.
+        #[arg(long)]
+        checksums_only: bool,
+        /// Key file for replaying encrypted backups. COREWHEEL_ENCRYPTION_KEY may hold the keys instead.
+        #[arg(long, value_name = "FILE")]
+        encryption_key_file: Option<PathBuf>,
+        /// Print one line of JSON per backup.
         #[arg(long)]
         json: bool,
     },
@@ -102,7 +111,9 @@ pub(crate) fn run(options: BackupOptions) -> ExitCode {
             create(&dir, &to, full).map(|catalog| if json { print_json(&catalog, None) } else { println!("{}", catalog.id) })
         }
         What::List { from, json } => list(&from, json),
-        What::Verify { from, backup, json } => verify(&from, backup.as_deref(), json),
+        What::Verify { from, backup, checksums_only, encryption_key_file, json } => read_given_keys(encryption_key_file.as_deref())
+            .map_err(|error| ToolError::usage(error.to_string()))
+            .and_then(|keys| verify(&from, backup.as_deref(), (!checksums_only).then_some(&keys), json)),
         What::Prune { from, keep } => prune(&from, keep),
     };
     match done {
@@ -149,11 +160,18 @@ pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolEr
     catalog.commit(&store)?;
     drop(bar);
     eprintln!(
-        "everything until {}: {packed} of {} files were copied, {} compressed",
+        "backed up the data on disk as of {}: copied {packed} of {} files, {} compressed",
         timestamp::show(catalog.clock_ms),
         catalog.files.len(),
         human_bytes(packed_bytes)
     );
+    if let Some(unlogged) = &gathered.unlogged {
+        let missing = match gathered.snapshot_ms {
+            Some(ms) => format!("unlogged writes after the snapshot of {} are", timestamp::show(ms)),
+            None => "there is no snapshot, so unlogged writes are".to_owned(),
+        };
+        eprintln!("warning: durability is `{}`: {missing} not in this backup; run SAVE first to include them", unlogged.policy);
+    }
     Ok(catalog)
 }
 
@@ -228,7 +246,8 @@ fn list(from: &str, json: bool) -> Result<(), ToolError> {
     if damaged > 0 { Err(ToolError::new(format!("{damaged} of {} backups cannot be read", names.len()))) } else { Ok(()) }
 }
 
-pub(super) fn verify(from: &str, backup: Option<&str>, json: bool) -> Result<(), ToolError> {
+/// Verifies checksums, and replays the intact backups if `replay_keys` is given.
+pub(super) fn verify(from: &str, backup: Option<&str>, replay_keys: Option<&Keyring>, json: bool) -> Result<(), ToolError> {
     let store = Store::open(from)?;
     let (mut troubles, mut catalogs) = (Vec::new(), Vec::new());
     for name in catalog_names(&store)?.iter().filter(|name| backup.is_none_or(|id| name.split('/').nth(1) == Some(id))) {
@@ -258,17 +277,28 @@ pub(super) fn verify(from: &str, backup: Option<&str>, json: bool) -> Result<(),
     drop(bar);
     for catalog in &catalogs {
         let lost = catalog.files.iter().filter(|file| damaged.contains(&catalog.place(file))).count();
-        if json {
-            print_json(catalog, Some(lost));
-            continue;
-        }
-        let state = if lost == 0 { "whole".to_owned() } else { format!("DAMAGED: {lost} of {} files", catalog.files.len()) };
-        println!("{:<20}{state}", catalog.id);
+        let state = match replay_keys.filter(|_| lost == 0).map(|keys| replay::replay(&store, catalog, &catalogs, keys)) {
+            None if lost > 0 => format!("DAMAGED: {lost} of {} files", catalog.files.len()),
+            None => "checksums ok".to_owned(),
+            Some(Ok(report)) => {
+                report.lines().for_each(|line| eprintln!("{}: {line}", catalog.id));
+                if report.is_lossy() { "restorable, with ambiguous or skipped entries" } else { "ok" }.to_owned()
+            }
+            Some(Err(TrialError::Environment(why))) => {
+                eprintln!("warning: backup {} was not replayed: {why}", catalog.id);
+                "checksums ok".to_owned()
+            }
+            Some(Err(TrialError::Backup(why))) => {
+                troubles.push(ToolError::new(format!("backup {}: {why}", catalog.id)));
+                "UNUSABLE: a server would not start from it".to_owned()
+            }
+        };
+        if json { print_json(catalog, Some(lost)) } else { println!("{:<20}{state}", catalog.id) }
     }
     for trouble in &troubles {
         eprintln!("{trouble}");
     }
-    if troubles.is_empty() { Ok(()) } else { Err(ToolError::new(format!("{} objects in {from} are not what was written", troubles.len()))) }
+    if troubles.is_empty() { Ok(()) } else { Err(ToolError::new(format!("verification of {from} found {} errors", troubles.len()))) }
 }
 
 pub(super) fn prune(from: &str, keep: Keep) -> Result<(), ToolError> {

@@ -4,26 +4,29 @@
 //! generation, which is written here, says so. A server that starts there recovers as after any other stop.
 
 use super::catalog::{Catalog, Kept, What};
-use super::dir_store::sync_folder;
+use super::dir_store::{LOST_AND_FOUND, sync_folder};
 use super::history::{catalogs, choose, files, streams};
 use super::object::unpack;
 use super::restore_point::{EntryName, Point, Wanted};
 use super::store::Store;
 use super::wal_reader::{Question, Stream, names};
 use crate::tools::bar::Bar;
+use crate::tools::integrity::read_front;
 use crate::tools::{ToolError, now_ms};
 use crate::{EXIT_FAILED, EXIT_USAGE, complain};
 use clap::Args;
 use engine::clock::timestamp;
 use engine::config::args::read_given_keys;
-use engine::persistence::data_dir::DataDir;
+use engine::persistence::codec::Decoder;
+use engine::persistence::data_dir::{DataDir, create_private, create_private_dir};
 use engine::persistence::keyring::Keyring;
 use engine::persistence::recovery::generation_of;
 use shards::wal::{
     FoundPart, Generation, GenerationManifest, Lsn, MANIFEST_NAME, Manifest, NodeId, PartMode, Plan, SegmentHeader, StreamId,
 };
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -96,6 +99,29 @@ fn restore(options: &RestoreOptions) -> Result<(), ToolError> {
     Ok(())
 }
 
+/// Why a trial restore produced no directory.
+pub(super) enum TrialError {
+    /// The backup cannot be restored.
+    Backup(ToolError),
+    /// Scratch space or an encryption key is missing, which says nothing about the backup.
+    Environment(ToolError),
+}
+
+/// Restores all of `base`, whose checksums have been verified, into `directory`.
+pub(super) fn trial(store: &Store, base: &Catalog, catalogs: &[Catalog], keys: &Keyring, directory: &DataDir) -> Result<(), TrialError> {
+    let target = Target { store, keys: keys.clone(), base, files: files(base, catalogs), directory: directory.clone() };
+    let point = Point { clock_ms: base.clock_ms, last: None };
+    let picked = target.pick(point).map_err(TrialError::Backup)?;
+    target.prepare().and_then(|()| target.copy(&picked)).map_err(TrialError::Environment)?;
+    let header = |file: &&Kept| SegmentHeader::read(&read_front(&directory.root().join(&file.name)).ok()?).ok();
+    if let Some((header, _)) = picked.files.iter().filter_map(header).find(|(header, _)| Decoder::of(header, keys).is_none()) {
+        let why = format!("it is encrypted with key {}; use --encryption-key-file", header.key_number);
+        return Err(TrialError::Environment(ToolError::new(why)));
+    }
+    let (opening, _) = target.open(&picked, point).map_err(TrialError::Backup)?;
+    target.finish(&opening).map_err(TrialError::Environment)
+}
+
 /// A directory that is being made.
 struct Target<'a> {
     store: &'a Store,
@@ -122,7 +148,7 @@ impl Target<'_> {
     /// Makes the directory. What a restore that was interrupted has left is removed; anything else is not touched.
     fn prepare(&self) -> Result<(), ToolError> {
         let root = self.directory.root();
-        fs::create_dir_all(root).map_err(ToolError::step(format!("cannot make {}", root.display())))?;
+        create_private_dir(root).map_err(ToolError::step(format!("cannot make {}", root.display())))?;
         let there = names(root)?;
         if there.iter().any(|name| name == UNFINISHED) && !there.iter().any(|name| name == "node") {
             for folder in [self.directory.log(), self.directory.snapshots()] {
@@ -130,11 +156,11 @@ impl Target<'_> {
                     fs::remove_dir_all(&folder).map_err(ToolError::step(format!("cannot delete {}", folder.display())))?;
                 }
             }
-        } else if let Some(name) = there.first() {
+        } else if let Some(name) = there.iter().find(|name| *name != LOST_AND_FOUND) {
             return Err(ToolError::new(format!("{} is not empty: there is {name}; restore into another directory", root.display())));
         }
         let mark = root.join(UNFINISHED);
-        File::create(&mark).and_then(|file| file.sync_all()).map_err(ToolError::step(format!("cannot create {}", mark.display())))
+        create_private(&mark).and_then(|file| file.sync_all()).map_err(ToolError::step(format!("cannot create {}", mark.display())))
     }
 
     /// Where what is wanted ends.
@@ -275,7 +301,7 @@ impl Target<'_> {
     fn copy(&self, picked: &Picked<'_>) -> Result<(), ToolError> {
         let mut bar = Bar::new("restore", picked.files.iter().map(|file| file.bytes).sum());
         for folder in [self.directory.log(), self.directory.snapshots()] {
-            fs::create_dir_all(&folder).map_err(ToolError::step(format!("cannot make {}", folder.display())))?;
+            create_private_dir(&folder).map_err(ToolError::step(format!("cannot make {}", folder.display())))?;
         }
         let needed: BTreeSet<&str> = picked.files.iter().map(|file| file.name.as_str()).collect();
         for name in names(&self.directory.log())? {
@@ -296,8 +322,8 @@ impl Target<'_> {
         let path = self.directory.root().join(&kept.name);
         let folder = path.parent().expect("a file is in a directory");
         let trouble = |what: &str| ToolError::step(format!("cannot {what} {}", path.display()));
-        fs::create_dir_all(folder).map_err(trouble("make the directory of"))?;
-        let mut file = File::create(&path).map_err(trouble("create"))?;
+        create_private_dir(folder).map_err(trouble("make the directory of"))?;
+        let mut file = create_private(&path).map_err(trouble("create"))?;
         unpack(self.store, &self.base.place(kept), kept, &mut file, &path, bar)?;
         file.sync_all().map_err(trouble("sync"))
     }
@@ -421,8 +447,8 @@ fn decide(starts: &[(StreamId, Lsn)], streams: &[Stream], next: Option<&Generati
 /// Makes a file durable. Its name is when its directory is synced.
 fn write(path: &Path, bytes: &[u8]) -> Result<(), ToolError> {
     let trouble = || ToolError::step(format!("cannot write {}", path.display()));
-    fs::write(path, bytes).map_err(trouble())?;
-    File::open(path).and_then(|file| file.sync_all()).map_err(trouble())
+    let mut file = create_private(path).map_err(trouble())?;
+    file.write_all(bytes).and_then(|()| file.sync_all()).map_err(trouble())
 }
 
 #[cfg(test)]

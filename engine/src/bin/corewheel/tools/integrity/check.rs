@@ -1,8 +1,11 @@
 //! What a server would find in a directory, and what it would do.
 
+use super::IntegrityError;
 use super::inventory::{Fault, Inventory};
 use super::log_scan::{LogScan, State, survey};
 use engine::config::args::human_bytes;
+use engine::persistence::recovery::{RecoveryError, ReplayReport};
+use engine::runtime::dry_run::dry_run;
 use shards::Db;
 use shards::wal::{Lsn, Manifest, Plan, StreamId};
 use std::fmt::Write;
@@ -26,6 +29,12 @@ pub(super) struct Examined<'a> {
     /// What only an older snapshot would need.
     older: Vec<LogScan>,
     older_faults: Vec<Fault>,
+    /// The entries that replay differently than they ran.
+    pub(super) replay: ReplayReport,
+    /// An error that only replay finds.
+    pub(super) replay_fault: Option<Fault>,
+    /// Why replay was not possible.
+    not_replayed: Option<String>,
 }
 
 /// What a server reads from one snapshot on, or from the beginning.
@@ -76,13 +85,26 @@ pub(super) fn examine(home: &Inventory) -> Examined<'_> {
         older.extend(fresh.map(|needed| survey(home, needed)));
         older_faults.extend(faults.into_iter().filter(|fault| !view.faults.contains(fault)));
     }
-    Examined { home, view, older, older_faults }
+    Examined { home, view, older, older_faults, replay: ReplayReport::default(), replay_fault: None, not_replayed: None }
 }
 
 impl Examined<'_> {
+    /// Adds the result of the server's own recovery, unless the scan has already shown that it would fail.
+    pub(super) fn replayed(mut self) -> Result<Self, IntegrityError> {
+        if self.refusals().is_empty() {
+            match dry_run(&self.home.directory, &self.home.keys) {
+                Ok(report) => self.replay = report,
+                Err(RecoveryError::Damaged(damage)) => self.replay_fault = Some(Fault::new(damage.file, damage.at, damage.why)),
+                Err(RecoveryError::Key { file, why }) => self.not_replayed = Some(format!("not replayed: {}: {why}", file.display())),
+                Err(error) => return Err(IntegrityError(error.to_string())),
+            }
+        }
+        Ok(self)
+    }
+
     /// Why a server would not start.
     pub(super) fn refusals(&self) -> Vec<Fault> {
-        self.home.faults.iter().cloned().chain(self.view.all_faults(self.home)).collect()
+        self.home.faults.iter().chain(&self.replay_fault).cloned().chain(self.view.all_faults(self.home)).collect()
     }
 
     /// What is damaged, though a server starts without it.
@@ -95,7 +117,7 @@ impl Examined<'_> {
     }
 
     pub(super) fn verdict(&self) -> Verdict {
-        if !self.refusals().is_empty() || !self.spares().is_empty() {
+        if !self.refusals().is_empty() || !self.spares().is_empty() || self.replay.is_lossy() {
             return Verdict::Damaged;
         }
         let is_torn = self.view.surveys.iter().any(|survey| matches!(survey.state, State::Torn { .. }));
@@ -118,6 +140,7 @@ impl Examined<'_> {
             self.report_stream(survey, &mut out);
         }
         self.report_plan(&mut out);
+        out.extend(self.replay.lines().chain(self.not_replayed.clone()).map(|line| line + "\n"));
         for fault in self.spares() {
             let _ = writeln!(out, "{fault}\n  A server starts without it.");
         }

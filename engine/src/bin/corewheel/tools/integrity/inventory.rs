@@ -200,7 +200,7 @@ fn list(folder: &Path) -> Result<Vec<String>, IntegrityError> {
 }
 
 /// A file's first block, or as much of it as there is.
-pub(super) fn read_front(path: &Path) -> io::Result<Vec<u8>> {
+pub(crate) fn read_front(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(SEGMENT_HEADER_BYTES as u64).read_to_end(&mut bytes)?;
     Ok(bytes)

@@ -17,6 +17,7 @@ use check::Verdict;
 use clap::Args;
 use engine::config::args::read_given_keys;
 use inventory::Inventory;
+pub(super) use inventory::read_front;
 use repair::Way;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -62,7 +63,10 @@ pub(crate) fn check(options: CheckOptions) -> ExitCode {
     let keys = read_given_keys(options.encryption_key_file.as_deref()).map_err(|why| IntegrityError(why.to_string()));
     match keys.and_then(|keys| Inventory::read(&options.directory, keys)) {
         Ok(home) => {
-            let examined = check::examine(&home);
+            let examined = match check::examine(&home).replayed() {
+                Ok(examined) => examined,
+                Err(IntegrityError(why)) => return complain(EXIT_USAGE, &why),
+            };
             print!("{}", examined.report());
             ExitCode::from(match examined.verdict() {
                 Verdict::Clean => 0,

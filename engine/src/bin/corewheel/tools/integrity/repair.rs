@@ -8,7 +8,7 @@ use super::check::{View, examine};
 use super::inventory::{Fault, Inventory};
 use super::log_scan::{LogScan, State, read_header};
 use engine::persistence::codec::Decoder;
-use engine::persistence::data_dir::unfinished;
+use engine::persistence::data_dir::{create_private, unfinished};
 use shards::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
 use shards::key::PARTITION_COUNT;
 use shards::wal::{
@@ -43,9 +43,13 @@ const ALIGN_BYTES: u32 = 4096;
 /// If it needs none, or cannot be repaired in this way: then nothing was changed. Or if the machine does not do what it is
 /// asked: then the error says how far it came, and the same may be tried again.
 pub(super) fn repair(home: Inventory, way: Way) -> Result<String, IntegrityError> {
-    let examined = examine(&home);
+    let examined = examine(&home).replayed()?;
+    if let Some(fault) = &examined.replay_fault {
+        return Err(IntegrityError(format!("{fault}\nThis is not for repair to decide")));
+    }
     if examined.refusals().is_empty() {
-        return Err(IntegrityError("there is nothing to repair: a server starts on this directory".into()));
+        let verdict = "there is nothing to repair: a server starts on this directory".to_owned();
+        return Err(IntegrityError(examined.replay.lines().fold(verdict, |text, line| text + "\n" + &line)));
     }
     let mut view = examined.view;
     let node = refuse_hopeless(&home, &view, way)?;
@@ -68,9 +72,11 @@ pub(super) fn repair(home: Inventory, way: Way) -> Result<String, IntegrityError
     // The lock goes with it, and is taken again: a server that starts between finds everything done.
     drop(home);
     let again = Inventory::read(&root, keys)?;
-    if let Some(fault) = examine(&again).refusals().first() {
+    let examined = examine(&again).replayed().map_err(|error| stopped(error.0))?;
+    if let Some(fault) = examined.refusals().first() {
         return Err(stopped(format!("and still a server would not start: {fault}")));
     }
+    report.extend(examined.replay.lines().map(|line| line + "\n"));
     report.push_str("A server starts now. Make a snapshot then, and keep your copy until you have looked.\n");
     Ok(report)
 }
@@ -314,7 +320,7 @@ fn set_aside(path: &Path, is_moved: bool) -> Result<PathBuf, Fault> {
 /// Writes a file so that it is there whole, or as it was before.
 fn write_file(path: &Path, bytes: &[u8]) -> Result<(), Fault> {
     let unfinished = unfinished(path);
-    let written = File::create(&unfinished).and_then(|mut file| {
+    let written = create_private(&unfinished).and_then(|mut file| {
         file.write_all(bytes)?;
         file.sync_all()
     });

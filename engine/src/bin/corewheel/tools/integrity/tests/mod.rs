@@ -375,3 +375,38 @@ fn a_stream_of_an_older_generation_can_be_ended_earlier() {
     assert_eq!(look(scratch.path()), (Verdict::Clean, vec![7, 2, 2, 1]));
     assert_eq!(read(scratch.path()).unwrap().generation_next(), Generation(4));
 }
+
+#[test]
+fn an_entry_that_only_replay_rejects_fails_check_repair_and_verify() {
+    let (scratch, store) = (Scratch::new(), Scratch::new());
+    write_directory(scratch.path());
+    let (header, mut payload) = (header(SegmentKind::Log, stream(1, 1), 0), Vec::new());
+    let (partition, body) = (PartitionId::of(Slot::of(b"k")).0, Body::Store { key: b"k", record: Some(b"?") });
+    encode(&Entry { partition, db: Db(0), clock_ms: CLOCK_MS, in_group: false, part: None, body }, CLOCK_MS, &mut payload);
+    let mut file = header.to_bytes().to_vec();
+    let spec = FrameSpec {
+        at: file.len() as u64,
+        first_lsn: Lsn(1),
+        synced_lsn: Lsn(0),
+        clock_ms: CLOCK_MS,
+        entry_count: 1,
+        raw_bytes: payload.len() as u32,
+        flags: FrameFlags::ENTRIES,
+        key_number: 0,
+    };
+    file.extend(frame_header(&spec, &payload, header.seed()));
+    file.extend(payload);
+    file.resize(file.len().next_multiple_of(ALIGN_BYTES), 0);
+    fs::write(log(scratch.path(), 1, 0), file).unwrap();
+
+    let home = read(scratch.path()).unwrap();
+    assert_eq!(examine(&home).verdict(), Verdict::Clean, "every checksum is valid");
+    let refusals = examine(&home).replayed().unwrap().refusals();
+    assert_eq!(refusals[0].file, log(scratch.path(), 1, 0));
+    let keys = home.keys.clone();
+    assert!(repair(home, Way::Skip).unwrap_err().0.contains(&refusals[0].why));
+    let store = store.path().to_str().unwrap();
+    crate::tools::backup::create(scratch.path(), store, false).unwrap();
+    assert!(crate::tools::backup::verify(store, None, None, false).is_ok());
+    assert!(crate::tools::backup::verify(store, None, Some(&keys), false).is_err());
+}

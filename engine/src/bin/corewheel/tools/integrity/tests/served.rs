@@ -181,7 +181,7 @@ fn try_every_fault(saves: &[u64]) -> Counted {
         let scratch = damaged(image.path(), &file, &places);
         let what = format!("{} at {places:?}", file.display());
         let home = read(scratch.path()).unwrap_or_else(|why| panic!("{what}: {}", why.0));
-        let examined = examine(&home);
+        let examined = examine(&home).replayed().unwrap();
         let (said, verdict) = (examined.refusals().first().map(ToString::to_string), examined.verdict());
         let is_hopeless = !home.faults.is_empty() || !examined.view.faults.is_empty();
         drop(home);

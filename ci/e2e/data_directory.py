@@ -1,0 +1,128 @@
+"""The server and the offline tools on real data directories: skewed WAL timestamps, snapshot-only mode, permissions, foreign files."""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+CI = Path(__file__).resolve().parents[1]
+sys.path.insert(0, str(CI))
+
+from durable.witness import wait_loaded
+from judge import resp
+from judge.server import Server, wait_unheard
+
+COREWHEEL = os.environ["COREWHEEL"]
+SNAPSHOT_ONLY = ("--set", "appendonly=no", "--set", "save=3600 1")
+
+
+def run(*arguments: str | Path, status: int = 0) -> str:
+    done = subprocess.run([COREWHEEL, *arguments], capture_output=True, text=True, check=False)
+    assert done.returncode == status, f"{arguments}: exit status {done.returncode}\n{done.stdout}{done.stderr}"
+    return done.stdout + done.stderr
+
+
+@contextmanager
+def serve(directory: Path, *flags: str, cores: str = "0,0") -> Iterator[tuple[Server, resp.Client]]:
+    extra = ["--dir", str(directory), "--log-segment-bytes", "64kb", "--http-port", "off", "--grpc-port", "off", *flags]
+    with Server([COREWHEEL, "server"], cores=cores, extra=extra) as server:
+        wait_loaded(server.port, server)
+        with server.client() as client:
+            yield server, client
+
+
+def contents(directory: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
+
+
+def skewed_wal(root: Path) -> None:
+    subprocess.run(["tar", "-xf", CI / "fixtures/released/0.1.0/clock-skew.tar.xz", "-C", root], check=True)
+    data, store, restored = root / "data", root / "store", root / "restored"
+    (data / "log/leftover.tmp").touch()
+    before = contents(data)
+    totals = next(line for line in run("check", data).splitlines() if line.endswith("recovered, 0 ambiguous, 0 skipped"))
+    assert totals in run("repair", data, "--skip", status=2)
+    assert contents(data) == before
+    run("backup", "create", "--dir", data, "--to", store)
+    assert totals in run("backup", "verify", "--from", store)
+    run("restore", "--from", store, "--dir", restored)
+    keys = (root / "acknowledged.txt").read_text().split()
+    assert keys
+    for directory, cores in ((data, "0,0"), (data, "0,0,0"), (restored, "0")):
+        with serve(directory, cores=cores) as (server, client):
+            assert totals in server.log(), server.log()
+            for key in keys:
+                assert (client.call("LINDEX", key, "0"), client.call("PTTL", key)) == (b"new", -1), key
+            # The next start must make the same corrections, although the WAL now continues.
+            client.call("INCR", "starts")
+
+
+def snapshot_only(root: Path) -> None:
+    data, store = root / "data", root / "store"
+    with serve(data, *SNAPSHOT_ONLY) as (server, client):
+        client.call("SAVE")
+        saved = json.loads(run("backup", "create", "--dir", data, "--to", store, "--json").splitlines()[0])
+        client.call("MSET", "a", "1", "b", "2")
+        output = run("backup", "create", "--dir", data, "--to", store, "--json")
+        assert "not in this backup; run SAVE" in output, output
+        assert json.loads(output.splitlines()[0])["until_ms"] == saved["until_ms"]
+        assert server.stop() == 0
+    assert "warning" not in run("backup", "verify", "--from", store)
+    with serve(data) as (_, client):
+        assert client.call("DBSIZE") == 2
+        assert "warning" not in run("backup", "create", "--dir", data, "--to", store)
+
+
+def hot_restart_saves(root: Path) -> None:
+    with serve(root, *SNAPSHOT_ONLY) as (server, client):
+        client.call("MSET", "a", "1", "b", "2")
+        os.kill(server.pid, signal.SIGUSR2)
+        deadline = time.monotonic() + 60
+        while server.alive():
+            assert time.monotonic() < deadline, server.log()
+            time.sleep(0.05)
+        try:
+            assert client.call("DBSIZE") == 2
+        finally:
+            os.kill(int(resp.info(client, "server")["process_id"]), signal.SIGKILL)
+            wait_unheard(server.port)
+
+
+def private_files(root: Path) -> None:
+    with serve(root / "data") as (_, client):
+        client.call("SET", "a", "1")
+        client.call("SAVE")
+    run("backup", "create", "--dir", root / "data", "--to", root / "store")
+    run("restore", "--from", root / "store", "--dir", root / "restored")
+    assert [path for path in root.rglob("*") if path.stat().st_mode & 0o077] == []
+
+
+def foreign_files(root: Path) -> None:
+    data, store, restored = volumes = [root / name for name in ("data", "store", "restored")]
+    for volume in volumes:
+        (volume / "lost+found").mkdir(mode=0, parents=True)
+    (data / "dump.rdb").write_bytes(b"REDIS0009\xff" + bytes(8))
+    with serve(data) as (server, _):
+        assert f"corewheel import {data}/dump.rdb" in server.log(), server.log()
+    run("backup", "create", "--dir", data, "--to", store)
+    run("restore", "--from", store, "--dir", restored)
+    run("check", restored)
+    assert all((volume / "lost+found").is_dir() for volume in volumes)
+
+
+def main() -> None:
+    os.umask(0o022)
+    for case in (skewed_wal, snapshot_only, hot_restart_saves, private_files, foreign_files):
+        with tempfile.TemporaryDirectory() as root:
+            case(Path(root))
+        print(f"ok {case.__name__}")
+
+
+if __name__ == "__main__":
+    main()

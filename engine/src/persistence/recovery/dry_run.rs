@@ -1,0 +1,70 @@
+//! Recovery that changes no file and keeps no data, so that offline tools can report what a start would do.
+
+use super::inventory::Inventory;
+use super::log_scan::Reader;
+use super::replay::ReplayScope;
+use super::{Failed, RecoveryError, ReplayReport, Start};
+use crate::mesh::slot_map::{CoreId, SlotMap};
+use crate::persistence::data_dir::DataDir;
+use crate::persistence::keyring::Keyring;
+use crate::persistence::task::Task;
+use crate::persistence::wal::FileOwner;
+use crate::shared_state::SharedState;
+use shards::key::PARTITION_COUNT;
+use shards::{KeySeed, Shard, ShardConfig};
+use std::sync::Arc;
+
+/// The keyspace is replayed in slices of about this many file bytes, which bounds memory.
+const SLICE_BYTES: u64 = 256 << 20;
+
+/// Every slice reads its shard's files again, so slices grow once a shard has this many.
+const SLICES_PER_SHARD_MAX: u64 = 8;
+
+/// The server's `databases` setting is not stored in the directory, so this is its maximum.
+const DB_COUNT: u16 = 1024;
+
+/// A task that recovers `directory` on one core, without locking it. It replaces the shard that it is stepped with.
+pub(crate) fn dry_run_task(board: Arc<SharedState>, directory: DataDir, keys: Keyring) -> Task<Result<ReplayReport, RecoveryError>> {
+    Task::new(FileOwner::Load, |desk| async move {
+        desk.set_read_only();
+        let start = Start { desk, me: CoreId(0), placement: SlotMap::new(1), board, directory, keys, chance: [0; 16], now_ms: 0 };
+        match start.dry_run().await {
+            Ok(report) => Ok(report),
+            Err(Failed::Here(error)) => Err(error),
+            Err(Failed::There(_)) => unreachable!("a dry run has one core"),
+        }
+    })
+}
+
+impl Start {
+    async fn dry_run(&self) -> Result<ReplayReport, Failed> {
+        let home = Inventory::find(&self.desk, &self.directory, self.chance, self.now_ms).await?;
+        let reader = Reader { desk: self.desk.clone(), directory: self.directory.clone(), node: home.node, keys: self.keys.clone() };
+        let shards = home.history.openings.values().map(|opening| opening.core_count).fold(1, u16::max);
+        let (mut attempt, mut spoiled) = (0, None);
+        'snapshots: loop {
+            let base = home.snapshots.get(attempt);
+            let decision = self.decide(attempt, &home, base, spoiled.take(), &reader).await?;
+            let (_, bytes) = self.board.loading.progress();
+            let slices = bytes.div_ceil(SLICE_BYTES).clamp(1, u64::from(shards) * SLICES_PER_SHARD_MAX);
+            let slices = SlotMap::new(slices.min(PARTITION_COUNT.into()) as u16);
+            let state = super::RecoveryState::none();
+            for slice in slices.cores() {
+                let config = ShardConfig { key_seed: KeySeed::new(self.board.key_seed), chance_seed: 0, db_count: DB_COUNT };
+                self.desk.act(|executor| executor.shard = Shard::new(config)).await;
+                let scope = ReplayScope::new(slices.partitions_of(slice), base);
+                if let Some(manifest) = base {
+                    match scope.place(&reader, manifest, &state).await {
+                        Err(damage @ RecoveryError::Damaged(_)) => {
+                            (attempt, spoiled) = (attempt + 1, Some(damage));
+                            continue 'snapshots;
+                        }
+                        placed => placed?,
+                    }
+                }
+                scope.apply(&reader, &decision, &state).await?;
+            }
+            return Ok(state.report());
+        }
+    }
+}

@@ -1,0 +1,49 @@
+//! A core's part in the save that precedes a shutdown. See [`crate::persistence::snapshot::FinalSave`].
+
+use crate::mesh::message::ReplyHandle;
+use crate::net::connection::Stalls;
+use crate::persistence::snapshot::{AfterSave, SaveStep};
+use crate::runtime::core::Core;
+use netio::{Kernel, MonotonicNs};
+
+/// The write pause is renewed at every periodic tick, and lapses this long after a save has failed.
+const PAUSE_NS: u64 = 200_000_000;
+
+impl<K: Kernel> Core<K> {
+    /// Saves and stops for a client, which gets a reply only if the shutdown fails.
+    pub(crate) fn save_and_stop(&mut self, ticket: ReplyHandle, after: AfterSave) {
+        let outcome = self.shared.final_save.request(after);
+        self.snapshotter.as_mut().expect("recovery has finished").await_final_save(ticket, outcome);
+    }
+
+    /// Runs at every periodic tick, before the write pause is checked for expiry.
+    pub(crate) fn poll_final_save(&mut self) {
+        if self.transfer.is_busy() {
+            self.shared.final_save.fail("a script is still running");
+        }
+        // The replication stream is not paused, and a replica fetches what it missed from its primary.
+        let has_unsaved = self.transfer.is_at_hand().then(|| self.changes_unsaved() > 0 && self.executor.settings.origin.is_none());
+        // Collected first, so that the step below reflects their outcome.
+        let clients = self.snapshotter.as_mut().map(|snapshotter| snapshotter.take_final_save_clients()).unwrap_or_default();
+        let step = self.shared.final_save.poll(&self.shared.snapshots, self.placement, self.id, has_unsaved);
+        if matches!(step, SaveStep::PauseWrites | SaveStep::Stop) {
+            self.clients.extend_pause(MonotonicNs(self.now.monotonic.0 + PAUSE_NS), true);
+        }
+        match step {
+            SaveStep::Stop => self.shared.stop(),
+            SaveStep::Resume => self.shared.cancel_drain(),
+            SaveStep::Serve | SaveStep::PauseWrites => {}
+        }
+        for ticket in clients {
+            if self.connection(ticket.conn).is_none() {
+                continue;
+            }
+            if self.shared.is_stopping() {
+                self.close(ticket.conn);
+            } else {
+                self.complete_reply(ticket, b"-ERR Errors trying to SHUTDOWN. Check logs.\r\n");
+                self.unstall(ticket.conn, Stalls::JOINT);
+            }
+        }
+    }
+}
