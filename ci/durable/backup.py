@@ -440,8 +440,8 @@ def trouble_on_the_way(story, relay):
         said = story.corewheel("backup", "list", "--from", story.store)
         row("what came until then is no backup", len(said.splitlines()), len(before.splitlines()), said == before)
         said = story.corewheel(*words)
-        row("the next waits for the lock that was left, and goes on", "waits" if "waiting to see" in said else said, "waits",
-            "waiting to see" in said and "backed up the data" in said)
+        row("the next waits for the lock that was left, and goes on", "waits" if "holds the lock; waiting" in said else said, "waits",
+            "holds the lock; waiting" in said and "backed up the data" in said)
         long = max(story.catalog(said.split()[0])["files"], key=lambda file: file["stored_bytes"])
         row("its longest object came in parts", long["stored_bytes"], "three of 8 MiB", long["stored_bytes"] > 2 * (8 << 20))
         story.corewheel("backup", "verify", "--from", story.store, "--backup", said.split()[0])

@@ -239,7 +239,7 @@ def cut_off(server, witness):
     if wrong:
         return "serves what never was", wrong
     said = server.log()
-    return ("cuts the end off and says so", None) if "a crash tore" in said else ("loses in silence", said[-600:])
+    return ("cuts the end off and says so", None) if "discarding a torn write" in said else ("loses in silence", said[-600:])
 
 
 def histories(witness):

@@ -257,10 +257,10 @@ impl Decoder {
             }
         }
         let compressed = match lock {
-            None if header.flags.have(FrameFlags::ENCRYPTED) => return damaged("an encrypted frame in a file that is not"),
+            None if header.flags.have(FrameFlags::ENCRYPTED) => return damaged("encrypted frame in an unencrypted file"),
             None => stored,
-            Some(_) if !header.flags.have(FrameFlags::ENCRYPTED) => return damaged("a frame that is not encrypted in a file that is"),
-            Some(lock) if lock.number != header.key_number => return damaged("a frame under another key than its file"),
+            Some(_) if !header.flags.have(FrameFlags::ENCRYPTED) => return damaged("unencrypted frame in an encrypted file"),
+            Some(lock) if lock.number != header.key_number => return damaged("the frame and its file use different encryption keys"),
             Some(lock) => {
                 hold(opened, stored.len());
                 let opened = &mut opened[..stored.len()];
@@ -274,7 +274,7 @@ impl Decoder {
         let raw_bytes = header.raw_bytes as usize;
         let decompressed = if header.flags.have(FrameFlags::LZ4) {
             if u64::from(header.raw_bytes) > LZ4_RATIO_MAX * compressed.len() as u64 {
-                return damaged("a frame that says it was longer than it can have been");
+                return damaged("invalid uncompressed frame length");
             }
             hold(raw, raw_bytes);
             let written = decompress_into(compressed, &mut raw[..raw_bytes]);
@@ -284,7 +284,7 @@ impl Decoder {
             raw.clear();
             // Not touched before something is written there, however long a frame says it was.
             if raw.try_reserve_exact(raw_bytes).is_err() {
-                return damaged("a frame that was longer than memory has room for");
+                return damaged("not enough memory to decompress the frame");
             }
             zstd.decompress_to_buffer(compressed, raw).ok().map(|_| &raw[..])
         } else {
@@ -292,7 +292,7 @@ impl Decoder {
         };
         match decompressed {
             Some(raw) if raw.len() == raw_bytes => Ok(raw),
-            _ => damaged("a compressed frame that cannot be decompressed, though its checksum holds"),
+            _ => damaged("the frame has a valid checksum but cannot be decompressed"),
         }
     }
 }

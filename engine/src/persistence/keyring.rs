@@ -35,19 +35,20 @@ impl Keyring {
             let wrong = |why: &str| format!("line {}: {why}", index + 1);
             let mut words = line.split_ascii_whitespace();
             let (Some(number), Some(digits), None) = (words.next(), words.next(), words.next()) else {
-                return Err(wrong("write a number, a space and 64 hexadecimal digits"));
+                return Err(wrong("expected a key number, a space and 64 hexadecimal digits"));
             };
-            let number: u32 = number.parse().map_err(|_| wrong("a key's number is one from 1 to 4294967295"))?;
+            let number: u32 = number.parse().map_err(|_| wrong("the key number must be from 1 to 4294967295"))?;
             if number == 0 {
-                return Err(wrong("a key's number is one from 1 to 4294967295"));
+                return Err(wrong("the key number must be from 1 to 4294967295"));
             }
-            let key = from_hex(digits.as_bytes()).ok_or_else(|| wrong("a key is 64 hexadecimal digits, as openssl rand -hex 32 makes"))?;
+            let key = from_hex(digits.as_bytes())
+                .ok_or_else(|| wrong("a key must be 64 hexadecimal digits; generate one with `openssl rand -hex 32`"))?;
             if keys.insert(number, key).is_some() {
-                return Err(wrong(&format!("there is a key {number} already; numbers are never used again")));
+                return Err(wrong(&format!("duplicate key number {number}")));
             }
         }
         if keys.is_empty() {
-            return Err("there is no key: write a line with a number, a space and 64 hexadecimal digits".into());
+            return Err("no key found: expected a line with a key number, a space and 64 hexadecimal digits".into());
         }
         Ok(Keyring(Arc::new(keys)))
     }
@@ -60,13 +61,11 @@ impl Keyring {
     pub fn follow(self, before: &Keyring) -> Result<Keyring, String> {
         for (number, key) in self.0.iter() {
             if before.0.get(number).is_some_and(|known| known != key) {
-                return Err(format!("key {number} is another one than before: give a new key a new number"));
+                return Err(format!("key {number} has changed: a new key needs a new number"));
             }
         }
         match (self.newest(), before.newest()) {
-            (now, Some(newest)) if now < Some(newest) => {
-                Err(format!("key {newest}, with which files are being written, is not among them any more"))
-            }
+            (now, Some(newest)) if now < Some(newest) => Err(format!("key {newest} is in use and cannot be removed")),
             _ => Ok(self),
         }
     }
@@ -138,16 +137,16 @@ mod tests {
     #[test]
     fn what_is_wrong_is_said_without_saying_what_stands_there() {
         for (text, why) in [
-            (String::new(), "there is no key"),
-            (format!("{A}\n"), "line 1: write a number"),
-            (format!("\n1 {A} x"), "line 2: write a number"),
-            (format!("0 {A}"), "line 1: a key's number"),
-            (format!("4294967296 {A}"), "line 1: a key's number"),
-            (format!("{A} 1"), "line 1: a key's number"),
-            (format!("1 {}", &A[1..]), "line 1: a key is 64"),
-            (format!("1 {A}00"), "line 1: a key is 64"),
-            (format!("1 {}g", &A[1..]), "line 1: a key is 64"),
-            (format!("1 {A}\n1 {A}"), "line 2: there is a key 1 already"),
+            (String::new(), "no key found"),
+            (format!("{A}\n"), "line 1: expected a key number"),
+            (format!("\n1 {A} x"), "line 2: expected a key number"),
+            (format!("0 {A}"), "line 1: the key number"),
+            (format!("4294967296 {A}"), "line 1: the key number"),
+            (format!("{A} 1"), "line 1: the key number"),
+            (format!("1 {}", &A[1..]), "line 1: a key must be 64"),
+            (format!("1 {A}00"), "line 1: a key must be 64"),
+            (format!("1 {}g", &A[1..]), "line 1: a key must be 64"),
+            (format!("1 {A}\n1 {A}"), "line 2: duplicate key number 1"),
         ] {
             let error = Keyring::parse(&text).expect_err(&text);
             assert!(error.starts_with(why) && !error.contains(&A[2..10]), "{error}");
@@ -163,8 +162,8 @@ mod tests {
         assert_eq!(later.follow(&more).unwrap().newest(), Some(2), "the old one may go");
         assert_eq!(before.clone().follow(&Keyring::default()).unwrap().newest(), Some(1));
         let other = Keyring::parse(&format!("1 {B}\n2 {B}")).unwrap();
-        assert!(other.follow(&before).unwrap_err().starts_with("key 1 is another one than before"));
-        assert!(before.follow(&more).unwrap_err().starts_with("key 2, with which files are being written"));
+        assert!(other.follow(&before).unwrap_err().starts_with("key 1 has changed"));
+        assert!(before.follow(&more).unwrap_err().starts_with("key 2 is in use"));
     }
 
     #[test]

@@ -499,7 +499,7 @@ fn a_newest_file_that_became_shorter_is_refused_and_so_is_one_whose_next_is_gone
     disk.ask(FileRequest::Unlink { path: directory().segment(stream(1, 0), 1) });
     let damage = disk.damage();
     assert_eq!((damage.file, damage.at), (directory().segment(stream(1, 0), 0), first.bytes.len() as u64));
-    assert!(damage.why.contains("it was made with"), "{}", damage.why);
+    assert!(damage.why.contains("shorter than its preallocated"), "{}", damage.why);
     disk.world.restart(1);
     second.bytes = full;
     second.bytes.resize(room, 0);
@@ -547,7 +547,7 @@ fn files_that_belong_elsewhere_are_refused() {
     let mut moved = Log::new(1, 0, 1);
     moved.header.stream.core = 1;
     moved.bytes = moved.header.to_bytes().to_vec();
-    for (log, why) in [(other, "another directory"), (moved, "another file under this name")] {
+    for (log, why) in [(other, "a different data directory"), (moved, "does not match the file name")] {
         let mut disk = Disk::new(Recipe::new(11, 2));
         disk.open_generations(1);
         disk.write(directory().segment(stream(1, 0), 0), &log.bytes);

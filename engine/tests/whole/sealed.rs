@@ -230,9 +230,9 @@ fn a_new_key_is_used_without_a_restart() {
     let mut client = world.client();
     write(&mut world, &mut client, "before", 100);
     for (text, why) in [
-        (format!("1 {KEY_2}"), "key 1 is another one than before"),
-        (format!("1 {KEY_1}\n2 {}", &KEY_2[1..]), "line 2: a key is 64 hexadecimal digits"),
-        (String::new(), "there is no key"),
+        (format!("1 {KEY_2}"), "key 1 has changed"),
+        (format!("1 {KEY_1}\n2 {}", &KEY_2[1..]), "line 2: a key must be 64 hexadecimal digits"),
+        (String::new(), "no key found"),
     ] {
         file.say(&text);
         let said = world.ask(&mut client, "CONFIG SET encryption-reload yes").to_string();

@@ -628,7 +628,7 @@ mod tests {
             (ServerOptions::default(), Some(KEY), "start the server with --dir"),
             (file.clone(), Some(KEY), "cannot be combined"),
             (file, None, "cannot read /nowhere/keys: No such file"),
-            (kept(), Some("1 0011"), "COREWHEEL_ENCRYPTION_KEY: line 1: a key is 64 hexadecimal digits"),
+            (kept(), Some("1 0011"), "COREWHEEL_ENCRYPTION_KEY: line 1: a key must be 64 hexadecimal digits"),
         ] {
             let error = unlock(options, variable).expect_err(expected);
             assert!(error.contains(expected) && !error.contains("0011"), "{error}");

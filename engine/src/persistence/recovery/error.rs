@@ -39,7 +39,7 @@ pub struct Damage {
     pub loss: Option<Loss>,
 }
 
-/// Entries of a stream that were safe and cannot be read.
+/// Entries of a stream that were durable but are unreadable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loss {
     /// Whose.
@@ -76,11 +76,11 @@ impl From<FileFailure> for RecoveryError {
 impl fmt::Display for RecoveryError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            RecoveryError::InUse(path) => write!(f, "another process serves {}; stop it, or choose another --dir", path.display()),
+            RecoveryError::InUse(path) => write!(f, "another process is using {}; stop it, or choose another --dir", path.display()),
             RecoveryError::Machine(text) => f.write_str(text),
             RecoveryError::Key { file, why } => write!(
                 f,
-                "{} cannot be read: {why}\n  Nothing was changed and nothing is served. Give the keys it was written with in \
+                "{} cannot be read: {why}\n  The server did not start and changed nothing. Provide the encryption keys with \
                  --encryption-key-file or COREWHEEL_ENCRYPTION_KEY.",
                 file.display()
             ),
@@ -88,15 +88,11 @@ impl fmt::Display for RecoveryError {
                 write!(f, "{} is damaged at byte {at}: {why}", file.display())?;
                 if let Some(Loss { stream, from, known }) = loss {
                     let count = (known.0 + 1).saturating_sub(from.0);
-                    write!(
-                        f,
-                        "\n  Entries {} to {} of {stream} were safe on the disk and cannot be read: at least {count}.",
-                        from.0, known.0
-                    )?;
+                    write!(f, "\n  Entries {} to {} of {stream} were durable but are unreadable: at least {count}.", from.0, known.0)?;
                 }
                 write!(
                     f,
-                    "\n  Nothing was changed and nothing is served. Keep a copy of {0} before anything else, then: corewheel check {0}",
+                    "\n  The server did not start and changed nothing. Keep a copy of {0}, then run: corewheel check {0}",
                     directory.display()
                 )
             }

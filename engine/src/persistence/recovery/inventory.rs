@@ -113,7 +113,7 @@ impl Inventory {
     ) -> Result<Vec<RequiredStream>, RecoveryError> {
         // Where a snapshot cannot be used, what it stood for is missed; whoever is told of a missing file would look in vain.
         let robbed = |id: &u64| {
-            let why = "the file is missing, and log that the snapshot may have stood for is needed";
+            let why = "the file is missing, and so are the WAL segments that the snapshot replaced";
             RecoveryError::damaged(directory.root(), directory.manifest(*id), 0, why)
         };
         let cause = spoiled.or_else(|| self.unusable.clone()).or_else(|| self.unfinished.first().map(robbed));
@@ -148,7 +148,7 @@ impl Inventory {
 pub(super) fn refuse_missing(directory: &DataDir, missing: Missing) -> RecoveryError {
     let (id, seq, from, decided) = match missing {
         Missing::Opening(generation) => {
-            let why = format!("the file is missing, and generation {} cannot be understood without it", generation.0);
+            let why = format!("the file is missing, and generation {} cannot be recovered without it", generation.0);
             return RecoveryError::damaged(directory.root(), directory.opening(generation), 0, why);
         }
         Missing::Segment { id, seq, from, decided, .. } => (id, seq, from, decided),
@@ -211,7 +211,7 @@ async fn find_node(desk: &TaskContext, directory: &DataDir, chance: [u8; 16], no
         return read_node(desk, directory).await;
     }
     if !is_new {
-        return Err(RecoveryError::damaged(directory.root(), directory.node(), 0, "the file is missing, though there are others"));
+        return Err(RecoveryError::damaged(directory.root(), directory.node(), 0, "the file is missing, but the directory contains data"));
     }
     let header = SegmentHeader {
         kind: SegmentKind::Node,
@@ -240,7 +240,7 @@ async fn read_node(desk: &TaskContext, directory: &DataDir) -> Result<NodeId, Re
     let bytes = read_front(desk, &path, SEGMENT_HEADER_BYTES).await?;
     match SegmentHeader::read(&bytes) {
         Ok((header, _)) if header.kind == SegmentKind::Node => Ok(header.node),
-        Ok(_) => Err(RecoveryError::damaged(directory.root(), path, 10, "it is another kind of file")),
+        Ok(_) => Err(RecoveryError::damaged(directory.root(), path, 10, "wrong file type")),
         Err(error) => Err(RecoveryError::damaged(directory.root(), path, error.place, error.why)),
     }
 }
@@ -254,9 +254,11 @@ async fn read_opening(
     let path = directory.opening(generation);
     let bytes = read_whole(desk, &path).await?;
     match GenerationManifest::read(&bytes) {
-        Ok(opening) if opening.node != node => Err(RecoveryError::damaged(directory.root(), path, 24, "it belongs to another directory")),
+        Ok(opening) if opening.node != node => {
+            Err(RecoveryError::damaged(directory.root(), path, 24, "it belongs to a different data directory"))
+        }
         Ok(opening) if opening.generation != generation => {
-            Err(RecoveryError::damaged(directory.root(), path, 56, "it is that of another generation"))
+            Err(RecoveryError::damaged(directory.root(), path, 56, "it belongs to a different generation"))
         }
         Ok(opening) => Ok(opening),
         Err(error) => Err(RecoveryError::damaged(directory.root(), path, error.place, error.why)),
@@ -275,10 +277,10 @@ async fn read_manifest(
     let bytes = read_whole(desk, &path).await?;
     let manifest = match Manifest::read(&bytes) {
         Ok(manifest) if manifest.node != node => {
-            return Err(RecoveryError::damaged(directory.root(), path, 24, "it belongs to another directory"));
+            return Err(RecoveryError::damaged(directory.root(), path, 24, "it belongs to a different data directory"));
         }
         Ok(manifest) if manifest.id != id => {
-            return Err(RecoveryError::damaged(directory.root(), path, 40, "it is that of another snapshot"));
+            return Err(RecoveryError::damaged(directory.root(), path, 40, "it belongs to a different snapshot"));
         }
         Ok(manifest) => manifest,
         Err(error) => return Err(RecoveryError::damaged(directory.root(), path, error.place, error.why)),
@@ -298,7 +300,7 @@ async fn read_manifest(
     let mut partitions: Vec<u16> = manifest.sections.iter().map(|section| section.partition).collect();
     partitions.sort_unstable();
     if !partitions.into_iter().eq(0..PARTITION_COUNT) {
-        return Err(RecoveryError::damaged(directory.root(), path, 0, "it does not name every partition once"));
+        return Err(RecoveryError::damaged(directory.root(), path, 0, "it does not list every partition exactly once"));
     }
     Ok(manifest)
 }

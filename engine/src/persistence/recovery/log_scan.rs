@@ -84,9 +84,9 @@ impl Reader {
         let bytes = first.as_deref().unwrap_or_default();
         let refused = |at: u64, why: &str| Err(RecoveryError::damaged(self.directory.root(), path.clone(), at, why));
         match SegmentHeader::read(bytes) {
-            Ok((header, _)) if header.node != self.node => refused(24, "it belongs to another directory"),
+            Ok((header, _)) if header.node != self.node => refused(24, "it belongs to a different data directory"),
             Ok((header, _)) if (header.kind, header.stream, header.seq) != (SegmentKind::Log, id, seq) => {
-                refused(10, "it is another file under this name")
+                refused(10, "the header does not match the file name")
             }
             Ok((header, seed)) => {
                 let rest = first.filter(|bytes| bytes.len() > SEGMENT_HEADER_BYTES).map(|bytes| (bytes, SEGMENT_HEADER_BYTES));
@@ -220,7 +220,7 @@ impl Reader {
     }
 
     fn lost(&self, id: StreamId, seq: u64, at: u64, from: Lsn, known: Lsn) -> RecoveryError {
-        let why = "what was written there cannot be read";
+        let why = "unreadable WAL frame";
         RecoveryError::lost(self.directory.root(), self.directory.segment(id, seq), at, why, Loss { stream: id, from, known })
     }
 }
@@ -237,7 +237,7 @@ impl Reading {
 
 /// What is wrong with the newest file of a stream that is shorter than it was made with.
 pub fn cut_text(room_bytes: u64) -> String {
-    format!("it ends there, though it was made with {room_bytes} bytes and nothing follows it: what it or a newer file held is gone")
+    format!("the last segment is shorter than its preallocated {room_bytes} bytes: it was truncated, or a later segment is missing")
 }
 
 /// What the first frame of a segment says of itself: a hint, because nothing is verified here. The scan that begins there is.

@@ -185,7 +185,7 @@ impl Start {
             spoiled = self.desk.until(|| loading.placed(attempt, self.placement)).await?;
             let Some(why) = &spoiled else { break (base, decision, share) };
             if self.is_first() {
-                tracing::warn!("snapshot {} cannot be used, the one before it is tried: {why}", manifest.id);
+                tracing::warn!("snapshot {} is unusable, falling back to the previous one: {why}", manifest.id);
             }
             self.desk.act(clear_shard).await;
             attempt += 1;
@@ -243,7 +243,7 @@ impl Start {
                 return Err(refuse_missing(&self.directory, missing).into());
             }
             if let Some(loss) = without_base(home, &needed, &surveyed) {
-                let why = "the log goes on from a snapshot that is not there any more, or cannot be read";
+                let why = "the WAL depends on a snapshot that is missing or unreadable";
                 let lost = || RecoveryError::lost(self.directory.root(), self.directory.snapshots(), 0, why, loss);
                 return Err(spoiled.unwrap_or_else(lost).into());
             }
@@ -319,7 +319,7 @@ impl Decision {
             if let Some(Torn { seq, at, bytes }) = stream.torn {
                 let file = directory.segment(stream.id, seq);
                 tracing::warn!(
-                    "{}: a crash tore the last write, which nobody was promised: {bytes} bytes from byte {at} on, behind entry {}, are left out",
+                    "{}: discarding a torn write that was never reported durable: {bytes} bytes at offset {at}, after entry {}",
                     file.display(),
                     stream.end.0 - 1
                 );
@@ -327,8 +327,8 @@ impl Decision {
             let end = self.ends[&stream.id];
             for (_, db, from) in self.gaps.iter().filter(|(of, ..)| *of == stream.id && !stream.is_decided) {
                 tracing::warn!(
-                    "{}: what namespace {} did from entry {} on is left out: logging it had just been switched on, and the snapshot of what \
-                     was there before was not complete",
+                    "{}: discarding writes to namespace {} from entry {}: its WAL had just been enabled, and the base snapshot \
+                     was incomplete",
                     stream.id,
                     db.0,
                     from.0
@@ -337,11 +337,11 @@ impl Decision {
             if end < stream.end {
                 let is_gap = stream.parts.iter().any(|part| part.is_gap() && part.lsn == end);
                 let why = if is_gap {
-                    "logging had just been switched on, and the snapshot of what was there before was not complete"
+                    "the WAL had just been enabled, and the base snapshot was incomplete"
                 } else {
-                    "they follow a command that another core has lost"
+                    "they follow an incomplete cross-shard command"
                 };
-                tracing::warn!("{}: entries {} to {} are left out: {why}", stream.id, end.0, stream.end.0 - 1);
+                tracing::warn!("{}: discarding entries {} to {}: {why}", stream.id, end.0, stream.end.0 - 1);
             }
         }
     }
@@ -415,7 +415,7 @@ impl Recovery {
         let seconds = cx.now.monotonic.since(self.started) as f64 / 1e9;
         let entries = loading.entries_done();
         if is_over {
-            tracing::info!("serving: {entries} entries of {} were applied in {seconds:.1} s", human_bytes(done));
+            tracing::info!("serving: loaded {entries} entries ({}) in {seconds:.1} s", human_bytes(done));
         } else {
             // While the log is surveyed, the total is not known.
             let percent = (done.min(total) * 100).checked_div(total).unwrap_or(0);

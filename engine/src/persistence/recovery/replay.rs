@@ -118,13 +118,7 @@ impl ReplayScope {
         if applying.next < applying.end && applying.end > stream.replay_from {
             let loss = Loss { stream: stream.id, from: applying.next, known: Lsn(applying.end.0 - 1) };
             let file = reader.directory.segment(stream.id, *last);
-            return Err(RecoveryError::lost(
-                reader.directory.root(),
-                file,
-                0,
-                "it was whole when it was first read, and is not any more",
-                loss,
-            ));
+            return Err(RecoveryError::lost(reader.directory.root(), file, 0, "the file changed during recovery", loss));
         }
         Ok(applying.clock_ms)
     }

@@ -72,7 +72,7 @@ impl ReplayScope {
         let mut header = chunks.next().await?;
         let (read, seed) = SegmentHeader::read(header.as_deref().unwrap_or_default()).map_err(|error| refused(&error))?;
         if (read.kind, read.node, read.seq, read.stream.core) != (SegmentKind::Snapshot, reader.node, id, core) {
-            return Err(refused(&LogError { place: 10, why: "it is another file under this name".into() }));
+            return Err(refused(&LogError { place: 10, why: "the header does not match the file name".into() }));
         }
         let Some(unseal) = Decoder::of(&read, &reader.keys) else {
             let why = format!("it is encrypted with key {}, and {}", read.key_number, reader.keys.said());
@@ -173,7 +173,9 @@ impl SnapshotLoader {
             self.active = self.sections.iter().find(|section| section.partition == partition && section.at == at).cloned();
             (self.tally, self.placed, self.db) = (Tally::default(), 0, None);
             return match &self.active {
-                Some(section) if (section.as_of, section.clock_ms) != (as_of, clock_ms) => wrong("a section of another moment"),
+                Some(section) if (section.as_of, section.clock_ms) != (as_of, clock_ms) => {
+                    wrong("a section's LSN or timestamp does not match the manifest")
+                }
                 _ => Ok(()),
             };
         }
@@ -200,7 +202,7 @@ impl SnapshotLoader {
             }
             SnapshotItem::SectionEnd { partition, count, digest } => {
                 if (partition, count, digest) != (section.partition, section.count, section.digest) {
-                    return wrong("a section that is not what the manifest says");
+                    return wrong("a section does not match the manifest");
                 }
                 executor.shard.loaded(PartitionId(partition));
                 self.active = None;
@@ -208,7 +210,7 @@ impl SnapshotLoader {
                 self.records += count;
                 Ok(())
             }
-            _ => wrong("a section that has no end"),
+            _ => wrong("unterminated section"),
         }
     }
 }

@@ -46,7 +46,7 @@ impl Coordinator {
                 let floor = self.board.snapshots.commit(&manifest, self.keep);
                 if let Err(failure) = self.compact(&floor).await {
                     // What is left keeps room that it does not need. The next snapshot tries again.
-                    tracing::warn!("what snapshot {} replaces could not be deleted: {failure}", self.id);
+                    tracing::warn!("cannot delete the files replaced by snapshot {}: {failure}", self.id);
                 }
                 self.desk.until(|| self.board.snapshots.all_compacted(self.placement).then_some(())).await;
                 self.sync_log().await;
@@ -62,7 +62,7 @@ impl Coordinator {
 
     fn end(&self, failure: Option<String>, announced: bool) {
         if let Some(why) = &failure {
-            tracing::warn!("snapshot {} was not made: {why}", self.id);
+            tracing::warn!("snapshot {} failed: {why}", self.id);
         }
         self.board.snapshots.end(failure, announced, self.desk.now_ms());
     }
@@ -122,14 +122,14 @@ impl Coordinator {
 
     async fn sync_log(&self) {
         if let Err(failure) = self.desk.sync_directory(&self.directory.log()).await {
-            tracing::warn!("deleting old files of the log may have to be done again: {failure}");
+            tracing::warn!("cannot sync the deletion of old WAL segments: {failure}");
         }
     }
 
     /// Deletes what has come of a snapshot that was not made. What cannot be deleted now is at the next start.
     async fn undo(&self) {
         if let Err(failure) = delete_snapshot(&self.desk, &self.directory, self.id).await {
-            tracing::warn!("what was written of snapshot {} could not be deleted: {failure}", self.id);
+            tracing::warn!("cannot delete incomplete snapshot {}: {failure}", self.id);
         }
     }
 }

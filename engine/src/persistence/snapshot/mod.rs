@@ -330,7 +330,7 @@ impl Snapshotter {
         Stage::Compacting(self.task(FileOwner::Snapshot, |desk| async move {
             for seq in seqs {
                 if let Err(failure) = desk.let_go(&directory.segment(stream, seq), is_archived).await {
-                    tracing::warn!("a file of the log that is not needed any more could not be deleted: {failure}");
+                    tracing::warn!("cannot delete an obsolete WAL segment: {failure}");
                 }
             }
         }))

@@ -239,10 +239,10 @@ impl ShardSnapshot {
 
     /// Reads the file back, past the page cache where that is possible: every checksum, every section's count and digest.
     async fn verify(&self, path: &Path, bytes: u64) -> Result<(), Ended> {
-        let failed = |error: &LogError| Ended::Failed(format!("{} was not what was written: {error}", path.display()));
+        let failed = |error: &LogError| Ended::Failed(format!("{} failed verification: {error}", path.display()));
         let mut chunks = Chunks::open(&self.desk, path, 0, true).await?;
         if chunks.bytes() != bytes {
-            return Err(failed(&LogError { place: chunks.bytes(), why: "another length".into() }));
+            return Err(failed(&LogError { place: chunks.bytes(), why: "unexpected file size".into() }));
         }
         let mut blocks: Option<(Blocks, Decoder)> = None;
         let mut tally = Tally::default();

@@ -62,7 +62,7 @@ impl FromStr for Level {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Level, String> {
-        let wrong = || format!("'{text}' is no durability: write none, periodic:MILLISECONDS, every:WRITES or batch");
+        let wrong = || format!("invalid durability '{text}': expected none, periodic:MILLISECONDS, every:WRITES or batch");
         let (word, count) = text.split_once(':').map_or((text, None), |(word, count)| (word, Some(count)));
         let bounded = |max: u32| {
             let count: u32 = count.ok_or_else(wrong)?.parse().map_err(|_| wrong())?;
@@ -176,17 +176,18 @@ impl FromStr for DurabilityPolicy {
         for word in text.split([' ', ',']).filter(|word| !word.is_empty()) {
             let Some((db, level)) = word.split_once('=') else {
                 if default.replace(word.parse()?).is_some() {
-                    return Err(format!("'{word}': only one level holds for all namespaces"));
+                    return Err(format!("'{word}': only one default policy is allowed"));
                 }
                 continue;
             };
-            let db = Db(db.parse().map_err(|_| format!("'{word}': write NUMBER=LEVEL"))?);
+            let db = Db(db.parse().map_err(|_| format!("'{word}': expected NUMBER=LEVEL"))?);
             match ladder.own.binary_search_by_key(&db.0, |(own, _)| own.0) {
                 Ok(_) => return Err(format!("'{word}': namespace {} is named twice", db.0)),
                 Err(at) => ladder.own.insert(at, (db, level.parse()?)),
             }
         }
-        ladder.default = default.ok_or_else(|| "write none, periodic:MILLISECONDS, every:WRITES or batch first".to_owned())?;
+        ladder.default =
+            default.ok_or_else(|| "missing default policy: expected none, periodic:MILLISECONDS, every:WRITES or batch".to_owned())?;
         let default = ladder.default;
         ladder.own.retain(|(_, level)| *level != default);
         Ok(ladder)
@@ -213,15 +214,15 @@ mod tests {
     #[test]
     fn what_cannot_be_meant_is_refused_with_a_reason() {
         for (text, expected) in [
-            ("", "first"),
-            ("1=none", "first"),
-            ("always", "write none"),
-            ("batch:3", "write none"),
-            ("periodic", "write none"),
+            ("", "missing default"),
+            ("1=none", "missing default"),
+            ("always", "expected none"),
+            ("batch:3", "expected none"),
+            ("periodic", "expected none"),
             ("periodic:0", "between 1 and 3600000"),
             ("every:1000001", "between 1 and 1000000"),
-            ("every:x", "write none"),
-            ("batch none", "only one level"),
+            ("every:x", "expected none"),
+            ("batch none", "only one default"),
             ("batch x=none", "NUMBER=LEVEL"),
             ("batch 1=none 1=every:3", "twice"),
         ] {

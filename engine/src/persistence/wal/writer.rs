@@ -335,7 +335,7 @@ impl Writer {
     fn tell_full(&self, failure: &FileFailure) {
         if self.room == DiskSpace::Enough {
             let core = self.identity.stream.core;
-            tracing::warn!(core, %failure, "the log's disk is full: when the file at hand is full too, writes are refused until there is space");
+            tracing::warn!(core, %failure, "the WAL disk is full: once the current segment fills up, writes are rejected until space is freed");
         }
     }
 
@@ -352,7 +352,7 @@ impl Writer {
             _ => DiskSpace::Enough,
         };
         if before != DiskSpace::Enough && self.room == DiskSpace::Enough {
-            tracing::info!(core = self.identity.stream.core, "the log's disk has room again");
+            tracing::info!(core = self.identity.stream.core, "the WAL disk has free space again");
         }
         journal.set_refuses(self.room == DiskSpace::Full);
     }
@@ -627,7 +627,7 @@ impl Writer {
         }
         if let Err(failure) = outcome {
             // It keeps room that it does not need; what it says is as good as before.
-            tracing::warn!(%failure, "a full file of the log could not be cut to its length");
+            tracing::warn!(%failure, "cannot truncate a finished WAL segment");
         }
         kernel.file(token(RETIRE), FileRequest::Close { file });
     }

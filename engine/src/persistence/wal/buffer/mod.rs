@@ -732,9 +732,9 @@ impl WalBuffer {
 }
 
 /// The refusal of a write when the log has no room.
-pub const DISK_FULL: &[u8] = b"-MISCONF the log's disk is full: writes are refused until there is space; reads go on\r\n";
+pub const DISK_FULL: &[u8] = b"-MISCONF the WAL disk is full: writes are rejected until space is freed; reads still work\r\n";
 const SWAP_BETWEEN_LEVELS: &[u8] =
-    b"-ERR namespaces cannot be swapped while only some of them are logged, or a log has just begun; see CONFIG GET durability\r\n";
+    b"-ERR namespaces cannot be swapped while only some of them are logged, or while a base snapshot is pending; see CONFIG GET durability\r\n";
 const TRANSACTION_TOO_LARGE: &[u8] = b"-ERR a transaction that writes more than 768 MiB cannot be logged\r\n";
 pub(crate) const TOO_LARGE: &[u8] = b"-ERR a command that writes more than 768 MiB cannot be logged\r\n";
 

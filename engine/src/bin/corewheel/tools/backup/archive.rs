@@ -1,12 +1,11 @@
-//! Continuous archiving: beside a running server, every so many seconds, what its log has become goes into a store.
+//! Continuous archiving: a background thread that periodically uploads the WAL to a backup store.
 //!
-//! The archive is backups like any other, one for every snapshot of the server: a *chapter*. Its catalog is written anew in every round,
-//! with the snapshot it began with, every file of the log that was there since, and how far they reach together; so `restore` finds any
-//! moment between the first round and the last. A segment that is still written to is stored whole in every round in which it has grown,
-//! and what was stored of it before is deleted then.
+//! The archive consists of ordinary backups, one per snapshot ([`Chapter`]). Each upload rewrites the current catalog with the snapshot and
+//! every segment since, so `restore` can reach any time between the first and the last upload. A segment that has grown is uploaded again
+//! in full, and its previous object is deleted.
 //!
-//! The server deletes no file of the log while it is archived: it gives it another name, and the file goes when the store has it. If the
-//! store is away the server goes on, and files wait, up to a limit in bytes. No core's thread does anything of this.
+//! While archiving is on, the server renames obsolete segments instead of deleting them, and this thread deletes them once they are
+//! stored. If the store is unavailable, they accumulate up to a byte limit.
 
 use super::catalog::{Catalog, Kept, What, catalog_names, node_text};
 use super::collect::{Gathered, Scope, Source};
@@ -32,7 +31,7 @@ use std::time::Duration;
 /// How often it is looked whether the server serves already.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// The thread that archives.
+/// A handle to the archive thread.
 pub(crate) struct Archiver {
     over: SyncSender<bool>,
     thread: JoinHandle<()>,
@@ -49,7 +48,7 @@ impl Archiver {
         let (over, ended) = sync_channel(1);
         let keeper = ArchiveWorker { config, board, chapter: None, told: None };
         let thread = thread::Builder::new().name("archive".into()).spawn(move || keeper.run(&ended));
-        Ok(Archiver { over, thread: thread.map_err(|error| format!("no thread for the archive: {error}"))? })
+        Ok(Archiver { over, thread: thread.map_err(|error| format!("cannot start the archive thread: {error}"))? })
     }
 
     /// Ends it, once the server has ended: with a last round if that was in order.
@@ -71,15 +70,15 @@ struct ArchiveWorker {
     config: ArchiveConfig,
     board: Arc<SharedState>,
     chapter: Option<Chapter>,
-    /// The failure that was told last.
+    /// The last error logged.
     told: Option<String>,
 }
 
-/// A snapshot, and the log from there on.
+/// One backup of the archive: a snapshot and the WAL after it.
 struct Chapter {
     catalog: Catalog,
     snapshot: Option<u64>,
-    /// Files that will not change any more and are stored.
+    /// Stored files that can no longer change.
     known: BTreeSet<String>,
 }
 
@@ -107,14 +106,14 @@ impl ArchiveWorker {
         match &done {
             Ok(_) if self.told.take().is_some() => tracing::info!("the archive {} is up to date again", self.config.store),
             Err(trouble) if self.told.as_ref() != Some(&trouble.to_string()) => {
-                tracing::warn!("not archived, the log is kept and it is tried again: {trouble}");
+                tracing::warn!("archiving failed; keeping the WAL and retrying: {trouble}");
                 self.told = Some(trouble.to_string());
             }
             _ => {}
         }
         archive.note_round(done.map_err(|trouble| trouble.to_string()));
         if let Err(trouble) = self.bound() {
-            tracing::warn!("what waits for the archive cannot be looked at: {trouble}");
+            tracing::warn!("cannot check the unarchived WAL segments: {trouble}");
         }
     }
 
@@ -176,7 +175,7 @@ impl ArchiveWorker {
             fs::remove_file(path).map_err(ToolError::step(format!("cannot delete {}", path.display())))?;
         }
         tracing::error!(
-            "{bytes} bytes of log waited for the archive, more than --archive-kept-bytes allows: they are deleted, and the archive has a gap \
+            "deleted {bytes} bytes of unarchived WAL, which exceeded --archive-kept-bytes: the archive has a gap \
              up to the newest snapshot"
         );
         self.chapter = None;
@@ -350,7 +349,7 @@ mod tests {
         keeper.config.kept_bytes_max = bytes - 1;
         keeper.round();
         assert_eq!((stats(&keeper).kept_bytes, stats(&keeper).gaps, left.exists()), (0, 1, false));
-        assert!(stats(&keeper).failure.unwrap().contains("cannot make the store"));
+        assert!(stats(&keeper).failure.unwrap().contains("cannot create the store"));
         // It is there again: from the newest snapshot on, everything is.
         write_snapshot(&data, 4, (2, 2), 15);
         fs::remove_file(&away).unwrap();

@@ -1,5 +1,6 @@
-//! What a backup consists of: each file of the directory, and the object that holds it. One small text object per backup, written
-//! last: a folder without one is no backup.
+//! The backup catalog, which maps each file of the data directory to the object that stores it.
+//!
+//! The catalog is written last, so a backup without one is incomplete.
 
 use super::store::Store;
 use crate::tools::ToolError;
@@ -17,37 +18,37 @@ pub(crate) const CATALOG: &str = "catalog.json";
 /// The line behind the text.
 const SEAL: &str = "crc32c ";
 
-/// A backup.
+/// The description of one backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Catalog {
     pub(crate) version: u32,
-    /// When it was taken, as a name. The greater, the later.
+    /// The creation time as a sortable name.
     pub(crate) id: String,
-    /// Whose directory it was, in hexadecimal.
+    /// The node ID in hexadecimal.
     pub(crate) node: String,
     pub(crate) created_ms: u64,
-    /// It shows every entry with a clock up to this one, and the cut there is consistent.
+    /// The backup contains every WAL entry up to this timestamp.
     pub(crate) clock_ms: u64,
     /// Whether it needs no other backup's objects.
     pub(crate) full: bool,
     pub(crate) files: Vec<Kept>,
 }
 
-/// A file of the directory.
+/// A backed-up file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Kept {
-    /// Its path in the directory.
+    /// The path relative to the data directory.
     pub(crate) name: String,
-    /// As much of it as meant something, and that much's checksum.
+    /// The length of the valid prefix, which `crc32c` covers.
     pub(crate) bytes: u64,
     pub(crate) crc32c: u32,
-    /// The object with its compressed bytes, in the node's folder, and theirs.
+    /// The name of the compressed object, relative to the node's prefix.
     pub(crate) object: String,
     pub(crate) stored_bytes: u64,
     pub(crate) stored_crc32c: u32,
 }
 
-/// What a file of the directory is.
+/// The type of a data file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum What {
     Node,
@@ -111,17 +112,17 @@ impl Catalog {
 
     fn of_text(text: &str) -> Result<Catalog, String> {
         let sealed = text.trim_end().rsplit_once('\n').and_then(|(text, line)| Some((text, line.strip_prefix(SEAL)?)));
-        let (text, seal) = sealed.ok_or("its last line, with the checksum, is missing")?;
+        let (text, seal) = sealed.ok_or("the checksum line is missing")?;
         if format!("{:08x}", crc32c::crc32c(text.as_bytes())) != seal {
-            return Err("its checksum does not hold".into());
+            return Err("checksum mismatch".into());
         }
         let catalog: Catalog =
-            serde_json::from_str(text).map_err(|error| format!("its checksum holds, but this version cannot read it: {error}"))?;
+            serde_json::from_str(text).map_err(|error| format!("the checksum is valid, but this version cannot parse it: {error}"))?;
         if catalog.version != VERSION {
-            return Err(format!("it was written by version {} of the format, this is {VERSION}", catalog.version));
+            return Err(format!("unsupported format version {} (supported: {VERSION})", catalog.version));
         }
         match catalog.files.iter().find(|file| file.what().is_none() || !is_inside(&file.object)) {
-            Some(file) => Err(format!("{} is no file of a backup", file.name)),
+            Some(file) => Err(format!("invalid backup file name {}", file.name)),
             None => Ok(catalog),
         }
     }

@@ -1,10 +1,9 @@
-//! What a backup takes from a directory that a server may be writing to: a consistent state of it, without the server's help.
+//! Captures a consistent view of a data directory without the cooperation of a running server.
 //!
-//! Files of the log only grow, and what a snapshot consists of never changes, so a second name for each keeps it as it is needed
-//! while the server deletes its own. First a moment is chosen: no earlier than anything that is on the disk. What was
-//! acknowledged until then is on the disk a little later, and is taken; what is younger is in the files too, and does not count.
+//! WAL segments are append-only and snapshots are immutable, so hard links protect them from compaction. The cutoff time is no earlier than
+//! any timestamp on disk. After a short wait, everything acknowledged before the cutoff has been written. Restore ignores later entries.
 //!
-//! An archive asks again and again: it says what it knows, and that is neither linked nor read any more.
+//! The archiver calls this repeatedly, with a [`Scope`] that excludes the files it already has.
 
 use super::wal_reader::{Question, names, read_full, streams};
 use crate::tools::ToolError;
@@ -34,7 +33,7 @@ const LINKS: &str = "backup.tmp";
 /// Held while second names exist.
 const LOCK: &str = "backup.lock";
 
-/// A directory's state, held by second names until this is dropped.
+/// A consistent view of a data directory, held by hard links until it is dropped.
 pub(crate) struct Gathered {
     pub(crate) node: NodeId,
     /// Every entry with a clock up to this one is in it.
@@ -50,18 +49,18 @@ pub(crate) struct Gathered {
     _lock: File,
 }
 
-/// What is wanted of a directory.
+/// Selects the files to capture.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Scope {
-    /// Also what the server needs no more and left for the archive.
+    /// Include obsolete segments retained for the archive.
     pub(crate) kept: bool,
-    /// Files that are known, by their paths in the directory. Of a log's files these are the first of their streams.
+    /// Files to omit, by relative path. Omitted segments must be a prefix of their WAL.
     pub(crate) known: BTreeSet<String>,
     /// The snapshot that is known.
     pub(crate) snapshot: Option<u64>,
 }
 
-/// A file, and how much of it means something.
+/// A captured file and its valid length.
 pub(crate) struct Source {
     /// Its path in the directory.
     pub(crate) name: String,
@@ -81,7 +80,7 @@ impl Gathered {
     pub(crate) fn of(root: &Path, scope: &Scope) -> Result<Gathered, ToolError> {
         let directory = DataDir::new(root);
         let node = read_node(&directory.node())?;
-        let lock = super::dir_store::lock(&root.join(LOCK), "another backup of this directory is being taken")?;
+        let lock = super::dir_store::lock(&root.join(LOCK), "another backup of this directory is in progress")?;
         let links = root.join(LINKS);
         let unlogged = read_present(&directory.unlogged())?.and_then(|bytes| Unlogged::parse(&bytes));
         // With the WAL off, an unchanged directory does not mean unchanged data.
@@ -170,10 +169,10 @@ impl Gathered {
     fn add(&mut self, directory: &DataDir, from: &str, name: &str) -> Result<bool, ToolError> {
         let (from, path) = (directory.root().join(from), self.links.join(name));
         let folder = path.parent().expect("a file is in a directory");
-        create_private_dir(folder).map_err(ToolError::step(format!("cannot make {}", folder.display())))?;
+        create_private_dir(folder).map_err(ToolError::step(format!("cannot create {}", folder.display())))?;
         match fs::hard_link(&from, &path) {
             Ok(()) => {
-                let bytes = fs::metadata(&path).map_err(ToolError::step(format!("cannot look at {}", path.display())))?.len();
+                let bytes = fs::metadata(&path).map_err(ToolError::step(format!("cannot stat {}", path.display())))?.len();
                 self.files.push(Source { name: name.to_owned(), path, bytes });
                 Ok(true)
             }
@@ -258,12 +257,12 @@ fn read_present(path: &Path) -> Result<Option<Vec<u8>>, ToolError> {
 
 /// Whose directory it is.
 fn read_node(path: &Path) -> Result<NodeId, ToolError> {
-    let mut file = File::open(path).map_err(ToolError::step(format!("this is no server's directory: cannot open {}", path.display())))?;
+    let mut file = File::open(path).map_err(ToolError::step(format!("not a data directory: cannot open {}", path.display())))?;
     let mut block = [0; SEGMENT_HEADER_BYTES];
     let count = read_full(&mut file, &mut block).map_err(ToolError::step(format!("cannot read {}", path.display())))?;
     match SegmentHeader::read(&block[..count]) {
         Ok((header, _)) if header.kind == SegmentKind::Node => Ok(header.node),
-        Ok(_) => Err(ToolError::new(format!("{} is another kind of file", path.display()))),
+        Ok(_) => Err(ToolError::new(format!("{} has the wrong file type", path.display()))),
         Err(error) => Err(ToolError::new(format!("{} {error}", path.display()))),
     }
 }

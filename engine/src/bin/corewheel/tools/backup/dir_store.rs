@@ -1,5 +1,4 @@
-//! A store that is a directory, wherever it is mounted from. Objects are files with names like `a/b/c`; each is there whole and
-//! durable, or not at all.
+//! A backup store in a directory. Objects are files, written atomically and durably.
 
 use super::store::{LOCK, Object};
 use crate::tools::ToolError;
@@ -31,13 +30,13 @@ impl DirStore {
 
     /// The same, made if it is not there.
     pub(crate) fn make(root: &str) -> Result<DirStore, ToolError> {
-        create_private_dir(root).map_err(ToolError::step(format!("cannot make the store {root}")))?;
+        create_private_dir(root).map_err(ToolError::step(format!("cannot create the store {root}")))?;
         Ok(DirStore { root: PathBuf::from(root) })
     }
 
     /// Nobody else changes the store until the file that is returned is dropped.
     pub(crate) fn lock(&self) -> Result<File, ToolError> {
-        lock(&self.root.join(LOCK), "another backup or prune is at work in this store")
+        lock(&self.root.join(LOCK), "another backup or prune is running in this store")
     }
 
     /// Every whole object.
@@ -101,7 +100,7 @@ impl DirStore {
         }
         let above = folder.parent().expect("the store itself is there");
         self.make_folder(above)?;
-        let trouble = || ToolError::step(format!("cannot make {}", folder.display()));
+        let trouble = || ToolError::step(format!("cannot create {}", folder.display()));
         create_private_dir(folder).map_err(trouble())?;
         sync_folder(above).map_err(trouble())
     }
@@ -122,7 +121,7 @@ impl DirStore {
             }
         }
         let path = self.root.join(folder);
-        let trouble = || ToolError::step(format!("cannot tidy {}", path.display()));
+        let trouble = || ToolError::step(format!("cannot clean up {}", path.display()));
         if !folder.is_empty() && self.list(folder)?.is_empty() {
             return fs::remove_dir(&path).map_err(trouble());
         }

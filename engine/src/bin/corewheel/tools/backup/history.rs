@@ -1,4 +1,4 @@
-//! Which backup answers a wish, and which files of it and of those before it belong together.
+//! Selects the backup for a restore point, combines it with earlier backups, and applies retention rules.
 
 use super::catalog::{Catalog, Kept, What, catalog_names};
 use super::restore_point::Wanted;
@@ -35,12 +35,12 @@ pub(crate) fn choose<'a>(
         )));
     }
     let Some(newest) = candidates.last() else {
-        return Err(ToolError::new("the store has no such backup; `corewheel backup list` shows what there is"));
+        return Err(ToolError::new("no such backup in the store; see `corewheel backup list`"));
     };
     let Wanted::Time(time) = wanted else { return Ok(newest) };
     candidates.iter().find(|catalog| catalog.clock_ms >= time).copied().ok_or_else(|| {
         ToolError::new(format!(
-            "{} is later than what was backed up, which reaches until {}",
+            "{} is later than the newest backup, which ends at {}",
             timestamp::show(time),
             timestamp::show(newest.clock_ms)
         ))
@@ -102,7 +102,7 @@ pub(crate) fn unneeded(store: &Store, catalogs: &[Catalog]) -> Result<Vec<String
     Ok(names.filter(|name| is_ours(name) && !needed.contains(name)).collect())
 }
 
-/// Which of a node's backups, by time, a rule keeps: the newest `count`, or those not older than `age_ms`. The newest is always kept.
+/// A retention rule, by count or by age. A node's newest backup is always kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keep {
     Count(usize),
@@ -114,7 +114,7 @@ impl Keep {
         let count = text.parse().ok().filter(|count| *count > 0).map(Keep::Count);
         count
             .or_else(|| timestamp::parse_span(text).map(Keep::AgeMs))
-            .ok_or_else(|| format!("`{text}` is no rule: give a number of backups, at least 1, or an age such as 7d, 12h, 30m"))
+            .ok_or_else(|| format!("invalid retention `{text}`: expected a number of backups (at least 1) or an age such as 7d, 12h, 30m"))
     }
 
     /// Whether the backup that is `later` places before the newest is kept.
@@ -156,7 +156,7 @@ mod tests {
         let chosen = |wanted| choose(&all, None, None, wanted).map(|catalog| catalog.created_ms).map_err(|trouble| trouble.to_string());
         assert_eq!(chosen(Wanted::Everything), Ok(30));
         assert_eq!([5, 10, 11, 30].map(|time| chosen(Wanted::Time(time))), [10, 10, 20, 30].map(Ok));
-        assert!(chosen(Wanted::Time(31)).unwrap_err().contains("reaches until 1970-01-01T00:00:00.030Z"));
+        assert!(chosen(Wanted::Time(31)).unwrap_err().contains("ends at 1970-01-01T00:00:00.030Z"));
         let named = choose(&all, None, Some(&all[1].id), Wanted::Everything).unwrap();
         assert_eq!(named.created_ms, 20);
         assert!(choose(&all, Some("08"), None, Wanted::Everything).is_err());

@@ -1,4 +1,4 @@
-//! `corewheel backup`: takes backups of a directory while a server writes to it, lists, verifies and prunes them.
+//! `corewheel backup`: creates, lists, verifies and prunes backups of a data directory.
 
 pub(crate) mod archive;
 pub(crate) mod catalog;
@@ -46,41 +46,41 @@ const EXAMPLES: &str = "Examples:
   corewheel backup prune --from /mnt/backups --keep 7d
   corewheel backup create --dir /var/lib/corewheel --to s3://bucket/prefix
 
-A store is a directory, or s3://BUCKET/PREFIX with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and, where it is not Amazon's,
-AWS_ENDPOINT_URL in the environment. A backup that was interrupted is none; the next one removes what is left of it.";
+A store is a directory or s3://BUCKET/PREFIX. For S3, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and, for other providers,
+AWS_ENDPOINT_URL. An interrupted backup is ignored, and the next backup removes its files.";
 
 #[derive(Subcommand)]
 enum What {
-    /// Take a backup of a server's directory, whether the server runs or not.
+    /// Back up a data directory. The server may be running.
     Create {
-        /// The directory of the server.
+        /// Data directory (the server's --dir).
         #[arg(long, value_name = "PATH")]
         dir: PathBuf,
-        /// The store to put it in: a directory, made if it is not there, or s3://BUCKET/PREFIX.
+        /// Destination: a directory (created if missing) or s3://BUCKET/PREFIX.
         #[arg(long, value_name = "STORE")]
         to: String,
-        /// Copy everything, also what earlier backups hold already.
+        /// Copy all files, including those already in earlier backups.
         #[arg(long)]
         full: bool,
-        /// Tell what it is in JSON.
+        /// Print the result as JSON.
         #[arg(long)]
         json: bool,
     },
-    /// Show what backups there are.
+    /// List backups.
     List {
-        /// The store.
+        /// Backup store: a directory or s3://BUCKET/PREFIX.
         #[arg(long, value_name = "STORE")]
         from: String,
-        /// As JSON, a line each.
+        /// Print one line of JSON per backup.
         #[arg(long)]
         json: bool,
     },
     /// Verify checksums, then restore each backup under $TMPDIR and replay it as a server start would.
     Verify {
-        /// The store.
+        /// Backup store: a directory or s3://BUCKET/PREFIX.
         #[arg(long, value_name = "STORE")]
         from: String,
-        /// Only this backup.
+        /// Verify only this backup.
         #[arg(long, value_name = "ID")]
         backup: Option<String>,
         /// Verify checksums only, without the trial restore.
@@ -93,12 +93,12 @@ enum What {
         #[arg(long)]
         json: bool,
     },
-    /// Delete old backups; the newest of each directory always stays.
+    /// Delete old backups. The newest backup of each data directory is always kept.
     Prune {
-        /// The store.
+        /// Backup store: a directory or s3://BUCKET/PREFIX.
         #[arg(long, value_name = "STORE")]
         from: String,
-        /// How many backups of each directory stay, or how old they may be: 30, 7d, 12h.
+        /// Number of backups to keep per data directory, or their maximum age: 30, 7d, 12h.
         #[arg(long, value_name = "RULE", value_parser = Keep::parse)]
         keep: Keep,
     },
@@ -124,7 +124,7 @@ pub(crate) fn run(options: BackupOptions) -> ExitCode {
 
 pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolError> {
     if StateFile::load(dir).ok().flatten().is_some_and(|note| note.is_half) {
-        return Err(ToolError::new("the server is being given another one's keys, and only some have come: try again when all are here"));
+        return Err(ToolError::new("the server is in the middle of a full sync from its primary: try again when it has finished"));
     }
     let store = Store::make(to)?;
     let lock = store.lock()?;
@@ -257,7 +257,7 @@ pub(super) fn verify(from: &str, backup: Option<&str>, replay_keys: Option<&Keyr
         }
     }
     if catalogs.is_empty() && troubles.is_empty() {
-        return Err(ToolError::new(format!("there is no such backup in {from}; `corewheel backup list` shows what there is")));
+        return Err(ToolError::new(format!("no such backup in {from}; see `corewheel backup list`")));
     }
     // An object that several backups share is read once, for each of what they say of it.
     let mut objects: BTreeMap<(String, u64, u32, u64, u32), &Kept> = BTreeMap::new();
@@ -324,7 +324,7 @@ pub(super) fn prune(from: &str, keep: Keep) -> Result<(), ToolError> {
     store.tidy()?;
     lock.confirm()?;
     remove(&store, &unneeded(&store, &kept)?)?;
-    eprintln!("{} backups stay", kept.len());
+    eprintln!("{} backups kept", kept.len());
     Ok(())
 }
 

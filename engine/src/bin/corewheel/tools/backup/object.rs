@@ -1,4 +1,4 @@
-//! A file of a directory as a compressed object of a store, there and back. Both lengths and both checksums are in the catalog.
+//! Compresses files into store objects and back, verifying the sizes and checksums in the catalog.
 
 use super::catalog::Kept;
 use super::store::Store;
@@ -44,7 +44,7 @@ pub(crate) fn pack(path: &Path, store: &Store, folder: &str, kept: &mut Kept, ba
         Ok((crc, (bytes, stored_crc)))
     })?;
     if crc != kept.crc32c {
-        return Err(ToolError::new(format!("{} changed while it was read, which nothing of ours does", path.display())));
+        return Err(ToolError::new(format!("{} was modified by another program during the backup", path.display())));
     }
     (kept.stored_bytes, kept.stored_crc32c) = stored;
     Ok(())
@@ -66,7 +66,7 @@ pub(crate) fn unpack(store: &Store, name: &str, kept: &Kept, into: &mut dyn Writ
             bytes += count as u64;
             bar.add(count as u64);
             if bytes > kept.bytes {
-                return Err(refused("it holds more than it was made of"));
+                return Err(refused("it is larger than the catalog says"));
             }
             into.write_all(&chunk[..count]).map_err(ToolError::step(format!("cannot write {}", target.display())))?;
             if count < chunk.len() {
@@ -77,10 +77,10 @@ pub(crate) fn unpack(store: &Store, name: &str, kept: &Kept, into: &mut dyn Writ
     decode()?;
     io::copy(&mut stored, &mut io::sink()).map_err(ToolError::step(format!("cannot read {}", place)))?;
     if (stored.bytes, stored.crc) != (kept.stored_bytes, kept.stored_crc32c) {
-        return Err(refused("its checksum does not hold"));
+        return Err(refused("checksum mismatch"));
     }
     if (bytes, crc) != (kept.bytes, kept.crc32c) {
-        return Err(refused("it is not what it was made of"));
+        return Err(refused("checksum mismatch after decompression"));
     }
     Ok(())
 }
@@ -94,7 +94,7 @@ fn each_chunk(path: &Path, bytes: u64, mut take: impl FnMut(&[u8]) -> Result<(),
         let wanted = chunk.len().min(usize::try_from(left).unwrap_or(usize::MAX));
         let count = read_full(&mut file, &mut chunk[..wanted]).map_err(ToolError::step(format!("cannot read {}", path.display())))?;
         if count < wanted {
-            return Err(ToolError::new(format!("{} is {} bytes shorter than it was", path.display(), left - count as u64)));
+            return Err(ToolError::new(format!("{} shrank by {} bytes during the backup", path.display(), left - count as u64)));
         }
         take(&chunk[..count])?;
         left -= count as u64;
@@ -102,7 +102,7 @@ fn each_chunk(path: &Path, bytes: u64, mut take: impl FnMut(&[u8]) -> Result<(),
     Ok(())
 }
 
-/// Counts and checksums what passes.
+/// A reader or writer that counts and checksums its bytes.
 struct Measured<T> {
     inner: T,
     bytes: u64,

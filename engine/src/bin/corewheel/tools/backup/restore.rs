@@ -1,7 +1,6 @@
-//! `corewheel restore`: makes a directory of what a store holds, as it was at a moment or at an entry.
+//! `corewheel restore`: rebuilds a data directory from a backup store, up to a time or a WAL entry.
 //!
-//! Files are copied as they were; what lies behind the point stays in them and does not count, because the opening of the next
-//! generation, which is written here, says so. A server that starts there recovers as after any other stop.
+//! Files are copied unchanged. A new generation manifest then ends each WAL at the restore point, so normal recovery ignores later entries.
 
 use super::catalog::{Catalog, Kept, What};
 use super::dir_store::{LOST_AND_FOUND, sync_folder};
@@ -37,25 +36,25 @@ const UNFINISHED: &str = "restoring";
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RestoreOptions {
-    /// The store with the backups.
+    /// Backup store: a directory or s3://BUCKET/PREFIX.
     #[arg(long, value_name = "STORE")]
     from: String,
-    /// The directory to make. It must be empty, or not there.
+    /// Data directory to create. It must be empty or absent.
     #[arg(long, value_name = "PATH")]
     dir: PathBuf,
-    /// Everything until this moment: 2026-11-21T16:55:12Z, or milliseconds since 1970.
+    /// Restore up to this time: 2026-11-21T16:55:12Z, "2026-11-21 17:55 +0100", Unix seconds or milliseconds, or "5 minutes ago".
     #[arg(long, value_name = "TIME", conflicts_with = "to_lsn")]
     to_time: Option<String>,
-    /// Everything until this entry of the log, which counts: GENERATION.CORE.LSN.
+    /// Restore up to and including this WAL entry: GENERATION.CORE.LSN.
     #[arg(long, value_name = "ENTRY")]
     to_lsn: Option<String>,
-    /// Begin with this backup. Otherwise it is the first that reaches the moment, or the newest.
+    /// Backup to restore from. Default: the first that covers --to-time, otherwise the newest.
     #[arg(long, value_name = "ID")]
     backup: Option<String>,
-    /// Whose backups, if the store has those of several directories: the beginning of the node's name is enough.
+    /// Node ID or a prefix of it, if the store holds backups of several data directories.
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
-    /// File with the keys of an encrypted log; COREWHEEL_ENCRYPTION_KEY may hold them instead.
+    /// Key file for encrypted backups. COREWHEEL_ENCRYPTION_KEY may hold the keys instead.
     #[arg(long, value_name = "FILE")]
     encryption_key_file: Option<PathBuf>,
 }
@@ -65,7 +64,7 @@ const EXAMPLES: &str = "Examples:
   corewheel restore --from /mnt/backups --dir /tmp/before --to-time 2026-11-21T16:55:12Z
   corewheel restore --from /mnt/backups --dir /tmp/before --to-lsn 3.0.1742
 
-Then start a server with --dir on it, on as many cores as you like.";
+Then start a server with --dir set to the restored directory, on any number of cores.";
 
 /// Runs the command.
 pub(crate) fn run(options: RestoreOptions) -> ExitCode {
@@ -90,10 +89,10 @@ fn restore(options: &RestoreOptions) -> Result<(), ToolError> {
     target.finish(&opening)?;
     println!("{}", options.dir.display());
     eprintln!(
-        "restored to {} from backup {}: {count} entries of the log{}, generation {} begins there",
+        "restored to {} from backup {}: {count} WAL entries{}; the next generation is {}",
         timestamp::show(point.clock_ms),
         base.id,
-        picked.snapshot.as_ref().map_or(String::new(), |snapshot| format!(" behind snapshot {}", snapshot.id)),
+        picked.snapshot.as_ref().map_or(String::new(), |snapshot| format!(" after snapshot {}", snapshot.id)),
         opening.generation.0
     );
     Ok(())
@@ -122,7 +121,7 @@ pub(super) fn trial(store: &Store, base: &Catalog, catalogs: &[Catalog], keys: &
     target.finish(&opening).map_err(TrialError::Environment)
 }
 
-/// A directory that is being made.
+/// A restore in progress.
 struct Target<'a> {
     store: &'a Store,
     keys: Keyring,
@@ -131,15 +130,15 @@ struct Target<'a> {
     directory: DataDir,
 }
 
-/// What it will consist of.
+/// The files and metadata selected for a restore point.
 struct Picked<'a> {
     node: NodeId,
-    /// The newest generation that counts.
+    /// The last generation to restore.
     generation: Generation,
-    /// By generation, those that count and the one after them.
+    /// The manifests of the restored generations and of the next one.
     openings: BTreeMap<Generation, GenerationManifest>,
     snapshot: Option<Manifest>,
-    /// Every stream that is needed: its first entry needed, and its files.
+    /// The first required LSN and the segments of each WAL.
     streams: BTreeMap<StreamId, (Lsn, Vec<u64>)>,
     files: Vec<&'a Kept>,
 }
@@ -148,7 +147,7 @@ impl Target<'_> {
     /// Makes the directory. What a restore that was interrupted has left is removed; anything else is not touched.
     fn prepare(&self) -> Result<(), ToolError> {
         let root = self.directory.root();
-        create_private_dir(root).map_err(ToolError::step(format!("cannot make {}", root.display())))?;
+        create_private_dir(root).map_err(ToolError::step(format!("cannot create {}", root.display())))?;
         let there = names(root)?;
         if there.iter().any(|name| name == UNFINISHED) && !there.iter().any(|name| name == "node") {
             for folder in [self.directory.log(), self.directory.snapshots()] {
@@ -157,7 +156,7 @@ impl Target<'_> {
                 }
             }
         } else if let Some(name) = there.iter().find(|name| *name != LOST_AND_FOUND) {
-            return Err(ToolError::new(format!("{} is not empty: there is {name}; restore into another directory", root.display())));
+            return Err(ToolError::new(format!("{} is not empty: it contains {name}; restore into another directory", root.display())));
         }
         let mark = root.join(UNFINISHED);
         create_private(&mark).and_then(|file| file.sync_all()).map_err(ToolError::step(format!("cannot create {}", mark.display())))
@@ -169,7 +168,7 @@ impl Target<'_> {
         match wanted {
             Wanted::Everything => Ok(Point { clock_ms: reach_ms, last: None }),
             Wanted::Time(clock_ms) if clock_ms > reach_ms => Err(ToolError::new(format!(
-                "{} is later than backup {}, which reaches until {}",
+                "{} is later than backup {}, which ends at {}",
                 timestamp::show(clock_ms),
                 self.base.id,
                 timestamp::show(reach_ms)
@@ -182,7 +181,7 @@ impl Target<'_> {
     /// The moment of an entry, found by reading its stream.
     fn point_of(&self, name: EntryName) -> Result<Point, ToolError> {
         let EntryName { stream: id, lsn } = name;
-        let unknown = || ToolError::new(format!("entry {} of {id} is not in backup {} or before it", lsn.0, self.base.id));
+        let unknown = || ToolError::new(format!("entry {} of {id} is not in backup {} or an earlier one", lsn.0, self.base.id));
         let streams = streams(&self.files);
         let segments = contiguous(streams.get(&id).ok_or_else(unknown)?);
         for seq in &segments {
@@ -230,12 +229,12 @@ impl Target<'_> {
         let begun_ms = openings.get(&Generation(1)).map_or(0, |opening| opening.created_ms);
         if point.clock_ms < begun_ms {
             let (wanted, begun) = (timestamp::show(point.clock_ms), timestamp::show(begun_ms));
-            return Err(ToolError::new(format!("{wanted} is before there was anything: the directory was made at {begun}")));
+            return Err(ToolError::new(format!("{wanted} is too early: the data directory was created at {begun}")));
         }
         // Openings of generations up to that of a snapshot are compacted away once no kept one is older.
         let snapshot = self.snapshot(point)?;
         let generations = openings.iter().filter(is_before).map(|(generation, _)| *generation).chain(snapshot.as_ref().map(generation_of));
-        let nothing = || ToolError::new(format!("nothing reaches back to {}", timestamp::show(point.clock_ms)));
+        let nothing = || ToolError::new(format!("no backup covers {}", timestamp::show(point.clock_ms)));
         let generation = generations.max().ok_or_else(nothing)?;
         openings.retain(|other, _| other.0 <= generation.0 + 1);
         let streams = self.needed(generation, snapshot.as_ref(), &openings)?;
@@ -272,8 +271,8 @@ impl Target<'_> {
     ) -> Result<BTreeMap<StreamId, (Lsn, Vec<u64>)>, ToolError> {
         let from = |stream: StreamId| first_needed(stream, snapshot);
         let gap = |stream: StreamId| {
-            let advice = "no snapshot is from before that point; a later point may be possible";
-            ToolError::new(format!("the log of {stream} was compacted before it was backed up, and {advice}"))
+            let advice = "no snapshot precedes the restore point; try a later one";
+            ToolError::new(format!("the WAL of {stream} was compacted before it was backed up, and {advice}"))
         };
         let mut needed = BTreeMap::new();
         for (stream, segments) in streams(&self.files) {
@@ -293,7 +292,7 @@ impl Target<'_> {
         }
         let first = snapshot.map_or(Generation(0), generation_of);
         match (first.0 + 1..=generation.0).map(Generation).find(|generation| !openings.contains_key(generation)) {
-            Some(missing) => Err(ToolError::new(format!("the opening of generation {} is not in the backup", missing.0))),
+            Some(missing) => Err(ToolError::new(format!("the manifest of generation {} is not in the backup", missing.0))),
             None => Ok(needed),
         }
     }
@@ -301,7 +300,7 @@ impl Target<'_> {
     fn copy(&self, picked: &Picked<'_>) -> Result<(), ToolError> {
         let mut bar = Bar::new("restore", picked.files.iter().map(|file| file.bytes).sum());
         for folder in [self.directory.log(), self.directory.snapshots()] {
-            create_private_dir(&folder).map_err(ToolError::step(format!("cannot make {}", folder.display())))?;
+            create_private_dir(&folder).map_err(ToolError::step(format!("cannot create {}", folder.display())))?;
         }
         let needed: BTreeSet<&str> = picked.files.iter().map(|file| file.name.as_str()).collect();
         for name in names(&self.directory.log())? {
@@ -322,7 +321,7 @@ impl Target<'_> {
         let path = self.directory.root().join(&kept.name);
         let folder = path.parent().expect("a file is in a directory");
         let trouble = |what: &str| ToolError::step(format!("cannot {what} {}", path.display()));
-        create_private_dir(folder).map_err(trouble("make the directory of"))?;
+        create_private_dir(folder).map_err(trouble("create the directory for"))?;
         let mut file = create_private(&path).map_err(trouble("create"))?;
         unpack(self.store, &self.base.place(kept), kept, &mut file, &path, bar)?;
         file.sync_all().map_err(trouble("sync"))
@@ -357,11 +356,11 @@ impl Target<'_> {
         if let Some(EntryName { stream, lsn }) = point.last
             && plan.end(stream).is_none_or(|end| end <= lsn)
         {
-            let why = "a crash cut it off, or it is a part of a command that other cores finished later";
+            let why = "it was discarded after a crash, or belongs to a cross-shard command that finished later";
             return Err(ToolError::new(format!("entry {} of {stream} cannot be the last one: {why}", lsn.0)));
         }
         if let Some(snapshot) = picked.snapshot.as_ref().filter(|snapshot| shows_more(snapshot, &plan)) {
-            let why = "shows a part of a command that other cores finished after that point; give a later one";
+            let why = "contains part of a cross-shard command that finished after the restore point; choose a later one";
             return Err(ToolError::new(format!("snapshot {} {why}", snapshot.id)));
         }
         let opening = picked.openings.get(&picked.generation);
@@ -530,7 +529,7 @@ pub(crate) mod tests {
         assert_eq!(opening.clock_ms, 40);
         assert!(case.restore(None, Some("1.1.4")).unwrap_err().contains("entry 4 of generation 1 core 1 is not in backup"));
         assert!(case.restore(None, Some("2.0.1")).is_err());
-        assert!(case.restore(Some(0), None).unwrap_err().contains("before there was anything"));
+        assert!(case.restore(Some(0), None).unwrap_err().contains("is too early"));
     }
 
     #[test]
@@ -610,7 +609,7 @@ pub(crate) mod tests {
         write_segment(&case.data(), B, 0, 1, &[(10, false, None), (30, false, Some(7)), (41, false, None)], &[]);
         write_snapshot(&case.data(), 4, (1, 3), 25);
         case.back_up();
-        assert!(case.restore(Some(28), None).unwrap_err().contains("snapshot 4 shows a part of a command"));
+        assert!(case.restore(Some(28), None).unwrap_err().contains("snapshot 4 contains part of a cross-shard command"));
         assert_eq!(case.restore(Some(30), None).unwrap().plan.ends, [(A, Lsn(3)), (B, Lsn(3))]);
     }
 

@@ -1,9 +1,9 @@
-//! A point in a log to which a directory is restored.
+//! Restore points: a time or a WAL entry.
 
 use engine::clock::timestamp;
 use shards::wal::{Generation, Lsn, StreamId};
 
-/// One entry's name, `generation.core.lsn`.
+/// A WAL entry's ID: `generation.core.lsn`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct EntryName {
     pub(crate) stream: StreamId,
@@ -12,7 +12,7 @@ pub(crate) struct EntryName {
 
 impl EntryName {
     pub(crate) fn parse(text: &str) -> Result<EntryName, String> {
-        let unusable = || format!("`{text}` names no entry: give GENERATION.CORE.LSN, such as 3.0.1742");
+        let unusable = || format!("invalid WAL entry `{text}`: expected GENERATION.CORE.LSN, such as 3.0.1742");
         let mut numbers = text.split('.');
         let mut next = || numbers.next().filter(|part| part.bytes().all(|byte| byte.is_ascii_digit()));
         let (generation, core, lsn) = (next(), next(), next());
@@ -24,12 +24,12 @@ impl EntryName {
     }
 }
 
-/// Which entries count.
+/// A resolved restore point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Point {
-    /// Those with a later clock do not.
+    /// Entries with later timestamps are excluded.
     pub(crate) clock_ms: u64,
-    /// Nor those of its stream behind this one.
+    /// Later entries of the same WAL are excluded too.
     pub(crate) last: Option<EntryName>,
 }
 
@@ -40,14 +40,14 @@ impl Point {
     }
 }
 
-/// What was asked for.
+/// The restore point that the user requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wanted {
-    /// All that there is.
+    /// The entire backup.
     Everything,
-    /// Everything until a moment.
+    /// Up to a timestamp.
     Time(u64),
-    /// Everything until an entry, which counts.
+    /// Up to and including an entry.
     Entry(EntryName),
 }
 

@@ -1,5 +1,4 @@
-//! Where backups are kept: a directory, or a prefix of a bucket in an S3-compatible store. Objects have names like `a/b/c`; each is
-//! there whole and durable, or not at all.
+//! The backup store: a directory or an S3 prefix. Objects have names like `a/b/c` and are written atomically and durably.
 
 use super::dir_store::DirStore;
 use crate::tools::ToolError;
@@ -12,7 +11,7 @@ const S3: &str = "s3://";
 /// Held by whoever changes what is in the store.
 pub(crate) const LOCK: &str = "lock";
 
-/// What holds backups.
+/// A backup store.
 pub(crate) struct Store {
     address: String,
     place: Place,
@@ -24,16 +23,16 @@ enum Place {
     Bucket(objects::Bucket),
 }
 
-/// One object.
+/// An object's name and size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Object {
     pub(crate) name: String,
     pub(crate) bytes: u64,
 }
 
-/// While it lives, nobody else changes the store.
+/// Exclusive write access to a store, released on drop.
 pub(crate) enum Lock {
-    /// Let go of with the file, by whatever end of the process.
+    /// A file lock, which the kernel releases if the process dies.
     Folder { _file: File },
     #[cfg(feature = "s3")]
     Bucket(objects::Lease),
@@ -75,10 +74,10 @@ impl Store {
             Some(("s3", _)) => Place::Bucket(objects::Bucket::open(address).map_err(|trouble| ToolError::usage(trouble.to_string()))?),
             #[cfg(not(feature = "s3"))]
             Some(("s3", _)) => {
-                return Err(ToolError::usage("this program was built without S3: see the feature `s3`, or give a directory"));
+                return Err(ToolError::usage("this build has no S3 support: enable the `s3` feature or use a directory"));
             }
             Some((scheme, _)) => {
-                return Err(ToolError::usage(format!("a store at {scheme}:// is not known: give a directory or {S3}BUCKET/PREFIX")));
+                return Err(ToolError::usage(format!("unsupported store {scheme}://: expected a directory or {S3}BUCKET/PREFIX")));
             }
         };
         Ok(Store { address: address.trim_end_matches('/').to_owned(), place })
@@ -90,13 +89,11 @@ impl Store {
             Place::Folder(folder) => Ok(Lock::Folder { _file: folder.lock()? }),
             #[cfg(feature = "s3")]
             Place::Bucket(bucket) => {
-                let waits = || {
-                    eprintln!("{}/{LOCK}: another backup or prune is at work in this store, or was killed: waiting to see", self.address)
-                };
+                let waits = || eprintln!("{}/{LOCK}: another backup or prune holds the lock; waiting in case it is stale", self.address);
                 let lease = bucket.lock(LOCK, waits)?;
                 if !lease.is_exclusive() {
                     eprintln!(
-                        "{}: this store knows no conditional writes, so nothing keeps two backups apart: start one at a time",
+                        "{}: this store does not support conditional writes and cannot be locked: run one backup at a time",
                         self.address
                     );
                 }
@@ -173,7 +170,7 @@ mod tests {
     #[test]
     fn what_is_neither_a_directory_nor_a_bucket_is_refused_in_words() {
         let text = |address: &str| Store::make(address).map(|_| ()).unwrap_err().to_string();
-        assert!(text("gs://bucket/path").contains("gs:// is not known: give a directory or s3://BUCKET/PREFIX"));
+        assert!(text("gs://bucket/path").contains("unsupported store gs://: expected a directory or s3://BUCKET/PREFIX"));
         assert!(text("s3:///path").contains("s3://"));
         assert!(Store::open("/nonexistent/of/course").is_err());
     }

@@ -1,5 +1,4 @@
-//! One core's log of one generation, read from a directory's files: how much of each file means something, and where a point lies
-//! in it.
+//! Scans one shard's WAL to find the valid length of each segment and the position of a restore point.
 
 use super::restore_point::Point;
 use crate::tools::ToolError;
@@ -17,7 +16,7 @@ use std::path::{Path, PathBuf};
 /// Bytes read at once.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// The files of every stream in a directory, by number.
+/// The segment numbers of each WAL.
 pub(crate) type Streams = BTreeMap<StreamId, Vec<u64>>;
 
 /// Lists a directory's log.
@@ -47,7 +46,7 @@ pub(crate) fn names(folder: &Path) -> Result<Vec<String>, ToolError> {
     Ok(names)
 }
 
-/// What was asked about a stream.
+/// The parameters of a WAL scan.
 #[derive(Clone, Copy)]
 pub(crate) struct Question<'a> {
     /// The directory its files are in.
@@ -55,22 +54,22 @@ pub(crate) struct Question<'a> {
     pub(crate) node: NodeId,
     pub(crate) id: StreamId,
     pub(crate) segments: &'a [u64],
-    /// The first entry that has to be there; without one, the first that is.
+    /// The first required entry. Defaults to the first one present.
     pub(crate) from: Option<Lsn>,
-    /// Entries behind it do not count.
+    /// Entries after this point are excluded.
     pub(crate) point: Option<Point>,
-    /// What encrypted frames are opened with. Without, they stay closed, and nothing is known of their entries.
+    /// Decryption keys. Without them, encrypted entries are not decoded.
     pub(crate) keys: Option<&'a Keyring>,
 }
 
-/// What a stream is.
+/// The result of a WAL scan.
 #[derive(Debug)]
 pub(crate) struct Stream {
     pub(crate) id: StreamId,
-    /// Each file's number, and how much of it means something.
+    /// Each segment's number and valid length.
     pub(crate) segments: Vec<(u64, u64)>,
     pub(crate) tail: Tail,
-    /// The first entry behind the point, if there is one.
+    /// The first entry after the restore point.
     pub(crate) cut: Option<Lsn>,
     pub(crate) parts: Vec<FoundPart>,
     /// The latest clock before the point, and how many entries there are.
@@ -90,7 +89,7 @@ impl Stream {
     pub(crate) fn checked(self, log: &Path) -> Result<Stream, ToolError> {
         match self.tail {
             Tail::Damaged { end, segment, at, known } => Err(ToolError::new(format!(
-                "{} is damaged at byte {at}: entries {} to {} of {} were safe there and cannot be read; `corewheel check` tells more",
+                "{} is damaged at byte {at}: entries {} to {} of {} were durable but are unreadable; run `corewheel check` for details",
                 log.join(segment_name(self.id, segment)).display(),
                 end.0,
                 known.0,
@@ -164,10 +163,10 @@ impl Question<'_> {
         let count = read_full(&mut file, &mut block).map_err(ToolError::step(format!("cannot read {}", path.display())))?;
         let (header, seed) = SegmentHeader::read(&block[..count]).map_err(|error| ToolError::new(format!("{} {error}", path.display())))?;
         if header.node != self.node {
-            return Err(ToolError::new(format!("{} belongs to another directory", path.display())));
+            return Err(ToolError::new(format!("{} belongs to a different data directory", path.display())));
         }
         if (header.kind, header.stream, header.seq) != (SegmentKind::Log, self.id, seq) {
-            return Err(ToolError::new(format!("{} is another file under this name", path.display())));
+            return Err(ToolError::new(format!("{}: the header does not match the file name", path.display())));
         }
         Ok((file, header, seed))
     }
@@ -208,7 +207,7 @@ pub(crate) fn read_full(from: &mut impl Read, buffer: &mut [u8]) -> std::io::Res
     Ok(count)
 }
 
-/// What is gathered while a stream is read.
+/// The state of a scan in progress.
 struct Found {
     stream: StreamId,
     point: Option<Point>,
@@ -221,7 +220,7 @@ struct Found {
     last_clock_ms: Option<u64>,
     /// The entry before this one said that it belongs to the same group.
     in_group: bool,
-    /// Opens the frames of the file being read.
+    /// The decoder for the current segment.
     unseal: Option<Decoder>,
     error: Option<LogError>,
 }

@@ -1,4 +1,4 @@
-//! What a server would find in a directory, and what it would do.
+//! Reports the state of a data directory and whether a server can start on it.
 
 use super::IntegrityError;
 use super::inventory::{Fault, Inventory};
@@ -10,23 +10,23 @@ use shards::Db;
 use shards::wal::{Lsn, Manifest, Plan, StreamId};
 use std::fmt::Write;
 
-/// How a directory is, in one word.
+/// The overall result of a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Verdict {
-    /// Every byte that means something is as it was written.
+    /// No damage.
     Clean,
-    /// A crash left a write that nobody was promised; the next start leaves it out.
+    /// A crash left an incomplete write, which the next start discards.
     Torn,
-    /// Something that was safe cannot be read.
+    /// Durable data is unreadable or cannot be replayed exactly.
     Damaged,
 }
 
-/// A directory that was looked through.
+/// The findings for a data directory.
 pub(super) struct Examined<'a> {
     pub(super) home: &'a Inventory,
-    /// What a server would read.
+    /// The WALs that recovery would read.
     pub(super) view: View,
-    /// What only an older snapshot would need.
+    /// WALs needed only by older snapshots.
     older: Vec<LogScan>,
     older_faults: Vec<Fault>,
     /// The entries that replay differently than they ran.
@@ -37,10 +37,10 @@ pub(super) struct Examined<'a> {
     not_replayed: Option<String>,
 }
 
-/// What a server reads from one snapshot on, or from the beginning.
+/// The WALs that recovery reads after a given snapshot, or from the beginning.
 pub(super) struct View {
     pub(super) surveys: Vec<LogScan>,
-    /// What is wrong beside the streams themselves.
+    /// Errors outside the WAL contents, such as missing files.
     pub(super) faults: Vec<Fault>,
 }
 
@@ -131,10 +131,10 @@ impl Examined<'_> {
             let records: u64 = manifest.sections.iter().map(|section| section.count).sum();
             let bytes: u64 = manifest.files.iter().map(|(_, bytes)| bytes).sum();
             let path = self.home.directory.snapshot(manifest.id);
-            let _ = writeln!(out, "{}: {records} records, {}: whole", path.display(), human_bytes(bytes));
+            let _ = writeln!(out, "{}: {records} records, {}: ok", path.display(), human_bytes(bytes));
         }
         for generation in self.home.history.openings.keys() {
-            let _ = writeln!(out, "{}: whole", self.home.directory.opening(*generation).display());
+            let _ = writeln!(out, "{}: ok", self.home.directory.opening(*generation).display());
         }
         for survey in self.view.surveys.iter().chain(&self.older) {
             self.report_stream(survey, &mut out);
@@ -142,7 +142,7 @@ impl Examined<'_> {
         self.report_plan(&mut out);
         out.extend(self.replay.lines().chain(self.not_replayed.clone()).map(|line| line + "\n"));
         for fault in self.spares() {
-            let _ = writeln!(out, "{fault}\n  A server starts without it.");
+            let _ = writeln!(out, "{fault}\n  The server can start without it.");
         }
         let refusals = self.refusals();
         for fault in &refusals {
@@ -150,13 +150,13 @@ impl Examined<'_> {
         }
         let root = self.home.directory.root().display();
         let _ = match (self.verdict(), refusals.is_empty()) {
-            (Verdict::Clean, _) => writeln!(out, "clean: every byte that means something is as it was written"),
+            (Verdict::Clean, _) => writeln!(out, "clean: no damage found"),
             (Verdict::Torn, _) => {
-                writeln!(out, "torn: the next start leaves out what nobody was promised; the bytes may also be rot of the very last write")
+                writeln!(out, "torn: the next start will discard an incomplete last write; corruption of the last write looks the same")
             }
-            (Verdict::Damaged, true) => writeln!(out, "damaged: a server starts, but one more fault may be one too many; make a snapshot"),
+            (Verdict::Damaged, true) => writeln!(out, "damaged: the server can start; review the problems above, then take a snapshot"),
             (Verdict::Damaged, false) => {
-                writeln!(out, "damaged: a server does not start. Copy {root} first, then see `corewheel repair --help`")
+                writeln!(out, "damaged: the server cannot start. Copy {root} first, then see `corewheel repair --help`")
             }
         };
         out
@@ -167,12 +167,12 @@ impl Examined<'_> {
             let path = self.home.directory.segment(survey.id(), segment.seq);
             let _ = write!(out, "{}: ", path.display());
             let _ = match segment.first {
-                Some(first) => write!(out, "{} entries from {} on", segment.entries, first.0),
+                Some(first) => write!(out, "{} entries starting at {}", segment.entries, first.0),
                 None => write!(out, "no entries"),
             };
             let _ = match &survey.state {
                 State::Torn { segment: torn, at, bytes } if *torn == segment.seq => {
-                    writeln!(out, "; torn: {bytes} bytes from byte {at} on, behind entry {}, that nobody was promised", survey.end.0 - 1)
+                    writeln!(out, "; torn: {bytes} bytes at offset {at}, after entry {}", survey.end.0 - 1)
                 }
                 State::Lost { segment: lost, at, .. } if *lost == segment.seq => writeln!(out, "; damaged at byte {at}"),
                 _ => writeln!(out),
@@ -180,14 +180,10 @@ impl Examined<'_> {
         }
         if let Some((seq, number)) = survey.locked {
             let path = self.home.directory.segment(survey.id(), seq);
-            let _ = writeln!(
-                out,
-                "{}: encrypted with key {number}, which was not given: checksums were checked, and nothing more",
-                path.display()
-            );
+            let _ = writeln!(out, "{}: encrypted with key {number}, which was not given: only checksums were verified", path.display());
         }
         if survey.stray_bytes > 0 {
-            let _ = writeln!(out, "{}: {} bytes of rot where nothing is missing", survey.id(), survey.stray_bytes);
+            let _ = writeln!(out, "{}: {} corrupt bytes in unused space; no entries are missing", survey.id(), survey.stray_bytes);
         }
     }
 
@@ -197,19 +193,18 @@ impl Examined<'_> {
         for survey in &self.view.surveys {
             if let Some(end) = plan.end(survey.id()).filter(|end| *end < survey.end) {
                 let last = survey.end.0 - 1;
-                let _ = writeln!(out, "{}: entries {} to {last} follow a command that another core has lost", survey.id(), end.0);
+                let _ = writeln!(out, "{}: entries {} to {last} follow an incomplete cross-shard command", survey.id(), end.0);
             }
         }
         let known = |part: &&(StreamId, u16, u64)| self.home.history.openings.values().any(|opening| opening.plan.dropped.contains(part));
         let (gaps, parts): (Vec<_>, Vec<_>) =
             plan.dropped.iter().filter(|part| !known(part)).partition(|part| self.view.gap(part).is_some());
         if !parts.is_empty() {
-            let _ = writeln!(out, "{} shares of commands that not every core has; nobody was told of them", parts.len());
+            let _ = writeln!(out, "{} parts of incomplete cross-shard commands will be discarded; none was acknowledged", parts.len());
         }
         for part in gaps {
             let Some((db, from)) = self.view.gap(part) else { continue };
-            let _ =
-                writeln!(out, "{}: what namespace {} did from entry {} on goes on from a snapshot that is not there", part.0, db.0, from.0);
+            let _ = writeln!(out, "{}: writes to namespace {} from entry {} depend on a missing snapshot", part.0, db.0, from.0);
         }
     }
 }

@@ -1,5 +1,4 @@
-//! What is in the directory: whose it is, what earlier generations decided, which snapshots hold, which streams there are, and
-//! which of them a server would read.
+//! Lists and validates a data directory's node file, generation manifests and snapshots, and finds the WALs that recovery needs.
 
 use super::IntegrityError;
 use engine::persistence::data_dir::DataDir;
@@ -14,7 +13,7 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-/// A file that is not what it should be.
+/// A damaged or missing file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fault {
     pub(super) file: PathBuf,
@@ -34,19 +33,19 @@ impl fmt::Display for Fault {
     }
 }
 
-/// A directory, as its files are.
+/// The contents of a data directory.
 pub(super) struct Inventory {
     pub(super) directory: DataDir,
-    /// What encrypted files are opened with.
+    /// Decryption keys.
     pub(super) keys: Keyring,
     pub(super) node: Option<NodeId>,
-    /// What the names, and the openings that can be read, tell.
+    /// The segments and readable generation manifests.
     pub(super) history: History,
-    /// Snapshots that hold from the first byte to the last, newest first.
+    /// Valid snapshots, newest first.
     pub(super) snapshots: Vec<Manifest>,
-    /// Snapshots that do not.
+    /// Errors in the other snapshots.
     pub(super) snapshot_faults: Vec<Fault>,
-    /// What keeps a server from starting, whatever the streams are.
+    /// Errors that prevent a start regardless of the WAL.
     pub(super) faults: Vec<Fault>,
     /// Held, so that no server starts meanwhile.
     _lock: Option<File>,
@@ -73,7 +72,7 @@ impl Inventory {
             _lock: lock,
         };
         if log.is_empty() && snapshots.is_empty() && !home.directory.node().exists() {
-            return Err(IntegrityError(format!("{} holds nothing of a server: no node, no log, no snapshot", root.display())));
+            return Err(IntegrityError(format!("{} is not a data directory: it has no node file, WAL or snapshot", root.display())));
         }
         match home.read_node() {
             Ok(node) => home.node = Some(node),
@@ -109,7 +108,7 @@ impl Inventory {
         let bytes = read_front(&path).map_err(|error| Fault::new(path.clone(), 0, error.to_string()))?;
         match SegmentHeader::read(&bytes) {
             Ok((header, _)) if header.kind == SegmentKind::Node => Ok(header.node),
-            Ok(_) => Err(Fault::new(path, 10, "it is another kind of file")),
+            Ok(_) => Err(Fault::new(path, 10, "wrong file type")),
             Err(error) => Err(Fault::new(path, error.place, error.why)),
         }
     }
@@ -118,8 +117,8 @@ impl Inventory {
         let path = self.directory.opening(generation);
         let bytes = fs::read(&path).map_err(|error| Fault::new(path.clone(), 0, error.to_string()))?;
         match GenerationManifest::read(&bytes) {
-            Ok(opening) if self.is_foreign(opening.node) => Err(Fault::new(path, 24, "it belongs to another directory")),
-            Ok(opening) if opening.generation != generation => Err(Fault::new(path, 56, "it is that of another generation")),
+            Ok(opening) if self.is_foreign(opening.node) => Err(Fault::new(path, 24, "it belongs to a different data directory")),
+            Ok(opening) if opening.generation != generation => Err(Fault::new(path, 56, "it belongs to a different generation")),
             Ok(opening) => Ok(opening),
             Err(error) => Err(Fault::new(path, error.place, error.why)),
         }
@@ -151,14 +150,14 @@ impl Inventory {
     pub(super) fn fault_of(&self, missing: Missing) -> Fault {
         match missing {
             Missing::Opening(generation) => {
-                let why = format!("the file is missing, and generation {} cannot be understood without it", generation.0);
+                let why = format!("the file is missing, and generation {} cannot be recovered without it", generation.0);
                 Fault::new(self.directory.opening(generation), 0, why)
             }
             Missing::Segment { id, seq, all: true, .. } => {
-                Fault::new(self.directory.segment(id, seq), 0, "every file of this stream is missing")
+                Fault::new(self.directory.segment(id, seq), 0, "every segment of this WAL is missing")
             }
             Missing::Segment { id, seq, .. } => {
-                Fault::new(self.directory.segment(id, seq), 0, "the file is missing, and no snapshot holds what it held")
+                Fault::new(self.directory.segment(id, seq), 0, "the file is missing, and no snapshot covers it")
             }
         }
     }
@@ -178,7 +177,7 @@ fn lock(directory: &DataDir) -> Result<Option<File>, IntegrityError> {
     };
     match file.try_lock() {
         Ok(()) => Ok(Some(file)),
-        Err(TryLockError::WouldBlock) => Err(IntegrityError(format!("a server uses {}; stop it first", directory.root().display()))),
+        Err(TryLockError::WouldBlock) => Err(IntegrityError(format!("a server is using {}; stop it first", directory.root().display()))),
         Err(TryLockError::Error(error)) => Err(IntegrityError(format!("cannot lock {}: {error}", directory.lock().display()))),
     }
 }

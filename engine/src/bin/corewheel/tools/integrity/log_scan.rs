@@ -1,4 +1,4 @@
-//! One stream, or one snapshot, read from the front to its end.
+//! Sequential verification of one WAL or one snapshot.
 
 use engine::persistence::codec::{DecodeError, Decoder};
 use engine::persistence::recovery::{RequiredStream, cut_text};
@@ -18,7 +18,7 @@ use std::path::Path;
 /// Bytes read at once.
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// What is in one segment.
+/// A summary of one segment.
 #[derive(Clone, Debug)]
 pub(super) struct Segment {
     pub(super) seq: u64,
@@ -26,26 +26,26 @@ pub(super) struct Segment {
     pub(super) first: Option<Lsn>,
 }
 
-/// How a stream ends.
+/// How a WAL ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum State {
-    /// As it should.
+    /// Cleanly.
     Whole,
-    /// With a write that nobody was promised.
+    /// With an incomplete write that was never reported durable.
     Torn { segment: u64, at: u64, bytes: u64 },
-    /// Before entries that were safe: up to `known` at the least.
+    /// At unreadable entries that were durable, at least up to `known`.
     Lost { segment: u64, at: u64, known: Lsn },
-    /// Because a file is shorter than it was made, and nothing behind it tells that it may be.
+    /// At a last segment that is shorter than its preallocated size.
     Cut { segment: u64, at: u64, room_bytes: u64 },
     /// Before a segment that is missing, or whose header cannot be read.
     Headless { segment: u64, at: u64, why: String },
-    /// Before entries that go on from a snapshot which is not there: of one namespace, or of all.
+    /// At entries whose base snapshot is missing, for one namespace or for all.
     Baseless { segment: u64, from: Lsn, db: Option<Db> },
-    /// Before something that is not damaged, but not understood either; or that the machine does not give.
+    /// At data in an unknown format, or at an I/O error.
     Foreign { segment: u64, at: u64, why: String },
 }
 
-/// What a stream is.
+/// The result of scanning one WAL.
 #[derive(Clone, Debug)]
 pub(super) struct LogScan {
     pub(super) needed: RequiredStream,
@@ -57,9 +57,9 @@ pub(super) struct LogScan {
     pub(super) parts: Vec<FoundPart>,
     /// The latest clock of its frames and entries.
     pub(super) clock_ms: u64,
-    /// Bytes that are no frames, where nothing is missing.
+    /// Corrupt bytes in unused space.
     pub(super) stray_bytes: u64,
-    /// A segment whose key was not given: its checksums were checked, and nothing more.
+    /// The first segment whose key is missing, and the key's number. Only its checksums were verified.
     pub(super) locked: Option<(u64, u32)>,
 }
 
@@ -88,12 +88,13 @@ impl LogScan {
             State::Whole | State::Torn { .. } => None,
             State::Lost { segment, at, known } => {
                 let count = (known.0 + 1).saturating_sub(self.end.0);
-                let why = format!("entries {} to {} of {} were safe and cannot be read: at least {count}", self.end.0, known.0, self.id());
+                let why =
+                    format!("entries {} to {} of {} were durable but are unreadable: at least {count}", self.end.0, known.0, self.id());
                 Some(Fault::new(file(*segment), *at, why))
             }
             State::Baseless { segment, from, db } => {
                 let whose = db.map_or(String::new(), |db| format!(" of namespace {}", db.0));
-                let why = format!("entries{whose} from {} on go on from a snapshot that is not there any more, or cannot be read", from.0);
+                let why = format!("entries{whose} from {} onwards depend on a snapshot that is missing or unreadable", from.0);
                 Some(Fault::new(file(*segment), 0, why))
             }
             State::Cut { segment, at, room_bytes } => Some(Fault::new(file(*segment), *at, cut_text(*room_bytes))),
@@ -177,9 +178,9 @@ pub(super) fn read_header(home: &Inventory, path: &Path, id: StreamId, seq: u64)
     let headless = |at, why: &str| State::Headless { segment: seq, at, why: why.to_string() };
     let front = read_front(path).map_err(|error| State::Foreign { segment: seq, at: 0, why: error.to_string() })?;
     match SegmentHeader::read(&front) {
-        Ok((header, _)) if home.is_foreign(header.node) => Err(headless(24, "it belongs to another directory")),
+        Ok((header, _)) if home.is_foreign(header.node) => Err(headless(24, "it belongs to a different data directory")),
         Ok((header, _)) if (header.kind, header.stream, header.seq) != (SegmentKind::Log, id, seq) => {
-            Err(headless(10, "it is another file under this name"))
+            Err(headless(10, "the header does not match the file name"))
         }
         Ok(read) => Ok(read),
         Err(error) => Err(headless(error.place, &error.why)),
@@ -226,13 +227,13 @@ fn segments_from(home: &Inventory, needed: &RequiredStream) -> Vec<u64> {
     needed.segments[from..].to_vec()
 }
 
-/// What is gathered while a stream is read.
+/// The state of a scan in progress.
 struct Found {
     id: StreamId,
     segments: Vec<Segment>,
     parts: Vec<FoundPart>,
     clock_ms: u64,
-    /// Opens the frames of the segment being read, if its key was given.
+    /// The decoder for the current segment, if its key is available.
     unseal: Option<Decoder>,
     locked: Option<(u64, u32)>,
     error: Option<(u64, LogError)>,
@@ -289,15 +290,15 @@ pub(super) fn read_snapshot(home: &Inventory, id: u64) -> Result<Manifest, Fault
     let path = home.directory.manifest(id);
     let bytes = fs::read(&path).map_err(|error| Fault::new(path.clone(), 0, error.to_string()))?;
     let manifest = match Manifest::read(&bytes) {
-        Ok(manifest) if home.is_foreign(manifest.node) => return Err(Fault::new(path, 24, "it belongs to another directory")),
-        Ok(manifest) if manifest.id != id => return Err(Fault::new(path, 40, "it is that of another snapshot")),
+        Ok(manifest) if home.is_foreign(manifest.node) => return Err(Fault::new(path, 24, "it belongs to a different data directory")),
+        Ok(manifest) if manifest.id != id => return Err(Fault::new(path, 40, "it belongs to a different snapshot")),
         Ok(manifest) => manifest,
         Err(error) => return Err(Fault::new(path, error.place, error.why)),
     };
     let mut partitions: Vec<u16> = manifest.sections.iter().map(|section| section.partition).collect();
     partitions.sort_unstable();
     if !partitions.into_iter().eq(0..PARTITION_COUNT) {
-        return Err(Fault::new(path, 0, "it does not name every partition once"));
+        return Err(Fault::new(path, 0, "it does not list every partition exactly once"));
     }
     for (core, bytes) in &manifest.files {
         read_snapshot_file(home, &manifest, *core, *bytes)?;
@@ -315,7 +316,7 @@ fn read_snapshot_file(home: &Inventory, manifest: &Manifest, core: u16, bytes: u
     }
     let (header, seed) = SegmentHeader::read(&read_front(&path).map_err(machine)?).map_err(|error| fault(error.place, error.why.into()))?;
     if (header.kind, header.seq, header.stream.core) != (SegmentKind::Snapshot, manifest.id, core) || home.is_foreign(header.node) {
-        return Err(fault(10, "it is another file under this name".into()));
+        return Err(fault(10, "the header does not match the file name".into()));
     }
     let mut blocks = Blocks::begin(&header, seed);
     let mut sections =
@@ -333,7 +334,7 @@ fn read_snapshot_file(home: &Inventory, manifest: &Manifest, core: u16, bytes: u
     if sections.left.is_empty() || unseal.is_none() { Ok(()) } else { Err(fault(bytes, "it ends before its last section".into())) }
 }
 
-/// What a manifest says of a file, compared with what is in it.
+/// Compares a snapshot file's sections with the manifest.
 struct Sections<'a> {
     left: Vec<&'a Section>,
     active: Option<&'a Section>,
@@ -356,14 +357,16 @@ impl Sections<'_> {
             SnapshotItem::SectionStart { partition, as_of, clock_ms } => {
                 self.active = self.left.iter().find(|section| section.partition == partition && section.at == at).copied();
                 match self.active {
-                    Some(section) if (section.as_of, section.clock_ms) != (as_of, clock_ms) => wrong("a section of another moment"),
+                    Some(section) if (section.as_of, section.clock_ms) != (as_of, clock_ms) => {
+                        wrong("a section's LSN or timestamp does not match the manifest")
+                    }
                     _ => Ok(()),
                 }
             }
             SnapshotItem::SectionEnd { partition, count, digest } => {
                 let Some(section) = self.active.take() else { return Ok(()) };
                 if (partition, count, digest) != (section.partition, section.count, section.digest) {
-                    return wrong("a section that is not what the manifest says");
+                    return wrong("a section does not match the manifest");
                 }
                 self.left.retain(|other| !std::ptr::eq(*other, section));
                 Ok(())

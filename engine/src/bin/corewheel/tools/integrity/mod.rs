@@ -1,8 +1,7 @@
-//! What the program does with a directory that no server uses: `corewheel check` and `corewheel repair`.
+//! `corewheel check` and `corewheel repair`, which work on a data directory that no server is using.
 //!
-//! Both read files by the rules of recovery, those of `shards::wal`, and show what it would find. Checking changes nothing.
-//! Repairing decides what recovery refuses to decide, writes the decision down as the opening of a generation, and keeps
-//! every file it replaces.
+//! Both scan every file and then run the server's recovery read-only. `check` changes nothing. `repair` discards damaged entries, which
+//! recovery never does on its own, and keeps every file that it replaces.
 
 mod check;
 mod inventory;
@@ -25,10 +24,10 @@ use std::process::ExitCode;
 /// Flags of `corewheel check`.
 #[derive(Args)]
 pub(crate) struct CheckOptions {
-    /// The directory given to a server with --dir.
+    /// Data directory (the server's --dir).
     directory: PathBuf,
 
-    /// File of keys, if the files are encrypted; as for the server. Without them, checksums are checked and nothing more.
+    /// Key file for an encrypted directory. Without it, only checksums are verified.
     #[arg(long, value_name = "FILE")]
     encryption_key_file: Option<PathBuf>,
 }
@@ -37,23 +36,23 @@ pub(crate) struct CheckOptions {
 #[derive(Args)]
 #[command(group = clap::ArgGroup::new("way").required(true))]
 pub(crate) struct RepairOptions {
-    /// The directory given to a server with --dir.
+    /// Data directory (the server's --dir).
     directory: PathBuf,
 
-    /// End each damaged core's log before the damage. What other cores did with commands that are lost by this goes too.
+    /// Truncate each damaged WAL at the damage. Cross-shard commands that this cuts are discarded on all shards.
     #[arg(long, group = "way")]
     truncate: bool,
 
-    /// Leave out only what cannot be read, and go on behind it.
+    /// Skip only the unreadable entries and keep those after them.
     #[arg(long, group = "way")]
     skip: bool,
 
-    /// File of keys, if the files are encrypted; as for the server.
+    /// Key file for an encrypted directory.
     #[arg(long, value_name = "FILE")]
     encryption_key_file: Option<PathBuf>,
 }
 
-/// A directory about which nothing can be said, or done; and why.
+/// Why a directory could not be checked or repaired.
 #[derive(Debug)]
 pub(crate) struct IntegrityError(String);
 

@@ -1,7 +1,6 @@
-//! Decides what recovery refuses to decide: where damaged streams end, or what of them is left out.
+//! Truncates damaged WALs or skips their unreadable entries.
 //!
-//! The decision is written as the opening of a generation, so that every later start reads it and none decides anew. Files
-//! that have to be replaced are kept under their name with `.damaged` behind it.
+//! The result is recorded in a new generation manifest, which every later start follows. Replaced files are kept with the suffix `.damaged`.
 
 use super::IntegrityError;
 use super::check::{View, examine};
@@ -22,12 +21,12 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// What is done about damage.
+/// The repair strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Way {
-    /// The stream ends before it.
+    /// End the WAL before the damage.
     Truncate,
-    /// What cannot be read is left out.
+    /// Omit only the unreadable entries.
     Skip,
 }
 
@@ -45,10 +44,10 @@ const ALIGN_BYTES: u32 = 4096;
 pub(super) fn repair(home: Inventory, way: Way) -> Result<String, IntegrityError> {
     let examined = examine(&home).replayed()?;
     if let Some(fault) = &examined.replay_fault {
-        return Err(IntegrityError(format!("{fault}\nThis is not for repair to decide")));
+        return Err(IntegrityError(format!("{fault}\nThis error cannot be repaired automatically")));
     }
     if examined.refusals().is_empty() {
-        let verdict = "there is nothing to repair: a server starts on this directory".to_owned();
+        let verdict = "nothing to repair: the server can start on this directory".to_owned();
         return Err(IntegrityError(examined.replay.lines().fold(verdict, |text, line| text + "\n" + &line)));
     }
     let mut view = examined.view;
@@ -66,7 +65,7 @@ pub(super) fn repair(home: Inventory, way: Way) -> Result<String, IntegrityError
         }
         write_opening(&home, node, &view, plan, &mut report)
     })();
-    let stopped = |why: String| IntegrityError(if report.is_empty() { why } else { format!("{why}; done before:\n{report}") });
+    let stopped = |why: String| IntegrityError(if report.is_empty() { why } else { format!("{why}; completed so far:\n{report}") });
     done.map_err(|error: Fault| stopped(error.to_string()))?;
     let (root, keys) = (home.directory.root().to_owned(), home.keys.clone());
     // The lock goes with it, and is taken again: a server that starts between finds everything done.
@@ -74,18 +73,18 @@ pub(super) fn repair(home: Inventory, way: Way) -> Result<String, IntegrityError
     let again = Inventory::read(&root, keys)?;
     let examined = examine(&again).replayed().map_err(|error| stopped(error.0))?;
     if let Some(fault) = examined.refusals().first() {
-        return Err(stopped(format!("and still a server would not start: {fault}")));
+        return Err(stopped(format!("the server still cannot start: {fault}")));
     }
     report.extend(examined.replay.lines().map(|line| line + "\n"));
-    report.push_str("A server starts now. Make a snapshot then, and keep your copy until you have looked.\n");
+    report.push_str("The server can now start. Take a snapshot afterwards, and keep your copy until you have checked the data.\n");
     Ok(report)
 }
 
 /// Refuses what no decision about a stream's end can mend. Whose directory it is.
 fn refuse_hopeless(home: &Inventory, view: &View, way: Way) -> Result<NodeId, IntegrityError> {
     if let Some(fault) = home.faults.iter().chain(&view.faults).next() {
-        let snapshot = home.snapshot_faults.first().map(|fault| format!("\nAnd {fault}")).unwrap_or_default();
-        return Err(IntegrityError(format!("{fault}\nNothing else holds what it held: put a copy of it back{snapshot}")));
+        let snapshot = home.snapshot_faults.first().map(|fault| format!("\nAlso: {fault}")).unwrap_or_default();
+        return Err(IntegrityError(format!("{fault}\nThis file cannot be rebuilt: restore it from a copy{snapshot}")));
     }
     if let Some((survey, (seq, number))) = view.surveys.iter().find_map(|survey| Some((survey, survey.locked?))) {
         let path = home.directory.segment(survey.id(), seq);
@@ -97,19 +96,19 @@ fn refuse_hopeless(home: &Inventory, view: &View, way: Way) -> Result<NodeId, In
     for survey in view.surveys.iter().filter(|survey| survey.is_damaged()) {
         let Some(fault) = survey.fault(home) else { continue };
         match survey.state {
-            State::Foreign { .. } => return Err(IntegrityError(format!("{fault}\nThis is not for repair to decide"))),
+            State::Foreign { .. } => return Err(IntegrityError(format!("{fault}\nThis error cannot be repaired automatically"))),
             State::Headless { .. } if way == Way::Skip => {
                 return Err(IntegrityError(format!(
-                    "{fault}\nNothing of it can be read, so there is no entry to go on from: see --truncate"
+                    "{fault}\nThe entire segment is unreadable, so --skip cannot resume after it: see --truncate"
                 )));
             }
             _ => {}
         }
     }
-    home.node.ok_or_else(|| IntegrityError("the directory has no name".into()))
+    home.node.ok_or_else(|| IntegrityError("the directory has no node ID".into()))
 }
 
-/// A file read whole, with what its header says of its frames.
+/// A segment loaded into memory.
 struct Whole {
     path: PathBuf,
     bytes: Vec<u8>,
@@ -181,7 +180,7 @@ fn skip_damage(home: &Inventory, survey: &LogScan, report: &mut String) -> Resul
         write_file(&whole.path, &whole.bytes)?;
         let _ = writeln!(
             report,
-            "{}: entries {} to {} cannot be read and are left out; as it was, it is {}",
+            "{}: skipped unreadable entries {} to {}; the original is saved as {}",
             whole.path.display(),
             survey.end.0,
             next.first_lsn.0 - 1,
@@ -208,8 +207,10 @@ fn tell_losses(home: &Inventory, view: &View, plan: &Plan, report: &mut String) 
     for part in plan.dropped.iter().filter(|part| !known(part)) {
         let (stream, origin, number) = part;
         let _ = match view.gap(part) {
-            Some((db, from)) => writeln!(report, "{stream}: what namespace {} did from entry {} on is left out", db.0, from.0),
-            None => writeln!(report, "{stream}: its share of command {number} of core {origin} is left out, because another core's is"),
+            Some((db, from)) => writeln!(report, "{stream}: discarded writes to namespace {} from entry {}", db.0, from.0),
+            None => {
+                writeln!(report, "{stream}: discarded its part of command {number} of core {origin}, which is incomplete on another shard")
+            }
         };
     }
 }
@@ -238,7 +239,7 @@ fn tell_left_out(home: &Inventory, survey: &LogScan, end: Lsn, report: &mut Stri
     if count > 0 {
         let more = if keys.len() > KEYS_TOLD { " and others" } else { "" };
         let keys: Vec<&str> = keys.iter().take(KEYS_TOLD).map(String::as_str).collect();
-        let _ = writeln!(report, "  left out behind it: {count} entries up to {}, of {}{more}", last.0, keys.join(" "));
+        let _ = writeln!(report, "  discarded after it: {count} entries up to {}, affecting keys {}{more}", last.0, keys.join(" "));
     }
 }
 
@@ -264,7 +265,7 @@ fn clear_behind(home: &Inventory, node: NodeId, survey: &LogScan, report: &mut S
     for seq in all.iter().filter(|seq| **seq >= segment) {
         let path = home.directory.segment(id, *seq);
         let kept = set_aside(&path, true)?;
-        let _ = writeln!(report, "{} is now {}", path.display(), kept.display());
+        let _ = writeln!(report, "renamed {} to {}", path.display(), kept.display());
     }
     if all.first().is_none_or(|first| *first >= segment) {
         // Something must be there, or it would seem that files were lost.
@@ -296,7 +297,7 @@ fn write_opening(home: &Inventory, node: NodeId, view: &View, plan: Plan, report
     let opening = GenerationManifest { node, generation, core_count, plan, clock_ms, created_ms: now_ms() };
     let path = home.directory.opening(generation);
     write_file(&path, &opening.to_bytes())?;
-    let _ = writeln!(report, "{}: what was decided here; whoever starts reads it", path.display());
+    let _ = writeln!(report, "{}: recorded the repair for the next start", path.display());
     Ok(())
 }
 
@@ -333,5 +334,5 @@ fn sync_folder(path: &Path) -> Result<(), Fault> {
 }
 
 fn machine(path: &Path, error: &io::Error) -> Fault {
-    Fault::new(path.to_owned(), 0, format!("it cannot be written: {error}"))
+    Fault::new(path.to_owned(), 0, format!("write failed: {error}"))
 }

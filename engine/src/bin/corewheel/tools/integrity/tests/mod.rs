@@ -177,13 +177,13 @@ fn a_whole_directory_is_clean() {
     assert_eq!(look(scratch.path()), (Verdict::Clean, vec![7, 4]));
     let home = read(scratch.path()).unwrap();
     let refused = repair(home, Way::Truncate).unwrap_err();
-    assert_eq!(refused.0, "there is nothing to repair: a server starts on this directory");
+    assert_eq!(refused.0, "nothing to repair: the server can start on this directory");
 }
 
 #[test]
 fn a_folder_without_a_server_is_not_looked_through() {
     let scratch = Scratch::new();
-    assert!(read(scratch.path()).is_err_and(|why| why.0.contains("holds nothing of a server")));
+    assert!(read(scratch.path()).is_err_and(|why| why.0.contains("is not a data directory")));
     assert!(read(&scratch.path().join("missing")).is_err());
 }
 
@@ -193,7 +193,7 @@ fn a_server_that_runs_is_left_alone() {
     write_directory(scratch.path());
     let lock = fs::File::create(scratch.path().join("lock")).unwrap();
     lock.lock().unwrap();
-    assert!(read(scratch.path()).is_err_and(|why| why.0.contains("a server uses")));
+    assert!(read(scratch.path()).is_err_and(|why| why.0.contains("a server is using")));
     drop(lock);
     assert!(read(scratch.path()).is_ok());
 }
@@ -213,7 +213,7 @@ fn what_a_crash_tore_is_no_damage() {
     assert_eq!(look(scratch.path()), (Verdict::Torn, vec![7, 2]));
     let home = read(scratch.path()).unwrap();
     let examined = examine(&home);
-    assert!(examined.report().contains("1 shares of commands that not every core has"));
+    assert!(examined.report().contains("1 parts of incomplete cross-shard commands"));
     assert!(matches!(examined.view.surveys[1].state, State::Torn { segment: 0, bytes: 512, .. }));
 }
 
@@ -262,12 +262,12 @@ fn check_repaired(root: &Path, home: Inventory, what: &str) {
     let hopeless = !home.faults.is_empty() || !examine(&home).view.faults.is_empty();
     let repaired = repair(home, Way::Truncate);
     if hopeless {
-        assert!(repaired.is_err_and(|why| why.0.contains("put a copy of it back")), "{what}");
+        assert!(repaired.is_err_and(|why| why.0.contains("restore it from a copy")), "{what}");
         assert!(before.iter().all(|(path, bytes)| fs::read(path).unwrap() == *bytes), "{what}: changed");
         return;
     }
     let report = repaired.unwrap_or_else(|why| panic!("{what}: {}", why.0));
-    assert!(report.contains("A server starts now"), "{what}: {report}");
+    assert!(report.contains("The server can now start"), "{what}: {report}");
     let (verdict, truncated) = look(root);
     assert!(verdict < Verdict::Damaged, "{what}");
     assert!(truncated.iter().zip([7, 4]).all(|(end, all)| *end <= all) && truncated != [7, 4], "{what}: {truncated:?}");
@@ -302,10 +302,10 @@ fn truncating_ends_a_stream_and_tells_what_goes() {
     flip(&log(scratch.path(), 0, 0), SEGMENT_HEADER_BYTES + ALIGN_BYTES + 100);
     let report = repair(read(scratch.path()).unwrap(), Way::Truncate).unwrap();
     for words in [
-        "entries 3 to 6 of generation 1 core 0 were safe and cannot be read: at least 4",
+        "entries 3 to 6 of generation 1 core 0 were durable but are unreadable: at least 4",
         "generation 1 core 0 ends with entry 2",
-        "left out behind it: 3 entries up to 6, of d e f",
-        "generation 1 core 1: its share of command 7 of core 0 is left out",
+        "discarded after it: 3 entries up to 6, affecting keys d e f",
+        "generation 1 core 1: discarded its part of command 7 of core 0",
         "g00000002.open",
     ] {
         assert!(report.contains(words), "{words}\n{report}");
@@ -322,7 +322,7 @@ fn skipping_leaves_out_one_frame_and_goes_on() {
     // The second segment's first frame: core 0's share of the command of both.
     flip(&log(scratch.path(), 0, 1), SEGMENT_HEADER_BYTES + 100);
     let report = repair(read(scratch.path()).unwrap(), Way::Skip).unwrap();
-    for words in ["entries 4 to 4 cannot be read and are left out", ".log.damaged", "its share of command 7 of core 0 is left out"] {
+    for words in ["skipped unreadable entries 4 to 4", ".log.damaged", "discarded its part of command 7 of core 0"] {
         assert!(report.contains(words), "{words}\n{report}");
     }
     assert_eq!(look(scratch.path()), (Verdict::Clean, vec![7, 4]));
@@ -345,7 +345,7 @@ fn a_stream_that_was_cut_is_damaged_until_somebody_decides() {
     fs::write(&path, &fresh[..60 * 1024]).unwrap();
     assert_eq!(look(scratch.path()), (Verdict::Damaged, vec![4, 4]));
     let report = repair(read(scratch.path()).unwrap(), Way::Truncate).unwrap();
-    assert!(report.contains("it ends there, though it was made with 65536 bytes"), "{report}");
+    assert!(report.contains("shorter than its preallocated 65536 bytes"), "{report}");
     assert_eq!(look(scratch.path()), (Verdict::Clean, vec![4, 4]));
 }
 
@@ -357,7 +357,7 @@ fn a_core_whose_files_are_all_gone_is_missed() {
     fs::remove_file(log(scratch.path(), 1, 0)).unwrap();
     let home = read(scratch.path()).unwrap();
     let faults = super::check::examine(&home).refusals();
-    assert!(faults[0].to_string().contains("every file of this stream is missing"), "{faults:?}");
+    assert!(faults[0].to_string().contains("every segment of this WAL is missing"), "{faults:?}");
 }
 
 /// An end that an earlier generation decided is moved to before the damage, by the generation that repair begins.

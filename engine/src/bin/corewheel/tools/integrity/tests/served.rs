@@ -249,11 +249,11 @@ fn a_namespace_that_goes_on_from_a_lost_snapshot_is_for_repair_to_decide() {
     fs::remove_dir_all(scratch.path().join("snap")).unwrap();
     fs::create_dir(scratch.path().join("snap")).unwrap();
     let refusal = served(scratch.path()).unwrap_err();
-    assert!(refusal.contains("goes on from a snapshot"), "{refusal}");
+    assert!(refusal.contains("depends on a snapshot"), "{refusal}");
     let report = examine(&read(scratch.path()).unwrap()).report();
-    assert!(report.contains("of namespace 1 from") && report.contains("a server does not start"), "{report}");
+    assert!(report.contains("of namespace 1 from") && report.contains("the server cannot start"), "{report}");
     let report = repair(read(scratch.path()).unwrap(), Way::Truncate).unwrap_or_else(|why| panic!("{}", why.0));
-    assert!(report.contains("what namespace 1 did from entry"), "{report}");
+    assert!(report.contains("writes to namespace 1 from entry"), "{report}");
     assert_eq!(served(scratch.path()), Ok(2), "the other namespace has all it had");
 }
 
