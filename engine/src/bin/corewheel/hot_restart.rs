@@ -14,6 +14,7 @@ use engine::config::args::ServerConfig;
 use engine::config::settings::{Origin, Settings};
 use engine::memory;
 use engine::net::hot_restart::{RestartMessage, TransferredClient};
+use engine::persistence::snapshot::AfterSave;
 use engine::runtime::server::Server;
 use engine::shared_state::SharedState;
 use netio::{FdChannel, Listen, Process, inherited_listeners};
@@ -54,7 +55,7 @@ fn try_hand_over(shared: &Arc<SharedState>, settings: &Settings) -> Result<(), S
     let program = installed_program().map_err(|error| format!("cannot locate the executable: {error}"))?;
     let (pid, heir) = start_apart(&program, &channel, theirs).map_err(|why| format!("cannot start {}: {why}", program.display()))?;
     tracing::info!("hot restart: started process {pid} from {}", program.display());
-    if let Err(why) = prepare(shared, settings, &channel) {
+    if let Err(why) = prepare(shared, settings, &channel).and_then(|()| save(shared, settings)) {
         if let Some(heir) = heir {
             heir.kill();
         }
@@ -281,4 +282,10 @@ impl Handover {
         let waiter = thread::Builder::new().name("succession".to_owned()).spawn(wait);
         waiter.map(drop).map_err(|error| format!("cannot start a thread: {error}"))
     }
+}
+
+/// Saves what is not in the WAL, because the new process loads its data from the directory.
+fn save(shared: &SharedState, settings: &Settings) -> Result<(), String> {
+    let Some(outcome) = shared.save_if_needed(settings, AfterSave::StayPaused) else { return Ok(()) };
+    outcome.wait().clone().map_err(|why| format!("the final snapshot failed: {why}"))
 }
