@@ -77,7 +77,8 @@ fn send(client: &mut Client, rng: &mut Rng, key_set: u64) -> usize {
     for name in ["$a", "$b"] {
         line = line.replace(name, &format!("k{key_set}:{}", rng.below(3)));
     }
-    line.split(';').inspect(|command| client.send(command)).count()
+    line.split(';').for_each(|command| client.send(command));
+    line.split(';').count()
 }
 
 fn digest(world: &mut World) -> String {

@@ -4,7 +4,7 @@ use shards::replay::{Resolution, StreamReplay};
 use shards::wal::{Body, Cores, Entry, Part, PartMode, Words};
 use shards::wire::{Args, Span};
 use shards::{Db, KeySeed, Shard, ShardConfig};
-use simulation::{Recipe, World, drift};
+use simulation::{Recipe, World, drift, play};
 use std::time::Duration;
 
 #[test]
@@ -37,6 +37,14 @@ fn observed_expiry_survives_a_restart_with_an_earlier_clock() {
             assert_eq!(after, before, "{read} on {cores} cores, active expiry {active_expiry}");
         }
     }
+}
+
+#[test]
+fn rotating_a_list_of_one_element_keeps_its_ttl_on_replay() {
+    let mut world = World::new(Recipe::new(1, 2).with_directory("/data"));
+    play(&mut world, "a> RPUSH l x\n= :1\na> EXPIRE l 100\n= :1\na> RPOPLPUSH l l\n= \"x\"");
+    world.power_cycle(2);
+    play(&mut world, "a> LLEN l\n= :1\na> PERSIST l\n= :1");
 }
 
 /// Replays `setup` at time 1000, a cross-shard part at 1020 and then `last`. Returns the resolution, and whether `k` is left for good.

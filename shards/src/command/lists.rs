@@ -453,7 +453,9 @@ fn move_element(shard: &mut Shard, call: &mut Call<'_, '_>, from: End, to: End) 
     // To whoever asks how much was changed, a move is one change.
     shard.changes = changes_before + 1;
     // The two keys are mostly in different partitions, and a log has a stream for each of those.
-    shard.retell(&[&[from.pop_name(), source.bytes], &[to.push_name(), target.bytes, &moved]]);
+    let (pop, push) = (&[from.pop_name(), source.bytes][..], &[to.push_name(), target.bytes, &moved][..]);
+    // A rotation pushes first: popping the only element would delete the key and its TTL.
+    shard.retell(&if source.bytes == target.bytes { [push, pop] } else { [pop, push] });
     call.reply.bulk(&moved);
 }
 
