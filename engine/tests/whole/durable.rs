@@ -353,7 +353,7 @@ fn a_full_disk_refuses_writes_and_recovers() {
             written += 1;
             assert!(written < 2000, "never full");
         };
-        assert!(refused.starts_with("-MISCONF the log's disk is full"), "{refused}");
+        assert!(refused.starts_with("-MISCONF the WAL disk is full"), "{refused}");
         assert_eq!(world.ask(&mut client, "STRLEN k:0").integer(), 2000, "reads go on");
         assert_eq!(world.ask(&mut client, "GET none").to_string(), "nil");
         let info = world.ask(&mut client, "INFO persistence").to_string();
@@ -568,7 +568,7 @@ fn one_namespace_alone_can_be_logged_from_the_middle_on() {
         assert!(base_is_pending(&mut world, &mut client));
         assert!(world.ask(&mut client, "WAITAOF 1 0 0").to_string().starts_with("-ERR the log has just begun"));
         assert_eq!(world.ask(&mut logged, "WAITAOF 1 0 0").to_string(), "[:1 :0]", "the others have all they had");
-        assert!(world.ask(&mut logged, "SWAPDB 0 3").to_string().contains("a log has just begun"));
+        assert!(world.ask(&mut logged, "SWAPDB 0 3").to_string().contains("a base snapshot is pending"));
         disk(&world).set_options(DISK);
         lose_power(&mut world, 1 + cores % 3);
         let (mut logged, mut client) = (world.client(), world.client());
