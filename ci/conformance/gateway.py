@@ -552,7 +552,7 @@ def case_logging(place):
 
         def told():
             with open(at.server.log_path, encoding="utf-8") as file:
-                return [line for line in file if "the gateway logs from here on" in line]
+                return [line for line in file if "gateway log settings updated" in line]
 
         assert client.call("CONFIG", "SET", "log-levels", "debug", "log-format", "json") == b"OK"
         until("the gateway logs in JSON", told)
