@@ -118,6 +118,16 @@ def case_aof(ours: Server) -> None:
             same(reference, ours)
 
 
+def case_retention(_: Server) -> None:
+    """A retention rule must not turn a suspended expiry time into a longer life."""
+    with Server([PROGRAM, "server"]) as ours:
+        run(ours, "NAMESPACE CONFIG 0 retention k:86400")
+        path = Path(ours.folder.name, "retention.aof")
+        path.write_bytes(resp.encode(["SET", "k1", "v", "PXAT", LATER]) + resp.encode(["SET", "k2", "v", "PXAT", 5]))
+        assert "retention rule" in tool("import", path, "--to", url(ours), code=3)
+        assert state(ours) == {(0, b"k1"): [b"v", LATER]}
+
+
 def case_inbound(ours: Server) -> None:
     for name in PEERS:
         with peer(name, "--appendonly", "yes") as source:
@@ -143,6 +153,10 @@ def case_outbound(ours: Server) -> None:
         target = peer(name)
         tool("export", "rdb", f"{target.folder.name}/dump.rdb", "--from", url(ours), "--target", name)
         with target:
+            same(ours, target)
+            run(target, "FLUSHALL")
+            with ours.client() as client:
+                assert client.call("MIGRATE", "127.0.0.1", target.port, "", 0, 9000, "COPY", "KEYS", *client.call("KEYS", "*")) == b"OK"
             same(ours, target)
             run(target, f"FLUSHALL; REPLICAOF 127.0.0.1 {ours.port}")
             settle(ours, target)
@@ -226,6 +240,6 @@ def case_text(ours: Server) -> None:
 
 if __name__ == "__main__":
     CASES = [case_aof, case_inbound, case_outbound, case_chained_replica, case_verification, case_redis8_types, case_unreadable_primary,
-             case_text]
+             case_text, case_retention]
     with Server([PROGRAM, "server"]) as corewheel:
         sys.exit(run_cases("migration", CASES, sys.argv[1:], corewheel))

@@ -1,5 +1,7 @@
 //! Sends the keys of a `MIGRATE` command to the target server, on a background thread.
 
+mod dialect;
+
 use super::pool::Idle;
 use crate::shared_state::SharedState;
 use client::{Connection, Connector, Endpoint, Error, TlsConfig};
@@ -11,7 +13,7 @@ use std::thread;
 use std::time::Duration;
 use zeroize::Zeroizing;
 
-/// The target only sends status and error replies.
+/// The target only sends short replies.
 const REPLY_BYTES_MAX: usize = 64 * 1024;
 // The steps of a transfer, as Redis words them.
 const CONNECTING: &str = "connecting to the client";
@@ -64,6 +66,17 @@ fn transfer(pool: &Idle, target: &Target, requests: &[u8], keys: usize) -> Outco
         let args: Vec<&[u8]> = std::iter::once(&b"AUTH"[..]).chain(target.login.iter().map(|arg| &arg[..])).collect();
         put_request(&mut preamble, &args);
     }
+    let mut adapted = None;
+    if dialect::matters(requests) {
+        // A failed AUTH is reported below, where it is sent again.
+        connection.send_raw(&preamble).and_then(|()| connection.send(&["HELLO"])).map_err(|error| io_error(WRITING, &error))?;
+        let mut receive = || connection.receive().map_err(|error| io_error(READING, &error));
+        if !target.login.is_empty() {
+            receive()?;
+        }
+        adapted = dialect::adapt(requests, &receive()?);
+    }
+    let requests = adapted.as_deref().unwrap_or(requests);
     put_request(&mut preamble, &[b"SELECT", Digits::of_u64(target.db).as_bytes()]);
     connection.send_raw(&preamble).and_then(|()| connection.send_raw(requests)).map_err(|error| io_error(WRITING, &error))?;
     let mut next_error = || match connection.reply() {

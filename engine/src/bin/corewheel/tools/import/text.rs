@@ -218,6 +218,8 @@ fn json_cells(line: &[u8]) -> Result<Cells, String> {
 /// Builds the key that a record describes and visits it.
 fn decode([db, key, value, expiry, encoding, kind, dump]: Cells, visit: &mut Visit<'_>) -> Result<bool, String> {
     let [db, expiry, encoding, kind] = [db, expiry, encoding, kind].map(|cell| cell.unwrap_or_default().trim().to_lowercase());
+    // Data frame libraries write an integer column with gaps as floats.
+    let [db, expiry] = [&db, &expiry].map(|number| number.strip_suffix(".0").unwrap_or(number));
     let db = if db.is_empty() { 0 } else { db.parse().map_err(|_| format!("db {db:?} is not a database number"))? };
     let expires_at_ms = match expiry.parse::<i64>() {
         _ if expiry.is_empty() => None,
@@ -300,6 +302,7 @@ mod tests {
     #[test]
     fn spreadsheet_dialects_give_the_same_keys() {
         for text in [
+            "key,value,expires_at_ms\na,\"1,5\",1900000000000.0\nb,007,",
             "key,value\na,\"1,5\"\nb,007",
             "\u{feff}My keys;;\r\n\r\nKey;Value;\r\na;1,5;\r\n;;\r\nb;007;\r\n",
             "\"value\"\t\"key\"\r1,5\ta\r007\tb\r",

@@ -1,0 +1,52 @@
+//! Re-encodes the few `MIGRATE` payloads whose format depends on the target server; see [`Dialect`].
+
+use shards::rdb::{self, Dialect};
+use shards::wire::{Args, Limits, Parsed, Value, parse, put_request};
+
+/// The index of the payload in a `RESTORE` request.
+const PAYLOAD: usize = 3;
+
+/// Returns what is left from the first request that exceeds the protocol limits.
+fn for_each_request(mut requests: &[u8], mut visit: impl FnMut(Args<'_>)) -> &[u8] {
+    let mut spans = Vec::new();
+    while let Parsed::Request { bytes } = parse(requests, &Limits::OPEN, &mut spans) {
+        visit(Args::new(&requests[..bytes], &spans));
+        requests = &requests[bytes..];
+        spans.clear();
+    }
+    requests
+}
+
+/// Whether the target must be identified before these `RESTORE` requests are sent.
+pub(super) fn matters(requests: &[u8]) -> bool {
+    let mut matters = false;
+    for_each_request(requests, |args| matters = matters || Dialect::matters_for(args.get(PAYLOAD)));
+    matters
+}
+
+/// Rewrites the requests for the server that sent this `HELLO` reply. `None` if the server is not recognized.
+pub(super) fn adapt(requests: &[u8], hello: &Value) -> Option<Vec<u8>> {
+    let Value::Array(fields) = hello else { return None };
+    let field = |wanted: &[u8]| {
+        fields.chunks_exact(2).find_map(|pair| match pair {
+            [Value::Bulk(name), Value::Bulk(value)] if name == wanted => std::str::from_utf8(value).ok(),
+            _ => None,
+        })
+    };
+    let dialect = Dialect::of(field(b"server")?, field(b"version")?)?;
+    let mut adapted = Vec::new();
+    let rest = for_each_request(requests, |args| {
+        let mut payload = Vec::new();
+        let mut args: Vec<&[u8]> = args.iter_from(0).collect();
+        if Dialect::matters_for(args[PAYLOAD])
+            && let Ok(value) = rdb::decode(args[PAYLOAD])
+            && let Some(value) = value.collection()
+        {
+            value.encode_for(dialect, &mut payload);
+            args[PAYLOAD] = &payload;
+        }
+        put_request(&mut adapted, &args);
+    });
+    adapted.extend_from_slice(rest);
+    Some(adapted)
+}
