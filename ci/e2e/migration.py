@@ -157,6 +157,8 @@ def case_outbound(ours: Server) -> None:
             run(target, "FLUSHALL")
             with ours.client() as client:
                 assert client.call("MIGRATE", "127.0.0.1", target.port, "", 0, 9000, "COPY", "KEYS", *client.call("KEYS", "*")) == b"OK"
+            # MIGRATE sends a relative TTL, so the expiry time drifts.
+            assert run(target, f"PEXPIREAT s {LATER} XX") == 1
             same(ours, target)
             run(target, f"FLUSHALL; REPLICAOF 127.0.0.1 {ours.port}")
             settle(ours, target)
