@@ -229,11 +229,9 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         fn knows_users(&self) -> bool;
         fn wait_for_snapshot(&mut self, handle: ReplyHandle, number: u64);
         fn flush_monitor_feed(&mut self);
-        fn knows_script(&mut self, digest: &[u8]) -> bool;
         fn learn_script(&mut self, text: &[u8], stays: bool) -> Result<Digest, String>;
         fn with_libraries(&mut self, show: impl FnOnce(&[(&[u8], &Library)]));
-        fn function_flags(&mut self, name: &[u8]) -> Option<scripts::Flags>;
-        fn script_flags(&mut self, request: &Request) -> scripts::Flags;
+        fn check_script(&mut self, request: &Request) -> Result<scripts::Flags, String>;
         fn script_error(&mut self, flags: scripts::Flags) -> Option<&'static [u8]>;
         fn watch_own(&mut self, keys: &[DbKey]) -> Vec<Watched>;
         fn send_unwatch(&mut self, watched: Vec<Watched>);

@@ -137,8 +137,3 @@ fn tell_stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, findings: &[ShardRespo
 pub(super) fn kill<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
     ctx.kill_running(true);
 }
-
-/// Why a function cannot be called as it was.
-pub(crate) fn refusal(is_read_only: bool, has_no_writes: bool) -> Option<&'static str> {
-    (is_read_only && !has_no_writes).then_some("ERR Can not execute a script with write flag using *_ro command.")
-}

@@ -1,6 +1,5 @@
 //! `EVAL`, `EVALSHA` and `SCRIPT …`: what is asked before a script runs. How it runs is told in [`crate::scripting::host`].
 
-use super::functions::refusal;
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{Killed, ShardQuery, ShardResponse};
 use crate::txn::locks::Request;
@@ -8,43 +7,19 @@ use crate::txn::multi::Transaction;
 use crate::txn::multi::session::RunningExec;
 use crate::txn::shard_transfer::{BUSY, BUSY_WITH_FUNCTION};
 use netio::Kernel;
-use shards::command::{COMMANDS_BY_NUMBER, errors, keys_of};
+use shards::Slot;
+use shards::command::{COMMANDS_BY_NUMBER, keys_of};
 use shards::wire::Reply;
-use shards::{Slot, number};
 
 /// `EVAL script numkeys [key ...] [arg ...]`, and the same by digest or without writing
 pub(super) fn eval<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
-    let is_function = command.name.starts_with("fcall");
-    if is_function {
-        match ctx.function_flags(args.get(1)) {
-            None => return reply.error("ERR Function not found"),
-            Some(flags) => {
-                if let Some(why) = refusal(command.name.ends_with("_ro"), flags.no_writes) {
-                    return reply.error(why);
-                }
-            }
-        }
-    }
-    match number::parse_i64(args.get(2)) {
-        None if is_function => return reply.error("ERR Bad number of keys provided"),
-        None => return reply.error(errors::NOT_INTEGER),
-        Some(count) if count < 0 => return reply.error("ERR Number of keys can't be negative"),
-        Some(count) if count > args.len() as i64 - 3 => return reply.error("ERR Number of keys can't be greater than number of args"),
-        Some(_) => {}
-    }
-    if is_function {
-        // It was looked at first.
-    } else if command.name.starts_with("evalsha") {
-        if !ctx.knows_script(args.get(1)) {
-            return reply.error("NOSCRIPT No matching script. Please use EVAL.");
-        }
-    } else if let Err(why) = ctx.learn_script(args.get(1), false) {
-        return reply.error(&why);
-    }
-    let flags = ctx.script_flags(request);
+    let flags = match ctx.check_script(request) {
+        Ok(flags) => flags,
+        Err(error) => return reply.error(&error),
+    };
     if let Some(why) = ctx.script_error(flags) {
         return reply.raw(why);
     }

@@ -227,13 +227,12 @@ impl Progress {
 }
 
 impl<K: Kernel> Core<K> {
-    /// Whether a script of this digest can be run here.
-    pub(crate) fn knows_script(&mut self, digest: &[u8]) -> bool {
-        let Some(mut runtime) = self.scripts.runtime.take() else { return self.shared.scripts.get(digest).is_some() };
-        self.scripts.heed_flushes(&mut runtime, &self.shared.scripts);
-        let is_known = runtime.find(digest).is_some();
+    /// Validates an `EVAL` or `FCALL` request without running it, and returns the script's flags.
+    pub(crate) fn check_script(&mut self, request: &Request) -> Result<scripts::Flags, String> {
+        let mut runtime = self.take_runtime();
+        let resolved = self.resolve_script(&mut runtime, request);
         self.scripts.runtime = Some(runtime);
-        is_known || self.shared.scripts.get(digest).is_some()
+        resolved.map(|_| self.script_flags(request))
     }
 
     /// Compiles a script and puts it on the shelf. The error is a reply's line without its `-`.
@@ -263,7 +262,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// What a function says of itself; `None` if there is no such function.
-    pub(crate) fn function_flags(&mut self, name: &[u8]) -> Option<scripts::Flags> {
+    fn function_flags(&mut self, name: &[u8]) -> Option<scripts::Flags> {
         let mut runtime = self.take_runtime();
         self.look_at_libraries(&mut runtime);
         let flags = runtime.function(name).map(|function| scripts::Flags { declared: true, ..function.flags() });

@@ -307,3 +307,13 @@ fn malformed_routing_arguments_are_rejected_and_change_nothing() {
         "#,
     );
 }
+
+#[test]
+fn copy_with_a_repeated_db_option_is_logged_for_the_last_database() {
+    for cores in [1, 3] {
+        let mut world = durable::world(1, cores, "batch");
+        simulation::play(&mut world, "a> SET a 1\n= +OK\na> COPY a d DB 1 DB 2\n= :1");
+        durable::lose_power(&mut world, cores);
+        simulation::play(&mut world, "a> SELECT 2\n= +OK\na> EXISTS d\n= :1");
+    }
+}

@@ -740,15 +740,7 @@ pub(crate) const TOO_LARGE: &[u8] = b"-ERR a command that writes more than 768 M
 
 /// The namespace that a command reaches into beside its own.
 pub(crate) fn other_db(command: &Command, args: Args<'_>) -> Option<Db> {
-    let word = match command.name {
-        "move" => args.get(2),
-        "copy" => {
-            let at = (3..args.len().saturating_sub(1)).find(|index| args.get(*index).eq_ignore_ascii_case(b"db"))?;
-            args.get(at + 1)
-        }
-        _ => return None,
-    };
-    shards::number::parse_u64(word).and_then(|number| u16::try_from(number).ok()).map(Db)
+    shards::command::validate::target_db(command, args, u16::MAX).ok().flatten()
 }
 
 /// The keys that a command may have written, each with its namespace; `other` is the one it reaches into beside its own.
