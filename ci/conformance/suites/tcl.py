@@ -43,6 +43,8 @@ WORDS = {
         "        catch {r ACL LIST} e\n        assert_match {*I/O error*} $e\n": "",
     },
     "unit/acl-v2.tcl": NEWER_WORDS,
+    # Redis 7.0 tracks the keys that a script declares, later versions those it reads. These scripts now read what they declare.
+    "unit/tracking.tcl": {f"redis.call('get', '{key}')\" 2": "redis.call('mget', unpack(KEYS))\" 2" for key in ("key1{t}", "key3{t}")},
 }
 
 
