@@ -194,6 +194,24 @@ def case_chained_replica(ours: Server) -> None:
         same(primary, ours)
 
 
+def case_lagging_replica(ours: Server) -> None:
+    """Hashes are renamed and renewed on the primary, but all their fields are overdue when the replica hears of it."""
+    with peer("valkey-9.1") as primary:
+        run(ours, f"REPLICAOF 127.0.0.1 {primary.port}")
+        settle(primary, ours)
+        os.kill(ours.pid, signal.SIGSTOP)
+        try:
+            for key in ("timed{a}", "timed{b}"):
+                run(primary, f"MULTI; HSETEX h PX 100 FIELDS 2 a 1 b 2; PEXPIRE h 200; RENAME h {key}; PERSIST {key}; "
+                    f"HPERSIST {key} FIELDS 2 a b; EXEC")
+            time.sleep(0.3)
+        finally:
+            os.kill(ours.pid, signal.SIGCONT)
+        settle(primary, ours)
+        run(ours, "REPLICAOF NO ONE")
+        same(primary, ours)
+
+
 def case_verification(ours: Server) -> None:
     """The target rejects a write, so its value ends up wrong."""
     path = Path(ours.folder.name, "rejected.aof")
@@ -242,6 +260,6 @@ def case_text(ours: Server) -> None:
 
 if __name__ == "__main__":
     CASES = [case_aof, case_inbound, case_outbound, case_chained_replica, case_verification, case_redis8_types, case_unreadable_primary,
-             case_text, case_retention]
+             case_text, case_retention, case_lagging_replica]
     with Server([PROGRAM, "server"]) as corewheel:
         sys.exit(run_cases("migration", CASES, sys.argv[1:], corewheel))

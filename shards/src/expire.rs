@@ -54,9 +54,35 @@ impl Shard {
     /// Lets a key that was kept be found for another moment: whoever says when it goes is about to change it. Whether it was over.
     pub fn revive(&mut self, db: Db, key: &Key<'_>, now: u64) -> bool {
         let Some((_, handle)) = self.locate(db, key) else { return false };
-        let Some(end) = self.record(handle).deadline().filter(|end| end.0 <= now) else { return false };
-        // As it was found just before its end.
-        self.set_deadline(db, key, Some(Deadline(now + REVIVED_MS)), end.0.saturating_sub(1))
+        let record = self.record(handle);
+        if !record.is_over(now) {
+            return false;
+        }
+        let last_field = record.field_ends().and_then(|ends| ends.last);
+        let [key_end, last_field] = [record.deadline(), last_field].map(|end| end.filter(|end| end.0 <= now));
+        let extended = Some(Deadline(now + REVIVED_MS));
+        // A time at which neither the key nor any of its fields had expired.
+        let before = self.changes_hash_at(db, key, key_end.map_or(now, |end| end.0.saturating_sub(1)));
+        let mut revived = key_end.is_some() && self.set_deadline(db, key, extended, before);
+        // A hash whose fields are all overdue needs one live field, or RENAME, COPY and PEXPIREAT would not find it.
+        if last_field.is_some()
+            && let Ok(Some(view)) = self.peek_view(db, key, crate::Kind::Hash, before)
+        {
+            let mut name = None;
+            view.visit_fields(&mut |field| {
+                if name.is_none() && field.deadline == last_field {
+                    name = Some(field.name.to_vec());
+                }
+            });
+            if let Some(name) = name
+                && let Ok(mut editor) = self.edit_fields(db, *key, before)
+            {
+                editor.set_deadline(&name, extended);
+                editor.close();
+                revived = true;
+            }
+        }
+        revived
     }
 
     /// Removes what is due by `now`, and goes on with other work that was put off, touching at most about `budget`
