@@ -3,7 +3,6 @@
 //! [`import`] and [`export`] are ordinary clients of a running server. [`backup`] and [`integrity`] work on files.
 
 pub(crate) mod backup;
-mod bar;
 pub(crate) mod export;
 pub(crate) mod import;
 pub(crate) mod integrity;
@@ -124,17 +123,6 @@ fn conclude(run: impl FnOnce(Stop) -> Result<Outcome, ToolError>) -> ExitCode {
 /// Unix time in milliseconds.
 fn now_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
-}
-
-/// Bytes for people.
-fn bytes_text(bytes: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let (mut value, mut unit) = (bytes as f64, 0);
-    while value >= 1024.0 && unit + 1 < UNITS.len() {
-        value /= 1024.0;
-        unit += 1;
-    }
-    if unit == 0 { format!("{bytes} B") } else { format!("{value:.1} {}", UNITS[unit]) }
 }
 
 #[cfg(test)]

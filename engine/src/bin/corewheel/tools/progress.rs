@@ -1,55 +1,64 @@
-//! One line about how far it is: redrawn in a terminal, printed now and then where there is none.
+//! A progress display: a bar on a terminal, periodic lines otherwise.
 
-use super::bytes_text;
+use engine::config::args::human_bytes;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-/// Lines of a log are further apart than redraws.
-const LINE_EVERY: Duration = Duration::from_secs(5);
+const LINE_INTERVAL: Duration = Duration::from_secs(5);
 
+/// Progress in bytes and, optionally, items. The bar is cleared on drop.
 pub(crate) struct Progress {
-    bar: Option<ProgressBar>,
-    plain: bool,
-    label: &'static str,
-    bytes: Option<u64>,
-    begun: Instant,
-    printed: Instant,
+    bar: ProgressBar,
+    /// When the last line was printed; `None` on a terminal or when hidden.
+    printed: Option<Instant>,
 }
 
 impl Progress {
-    /// `bytes`: how many there are to read, if that is known.
-    pub(super) fn new(label: &'static str, bytes: Option<u64>, quiet: bool) -> Progress {
-        let terminal = std::io::stderr().is_terminal();
-        let bar = (!quiet && terminal).then(|| {
-            let template = if bytes.is_some() { "{prefix:.bold} {bar:24.cyan/dim} {msg}" } else { "{prefix:.bold} {spinner} {msg}" };
-            let style = ProgressStyle::with_template(template).expect("a constant template").progress_chars("━━─");
-            ProgressBar::new(bytes.unwrap_or(0)).with_style(style).with_prefix(label)
-        });
-        let now = Instant::now();
-        Progress { bar, plain: !quiet && !terminal, label, bytes, begun: now, printed: now }
+    /// `total` is the number of bytes to process, if known.
+    pub(super) fn new(label: &'static str, total: Option<u64>, quiet: bool) -> Progress {
+        if quiet {
+            return Progress::hidden();
+        }
+        let (bar, template) = match total {
+            Some(total) => {
+                (ProgressBar::new(total), "{prefix:.bold} {bar:24.cyan/dim} {bytes} of {total_bytes}  {bytes_per_sec}  {eta}{msg}")
+            }
+            None => (ProgressBar::no_length(), "{prefix:.bold} {spinner} {bytes}  {bytes_per_sec}{msg}"),
+        };
+        let style = ProgressStyle::with_template(template).expect("a constant template").progress_chars("━━─");
+        Progress { bar: bar.with_style(style).with_prefix(label), printed: (!std::io::stderr().is_terminal()).then(Instant::now) }
     }
 
-    /// `at` bytes were read, which were `items`.
-    pub(super) fn see(&mut self, at: u64, items: u64) {
-        if self.bar.is_none() && !(self.plain && self.printed.elapsed() >= LINE_EVERY) {
-            return;
-        }
-        let rate = items as f64 / self.begun.elapsed().as_secs_f64().max(0.001);
-        let of = self.bytes.map_or(String::new(), |bytes| format!(" of {}", bytes_text(bytes)));
-        let text = format!("{}{of}  {items} keys and commands  {rate:.0}/s", bytes_text(at));
-        if let Some(bar) = &self.bar {
-            bar.set_position(at);
-            bar.set_message(text);
-        } else {
-            self.printed = Instant::now();
-            eprintln!("{} {text}", self.label);
+    pub(super) fn of_bytes(label: &'static str, total: u64) -> Progress {
+        Progress::new(label, Some(total), false)
+    }
+
+    pub(super) fn hidden() -> Progress {
+        Progress { bar: ProgressBar::hidden(), printed: None }
+    }
+
+    pub(super) fn add(&mut self, bytes: u64) {
+        self.set(self.bar.position() + bytes, 0);
+    }
+
+    /// Sets the totals so far. An item count of 0 is not shown.
+    pub(super) fn set(&mut self, bytes: u64, items: u64) {
+        self.bar.set_position(bytes);
+        let message = || if items > 0 { format!("  {items} keys and commands") } else { String::new() };
+        match self.printed {
+            None => self.bar.set_message(message()),
+            Some(printed) if printed.elapsed() >= LINE_INTERVAL => {
+                self.printed = Some(Instant::now());
+                let total = self.bar.length().map_or(String::new(), |total| format!(" of {}", human_bytes(total)));
+                eprintln!("{} {}{total}{}", self.bar.prefix(), human_bytes(bytes), message());
+            }
+            Some(_) => {}
         }
     }
 
+    /// Clears the bar before other output.
     pub(super) fn end(&self) {
-        if let Some(bar) = &self.bar {
-            bar.finish_and_clear();
-        }
+        self.bar.finish_and_clear();
     }
 }

@@ -14,7 +14,7 @@ use super::object::checksum;
 use super::store::{Lock, Store};
 use super::wal_reader::names;
 use super::{held, put_as, remove};
-use crate::tools::bar::Bar;
+use crate::tools::progress::Progress;
 use crate::tools::{ToolError, now_ms};
 use engine::persistence::archive::{Archive, ArchiveConfig};
 use engine::persistence::data_dir::{DataDir, KEPT};
@@ -252,7 +252,7 @@ impl Chapter {
 /// Stores a file under a name that no other length of it has: what a catalog names is never written again.
 fn store_file(store: &Store, catalog: &Catalog, file: &Source, crc32c: u32) -> Result<Kept, ToolError> {
     let object = format!("{}/{}-{}.zst", catalog.id, file.name, file.bytes);
-    put_as(store, catalog, file, crc32c, object, &mut Bar::hidden())
+    put_as(store, catalog, file, crc32c, object, &mut Progress::hidden())
 }
 
 /// Files that are what they will be: all but of each stream's segments the last one with something in it, and those behind it.

@@ -12,7 +12,7 @@ pub(crate) mod restore_point;
 pub(crate) mod store;
 pub(crate) mod wal_reader;
 
-use super::bar::Bar;
+use super::progress::Progress;
 use super::{ToolError, now_ms};
 use crate::{EXIT_FAILED, EXIT_USAGE, complain};
 use catalog::{Catalog, Kept, catalog_names, node_text};
@@ -139,7 +139,7 @@ pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolEr
     let held = if full { BTreeMap::new() } else { held(&known, &node) };
     catalog.full = full || held.is_empty();
     let (mut packed, mut packed_bytes) = (0, 0);
-    let mut bar = Bar::new("backup", gathered.files.iter().map(|file| 2 * file.bytes).sum());
+    let mut bar = Progress::of_bytes("backup", gathered.files.iter().map(|file| 2 * file.bytes).sum());
     for file in &gathered.files {
         let crc32c = checksum(&file.path, file.bytes)?;
         bar.add(file.bytes);
@@ -176,7 +176,7 @@ pub(super) fn create(dir: &Path, to: &str, full: bool) -> Result<Catalog, ToolEr
 }
 
 /// Copies a file into a backup that is being made.
-fn put(store: &Store, catalog: &Catalog, file: &Source, crc32c: u32, bar: &mut Bar) -> Result<Kept, ToolError> {
+fn put(store: &Store, catalog: &Catalog, file: &Source, crc32c: u32, bar: &mut Progress) -> Result<Kept, ToolError> {
     let object = format!("{}/{}.zst", catalog.id, file.name);
     put_as(store, catalog, file, crc32c, object, bar)
 }
@@ -188,7 +188,7 @@ pub(super) fn put_as(
     file: &Source,
     crc32c: u32,
     object: String,
-    bar: &mut Bar,
+    bar: &mut Progress,
 ) -> Result<Kept, ToolError> {
     let mut kept = Kept { name: file.name.clone(), bytes: file.bytes, crc32c, object, stored_bytes: 0, stored_crc32c: 0 };
     pack(&file.path, store, &catalog.node, &mut kept, bar)?;
@@ -266,7 +266,7 @@ pub(super) fn verify(from: &str, backup: Option<&str>, replay_keys: Option<&Keyr
             objects.insert((catalog.place(file), file.bytes, file.crc32c, file.stored_bytes, file.stored_crc32c), file);
         }
     }
-    let mut bar = Bar::new("verify", objects.values().map(|file| file.bytes).sum());
+    let mut bar = Progress::of_bytes("verify", objects.values().map(|file| file.bytes).sum());
     let mut damaged = BTreeSet::new();
     for ((name, ..), file) in &objects {
         if let Err(trouble) = unpack(&store, name, file, &mut io::sink(), Path::new("nowhere"), &mut bar) {

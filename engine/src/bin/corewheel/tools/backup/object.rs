@@ -4,7 +4,7 @@ use super::catalog::Kept;
 use super::store::Store;
 use super::wal_reader::read_full;
 use crate::tools::ToolError;
-use crate::tools::bar::Bar;
+use crate::tools::progress::Progress;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -26,7 +26,7 @@ pub(crate) fn checksum(path: &Path, bytes: u64) -> Result<u32, ToolError> {
 }
 
 /// Makes `kept.object`, in `folder` of the store, of the first `kept.bytes` of a file, and notes what it became.
-pub(crate) fn pack(path: &Path, store: &Store, folder: &str, kept: &mut Kept, bar: &mut Bar) -> Result<(), ToolError> {
+pub(crate) fn pack(path: &Path, store: &Store, folder: &str, kept: &mut Kept, bar: &mut Progress) -> Result<(), ToolError> {
     let name = format!("{folder}/{}", kept.object);
     let place = store.place(&name);
     let trouble = || ToolError::step(format!("cannot write {}", place));
@@ -51,7 +51,14 @@ pub(crate) fn pack(path: &Path, store: &Store, folder: &str, kept: &mut Kept, ba
 }
 
 /// Writes what an object was made of to `into`, called `target` in messages, and checks all of it.
-pub(crate) fn unpack(store: &Store, name: &str, kept: &Kept, into: &mut dyn Write, target: &Path, bar: &mut Bar) -> Result<(), ToolError> {
+pub(crate) fn unpack(
+    store: &Store,
+    name: &str,
+    kept: &Kept,
+    into: &mut dyn Write,
+    target: &Path,
+    bar: &mut Progress,
+) -> Result<(), ToolError> {
     let place = store.place(name);
     let refused = |why: &str| ToolError::new(format!("{} is damaged: {why}", place));
     let mut stored = Measured::new(store.read(name)?);
@@ -162,7 +169,7 @@ mod tests {
             stored_bytes: 0,
             stored_crc32c: 0,
         };
-        let mut bar = Bar::new("test", bytes);
+        let mut bar = Progress::of_bytes("test", bytes);
         pack(&source, &store, "n", &mut kept, &mut bar).unwrap();
         let mut unpacked = |into: &mut Vec<u8>| unpack(&store, "n/id/node.zst", &kept, into, Path::new("memory"), &mut bar);
         let mut whole = Vec::new();

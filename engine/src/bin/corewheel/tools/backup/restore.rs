@@ -9,8 +9,8 @@ use super::object::unpack;
 use super::restore_point::{EntryName, Point, Wanted};
 use super::store::Store;
 use super::wal_reader::{Question, Stream, names};
-use crate::tools::bar::Bar;
 use crate::tools::integrity::read_front;
+use crate::tools::progress::Progress;
 use crate::tools::{ToolError, now_ms};
 use crate::{EXIT_FAILED, EXIT_USAGE, complain};
 use clap::Args;
@@ -185,7 +185,7 @@ impl Target<'_> {
         let streams = streams(&self.files);
         let segments = contiguous(streams.get(&id).ok_or_else(unknown)?);
         for seq in &segments {
-            self.fetch(streams[&id][seq], &mut Bar::new("look", streams[&id][seq].bytes))?;
+            self.fetch(streams[&id][seq], &mut Progress::of_bytes("look", streams[&id][seq].bytes))?;
         }
         let point = Point { clock_ms: u64::MAX, last: Some(name) };
         let log = self.directory.log();
@@ -209,7 +209,7 @@ impl Target<'_> {
     fn small(&self, name: &str) -> Result<Vec<u8>, ToolError> {
         let kept = self.files.get(name).ok_or_else(|| ToolError::new(format!("backup {} has no {name}", self.base.id)))?;
         let mut bytes = Vec::new();
-        unpack(self.store, &self.base.place(kept), kept, &mut bytes, Path::new("memory"), &mut Bar::hidden())?;
+        unpack(self.store, &self.base.place(kept), kept, &mut bytes, Path::new("memory"), &mut Progress::hidden())?;
         Ok(bytes)
     }
 
@@ -298,7 +298,7 @@ impl Target<'_> {
     }
 
     fn copy(&self, picked: &Picked<'_>) -> Result<(), ToolError> {
-        let mut bar = Bar::new("restore", picked.files.iter().map(|file| file.bytes).sum());
+        let mut bar = Progress::of_bytes("restore", picked.files.iter().map(|file| file.bytes).sum());
         for folder in [self.directory.log(), self.directory.snapshots()] {
             create_private_dir(&folder).map_err(ToolError::step(format!("cannot create {}", folder.display())))?;
         }
@@ -317,7 +317,7 @@ impl Target<'_> {
     }
 
     /// Copies a file into the directory.
-    fn fetch(&self, kept: &Kept, bar: &mut Bar) -> Result<(), ToolError> {
+    fn fetch(&self, kept: &Kept, bar: &mut Progress) -> Result<(), ToolError> {
         let path = self.directory.root().join(&kept.name);
         let folder = path.parent().expect("a file is in a directory");
         let trouble = |what: &str| ToolError::step(format!("cannot {what} {}", path.display()));
@@ -333,7 +333,7 @@ impl Target<'_> {
         let next = picked.openings.get(&Generation(picked.generation.0 + 1));
         let (mut last, mut starts, mut count) = (Vec::new(), Vec::new(), 0);
         let is_segment = |file: &&&Kept| matches!(file.what(), Some(What::Segment(..)));
-        let mut bar = Bar::new("read", picked.files.iter().filter(is_segment).map(|file| file.bytes).sum());
+        let mut bar = Progress::of_bytes("read", picked.files.iter().filter(is_segment).map(|file| file.bytes).sum());
         for (id, (from, segments)) in &picked.streams {
             let is_last = id.generation == picked.generation;
             let point = Some(point).filter(|_| is_last);

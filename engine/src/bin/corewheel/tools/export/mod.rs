@@ -7,9 +7,10 @@ pub(crate) mod formats;
 use super::import::probe::scan_page;
 use super::import::report::columns;
 use super::progress::Progress;
-use super::{Outcome, Stop, ToolError, bytes_text, conclude, now_ms};
+use super::{Outcome, Stop, ToolError, conclude, now_ms};
 use clap::Args;
 use client::TlsOptions;
+use engine::config::args::human_bytes;
 use engine::psync::upstream::{Address, Answer, Password, Peer};
 use formats::{Format, Sink, count_again};
 use shards::rdb::{self, Dialect, Value};
@@ -391,7 +392,7 @@ impl Export {
             _ => return Err(self.peer.nonsense().into()),
         }
         let items = self.counts.values().map(|counts| counts.found).sum();
-        self.progress.see(self.bytes, items);
+        self.progress.set(self.bytes, items);
         Ok(())
     }
 
@@ -414,7 +415,7 @@ impl Export {
             [u64::from(*db), counts.found, counts.written, counts.gone, counts.skipped].map(|count| count.to_string())
         }));
         print!("{}", columns(&rows, 5));
-        println!("verified: {} keys in {}, {}", written.values().sum::<u64>(), self.name.display(), bytes_text(bytes));
+        println!("verified: {} keys in {}, {}", written.values().sum::<u64>(), self.name.display(), human_bytes(bytes));
         Ok(if self.counts.values().any(|counts| counts.skipped > 0) { Outcome::Skipped } else { Outcome::Whole })
     }
 }

@@ -476,7 +476,7 @@ impl Import {
         if !self.looks.is_multiple_of(ITEMS_PER_LOOK) {
             return Go::On;
         }
-        self.progress.see(self.bytes_before + at, self.position.tally.total());
+        self.progress.set(self.bytes_before + at, self.position.tally.total());
         if self.stop.is_wanted() {
             Go::Stop
         } else if self.saved.elapsed() >= SAVE_EVERY {
