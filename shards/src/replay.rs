@@ -1,8 +1,7 @@
-//! A log's entries, applied again: the same handlers, the entry's clock, nobody to answer.
+//! WAL replay: runs each entry through the normal command handler at the entry's timestamp, and discards the reply.
 //!
-//! Nothing is refused for want of memory and nobody is evicted: whoever was is in the log. And nobody calls
-//! [`Shard::tick`] between entries of different streams: their clocks run apart, and what one of them would remove may
-//! still be there for another's next entry.
+//! Replay ignores the memory limit, because evictions are logged. The caller must not run [`Shard::tick`] between the WALs of different
+//! cores: their clocks differ, so a key that has expired in one may still be alive for the next entry of another.
 
 mod skew;
 
@@ -60,7 +59,7 @@ impl Shard {
         }
         if entry.db.0 >= self.db_count() {
             return Err(refused(format!(
-                "an entry of database {}, and there are {}: set `databases` as it was",
+                "entry for database {}, but only {} are configured: set `databases` to its previous value",
                 entry.db.0,
                 self.db_count()
             )));
@@ -69,7 +68,7 @@ impl Shard {
             return self.replay_everywhere(entry, partitions);
         }
         if entry.partition >= PARTITION_COUNT {
-            return Err(refused(format!("an entry of partition {}", entry.partition)));
+            return Err(refused(format!("invalid partition {}", entry.partition)));
         }
         if !partitions(entry.partition) {
             return Ok(());
@@ -86,7 +85,7 @@ impl Shard {
             }
             Body::Store { key, record: Some(record) } => {
                 let key = self.key_in(entry, key)?;
-                self.import(entry.db, &key, record, entry.clock_ms).map_err(|_| refused("a record that is none"))
+                self.import(entry.db, &key, record, entry.clock_ms).map_err(|_| refused("malformed record"))
             }
             Body::Store { key, record: None } | Body::Evict { key } => {
                 let key = self.key_in(entry, key)?;
@@ -123,10 +122,10 @@ impl Shard {
                 let [first, second] = [1, 2].map(|index| std::str::from_utf8(args.get(index)).ok().and_then(|text| text.parse().ok()));
                 match (first.and_then(|db| Call::db_of(self, db)), second.and_then(|db| Call::db_of(self, db))) {
                     (Some(first), Some(second)) => self.swap_partitions(first, second, partitions),
-                    _ => return Err(refused("swapdb of databases that there are not")),
+                    _ => return Err(refused("swapdb names a database that does not exist")),
                 }
             }
-            other => return Err(refused(format!("{other} does not write everywhere"))),
+            other => return Err(refused(format!("{other} does not apply to all partitions"))),
         }
         Ok(())
     }
@@ -201,7 +200,7 @@ impl LoggedCommand<'_> {
         self.reply.clear();
         (self.handler)(shard, &mut Call { args: self.args, key: self.key, db: self.db, now, reply: Reply::new(self.reply, Proto::Resp2) });
         match self.reply.first() {
-            Some(b'-') => Err(format!("{} answers {}", self.command.full_name, String::from_utf8_lossy(self.reply).trim_end())),
+            Some(b'-') => Err(format!("{} failed with {}", self.command.full_name, String::from_utf8_lossy(self.reply).trim_end())),
             _ => Ok(shard.changes() != changes),
         }
     }
@@ -212,7 +211,7 @@ type ShardHandler = fn(&mut Shard, &mut Call<'_, '_>);
 fn command_of(args: Args<'_>) -> Result<(&'static Command, ShardHandler), LogError> {
     let Resolved::Command(number) = resolve(args) else {
         let name = String::from_utf8_lossy(&args.get(0)[..args.get(0).len().min(64)]).into_owned();
-        return Err(refused(format!("'{name}' is no command of this version, or has other arguments")));
+        return Err(refused(format!("'{name}' is an unknown command or has the wrong number of arguments")));
     };
     let command = COMMANDS_BY_NUMBER[usize::from(number)];
     match command.handler {

@@ -18,7 +18,7 @@ pub struct Entry<'a> {
     pub partition: u16,
     /// The database it applies to.
     pub db: Db,
-    /// The Unix time in milliseconds to replay it with. Never less than the previous entry's.
+    /// The Unix time in milliseconds at which it ran. Never less than that of an earlier entry that changed keys.
     pub clock_ms: u64,
     /// Whether the next entry belongs to the same atomic group.
     pub in_group: bool,

@@ -289,16 +289,16 @@ fn entries_that_nobody_writes_are_refused_and_change_nothing() {
         assert_eq!(digests(&[&shard], START), [0, 0, 0]);
     };
     let own = PartitionId::of(Slot::of(b"k")).0;
-    refuse(own, 3, &["SET", "k", "v"], "an entry of database 3, and there are 3: set `databases` as it was");
+    refuse(own, 3, &["SET", "k", "v"], "entry for database 3, but only 3 are configured: set `databases` to its previous value");
     refuse(own + 1, 0, &["SET", "k", "v"], "a key outside its entry's partition");
     refuse(own, 0, &["MSET", "k", "v", "other", "v"], "a key outside its entry's partition");
-    refuse(256, 0, &["SET", "k", "v"], "an entry of partition 256");
-    refuse(own, 0, &["SAT", "k", "v"], "'SAT' is no command of this version, or has other arguments");
+    refuse(256, 0, &["SET", "k", "v"], "invalid partition 256");
+    refuse(own, 0, &["SAT", "k", "v"], "'SAT' is an unknown command or has the wrong number of arguments");
     refuse(own, 0, &["PING"], "ping changes no data");
     refuse(own, 0, &["FLUSHALL"], "flushall has no keys");
-    refuse(own, 0, &["INCRBY", "k", "x"], "incrby answers -ERR value is not an integer or out of range");
-    refuse(PARTITION_ALL, 0, &["SET", "k", "v"], "set does not write everywhere");
-    refuse(PARTITION_ALL, 0, &["SWAPDB", "0", "3"], "swapdb of databases that there are not");
+    refuse(own, 0, &["INCRBY", "k", "x"], "incrby failed with -ERR value is not an integer or out of range");
+    refuse(PARTITION_ALL, 0, &["SET", "k", "v"], "set does not apply to all partitions");
+    refuse(PARTITION_ALL, 0, &["SWAPDB", "0", "3"], "swapdb names a database that does not exist");
 }
 
 #[test]
