@@ -1,16 +1,16 @@
-//! Deliberate faults, to prove that the simulator finds them. They exist with the feature `planted` only, which nothing but the
-//! simulator turns on; without it every question here is a constant `false`.
+//! Injected bugs that verify that the simulator detects them. Without the `planted` feature, which only the simulator enables,
+//! every check is a constant `false`.
 
-/// A fault.
+/// An injectable bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// A write that should be synced is not, and counts as if it were.
+    /// A sync is skipped but reported as done.
     SyncSkipped,
-    /// Replies leave when a write begins, not when it is synced.
+    /// Replies are sent before their write is synced.
     AckedBeforeSync,
-    /// A frame in the middle that cannot be read is taken for the torn end of a log.
+    /// A corrupt frame in the middle of a WAL is treated as a torn tail.
     DamageTakenForTornTail,
-    /// New names are not made durable.
+    /// The directory is not synced after creating a file.
     DirectorySyncForgotten,
     /// An entry is applied twice.
     EntryReplayedTwice,
@@ -18,15 +18,15 @@ pub enum Bug {
     ReadNotParked,
     /// A sync that failed counts as done.
     SyncErrorIgnored,
-    /// The keys of a command over several cores are let go before all parts are synced.
+    /// A cross-shard write releases its locks before all parts are synced.
     HoldsReleasedEarly,
-    /// A command over several cores is kept although parts of it are missing.
+    /// Recovery keeps a cross-shard write with missing parts.
     HalfTransactionKept,
     /// After a restart the clock may go back.
     ClockFloorForgotten,
-    /// What a killed process left in the page cache is taken for durable.
+    /// Data that a killed process left in the page cache is treated as durable.
     TailNotSyncedAfterKill,
-    /// What is durable on one core counts as safe although a crash could cut it for the sake of another.
+    /// Synced entries count as committed although an incomplete cross-shard write could truncate them.
     CutTakenForSafe,
     /// A cross-shard command advances the clock of a participant's WAL, but not the clock that its commands execute with.
     ClocksNotMerged,

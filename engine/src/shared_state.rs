@@ -1,5 +1,7 @@
-//! The board: the few words all cores see. Each core writes its own line only, at most ten times a second or when a connection comes
-//! or goes; nothing on the way of a request reads them.
+//! State shared by all cores.
+//!
+//! Each core writes only its own counters, mostly on the periodic tick or when a connection opens or closes. The request fast
+//! path does not read the counters.
 
 use crate::auth::Access;
 use crate::auth::audit::Audit;
@@ -21,63 +23,63 @@ use netio::{MonotonicNs, WallMs};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// What all cores see.
+/// State shared by all cores.
 pub struct SharedState {
     lines: Box<[CoreCounters]>,
     draining: AtomicBool,
     stopping: AtomicBool,
-    /// Recovery, of which nothing is left once the server serves.
+    /// Recovery progress.
     pub loading: RecoveryState,
-    /// Snapshots, and how far the one under way is.
+    /// Snapshot progress.
     pub snapshots: Snapshots,
     /// The snapshot that precedes a shutdown.
     pub(crate) final_save: FinalSave,
-    /// The texts of all scripts.
+    /// The script cache.
     pub scripts: ScriptCache,
-    /// Whether the log is archived, and how far.
+    /// WAL archive status.
     pub archive: Archive,
     /// The newest settings.
     pub settings: LatestSettings,
-    /// Who did what, if that is kept.
+    /// The audit log.
     pub audit: Audit,
-    /// Who read and wrote keys that are under review, if that is kept.
+    /// The access log for audited key prefixes.
     pub accesses: Audit,
     /// When memory and the disk will be full.
     pub outlook: CapacityForecast,
-    /// Who may use the server.
+    /// Users and authentication state.
     pub access: Access,
     /// Persistence state of users and namespace definitions.
     pub(crate) system: SystemRecords,
-    /// Which cores somebody listens on, and to what.
+    /// Which cores have subscribers.
     pub interest: Interest,
-    /// Those of clients that wait for keys of other cores.
+    /// Sockets of clients blocked on other cores' keys.
     pub(crate) waiting_sockets: Sockets,
-    /// Connections that `MIGRATE` may use again.
+    /// The connection pool for `MIGRATE`.
     pub migrations: Idle,
-    /// Which server this one follows.
+    /// The link to this server's primary.
     pub following: ReplicaControl,
-    /// What cores use of namespaces with limits.
+    /// Per-core usage of namespace quotas.
     pub uses: Arc<Uses>,
-    /// The next number in the slow log, of which every core has a part.
+    /// The next slow log ID.
     pub(crate) slow_ids: Arc<AtomicU64>,
-    /// Which process takes the place of which.
+    /// Hot restart state.
     pub succession: HotRestart,
     failed: AtomicBool,
-    /// Replicas were told the last.
+    /// The final writes have been passed to replicas during shutdown.
     passed_on: AtomicBool,
     /// Seed of the key hash, the same on all cores.
     pub key_seed: u64,
     /// Forty hexadecimal digits that name this run.
     pub run_id: String,
-    /// Node names of the cores, when they show themselves as a cluster.
+    /// The cores' cluster node IDs.
     pub node_ids: Vec<String>,
     /// When the process started.
     pub started_wall: WallMs,
-    /// The same on the other clock.
+    /// The start time on the monotonic clock.
     pub started: MonotonicNs,
 }
 
-/// One core's words, alone on their cache lines.
+/// One core's published counters, on their own cache lines.
 #[derive(Default)]
 #[repr(align(128))]
 struct CoreCounters {

@@ -1,19 +1,18 @@
-//! The entry clock: the wall clock that a core lives by, which never goes back.
+//! The entry clock: a per-core wall clock that never goes backwards.
 //!
-//! Whether a key is there is a function of its record and this clock. A clock that went back would bring keys back whose time
-//! had come. So when the machine's clock goes back, this one goes on by elapsed time until the other has caught up; and after a
-//! restart it begins no earlier than the latest moment found on the disk.
+//! It decides expiry, so a backward step would resurrect expired keys. If the system clock steps back, this clock advances by
+//! monotonic time until the system clock catches up. After a restart, it starts no earlier than the newest timestamp on disk.
 
 use netio::{MonotonicNs, Now, WallMs};
 
 /// One core's clock.
 #[derive(Clone, Copy, Debug)]
 pub struct EntryClock {
-    /// What it said last, in microseconds since 1970.
+    /// The last reading, in Unix microseconds.
     last_us: u64,
-    /// Where it goes on from while it is ahead of the machine's: what it said, and when.
+    /// While ahead of the system clock: the base reading and its monotonic time.
     ahead_from: Option<(u64, MonotonicNs)>,
-    /// By how much it was ahead the last time it was asked.
+    /// The lead over the system clock at the last reading.
     ahead_us: u64,
     last: MonotonicNs,
     /// The latest timestamp received from another core.

@@ -1,4 +1,4 @@
-//! `EVAL`, `EVALSHA` and `SCRIPT …`: what is asked before a script runs. How it runs is told in [`crate::scripting::host`].
+//! `EVAL`, `EVALSHA` and `SCRIPT`. Scripts run in [`crate::scripting::host`].
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{Killed, ShardQuery, ShardResponse};

@@ -1,4 +1,4 @@
-//! What every core answers about itself, and the commands about the server as a whole: `TIME`, `SHUTDOWN`, `WAITAOF`, ….
+//! Server commands: `TIME`, `WAITAOF`, `SHUTDOWN` and `LOLWUT`.
 
 use crate::clock::NEVER;
 use crate::commands::{CommandContext, stats_of};
@@ -55,8 +55,7 @@ pub(super) fn waitaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
         return reply.error("ERR WAITAOF cannot be used when numlocal is set but appendonly is disabled.");
     }
     if local > 0 && ctx.wal().has_gap(request.db) {
-        return reply
-            .error("ERR the log has just begun, and counts when its first snapshot is there: see log_base_pending of INFO persistence");
+        return reply.error("ERR the WAL is not durable until its base snapshot completes; see log_base_pending in INFO persistence");
     }
     let (until, proto) = (timeout_of(ctx, timeout), request.proto);
     match (local, replicas) {

@@ -1,5 +1,4 @@
-//! Continuous archiving, as the server sees it: whether what its log no longer needs is left for somebody who carries it away, and how
-//! far that one is. The carrying itself is the program's, on a thread of its own: no core waits for it.
+//! Configuration and status of continuous WAL archiving. The binary uploads on a background thread, so no core waits for it.
 
 use crate::config::args::ConfigError;
 use crate::config::settings::parse_bytes;
@@ -9,10 +8,10 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Seconds between two rounds where nothing else is said.
+/// The default archiving interval.
 const EVERY_S: u32 = 60;
 
-/// Bytes of files that wait for the archive where nothing else is said.
+/// The default limit on WAL retained for the archive.
 const KEPT_BYTES_MAX: u64 = 16 << 30;
 
 /// The flags of a server that is archived.
@@ -39,9 +38,9 @@ pub struct ArchiveConfig {
     pub dir: PathBuf,
     /// The store's address.
     pub store: String,
-    /// Between two rounds.
+    /// The archiving interval.
     pub every: Duration,
-    /// Files that wait may hold so many bytes.
+    /// The limit on WAL retained for the archive.
     pub kept_bytes_max: u64,
 }
 
@@ -67,7 +66,7 @@ impl ArchiveOptions {
     }
 }
 
-/// What is known of the archive, for `INFO`. Written by the thread that carries, read by whoever asks.
+/// Archive status for `INFO`, written by the archiving thread.
 #[derive(Debug, Default)]
 pub struct Archive {
     on: AtomicBool,
@@ -79,20 +78,20 @@ pub struct Archive {
     failure: Mutex<Option<String>>,
 }
 
-/// A look at an [`Archive`].
+/// A copy of the values in an [`Archive`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ArchiveStats {
-    /// Everything with an entry clock up to this one is in the archive; 0 before the first round. Milliseconds since 1970.
+    /// The entry clock up to which the archive is complete, in Unix milliseconds; 0 before the first run.
     pub until_ms: u64,
     /// Bytes of files that the server no longer needs and the archive does not have.
     pub kept_bytes: u64,
-    /// Rounds that ended well.
+    /// Successful runs.
     pub rounds: u64,
-    /// Rounds that did not.
+    /// Failed runs.
     pub failures: u64,
-    /// How often files went before they were archived, because there were too many.
+    /// How often unarchived files were deleted because of the retention limit.
     pub gaps: u64,
-    /// Why the last round failed, if it did.
+    /// The last run's error, if any.
     pub failure: Option<String>,
 }
 

@@ -1,11 +1,11 @@
-//! How a frame's payload is stored, between what a core has to say and the frame around it.
+//! Compression and encryption of frame payloads.
 //!
-//! Raw bytes are compressed if that saves room, then encrypted if the file has a key; the frame's checksum is taken of what comes
-//! out, so that files can be checked by whoever has no key. [`Encoder`] does this for one file, [`Decoder`] undoes it.
+//! [`Encoder`] compresses a payload if that saves space, then encrypts it if the file has a key; [`Decoder`] reverses this. The
+//! frame checksum covers the stored bytes, so files can be verified without the key.
 //!
-//! Encryption is AES-256-GCM (NIST SP 800-38D). Its nonce is the file's prefix, drawn by chance, and the frame's offset: a key
-//! belongs to one file, and no offset of a file is sealed twice. The frame's header goes in as associated data: a payload opens
-//! behind its own header only. Frames without a payload are stored as they are.
+//! Encryption is AES-256-GCM (NIST SP 800-38D). The nonce is the file's random prefix and the frame's offset. It is unique
+//! because each file has its own key and no offset is encrypted twice. The frame header is the associated data, which binds the
+//! payload to it. Frames without a payload are stored unchanged.
 
 use crate::persistence::keyring::Keyring;
 use lz4_flex::block::{CompressTable, compress_into_with_table, decompress_into, get_maximum_output_size};
@@ -17,27 +17,27 @@ use std::str::FromStr;
 /// Bytes that encryption adds to a payload: its tag.
 const SEAL_BYTES_MAX: usize = 16;
 
-/// Payloads shorter than this are not compressed: with the frame's header they take one or two blocks whatever is done.
+/// Shorter payloads are not compressed, since the frame occupies one or two blocks either way.
 const COMPRESS_BYTES_MIN: usize = 512;
 
 /// Zstandard's own default is 3; 1 takes half its time for some percent more bytes.
 const ZSTD_LEVEL: i32 = 1;
 
-/// A buffer that is kept for the next frame.
+/// The largest buffer kept for reuse.
 const BUFFER_BYTES_KEPT: usize = 512 * 1024;
 
-/// An LZ4 block is at most so many times smaller than what it says: one byte of length stands for 255.
+/// An upper bound on LZ4's compression ratio: one length byte encodes at most 255 bytes.
 const LZ4_RATIO_MAX: u64 = 256;
 
 /// How frames are compressed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Compression {
-    /// Not.
+    /// No compression.
     #[default]
     None,
-    /// LZ4: costs least.
+    /// LZ4: faster.
     Lz4,
-    /// Zstandard: saves most.
+    /// Zstandard: smaller.
     Zstd,
 }
 
@@ -61,7 +61,7 @@ impl fmt::Display for Compression {
     }
 }
 
-/// What one file is encrypted with.
+/// One file's key and nonce prefix.
 struct Cipher {
     key: LessSafeKey,
     number: u32,
@@ -81,7 +81,7 @@ impl Cipher {
     }
 }
 
-/// What compresses; kept from frame to frame because its tables cost more to make than a small frame to compress.
+/// Compression state. Reused, because initializing it costs more than compressing a small frame.
 enum Compressor {
     None,
     Lz4(CompressTable),
@@ -133,12 +133,12 @@ fn hold(buffer: &mut Vec<u8>, bytes: usize) {
     }
 }
 
-/// Seals the frames of one file.
+/// Compresses and encrypts one file's frames.
 pub(crate) struct Encoder {
     lock: Option<Cipher>,
     compressor: Compressor,
     align_bytes: u32,
-    /// No frame before this may be sealed any more.
+    /// The lowest offset that may still be encrypted. Prevents nonce reuse.
     at_min: u64,
     stored: Vec<u8>,
 }
@@ -204,12 +204,12 @@ impl Encoder {
     }
 }
 
-/// Why a payload whose checksum held could not be opened.
+/// Why a payload with a valid checksum could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DecodeError {
-    /// The key of this number is not the one it was sealed with.
+    /// The key with this number does not decrypt it.
     WrongKey(u32),
-    /// It is not what [`Encoder`] makes.
+    /// The payload is malformed.
     Damaged(LogError),
 }
 
@@ -223,7 +223,7 @@ impl DecodeError {
     }
 }
 
-/// Opens the frames of one file.
+/// Decrypts and decompresses one file's frames.
 pub struct Decoder {
     lock: Option<Cipher>,
     zstd: Option<Box<zstd::bulk::Decompressor<'static>>>,
@@ -300,5 +300,5 @@ impl Decoder {
 #[cfg(test)]
 mod tests;
 
-/// Whether the tag is what was reserved for it.
+/// The reserved space must match the tag length.
 const _: () = assert!(SEAL_BYTES_MAX == ring::aead::MAX_TAG_LEN);

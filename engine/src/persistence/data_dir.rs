@@ -10,13 +10,13 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// What an unfinished file ends in.
+/// The suffix of an incomplete file.
 pub const UNFINISHED: &str = ".tmp";
 
-/// What a file of the log ends in that only the archive still wants.
+/// The suffix of a WAL file retained only for the archive.
 pub const KEPT: &str = ".kept";
 
-/// A server's directory.
+/// Paths within a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DataDir {
     root: PathBuf,

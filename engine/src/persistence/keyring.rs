@@ -1,10 +1,9 @@
-//! The keys that files are encrypted with, as an operator gives them.
+//! Master keys for encryption at rest.
 //!
-//! One line each: a number, and 32 bytes in hexadecimal. The key with the highest number encrypts new files; all are there to
-//! read older ones, each of which names its key's number. So a key is retired by adding the next. No file is encrypted with such
-//! a key itself: every file has a key of its own, derived from it and from the file's header.
+//! Each line of input has a key number and 32 bytes in hex. New files use the highest number and record it in their header, so
+//! rotating means adding a key. A master key is never used directly: each file's key is derived from it and the file header.
 //!
-//! Nothing here can be printed: neither [`Keyring`] nor an error about them shows more than numbers.
+//! `Debug` output and errors show only key numbers.
 
 use ring::aead::{AES_256_GCM, LessSafeKey, UnboundKey};
 use ring::hkdf::{HKDF_SHA256, Salt};
@@ -16,7 +15,7 @@ use zeroize::Zeroizing;
 
 const KEY_BYTES: usize = 32;
 
-/// Keys by number. Wiped from memory with the last of them.
+/// Keys by number. Zeroized when the last clone is dropped.
 #[derive(Clone, Default)]
 pub struct Keyring(Arc<BTreeMap<u32, Zeroizing<[u8; KEY_BYTES]>>>);
 

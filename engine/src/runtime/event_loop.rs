@@ -11,13 +11,13 @@ use crate::telemetry::request_trace::Arrival;
 use netio::{Kernel, MonotonicNs, Wait};
 use std::time::Duration;
 
-/// Records the wheel may remove in one turn. At about 100 ns each this is a tenth of a millisecond.
+/// Maximum keys expired per iteration: about 0.1 ms at 100 ns each.
 const WHEEL_BUDGET: usize = 1024;
 
-/// How often a core looks whether a thread has compared a password or sent keys away, while somebody waits for it.
+/// The polling interval while a client waits for a background thread, such as password verification or `MIGRATE`.
 const THREAD_POLL_NS: u64 = 1_000_000;
 
-/// How often a core looks after what has no event of its own: rates, idle clients, the memory budget.
+/// The interval of periodic maintenance: rates, idle clients, the memory budget.
 const PERIODIC_TICK_NS: u64 = 100_000_000;
 
 /// The event loop's own deadlines.
@@ -129,7 +129,7 @@ impl<K: Kernel> Core<K> {
         self.mesh.publish(&mut self.kernel, arrival);
     }
 
-    /// How long the next turn may wait.
+    /// How long the next iteration may block.
     pub fn wait(&mut self) -> Wait {
         if self.clients.has_work()
             || self.pubsub.has_work()
@@ -148,7 +148,7 @@ impl<K: Kernel> Core<K> {
         } else if self.may_expire_keys()
             && let Some(deadline) = self.executor.shard.next_deadline()
         {
-            // One past the deadline's millisecond, else the turn would find nothing due and come back at once.
+            // Sleep until the expiry millisecond starts. Waking earlier would find nothing due and spin.
             let ms = deadline.0.saturating_sub(self.now.wall.0);
             until_ns = until_ns.min(ms.saturating_mul(1_000_000).saturating_sub(u64::from(self.now.wall_us_part) * 1000));
         }
@@ -182,7 +182,7 @@ impl<K: Kernel> Core<K> {
         self.batch = batch;
     }
 
-    /// What every turn does with the shard, for turns that ended without it.
+    /// Catches up on the per-iteration shard work that was skipped while the shard was transferred.
     pub(crate) fn use_shard(&mut self) {
         self.replicate();
         self.poll_snapshot();
@@ -203,8 +203,8 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Whether keys go by themselves: not any more when the log is ending, else they would be back after the next start; nor in the moment
-    /// in which a replica begins to listen, because a long hash would have to be said anew with every slice of its fields that goes.
+    /// Whether active expiry may run. It stops while the WAL closes, or the keys would reappear after a restart. It also stops
+    /// while a replica attaches, or a large hash would be resent for every batch of expired fields.
     fn may_expire_keys(&self) -> bool {
         self.active_expire
             && self.clients.pause().is_none()
@@ -214,7 +214,7 @@ impl<K: Kernel> Core<K> {
             && !self.wal.is_closing()
     }
 
-    /// Removes what is due.
+    /// Removes expired keys, up to the budget.
     fn expire(&mut self) {
         let watched = self.executor.latency.is_on();
         let started_ns = if watched { self.kernel.stamp_ns() } else { 0 };
@@ -230,7 +230,7 @@ impl<K: Kernel> Core<K> {
         self.run_key_hooks();
     }
 
-    /// What has no event of its own, ten times a second.
+    /// Periodic maintenance, every 100 ms.
     fn periodic_tick(&mut self) {
         let elapsed_ns = self.now.monotonic.since(self.timers.tick_last);
         self.timers.tick_last = self.now.monotonic;
@@ -276,7 +276,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Looks a little further for keys that are large, and lets those cool that were hot.
+    /// Advances the big-key scan and decays the hot-key counters.
     fn key_stats_tick(&mut self) {
         let now = self.now_ms();
         let Executor { heat, shard, .. } = &mut self.executor;

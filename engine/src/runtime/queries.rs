@@ -14,7 +14,7 @@ use shards::{Db, Slot};
 use std::time::Duration;
 
 impl<K: Kernel> Core<K> {
-    /// This core's answer to a question put to all.
+    /// Computes this core's response to a query.
     pub(crate) fn answer_query(&mut self, question: &ShardQuery) -> ShardResponse {
         match question {
             ShardQuery::Run(request, now) => return self.run_everywhere(request, *now),
@@ -51,9 +51,9 @@ impl<K: Kernel> Core<K> {
             }
             ShardQuery::CloseListeners => self.listeners.close_unwanted(&mut context!(self)),
             ShardQuery::Settings(told) => {
-                // Somebody may have changed them again since that was said.
+                // The settings may have changed again since the query was sent.
                 let settings = self.shared.settings.get(told);
-                // Whoever asks for more safety is told that it holds when it holds for what was there before, too.
+                // Acknowledge a durability change only once earlier writes are durable too.
                 if settings.ladder() != *self.executor.journal.ladder() {
                     self.depend_on_all();
                 }
@@ -123,7 +123,7 @@ impl<K: Kernel> Core<K> {
         ShardResponse::Done
     }
 
-    /// What this core has counted and holds.
+    /// Collects this core's statistics.
     fn stats(&mut self) -> CoreStats {
         let now = self.now_ms();
         let shard = &self.executor.shard;
@@ -183,7 +183,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Keys of one slot of database 0, at most so many; none if the slot is another core's.
+    /// Up to `count_max` keys of a slot in database 0. Empty if another core owns the slot.
     fn keys_in_slot(&mut self, slot: Slot, count_max: usize) -> Vec<Vec<u8>> {
         let now = self.now_ms();
         let mut keys = Vec::new();
@@ -196,11 +196,11 @@ impl<K: Kernel> Core<K> {
         keys
     }
 
-    /// A number that two servers share exactly when all their databases hold the same.
+    /// A digest of all databases on this shard.
     fn digest(&self) -> u64 {
         let now = self.now.wall.0;
         let shard = &self.executor.shard;
-        // Turned by the database's number, so that the same key in another database is another thing.
+        // Rotate by the database number, so that moving a key changes the digest.
         (0..shard.db_count()).fold(0, |all, db| all ^ shard.digest(Db(db), now).rotate_left(u32::from(db)))
     }
 
@@ -212,7 +212,7 @@ impl<K: Kernel> Core<K> {
         (host, port)
     }
 
-    /// Runs a request of every core on this one's shard.
+    /// Runs this shard's part of a whole-keyspace request.
     fn run_everywhere(&mut self, request: &Request, now: u64) -> ShardResponse {
         let mut bytes = Vec::new();
         let key = self.executor.shard.key(b"");
@@ -230,7 +230,7 @@ impl<K: Kernel> Core<K> {
         ShardResponse::Reply { bytes, keys: self.executor.shard.len(request.db) as u64 }
     }
 
-    /// Makes this core's share of many keys, as if a client had set each.
+    /// Creates this shard's keys for `DEBUG POPULATE` by running `SET NX`.
     fn populate(&mut self, population: &Population) {
         let (set, _) = find(b"set").expect("there is a SET");
         let mut reply = Vec::new();

@@ -495,7 +495,7 @@ fn logging_can_be_switched_on_and_counts_when_there_is_a_snapshot_of_what_was_th
         assert_eq!(world.ask(&mut client, "INCR n").to_string(), ":11");
         world.ask(&mut client, "MSET a 9 b 9 c 9 d 9 e 9");
         assert!(base_is_pending(&mut world, &mut client));
-        assert!(world.ask(&mut client, "WAITAOF 1 0 0").to_string().starts_with("-ERR the log has just begun"));
+        assert!(world.ask(&mut client, "WAITAOF 1 0 0").to_string().starts_with("-ERR the WAL is not durable"));
         disk(&world).set_options(DISK);
         lose_power(&mut world, 1 + cores % 3);
         let mut client = world.client();
@@ -566,7 +566,7 @@ fn one_namespace_alone_can_be_logged_from_the_middle_on() {
         assert_eq!(world.ask(&mut logged, "MSET x 1 y 2 z 3").to_string(), "+OK");
         assert_eq!(world.ask(&mut logged, "MOVE z 3").to_string(), ":1");
         assert!(base_is_pending(&mut world, &mut client));
-        assert!(world.ask(&mut client, "WAITAOF 1 0 0").to_string().starts_with("-ERR the log has just begun"));
+        assert!(world.ask(&mut client, "WAITAOF 1 0 0").to_string().starts_with("-ERR the WAL is not durable"));
         assert_eq!(world.ask(&mut logged, "WAITAOF 1 0 0").to_string(), "[:1 :0]", "the others have all they had");
         assert!(world.ask(&mut logged, "SWAPDB 0 3").to_string().contains("a base snapshot is pending"));
         disk(&world).set_options(DISK);

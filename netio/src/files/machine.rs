@@ -48,7 +48,7 @@ pub(super) fn perform(request: FileRequest, file: Option<&OpenFile>, locks: &mut
             FileDone::Unlinked
         }
         FileRequest::MakeDirectory { path } => {
-            make_directory(&path).map_err(|cause| FileFailure::new("make the directory", &path, cause))?;
+            make_directory(&path).map_err(|cause| FileFailure::new("create the directory", &path, cause))?;
             FileDone::Made
         }
         FileRequest::SyncDirectory { path } => {
@@ -58,7 +58,7 @@ pub(super) fn perform(request: FileRequest, file: Option<&OpenFile>, locks: &mut
         }
         FileRequest::List { path } => FileDone::Listed(list(&path).map_err(|cause| FileFailure::new("list", &path, cause))?),
         FileRequest::Space { path } => {
-            FileDone::Space(disk_space(&path).map_err(|cause| FileFailure::new("ask for the space of", &path, cause))?)
+            FileDone::Space(disk_space(&path).map_err(|cause| FileFailure::new("get the free space of", &path, cause))?)
         }
         FileRequest::Lock { path } => {
             locks.0.push(lock(&path).map_err(|cause| FileFailure::new("lock", &path, cause))?);
@@ -71,8 +71,8 @@ pub(super) fn perform(request: FileRequest, file: Option<&OpenFile>, locks: &mut
 pub(super) fn open_read(path: &Path, direct: bool) -> Result<OpenFile, FileFailure> {
     let failure = |step| move |cause| FileFailure::new(step, path, cause);
     let (file, direct) = open(path, false, direct).map_err(failure("open"))?;
-    let bytes = file.metadata().map_err(failure("ask for the size of"))?.len();
-    let traits = traits_of(&file, bytes, direct).map_err(failure("ask for the alignment of"))?;
+    let bytes = file.metadata().map_err(failure("get the size of"))?.len();
+    let traits = traits_of(&file, bytes, direct).map_err(failure("get the alignment of"))?;
     Ok(OpenFile { file, path: path.to_owned(), traits })
 }
 
@@ -80,8 +80,8 @@ fn create(path: &Path, bytes: u64) -> Result<OpenFile, FileFailure> {
     let failure = |step| move |cause| FileFailure::new(step, path, cause);
     let (file, direct) = open(path, true, true).map_err(failure("create"))?;
     let made = traits_of(&file, bytes, direct)
-        .map_err(failure("ask for the alignment of"))
-        .and_then(|traits| preallocate(&file, bytes).map(|()| traits).map_err(failure("make room for")));
+        .map_err(failure("get the alignment of"))
+        .and_then(|traits| preallocate(&file, bytes).map(|()| traits).map_err(failure("allocate space for")));
     match made {
         Ok(traits) => Ok(OpenFile { file, path: path.to_owned(), traits }),
         Err(failure) => {

@@ -170,7 +170,7 @@ pub(crate) fn failures_name_step_and_file<W: World>(mut world: W) {
     // More room than there is: nothing is left behind.
     let vast = directory.join("vast");
     let failure = ask(&mut world, &mut kernel, FileRequest::Create { path: vast, bytes: 1 << 60 }).unwrap_err();
-    assert_eq!(failure.step, "make room for", "{failure}");
+    assert_eq!(failure.step, "allocate space for", "{failure}");
     assert_eq!(list(&mut world, &mut kernel, &directory), [], "a file that could not be made is not there");
     // A file opened for reading is not written, and the buffer is not lost.
     let path = directory.join("data");

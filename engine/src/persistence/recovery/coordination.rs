@@ -1,6 +1,6 @@
-//! Recovery as all cores see it: what was found, what was decided, how far everybody is.
+//! Recovery state shared by all cores: scan results, the replay decision and progress.
 //!
-//! Each core writes what it has found out and waits until the others have; nobody reads it once the server serves.
+//! In each phase, a core publishes its result and waits for the others.
 
 use super::NodeIdentity;
 use super::error::RecoveryError;
@@ -15,7 +15,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Recovery, on the board of all cores.
+/// Recovery progress, shared by all cores.
 pub struct RecoveryState {
     /// Requests are answered with `LOADING` until this is set.
     served: AtomicBool,
@@ -27,7 +27,7 @@ pub struct RecoveryState {
     meeting: Mutex<Coordination>,
 }
 
-/// What the cores tell each other.
+/// The results that the cores exchange.
 #[derive(Default)]
 struct Coordination {
     home: Option<Arc<Inventory>>,
@@ -43,26 +43,26 @@ struct Coordination {
 #[derive(Default)]
 struct Round {
     surveyed: Vec<ScanResult>,
-    /// Cores that have looked at their streams.
+    /// Cores that have scanned their WALs.
     surveys_done: u16,
     decision: Option<Arc<Decision>>,
-    /// Cores that have put their share of the snapshot in place, or found why it cannot be.
+    /// Cores that have finished loading the snapshot, successfully or not.
     placed: u16,
     spoiled: Option<RecoveryError>,
-    /// Cores that have applied their share, and the latest clock they met.
+    /// Cores that have finished replay, and the newest timestamp they saw.
     applied: u16,
     clock_ms: u64,
 }
 
-/// What is read, and how far.
+/// Which WAL entries to replay.
 pub(crate) struct Decision {
-    /// In the order in which they are applied.
+    /// The WALs in replay order.
     pub(crate) streams: Vec<ScanResult>,
-    /// The first entry of each that is not applied.
+    /// The exclusive end LSN of each WAL.
     pub(crate) ends: HashMap<StreamId, Lsn>,
-    /// Shares of commands that not every core has: stream, beginning core, number.
+    /// Parts of incomplete cross-shard writes: WAL, coordinating core and transaction number.
     pub(crate) dropped: HashSet<(StreamId, u16, u64)>,
-    /// Namespaces whose entries in a stream are not applied from one on, because they go on from what is gone.
+    /// Namespaces whose entries are skipped from this LSN on, because their base snapshot is missing.
     pub(crate) gaps: Vec<(StreamId, Db, Lsn)>,
 }
 
@@ -256,7 +256,7 @@ impl RecoveryState {
     }
 }
 
-/// Recovery ended because some core cannot go on; it has said why.
+/// Recovery was aborted. The failing core has recorded the error.
 #[derive(Debug)]
 pub(crate) struct Refused;
 

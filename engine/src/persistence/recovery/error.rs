@@ -1,4 +1,4 @@
-//! Why a directory is not served, in words an operator can act on.
+//! Recovery errors, with advice for the operator.
 
 use netio::FileFailure;
 use shards::wal::{Lsn, StreamId};
@@ -6,21 +6,21 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Why recovery ended without serving. Nothing that was there has been changed, but for unfinished files.
+/// Why recovery failed. No existing file was changed, except that incomplete ones may have been deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RecoveryError {
-    /// Another process serves this directory.
+    /// Another process has locked the directory.
     InUse(PathBuf),
-    /// The machine did not do what it was asked.
+    /// An operating system error.
     Machine(String),
-    /// A file is encrypted, and not with a key that was given.
+    /// A file's encryption key is missing or wrong.
     Key {
         /// The file.
         file: PathBuf,
         /// Which key is missing or wrong, by its number.
         why: String,
     },
-    /// A file is not what it was when it was acknowledged.
+    /// Acknowledged data is corrupt or missing.
     Damaged(Damage),
 }
 
@@ -29,11 +29,11 @@ pub enum RecoveryError {
 pub struct Damage {
     /// The file.
     pub file: PathBuf,
-    /// The first byte that is not what it was.
+    /// The offset of the corruption.
     pub at: u64,
-    /// What was found there.
+    /// A description of the corruption.
     pub why: String,
-    /// The directory it is in, for advice.
+    /// The data directory, for the repair advice.
     pub directory: PathBuf,
     /// What would be lost without it, where that is known.
     pub loss: Option<Loss>,
@@ -42,11 +42,11 @@ pub struct Damage {
 /// Entries of a stream that were durable but are unreadable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// Whose.
+    /// The WAL.
     pub stream: StreamId,
-    /// The first one.
+    /// The first lost entry.
     pub from: Lsn,
-    /// The last one that is known to have been safe; there may be more.
+    /// The last entry known to be committed. There may be more.
     pub known: Lsn,
 }
 

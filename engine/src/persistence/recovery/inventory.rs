@@ -1,4 +1,4 @@
-//! What is in the directory: whose it is, which snapshots and streams there are, and which of them have to be read.
+//! Lists the data directory: its node ID, snapshots and WALs.
 
 use super::chunks::{read_front, read_whole};
 use super::error::{Loss, RecoveryError};
@@ -15,21 +15,21 @@ use shards::wal::{
 use std::io;
 use std::path::Path;
 
-/// What core 0 found.
+/// The directory's contents, as read by core 0.
 pub(crate) struct Inventory {
-    /// Whose directory it is.
+    /// The directory's node ID.
     pub(crate) node: NodeId,
     /// The generation that begins with this start.
     pub(crate) generation: Generation,
-    /// Snapshots whose manifests hold and whose files are there, newest first.
+    /// Snapshots with a valid manifest and all their files, newest first.
     pub(crate) snapshots: Vec<Manifest>,
     /// The number after the largest of any snapshot, usable or not.
     pub(crate) snapshot_next: u64,
     /// A snapshot that cannot be used, and why.
     unusable: Option<RecoveryError>,
-    /// Snapshots without a manifest: never finished, or robbed of it. Deleted when nothing turned out to need them.
+    /// Snapshots without a manifest. Deleted once recovery has shown that they are not needed.
     pub(crate) unfinished: Vec<u64>,
-    /// What the names and openings tell.
+    /// The WAL segments and generation manifests.
     pub(crate) history: History,
 }
 

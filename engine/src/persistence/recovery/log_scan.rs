@@ -1,4 +1,4 @@
-//! The first reading of a stream: every checksum, where it ends, and the shares it holds of commands over several cores.
+//! The first pass over a WAL: verifies checksums, finds its end and collects the parts of cross-shard writes.
 
 use super::chunks::{Chunks, read_front};
 use super::error::{Loss, RecoveryError};
@@ -15,25 +15,25 @@ use shards::wal::{
 };
 use std::ops::Range;
 
-/// What a stream is.
+/// The result of scanning one WAL.
 #[derive(Clone, Debug)]
 pub(crate) struct ScanResult {
     pub(crate) id: StreamId,
     /// The partitions its core owned.
     pub(crate) partitions: Range<u16>,
-    /// The segments that hold what is needed.
+    /// The required segments.
     pub(crate) segments: Vec<u64>,
-    /// The first entry that has to be there, and the first that is not.
+    /// The first required LSN, and the exclusive end.
     pub(crate) from: Lsn,
     pub(crate) end: Lsn,
     /// Whether a later generation has decided the end.
     pub(crate) is_decided: bool,
-    /// What a crash left behind the end.
+    /// The torn tail, if any.
     pub(crate) torn: Option<Torn>,
     pub(crate) parts: Vec<FoundPart>,
     /// The first entry that may have to be applied.
     pub(crate) replay_from: Lsn,
-    /// The latest clock of its frames and entries.
+    /// The newest timestamp of any frame or entry.
     pub(crate) clock_ms: u64,
     /// Bytes of frames.
     pub(crate) bytes: u64,
@@ -46,7 +46,7 @@ impl ScanResult {
     }
 }
 
-/// A tail that nobody was promised.
+/// An uncommitted tail left by a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Torn {
     /// The segment where it begins.
@@ -55,7 +55,7 @@ pub(crate) struct Torn {
     pub(crate) bytes: u64,
 }
 
-/// Who reads, and where.
+/// The context for reading WAL files.
 #[derive(Clone)]
 pub(crate) struct Reader {
     pub(crate) desk: TaskContext,
@@ -67,11 +67,11 @@ pub(crate) struct Reader {
 /// One segment as it is being read.
 pub(crate) struct Reading {
     pub(crate) chunks: Chunks,
-    /// What came after the header with the first read.
+    /// The bytes after the header from the first read.
     pub(crate) rest: Option<(Aligned, usize)>,
     pub(crate) header: SegmentHeader,
     pub(crate) seed: u32,
-    /// Opens its frames, until somebody takes it.
+    /// The segment's decoder, until it is taken.
     pub(crate) unseal: Option<Decoder>,
 }
 
@@ -247,15 +247,15 @@ fn first_lsn_of(front: &[u8]) -> Option<Lsn> {
     (header.starts_with(b"CWFR") && lsn > 0).then_some(Lsn(lsn))
 }
 
-/// What is gathered while a stream is read.
+/// State accumulated during a scan.
 struct Found {
     id: StreamId,
-    /// Where the stream ends, if that is decided already.
+    /// The WAL's end, if a later generation has fixed it.
     end: Option<Lsn>,
     parts: Vec<FoundPart>,
     clock_ms: u64,
     bytes: u64,
-    /// Opens the frames of the segment being read.
+    /// The current segment's decoder.
     unseal: Option<Decoder>,
     error: Option<DecodeError>,
 }

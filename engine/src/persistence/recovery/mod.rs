@@ -1,9 +1,13 @@
-//! Recovery: from what is in the directory to a server that serves.
+//! Recovery from the data directory.
 //!
-//! Every core runs the same [`Task`]: core 0 finds out what there is ([`home`]); the streams are surveyed, divided over the
-//! cores ([`survey`]); core 0 decides where they end; every core applies what belongs to its partitions, which need not be those it
-//! had before ([`apply`]); core 0 writes the decision down as the opening of a new generation, and only then anything new is written.
-//! Nothing of what an earlier generation wrote is ever changed. Cores wait for each other at [`meeting`].
+//! Every core runs the same [`Task`], synchronizing through [`coordination`]:
+//!
+//! 1. Core 0 lists the directory ([`inventory`]).
+//! 2. The cores scan the WALs in parallel ([`log_scan`]), and core 0 decides where each ends.
+//! 3. Each core loads and replays its partitions, which may differ from those it owned before ([`snapshot_load`], [`replay`]).
+//! 4. Core 0 records the decision in a new generation manifest. Only then are new entries written.
+//!
+//! Files of earlier generations are never modified.
 
 mod chunks;
 mod coordination;
@@ -48,50 +52,50 @@ use shards::wal::{Generation, GenerationManifest, Lsn, Manifest, NodeId, Plan, S
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-/// What a core writes under from now on.
+/// The identity under which a core writes after recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeIdentity {
     /// Whose directory it is.
     pub node: NodeId,
-    /// The generation that has begun.
+    /// The new generation.
     pub generation: Generation,
-    /// The entry clock says no less.
+    /// The lower bound of the entry clock.
     pub clock_ms: u64,
 }
 
-/// What one core's recovery comes to.
+/// The result of one core's recovery.
 struct Recovered {
     birth: NodeIdentity,
-    /// What the shard had counted as changes when its share of the snapshot was in place.
+    /// The shard's change counter after loading the snapshot.
     changes_placed: u64,
 }
 
 /// One core's recovery under way.
 pub(crate) struct Recovery {
     task: Task<Result<Recovered, Refused>>,
-    /// The task has come to its end: the log is being begun.
+    /// Set once the task has finished and the WAL is being opened.
     birth: Option<NodeIdentity>,
-    /// The log can be written to; the other cores may not be so far.
+    /// This core's WAL is writable. Other cores may not be ready yet.
     is_ready: bool,
-    /// When core 0 says next how far all are.
+    /// When core 0 next logs progress.
     line_next: MonotonicNs,
     started: MonotonicNs,
-    /// Requests wait for its end instead of being refused.
+    /// Requests are delayed instead of getting `LOADING`.
     makes_wait: bool,
     /// Whether this worker has adopted the stored users and namespaces.
     knows_users: bool,
 }
 
-/// How often a line tells how far recovery is.
+/// The interval between progress log lines.
 const LINE_NS: u64 = 1_000_000_000;
 
 /// How long requests wait at most for a recovery that seemed to be short.
 const WAIT_NS_MAX: u64 = 1_000_000_000;
 
-/// How often a core looks whether the others have said what it waits for.
+/// The polling interval while waiting for other cores.
 const OTHERS_NS: u64 = 500_000;
 
-/// What a task starts from.
+/// The inputs of the recovery task.
 struct Start {
     desk: TaskContext,
     me: CoreId,
@@ -99,7 +103,7 @@ struct Start {
     board: Arc<SharedState>,
     directory: DataDir,
     keys: Keyring,
-    /// Of the directory, should it have no name yet.
+    /// Random bytes for the node ID of a new directory.
     chance: [u8; 16],
     now_ms: u64,
 }
@@ -140,11 +144,11 @@ impl Recovery {
     }
 }
 
-/// Why a core's recovery ends without serving.
+/// Why a core's recovery failed.
 enum Failed {
-    /// It found the reason itself.
+    /// This core hit an error.
     Here(RecoveryError),
-    /// Another core did.
+    /// Another core hit an error.
     There(Refused),
 }
 

@@ -1,4 +1,4 @@
-//! The second reading: entries are applied again, by the same handlers, with the clocks they had.
+//! The second pass over the WALs: replays entries through the command handlers, with their original timestamps.
 
 use super::coordination::{Decision, RecoveryState};
 use super::error::{Loss, RecoveryError};
@@ -15,33 +15,33 @@ use shards::wal::{
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Bytes applied before other things may have their turn: about a millisecond of entries.
+/// Bytes replayed before yielding to the event loop: about a millisecond of work.
 const SLICE_BYTES: usize = 128 * 1024;
 
-/// One core's share of what is applied.
+/// The part of the data that one core recovers.
 pub(crate) struct ReplayScope {
     /// The partitions this core owns now.
     pub(crate) partitions: Range<u16>,
-    /// What its snapshot holds of each partition: everything before this.
+    /// For each partition, the first WAL position that the snapshot does not include.
     as_of: Arc<[(Generation, Lsn)]>,
 }
 
-/// A stream being applied. Travels between the task that reads and the shard that changes.
+/// The replay state of one WAL. It moves between the reading task and the executor.
 struct Replayer {
     id: StreamId,
     end: Lsn,
-    /// The first entry not met yet.
+    /// The next expected LSN.
     next: Lsn,
     partitions: Range<u16>,
     as_of: Arc<[(Generation, Lsn)]>,
     decision: Arc<Decision>,
-    /// Until nothing more comes.
+    /// `None` once the input has ended.
     scan: Option<Scan>,
     clock_ms: u64,
-    /// Since it was last asked: entries applied, and bytes of the frames met.
+    /// Entries and frame bytes processed since the last progress report.
     applied: u64,
     bytes: u64,
-    /// Opens the frames of the segment being read.
+    /// The current segment's decoder.
     unseal: Decoder,
     error: Option<DecodeError>,
     replay: StreamReplay,

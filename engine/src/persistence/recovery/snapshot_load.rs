@@ -1,4 +1,4 @@
-//! A snapshot's records put into the shards of the cores that own them now.
+//! Loads snapshot records into the shards that now own their partitions.
 
 use super::chunks::Chunks;
 use super::coordination::RecoveryState;
@@ -13,28 +13,28 @@ use shards::wal::{Blocks, FrameHeader, LogError, Manifest, SEGMENT_HEADER_BYTES,
 use shards::{Db, Key, PartitionId};
 use std::ops::Range;
 
-/// Bytes put in place before other things may have their turn.
+/// Bytes loaded before yielding to the event loop.
 const SLICE_BYTES: usize = 128 * 1024;
 
-/// How many records ahead a key's bucket is asked for.
+/// The bucket prefetch distance, in records.
 const AHEAD: usize = 32;
 
-/// A file being put in place. Travels between the task that reads and the shard that changes.
+/// The loading state of one snapshot file. It moves between the reading task and the executor.
 struct SnapshotLoader {
     blocks: Option<Blocks>,
     unseal: Option<Decoder>,
     wrong_key: Option<u32>,
     /// This core's sections in the file, in the order of partitions.
     sections: Vec<Section>,
-    /// The section whose records come now, if it is one of them.
+    /// The current section, if it belongs to this core.
     active: Option<Section>,
     tally: Tally,
-    /// Of the active section: records put so far, and the database of the last.
+    /// Records loaded from the active section, and the last one's database.
     placed: u64,
     db: Option<Db>,
-    /// Sections that are not in place yet.
+    /// Sections still to load.
     left: usize,
-    /// Since it was last asked: records put, and bytes of the blocks met.
+    /// Records and block bytes processed since the last progress report.
     records: u64,
     bytes: u64,
     error: Option<LogError>,

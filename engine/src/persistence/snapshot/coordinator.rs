@@ -1,4 +1,4 @@
-//! Core 0's part: makes files of all cores into a snapshot, keeps as many as wanted, deletes what no kept one needs.
+//! The snapshot coordinator on core 0: commits the cores' files with a manifest, applies retention and deletes obsolete files.
 
 use super::coordination::{RetainedSnapshot, Together};
 use crate::mesh::slot_map::SlotMap;
@@ -10,7 +10,7 @@ use netio::FileFailure;
 use shards::wal::{Generation, MANIFEST_NAME, Manifest, NodeId, opening_generation, segment_of, snapshot_id};
 use std::sync::Arc;
 
-/// Who makes which snapshot, and for whom.
+/// The inputs of one snapshot's coordinator task.
 pub(super) struct Coordinator {
     pub(super) desk: TaskContext,
     pub(super) board: Arc<SharedState>,

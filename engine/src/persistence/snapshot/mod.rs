@@ -1,8 +1,8 @@
-//! Snapshots: each partition as of one moment, written while commands go on, without a fork.
+//! Forkless snapshots. Each partition is captured at one point in time while commands continue.
 //!
-//! Core 0 keeps them ([`keeper`]); every core writes the partitions it owns ([`writer`]); they meet at [`meeting`]. A snapshot counts
-//! when all of it was read back, when everything it shows is durable in every log, and when its manifest is durable. Then what no
-//! kept snapshot needs is deleted.
+//! Core 0 runs the [`coordinator`], each core runs a [`writer`] for its partitions, and they synchronize through
+//! [`coordination`]. A snapshot is valid once its files have been read back, all writes it contains are durable in every WAL, and
+//! its manifest is durable. Files that no retained snapshot needs are then deleted.
 
 mod coordination;
 mod coordinator;
@@ -33,39 +33,39 @@ use shards::wal::{Lsn, StreamId};
 use std::sync::Arc;
 use writer::{Ended, ShardSnapshot, Written};
 
-/// How often a core looks whether the others have said what it waits for.
+/// The polling interval while waiting for other cores.
 const LOOK_NS: u64 = 1_000_000;
 
-/// After a snapshot that failed none is begun by itself for so long.
+/// The delay before an automatic snapshot after a failure.
 const RETRY_NS: u64 = 5_000_000_000;
 
-/// How long whoever switches logging on may take until it asks for the snapshot that belongs to that. Far more than it needs.
+/// A generous timeout for the command that enabled logging to request its base snapshot.
 const BASE_PATIENCE_NS: u64 = 2_000_000_000;
 
-/// One core's part in snapshots.
+/// One core's snapshot state.
 pub(crate) struct Snapshotter {
     directory: DataDir,
     birth: NodeIdentity,
-    /// The one under way.
+    /// This core's part of the snapshot in progress.
     part: Option<Part>,
-    /// Core 0's: making it.
+    /// The coordinator task. Core 0 only.
     keeper: Option<Task<()>>,
-    /// How many this core has taken part in, or let pass.
+    /// Snapshots that this core has joined or skipped.
     seen: u64,
     tasks: u64,
     look_next: MonotonicNs,
     /// Clients that wait for the end of the snapshot of this number.
     waiting: Vec<(ReplyHandle, u64)>,
-    /// What the shard had counted as changes when the last whole snapshot began here.
+    /// The shard's change counter when the last successful snapshot began.
     changes_saved: u64,
-    /// This core's stream says that it goes on from what is in no log, and not yet that a snapshot has that.
+    /// The WAL builds on unlogged data, and does not yet record a base snapshot for it.
     gap_is_open: bool,
-    /// Core 0's: since when such a snapshot is needed and nobody has asked for it.
+    /// Since when a base snapshot has been needed but not requested. Core 0 only.
     base_missed: Option<MonotonicNs>,
-    /// Core 0's: when the last one was begun or the server started, and what the logs held then.
+    /// The time and WAL size at the last snapshot start, or at startup. Core 0 only.
     begun: MonotonicNs,
     log_bytes_begun: u64,
-    /// Core 0's: what the logs held at the start.
+    /// The WAL size found at startup. Core 0 only.
     log_bytes_found: u64,
     retry_next: MonotonicNs,
     /// Clients whose `SHUTDOWN` waits for the final save.
@@ -81,14 +81,14 @@ struct Part {
 }
 
 enum Stage {
-    /// Commands over several cores whose share was logged before this entry must have ended.
+    /// Waiting for cross-shard writes logged before this LSN to complete.
     Preparing(Lsn),
-    /// Until that is so on every core.
+    /// Waiting for all cores to be prepared.
     Waiting,
     Writing(Task<Result<Written, Ended>>),
-    /// Until all that the file shows is durable in the log.
+    /// Waiting for the writes in the file to be durable in the WAL.
     Settling(Written),
-    /// Until the snapshot is durable, or has come to nothing.
+    /// Waiting for the snapshot to commit or fail.
     Told,
     Compacting(Task<()>),
 }

@@ -1,4 +1,4 @@
-//! One core's file of a snapshot: written partition by partition while commands go on, made durable, and read back.
+//! Writes one core's snapshot file partition by partition while commands continue, then syncs and verifies it.
 
 use super::Snapshots;
 use crate::exec::executor::Executor;
@@ -22,32 +22,32 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-/// What one turn may copy: about 50 microseconds.
+/// The copy budget per event-loop iteration: about 50 microseconds.
 const STEP_RECORDS: usize = 256;
 const STEP_BYTES: usize = 64 * 1024;
 
 /// Bytes of items after which a block is closed. A single record may be larger.
 const BLOCK_BYTES_TARGET: usize = 256 * 1024;
 
-/// Blocks that may be on their way to the disk. More would be memory that nobody waits for.
+/// Maximum block writes in flight. More would only use memory.
 const BLOCKS_AHEAD: usize = 2;
 
-/// Bytes read back in one turn.
+/// Bytes verified per event-loop iteration.
 const VERIFY_BYTES: usize = 128 * 1024;
 
-/// Which file it is.
+/// The inputs for writing one snapshot file.
 pub(super) struct ShardSnapshot {
     pub(super) desk: TaskContext,
     pub(super) board: Arc<SharedState>,
     pub(super) directory: DataDir,
     pub(super) node: NodeId,
-    /// The stream whose entries continue what the file says.
+    /// The WAL that continues this snapshot.
     pub(super) stream: StreamId,
     pub(super) core_count: u16,
     pub(super) partitions: Range<u16>,
     pub(super) id: u64,
     pub(super) created_ms: u64,
-    /// How its blocks are stored.
+    /// Encryption and compression settings.
     pub(super) keys: Keyring,
     pub(super) compression: Compression,
     pub(super) nonce_prefix: u32,
@@ -59,15 +59,15 @@ pub(crate) struct Written {
     pub(crate) core: u16,
     pub(crate) bytes: u64,
     pub(crate) sections: Vec<Section>,
-    /// What the file shows was logged before this entry.
+    /// All writes in the file were logged before this LSN.
     pub(crate) end: Lsn,
-    /// No entry of any core that has a part in what the file shows has a later clock, once the file counts as written.
+    /// Once the file is reported as written, an upper bound on the timestamps of the entries it reflects, on any core.
     pub(crate) clock_ms: u64,
 }
 
 /// Why a file was not finished.
 pub(super) enum Ended {
-    /// Another core could not finish its own.
+    /// Another core failed.
     Cancelled,
     Failed(String),
 }
@@ -78,7 +78,7 @@ impl From<FileFailure> for Ended {
     }
 }
 
-/// Blocks on their way into a file.
+/// A buffered writer of snapshot blocks.
 struct Output {
     desk: TaskContext,
     open: Open,

@@ -1,4 +1,4 @@
-//! The durability ladder: how far a reply may run ahead of what is safe on the disk, by namespace.
+//! The durability policy: how far acknowledgements may run ahead of fsync, per namespace.
 
 use shards::Db;
 use std::fmt;
@@ -7,26 +7,26 @@ use std::str::FromStr;
 /// The longest period, in milliseconds: an hour.
 const PERIOD_MS_MAX: u32 = 3_600_000;
 
-/// The most entries that may be unsynced behind a reply.
+/// The largest count for [`Level::Every`].
 const ENTRIES_MAX: u32 = 1_000_000;
 
-/// How much of what was acknowledged a crash may take back. The order is the order of strength.
+/// How many acknowledged writes a crash may lose, from weakest to strongest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Level {
-    /// Everything: nothing is logged.
+    /// Nothing is logged.
     #[default]
     None,
-    /// What was acknowledged in the last so many milliseconds.
+    /// May lose the last `ms` milliseconds of writes.
     Periodic {
         /// Milliseconds, from 1 to an hour.
         ms: u32,
     },
-    /// The last so many writes of each core but one.
+    /// May lose the last `n - 1` writes of each core.
     Every {
         /// Writes, from 1 to a million; 1 is as strong as `Batch`.
         n: u32,
     },
-    /// Nothing: a reply leaves when what it tells of is synced. One sync serves all that came meanwhile.
+    /// Loses nothing: replies wait for fsync, with group commit.
     Batch,
 }
 
@@ -78,11 +78,11 @@ impl FromStr for Level {
     }
 }
 
-/// The level of every namespace: one for all, and exceptions.
+/// A default level with per-namespace overrides.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DurabilityPolicy {
     default: Level,
-    /// By number, ascending.
+    /// The overrides, sorted by database number.
     own: Vec<(Db, Level)>,
 }
 

@@ -1,8 +1,8 @@
-//! Writes one core's stream: frames into segments, one write at a time, and makes it durable when somebody waits or it is time.
+//! Writes one core's WAL frames to segment files, one write at a time. Syncs when a reply waits or the policy requires it.
 //!
-//! A segment is made ahead, under another name: room for it, its header, then the name, then the directory are made durable one
-//! after the other, and only then may a frame go into it. Written bytes are never written again. A write and the sync that
-//! may belong to it are one request; while it is under way the next frame fills in the [`WalBuffer`].
+//! The next segment is prepared under a temporary name. Its allocation, header, rename and directory entry are made durable in
+//! that order before any frame is written to it. Written bytes are never overwritten. A write and its optional sync form one
+//! request, during which the next frame fills in the [`WalBuffer`].
 
 use super::FileOwner;
 use super::disk_space::DiskSpace;
@@ -21,22 +21,22 @@ use std::io;
 use std::ops::Range;
 use std::path::PathBuf;
 
-/// Entries that are written although nobody waits for them to be durable: so many bytes, or those that are so old. So a process
-/// that is killed loses no more than that, whatever the level, because the machine lives on.
+/// Entries are written at this size or age even if no sync is due. At any logged level, this bounds the loss when the process is
+/// killed but the host survives.
 const WRITE_BYTES: usize = 128 * 1024;
 const WRITE_AGE_NS: u64 = 10_000_000;
 
-/// How long a frame that somebody waits for goes on gathering, at most, while every turn brings more. A sync costs as much as
-/// some ten requests, whatever it syncs; a core that turns without getting anything is idle, and syncs at once.
+/// The maximum group commit delay while every iteration adds entries. A sync costs as much as tens of requests, whatever its
+/// size. An idle core syncs immediately.
 const GATHER_NS: u64 = 2_000_000;
 
-/// The write buffer that is kept.
+/// The largest write buffer kept for reuse.
 const BUFFER_BYTES_KEPT: usize = 512 * 1024;
 
-/// How long after the newest frame a mark says that it is durable.
+/// The delay after the last frame before a marker frame records that it is durable.
 const MARK_AFTER_NS: u64 = 100_000_000;
 
-/// Which log this is.
+/// Identifies a WAL.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
     pub(crate) directory: DataDir,
@@ -46,16 +46,16 @@ pub(crate) struct Identity {
     pub(crate) partitions: Range<u16>,
 }
 
-/// What a writer has done, for `INFO`.
+/// WAL writer counters for `INFO`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogCounts {
     /// Bytes of frames written, headers and padding included.
     pub bytes: u64,
     /// Bytes of entries in them.
     pub payload_bytes: u64,
-    /// Writes and syncs that were durable when they were done.
+    /// Completed syncs, including synchronous writes.
     pub syncs: u64,
-    /// Those under way.
+    /// Syncs in flight.
     pub syncs_under_way: u64,
     /// Frames.
     pub frames: u64,
@@ -63,7 +63,7 @@ pub struct LogCounts {
     pub segments: u64,
 }
 
-/// The writer of one stream.
+/// The writer of one WAL.
 pub(crate) struct Writer {
     identity: Identity,
     segment_bytes: u64,
@@ -73,25 +73,26 @@ pub(crate) struct Writer {
     spare: Spare,
     next_seq: u64,
     under_way: Option<InFlight>,
-    /// A frame that the disk had no room for. It is written before anything else.
+    /// A frame that failed for lack of space. It is retried before any other.
     stuck: Option<(Aligned, Frame)>,
-    /// A segment that is full, until something in the next one is durable: nothing else tells that it may be shorter now.
+    /// The previous segment. It is not truncated until the next one has a durable frame, which tells recovery that it may be
+    /// short.
     full: Option<Segment>,
-    /// Segments that are over: cut to their length, then closed; the first of them now.
+    /// Finished segments to truncate and close. The first is in progress.
     retiring: VecDeque<(FileId, u64)>,
     buffer: Option<Aligned>,
     /// Entries up to here were written.
     written: Lsn,
-    /// Entries up to here were there when it was last looked.
+    /// The newest LSN at the last poll.
     seen: Lsn,
-    /// What the newest frame says is durable.
+    /// The durable LSN recorded in the newest frame.
     announced: Lsn,
-    /// The newest mark is not durable.
+    /// The newest marker frame is not synced.
     mark_unsynced: bool,
     framed_at: MonotonicNs,
     ending: Ending,
     room: DiskSpace,
-    /// Segments that were not deleted: number, and first entry.
+    /// The number and first LSN of each live segment.
     segments: VecDeque<(u64, Lsn)>,
     pub(crate) counts: LogCounts,
 }
@@ -115,31 +116,31 @@ enum Spare {
     Naming(Segment),
     Publishing(Segment),
     Ready(Segment),
-    /// Its file, which has no room for a header, is being removed.
+    /// The file is being removed because there was no space for its header.
     Removing,
-    /// There was no room. To be tried again.
+    /// The disk was full. Creation will be retried.
     Refused,
 }
 
 enum InFlight {
     Frame(Frame),
-    /// A sync alone: entries up to here.
+    /// A sync without a write, up to this LSN.
     Sync(Lsn),
 }
 
 #[derive(Clone, Copy)]
 struct Frame {
-    /// Entries up to here have been written with it.
+    /// The last LSN written once this frame completes.
     last: Lsn,
     bytes: u64,
-    /// Whether done means durable.
+    /// Whether the write includes a sync.
     sync: bool,
     announces: Lsn,
     is_mark: bool,
     is_end: bool,
 }
 
-/// How far the orderly end of the stream is.
+/// The progress of a clean shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Ending {
     No,
@@ -148,15 +149,15 @@ enum Ending {
     Closed,
 }
 
-/// What a request was for: the low bytes of its token.
+/// Request kinds, stored in the low bytes of the token.
 const FRAME: u64 = 0;
 const SYNC: u64 = 1;
 const SPARE: u64 = 2;
 const RETIRE: u64 = 3;
-/// What nothing waits for.
+/// A request whose result is ignored.
 const ASIDE: u64 = 4;
 
-/// Why a stream cannot go on: the step, the file and the system's reason.
+/// A fatal WAL error: the step, the file and the OS error.
 pub(crate) type WriteError = String;
 
 impl Writer {

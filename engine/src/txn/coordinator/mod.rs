@@ -1,13 +1,15 @@
-//! Commands whose keys live on several cores: who coordinates them, and how.
+//! Coordinates cross-shard commands.
 //!
-//! The core where the command arrived holds all its keys (see [`crate::txn::locks`]), does the work, and lets go. Three kinds of
-//! work: each core does its own keys and the replies are joined (`MGET`, `DEL`, `MSET`); or each core does the whole command on
-//! all it has (`FLUSHALL`, `SWAPDB`); or the records are brought here, the command runs on a scratch shard, and what it changed
-//! is sent back (`RENAME`, `BITOP`, anything). The last is slow and always right, so every command on keys has it, except those that
-//! take one element out of many ([`frugal`]).
+//! The connection's core locks all keys (see [`crate::txn::locks`]), executes the command and releases them. It uses one of these
+//! strategies:
 //!
-//! While one is under way its connection runs nothing else: what follows must see its effect. Where there is a log, each core logs
-//! its part with the names of all that have one; see [`crate::txn::locks`] for how long the keys are held then.
+//! - Split the keys by shard and merge the replies (`MGET`, `DEL`, `MSET`).
+//! - Run the whole command on every shard (`FLUSHALL`, `SWAPDB`).
+//! - Pop or move one element without copying collections ([`single_element`]).
+//! - Copy the records to a scratch shard, run the command there and write back the changes (`RENAME`, `BITOP`). This is the slow,
+//!   general fallback.
+//!
+//! The connection stalls meanwhile, so that later requests see the result. Each core logs its part with the list of participants.
 
 mod single_element;
 
@@ -38,67 +40,67 @@ use shards::{Db, Slot};
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// A command on several cores, at the core that coordinates it.
+/// The coordinator's state for a cross-shard operation.
 pub(crate) struct CrossShardOp {
     ticket: ReplyHandle,
     errand: Operation,
     parts: Vec<Part>,
     phase: Phase,
     now: u64,
-    /// Cores whose parts the log keeps together; none if it need not.
+    /// The participants recorded in the WAL; empty if the parts need not be linked.
     logged: Arc<[CoreId]>,
-    /// A crash that leaves only some of the parts ends the streams there.
+    /// If a crash loses some parts, recovery truncates the WALs here.
     cut: bool,
-    /// The reply waits for the next line.
+    /// The reply waits for the next durability barrier.
     late: bool,
-    /// Those of a transaction that has run.
+    /// The replies of an executed transaction.
     replies: Option<Replies>,
-    /// What is to be told of keys when every core has done its part.
+    /// Keyspace notifications to publish once all parts are applied.
     notices: Vec<KeyspaceEvent>,
 }
 
-/// The refusal of a command whose keys would have to be brought to one core, and cannot.
-const TOO_LONG: &[u8] = b"-ERR a collection of more than 768 MiB cannot be brought to the core of another key\r\n";
+/// The error for a value too large to copy between shards.
+const TOO_LONG: &[u8] = b"-ERR a collection larger than 768 MiB cannot be copied between shards\r\n";
 
-/// The reply of a command that waits to one that waits no longer.
+/// The null reply for a blocking command whose client is no longer blocked.
 const NOTHING: &[u8] = b"*-1\r\n";
 
-/// What its client is told in the end.
+/// The final result for the client.
 pub(crate) enum End {
     Reply(Vec<u8>),
     Outcome(Outcome),
 }
 
-/// Why it is not done.
+/// Why an operation is aborted.
 enum Abort {
     Words(&'static [u8]),
-    /// A watched key is not as it was.
+    /// A watched key changed.
     Changed,
 }
 
-/// What is to be done.
+/// The command or transaction to execute.
 enum Operation {
     Command(Request),
     Transaction(Transaction),
 }
 
-/// What one core has to do with it.
+/// One participant's state.
 struct Part {
     portion: Portion,
     outcome: Option<LockOutcome>,
     reply: Option<Vec<u8>>,
     settles: bool,
-    /// The core's shard, on its way back.
+    /// The participant's shard, to be returned.
     loan: Option<Box<TransferredShard>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// All cores were asked at once.
+    /// Trying to lock on all cores at once, without waiting.
     Trying,
-    /// One core after the other is asked, and waits; this one now.
+    /// Locking in core order; waiting for the part at this index.
     Ordering(usize),
-    /// The work is being done.
+    /// Committing.
     Settling,
 }
 

@@ -1,7 +1,7 @@
-//! Taking back what a script has done on one core before it reached for another's keys.
+//! Rolls back a single-shard script that accessed another shard's keys.
 //!
-//! Before each command that writes, the records that it may change are kept as they are. Large collections are not: a script that
-//! would change one runs on all cores' shards from the start, where it never has to be taken back.
+//! Records are saved before each write. Large collections are not copied: a script that would change one restarts with all
+//! shards, where it never needs a rollback.
 
 use crate::exec::executor::Executor;
 use crate::persistence::wal::buffer::{WalBuffer, written};

@@ -250,7 +250,7 @@ impl Disk {
                 FileDone::Unlinked
             }
             FileRequest::MakeDirectory { path } => {
-                self.tree.make_directory(&path, now).map_err(failed("make the directory", &path))?;
+                self.tree.make_directory(&path, now).map_err(failed("create the directory", &path))?;
                 FileDone::Made
             }
             FileRequest::SyncDirectory { path } => {
@@ -276,7 +276,7 @@ impl Disk {
     }
 
     fn create(&mut self, path: &Path, bytes: usize, now: u64) -> Result<Handle, FileFailure> {
-        self.room_for(bytes).map_err(|cause| FileFailure::new("make room for", path, cause))?;
+        self.room_for(bytes).map_err(|cause| FileFailure::new("allocate space for", path, cause))?;
         let made = self.tree.create(path, bytes, now).and_then(|_| self.open(path));
         made.map(|handle| Handle { writable: true, ..handle }).map_err(|cause| FileFailure::new("create", path, cause))
     }

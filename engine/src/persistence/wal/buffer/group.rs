@@ -1,7 +1,7 @@
-//! Several commands that the log keeps whole or not at all: a transaction on one core, or what one core has of one.
+//! Atomic groups of WAL entries: a single-shard transaction, or one shard's part of a cross-shard one.
 //!
-//! Entries of a group are in one frame, and all but the last say that another follows. What a transaction does to a shard that was
-//! lent to another core is written down there, in a [`WalBuffer::transcript`], and taken in when the shard is back.
+//! A group lies within one frame, and all its entries but the last have a continuation flag. Changes to a transferred shard are
+//! recorded in a [`WalBuffer::transcript`], which the owner appends when the shard returns.
 
 use super::{Payload, WalBuffer};
 use crate::txn::locks::DbKey;
@@ -13,11 +13,11 @@ use shards::wal::{Body, Entry, appended, end_group};
 /// A group that is being appended.
 #[derive(Debug, Default)]
 pub(super) struct Group {
-    /// Where its newest entry begins in the frame being filled.
+    /// The offset of the group's newest entry in the open frame.
     last_at: Option<usize>,
-    /// What the frame held when it began: bytes and entries.
+    /// The frame's byte and entry counts when the group began.
     from: (usize, u32),
-    /// The clock of the newest entry before it.
+    /// The timestamp of the last entry before the group.
     clock_ms: u64,
 }
 

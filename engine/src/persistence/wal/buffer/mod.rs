@@ -1,8 +1,7 @@
-//! What one core's log is to say: entries, in the order in which the shard took them, and who waits for which.
+//! One core's in-memory WAL buffer: entries in execution order, and the LSNs that replies depend on.
 //!
-//! The journal knows no file. The executor appends, the writer (see [`crate::persistence::wal`]) takes what was appended and says what has
-//! become durable, and the journal tells how long a reply must wait for that. An entry touches keys of one partition, or of all;
-//! a command on several partitions of a core becomes a group of entries, which is in one frame.
+//! The buffer does no I/O. The executor appends entries, and the writer (see [`crate::persistence::wal`]) takes them and reports
+//! syncs. An entry affects one partition or all of them. A command on several partitions becomes a group of entries in one frame.
 
 mod expiry;
 mod group;
@@ -29,33 +28,33 @@ use std::sync::Arc;
 /// Bytes of entries after which a frame is closed. A single group may be larger.
 pub const FRAME_BYTES_TARGET: usize = 256 * 1024;
 
-/// Bytes of entries that may wait for the disk before nothing more is run. One request may come on top.
+/// Buffered bytes at which backpressure stops execution. One request may exceed it.
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Bytes of one command that can be logged: with what is written around it, it must fit one write to a file.
+/// The largest command that can be logged. With its framing, it must fit in one file write.
 pub(crate) const COMMAND_BYTES_MAX: usize = if cfg!(test) { 3 << 20 } else { netio::file::FILE_TRANSFER_BYTES_MAX / 4 * 3 };
 
-/// Places of the table that knows when a key was last written.
+/// Slots in the table of last-write LSNs by key hash.
 const FRESH_PLACES: usize = 4096;
 
-/// Nanoseconds between two entries that say nothing but the time.
+/// The minimum interval between clock-only entries.
 const TICK_NS: u64 = 100_000_000;
 
-/// Nanoseconds after which the weaker counts are synced although nobody waits.
+/// With [`Level::Every`], entries are synced after this time even if the count is not reached.
 const EVERY_SYNC_NS: u64 = 1_000_000_000;
 
-/// Entries on their way into one frame.
+/// The entries of one frame.
 #[derive(Debug, Default)]
 pub struct Payload {
-    /// As they are stored.
+    /// The encoded entries.
     pub bytes: Vec<u8>,
-    /// Number of the first.
+    /// The first entry's LSN.
     pub first: Lsn,
-    /// How many.
+    /// The number of entries.
     pub count: u32,
-    /// Their clocks are counted from here.
+    /// The base for the entries' timestamps.
     pub clock_ms: u64,
-    /// When the first was made.
+    /// When the first entry was appended.
     pub since: MonotonicNs,
 }
 
@@ -66,30 +65,30 @@ impl Payload {
     }
 }
 
-/// What makes an entry one core's part of a command over several.
+/// Marks an entry as one core's part of a cross-shard write.
 #[derive(Clone, Debug)]
 pub struct PartTag {
-    /// Which command.
+    /// The operation.
     pub joint: TxnId,
-    /// What happens to it if a crash leaves only some of its parts.
+    /// How recovery treats the write if parts are missing.
     pub mode: PartMode,
     /// Every core that has a part.
     pub participants: Arc<[CoreId]>,
-    /// The last line that the core which began it had drawn, see [`crate::persistence::wal::barrier`].
+    /// The coordinator's latest barrier; see [`crate::persistence::wal::barrier`].
     pub line: u64,
 }
 
-/// Where a crash could end the stream although what is there is durable: at parts of commands over several cores that are not
-/// complete. Of those before the line being drawn, and of those behind it, the first counts: its entry, and when it was made.
+/// Points where recovery could truncate synced entries because a cross-shard write is incomplete. Holds the LSN and time of the
+/// first such part before the pending barrier, and of the first after it.
 #[derive(Debug, Default)]
 struct Cuts {
     open: Option<(Lsn, MonotonicNs)>,
     behind: Option<(Lsn, MonotonicNs)>,
-    /// A line was drawn, and is not safe yet.
+    /// A barrier is placed but not yet complete.
     drawn: bool,
 }
 
-/// Which namespaces' entries go on from what is in no log, and in no snapshot yet.
+/// The namespaces whose entries build on data that is in no WAL or snapshot yet.
 #[derive(Debug, Default)]
 struct Gaps {
     all: bool,
@@ -106,7 +105,7 @@ pub struct WalBuffer {
     open: bool,
     ladder: DurabilityPolicy,
     gaps: Gaps,
-    /// Some namespace is logged, or can be replayed, and another not: so each must have entries of its own.
+    /// Only some namespaces are logged or replayable, so an entry must not span namespaces.
     mixed: bool,
     parks_reads: bool,
     refuses: bool,
@@ -115,17 +114,17 @@ pub struct WalBuffer {
     filling: Payload,
     spare: Vec<u8>,
     closed_bytes: usize,
-    /// Number of the newest entry.
+    /// The newest LSN.
     last: Lsn,
     /// Everything up to here is durable.
     synced: Lsn,
-    /// Clock of the newest entry.
+    /// The newest entry's timestamp.
     clock_ms: u64,
-    /// For each frame with entries that are not durable: its first entry, and when that was made.
+    /// The first LSN and its append time for each unsynced frame.
     ages: VecDeque<(Lsn, MonotonicNs)>,
     now: MonotonicNs,
     ticked: MonotonicNs,
-    /// The newest entry that touched a key whose hash ends like this.
+    /// The last-write LSN, indexed by the low bits of the key hash.
     fresh: Box<[Lsn]>,
     /// The newest entry that touched all keys.
     fresh_all: Lsn,
@@ -135,7 +134,7 @@ pub struct WalBuffer {
     group: Option<Group>,
     /// Whether anything was appended for that part.
     part_appended: bool,
-    /// Whether anything was appended since the last question, see [`WalBuffer::depends`].
+    /// Whether anything was appended since the last call to [`WalBuffer::depends`].
     appended: bool,
     words: Vec<u8>,
     cores: Vec<u8>,
@@ -252,7 +251,7 @@ impl WalBuffer {
         self.now = now;
     }
 
-    /// Number of the newest entry.
+    /// The newest LSN.
     pub fn last(&self) -> Lsn {
         self.last
     }
@@ -295,7 +294,7 @@ impl WalBuffer {
         }
     }
 
-    /// Clock of the newest entry.
+    /// The newest entry's timestamp.
     pub fn clock_ms(&self) -> u64 {
         self.clock_ms
     }
@@ -731,7 +730,7 @@ impl WalBuffer {
     }
 }
 
-/// The refusal of a write when the log has no room.
+/// The error for a write when the WAL's disk is full.
 pub const DISK_FULL: &[u8] = b"-MISCONF the WAL disk is full: writes are rejected until space is freed; reads still work\r\n";
 const SWAP_BETWEEN_LEVELS: &[u8] =
     b"-ERR namespaces cannot be swapped while only some of them are logged, or while a base snapshot is pending; see CONFIG GET durability\r\n";

@@ -239,7 +239,7 @@ fn a_namespace_that_goes_on_from_a_lost_snapshot_is_for_repair_to_decide() {
     for line in ["CONFIG SET durability 'batch 1=none'", "SET a 1", "SELECT 1", "SET b 1", "CONFIG SET durability batch", "SET c 1"] {
         assert_eq!(client.ask(line).as_deref(), Some("+OK"), "{line}");
     }
-    while client.ask("WAITAOF 1 0 0").expect("a reply").starts_with("-ERR the log has just begun") {
+    while client.ask("WAITAOF 1 0 0").expect("a reply").starts_with("-ERR the WAL is not durable") {
         std::thread::yield_now();
     }
     drop(client);
