@@ -194,9 +194,11 @@ def case_chained_replica(ours: Server) -> None:
         same(primary, ours)
 
 
-def case_lagging_replica(ours: Server) -> None:
+def case_lagging_replica(_: Server) -> None:
     """Hashes are renamed and renewed on the primary, but all their fields are overdue when the replica hears of it."""
-    with peer("valkey-9.1") as primary:
+    durable = [PROGRAM, "server", "--durability", "batch", "--dir"]
+    with peer("valkey-9.1") as primary, Server([*durable, f"{primary.folder.name}/replica"]) as ours:
+        await_info(ours, "\nloading:0")
         run(ours, f"REPLICAOF 127.0.0.1 {primary.port}")
         settle(primary, ours)
         os.kill(ours.pid, signal.SIGSTOP)
@@ -209,6 +211,9 @@ def case_lagging_replica(ours: Server) -> None:
             os.kill(ours.pid, signal.SIGCONT)
         settle(primary, ours)
         run(ours, "REPLICAOF NO ONE")
+        same(primary, ours)
+        ours.kill()
+        ours.start()
         same(primary, ours)
 
 

@@ -85,6 +85,23 @@ impl Shard {
         revived
     }
 
+    /// Like [`Shard::revive`], for those of `names` that are overdue fields of a hash. Returns whether there were any.
+    pub fn revive_fields<'n>(&mut self, db: Db, key: &Key<'_>, names: impl Iterator<Item = &'n [u8]>, now: u64) -> bool {
+        if self.changes_hash_at(db, key, now) == now {
+            return false;
+        }
+        let Ok(mut editor) = self.edit_fields(db, *key, now) else { return false };
+        let mut revived = false;
+        for name in names {
+            if editor.get(name).is_some_and(|field| field.is_over(now)) {
+                editor.set_deadline(name, Some(Deadline(now + REVIVED_MS)));
+                revived = true;
+            }
+        }
+        editor.close();
+        revived
+    }
+
     /// Removes what is due by `now`, and goes on with other work that was put off, touching at most about `budget`
     /// records. How many are still overdue.
     pub fn tick(&mut self, now: u64, budget: usize) -> usize {

@@ -248,15 +248,25 @@ impl Executor {
                 self.revive(job.db, job.args.get(index), job.now);
             }
         }
+        // WAL replay would not find an overdue field that this command renews or builds on.
+        if command.group == "hash"
+            && !matches!(command.name, "hdel" | "hgetdel" | "hset" | "hmset")
+            && self.shard.revive_fields(job.db, &job.key, job.args.iter_from(2), job.now)
+        {
+            self.record_revival(job.db, job.key.bytes, job.now);
+        }
     }
 
     /// The same for one key. Log and replicas are told of it, because by their clocks it would be gone.
     pub(crate) fn revive(&mut self, db: Db, key: &[u8], now: u64) {
+        if self.shard.revive(db, &self.shard.key(key), now) {
+            self.record_revival(db, key, now);
+        }
+    }
+
+    fn record_revival(&mut self, db: Db, key: &[u8], now: u64) {
         let Executor { shard, journal, effects, .. } = self;
         let hashed = shard.key(key);
-        if !shard.revive(db, &hashed, now) {
-            return;
-        }
         if journal.is_on() && journal.ladder().level(db) != Level::None {
             journal.store(db, &hashed, shard.export(db, &hashed, now).as_deref(), now, false);
         }
