@@ -9,6 +9,7 @@ use std::fs;
 use std::path::Path;
 
 mod edges;
+mod layers;
 mod purity;
 mod scan;
 mod shape;
@@ -62,6 +63,7 @@ pub(crate) fn findings(files: &[File]) -> Vec<Finding> {
     let mut found = Vec::new();
     for file in files {
         edges::check(file, &mut found);
+        layers::check(file, &mut found);
         purity::check(file, &mut found);
         shape::check(file, &mut found);
     }

@@ -108,6 +108,34 @@ pub const OUT_OF_MEMORY: &[u8] = b"-OOM command not allowed when used memory > '
 pub const TOO_FEW_REPLICAS: &[u8] = b"-NOREPLICAS Not enough good replicas to write.\r\n";
 
 impl Executor {
+    /// An executor with an empty shard for core `id`.
+    pub(crate) fn new(id: CoreId, placement: SlotMap, settings: &Arc<Settings>, shared: &SharedState, rng_seed: u64) -> Executor {
+        let config = ShardConfig { key_seed: KeySeed::new(shared.key_seed), chance_seed: rng_seed, db_count: settings.db_count };
+        Executor {
+            shard: Shard::new(config),
+            journal: WalBuffer::default(),
+            effects: Effects::default(),
+            turnstile: ScanLock::default(),
+            depends: Lsn(0),
+            holds: KeyLocks::default(),
+            granted: false,
+            may_wait: false,
+            streak: TimingBatch::default(),
+            metrics: Metrics::default(),
+            slowlog: Slowlog::new(id, shared.slow_ids.clone()),
+            latency: LatencyMonitor::default(),
+            heat: KeyStats::default(),
+            tracer: Tracer::default(),
+            noticed: None,
+            notices_next: false,
+            times_requests: false,
+            slow_ns: u64::MAX,
+            notices: KeyspaceEvents::default(),
+            settings: settings.clone(),
+            quotas: Quotas::new(shared.uses.clone(), id, placement.core_count()),
+        }
+    }
+
     /// Runs a request, appends its reply to `out`. `started_ns` is when it began, `clock` says the moment it ended, which is
     /// returned, so that a batch reads the clock once per request.
     ///

@@ -303,9 +303,7 @@ impl Drop for Open {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::mesh::channels::Mesh;
     use crate::mesh::slot_map::{CoreId, SlotMap};
-    use crate::runtime::core::Core;
     use crate::shared_state::SharedState;
     use netio::{Event, Options, SimNet, SimOptions, Wait};
     use std::sync::Arc;
@@ -316,9 +314,8 @@ mod tests {
         let now = net.now();
         let placement = SlotMap::new(1);
         let board = Arc::new(SharedState::new(placement, now.wall, now.monotonic, || 1));
-        let peers = Mesh::all(placement).pop().expect("one core");
-        let core = Core::new(CoreId(0), placement, net.kernel(Options::default()), Arc::default(), board, peers);
-        let Core { mut kernel, mut executor, .. } = core;
+        let mut kernel = net.kernel(Options::default());
+        let mut executor = Executor::new(CoreId(0), placement, &Arc::default(), &board, 1);
         let mut task = Task::new(FileOwner::Load, steps);
         let mut events = Vec::new();
         for turns in 1.. {

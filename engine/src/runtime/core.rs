@@ -159,33 +159,10 @@ impl<K: Kernel> Core<K> {
         shared: Arc<SharedState>,
         mesh: Mesh<K::Waker>,
     ) -> Core<K> {
-        let config = ShardConfig { key_seed: KeySeed::new(shared.key_seed), chance_seed: kernel.entropy(), db_count: settings.db_count };
+        let executor = Executor::new(id, placement, &settings, &shared, kernel.entropy());
         let now = kernel.now();
         let stream_id = shared.run_id.clone();
         let users = shared.access.users(&settings);
-        let executor = Executor {
-            shard: Shard::new(config),
-            journal: WalBuffer::default(),
-            effects: Effects::default(),
-            turnstile: ScanLock::default(),
-            depends: Lsn(0),
-            holds: KeyLocks::default(),
-            granted: false,
-            may_wait: false,
-            streak: TimingBatch::default(),
-            metrics: Metrics::default(),
-            slowlog: Slowlog::new(id, shared.slow_ids.clone()),
-            latency: LatencyMonitor::default(),
-            heat: KeyStats::default(),
-            tracer: Tracer::default(),
-            noticed: None,
-            notices_next: false,
-            times_requests: false,
-            slow_ns: u64::MAX,
-            notices: KeyspaceEvents::default(),
-            settings: settings.clone(),
-            quotas: Quotas::new(shared.uses.clone(), id, placement.core_count()),
-        };
         let mut core = Core {
             id,
             placement,

@@ -131,7 +131,12 @@ pub fn switch(manner: LogConfig) {
 }
 
 fn targets(levels: &Levels) -> Targets {
-    format!("{ALWAYS}{levels}").parse().expect("levels are checked when they are read")
+    let given: Targets = format!("{ALWAYS}{levels}").parse().expect("levels are checked when they are read");
+    let aliases = LOG_TARGETS.iter().filter_map(|&(released, current)| {
+        let (module, level) = given.iter().filter(|(module, _)| released.starts_with(module)).max_by_key(|(module, _)| module.len())?;
+        (!current.starts_with(module)).then_some((current, level))
+    });
+    given.clone().with_targets(aliases)
 }
 
 /// One line an event, as text or as JSON.
@@ -154,9 +159,51 @@ where
     }
 }
 
+/// The released and the current name of each module that logs, so that released log filters keep working.
+const LOG_TARGETS: &[(&str, &str)] = &[
+    ("engine::audit", "engine::auth::audit"),
+    ("corewheel::beside", "corewheel::gateway_process"),
+    ("engine::dispatch", "engine::exec::dispatch"),
+    ("engine::follow::inlet", "engine::psync::replica::applier"),
+    ("engine::follow::link", "engine::psync::replica::link"),
+    ("engine::follow", "engine::psync::replica"),
+    ("engine::follower", "engine::psync::replica::state"),
+    ("engine::ground", "engine::memory::prefault"),
+    ("corewheel::handover", "corewheel::hot_restart"),
+    ("engine::libraries", "engine::scripting::functions"),
+    ("engine::listeners", "engine::net::listeners"),
+    ("engine::load::home", "engine::persistence::recovery::inventory"),
+    ("engine::load", "engine::persistence::recovery"),
+    ("engine::log::writer", "engine::persistence::wal::writer"),
+    ("engine::machine", "engine::runtime::server"),
+    ("corewheel::offline::archive", "corewheel::tools::backup::archive"),
+    ("engine::replica::home", "engine::psync::primary::connection"),
+    ("engine::replica::keeper", "engine::psync::primary::coordinator"),
+    ("engine::replica", "engine::psync::primary"),
+    ("engine::script", "engine::scripting::host"),
+    ("engine::serve::access", "engine::commands::acl"),
+    ("engine::serve::config", "engine::commands::config"),
+    ("engine::serve::debug", "engine::commands::debug"),
+    ("engine::serve::replication", "engine::commands::replication"),
+    ("engine::serve::server", "engine::commands::server"),
+    ("engine::snapshot::keeper", "engine::persistence::snapshot::coordinator"),
+    ("engine::snapshot", "engine::persistence::snapshot"),
+    ("engine::succession", "engine::net::hot_restart"),
+    ("corewheel::supervisor", "corewheel::sd_notify"),
+    ("gateway::carrier", "gateway::connection"),
+];
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn released_module_names_select_the_moved_modules() {
+        let targets = targets(&"warn,engine=info,engine::follow=debug,engine::follow::inlet=off".parse().unwrap());
+        assert!(targets.would_enable("engine::psync::replica::link", &tracing::Level::DEBUG));
+        assert!(!targets.would_enable("engine::psync::replica::applier", &tracing::Level::ERROR));
+        assert!(!targets.would_enable("engine::psync::primary", &tracing::Level::DEBUG));
+    }
 
     #[test]
     fn levels_are_words_and_modules_may_differ() {

@@ -278,9 +278,9 @@ mod tests {
         let main = ("engine/src/bin/corewheel/main.rs", "//! Head.\nmod bench;\nfn main() { loadgen::run(); }\n");
         let library = ("engine/src/lib.rs", "//! Head.\npub mod turn;\n");
         let bench = ("engine/src/bin/corewheel/bench.rs", "//! Head.\nuse loadgen::Plan;\n");
-        let turn = ("engine/src/turn.rs", "//! Head.\nuse loadgen::Plan;\n");
+        let turn = ("engine/src/runtime/core.rs", "//! Head.\nuse loadgen::Plan;\n");
         check_findings(&[main, library, bench], &[]);
-        check_findings(&[main, library, turn], &["engine/src/turn.rs:2: edge"]);
+        check_findings(&[main, library, turn], &["engine/src/runtime/core.rs:2: edge"]);
     }
 
     #[test]

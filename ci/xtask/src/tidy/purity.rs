@@ -164,8 +164,8 @@ mod tests {
             &["shards/src/a.rs:2: device", "shards/src/a.rs:2: clock"],
         );
         check_findings(&[("shards/tests/fuzz.rs", "//! Head.\nuse std::time::Instant;\n")], &[]);
-        check_findings(&[("engine/src/turn.rs", "//! Head.\nuse std::net::TcpStream;\n")], &["engine/src/turn.rs:2: device"]);
-        check_findings(&[("engine/src/start.rs", "//! Head.\nuse std::fs;\nuse std::time::Instant;\n")], &[]);
+        check_findings(&[("engine/src/runtime/core.rs", "//! Head.\nuse std::net::TcpStream;\n")], &["engine/src/runtime/core.rs:2: device"]);
+        check_findings(&[("engine/src/clock/boot.rs", "//! Head.\nuse std::fs;\nuse std::time::Instant;\n")], &[]);
         check_findings(&[("netio/src/uring.rs", "//! Head.\nuse std::net::TcpStream;\n")], &[]);
     }
 
