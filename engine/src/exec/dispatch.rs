@@ -3,8 +3,8 @@
 use crate::commands::CommandContext;
 use crate::exec::blocking::may_wait;
 use crate::exec::commit_queue::{CommitWaiter, DeferredResponse};
-use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY, TOO_FEW_REPLICAS, first_word_of_error};
-use crate::exec::pipeline::{Route, first_key, held_key};
+use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY, TOO_FEW_REPLICAS, first_key, first_word_of_error, held_key};
+use crate::exec::pipeline::Route;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{ForwardedRequest, MeshMessage, MessageBatch, ReplyHandle};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};

@@ -4,12 +4,14 @@
 
 use crate::config::settings::Settings;
 use crate::exec::blocking::is_nothing;
+use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::namespaces::quota::Quotas;
 use crate::persistence::scan_lock::ScanLock;
 use crate::persistence::wal::buffer::WalBuffer;
 use crate::persistence::wal::policy::Level;
 use crate::psync::primary::Effects;
 use crate::pubsub::keyspace_events::KeyspaceEvents;
+use crate::shared_state::SharedState;
 use crate::telemetry::hotkeys::KeyStats;
 use crate::telemetry::latency::{LatencyEventKind, LatencyMonitor};
 use crate::telemetry::metrics::Metrics;
@@ -19,7 +21,7 @@ use crate::txn::locks::{DbKey, KeyLocks};
 use shards::command::{COMMANDS_BY_NUMBER, Call, Command, Flags, Handler, keys_of};
 use shards::wal::Lsn;
 use shards::wire::{Args, Proto, Reply};
-use shards::{Db, Key, Shard};
+use shards::{Db, Key, KeySeed, Shard, ShardConfig, Slot};
 use std::sync::Arc;
 
 /// A core's shard and what it remembers of the requests that ran on it.
@@ -434,4 +436,19 @@ struct Ran {
 pub(crate) fn first_word_of_error(reply: &[u8]) -> Option<Box<str>> {
     let word = reply.strip_prefix(b"-")?.split(|byte| matches!(byte, b' ' | b'\r')).next()?;
     Some(String::from_utf8_lossy(word).into())
+}
+
+/// The first key of a request that was hashed before.
+#[inline]
+pub(crate) fn first_key<'a>(command: u16, args: Args<'a>, hash: u32, slot: Slot) -> Key<'a> {
+    let index = keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args).next();
+    Key { bytes: index.map_or(b"", |index| args.get(index)), hash, slot }
+}
+
+/// The request's first locked key. A keyless request yields an empty key if the whole shard is locked.
+pub(crate) fn held_key<'a>(command: u16, args: Args<'a>, db: Db, holds: &crate::txn::locks::KeyLocks) -> Option<&'a [u8]> {
+    if holds.is_held_whole() {
+        return Some(keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args).next().map_or(b"", |index| args.get(index)));
+    }
+    keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args).map(|index| args.get(index)).find(|key| holds.is_held(db, key))
 }

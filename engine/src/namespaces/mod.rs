@@ -4,7 +4,7 @@
 //! together, and are persisted by [`crate::system`]. [`shards::Bound`] and [`quota`] enforce the limits, `ttl` computes expiry
 //! times, and `rules` applies both to each write.
 
-mod clients;
+mod driver;
 mod fields;
 pub mod file;
 pub mod quota;

@@ -4,14 +4,12 @@
 //! after all parts are applied. Like replies, they wait for the namespace's durability level. There is no cost while
 //! `notify-keyspace-events` is empty.
 
+mod driver;
+
 use crate::exec::executor::Executor;
-use crate::pubsub::Publication;
-use crate::runtime::core::Core;
-use netio::Kernel;
 use shards::Db;
 use shards::command::Command;
 use shards::events::{Classes, name_touches};
-use shards::wal::Lsn;
 use shards::wire::Args;
 
 /// The enabled event classes and the pending events.
@@ -63,30 +61,5 @@ impl Executor {
                 named.push(KeyspaceEvent { name: event.name, db: event.db, key: event.key.into() });
             }
         });
-    }
-}
-
-impl<K: Kernel> Core<K> {
-    /// Publishes what was named, when it may be told.
-    pub(crate) fn publish_keyspace_events(&mut self, notices: Vec<KeyspaceEvent>) {
-        for KeyspaceEvent { name, db, key } in notices {
-            let classes = self.executor.notices.classes();
-            // Keys of other cores are durable by now.
-            let until = if self.executor.journal.is_on() { self.reply_lsn(&[(db, key.clone())]) } else { Lsn(0) };
-            if classes.has(Classes::BY_KEY) {
-                let channel = [format!("__keyspace@{}__:", db.0).as_bytes(), &key].concat();
-                self.publish_when_safe(until, &channel, name.as_bytes());
-            }
-            if classes.has(Classes::BY_EVENT) {
-                self.publish_when_safe(until, format!("__keyevent@{}__:{name}", db.0).as_bytes(), &key);
-            }
-        }
-    }
-
-    fn publish_when_safe(&mut self, until: Lsn, channel: &[u8], message: &[u8]) {
-        if !self.has_subscribers(channel) {
-            return;
-        }
-        self.publish_after(until, Publication::new(false, channel, message));
     }
 }

@@ -4,22 +4,17 @@
 //! script cache (see [`crate::scripting::host`]), from which each core loads it. Clients therefore never see a function before it
 //! is committed.
 
-use crate::exec::commit_queue::CommitWaiter;
-use crate::exec::executor::OUT_OF_MEMORY;
-use crate::mesh::scatter_gather::ShardResponse;
+mod driver;
+
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::wal::buffer::{COMMAND_BYTES_MAX, TOO_LARGE};
-use crate::runtime::core::Core;
 use crate::scripting::host::Listener;
 use crate::txn::locks::Request;
-use crate::txn::multi::Transaction;
-use netio::Kernel;
 use scripts::{Restore, Runtime};
 use shards::command::COMMANDS_BY_NUMBER;
-use shards::rdb::{decode_functions, encode_functions};
+use shards::rdb::decode_functions;
 use shards::wal::Lsn;
-use shards::wire::Reply;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The owner of the libraries. [`shards::LIBRARIES_AT`] is the first partition, which always belongs to core 0.
@@ -131,109 +126,5 @@ impl Change<'_> {
                 runtime.libraries_restore(&codes, *restore, &mut Listener).map(|()| None)
             }
         }
-    }
-}
-
-impl<K: Kernel> Core<K> {
-    /// Changes the libraries as a client of any core has asked. Its answer waits for the log.
-    pub(crate) fn change_libraries(&mut self, request: &Request) -> ShardResponse {
-        assert_eq!(self.id, LIBRARIAN, "one core keeps them");
-        let mut bytes = Vec::new();
-        let mut reply = Reply::new(&mut bytes, request.proto);
-        let now = self.now_ms();
-        let alone = Transaction { requests: [request.clone()].into(), ..Transaction::default() };
-        if let Some(why) = self.executor.refusal_of_all(&alone, now) {
-            reply.raw(why);
-            return ShardResponse::Reply { bytes, keys: 0 };
-        }
-        let change = Change::of(request).expect("whoever asks has looked");
-        // Every core has them, the one that keeps them twice more.
-        let copies = u64::from(self.placement.core_count()) + 2;
-        let sources_bytes = self.functions.runtime.as_ref().map_or(0, Runtime::libraries_bytes) + change.new_bytes();
-        let bytes_max = self.executor.settings.memory_bytes_max / MEMORY_PART;
-        if change.new_bytes() > 0 && bytes_max > 0 && sources_bytes as u64 * copies > bytes_max {
-            reply.raw(OUT_OF_MEMORY);
-            return ShardResponse::Reply { bytes, keys: 0 };
-        }
-        let mut runtime = self.functions.runtime.take().unwrap_or_else(|| self.new_runtime());
-        let changed = change.apply(&mut runtime);
-        match &changed {
-            Ok(None) => reply.ok(),
-            Ok(Some(name)) => reply.bulk(name),
-            Err(why) => reply.error(why),
-        }
-        if let Ok(loaded) = changed {
-            let steps = match (&change, loaded) {
-                (Change::Load { code, .. }, Some(name)) => vec![(name.into(), Some((*code).into()))],
-                (Change::Delete { name }, _) => vec![((*name).into(), None)],
-                _ => self.diff_libraries(&runtime, matches!(change, Change::Flush)),
-            };
-            self.keep_libraries(steps, request, now);
-        }
-        self.functions.runtime = Some(runtime);
-        // Also an error tells of what is there.
-        let journal = &self.executor.journal;
-        self.executor.depends = journal.park_until(journal.ladder().strongest(), self.functions.newest);
-        ShardResponse::Reply { bytes, keys: 0 }
-    }
-
-    /// The changes that make the shard's libraries match the runtime's. Only a flush deletes libraries that failed to load.
-    fn diff_libraries(&self, runtime: &Runtime, is_flush: bool) -> Sources {
-        let wanted: BTreeMap<&[u8], &[u8]> = runtime.libraries().map(|(name, library)| (name, library.code())).collect();
-        let mut steps = self.executor.shard.libraries().steps_to(&wanted);
-        steps.retain(|(name, code)| code.is_some() || is_flush || !self.functions.left_out.contains(name));
-        steps.into_iter().map(|(name, code)| (name, code.map(Arc::from))).collect()
-    }
-
-    /// Applies changes to the shard, the WAL and the replicas, and publishes them to all cores once they are durable.
-    fn keep_libraries(&mut self, steps: Sources, request: &Request, now: u64) {
-        let crate::exec::executor::Executor { shard, journal, effects, .. } = &mut self.executor;
-        if steps.is_empty() {
-            return;
-        }
-        let logs = journal.is_on();
-        if logs {
-            journal.begin_group();
-        }
-        for (name, code) in &steps {
-            self.functions.left_out.remove(name);
-            shard.store_library(name, code.as_deref());
-            if logs {
-                journal.store_library(name, code.as_deref(), now);
-            }
-        }
-        if logs {
-            journal.end_group();
-            self.functions.newest = journal.last();
-        }
-        effects.record_libraries(request.args(), || {
-            let mut payload = Vec::new();
-            encode_functions(shard.libraries().iter().map(|(_, code)| &code[..]), &mut payload);
-            payload
-        });
-        self.functions.edition += 1;
-        let edition = self.functions.edition;
-        match journal.park_until(journal.ladder().strongest(), self.functions.newest) {
-            Lsn(0) => self.shared.scripts.put_libraries(edition, steps),
-            until => self.after_commit(until, CommitWaiter::Libraries(edition, steps)),
-        }
-    }
-
-    /// Recovery is over: puts the libraries that were recovered on the shelf.
-    pub(crate) fn open_libraries(&mut self) {
-        if self.executor.shard.libraries().iter().next().is_none() {
-            return;
-        }
-        let mut runtime = self.new_runtime();
-        for (name, code) in self.executor.shard.libraries().iter() {
-            if let Err(why) = runtime.library_load(code, false, &mut Listener) {
-                self.functions.left_out.insert(name.into());
-                tracing::error!("skipping function library {}, which this version cannot load: {why}", String::from_utf8_lossy(name));
-            }
-        }
-        self.functions.edition += 1;
-        let sources = runtime.libraries().map(|(name, library)| (name.into(), Some(library.code().into()))).collect();
-        self.shared.scripts.put_libraries(self.functions.edition, sources);
-        self.functions.runtime = Some(runtime);
     }
 }

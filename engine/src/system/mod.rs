@@ -14,8 +14,8 @@
 //!
 //! The baseline lets startup tell a configuration edit from a run-time change; see `merge`.
 
+mod driver;
 mod merge;
-mod worker;
 
 use crate::auth::{Protection, Users};
 use crate::config::settings::Settings;

@@ -36,40 +36,31 @@ const PURE: &[Pure] = &[
         folder: "engine/src/",
         modules: &["fs", "net"],
         types: &["Instant", "SystemTime"],
-        // Reading the configuration and claiming the machine once; what the machine says of itself, for people; the program's
-        // own commands. None of it on the way of a request for a key.
+        // None of these reaches a device on the path of a request for a key.
         except: &[
-            "engine/src/auth/jwt",              // keys of those who sign tokens, read when an operator says so
-            "engine/src/auth/lockout.rs",       // addresses, to tell places apart
-            "engine/src/auth/users.rs",         // the file of users, read and written when an administrator says so
-            "engine/src/psync/replica/",        // a thread of its own, for the server that this one follows
-            "engine/src/auth/audit/mod.rs",     // a thread of its own, for the audit log
-            "engine/src/runtime/banner.rs",     // addresses, to be shown
-            "engine/src/net/gateway_socket.rs", // the same, to be handed on
-            "engine/src/bin/corewheel/main.rs",
-            "engine/src/bin/corewheel/demo.rs",
-            "engine/src/compat.rs",                    // a released type alias
-            "engine/src/persistence/data_dir.rs",      // small files, replaced when somebody says something new
-            "engine/src/namespaces/file.rs",           // one of them
-            "engine/src/bin/corewheel/hot_restart.rs", // the program, while another takes its place
-            "engine/src/bin/corewheel/healthcheck.rs",
-            "engine/src/memory/mod.rs",
-            "engine/src/bin/corewheel/tools/",
-            "engine/src/telemetry/capacity_forecast.rs", // a thread of its own, for what the disk has left
-            "engine/src/config/args/mod.rs",
-            "engine/src/config/args/sources.rs",
-            "engine/src/psync/upstream/", // other servers, for that thread and the program's own commands
-            "engine/src/config/settings/mod.rs",
-            "engine/src/config/settings/file.rs",
+            // The program, and reading the configuration.
+            "engine/src/bin/",
             "engine/src/clock/boot.rs",
-            "engine/src/bin/corewheel/tools/integrity/",
-            "engine/src/config/settings/bind.rs",
-            "engine/src/commands/config.rs",
-            "engine/src/commands/metrics.rs",
+            "engine/src/config/",
+            // Small files that are read at startup or by an administrative command.
+            "engine/src/auth/jwt",
+            "engine/src/auth/users.rs",
             "engine/src/commands/info.rs",
             "engine/src/commands/metrics.rs",
-            "engine/src/runtime/banner.rs",     // addresses, to be shown
-            "engine/src/net/gateway_socket.rs", // … and to be told to the gateway
+            "engine/src/memory/mod.rs",
+            "engine/src/namespaces/file.rs",
+            "engine/src/persistence/data_dir.rs",
+            // Background threads.
+            "engine/src/auth/audit/mod.rs",
+            "engine/src/psync/replica/",
+            "engine/src/psync/upstream/",
+            "engine/src/telemetry/capacity_forecast.rs",
+            // Types only.
+            "engine/src/auth/lockout.rs",
+            "engine/src/compat.rs",
+            "engine/src/exec/authorize.rs",
+            "engine/src/net/gateway_socket.rs",
+            "engine/src/runtime/banner.rs",
         ],
     },
 ];
@@ -164,7 +155,10 @@ mod tests {
             &["shards/src/a.rs:2: device", "shards/src/a.rs:2: clock"],
         );
         check_findings(&[("shards/tests/fuzz.rs", "//! Head.\nuse std::time::Instant;\n")], &[]);
-        check_findings(&[("engine/src/runtime/core.rs", "//! Head.\nuse std::net::TcpStream;\n")], &["engine/src/runtime/core.rs:2: device"]);
+        check_findings(
+            &[("engine/src/runtime/core.rs", "//! Head.\nuse std::net::TcpStream;\n")],
+            &["engine/src/runtime/core.rs:2: device"],
+        );
         check_findings(&[("engine/src/clock/boot.rs", "//! Head.\nuse std::fs;\nuse std::time::Instant;\n")], &[]);
         check_findings(&[("netio/src/uring.rs", "//! Head.\nuse std::net::TcpStream;\n")], &[]);
     }

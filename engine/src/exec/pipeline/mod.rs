@@ -5,7 +5,7 @@
 
 use crate::auth::audit::is_told;
 use crate::auth::audit::key_filter::KeyFilter;
-use crate::exec::executor::Job;
+use crate::exec::executor::{Job, held_key};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{ForwardedRequest, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
@@ -650,13 +650,6 @@ impl Run {
     }
 }
 
-/// The first key of a request that was hashed before.
-#[inline]
-pub(crate) fn first_key<'a>(command: u16, args: Args<'a>, hash: u32, slot: Slot) -> Key<'a> {
-    let index = keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args).next();
-    Key { bytes: index.map_or(b"", |index| args.get(index)), hash, slot }
-}
-
 /// Whether a request may take the fast path.
 enum Gate {
     Open,
@@ -682,12 +675,4 @@ impl Connection {
         // Denials take the general path, which records them and resolves namespace names.
         if !is_plain || self.check(command, args, self.db, &by_number).is_err() { Gate::Engine } else { Gate::Open }
     }
-}
-
-/// The request's first locked key. A keyless request yields an empty key if the whole shard is locked.
-pub(crate) fn held_key<'a>(command: u16, args: Args<'a>, db: Db, holds: &crate::txn::locks::KeyLocks) -> Option<&'a [u8]> {
-    if holds.is_held_whole() {
-        return Some(keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args).next().map_or(b"", |index| args.get(index)));
-    }
-    keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args).map(|index| args.get(index)).find(|key| holds.is_held(db, key))
 }

@@ -7,6 +7,7 @@
 //! If a single-shard script accesses an undeclared key on another shard, it is rolled back ([`undo`]) and rerun with all shards.
 //! Long scripts yield to the event loop ([`progress`]).
 
+mod driver;
 mod progress;
 pub(crate) mod session;
 mod undo;
@@ -15,21 +16,14 @@ pub(crate) use progress::{CUT_OFF, Pause, Progress, ReplyTarget, Suspended};
 pub(crate) use undo::Image;
 
 use crate::auth::Caller;
-use crate::exec::commit_queue::CommitWaiter;
-use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY};
-use crate::exec::pipeline::held_key;
-use crate::mesh::channels::Channel;
-use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY, held_key};
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::persistence::wal::buffer::DISK_FULL;
-use crate::pubsub::tracking::TrackingClient;
-use crate::runtime::core::Core;
 use crate::scripting::reads::ScriptReads;
 use crate::txn::locks::Request;
 use crate::txn::scratch_shard::first_key_hashed;
 use crate::txn::shard_transfer::TransferredShard;
 use crate::txn::watch::{Watched, Watches};
-use netio::Kernel;
 use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Keys, Spread, keys_of, sort};
 use shards::wal::Lsn;
@@ -151,15 +145,6 @@ impl Transaction {
         self.requests.iter().any(is_script)
     }
 
-    /// The cores that have something to do with it, in their order; none if no command has a key.
-    fn cores<K: Kernel>(&self, core: &Core<K>) -> Vec<CoreId> {
-        let placement = core.placement;
-        let cores = self.cores_declared(placement);
-        // A script on several cores' keys, or one among other commands, could reach for any.
-        let is_open = self.has_script() && (cores.len() > 1 || self.requests.len() > 1 || core.scripts.roams(&self.requests[0]));
-        if is_open { placement.cores().collect() } else { cores }
-    }
-
     fn cores_declared(&self, placement: SlotMap) -> Vec<CoreId> {
         let mut cores: Vec<CoreId> = self.watched.iter().map(|watched| placement.core_of(Slot::of(&watched.key.1))).collect();
         for request in &*self.requests {
@@ -223,87 +208,6 @@ pub(crate) enum Ran {
     Through(Outcome, Lsn),
     /// Suspended in a long-running script.
     Partly(Box<Suspended>),
-}
-
-impl<K: Kernel> Core<K> {
-    /// Runs a transaction if this core has all it needs. Else it is to be sent.
-    pub(crate) fn run_if_own(&mut self, transaction: &Transaction, tracker: Option<TrackingClient>) -> Option<Ran> {
-        let is_elsewhere = |transaction: &Transaction| transaction.cores(self).iter().any(|core| *core != self.id);
-        if self.placement.core_count() > 1 && (is_elsewhere(transaction) || transaction.empties_node()) {
-            return None;
-        }
-        match self.run_transaction(transaction, tracker) {
-            Ran::Through(Outcome::Busy, _) => None,
-            Ran::Through(Outcome::Roams, _) => {
-                self.scripts.note_roamer(&transaction.requests[0]);
-                None
-            }
-            ran => Some(ran),
-        }
-    }
-
-    /// Sends a transaction where it can run; [`Core::on_outcome`] will hear of it. Its connection waits.
-    pub(crate) fn send_transaction(&mut self, ticket: ReplyHandle, transaction: Transaction) {
-        match transaction.cores(self)[..] {
-            [core] if core != self.id => {
-                if self.read_tracker(ticket.conn).is_some() {
-                    self.mark_tracked(core, ticket);
-                }
-                self.executor.metrics.hops += 1;
-                self.mesh.put(core, Channel::Ask, MeshMessage::Transaction(ticket, Box::new(transaction)));
-            }
-            _ => self.send_cross_shard_multi(ticket, transaction),
-        }
-    }
-
-    /// The same where somebody else holds a key of it, or where it reached for keys of other cores.
-    pub(crate) fn send_cross_shard_multi(&mut self, ticket: ReplyHandle, transaction: Transaction) {
-        let cores = if transaction.has_script() { self.placement.cores().collect() } else { transaction.cores(self) };
-        self.begin_cross_shard_multi(ticket, cores, transaction);
-    }
-
-    /// Runs a transaction of another core's connection, all of whose keys are here.
-    pub(crate) fn on_transaction(&mut self, from: CoreId, ticket: ReplyHandle, transaction: &Transaction) {
-        let tracker = self.tracking.take_mark(from, ticket).then_some(TrackingClient { core: from, conn: ticket.conn });
-        // A request that this connection sent before may still wait here.
-        if self.executor.holds.is_asking(from, ticket.conn) {
-            return self.tell_home(from, ticket, Outcome::Busy, Lsn(0));
-        }
-        match self.run_transaction(transaction, tracker) {
-            Ran::Through(outcome, until) => self.tell_home(from, ticket, outcome, until),
-            Ran::Partly(suspended) => self.keep_suspended(*suspended, ReplyTarget::Home(from, ticket)),
-        }
-        if let Some(tracker) = tracker {
-            self.remember_transaction(tracker, transaction);
-        }
-        self.run_key_hooks_for(from, ticket.conn);
-        self.remember_late();
-    }
-
-    /// Tells a connection's core what came of its transaction, when the log is durable up to `until`.
-    pub(crate) fn tell_home(&mut self, home: CoreId, ticket: ReplyHandle, outcome: Outcome, until: Lsn) {
-        if until > Lsn(0) {
-            return self.after_commit(until, CommitWaiter::Outcome(home, ticket, Box::new(outcome)));
-        }
-        self.send_message(home, Channel::Answer, MeshMessage::Outcome(ticket, Box::new(outcome)));
-    }
-
-    /// Runs a transaction on this core's shard, unless somebody holds one of its keys.
-    fn run_transaction(&mut self, transaction: &Transaction, tracker: Option<TrackingClient>) -> Ran {
-        let now = self.now_ms();
-        let Core { executor, watches, transfer, .. } = self;
-        if transaction.is_held(executor) || transfer.is_busy() {
-            return Ran::Through(Outcome::Busy, Lsn(0));
-        }
-        if transaction.is_disturbed(executor, watches, |_| true, now) {
-            return Ran::Through(Outcome::Changed, Lsn(0));
-        }
-        if let Some(why) = executor.refusal_of_all(transaction, now) {
-            return Ran::Through(Outcome::Refused(why), Lsn(0));
-        }
-        executor.begin_group();
-        self.begin_progress(transaction.clone(), now, tracker)
-    }
 }
 
 impl Executor {

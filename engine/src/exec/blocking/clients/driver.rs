@@ -1,0 +1,233 @@
+//! Starts and ends the waits of this core's blocked clients.
+
+use super::{BlockedClient, Ended, Search, WaitLocation};
+use crate::exec::blocking::{Client, UnblockReason, WaitRegistration, WaitStep, awaited, is_nothing, moment_after};
+use crate::mesh::channels::Channel;
+use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::slot_map::CoreId;
+use crate::net::connection::{Modes, Stalls};
+use crate::runtime::core::Core;
+use crate::txn::locks::Request;
+use netio::{ConnId, Kernel};
+use shards::Slot;
+use shards::command::{COMMANDS_BY_NUMBER, keys_of, streams};
+use shards::wire::Reply;
+
+impl<K: Kernel> Core<K> {
+    /// Starts a blocking request whose keys are on core `to`, or on several cores if `None`.
+    pub(crate) fn begin_wait(&mut self, id: ConnId, to: Option<CoreId>, request: Request, hash: u32, slot: Slot) {
+        if to.is_none() && streams::floats(request.args()) {
+            return self.pin_and_wait(id, request);
+        }
+        let Some(conn) = self.connection(id) else { return };
+        let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
+        self.clients.stall(id, Stalls::WAIT);
+        if to != Some(self.id) {
+            self.shared.waiting_sockets.put(self.id, id, self.kernel.descriptor(id));
+        }
+        match to {
+            None => self.begin_search(ticket, request),
+            Some(to) => {
+                self.blocked.vigils.insert(id, BlockedClient { ticket, place: WaitLocation::Core(to) });
+                if to == self.id { self.take_wait(ticket, request, hash, slot) } else { self.send_request(ticket, to, request, hash, slot) }
+            }
+        }
+        if self.is_draining() || self.connection(id).is_some_and(|conn| conn.ended) {
+            self.leave_wait(id, UnblockReason::Gone);
+        }
+    }
+
+    /// Resolves relative stream IDs such as `$` on all cores, then starts the blocking request.
+    fn pin_and_wait(&mut self, id: ConnId, request: Request) {
+        let question = ShardQuery::Pin(request.clone());
+        let then = move |core: &mut Core<K>, id: ConnId, findings: Vec<ShardResponse>, _: &mut Reply<'_>| {
+            let args = request.args();
+            let keys: Vec<usize> = keys_of(COMMANDS_BY_NUMBER[usize::from(request.command)], args).collect();
+            let mut words: Vec<Vec<u8>> = args.iter_from(0).map(<[u8]>::to_vec).collect();
+            for finding in findings {
+                let ShardResponse::Pinned(owner, said) = finding else { unreachable!("the question is for identifiers") };
+                for index in keys.iter().filter(|index| core.placement.core_of(Slot::of(args.get(**index))) == owner) {
+                    words[index + keys.len()].clone_from(&said[index + keys.len()]);
+                }
+            }
+            let pinned = Request::of(request.command, request.db, request.proto, words.iter().map(|word| &word[..]));
+            core.unstall(id, Stalls::JOINT);
+            core.begin_wait(id, None, Request { no_touch: request.no_touch, ..pinned }, 0, Slot(0));
+        };
+        self.scatter(id, question, Box::new(then));
+    }
+
+    fn begin_search(&mut self, ticket: ReplyHandle, request: Request) {
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let patience = command.patience.expect("only such commands may wait");
+        let is_restless = streams::claims(request.args());
+        let mut joining: Vec<(CoreId, WaitRegistration)> = Vec::new();
+        for key in awaited(command, request.args()) {
+            let core = self.placement.core_of(Slot::of(key));
+            let place = joining.iter().position(|(known, _)| *known == core).unwrap_or_else(|| {
+                joining.push((core, WaitRegistration { ticket, db: request.db, keys: Vec::new(), patience, is_restless }));
+                joining.len() - 1
+            });
+            joining[place].1.keys.push(key.into());
+        }
+        // An invalid timeout does not matter: the command will fail.
+        let until = moment_after(self.now.monotonic, patience.ms(request.args()).unwrap_or(0));
+        if let Some(until) = until {
+            self.blocked.due.insert((until, ticket.conn));
+        }
+        let search = Search {
+            request: request.clone(),
+            cores: joining.iter().map(|(core, _)| *core).collect(),
+            until,
+            is_trying: true,
+            has_looked: false,
+            offers: Vec::new(),
+            tries_again: false,
+            ending: None,
+        };
+        self.blocked.vigils.insert(ticket.conn, BlockedClient { ticket, place: WaitLocation::Here(Box::new(search)) });
+        for (core, joining) in joining {
+            self.send_message(core, Channel::Ask, MeshMessage::Wait(WaitStep::Join(Box::new(joining))));
+        }
+        self.begin_cross_shard_for(ticket, request);
+    }
+
+    /// Whether an earlier attempt for this request found no data.
+    pub(crate) fn has_looked(&self, ticket: ReplyHandle) -> bool {
+        let vigil = self.blocked.vigils.get(&ticket.conn).filter(|vigil| vigil.ticket == ticket);
+        matches!(vigil, Some(BlockedClient { place: WaitLocation::Here(search), .. }) if search.has_looked)
+    }
+
+    /// Whether the wait ends regardless of what the current attempt finds. The first attempt never times out.
+    pub(crate) fn is_over(&mut self, ticket: ReplyHandle) -> bool {
+        let Some(search) = self.search(ticket) else { return false };
+        search.ending.is_some_and(|ending| search.has_looked || !matches!(ending, UnblockReason::Timeout))
+    }
+
+    fn search(&mut self, ticket: ReplyHandle) -> Option<&mut Search> {
+        match self.blocked.vigils.get_mut(&ticket.conn).filter(|vigil| vigil.ticket == ticket)?.place {
+            WaitLocation::Here(ref mut search) => Some(search),
+            WaitLocation::Core(_) => None,
+        }
+    }
+
+    /// Handles an offer: an awaited key changed on core `from`, which waits for the outcome.
+    pub(crate) fn take_offer(&mut self, from: CoreId, ticket: ReplyHandle) {
+        // If the client is no longer blocked, that core has already been notified.
+        let Some(search) = self.search(ticket) else { return };
+        search.offers.push(from);
+        if search.is_trying {
+            search.tries_again = true;
+        } else if self.shared.waiting_sockets.has_left(Client { home: self.id, ticket }) {
+            self.leave_wait(ticket.conn, UnblockReason::Gone);
+        } else if let Some(search) = self.search(ticket) {
+            search.is_trying = true;
+            let request = search.request.clone();
+            self.begin_cross_shard_for(ticket, request);
+        }
+    }
+
+    /// Handles a cross-shard attempt that found no data. Returns `true` if the caller must not send `reply`.
+    pub(crate) fn goes_on_waiting(&mut self, ticket: ReplyHandle, reply: &[u8]) -> bool {
+        if !is_nothing(reply) {
+            return false;
+        }
+        let is_closing = self.connection(ticket.conn).is_some_and(|conn| conn.modes.has(Modes::CLOSE_AFTER_REPLY));
+        let Some(search) = self.search(ticket) else { return false };
+        (search.is_trying, search.has_looked) = (false, true);
+        if is_closing {
+            search.ending = Some(UnblockReason::Gone);
+        }
+        if let Some(ending) = search.ending {
+            let reply = ending.reply(search.request.proto);
+            self.complete_reply(ticket, &reply);
+        } else if std::mem::take(&mut search.tries_again) {
+            search.is_trying = true;
+            let request = search.request.clone();
+            self.begin_cross_shard_for(ticket, request);
+        } else {
+            for core in std::mem::take(&mut search.offers) {
+                self.send_message(core, Channel::Ask, MeshMessage::Wait(WaitStep::Pass(ticket)));
+            }
+        }
+        true
+    }
+
+    /// Unblocks the connection if `ticket` is the reply it was waiting for.
+    pub(crate) fn end_blocked(&mut self, ticket: ReplyHandle) {
+        if self.blocked.vigils.get(&ticket.conn).is_some_and(|vigil| vigil.ticket == ticket) {
+            self.forget_blocked(ticket.conn, false);
+            self.unstall(ticket.conn, Stalls::WAIT);
+        }
+    }
+
+    /// Deregisters an unblocked or closed connection from all cores.
+    pub(crate) fn forget_blocked(&mut self, id: ConnId, is_gone: bool) {
+        let Some(vigil) = self.blocked.vigils.remove(&id) else { return };
+        if !matches!(vigil.place, WaitLocation::Core(core) if core == self.id) {
+            self.shared.waiting_sockets.take_away(self.id, id);
+        }
+        let cores = match vigil.place {
+            WaitLocation::Core(core) if is_gone => vec![core],
+            WaitLocation::Core(_) => Vec::new(),
+            WaitLocation::Here(search) => {
+                if let Some(until) = search.until {
+                    self.blocked.due.remove(&(until, id));
+                }
+                search.cores
+            }
+        };
+        for core in cores {
+            self.send_message(core, Channel::Ask, MeshMessage::Wait(WaitStep::Leave(vigil.ticket, UnblockReason::Gone)));
+        }
+    }
+
+    /// Unblocks a connection, unless it has already been served.
+    pub(crate) fn leave_wait(&mut self, id: ConnId, ending: UnblockReason) {
+        if matches!(ending, UnblockReason::Gone)
+            && self.blocked.vigils.contains_key(&id)
+            && let Some(conn) = self.connection(id)
+        {
+            // This request gets no reply, so no later request may get one either.
+            conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
+        }
+        if let Ended::AskedOf(core, ticket) = self.end_early(id, ending) {
+            self.send_message(core, Channel::Ask, MeshMessage::Wait(WaitStep::Leave(ticket, ending)));
+        }
+    }
+
+    /// Unblocks a connection locally, or returns the core that must decide.
+    pub(crate) fn end_early(&mut self, id: ConnId, ending: UnblockReason) -> Ended {
+        let Some(vigil) = self.blocked.vigils.get_mut(&id) else { return Ended::Decided(false) };
+        let ticket = vigil.ticket;
+        match &mut vigil.place {
+            WaitLocation::Core(core) => Ended::AskedOf(*core, ticket),
+            WaitLocation::Here(search) if search.is_trying => {
+                search.ending = Some(ending);
+                Ended::Decided(true)
+            }
+            WaitLocation::Here(search) => {
+                let reply = ending.reply(search.request.proto);
+                self.executor.metrics.count_failure(search.request.command, &reply);
+                self.complete_reply(ticket, &reply);
+                Ended::Decided(true)
+            }
+        }
+    }
+
+    /// Times out the waits that this core coordinates.
+    pub(crate) fn end_overdue_searches(&mut self) {
+        while let Some((until, id)) = self.blocked.due.first().copied().filter(|(until, _)| *until <= self.now.monotonic) {
+            self.blocked.due.remove(&(until, id));
+            self.end_early(id, UnblockReason::Timeout);
+        }
+    }
+
+    /// Unblocks all of this core's connections. Waits owned by other cores end asynchronously.
+    pub(crate) fn leave_all_waits(&mut self, ending: UnblockReason) {
+        let mut waiting: Vec<ConnId> = self.blocked.vigils.keys().copied().collect();
+        waiting.sort_unstable();
+        waiting.into_iter().for_each(|id| self.leave_wait(id, ending));
+    }
+}

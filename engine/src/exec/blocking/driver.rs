@@ -1,0 +1,214 @@
+//! Runs blocking commands on the core that owns their keys, and serves the waiters when a key changes.
+
+use super::waitlist::{Client, Stake, Waiter};
+use super::{CHANCES_PER_TURN_MAX, UnblockReason, WaitRegistration, WaitStep, awaited, is_nothing, moment_after};
+use crate::exec::commit_queue::CommitWaiter;
+use crate::exec::executor::held_key;
+use crate::mesh::channels::Channel;
+use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::slot_map::CoreId;
+use crate::runtime::core::Core;
+use crate::txn::locks::{DbKey, Request};
+use netio::Kernel;
+use shards::command::{COMMANDS_BY_NUMBER, Flags, streams};
+use shards::wal::Lsn;
+use shards::{Db, Slot};
+
+impl<K: Kernel> Core<K> {
+    /// Runs a blocking request on local keys, or queues it behind a key lock.
+    pub(super) fn take_wait(&mut self, ticket: ReplyHandle, request: Request, hash: u32, slot: Slot) {
+        if let Some(held) = held_key(request.command, request.args(), request.db, &self.executor.holds) {
+            let (db, held): (Db, Box<[u8]>) = (request.db, held.into());
+            return self.executor.holds.wait(db, &held, crate::txn::locks::Waiter::Own(ticket, hash, slot, request));
+        }
+        self.attempt(self.id, ticket, request, hash, slot);
+    }
+
+    /// Runs a blocking request from core `home`, then replies or blocks the client. All keys must be local and unlocked.
+    pub(crate) fn attempt(&mut self, home: CoreId, ticket: ReplyHandle, request: Request, hash: u32, slot: Slot) {
+        let client = Client { home, ticket };
+        if let Some(position) = self.blocked.leaving.iter().position(|(leaving, _)| *leaving == client) {
+            let (_, ending) = self.blocked.leaving.swap_remove(position);
+            return self.answer(client, &ending.reply(request.proto), Lsn(0));
+        }
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let keys = awaited(command, request.args());
+        if !self.blocked.list.is_contested(request.db, &keys)
+            && let Some((reply, until)) = self.try_once(&request, hash, slot)
+        {
+            return self.answer(client, &reply, until);
+        }
+        let request = if streams::floats(request.args()) { self.pin(&request) } else { request };
+        let keys = awaited(command, request.args());
+        let patience = command.patience.expect("only such commands may wait");
+        let ms = patience.ms(request.args()).expect("it was not refused");
+        let keys = keys.into_iter().map(Into::into).collect();
+        let until = moment_after(self.now.monotonic, ms);
+        let (db, is_restless) = (request.db, streams::claims(request.args()));
+        self.blocked.list.join(Waiter { client, db, keys, patience, stake: Stake::Whole(request, hash, slot), is_restless, until });
+        self.update_key_hooks();
+    }
+
+    /// Runs the request once. Returns the reply and the LSN it must wait for, or `None` if there is no data.
+    fn try_once(&mut self, request: &Request, hash: u32, slot: Slot) -> Option<(Vec<u8>, Lsn)> {
+        let mut reply = Vec::new();
+        self.executor.may_wait = true;
+        let until = self.execute(request, hash, slot, &mut reply);
+        self.executor.may_wait = false;
+        (!is_nothing(&reply)).then_some((reply, until))
+    }
+
+    /// Replaces relative stream IDs such as `$` with their current values. Only valid for local keys.
+    pub(crate) fn pin(&self, request: &Request) -> Request {
+        let words = streams::pinned(&self.executor.shard, request.db, request.args(), self.now_ms());
+        Request { no_touch: request.no_touch, ..Request::of(request.command, request.db, request.proto, words.iter().map(|word| &**word)) }
+    }
+
+    /// Sends a reply to a local or remote client once `until` is committed.
+    fn answer(&mut self, client: Client, reply: &[u8], until: Lsn) {
+        let Client { home, ticket } = client;
+        match (home == self.id, until) {
+            (true, Lsn(0)) => self.complete_reply(ticket, reply),
+            (true, _) => self.after_commit(until, CommitWaiter::Reply(ticket, reply.to_vec())),
+            (false, Lsn(0)) => self.mesh.outbox(home, Channel::Answer).put_answer(ticket, |out| out.extend_from_slice(reply)),
+            (false, _) => self.after_commit(until, CommitWaiter::Answer(home, ticket, reply.to_vec())),
+        }
+    }
+
+    /// Replies to a client that was blocked. The request channel keeps the reply behind earlier pub/sub messages. A reply that
+    /// the client may cache uses the response channel instead, so that it precedes its invalidation.
+    fn answer_served(&mut self, client: Client, request: &Request, reply: Vec<u8>, until: Lsn) {
+        let Client { home, ticket } = client;
+        let may_be_copy = COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::READONLY) && !self.tracking.is_idle();
+        if home == self.id || may_be_copy {
+            self.answer(client, &reply, until);
+        } else if until > Lsn(0) {
+            self.after_commit(until, CommitWaiter::Served(home, ticket, reply));
+        } else {
+            self.mesh.outbox(home, Channel::Ask).put_answer(ticket, |out| out.extend_from_slice(&reply));
+        }
+    }
+
+    /// Retries the clients that are blocked on changed keys.
+    #[inline]
+    pub(crate) fn serve_blocked(&mut self) {
+        if self.blocked.list.has_ready() {
+            self.serve_all_blocked();
+        }
+    }
+
+    #[cold]
+    fn serve_all_blocked(&mut self) {
+        while let Some((db, key)) = self.blocked.list.next_ready() {
+            loop {
+                if self.blocked.chances >= CHANCES_PER_TURN_MAX {
+                    return self.blocked.list.put_back((db, key));
+                }
+                if self.executor.holds.is_held_whole() {
+                    // The shard may have been transferred to the lock holder.
+                    break self.blocked.list.postpone((db, key));
+                }
+                let now = self.now_ms();
+                let shard = &self.executor.shard;
+                let kind = shard.peek(db, &shard.key(&key), now).map(|found| found.kind);
+                let Some(waiter) = self.blocked.list.turn(db, &key, kind) else { break self.blocked.list.end_turns(db, &key) };
+                let client = waiter.client;
+                let Stake::Whole(request, hash, slot) = &waiter.stake else {
+                    if self.executor.holds.is_held(db, &key) {
+                        break self.blocked.list.postpone((db, key));
+                    }
+                    self.blocked.list.offer(client, &key);
+                    self.send_message(client.home, Channel::Answer, MeshMessage::Wait(WaitStep::Offer(client.ticket)));
+                    continue;
+                };
+                if held_key(request.command, request.args(), db, &self.executor.holds).is_some() {
+                    break self.blocked.list.postpone((db, key));
+                }
+                self.blocked.chances += 1;
+                let (request, hash, slot) = (request.clone(), *hash, *slot);
+                if client.home != self.id && self.shared.waiting_sockets.has_left(client) {
+                    self.end_wait(client, UnblockReason::Gone);
+                    continue;
+                }
+                // As in Redis, only the first attempt counts as a keyspace hit or miss.
+                let counts = self.executor.shard.pause_lookup_counts();
+                let outcome = self.try_once(&request, hash, slot);
+                self.executor.shard.resume_lookup_counts(counts);
+                match outcome {
+                    None => self.blocked.list.end_turn(client, &key),
+                    Some((reply, until)) => {
+                        self.blocked.list.leave(client);
+                        self.answer_served(client, &request, reply, until);
+                    }
+                }
+            }
+        }
+        self.update_key_hooks();
+    }
+
+    /// Retries the postponed waiters after key locks were released.
+    pub(crate) fn resume_blocked(&mut self) {
+        self.blocked.list.resume_held();
+        self.serve_blocked();
+        self.run_key_hooks();
+    }
+
+    /// Finishes the retries left from the last iteration, then handles timeouts.
+    pub(crate) fn expire_waits(&mut self) {
+        self.serve_blocked();
+        self.run_key_hooks();
+        while let Some(client) = self.blocked.list.overdue(self.now.monotonic) {
+            self.end_wait(client, UnblockReason::Timeout);
+        }
+        self.end_overdue_searches();
+    }
+
+    /// Handles a [`WaitStep`] from any core, including this one.
+    pub(crate) fn on_wait_step(&mut self, from: CoreId, step: WaitStep) {
+        match step {
+            WaitStep::Join(joining) => {
+                let WaitRegistration { ticket, db, keys, patience, is_restless } = *joining;
+                let client = Client { home: from, ticket };
+                self.blocked.list.join(Waiter { client, db, keys, patience, stake: Stake::Part, is_restless, until: None });
+                self.update_key_hooks();
+            }
+            WaitStep::Pass(ticket) => self.blocked.list.pass(Client { home: from, ticket }),
+            WaitStep::Leave(ticket, ending) => {
+                self.end_wait(Client { home: from, ticket }, ending);
+            }
+            WaitStep::Offer(ticket) => return self.take_offer(from, ticket),
+        }
+        self.serve_blocked();
+        self.run_key_hooks();
+    }
+
+    /// Ends a wait on this core. Returns `false` if the client was already served.
+    pub(crate) fn end_wait_of(&mut self, home: CoreId, ticket: ReplyHandle, ending: UnblockReason) -> bool {
+        let ended = self.end_wait(Client { home, ticket }, ending);
+        self.serve_blocked();
+        ended
+    }
+
+    fn end_wait(&mut self, client: Client, ending: UnblockReason) -> bool {
+        let Some(waiter) = self.blocked.list.leave(client) else {
+            let from = (client.home != self.id).then_some(client.home);
+            let is_held_up = self.executor.holds.has_request(from, client.ticket);
+            if is_held_up {
+                self.blocked.leaving.push((client, ending));
+            }
+            return is_held_up;
+        };
+        self.update_key_hooks();
+        if let Stake::Whole(request, ..) = &waiter.stake {
+            let reply = ending.reply(request.proto);
+            let metrics = &mut self.executor.metrics;
+            metrics.count_run(request.command, 0, self.executor.settings.latency_tracking);
+            metrics.count_failure(request.command, &reply);
+            // A null reply reveals the write that emptied the key, so it must wait for that write.
+            let keys: Vec<DbKey> = waiter.keys.iter().map(|key| (waiter.db, key.clone())).collect();
+            let until = if self.executor.journal.is_on() { self.reply_lsn(&keys) } else { Lsn(0) };
+            self.answer(client, &reply, until);
+        }
+        true
+    }
+}

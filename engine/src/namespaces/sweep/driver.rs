@@ -1,0 +1,66 @@
+//! Runs erasure and retention scans on this core's shard.
+
+use super::{Erased, KEYS_PER_STEP, RetentionScan};
+use crate::namespaces::ttl::Before;
+use crate::runtime::core::Core;
+use netio::Kernel;
+use shards::shard::Cursor;
+use shards::wal::Lsn;
+use shards::{Db, Kind};
+
+impl<K: Kernel> Core<K> {
+    /// Removes the next keys of a namespace that begin like this.
+    pub(crate) fn erase_some(&mut self, db: Db, prefix: &[u8], from: Cursor) -> Erased {
+        let now = self.now_ms();
+        let mut found: Vec<(Vec<u8>, Kind)> = Vec::new();
+        let next = self.executor.shard.scan(db, from, KEYS_PER_STEP, now, &mut |record| {
+            if record.key.starts_with(prefix) {
+                found.push((record.key.to_vec(), record.kind));
+            }
+        });
+        let mut erased = Erased { core: self.id, next, keys: [0; Kind::ALL.len()], bytes: 0, held: 0 };
+        let mut until = Lsn(0);
+        for (key, kind) in found {
+            if self.executor.holds.is_held(db, &key) {
+                erased.held += 1;
+                continue;
+            }
+            let shard = &self.executor.shard;
+            erased.bytes += shard.inspect(db, &shard.key(&key), now).map_or(0, |seen| seen.memory_bytes as u64);
+            erased.keys[Kind::ALL.iter().position(|other| *other == kind).expect("every kind is one of all")] += 1;
+            self.executor.run_amid(db, &[b"DEL", &key], now);
+            until = until.max(self.executor.take_depends());
+            self.run_key_hooks();
+        }
+        self.executor.depends = until;
+        erased
+    }
+
+    /// Gives the next keys the deadlines that the retention of their namespace wants: those written before there was such a rule, or elsewhere.
+    pub(crate) fn retain_some(&mut self) {
+        let settings = self.executor.settings.clone();
+        let rules = |db: Db| settings.namespaces.iter().find(|namespace| namespace.db >= db && !namespace.retention.is_empty());
+        if settings.origin.is_some() || self.executor.journal.refuses_all() {
+            return;
+        }
+        let Some(namespace) = rules(self.retention.db).or_else(|| rules(Db(0))) else { return };
+        if namespace.db != self.retention.db {
+            self.retention = RetentionScan { db: namespace.db, next: Cursor::default() };
+        }
+        let (now, db) = (self.now_ms(), namespace.db);
+        let mut found = Vec::new();
+        let next = self.executor.shard.scan(db, self.retention.next, KEYS_PER_STEP, now, &mut |record| {
+            // Whatever else is wanted, nobody has written it now.
+            let deadline = namespace.deadline_of(record.key, Before::Lasting, record.deadline, true, now);
+            found.extend(deadline.map(|deadline| (record.key.to_vec(), deadline)));
+        });
+        self.retention = if next == Cursor::default() { RetentionScan { db: Db(db.0 + 1), next } } else { RetentionScan { db, next } };
+        for (key, deadline) in found {
+            if !self.executor.holds.is_held(db, &key) {
+                self.executor.give_deadline(db, &key, deadline, now);
+                self.executor.take_depends();
+                self.run_key_hooks();
+            }
+        }
+    }
+}

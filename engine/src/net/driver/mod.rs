@@ -1,0 +1,4 @@
+//! The event loop's work on client connections.
+
+pub(crate) mod client_list;
+pub(crate) mod sockets;

@@ -1,0 +1,117 @@
+//! Transfers this core's clients to the new process, or adopts them from the old one.
+
+use super::{AcceptState, RestartMessage, TransferredClient, lock};
+use crate::mesh::slot_map::CoreId;
+use crate::net::connection::{Connection, Modes};
+use crate::runtime::core::{Core, context};
+use netio::{ConnId, Kernel};
+use shards::wire::Proto;
+use std::os::fd::{AsFd, OwnedFd};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+impl<K: Kernel> Core<K> {
+    /// Advances the new server's takeover on each periodic tick.
+    pub(crate) fn poll_hot_restart(&mut self) {
+        match self.listeners.state() {
+            AcceptState::Open => {}
+            AcceptState::Aside if self.shared.succession.is_aside.load(Ordering::Acquire) || !self.knows_users() => {}
+            AcceptState::Aside => {
+                self.listeners.set_state(AcceptState::Opened);
+                self.listeners.sync(&mut context!(self));
+                self.adopt_clients();
+            }
+            AcceptState::Opened => {
+                self.listeners.set_state(AcceptState::Open);
+                if self.id == CoreId(0) {
+                    self.listeners.open_inherited(&mut context!(self));
+                }
+                self.shared.succession.settled.fetch_add(1, Ordering::Release);
+            }
+        }
+    }
+
+    /// Adopts the unrestricted in-process connections.
+    pub(crate) fn take_callers(&mut self) {
+        for caller in std::mem::take(&mut *lock(&self.shared.clone().succession.callers)) {
+            if let Some(conn) = self.adopt_socket(caller.into()) {
+                self.keep_connection(Connection { authenticated: true, ..conn });
+            }
+        }
+    }
+
+    fn adopt_clients(&mut self) {
+        let shared = self.shared.clone();
+        let is_mine = |(guest, _): &mut (TransferredClient, OwnedFd)| guest.core % self.placement.core_count() == self.id.0;
+        let guests: Vec<_> = lock(&shared.succession.guests).extract_if(.., is_mine).collect();
+        for (guest, socket) in guests {
+            // A client whose user no longer exists is closed and must reconnect.
+            let user = guest.user.as_ref().map(|name| self.auth.users().get(name.as_bytes()).filter(|user| user.is_on).cloned());
+            if matches!(user, Some(None)) || guest.db >= self.executor.settings.db_count {
+                continue;
+            }
+            let Some(mut conn) = self.adopt_socket(socket) else { continue };
+            conn.belong_to_anybody(self.auth.users().default_user().clone());
+            if let Some(user) = user.flatten() {
+                conn.authenticated = true;
+                conn.belong_to(user);
+            }
+            guest.describe(&mut conn);
+            self.keep_connection(conn);
+        }
+    }
+
+    /// Transfers idle clients to the new server, if any. Returns whether more may be ready after another iteration.
+    pub(crate) fn transfer_clients(&mut self) -> bool {
+        let shared = self.shared.clone();
+        let Some(heir) = shared.succession.heir() else { return false };
+        let mut is_any_left = false;
+        let mut guests: Vec<(ConnId, TransferredClient)> = Vec::new();
+        for conn in self.clients.iter().filter(|conn| conn.is_plain()) {
+            match self.transferable_client(conn) {
+                Some(guest) => guests.push((conn.id, guest)),
+                // More input arrived while the client was being detached.
+                None if !conn.paused => {
+                    self.kernel.resume_receive(conn.id);
+                    is_any_left = true;
+                }
+                None => {}
+            }
+        }
+        for (id, guest) in guests {
+            let Some(socket) = self.kernel.detach(id) else {
+                is_any_left = true;
+                continue;
+            };
+            if let Err(error) = RestartMessage::Guest(guest).say(heir, Some(socket.as_fd())) {
+                tracing::warn!(%error, "cannot transfer a client to the new process; connection closed");
+            }
+            // The socket is already detached, so this only frees the connection's state.
+            self.close(id);
+        }
+        is_any_left
+    }
+
+    /// The client's session state, or `None` if it is not idle.
+    fn transferable_client(&self, conn: &Connection) -> Option<TransferredClient> {
+        let is_busy = conn.sending || conn.queued || conn.ended || conn.stalls.any();
+        if is_busy || !(conn.input.is_empty() && conn.output.is_empty() && conn.pending.is_empty()) {
+            return None;
+        }
+        let user = conn.user.as_ref()?;
+        let has_said_so = conn.authenticated && !(Arc::ptr_eq(user, self.auth.users().default_user()) && user.is_open());
+        let names = conn.names.as_deref().cloned().unwrap_or_default();
+        Some(TransferredClient {
+            core: self.id.0,
+            db: conn.db.0,
+            resp3: conn.proto == Proto::Resp3,
+            user: has_said_so.then(|| String::from_utf8_lossy(&user.name).into_owned()),
+            name: names.name,
+            lib_name: names.lib_name,
+            lib_version: names.lib_version,
+            unix: conn.modes.has(Modes::UNIX),
+            cluster_port: conn.modes.has(Modes::CLUSTER_PORT),
+            readonly: conn.modes.has(Modes::READONLY),
+        })
+    }
+}

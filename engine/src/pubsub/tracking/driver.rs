@@ -1,0 +1,301 @@
+//! Records the keys that tracking clients read, and delivers their invalidations.
+
+use super::table::TrackingClient;
+use super::{CHANNEL, Concern, Invalidation, TrackingOptions, invalidate, keys_read, names, split_read};
+use crate::config::settings::ClientClass;
+use crate::exec::commit_queue::CommitWaiter;
+use crate::mesh::channels::Channel;
+use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::slot_map::CoreId;
+use crate::net::connection::Modes;
+use crate::persistence::commit::CommitLog;
+use crate::pubsub::{Message, Name};
+use crate::runtime::core::Core;
+use crate::txn::locks::Request;
+use crate::txn::multi::{Outcome, Replies, Transaction, is_script};
+use netio::{ConnId, Kernel};
+use shards::Slot;
+use shards::command::{COMMANDS_BY_NUMBER, Flags};
+use shards::modified_keys::{Fate, ModifiedKeys, Touch};
+use shards::wire::{Proto, Reply};
+use std::sync::Arc;
+
+impl<K: Kernel> Core<K> {
+    /// Whether what a request of this connection reads is to be remembered.
+    pub(crate) fn is_tracked(&mut self, id: ConnId, request: &Request) -> bool {
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        self.connection(id).and_then(|conn| conn.caching.as_ref()).is_some_and(|caching| caching.counts(command))
+    }
+
+    /// A request that is on its way to another core, or waits on this one, reads for a copy.
+    pub(crate) fn mark_tracked(&mut self, to: CoreId, ticket: ReplyHandle) {
+        self.send_message(to, Channel::Ask, MeshMessage::Tracked(ticket));
+    }
+
+    /// Another core's request, or one of this core, will read for a copy.
+    pub(crate) fn take_tracked(&mut self, from: CoreId, ticket: ReplyHandle) {
+        self.tracking.mark(from, ticket);
+    }
+
+    /// A request has run that may have been marked.
+    #[inline]
+    pub(crate) fn end_tracked(&mut self, from: CoreId, ticket: ReplyHandle, request: impl FnOnce() -> Vec<Box<[u8]>>) {
+        if self.tracking.take_mark(from, ticket) {
+            self.remember_keys(TrackingClient { core: from, conn: ticket.conn }, &request());
+        }
+    }
+
+    /// A client has read keys of this core.
+    pub(crate) fn remember_keys(&mut self, cacher: TrackingClient, keys: &[Box<[u8]>]) {
+        let was_idle = self.tracking.is_idle();
+        keys.iter().for_each(|key| self.tracking.remember(key, cacher));
+        if was_idle {
+            self.update_key_hooks();
+        }
+    }
+
+    /// Gives up keys that are too many, once a turn: by then whoever has read them has been answered.
+    pub(crate) fn evict_tracked_keys(&mut self) {
+        let keys_max = self.executor.settings.tracked_keys_max;
+        // Each core has its part, and more than nothing.
+        let keys_max = if keys_max == 0 { 0 } else { keys_max.div_ceil(usize::from(self.placement.core_count())) };
+        while let Some((name, keepers)) = self.tracking.give_up(keys_max) {
+            let keys: Arc<[Name]> = Arc::new([name]);
+            keepers.into_iter().for_each(|cacher| self.send_invalidation(cacher, Some(keys.clone()), Concern::Read { is_own: false }));
+        }
+    }
+
+    /// Tells those who listen to keys that begin in some way what has changed: once a turn, in one message for each way.
+    pub(crate) fn broadcast_invalidations(&mut self) {
+        for news in self.tracking.take_news() {
+            self.send_invalidation(news.cacher, Some(news.keys.into_iter().collect()), Concern::Listens { is_own: news.is_own });
+        }
+    }
+
+    /// A transaction of a connection has run here, and nobody has been told yet what it touched. What it read and then wrote itself is out of
+    /// date already; what it only wrote before it read is not.
+    pub(crate) fn remember_ran(&mut self, id: ConnId, requests: &[Request]) {
+        let cacher = TrackingClient { core: self.id, conn: id };
+        let Some(caching) = self.connection(id).and_then(|conn| conn.caching.as_ref()) else { return };
+        let [early, late] = split_read(requests, |command| caching.counts(command));
+        self.remember_keys(cacher, &early);
+        if !late.is_empty() {
+            self.tracking.late.push((cacher, late));
+        }
+    }
+
+    /// What was touched has been told.
+    #[inline]
+    pub(crate) fn remember_late(&mut self) {
+        while let Some((cacher, keys)) = self.tracking.late.pop() {
+            self.remember_keys(cacher, &keys);
+        }
+    }
+
+    /// A connection's command has read keys that its cores still hold: they remember it before they let go.
+    pub(crate) fn remember_held(&mut self, id: ConnId, requests: &[Request]) {
+        let mut keys: Vec<Box<[u8]>> = Vec::new();
+        for request in requests {
+            if self.is_tracked(id, request) {
+                keys.extend(keys_read(request));
+            }
+        }
+        self.remember_on_owners(id, keys);
+    }
+
+    fn remember_on_owners(&mut self, id: ConnId, keys: Vec<Box<[u8]>>) {
+        let cacher = TrackingClient { core: self.id, conn: id };
+        for core in self.placement.cores() {
+            let mine: Vec<Box<[u8]>> = keys.iter().filter(|key| self.placement.core_of(Slot::of(key)) == core).cloned().collect();
+            if !mine.is_empty() {
+                self.send_message(core, Channel::Ask, MeshMessage::Cached(cacher, mine));
+            }
+        }
+    }
+
+    /// The connection as a tracking client, if the reads of its current command are tracked.
+    pub(crate) fn read_tracker(&mut self, id: ConnId) -> Option<TrackingClient> {
+        let is_tracked = self.connection(id)?.caching.as_ref()?.counts_reads();
+        is_tracked.then_some(TrackingClient { core: self.id, conn: id })
+    }
+
+    /// Tracks the keys that scripts read on this shard, starting after the invalidations for their own writes.
+    pub(crate) fn remember_script_reads(&mut self, tracker: TrackingClient, replies: &Replies) {
+        self.tracking.late.push((tracker, replies.script_reads.keys()));
+    }
+
+    /// Invalidates the keys that a connection's transaction wrote after one of its scripts had read them.
+    pub(crate) fn invalidate_script_reads(&mut self, id: ConnId, outcome: &Outcome) {
+        let Outcome::Done(replies) = outcome else { return };
+        for keys in replies.script_reads.invalidations() {
+            self.on_invalidation(id, keys, Concern::Read { is_own: true });
+        }
+    }
+
+    /// The keys that a connection keeps copies of when these have run, apart from those that scripts read.
+    pub(crate) fn keys_cached(&mut self, id: ConnId, requests: &[Request]) -> Vec<Box<[u8]>> {
+        let Some(caching) = self.connection(id).and_then(|conn| conn.caching.as_ref()) else { return Vec::new() };
+        let counts = |request: &&Request| caching.counts(COMMANDS_BY_NUMBER[usize::from(request.command)]);
+        requests.iter().filter(counts).flat_map(keys_read).collect()
+    }
+
+    /// A marked transaction of another core's connection has run here, as far as it comes now: what it read is remembered when it was told
+    /// what it wrote.
+    pub(crate) fn remember_transaction(&mut self, cacher: TrackingClient, transaction: &Transaction) {
+        let reads = |request: &&Request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::READONLY) && !is_script(request);
+        self.tracking.late.push((cacher, transaction.requests.iter().filter(reads).flat_map(keys_read).collect()));
+    }
+
+    /// Tells those who have copies what was touched; `author` did it.
+    pub(crate) fn invalidate_key(&mut self, touched: &ModifiedKeys, author: Option<TrackingClient>) {
+        if self.tracking.is_idle() {
+            return;
+        }
+        let mut is_emptied = false;
+        for touch in touched.iter() {
+            match touch {
+                Touch::Database(_) => is_emptied = true,
+                Touch::Key(_, _, Fate::Made | Fate::Missed | Fate::Joined | Fate::Kept | Fate::Trimmed | Fate::FieldsEnded) => {}
+                Touch::Key(_, key, _) => {
+                    if let Some((name, keepers)) = self.tracking.forget(key) {
+                        let keys: Arc<[Name]> = Arc::new([name]);
+                        for cacher in keepers {
+                            self.send_invalidation(cacher, Some(keys.clone()), Concern::Read { is_own: author == Some(cacher) });
+                        }
+                    }
+                    self.tracking.match_prefixes(key, author);
+                }
+            }
+        }
+        if is_emptied {
+            self.invalidate_all();
+        }
+        if self.tracking.is_idle() {
+            self.update_key_hooks();
+        }
+    }
+
+    /// Tells this core's clients that they have to forget everything. Every core does so that has emptied a database.
+    pub(crate) fn invalidate_all(&mut self) {
+        self.tracking.clear();
+        let cachers: Vec<ConnId> = self.clients.iter().filter(|conn| conn.modes.has(Modes::CACHES)).map(|conn| conn.id).collect();
+        cachers.into_iter().for_each(|id| self.on_invalidation(id, None, Concern::Read { is_own: false }));
+    }
+
+    fn send_invalidation(&mut self, cacher: TrackingClient, keys: Invalidation, concern: Concern) {
+        if cacher.core == self.id {
+            return self.on_invalidation(cacher.conn, keys, concern);
+        }
+        let item = MeshMessage::Stale(cacher.conn, keys, concern);
+        if self.commit_queue.is_empty() {
+            self.mesh.put(cacher.core, Channel::Answer, item);
+        } else {
+            // The answer that brings the copy may still wait.
+            self.after_commit(self.executor.journal.requested(), CommitWaiter::Stale(cacher.core, Box::new(item)));
+        }
+    }
+
+    /// A client of this core has copies that are out of date.
+    pub(crate) fn on_invalidation(&mut self, id: ConnId, keys: Invalidation, concern: Concern) {
+        let me = TrackingClient { core: self.id, conn: id };
+        let Some(conn) = self.connection(id) else { return };
+        let wants = |caching: &TrackingOptions| match concern {
+            _ if keys.is_none() => true,
+            // What it read before it began to listen is nothing to it now.
+            Concern::Read { is_own } => !(caching.is_broadcast || is_own && caching.no_loop),
+            Concern::Listens { is_own } => !(is_own && caching.no_loop),
+        };
+        let Some(caching) = conn.caching.as_deref().filter(|caching| wants(caching)) else { return };
+        let (redirect, proto) = (caching.redirect, conn.proto);
+        match redirect {
+            Some((_, target)) => self.send_message(target.core, Channel::Ask, MeshMessage::Redirected(target.conn, me, keys)),
+            None if proto == Proto::Resp3 => self.push_to(id, |reply| invalidate(&keys, reply)),
+            // Nothing can be told in RESP2 that was not asked for.
+            None => {}
+        }
+    }
+
+    /// A client of this core is told what is meant for another.
+    pub(crate) fn take_redirected(&mut self, id: ConnId, from: TrackingClient, keys: Invalidation) {
+        match self.connection(id).map(|conn| (conn.proto, conn.modes.has(Modes::LISTENER))) {
+            None => self.send_message(from.core, Channel::Ask, MeshMessage::RedirectLost(from.conn)),
+            Some((Proto::Resp3, _)) => self.push_to(id, |reply| invalidate(&keys, reply)),
+            Some((Proto::Resp2, true)) => self.push_to(id, |reply| {
+                reply.push(3);
+                reply.bulk(b"message");
+                reply.bulk(CHANNEL);
+                names(&keys, reply);
+            }),
+            Some((Proto::Resp2, false)) => {}
+        }
+    }
+
+    /// Whoever was to be told for this client is gone.
+    pub(crate) fn take_redirect_lost(&mut self, id: ConnId) {
+        let Some(conn) = self.connection(id) else { return };
+        let proto = conn.proto;
+        let Some(caching) = conn.caching.as_mut() else { return };
+        caching.redirect_lost = true;
+        if let Some((client_id, _)) = caching.redirect.filter(|_| proto == Proto::Resp3) {
+            self.push_to(id, |reply| {
+                reply.push(2);
+                reply.bulk(b"tracking-redir-broken");
+                reply.integer(client_id as i64);
+            });
+        }
+    }
+
+    /// Tells one client something that it did not ask for.
+    fn push_to(&mut self, id: ConnId, write: impl FnOnce(&mut Reply<'_>)) {
+        let Some(conn) = self.connection(id) else { return };
+        let (proto, class) = (conn.proto, conn.class());
+        let mut bytes = Vec::new();
+        write(&mut Reply::new(&mut bytes, proto));
+        // Nobody is paused who has not asked: where an ordinary client has no limit, that of listeners holds for what it is told.
+        let settings = &self.executor.settings;
+        let bytes_max = match settings.output_limit(class).hard_bytes {
+            0 => settings.output_limit(ClientClass::Pubsub).hard_bytes,
+            hard_bytes => hard_bytes,
+        };
+        let message = Message::new(bytes, &self.pubsub.message_bytes);
+        let Core { clients, pubsub, .. } = self;
+        let conn = clients.get_mut(id).expect("just seen");
+        if !pubsub.tell(conn, &message, bytes_max) {
+            self.close_over_limit(vec![id]);
+        }
+    }
+
+    /// Ends a client's tracking. What it has read is forgotten when it changes.
+    pub(crate) fn stop_tracking(&mut self, id: ConnId) {
+        let Some(conn) = self.connection(id) else { return };
+        let Some(caching) = conn.caching.take() else { return };
+        conn.modes.set(Modes::CACHES, false);
+        self.tracking.clients -= 1;
+        if caching.is_broadcast {
+            let cacher = TrackingClient { core: self.id, conn: id };
+            for core in self.placement.cores() {
+                self.send_message(core, Channel::Ask, MeshMessage::Listen(cacher, Vec::new()));
+            }
+        }
+        self.update_key_hooks();
+    }
+
+    /// Begins or changes a client's tracking. Clients that listen to beginnings of keys are made known by a question to every core.
+    pub(crate) fn start_tracking(&mut self, id: ConnId, caching: TrackingOptions) {
+        let Some(conn) = self.connection(id) else { return };
+        let is_new = conn.caching.replace(Box::new(caching)).is_none();
+        conn.modes.set(Modes::CACHES, true);
+        self.tracking.clients += usize::from(is_new);
+        self.update_key_hooks();
+    }
+
+    /// A client of some core listens to keys that begin like this; to none any more, if there is no way.
+    pub(crate) fn on_broadcast_prefixes(&mut self, cacher: TrackingClient, prefixes: &[Box<[u8]>]) {
+        if prefixes.is_empty() {
+            self.tracking.listen_no_longer(cacher);
+        } else {
+            self.tracking.listen(cacher, prefixes);
+        }
+        self.update_key_hooks();
+    }
+}

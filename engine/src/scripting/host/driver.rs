@@ -1,0 +1,449 @@
+//! Runs scripts on this core and executes the commands that they call.
+
+use super::{Named, REQUEST_BYTES_KEPT, SLICE_NS, SLICE_PULSES, ScriptScope, log, tells_of_server};
+use crate::auth::Caller;
+use crate::auth::audit::events::record_script_call;
+use crate::auth::audit::is_told;
+use crate::commands::{debug_in_script, tell_time};
+use crate::exec::executor::{OUT_OF_MEMORY, TOO_FEW_REPLICAS};
+use crate::mesh::slot_map::CoreId;
+use crate::psync::replica::state::READ_ONLY;
+use crate::pubsub::Publication;
+use crate::runtime::core::Core;
+use crate::txn::locks::Request;
+use crate::txn::multi::{Pause, Progress, reaches_far, seen_of};
+use crate::txn::shard_transfer::TransferredShard;
+use netio::Kernel;
+use scripts::{Answer, Call, Digest, Host, Level, Library, Pulse, Runtime, Script, Step};
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Resolved, Spread, keys_of, resolve, validate};
+use shards::wal::Lsn;
+use shards::wire::{Args, Proto, Reply};
+use shards::{Db, Slot};
+use std::borrow::Cow;
+use std::sync::atomic::Ordering;
+
+impl<K: Kernel> Core<K> {
+    /// Validates an `EVAL` or `FCALL` request without running it, and returns the script's flags.
+    pub(crate) fn check_script(&mut self, request: &Request) -> Result<scripts::Flags, String> {
+        let mut runtime = self.take_runtime();
+        let resolved = self.resolve_script(&mut runtime, request);
+        self.scripts.runtime = Some(runtime);
+        resolved.map(|_| self.script_flags(request))
+    }
+
+    /// Compiles a script and puts it on the shelf. The error is a reply's line without its `-`.
+    pub(crate) fn learn_script(&mut self, text: &[u8], stays: bool) -> Result<Digest, String> {
+        let mut runtime = self.take_runtime();
+        let learnt = self.learn_script_with(&mut runtime, text, stays);
+        self.scripts.runtime = Some(runtime);
+        learnt.map(|script| *script.digest())
+    }
+
+    fn learn_script_with(&mut self, runtime: &mut Runtime, text: &[u8], stays: bool) -> Result<Script, String> {
+        self.scripts.heed_flushes(runtime, &self.shared.scripts);
+        let known = runtime.scripts_count();
+        let script = if stays { runtime.load(text) } else { runtime.script(text) }?;
+        if runtime.scripts_count() != known || stays {
+            self.shared.scripts.put(*script.digest(), text, stays);
+        }
+        Ok(script)
+    }
+
+    /// Shows every library with its name, in the order of names.
+    pub(crate) fn with_libraries(&mut self, show: impl FnOnce(&[(&[u8], &Library)])) {
+        let mut runtime = self.take_runtime();
+        self.look_at_libraries(&mut runtime);
+        show(&runtime.libraries().collect::<Vec<_>>());
+        self.scripts.runtime = Some(runtime);
+    }
+
+    /// What a function says of itself; `None` if there is no such function.
+    fn function_flags(&mut self, name: &[u8]) -> Option<scripts::Flags> {
+        let mut runtime = self.take_runtime();
+        self.look_at_libraries(&mut runtime);
+        let flags = runtime.function(name).map(|function| scripts::Flags { declared: true, ..function.flags() });
+        self.scripts.runtime = Some(runtime);
+        flags
+    }
+
+    /// What the script of a request says of itself; nothing, if there is no such script.
+    pub(crate) fn script_flags(&mut self, request: &Request) -> scripts::Flags {
+        let (command, named) = (COMMANDS_BY_NUMBER[usize::from(request.command)].name, request.args().get(1));
+        let flags = if command.starts_with("fcall") {
+            self.function_flags(named).unwrap_or_default()
+        } else if command.starts_with("evalsha") {
+            // Most are known here: the shelf of all cores has a lock.
+            let known = self.scripts.runtime.as_mut().and_then(|runtime| runtime.find(named)).map(|script| script.flags());
+            known.or_else(|| self.shared.scripts.get(named).map(|text| scripts::Flags::of(&text))).unwrap_or_default()
+        } else {
+            scripts::Flags::of(named)
+        };
+        scripts::Flags { no_writes: flags.no_writes || command.ends_with("_ro"), ..flags }
+    }
+
+    /// Why a script that says what it needs cannot begin.
+    pub(crate) fn script_error(&mut self, flags: scripts::Flags) -> Option<&'static [u8]> {
+        if !flags.declared || flags.no_writes {
+            return None;
+        }
+        if self.is_read_only() {
+            return Some(b"-READONLY Can not run script with write flag on readonly replica.\r\n");
+        }
+        if self.lacks_replicas() {
+            return Some(TOO_FEW_REPLICAS);
+        }
+        if flags.allow_oom {
+            return None;
+        }
+        let now = self.now_ms();
+        (!self.executor.has_room(now)).then_some(OUT_OF_MEMORY)
+    }
+
+    /// Takes over the libraries if they were changed elsewhere.
+    fn look_at_libraries(&mut self, runtime: &mut Runtime) {
+        let shelf = &self.shared.scripts;
+        if shelf.edition.load(Ordering::Acquire) != self.scripts.edition {
+            let libraries = shelf.libraries.lock().expect("nobody panics with it");
+            match libraries.update(runtime, self.scripts.edition) {
+                Ok(edition) => self.scripts.edition = edition,
+                // A running script may hold the memory. The next call retries.
+                Err(error) => tracing::warn!("cannot load function libraries on this core yet: {error}"),
+            }
+        }
+    }
+
+    fn take_runtime(&mut self) -> Runtime {
+        self.scripts.runtime.take().unwrap_or_else(|| self.new_runtime())
+    }
+
+    /// An empty runtime.
+    pub(crate) fn new_runtime(&self) -> Runtime {
+        let settings = scripts::Settings { version: crate::commands::REDIS_VERSION.to_owned(), ..scripts::Settings::default() };
+        Runtime::new(&settings, self.shared.key_seed ^ u64::from(self.id.0))
+    }
+
+    /// Starts the script of a request, or goes on with it.
+    pub(crate) fn run_script(&mut self, progress: &mut Progress, request: &Request) -> Pause {
+        let mut runtime = self.take_runtime();
+        let pause = self.run_script_with(&mut runtime, progress, request);
+        self.scripts.runtime = Some(runtime);
+        pause
+    }
+
+    fn run_script_with(&mut self, runtime: &mut Runtime, progress: &mut Progress, request: &Request) -> Pause {
+        let args = request.args();
+        let name = COMMANDS_BY_NUMBER[usize::from(request.command)].name;
+        let Progress { transaction, replies, now, until, loans, footing, run, .. } = progress;
+        footing.db.get_or_insert(request.db);
+        let (run, footing_flags) = (run.take(), footing.flags);
+        let mut host = ScriptHost {
+            core: self,
+            caller: transaction.caller.as_deref(),
+            loans,
+            node: transaction.node,
+            footing,
+            now: *now,
+            until,
+            proto_is_3: request.proto == Proto::Resp3,
+            is_read_only: name.ends_with("_ro") || footing_flags.no_writes,
+            begun_ns: 0,
+            pulses: 0,
+        };
+        host.begun_ns = host.core.kernel.stamp_ns();
+        // Nothing is written there before the script has ended.
+        let reply = replies.begin();
+        let reply_from = reply.len();
+        let step = match run {
+            Some(run) => run.resume(&mut host, reply),
+            None => match host.core.resolve_script(runtime, request) {
+                Ok((named, count)) => {
+                    let words: Vec<&[u8]> = args.iter_from(3).collect();
+                    let (keys, args) = words.split_at(count);
+                    let call = Call { keys, args, resp3: host.proto_is_3 };
+                    match named {
+                        Named::Script(script) => {
+                            host.declare(script.flags());
+                            runtime.run(&script, call, &mut host, reply)
+                        }
+                        Named::Function(function) => {
+                            host.declare(function.flags());
+                            runtime.call(&function, call, &mut host, reply)
+                        }
+                    }
+                }
+                Err(why) => {
+                    Reply::new(reply, request.proto).error(&why);
+                    Step::Done
+                }
+            },
+        };
+        if footing.roams {
+            return Pause::Roams;
+        }
+        if let Step::Suspended(run) = step {
+            progress.run = Some(run);
+            return Pause::Suspended;
+        }
+        // The next script of the same transaction is another one.
+        let ScriptScope { db, is_killed, has_written, flags, error, .. } = &mut progress.footing;
+        (*db, *is_killed, *has_written, *flags) = (None, false, false, scripts::Flags::default());
+        let error = std::mem::take(error);
+        self.scripts.error_is_counted = !error.is_empty() && reply[reply_from..].starts_with(error.trim_ascii_end());
+        for publication in std::mem::take(&mut progress.footing.said) {
+            self.publish_after(progress.until, publication);
+        }
+        replies.end();
+        Pause::Done
+    }
+
+    /// Validates a request and returns the script or function to run, with its number of keys. Every context goes through here.
+    fn resolve_script(&mut self, runtime: &mut Runtime, request: &Request) -> Result<(Named, usize), String> {
+        let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
+        let (name, key_count) = (args.get(1), validate::script_key_count(command, args));
+        if command.name.starts_with("fcall") {
+            self.look_at_libraries(runtime);
+            let function = runtime.function(name).ok_or("ERR Function not found")?;
+            let key_count = key_count?;
+            if command.name.ends_with("_ro") && !function.flags().no_writes {
+                return Err("ERR Can not execute a script with write flag using *_ro command.".to_owned());
+            }
+            return Ok((Named::Function(function), key_count));
+        }
+        let key_count = key_count?;
+        let script = if command.name.starts_with("evalsha") {
+            self.scripts.heed_flushes(runtime, &self.shared.scripts);
+            match runtime.find(name) {
+                Some(script) => script,
+                None => runtime.script(&self.shared.scripts.get(name).ok_or("NOSCRIPT No matching script. Please use EVAL.")?)?,
+            }
+        } else {
+            self.learn_script_with(runtime, name, false)?
+        };
+        Ok((Named::Script(script), key_count))
+    }
+}
+
+/// The host for one time slice of a script.
+struct ScriptHost<'a, K: Kernel> {
+    core: &'a mut Core<K>,
+    /// The user for ACL checks; `None` if unrestricted.
+    caller: Option<&'a Caller>,
+    /// The transferred shards; empty when running directly on the local shard.
+    loans: &'a mut Vec<(CoreId, Box<TransferredShard>)>,
+    /// See [`crate::txn::multi::Transaction::node`].
+    node: Option<CoreId>,
+    footing: &'a mut ScriptScope,
+    now: u64,
+    until: &'a mut Lsn,
+    proto_is_3: bool,
+    is_read_only: bool,
+    begun_ns: u64,
+    pulses: u32,
+}
+
+impl<K: Kernel> Host for ScriptHost<'_, K> {
+    fn call(&mut self, words: &[&[u8]], resp3: bool, reply: &mut Vec<u8>) -> Answer {
+        let proto = if resp3 { Proto::Resp3 } else { Proto::Resp2 };
+        let db = self.footing.db.expect("a script is under way");
+        let mut request = self.core.scripts.request.take().unwrap_or_else(|| Request::of(0, db, proto, std::iter::empty()));
+        request.fill(words);
+        (request.db, request.proto) = (db, proto);
+        let from = reply.len();
+        let answer = match self.refusal(&mut request) {
+            Ok(()) => self.run(&request, reply),
+            Err(why) => {
+                Reply::new(reply, proto).error(&why);
+                let metrics = &mut self.core.executor.metrics;
+                metrics.count_error(&reply[from..]);
+                if let Resolved::Command(command) | Resolved::WrongArity { command } = resolve(request.args()) {
+                    metrics.commands[usize::from(command)].rejected += 1;
+                }
+                self.footing.error = reply[from..].to_vec();
+                Answer::Done
+            }
+        };
+        // What has to run again elsewhere is told there.
+        if self.core.shared.audit.is_on() && matches!(answer, Answer::Done) && is_told(request.command) {
+            record_script_call(&self.core.shared, self.core.now_ms(), self.caller, &request, &reply[from..]);
+        }
+        self.core.scripts.request = Some(request).filter(|request| request.bytes.capacity() <= REQUEST_BYTES_KEPT);
+        answer
+    }
+
+    fn permits(&mut self, words: &[&[u8]]) -> Option<bool> {
+        let db = self.footing.db.expect("a script is under way");
+        let request = Request::of(0, db, Proto::Resp2, words.iter().copied());
+        let Resolved::Command(command) = resolve(request.args()) else { return None };
+        Some(self.caller.is_none_or(|caller| self.core.judge(&caller.user, command, request.args(), db).is_ok()))
+    }
+
+    fn log(&mut self, level: Level, text: &[u8]) {
+        log(level, text);
+    }
+
+    fn has_wrong_arity(&mut self, words: &[&[u8]]) -> bool {
+        matches!(resolve(Request::of(0, Db(0), Proto::Resp2, words.iter().copied()).args()), Resolved::WrongArity { .. })
+    }
+
+    fn clock_seconds(&mut self) -> f64 {
+        self.core.kernel.stamp_ns() as f64 / 1e9
+    }
+
+    fn pulse(&mut self) -> Pulse {
+        if self.footing.is_killed {
+            return Pulse::Kill;
+        }
+        self.pulses += 1;
+        let has_had_its_time = self.core.kernel.stamp_ns().saturating_sub(self.begun_ns) > SLICE_NS || self.pulses > SLICE_PULSES;
+        if has_had_its_time { Pulse::Suspend } else { Pulse::Go }
+    }
+}
+
+impl<K: Kernel> ScriptHost<'_, K> {
+    /// The script has begun, and says this of itself.
+    fn declare(&mut self, flags: scripts::Flags) {
+        self.footing.flags = flags;
+        self.is_read_only |= flags.no_writes;
+    }
+
+    /// Finds the command; why a script may not run it, if it may not.
+    fn refusal(&mut self, request: &mut Request) -> Result<(), Cow<'static, str>> {
+        match resolve(request.args()) {
+            Resolved::Command(number) => request.command = number,
+            Resolved::WrongArity { .. } => return Err("ERR Wrong number of args calling Redis command from script".into()),
+            _ => return Err("ERR Unknown Redis command called from script".into()),
+        }
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let flags = command.flags;
+        if flags.has(Flags::NOSCRIPT) && !(command.name == "debug" && self.core.scripts.may_debug) {
+            return Err("ERR This Redis command is not allowed from script".into());
+        }
+        if self.is_read_only && (flags.has(Flags::WRITE) || flags.has(Flags::MAY_REPLICATE)) {
+            return Err("ERR Write commands are not allowed from read-only scripts.".into());
+        }
+        if flags.has(Flags::WRITE) && self.core.is_read_only() {
+            return Err(READ_ONLY.into());
+        }
+        if let Some(veil) = self.core.read_restriction().filter(|veil| veil.hides(command)) {
+            return Err(veil.text().into());
+        }
+        // What has begun to write comes to its end.
+        if flags.has(Flags::WRITE) && !self.footing.has_written && self.core.lacks_replicas() {
+            return Err("NOREPLICAS Not enough good replicas to write.".into());
+        }
+        if let Some(caller) = self.caller
+            && let Some(why) = self.core.denial_in_script(caller, request)
+        {
+            return Err(why.into());
+        }
+        Ok(())
+    }
+
+    fn run(&mut self, request: &Request, reply: &mut Vec<u8>) -> Answer {
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        if self.core.monitors.is_active() {
+            self.core.monitors.record(self.core.now, "lua", request);
+        }
+        let from = reply.len();
+        if !matches!(command.handler, Handler::Shard(_)) {
+            self.answer_itself(command.full_name, request, reply);
+            let metrics = &mut self.core.executor.metrics;
+            metrics.count_run(request.command, 0, false);
+            metrics.count_failure(request.command, &reply[from..]);
+            if reply.get(from) == Some(&b'-') {
+                self.footing.error = reply[from..].to_vec();
+            }
+            return Answer::Done;
+        }
+        if !self.has_at_hand(request) || !self.can_be_taken_back(request) {
+            self.footing.roams = true;
+            return Answer::Kill;
+        }
+        if let Some(why) = self.core.executor.refusal_of_size(command, request.args(), request.db, self.now) {
+            reply.extend_from_slice(why);
+            self.footing.error = why.to_vec();
+            return Answer::Done;
+        }
+        // One that has written is not left half done for want of memory.
+        let granted = self.footing.flags.allow_oom || self.footing.has_written;
+        if let Some(reads) = &mut self.footing.reads {
+            reads.record_read(request);
+            reads.record_write(request);
+        }
+        if self.loans.is_empty() {
+            let Core { executor, kernel, .. } = &mut *self.core;
+            executor.granted = granted;
+            executor.run_request(request, self.now, reply, kernel.stamp_ns(), || kernel.stamp_ns());
+            executor.granted = false;
+            *self.until = (*self.until).max(executor.take_depends());
+        } else {
+            self.core.run_on_lent(request, seen_of(self.node, request, self.loans), self.now, granted, reply);
+        }
+        let has_failed = reply.get(from) == Some(&b'-');
+        if has_failed {
+            self.footing.error = reply[from..].to_vec();
+        }
+        self.footing.has_written |= command.flags.has(Flags::WRITE) && !has_failed;
+        Answer::Done
+    }
+
+    /// Whether the shards that a request is about are at hand.
+    fn has_at_hand(&self, request: &Request) -> bool {
+        let placement = self.core.placement;
+        let count = usize::from(placement.core_count());
+        if count == 1 || self.loans.len() == count {
+            return true;
+        }
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let args: Args<'_> = request.args();
+        (command.spread != Spread::Everywhere || self.node.is_some())
+            && !reaches_far(request)
+            && keys_of(command, args).all(|index| placement.core_of(Slot::of(args.get(index))) == self.core.id)
+    }
+
+    /// Keeps what a request may change, in case the script reaches for other cores later. `false` if that is not possible.
+    fn can_be_taken_back(&mut self, request: &Request) -> bool {
+        let count = usize::from(self.core.placement.core_count());
+        if count == 1 || self.loans.len() == count {
+            return true;
+        }
+        let ScriptScope { image, .. } = self.footing;
+        match self.loans.first_mut() {
+            None => image.keep(&self.core.executor, request, self.now),
+            Some((_, lent)) => lent.with(&mut self.core.executor, |executor| image.keep(executor, request, self.now)),
+        }
+    }
+
+    /// Commands without a shard that scripts may use.
+    fn answer_itself(&mut self, name: &str, request: &Request, out: &mut Vec<u8>) {
+        let args = request.args();
+        let mut reply = Reply::new(out, request.proto);
+        match name {
+            "ping" | "echo" | "wait" | "waitaof" => self.core.serve_script(request, out),
+            "cluster|keyslot" if self.node.is_some() => reply.integer(Slot::of(args.get(2)).0.into()),
+            _ if name.starts_with("cluster|") && self.node.is_none() => self.core.serve_script(request, out),
+            // Its entries all have the same clock, but who waits in a loop must see the time pass.
+            "time" => tell_time(self.core.kernel.precise_now(), &mut reply),
+            "select" => {
+                let settings = &self.core.executor.settings;
+                match settings.db_meant(args.get(1)) {
+                    // The regular handler reports the error.
+                    None => self.core.serve_script(request, out),
+                    found => {
+                        self.footing.db = found;
+                        reply.ok();
+                    }
+                }
+            }
+            "debug" => debug_in_script(args, &mut reply),
+            "publish" | "spublish" => {
+                // A script waits for nobody: it learns who listens on this core.
+                let publication = Publication::new(name == "spublish", args.get(1), args.get(2));
+                reply.integer(self.core.pubsub.count_subscribers(&publication) as i64);
+                self.footing.said.push(publication);
+            }
+            _ if tells_of_server(name) => self.core.serve_script(request, out),
+            _ => reply.error("ERR This Redis command is not allowed from script"),
+        }
+    }
+}
