@@ -1,6 +1,6 @@
-//! Runs one request on this core's shard: checks, room, the handler, and what is remembered of it.
+//! Executes one request on this core's shard: admission checks, eviction, the handler, logging and metrics.
 //!
-//! Whether the request came from a connection of this core, over a lane, or waited for a held key makes no difference here.
+//! Local requests, forwarded requests and those that waited for a key lock all take this path.
 
 use crate::config::settings::Settings;
 use crate::exec::blocking::is_nothing;
@@ -24,68 +24,68 @@ use shards::wire::{Args, Proto, Reply};
 use shards::{Db, Key, KeySeed, Shard, ShardConfig, Slot};
 use std::sync::Arc;
 
-/// A core's shard and what it remembers of the requests that ran on it.
+/// A shard and the state that executing a request updates.
 pub struct Executor {
     /// The data.
     pub shard: Shard,
-    /// What the log is to say.
+    /// WAL entries waiting to be written.
     pub journal: WalBuffer,
-    /// What replicas are to be told.
+    /// Writes to propagate to replicas.
     pub effects: Effects,
-    /// Who walks the shard.
+    /// Exclusive access to the shard's snapshot scan.
     pub turnstile: ScanLock,
-    /// Up to where the log must be durable before the last reply may leave; zero if it may. See [`Executor::take_depends`].
+    /// The LSN that the last reply must wait for, or zero. See [`Executor::take_depends`].
     pub depends: Lsn,
-    /// Keys held for commands on several cores.
+    /// Key locks of cross-shard operations.
     pub holds: KeyLocks,
-    /// Room was found for what runs now before other cores began their parts of it: it must happen here too.
+    /// The current cross-shard write already passed its memory check, so this part must not be rejected.
     pub granted: bool,
-    /// What runs now waits if there is nothing for it: then it has not ended, and is counted later.
+    /// The current request blocks on a null reply, and is then counted when it completes.
     pub may_wait: bool,
-    /// Whether it is timed by itself.
+    /// State of batched timing.
     pub streak: TimingBatch,
-    /// Counts.
+    /// Counters and histograms.
     pub metrics: Metrics,
-    /// Requests that took long.
+    /// The slow log.
     pub slowlog: Slowlog,
-    /// Slow moments.
+    /// The latency monitor.
     pub latency: LatencyMonitor,
-    /// Which keys are hot, and which are large.
+    /// Hot-key and big-key statistics.
     pub heat: KeyStats,
-    /// Which requests are traced.
+    /// The trace sampler.
     pub tracer: Tracer,
-    /// The last request that is to be followed. Whoever runs requests for clients clears it before and takes it after.
+    /// The last request's trace sample. Callers clear it before execution and take it afterwards.
     pub noticed: Option<Box<TraceSample>>,
     /// The next request is traced.
     pub notices_next: bool,
-    /// Somebody wants to know where the time of requests went. If not, no clock is read for it.
+    /// Whether request stages are timed. If not, their clock reads are skipped.
     pub times_requests: bool,
-    /// From how many nanoseconds on a request interests one of the two.
+    /// The lower of the slow log and latency monitor thresholds.
     pub slow_ns: u64,
-    /// What is to be told of keys.
+    /// Pending keyspace notifications.
     pub notices: KeyspaceEvents,
-    /// What the operator set.
+    /// The current settings.
     pub settings: Arc<Settings>,
-    /// This core's part of what namespaces may use.
+    /// This core's share of the namespace quotas.
     pub quotas: Quotas,
 }
 
-/// Quick requests that are alike, follow each other on a connection and are timed together, each as long as the mean: reading the clock is a tenth of
-/// what such a request costs.
+/// Consecutive, similar fast requests of one connection are timed together and each is assigned the mean, because a clock read
+/// costs a tenth of such a request.
 #[derive(Default)]
 pub struct TimingBatch {
-    /// What counts as slow is so long that nobody misses which one of a few quick requests it was.
+    /// The slow threshold is high enough to allow batching.
     may_be: bool,
-    /// What runs now is followed by another that it is timed with.
+    /// The next request belongs to the same batch.
     pub goes_on: bool,
     /// Requests that have run and are still to be timed.
     untimed: u32,
 }
 
-/// From what counts as slow on may quick requests be timed together.
+/// The lowest slow threshold that allows batched timing.
 const STREAK_SLOW_NS_MIN: u64 = 1_000_000;
 
-/// A request on its way to the shard.
+/// A request ready to execute.
 pub struct Job<'a> {
     /// The command's number.
     pub command: u16,
@@ -95,18 +95,18 @@ pub struct Job<'a> {
     pub key: Key<'a>,
     /// The connection's database.
     pub db: Db,
-    /// The connection's dialect.
+    /// The connection's protocol version.
     pub proto: Proto,
-    /// The entry's clock.
+    /// The entry clock, in Unix milliseconds.
     pub now: u64,
     /// The connection asked for `CLIENT NO-TOUCH`.
     pub no_touch: bool,
 }
 
-/// The refusal of a command that may need memory when there is none.
+/// The error for a command that may allocate when memory is exhausted.
 pub const OUT_OF_MEMORY: &[u8] = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n";
 
-/// The refusal of a command that writes while there are fewer replicas than the operator wants.
+/// The error for a write when `min-replicas-to-write` is not met.
 pub const TOO_FEW_REPLICAS: &[u8] = b"-NOREPLICAS Not enough good replicas to write.\r\n";
 
 impl Executor {
@@ -138,11 +138,11 @@ impl Executor {
         }
     }
 
-    /// Runs a request, appends its reply to `out`. `started_ns` is when it began, `clock` says the moment it ended, which is
-    /// returned, so that a batch reads the clock once per request.
+    /// Runs a request and appends its reply to `out`. Returns the end time from `clock`, which the caller passes as the next
+    /// `started_ns`, so that a batch reads the clock at most once per request.
     ///
     /// # Panics
-    /// If the command is not one that runs on a shard.
+    /// If the command is not a shard command.
     #[inline]
     pub fn run(&mut self, job: &Job<'_>, out: &mut Vec<u8>, started_ns: u64, clock: impl FnOnce() -> u64) -> u64 {
         if self.quotas.rule_writes() {
@@ -152,7 +152,7 @@ impl Executor {
         }
     }
 
-    /// The same where no namespace has rules for writes, or after they were asked.
+    /// Like [`Executor::run`], without checking namespace write rules.
     #[inline]
     pub(crate) fn run_plainly(&mut self, job: &Job<'_>, out: &mut Vec<u8>, started_ns: u64, clock: impl FnOnce() -> u64) -> u64 {
         let command = COMMANDS_BY_NUMBER[usize::from(job.command)];
@@ -188,7 +188,7 @@ impl Executor {
         let together = self.count_run(job.command, streak_ns, 1);
         let is_slow = self.is_slow(streak_ns);
         if is_due || is_slow {
-            // Who of a streak was slow is not known: the last one is told of, with the time of all.
+            // The slow request within a batch is unknown, so the last one is reported with the total time.
             let ns = if is_slow { streak_ns } else { streak_ns / u64::from(together) };
             let evicted = self.shard.counts().evicted > evicted_before;
             self.notice(job, &out[reply_from..], Ran { ns, ended_ns, evicted, is_due });
@@ -196,7 +196,7 @@ impl Executor {
         ended_ns
     }
 
-    /// Counts requests that have just run, those of their streak that are still to be timed included. How many that were.
+    /// Records the time of `requests` plus the untimed requests of their batch. Returns the total count.
     #[inline]
     fn count_run(&mut self, command: u16, ns: u64, requests: u32) -> u32 {
         let together = std::mem::take(&mut self.streak.untimed) + requests;
@@ -204,7 +204,7 @@ impl Executor {
         together
     }
 
-    /// Ends a streak that was interrupted, if one was, whose command is given and when its first untimed request began. Returns when the next one begins.
+    /// Ends an interrupted timing batch of `command` that began at `started_ns`. Returns the next request's start time.
     #[inline]
     pub(crate) fn end_streak(&mut self, command: u16, started_ns: u64, clock: impl FnOnce() -> u64) -> u64 {
         if self.streak.untimed == 0 {
@@ -215,7 +215,7 @@ impl Executor {
         ended_ns
     }
 
-    /// Looks closer at a request that was slow, or that is one in some dozens.
+    /// Records telemetry for a slow or sampled request.
     #[cold]
     fn notice(&mut self, job: &Job<'_>, reply: &[u8], ran: Ran) {
         let Ran { ns, ended_ns, evicted, is_due } = ran;
@@ -239,13 +239,13 @@ impl Executor {
         }
     }
 
-    /// Has the next request traced that runs.
+    /// Forces tracing of the next request.
     pub fn notice_next(&mut self) {
         self.notices_next = true;
         self.heat.look_soon();
     }
 
-    /// Lets the shard do it, and tells log, replicas and listeners what it came to.
+    /// Calls the handler and passes its effects to the WAL, replicas and keyspace notifications.
     #[inline]
     pub(crate) fn perform(&mut self, job: &Job<'_>, command: &Command, handler: fn(&mut Shard, &mut Call<'_, '_>), out: &mut Vec<u8>) {
         let changes_before = self.shard.changes();
@@ -269,10 +269,10 @@ impl Executor {
         }
     }
 
-    /// Lets a command of the followed server find keys that are over by this one's clock, and were not by that one's.
+    /// Revives keys that a replicated command needs and that have expired by the local clock but not by the primary's.
     #[cold]
     fn revive_keys(&mut self, job: &Job<'_>, command: &Command) {
-        // Those replace or remove whatever there is.
+        // These commands overwrite or delete the key anyway.
         if !matches!(command.name, "del" | "unlink" | "mset" | "restore") {
             for index in keys_of(command, job.args) {
                 self.revive(job.db, job.args.get(index), job.now);
@@ -287,7 +287,7 @@ impl Executor {
         }
     }
 
-    /// The same for one key. Log and replicas are told of it, because by their clocks it would be gone.
+    /// Revives one key. It is also logged and propagated, because replay and replicas would consider it expired.
     pub(crate) fn revive(&mut self, db: Db, key: &[u8], now: u64) {
         if self.shard.revive(db, &self.shard.key(key), now) {
             self.record_revival(db, key, now);
@@ -305,7 +305,7 @@ impl Executor {
         }
     }
 
-    /// Why a request that would write must not, as far as the log is concerned.
+    /// The error, if the WAL cannot accept this write.
     #[inline(never)]
     fn refusal(&self, job: &Job<'_>, command: &Command) -> Option<&'static [u8]> {
         if !command.flags.has(Flags::WRITE) {
@@ -331,7 +331,7 @@ impl Executor {
         ended_ns
     }
 
-    /// Appends to the journal what a request has done, and keeps what its reply tells of. Out of line: without a log it is not run.
+    /// Logs the request's changes and records the LSN its reply depends on. Not inlined, as it only runs with a WAL.
     #[inline(never)]
     fn log(&mut self, job: &Job<'_>, command: &Command, changes_before: u64) {
         self.tell_gone(job.now, false);
@@ -341,7 +341,7 @@ impl Executor {
         self.depends = self.journal.depends(&self.shard, job, command);
     }
 
-    /// Says what a request has done to those who follow. Out of line: without any it is not run.
+    /// Propagates the request's changes. Not inlined, as it only runs with replicas.
     #[inline(never)]
     fn tell(&mut self, job: &Job<'_>, command: &Command, changes_before: u64) {
         self.tell_gone(job.now, false);
@@ -350,7 +350,7 @@ impl Executor {
         }
     }
 
-    /// Whether there is room for more, after keys have made some if they may.
+    /// Evicts keys if needed and allowed. Returns whether memory is available.
     pub fn has_room(&mut self, now: u64) -> bool {
         let has_room = self.shard.make_room(now);
         if self.journal.is_on() || self.effects.is_on() {
@@ -359,12 +359,12 @@ impl Executor {
         has_room
     }
 
-    /// Tells the log which keys had to make room, and those who follow that these and expired ones are gone.
+    /// Logs evictions, and propagates evictions and expirations to replicas.
     pub fn tell_removed(&mut self, now: u64) {
         self.tell_gone(now, true);
     }
 
-    /// The same; not `is_settled` if a command has run that is still to be told.
+    /// See [`Executor::tell_removed`]. `is_settled` is false if an executed command has yet to be propagated.
     fn tell_gone(&mut self, now: u64, is_settled: bool) {
         let mut victims: Vec<DbKey> = Vec::new();
         let mut expired: Vec<DbKey> = Vec::new();
@@ -389,19 +389,19 @@ impl Executor {
         expired.iter().chain(&victims).for_each(|(db, key)| self.effects.record_removal(*db, key));
     }
 
-    /// Up to where the log must be durable before the last reply may leave; zero if it may. Asked once.
+    /// Takes the LSN that the last reply must wait for; zero if it can be sent now.
     #[inline]
     pub fn take_depends(&mut self) -> Lsn {
         std::mem::take(&mut self.depends)
     }
 
-    /// Whether a request that took so long is remembered by anybody.
+    /// Whether this duration reaches the slow log or latency monitor threshold.
     #[inline]
     pub fn is_slow(&self, ns: u64) -> bool {
         ns >= self.slow_ns
     }
 
-    /// Remembers a request that took long. Where it is in the slow log, if it came there.
+    /// Records a slow request. Returns its slow log entry, if one was added.
     #[cold]
     pub fn note_slow(&mut self, command: u16, args: Args<'_>, ns: u64, now: u64) -> Option<SlowlogRef> {
         let flags = COMMANDS_BY_NUMBER[usize::from(command)].flags;
@@ -410,7 +410,7 @@ impl Executor {
         is_kept.then(|| self.slowlog.note(args, ns, now))
     }
 
-    /// Takes new thresholds of what counts as slow.
+    /// Applies the slow log, latency and sampling settings.
     pub fn watch_slow(&mut self, settings: &Settings) {
         self.slowlog.configure(settings.slowlog_slower_than_us, settings.slowlog_entries_max);
         self.latency.configure(settings.latency_threshold_ms);
@@ -422,17 +422,17 @@ impl Executor {
     }
 }
 
-/// What is known of a request that has just run.
+/// Measurements of the request just executed.
 struct Ran {
     ns: u64,
     ended_ns: u64,
-    /// Keys had to make room for it.
+    /// The request caused evictions.
     evicted: bool,
-    /// It is one of those that are looked at whether they were slow or not.
+    /// The request was sampled.
     is_due: bool,
 }
 
-/// `WRONGTYPE` and its like; none if the reply is no error.
+/// The error prefix, such as `WRONGTYPE`; `None` if the reply is not an error.
 pub(crate) fn first_word_of_error(reply: &[u8]) -> Option<Box<str>> {
     let word = reply.strip_prefix(b"-")?.split(|byte| matches!(byte, b' ' | b'\r')).next()?;
     Some(String::from_utf8_lossy(word).into())

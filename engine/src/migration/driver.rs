@@ -21,7 +21,7 @@ impl<K: Kernel> Core<K> {
     /// Sends keys away. The connection is answered when they have arrived.
     pub(crate) fn migrate(&mut self, id: ConnId, plan: Plan, keys: Vec<DbKey>, reply: &mut Reply<'_>) {
         if self.migrations.0.len() >= UNDER_WAY_MAX {
-            return reply.error("ERR too many clients of this core send keys away already");
+            return reply.error("ERR too many concurrent MIGRATE commands on this core");
         }
         if keys.is_empty() {
             return plan.answer(reply);
@@ -128,7 +128,7 @@ impl<K: Kernel> Core<K> {
             ShardQuery::LetGo(arrived),
             Box::new(move |core, id, findings, reply| {
                 if let Some(why) = failure_in(&findings) {
-                    return reply.error(&format!("ERR keys that were sent are on both servers now, they cannot be removed here: {why}"));
+                    return reply.error(&format!("ERR migrated keys could not be deleted and now exist on both servers: {why}"));
                 }
                 let stayed =
                     findings.into_iter().flat_map(|finding| if let ShardResponse::Stayed(keys) = finding { keys } else { Vec::new() });

@@ -1,9 +1,8 @@
-//! `MIGRATE`: keys on their way to another server.
+//! Executes `MIGRATE`.
 //!
-//! A core waits for nobody, so a thread talks to the other server, and the client's core looks now and then whether it is through.
-//! Meanwhile the keys are served as ever. Each is watched from the moment at which it was packed, and is removed here only if it is still as
-//! it was; one that was changed is sent once more, and held until it has arrived: who wants it waits, or somebody who goes on changing it
-//! could keep it here for ever. So no write is lost, and a key is on both servers for a moment, never on none.
+//! A background thread talks to the target, and the client's core polls for the result. Keys stay available meanwhile. Each is
+//! watched from when it is serialized, and deleted only if unchanged. A changed key is sent again under a key lock, so that a
+//! continuous writer cannot prevent completion. No write is lost, and a key always exists on at least one server.
 
 mod driver;
 mod pool;
@@ -23,20 +22,20 @@ use std::sync::{Arc, OnceLock};
 pub use pool::Idle;
 pub(crate) use sender::Target;
 
-/// Clients of one core whose keys may be on their way at a time: each has a thread.
+/// Maximum concurrent migrations per core. Each uses a thread.
 const UNDER_WAY_MAX: usize = 16;
 
-/// What was asked for.
+/// The options and progress of a `MIGRATE`.
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub(crate) target: Arc<Target>,
-    /// The keys stay here, too.
+    /// `COPY`: keep the local keys.
     pub(crate) copies: bool,
-    /// Keys that the other server has are replaced.
+    /// `REPLACE`: overwrite keys on the target.
     pub(crate) replaces: bool,
-    /// Those that were sent before: the other server has them from us.
+    /// Keys that this migration has already stored on the target.
     sent: HashSet<DbKey>,
-    /// The first refusal of the other server.
+    /// The target's first error.
     refusal: Option<String>,
 }
 
@@ -55,21 +54,21 @@ impl Plan {
     }
 }
 
-/// A key as it was when it was packed.
+/// A serialized key.
 #[derive(Clone, Debug)]
 pub struct Packed {
     pub(crate) watched: Watched,
-    /// What `DUMP` answers.
+    /// The `DUMP` payload.
     payload: Vec<u8>,
-    /// Milliseconds it has left; zero if it has no deadline.
+    /// The remaining TTL; zero if none.
     ttl_ms: u64,
 }
 
-/// Keys of a client of this core that are on their way, or will be looked at again.
+/// A migration in progress.
 struct Migration {
     ticket: ReplyHandle,
     plan: Plan,
-    /// Those that are still to be sent.
+    /// Keys still to send.
     left: Vec<DbKey>,
     sending: Option<Sending>,
 }

@@ -1,9 +1,8 @@
-//! A long sequence of steps on one core, written as one function and run a little in every turn: recovery, snapshots.
+//! A minimal async executor for long-running work such as recovery and snapshots.
 //!
-//! A [`Task`] is a future that its core alone polls, once or more per turn. It waits for files, for the next turn or for other
-//! cores, and reaches the core's shard by handing over what is to be done with it. So its author writes `open`, `read`, `close` one
-//! after the other, and the turn loop never blocks. There is no waker: a core polls after every event and whenever
-//! [`Task::rest`] says so.
+//! A [`Task`] is a future that only its own core polls. It can await file I/O, the next event-loop iteration or other cores, and
+//! accesses the shard by submitting closures. Task code is thus sequential and never blocks the event loop. There is no waker:
+//! the core polls after every event and as [`Task::rest`] indicates.
 
 use crate::persistence::data_dir::{kept, unfinished};
 
@@ -22,31 +21,31 @@ use std::task::{Context, Poll, Waker};
 /// How a file request ended.
 pub(crate) type Outcome = Result<FileDone, FileFailure>;
 
-/// What is done with a core's shard.
+/// A closure to run on the shard.
 type Act = Box<dyn FnOnce(&mut Executor)>;
 
-/// How a turn's tasks may use it before clients have theirs, in nanoseconds.
+/// How long a task may run before yielding to clients.
 const BUDGET_NS: u64 = 2_000_000;
 
 /// What a task waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rest {
-    /// An event of a file.
+    /// A file I/O completion.
     Files,
-    /// The core's next turn: there is more to do.
+    /// The next event-loop iteration.
     Turn,
-    /// Other cores, which say so where all cores look.
+    /// Progress by other cores, polled through shared state.
     Others,
 }
 
-/// The end of a task that its own code holds.
+/// A task's handle for I/O, yielding and shard access.
 #[derive(Clone)]
 pub(crate) struct TaskContext(Rc<RefCell<State>>);
 
 struct State {
-    /// Asked for and not yet with the kernel.
+    /// Requests not yet submitted.
     requests: Vec<(u64, FileRequest)>,
-    /// With the kernel, or answered and not yet looked at. Whoever gave up waiting is not in it.
+    /// Requests in flight or with an unread result. Abandoned requests are removed.
     answers: HashMap<u64, Option<Outcome>>,
     number_next: u64,
     act: Option<Act>,
@@ -55,11 +54,11 @@ struct State {
     read_only: bool,
 }
 
-/// A sequence of steps under way.
+/// A running task.
 pub(crate) struct Task<T> {
     desk: TaskContext,
     future: Pin<Box<dyn Future<Output = T>>>,
-    /// Whose the answers are.
+    /// Routes file completions to this task.
     owner: FileOwner,
 }
 
@@ -265,7 +264,7 @@ impl TaskContext {
     }
 }
 
-/// A file request under way.
+/// The future of a file request.
 pub(crate) struct Answer {
     desk: TaskContext,
     number: u64,

@@ -1,11 +1,10 @@
-//! Shards in another core's hands: how a transaction runs on keys of several cores.
+//! Shard ownership transfer, for cross-shard transactions.
 //!
-//! A transaction that reaches over cores holds each of them whole (see [`crate::txn::locks`]). With the grant a core sends its shard: not a
-//! copy, the shard itself changes hands, and so nothing is locked and nothing is shared. The core where the transaction arrived runs
-//! one command after the other on the shards that the command's keys are on, and sends them back with what its log is to say.
+//! The transaction locks each shard whole (see [`crate::txn::locks`]), and the grant moves the shard to the coordinator without
+//! copying or sharing it. The coordinator runs the commands in order, then returns each shard with its WAL entries.
 //!
-//! A core without its shard goes on turning: it sends replies, writes its log, and refuses who wants to hold it. Requests wait for the
-//! hold, and questions about its keys wait here. Its records are walked by nobody, and none of them expires.
+//! Meanwhile the owner's event loop still sends replies and writes its WAL, but grants no locks. Requests wait for the lock, and
+//! shard queries wait here. Scans and expiry are suspended.
 
 mod driver;
 
@@ -19,23 +18,23 @@ use netio::MonotonicNs;
 use shards::Shard;
 use std::fmt;
 
-/// What is answered by a core whose shard a script has for too long.
+/// The error while a long-running script has the shard.
 pub(crate) const BUSY: &[u8] = b"-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.\r\n";
 
-/// The same where it is a function.
+/// The error while a long-running function has the shard.
 pub(crate) const BUSY_WITH_FUNCTION: &[u8] =
     b"-BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE.\r\n";
 
-/// A shard on its way, and what it must bring back.
+/// A transferred shard and the side effects to return with it.
 pub struct TransferredShard {
     shard: Shard,
-    /// What the owner's log is to say.
+    /// Entries for the owner's WAL.
     transcript: WalBuffer,
-    /// What replicas are to be told of this shard.
+    /// Writes to propagate to replicas.
     effects: Effects,
-    /// A group was left in the middle: what it has done is there, and in no log.
+    /// An aborted group left changes in the shard that are not logged.
     is_spoiled: bool,
-    /// Keys have come from other shards, or have gone there.
+    /// Keys were moved to or from other shards.
     has_moved: bool,
     /// The owner's clock at the transfer.
     clock_ms: u64,
@@ -93,23 +92,23 @@ impl TransferredShard {
     }
 }
 
-/// What a core keeps while its shard is away.
+/// A core's state while its shard is transferred.
 #[derive(Default)]
 pub(crate) struct ShardTransfer {
     is_out: bool,
-    /// Since when.
+    /// When the transfer began.
     since: MonotonicNs,
-    /// It has been away for so long that nobody is to wait for it.
+    /// The transfer has lasted so long that requests get `BUSY`.
     is_busy: bool,
-    /// It came back with half of what a script wanted to do, because the server ends. Nobody may see that, and nothing may follow from it.
+    /// The shard has partial writes of a script aborted by shutdown. It must not be read or used again.
     is_spoiled: bool,
-    /// What stands in the shard's place: empty, and only good for hashing keys.
+    /// An empty placeholder shard, used only for hashing keys.
     stand_in: Option<Shard>,
-    /// Questions that only the shard can answer.
+    /// Queries deferred until the shard returns.
     questions: Vec<(CoreId, ReplyHandle, ShardQuery)>,
-    /// What was said about replicas.
+    /// Deferred replication messages.
     notes: Vec<(CoreId, PsyncMessage)>,
-    /// A turn has ended in which the shard was not there for what every turn does with it.
+    /// An iteration skipped its shard work during the transfer.
     is_behind: bool,
 }
 

@@ -321,7 +321,9 @@ mod tests {
             assert_eq!(SegmentHeader::read(&bytes).unwrap_err().why, why);
         }
         assert_eq!(SegmentHeader::read(b"short").unwrap_err().place, 5);
-        assert!(SegmentHeader::read(&[0; SEGMENT_HEADER_BYTES]).unwrap_err().to_string().starts_with("at byte 0: not a file of ours"));
+        assert!(
+            SegmentHeader::read(&[0; SEGMENT_HEADER_BYTES]).unwrap_err().to_string().starts_with("at byte 0: not a Corewheel data file")
+        );
     }
 
     #[test]
