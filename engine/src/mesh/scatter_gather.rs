@@ -336,11 +336,11 @@ pub struct DbStats {
 impl DbStats {
     /// Adds another core's statistics.
     pub fn merge(&mut self, other: &DbStats) {
-        let ttl_ms = self.ttl_ms_mean * self.timed + other.ttl_ms_mean * other.timed;
+        let ttl_ms = u128::from(self.ttl_ms_mean) * u128::from(self.timed) + u128::from(other.ttl_ms_mean) * u128::from(other.timed);
         self.keys += other.keys;
         self.timed += other.timed;
         self.hashes_timed += other.hashes_timed;
-        self.ttl_ms_mean = ttl_ms / self.timed.max(1);
+        self.ttl_ms_mean = (ttl_ms / u128::from(self.timed.max(1))) as u64;
         self.bytes += other.bytes;
         self.clients += other.clients;
         self.commands += other.commands;
