@@ -80,8 +80,8 @@ impl Keyring {
     /// key is not there.
     pub(crate) fn of_file(&self, header: &SegmentHeader) -> Option<LessSafeKey> {
         let key = self.0.get(&header.key_number)?;
-        let block = header.to_bytes();
-        let context = [&block[..SegmentHeader::SAID_BYTES]];
+        let identity = header.identity();
+        let context = [&identity[..]];
         let extracted = Salt::new(HKDF_SHA256, &header.node.0).extract(&key[..]);
         let expanded = extracted.expand(&context, &AES_256_GCM).expect("a key is far shorter than what HKDF can give");
         Some(LessSafeKey::new(UnboundKey::from(expanded)))

@@ -11,7 +11,12 @@ use rkyv::rend::unaligned::{u16_ule, u32_ule, u64_ule};
 use std::ops::Range;
 
 const MAGIC: [u8; 8] = *b"CWSEGMT1";
-const VERSION: u16 = 1;
+
+/// The format version of new files. Raise it whenever a file can hold something that the last release cannot read.
+const VERSION: u16 = 2;
+
+/// The oldest readable version.
+const VERSION_1: u16 = 1;
 
 /// Where the two copies are.
 const COPIES: [usize; 2] = [0, SEGMENT_HEADER_BYTES / 2];
@@ -106,18 +111,22 @@ pub struct SegmentHeader {
 }
 
 impl SegmentHeader {
-    /// How many of the block's first bytes say something: all but the checksum, the second copy and zeros.
+    /// Length of the encoded fields, without the checksum.
     pub const SAID_BYTES: usize = CRC_AT;
 
-    /// What the checksums of the file's frames start from: its header's own checksum.
-    pub fn seed(&self) -> u32 {
-        let stored = self.stored();
-        crc32c::crc32c(&stored)
+    /// The input of the file's checksum seed and encryption key: its fields as version 1 encodes them, whatever its own version.
+    pub fn identity(&self) -> [u8; Self::SAID_BYTES] {
+        self.stored(VERSION_1)
     }
 
-    /// The whole block.
+    /// The initial value of the file's frame checksums.
+    pub fn seed(&self) -> u32 {
+        crc32c::crc32c(&self.identity())
+    }
+
+    /// The whole block, in the current format version.
     pub fn to_bytes(&self) -> [u8; SEGMENT_HEADER_BYTES] {
-        let stored = self.stored();
+        let stored = self.stored(VERSION);
         let crc = crc32c::crc32c(&stored);
         let mut block = [0; SEGMENT_HEADER_BYTES];
         for at in COPIES {
@@ -128,11 +137,11 @@ impl SegmentHeader {
     }
 
     /// Everything that the checksum covers.
-    fn stored(&self) -> [u8; CRC_AT] {
+    fn stored(&self, version: u16) -> [u8; CRC_AT] {
         let mut stored = Vec::with_capacity(CRC_AT);
         stored.extend_from_slice(&MAGIC);
         let Range { start, end } = self.partitions;
-        for number in [VERSION, self.kind.number(), self.stream.core, self.core_count, start, end, PARTITION_COUNT, 0] {
+        for number in [version, self.kind.number(), self.stream.core, self.core_count, start, end, PARTITION_COUNT, 0] {
             stored.extend_from_slice(&number.to_le_bytes());
         }
         stored.extend_from_slice(&self.node.0);
@@ -158,16 +167,18 @@ impl SegmentHeader {
 
 fn read_copy(bytes: &[u8]) -> Result<(SegmentHeader, u32), LogError> {
     let stored = bytes.get(..STORED_BYTES).ok_or_else(|| LogError::new(bytes.len(), "the file is too short for a header"))?;
-    let seed = crc32c::crc32c(&stored[..CRC_AT]);
+    let crc = crc32c::crc32c(&stored[..CRC_AT]);
     let stored = rkyv::access::<Stored, rancor::Failure>(stored).map_err(|_| LogError::new(0, "invalid file header"))?;
     if stored.magic != MAGIC {
         return Err(LogError::new(0, "not a Corewheel data file: it does not begin with CWSEGMT1"));
     }
-    if stored.crc.to_native() != seed {
+    if stored.crc.to_native() != crc {
         return Err(LogError::new(CRC_AT, "header checksum mismatch"));
     }
-    if stored.version.to_native() != VERSION {
-        return Err(LogError::new(8, "unsupported format version"));
+    let version = stored.version.to_native();
+    if !(VERSION_1..=VERSION).contains(&version) {
+        let why = format!("unsupported format version {version} (supported: {VERSION_1} to {VERSION}); use a newer release");
+        return Err(LogError { place: 8, why: why.into() });
     }
     let kind = SegmentKind::of(stored.kind.to_native()).ok_or_else(|| LogError::new(10, "unknown file type"))?;
     if stored.partition_count.to_native() != PARTITION_COUNT {
@@ -195,6 +206,7 @@ fn read_copy(bytes: &[u8]) -> Result<(SegmentHeader, u32), LogError> {
         nonce_prefix: stored.nonce_prefix.to_native(),
         room_bytes: stored.room_bytes.to_native(),
     };
+    let seed = header.seed();
     Ok((header, seed))
 }
 
@@ -271,7 +283,7 @@ mod tests {
     #[test]
     fn the_layout_is_for_ever() {
         let bytes = header().to_bytes();
-        assert_eq!(bytes[..24], *b"CWSEGMT1\x01\0\x01\0\x02\0\x04\0\x40\0\x80\0\0\x01\0\0");
+        assert_eq!(bytes[..24], *b"CWSEGMT1\x02\0\x01\0\x02\0\x04\0\x40\0\x80\0\0\x01\0\0");
         assert_eq!(bytes[24..40], *b"0123456789abcdef");
         assert_eq!(bytes[40..64], *b"\x07\0\0\0\0\0\0\0\0\0\0\x01\0\0\0\0\x03\0\0\0\0\0\0\0");
         assert_eq!(bytes[72..84], *b"\0\x02\0\0\x09\0\0\0\x04\x03\x02\x01");
@@ -306,7 +318,7 @@ mod tests {
     #[test]
     fn files_of_other_versions_and_owners_are_refused_in_words() {
         for (at, value, why) in [
-            (8, 2, "unsupported format version"),
+            (8, 3, "unsupported format version 3 (supported: 1 to 2); use a newer release"),
             (10, 9, "unknown file type"),
             (18, 0, "invalid partition range"),
             (20, 1, "written with a different number of partitions"),
@@ -324,6 +336,15 @@ mod tests {
         assert!(
             SegmentHeader::read(&[0; SEGMENT_HEADER_BYTES]).unwrap_err().to_string().starts_with("at byte 0: not a Corewheel data file")
         );
+    }
+
+    #[test]
+    fn a_version_1_header_keeps_its_seed_and_key_input() {
+        let mut fields = header().to_bytes()[..CRC_AT].to_vec();
+        fields[8] = 1;
+        let crc = crc32c::crc32c(&fields);
+        assert_eq!(SegmentHeader::read(&[&fields[..], &crc.to_le_bytes()].concat()), Ok((header(), crc)));
+        assert_eq!(header().identity()[..], fields);
     }
 
     #[test]

@@ -19,6 +19,8 @@ use std::path::Path;
 pub(crate) struct Inventory {
     /// The directory's node ID.
     pub(crate) node: NodeId,
+    /// The header of the `node` file, if the file is not as this release would write it.
+    outdated_node: Option<SegmentHeader>,
     /// The generation that begins with this start.
     pub(crate) generation: Generation,
     /// Snapshots with a valid manifest and all their files, newest first.
@@ -51,9 +53,10 @@ impl Inventory {
             desk.sync_directory(&path).await?;
         }
         let is_new = log.is_empty() && snapshots.is_empty();
-        let node = find_node(desk, directory, chance, now_ms, is_new).await?;
+        let (node, outdated_node) = find_node(desk, directory, chance, now_ms, is_new).await?;
         let mut home = Inventory {
             node,
+            outdated_node,
             generation: Generation(1),
             snapshots: Vec::new(),
             snapshot_next: 1,
@@ -73,6 +76,16 @@ impl Inventory {
         home.find_snapshots(desk, directory, snapshots).await?;
         home.generation = home.history.generation_next(&home.snapshots);
         Ok(home)
+    }
+
+    /// Rewrites the `node` file in the current format version. This must precede any other file of that version: an older release
+    /// then refuses the whole directory, instead of falling back to an older snapshot or "repairing" the files that it cannot read.
+    pub(crate) async fn upgrade_format(&self, desk: &TaskContext, directory: &DataDir) -> Result<(), RecoveryError> {
+        if let Some(header) = &self.outdated_node {
+            desk.write_file(&directory.node(), &header.to_bytes()).await?;
+            tracing::info!("{} now has the current format version; older releases cannot open it", directory.root().display());
+        }
+        Ok(())
     }
 
     /// Whether nobody has written anything there yet.
@@ -195,7 +208,14 @@ pub(crate) async fn delete_snapshot(desk: &TaskContext, directory: &DataDir, id:
     Ok(())
 }
 
-async fn find_node(desk: &TaskContext, directory: &DataDir, chance: [u8; 16], now_ms: u64, is_new: bool) -> Result<NodeId, RecoveryError> {
+/// Reads or creates the `node` file. Also returns its header if the file is outdated.
+async fn find_node(
+    desk: &TaskContext,
+    directory: &DataDir,
+    chance: [u8; 16],
+    now_ms: u64,
+    is_new: bool,
+) -> Result<(NodeId, Option<SegmentHeader>), RecoveryError> {
     let there = list_finished(desk, directory.root()).await?;
     for path in there.iter().map(|entry| directory.root().join(&entry.name)) {
         if path == directory.unlogged() {
@@ -227,7 +247,7 @@ async fn find_node(desk: &TaskContext, directory: &DataDir, chance: [u8; 16], no
         room_bytes: 0,
     };
     desk.write_file(&directory.node(), &header.to_bytes()).await?;
-    Ok(NodeId(chance))
+    Ok((NodeId(chance), None))
 }
 
 fn is_redis_data(path: &Path) -> bool {
@@ -235,11 +255,11 @@ fn is_redis_data(path: &Path) -> bool {
         || path.extension().is_some_and(|end| end.eq_ignore_ascii_case("rdb") || end.eq_ignore_ascii_case("aof"))
 }
 
-async fn read_node(desk: &TaskContext, directory: &DataDir) -> Result<NodeId, RecoveryError> {
+async fn read_node(desk: &TaskContext, directory: &DataDir) -> Result<(NodeId, Option<SegmentHeader>), RecoveryError> {
     let path = directory.node();
     let bytes = read_front(desk, &path, SEGMENT_HEADER_BYTES).await?;
     match SegmentHeader::read(&bytes) {
-        Ok((header, _)) if header.kind == SegmentKind::Node => Ok(header.node),
+        Ok((header, _)) if header.kind == SegmentKind::Node => Ok((header.node, (bytes[..] != header.to_bytes()).then_some(header))),
         Ok(_) => Err(RecoveryError::damaged(directory.root(), path, 10, "wrong file type")),
         Err(error) => Err(RecoveryError::damaged(directory.root(), path, error.place, error.why)),
     }

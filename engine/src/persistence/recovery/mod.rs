@@ -207,6 +207,7 @@ impl Start {
             for kept in &home.snapshots[attempt..] {
                 self.desk.sync_directory(&self.directory.snapshot(kept.id)).await.map_err(RecoveryError::from)?;
             }
+            home.upgrade_format(&self.desk, &self.directory).await?;
             self.open_generation(&home, &decision, clock_ms).await?;
             self.delete_namespace_file().await?;
             for id in &home.unfinished {

@@ -1,0 +1,77 @@
+"""The version 2 fixture opens whole, a version 1 directory is upgraded, and a later version is refused unchanged."""
+
+import json
+import subprocess
+import tempfile
+from pathlib import Path
+
+from released import CI, COREWHEEL, check_directory, serve
+from system_records import run
+
+HEADER_COPIES = (0, 2048)
+VERSION_OFFSET = 8
+CRC_OFFSET = 84
+
+
+def unpack(fixture: str, root: Path) -> None:
+    subprocess.run(["tar", "-C", root, "-xf", CI / "fixtures" / fixture], check=True)
+
+
+def data_files(directory: Path) -> dict[Path, bytes]:
+    return {path: path.read_bytes() for pattern in ("node", "log/*", "snap/*/*") for path in directory.glob(pattern)}
+
+
+def crc32c(data: bytes) -> int:
+    crc = 0xFFFFFFFF
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = (crc >> 1) ^ (0x82F63B78 * (crc & 1))
+    return crc ^ 0xFFFFFFFF
+
+
+def version_2_opens(root: Path) -> None:
+    unpack("formats/v2.tar.xz", root)
+    expected = json.loads((root / "expected.json").read_text())
+    for name, flags in [("plain", []), ("encrypted", ["--encryption-key-file", str(root / "test-key")])]:
+        assert {data[VERSION_OFFSET] for data in data_files(root / name).values()} == {2}
+        check_directory(root / name, expected, *flags)
+
+
+def version_1_is_upgraded(root: Path) -> None:
+    unpack("released/0.1.0/data.tar.xz", root)
+    directory = root / "plain"
+    before = data_files(directory)
+    subprocess.run([COREWHEEL, "check", directory], capture_output=True, check=True)
+    assert data_files(directory) == before
+    with serve(directory, 2) as server:
+        run(server, "SET k v; SAVE")
+    written = {path: data[VERSION_OFFSET] for path, data in data_files(directory).items() if data != before.get(path)}
+    assert directory / "node" in written and set(written.values()) == {2}, written
+
+
+def a_later_version_is_refused(root: Path) -> None:
+    unpack("formats/v2.tar.xz", root)
+    directory = root / "plain"
+    node = bytearray((directory / "node").read_bytes())
+    node[VERSION_OFFSET] = 99
+    fields = bytes(node[:CRC_OFFSET])
+    for start in HEADER_COPIES:
+        node[start : start + CRC_OFFSET + 4] = fields + crc32c(fields).to_bytes(4, "little")
+    (directory / "node").write_bytes(node)
+    before = data_files(directory)
+    for command in ("check", "repair --truncate", "server --port 0 --http-port off --grpc-port off --dir"):
+        done = subprocess.run([COREWHEEL, *command.split(), directory], capture_output=True, text=True, check=False, timeout=60)
+        assert done.returncode != 0 and "unsupported format version 99" in done.stdout + done.stderr, done
+        assert data_files(directory) == before
+
+
+def main() -> None:
+    for case in (version_2_opens, version_1_is_upgraded, a_later_version_is_refused):
+        with tempfile.TemporaryDirectory() as root:
+            case(Path(root))
+        print("ok", case.__name__)
+
+
+if __name__ == "__main__":
+    main()
