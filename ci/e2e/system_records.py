@@ -112,6 +112,51 @@ def changes_after_config_rewrite_survive(root: Path) -> None:
         run(rewritten, PROTECTED + "; AUTH temporary pw => WRONGPASS")
 
 
+def restart(target: Server) -> None:
+    target.kill()
+    target.start()
+
+
+def flags_do_not_undo_changes_after_config_rewrite(root: Path) -> None:
+    for number, (name, flags, environment) in enumerate([
+        ("server.toml", ["--user", "app on >old"], {}),
+        ("redis.conf", ["--user", "app on >old"], {}),
+        ("server.toml", ["--set", "user=app on >old"], {}),
+        ("server.toml", [], {"COREWHEEL_USER": "app on >old"}),
+    ]):
+        (root / name).write_text("", encoding="utf-8")
+        target = server("--dir", root / str(number), "--config", root / name, *flags)
+        target.env = environment
+        with target:
+            run(target, "ACL SETUSER app <old >new; ACL SETUSER added on >pw; CONFIG REWRITE")
+            for _ in range(2):
+                restart(target)
+                run(target, "AUTH app old => WRONGPASS; AUTH app new; AUTH added pw")
+
+
+def config_rewrite_reports_changes_that_flags_would_undo(root: Path) -> None:
+    (root / "server.toml").write_text("", encoding="utf-8")
+    with server("--config", root / "server.toml", "--user", "app on >old") as target:
+        run(target, "CONFIG REWRITE; ACL SETUSER app <old >new; CONFIG REWRITE => ERR The config file was rewritten, but flags")
+    with server("--config", root / "server.toml") as target:
+        run(target, "CONFIG REWRITE; AUTH app old => WRONGPASS; AUTH app new")
+
+
+def an_applied_configuration_is_not_applied_again(root: Path) -> None:
+    config = root / "redis.conf"
+    config.write_text("requirepass a\n", encoding="utf-8")
+    with server("--dir", root / "data", "--config", config) as target:
+        run(target, "AUTH a; CONFIG SET requirepass b; CONFIG REWRITE; ACL SETUSER default <b >c -flushall")
+        restart(target)
+        run(target, "AUTH b => WRONGPASS; AUTH c; SET k v")
+        config.write_text('requirepass d\nnamespaces "1 name=shop"\n', encoding="utf-8")
+        os.kill(target.pid, signal.SIGHUP)
+        wait_until(lambda: "SIGHUP" in target.log())
+        run(target, "AUTH d; ACL SETUSER default <d >e; NAMESPACE CONFIG shop name renamed")
+        restart(target)
+        run(target, "AUTH d => WRONGPASS; AUTH e; SELECT renamed; FLUSHALL => NOPERM")
+
+
 def protection_is_reported(root: Path) -> None:
     acl = root / "users.acl"
     acl.write_text("", encoding="utf-8")
@@ -134,6 +179,9 @@ def main() -> None:
         full_sync_from_a_primary,
         namespace_file_migrates,
         changes_after_config_rewrite_survive,
+        flags_do_not_undo_changes_after_config_rewrite,
+        config_rewrite_reports_changes_that_flags_would_undo,
+        an_applied_configuration_is_not_applied_again,
         hot_restart,
         protection_is_reported,
     ):

@@ -3,7 +3,6 @@
 use crate::auth::Users;
 use crate::commands::CommandContext;
 use crate::commands::GatherCallback;
-use crate::config::args::ConfigSources;
 use crate::config::settings::{HIDDEN, Settings};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::txn::locks::Request;
@@ -145,14 +144,12 @@ pub(super) fn rewrite<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
     let settings = Settings { users: Some(ctx.users().clone()), ..Settings::clone(settings) };
     match settings.rewrite(&path) {
         Ok(()) => {
-            // The next start must not mistake the rewrite for an operator's edit.
-            if settings.acl_file.is_none() {
-                ctx.shared().system.set_configured_users(ctx.users().definitions());
-            }
-            if ConfigSources::read(Some(&path), std::iter::empty()).is_ok_and(|file| file.get("namespaces").is_some()) {
-                ctx.shared().system.set_configured_namespaces(&settings.namespaces);
-            }
-            ctx.scatter(ShardQuery::Users, Box::new(|_, _, reply| reply.ok()));
+            let outcome = ctx.shared().note_config_rewrite(&settings, ctx.users());
+            let respond: GatherCallback<K> = Box::new(move |_, _, reply| match outcome {
+                Ok(()) => reply.ok(),
+                Err(why) => reply.error(&format!("ERR The config file was rewritten, but {why}")),
+            });
+            ctx.scatter(ShardQuery::Users, respond);
         }
         Err(why) => {
             tracing::warn!(path = %path.display(), %why, "CONFIG REWRITE failed");

@@ -46,6 +46,13 @@ impl Baseline {
         self
     }
 
+    pub(super) fn set_password(&mut self, hash: Option<Password>) {
+        match hash.filter(|_| !self.acl.contains_key(DEFAULT_USER_RECORD)) {
+            Some(hash) => self.sources.insert(REQUIREPASS.to_vec(), hash.text().into_bytes()),
+            None => self.sources.remove(REQUIREPASS),
+        };
+    }
+
     pub(super) fn from_records(mut records: Records) -> Baseline {
         let sources = [ACL_FILE, REQUIREPASS].into_iter().filter_map(|name| records.remove_entry(name)).collect();
         let (namespaces, acl) = records.into_iter().partition(|(name, _)| name.starts_with(NAMESPACE));
@@ -61,7 +68,7 @@ impl Baseline {
 fn apply_edits(stored: &mut Records, previous: &Records, current: &Records, is_same: impl Fn(&[u8], &[u8], &[u8]) -> bool) {
     for name in previous.keys().filter(|name| !current.contains_key(*name) && *name != DEFAULT_USER_RECORD) {
         if stored.remove(name).is_some() {
-            tracing::info!("{} was removed from the configuration and is deleted", name.escape_ascii());
+            tracing::warn!("{} was removed from the configuration and is deleted", name.escape_ascii());
         }
     }
     for (name, definition) in current {
@@ -94,11 +101,16 @@ pub(super) fn users(
     let is_new_password = current.sources.contains_key(REQUIREPASS)
         && !password.zip(previous_hash).is_some_and(|(password, hash)| hash.is_of(password.bytes()));
     if is_new_password && previous.acl.contains_key(DEFAULT_USER_RECORD) {
-        // `requirepass` has taken the place of a `user default` line.
+        tracing::warn!("requirepass has replaced the `user default` line; the default user is reset");
         stored.remove(DEFAULT_USER_RECORD);
     }
     let mut users = configured.with_records(&stored).map_err(|(name, why)| SystemRecordError::Invalid(name, why.to_owned()))?;
     if let Some(password) = password.filter(|_| is_new_password || users.default_user().needs_no_password) {
+        if !is_new_password {
+            tracing::warn!("the default user was stored with nopass, but requirepass is configured and applies again");
+        } else if !users.default_user().passwords.is_empty() {
+            tracing::warn!("requirepass was changed in the configuration; it replaces the default user's stored passwords");
+        }
         users.set_default_password(Some(password.hash(settings.user_defaults)));
     }
     Ok(users)

@@ -14,10 +14,12 @@
 //!
 //! The baseline lets startup tell a configuration edit from a run-time change; see `merge`.
 
+mod configuration;
 mod driver;
 mod merge;
 
 use crate::auth::{Protection, Users};
+use crate::config::args::ServerArgs;
 use crate::config::settings::Settings;
 use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
@@ -54,6 +56,8 @@ pub(crate) struct SystemRecords {
     is_restored: AtomicBool,
     /// The startup settings of a server without a data directory.
     in_memory: OnceLock<Arc<Settings>>,
+    /// The command line, which the next start is assumed to repeat.
+    arguments: OnceLock<ServerArgs>,
     state: Mutex<State>,
 }
 
@@ -121,6 +125,15 @@ fn decode(stored: &Records) -> Result<(Records, Baseline), SystemRecordError> {
     Ok((definitions, Baseline::from_records(baseline)))
 }
 
+/// Checks that a server without configured users or namespaces could load `stored`.
+pub(crate) fn validate(stored: &Records) -> Result<(), SystemRecordError> {
+    let (definitions, _) = decode(stored)?;
+    let (namespaces, acl) = definitions.into_iter().partition(|(name, _)| name.starts_with(NAMESPACE));
+    let (settings, empty) = (Settings::default(), Baseline::default());
+    merge::users(acl, &empty, &empty, &Users::new(&settings), &settings)?;
+    merge::namespaces(namespaces, &empty, &empty, &settings).map(drop)
+}
+
 /// The writes and deletions that turn `before` into `after`.
 fn difference(before: &Records, after: Records) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
     let mut changes: Vec<_> = before.keys().filter(|name| !after.contains_key(*name)).map(|name| (name.clone(), None)).collect();
@@ -144,11 +157,6 @@ impl SystemRecords {
     /// Notes that the configuration now declares these users and roles, because it was just loaded or saved.
     pub(crate) fn set_configured_users(&self, definitions: Records) {
         Arc::make_mut(&mut self.lock().baseline).acl = definitions;
-    }
-
-    /// Notes that the configuration file now declares these namespaces.
-    pub(crate) fn set_configured_namespaces(&self, namespaces: &Namespaces) {
-        Arc::make_mut(&mut self.lock().baseline).namespaces = namespace_records(namespaces);
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {

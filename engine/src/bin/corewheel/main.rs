@@ -235,6 +235,7 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
         Err(why) => return complain(EXIT_FAILED, &why),
     };
     let shared = machine.shared.clone();
+    shared.set_arguments(reloader.args().clone());
     for ((flag, path), record) in records.into_iter().zip([&shared.audit, &shared.accesses]) {
         if let Some(path) = path
             && let Err(error) = record.begin(&path)
@@ -380,7 +381,7 @@ pub(crate) fn heed_signals(machine: &Server, signals: Signals, mut reloader: Opt
                 (Signal::Reload, Some((reloader, door))) => {
                     // Supports external log rotation.
                     [&shared.audit, &shared.accesses].iter().for_each(|log| log.reopen());
-                    match reloader.reload(door) {
+                    match reloader.reload(&shared, door) {
                         Ok(told) if told.is_empty() => tracing::info!("SIGHUP: configuration reloaded; no changes"),
                         Ok(told) => told.iter().for_each(|what| tracing::info!("SIGHUP: {what}")),
                         Err(why) => tracing::error!("SIGHUP: nothing was changed: {why}"),

@@ -7,6 +7,7 @@ use engine::config::args::{ConfigSources, LoadedConfig, ServerArgs};
 use engine::config::redis_conf::directives::PROCESS;
 use engine::config::settings::{ConfiguredPasswords, SETTINGS, Settings};
 use engine::net::gateway_socket::GatewaySocket;
+use engine::shared_state::SharedState;
 use std::collections::BTreeMap;
 use std::error::Error;
 
@@ -27,8 +28,12 @@ impl Reloader {
         Reloader { args, at_startup, passwords: settings.said_passwords.clone() }
     }
 
+    pub(crate) fn args(&self) -> &ServerArgs {
+        &self.args
+    }
+
     /// Applies all changes or none. Returns one log message per change.
-    pub(crate) fn reload(&mut self, socket: &GatewaySocket) -> Result<Vec<String>, Box<dyn Error>> {
+    pub(crate) fn reload(&mut self, shared: &SharedState, socket: &GatewaySocket) -> Result<Vec<String>, Box<dyn Error>> {
         let LoadedConfig { config, sources, .. } = self.args.load()?;
         let mut next = config.settings;
         crate::fit_descriptors(&mut next);
@@ -47,6 +52,12 @@ impl Reloader {
         if !changes.values.is_empty() {
             let values = changes.values.iter().flat_map(|(name, value)| [*name, value]);
             client.ask(&["GATEWAY", "CONFIG", "SET"].into_iter().chain(values).collect::<Vec<_>>())?;
+        }
+        if changes.values.iter().any(|(name, _)| *name == "requirepass") {
+            shared.set_configured_password(&next);
+        }
+        if sources.is_reloadable("namespaces") {
+            shared.set_configured_namespaces(&next);
         }
         self.passwords = next.said_passwords;
         Ok(changes.messages)

@@ -122,11 +122,13 @@ impl ServerOptions {
 }
 
 /// Adds user or role definitions. Flags replace those of a native file but, as in Redis, add to those of a `redis.conf`.
+/// A flag overrides a line of the same name, which `CONFIG REWRITE` may have written.
 fn add_rules(rules: &mut Vec<String>, entry: &Entry) -> Result<(), SettingError> {
     let values = entry.value.as_array().map_or(std::slice::from_ref(&entry.value), Vec::as_slice);
     let lines: Option<Vec<String>> = values.iter().map(|line| line.as_str().map(str::to_owned)).collect();
-    let lines = lines.ok_or_else(|| SettingError::Invalid("expected a string or a list of strings".into()))?;
+    let mut lines = lines.ok_or_else(|| SettingError::Invalid("expected a string or a list of strings".into()))?;
     if rules.is_empty() || entry.syntax == Syntax::Redis || entry.flag_index.is_some() {
+        lines.retain(|line| !rules.iter().any(|flag| super::sources::is_same_name(line, flag)));
         rules.splice(0..0, lines);
     }
     Ok(())

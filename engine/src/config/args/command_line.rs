@@ -3,6 +3,7 @@
 use super::{ConfigError, ConfigSources, ServerConfig, ServerOptions, known_names, otel, warnings};
 use crate::config::redis_conf::directives::canonical_name;
 use crate::config::redis_conf::quote;
+use crate::config::settings::{Secret, Settings};
 use clap::{Args, Command};
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -91,5 +92,22 @@ impl ServerArgs {
         let config = options.resolve(&sources)?;
         warnings.extend(warnings::collect(&config.settings, &sources));
         Ok(LoadedConfig { config, sources, warnings })
+    }
+
+    /// Loads only the password, inline users and namespaces that a restart of the `running` server would be configured with.
+    pub(crate) fn load_definitions(mut self, running: &Settings) -> Result<(Settings, ConfigSources), ConfigError> {
+        let mut sources = ConfigSources::load(running.config_file.as_deref(), std::env::vars_os())?;
+        sources.add_flags(&self.directives, &self.options.sets)?;
+        let mut settings = Settings::default();
+        self.options.apply(&mut settings, &sources)?;
+        if let Some(path) = &self.options.requirepass_file {
+            // The file may exist only during startup.
+            settings.password = Secret::read(path).ok().or_else(|| running.said_passwords.own.clone());
+        }
+        settings.said_passwords.own.clone_from(&settings.password);
+        if self.options.aclfile.is_none() {
+            self.options.admit(&mut settings)?;
+        }
+        Ok((settings, sources))
     }
 }

@@ -161,6 +161,9 @@ impl ConfigSources {
         let is_cumulative = name == "client-output-buffer-limit" || (name == "save" && entry.syntax == Syntax::Redis);
         entry.value = match (name.as_str(), previous, entry.value) {
             ("user" | "role", Some(Array(mut rules)), rule) => {
+                if let Some(flag) = rule.as_str().filter(|_| entry.flag_index.is_some()) {
+                    rules.retain(|line| !line.as_str().is_some_and(|line| is_same_name(line, flag)));
+                }
                 rules.push(rule);
                 Array(rules)
             }
@@ -208,6 +211,11 @@ impl ConfigSources {
     pub(super) fn has_redis_conf(&self) -> bool {
         self.has_redis_conf
     }
+}
+
+/// Whether two `NAME RULES` definitions are for the same user or role.
+pub(super) fn is_same_name(one: &str, other: &str) -> bool {
+    one.split_whitespace().next() == other.split_whitespace().next()
 }
 
 /// Detects the variables that Kubernetes and Docker inject for a service named corewheel, such as `COREWHEEL_PORT=tcp://10.0.0.7:6379`.

@@ -109,7 +109,7 @@ impl Settings {
     }
 
     /// Whether a restart would recreate this default user without a `user` entry.
-    fn makes(&self, user: &User) -> bool {
+    pub(crate) fn makes(&self, user: &User) -> bool {
         let without_passwords = |user: &User| User { passwords: OrderedMap::default(), ..user.clone() }.line();
         let has_its_password = match &self.password {
             None => user.passwords.is_empty(),

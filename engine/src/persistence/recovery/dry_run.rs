@@ -10,6 +10,7 @@ use crate::persistence::keyring::Keyring;
 use crate::persistence::task::Task;
 use crate::persistence::wal::FileOwner;
 use crate::shared_state::SharedState;
+use crate::system;
 use shards::key::PARTITION_COUNT;
 use shards::{KeySeed, Shard, ShardConfig};
 use std::sync::Arc;
@@ -63,6 +64,10 @@ impl Start {
                     }
                 }
                 scope.apply(&reader, &decision, &state).await?;
+                // The records are the combined result of several files, so the error names the directory.
+                let root = self.directory.root();
+                let validated = self.desk.act(|executor| system::validate(executor.shard.system_records())).await;
+                validated.map_err(|error| RecoveryError::damaged(root, root.to_owned(), 0, error.to_string()))?;
             }
             return Ok(state.report());
         }

@@ -20,6 +20,7 @@ pub(super) fn replay(store: &Store, backup: &Catalog, catalogs: &[Catalog], keys
     let directory = DataDir::new(&scratch);
     let replayed = trial(store, backup, catalogs, keys, &directory).and_then(|()| {
         dry_run(&directory, keys).map_err(|error| match error {
+            RecoveryError::Damaged(damage) if damage.file == scratch => TrialError::Backup(ToolError::new(damage.why)),
             RecoveryError::Damaged(damage) => {
                 let file = damage.file.strip_prefix(&scratch).unwrap_or(&damage.file);
                 TrialError::Backup(ToolError::new(format!("{} is damaged at byte {}: {}", file.display(), damage.at, damage.why)))

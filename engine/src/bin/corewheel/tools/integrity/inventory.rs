@@ -29,6 +29,9 @@ impl Fault {
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.file.is_dir() {
+            return write!(f, "{}: {}", self.file.display(), self.why);
+        }
         write!(f, "{} is damaged at byte {}: {}", self.file.display(), self.at, self.why)
     }
 }

@@ -8,6 +8,7 @@ use super::log_scan::State;
 use super::repair::{Way, repair};
 use engine::persistence::keyring::Keyring;
 use shards::key::PartitionId;
+use shards::system::{SYSTEM_DB, SYSTEM_PARTITION};
 use shards::wal::{
     Body, Cores, Entry, FRAME_HEADER_BYTES, FrameFlags, FrameSpec, Generation, GenerationManifest, Lsn, NodeId, Part, PartMode, Plan,
     SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId, Words, encode, frame_header, opening_name, segment_name,
@@ -378,11 +379,25 @@ fn a_stream_of_an_older_generation_can_be_ended_earlier() {
 
 #[test]
 fn an_entry_that_only_replay_rejects_fails_check_repair_and_verify() {
+    let error = rejected_by_every_tool(PartitionId::of(Slot::of(b"k")).0, Db(0), Body::Store { key: b"k", record: Some(b"?") });
+    assert!(error.contains(&format!("log/{} is damaged", segment_name(stream(1, 1), 0))), "{error}");
+}
+
+#[test]
+fn a_system_record_that_a_start_refuses_fails_check_repair_and_verify() {
+    for (name, value) in [("user/app", "\x02on"), ("user/app", "\x01+nosuchcommand"), ("policy/x", "\x01"), ("namespace/1", "\x01?")] {
+        let body = Body::Store { key: name.as_bytes(), record: Some(value.as_bytes()) };
+        let error = rejected_by_every_tool(SYSTEM_PARTITION.0, SYSTEM_DB, body);
+        assert!(error.contains(&format!("system record '{name}'")), "{error}");
+    }
+}
+
+/// Asserts that `check`, `repair` and `backup verify` reject a WAL with this entry. Returns the error of `check`.
+fn rejected_by_every_tool(partition: u16, db: Db, body: Body<'_>) -> String {
     let (scratch, store) = (Scratch::new(), Scratch::new());
     write_directory(scratch.path());
     let (header, mut payload) = (header(SegmentKind::Log, stream(1, 1), 0), Vec::new());
-    let (partition, body) = (PartitionId::of(Slot::of(b"k")).0, Body::Store { key: b"k", record: Some(b"?") });
-    encode(&Entry { partition, db: Db(0), clock_ms: CLOCK_MS, in_group: false, part: None, body }, CLOCK_MS, &mut payload);
+    encode(&Entry { partition, db, clock_ms: CLOCK_MS, in_group: false, part: None, body }, CLOCK_MS, &mut payload);
     let mut file = header.to_bytes().to_vec();
     let spec = FrameSpec {
         at: file.len() as u64,
@@ -402,11 +417,11 @@ fn an_entry_that_only_replay_rejects_fails_check_repair_and_verify() {
     let home = read(scratch.path()).unwrap();
     assert_eq!(examine(&home).verdict(), Verdict::Clean, "every checksum is valid");
     let refusals = examine(&home).replayed().unwrap().refusals();
-    assert_eq!(refusals[0].file, log(scratch.path(), 1, 0));
     let keys = home.keys.clone();
     assert!(repair(home, Way::Skip).unwrap_err().0.contains(&refusals[0].why));
     let store = store.path().to_str().unwrap();
     crate::tools::backup::create(scratch.path(), store, false).unwrap();
     assert!(crate::tools::backup::verify(store, None, None, false).is_ok());
     assert!(crate::tools::backup::verify(store, None, Some(&keys), false).is_err());
+    refusals[0].to_string()
 }

@@ -1,0 +1,71 @@
+//! Keeps the baseline in step with a configuration that is rewritten or reloaded at run time. Otherwise the next start would take
+//! the difference for a new edit, and discard the changes made since.
+
+use super::namespace_records;
+use crate::auth::{DEFAULT_USER_RECORD, Users};
+use crate::config::ConfigError;
+use crate::config::args::{ServerArgs, ServerOptions};
+use crate::config::settings::Settings;
+use crate::shared_state::SharedState;
+use std::sync::Arc;
+
+/// Why a rewritten configuration file will not take effect at the next start.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum RewriteError {
+    #[error("a restart with the same flags and environment would fail: {0}")]
+    Invalid(#[from] ConfigError),
+    #[error(
+        "flags or environment variables override its users or roles, so a restart would undo the change to '{}'; remove them first",
+        .0.escape_ascii()
+    )]
+    Overridden(Vec<u8>),
+}
+
+impl SharedState {
+    /// Records the command line, so that `CONFIG REWRITE` knows which parts of the file it overrides.
+    pub fn set_arguments(&self, arguments: ServerArgs) {
+        self.system.arguments.get_or_init(|| arguments);
+    }
+
+    /// Notes that the `requirepass` of the configuration `loaded` has been applied.
+    pub fn set_configured_password(&self, loaded: &Settings) {
+        let hash = loaded.password.as_ref().map(|password| password.hash(loaded.user_defaults));
+        Arc::make_mut(&mut self.system.lock().baseline).set_password(hash);
+    }
+
+    /// Notes that the namespaces of the configuration `loaded` have been applied.
+    pub fn set_configured_namespaces(&self, loaded: &Settings) {
+        Arc::make_mut(&mut self.system.lock().baseline).namespaces = namespace_records(&loaded.namespaces);
+    }
+
+    /// Sets the baseline to what the next start will read, now that `running` and `users` have been written to the file.
+    pub(crate) fn note_config_rewrite(&self, running: &Settings, users: &Users) -> Result<(), RewriteError> {
+        let file_only = || ServerOptions { dir: running.dir.clone(), ..ServerOptions::default() }.into();
+        let (next, sources) = self.system.arguments.get().cloned().unwrap_or_else(file_only).load_definitions(running)?;
+        if running.acl_file.is_none() {
+            self.system.set_configured_users(next.users.as_deref().map(Users::declared_definitions).unwrap_or_default());
+        }
+        // A different password is either the one from startup, or an edit that has yet to be applied.
+        if next.password == running.password {
+            self.set_configured_password(&next);
+        }
+        if sources.get("namespaces").is_some() {
+            self.set_configured_namespaces(&next);
+        }
+        if running.dir.is_some() || running.acl_file.is_some() {
+            return Ok(());
+        }
+        first_lost_change(running, users, &next).map_or(Ok(()), |name| Err(RewriteError::Overridden(name)))
+    }
+}
+
+/// The first user or role that the configuration `next` would not recreate as it is now.
+fn first_lost_change(running: &Settings, users: &Users, next: &Settings) -> Option<Vec<u8>> {
+    let configured = next.users.as_deref()?;
+    let (current, declared) = (users.definitions(), configured.declared_definitions());
+    let is_kept = |name: &[u8]| match (current.get(name), declared.get(name)) {
+        (Some(current), Some(declared)) => configured.is_same_definition(name, current, declared),
+        _ => name == DEFAULT_USER_RECORD && [running, next].iter().any(|settings| settings.makes(users.default_user())),
+    };
+    current.keys().chain(declared.keys()).find(|name| !is_kept(name)).cloned()
+}
