@@ -2,11 +2,13 @@
 
 import json
 import subprocess
+import sys
 import tempfile
 from pathlib import Path
 
-from released import CI, COREWHEEL, check_directory, serve
-from system_records import run
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from e2e.released import CI, COREWHEEL, check_directory, serve
+from e2e.system_records import run
 
 HEADER_COPIES = (0, 2048)
 VERSION_OFFSET = 8
