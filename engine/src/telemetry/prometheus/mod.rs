@@ -10,6 +10,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, prometheus_text, text};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
+use std::borrow::Cow;
 use std::fmt;
 
 /// An exposition format.
@@ -80,8 +81,17 @@ impl Scrape {
             Format::OpenMetrics => text::encode(&mut out, &registry),
         };
         result.expect("writing to a String cannot fail");
-        out
+        out.split_inclusive('\n').map(|line| with_decimal_bound(line).map_or(Cow::Borrowed(line), Cow::Owned)).collect()
     }
+}
+
+/// Rewrites a finite bucket's `le` label as a plain decimal. Queries match it as text, and the library would write `1.024e-06` or `1.0`.
+fn with_decimal_bound(line: &str) -> Option<String> {
+    line.split_once('{').filter(|(name, _)| name.ends_with("_bucket"))?;
+    let (head, rest) = line.split_once("le=\"")?;
+    let (bound, tail) = rest.split_once('"')?;
+    let bound = bound.parse::<f64>().ok().filter(|bound| bound.is_finite())?;
+    Some(format!("{head}le=\"{bound}\"{tail}"))
 }
 
 impl Collector for Scrape {
@@ -116,6 +126,18 @@ mod tests {
     fn exactly_the_counters_end_in_total() {
         for metric in catalog::ALL {
             assert_eq!(metric.name.ends_with("_total"), matches!(metric.kind, MetricType::Counter), "{}", metric.name);
+        }
+    }
+
+    #[test]
+    fn bucket_bounds_are_plain_decimals() {
+        let bounds = ["0.000000128", "0.000001024", "0.000131072", "1", "17.179869184", "+Inf"];
+        for format in [Format::Prometheus, Format::OpenMetrics] {
+            let buckets = bounds.map(|bound| (bound.parse().unwrap(), 1)).to_vec();
+            let mut scrape = Scrape::default();
+            scrape.add_each(catalog::COMMAND_DURATION_SECONDS, [("get", Sample::Histogram { sum: 1.0, buckets })]);
+            let text = scrape.into_text(format);
+            assert_eq!(text.split("le=\"").skip(1).filter_map(|rest| rest.split('"').next()).collect::<Vec<_>>(), bounds);
         }
     }
 
