@@ -2,6 +2,7 @@
 
 use super::{DEFAULT_USER, Users};
 use crate::config::settings::{Settings, addresses};
+use crate::net::tls::ClientCertificates;
 use std::fmt;
 
 /// Whether clients need a password, with warnings about unsafe or contradictory settings.
@@ -26,15 +27,17 @@ impl Protection {
         let open: Vec<String> = users.iter().filter(|user| user.is_open()).map(|user| format!("'{}'", user.name.escape_ascii())).collect();
         let open = open.join(", ");
         let is_protected_mode = settings.protected_mode && default.needs_no_password;
+        let needs_certificate = requires_certificates(settings);
         let summary = match (default.is_open(), open.is_empty()) {
             (true, _) if is_protected_mode => "none (protected mode: local clients only)".to_owned(),
+            (true, _) if needs_certificate => "none (network clients need a TLS certificate)".to_owned(),
             (true, _) => "none".to_owned(),
             (false, true) => "required".to_owned(),
             (false, false) => format!("required, except for {open}"),
         };
         let mut warnings = Vec::new();
         let exposed = addresses(&settings.bind).into_iter().find(|address| !address.to_canonical().is_loopback());
-        if let Some(address) = exposed.filter(|_| !open.is_empty() && !is_protected_mode) {
+        if let Some(address) = exposed.filter(|_| !open.is_empty() && !is_protected_mode && !needs_certificate) {
             warnings.push(format!(
                 "any client that can connect to {address} can log in as {open} without a password; \
                  set one (--requirepass-file or ACL SETUSER), or use --bind 127.0.0.1"
@@ -58,6 +61,12 @@ impl Protection {
     }
 }
 
+/// Whether every TCP port, including the gateway's, requires a client certificate.
+fn requires_certificates(settings: &Settings) -> bool {
+    let is_tls_only = !settings.has_plain_port() && settings.fixed.get("http-plain").is_some_and(|value| value == "off");
+    is_tls_only && settings.tls.clients() == ClientCertificates::Yes
+}
+
 impl fmt::Display for Protection {
     /// Completes the label "password", for example with `required` or `none`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -69,6 +78,21 @@ impl fmt::Display for Protection {
 mod tests {
     use super::*;
     use crate::config::settings::Secret;
+
+    #[test]
+    fn client_certificates_protect_a_server_without_plaintext_ports() {
+        use ClientCertificates::{Optional, Yes};
+        for (clients, has_plain_port, http_plain, is_protected) in
+            [(Yes, false, "off", true), (Optional, false, "off", false), (Yes, true, "off", false), (Yes, false, "on", false)]
+        {
+            let mut settings = Settings { bind: vec!["0.0.0.0".into()], ..Settings::default() };
+            settings.tls.clients_said = Some(clients);
+            settings.listens.extend(has_plain_port.then(|| netio::Listen::Tcp(([0; 4], 7000).into())));
+            settings.fixed.insert("http-plain", http_plain.to_owned());
+            let Protection { summary, warnings } = Protection::configured(&settings);
+            assert_eq!([summary.contains("certificate"), warnings.is_empty()], [is_protected; 2], "{summary} {warnings:?}");
+        }
+    }
 
     #[test]
     fn summary_and_warnings_follow_the_users_in_force() {

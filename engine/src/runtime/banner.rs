@@ -67,12 +67,16 @@ pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> Str
     if let Some(path) = &settings.unix_socket {
         line("", format!("unix socket {}", path.display()));
     }
+    if let Some(port) = settings.tls.port {
+        line("tls", format!("{} port {port}", settings.bind.join(" and ")));
+    }
     if let Some(first) = settings.cluster_port_first {
         let last = first + settings.cpus.len() as u16 - 1;
         line("cluster", format!("one port per core, {first} to {last}"));
     }
     if let Some(first) = http.first() {
-        line("http", format!("http://{first}"));
+        let scheme = if settings.fixed.get("http-plain").is_some_and(|value| value == "off") { "https" } else { "http" };
+        line("http", format!("{scheme}://{first}"));
     }
     if let Some(first) = grpc.first() {
         line("grpc", format!("{first}: kvstore.v1.KVStore"));

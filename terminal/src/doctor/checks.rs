@@ -91,6 +91,13 @@ fn memory_limit(facts: &Facts) -> Option<Finding> {
     good(CHECK, measured)
 }
 
+/// Whether every TCP port requires a client certificate. Only Corewheel has `http-plain`.
+fn requires_certificates(facts: &Facts) -> bool {
+    let [port, tls_port, clients, http_plain] =
+        ["port", "tls-port", "tls-auth-clients", "http-plain"].map(|name| facts.config.get(name).map(String::as_str));
+    port == Some("0") && tls_port.is_some_and(|port| port != "0") && clients == Some("yes") && http_plain.is_none_or(|value| value == "off")
+}
+
 fn access(facts: &Facts) -> Option<Finding> {
     const CHECK: &str = "access";
     let asks = facts.asks_for_password?;
@@ -102,6 +109,9 @@ fn access(facts: &Facts) -> Option<Finding> {
     let is_protected = facts.config.get("protected-mode").is_some_and(|mode| mode == "yes") && facts.is_local;
     let listening = if bind.is_empty() { "unknown addresses".to_owned() } else { bind.to_owned() };
     match (asks, is_open) {
+        _ if requires_certificates(facts) && (!asks || !facts.open_users.is_empty()) => {
+            good(CHECK, format!("client certificate required on {listening}"))
+        }
         (true, _) if !facts.open_users.is_empty() => {
             let found = format!("password required on {listening}, except for {}", facts.open_users.join(", "));
             let (reason, fix) = ("Anyone who can connect can log in as a `nopass` user.", "run `ACL SETUSER NAME >PASSWORD`");
@@ -270,6 +280,20 @@ mod tests {
             facts.machine = Some(Machine { matters: vec![matter("swapping", State::Wanting)], is_container, ..Machine::default() });
             let found = examine(&facts).pop().unwrap();
             assert_eq!((found.check, found.verdict, found.fix.as_str()), ("swapping", Verdict::Advice, expected));
+        }
+    }
+
+    #[test]
+    fn client_certificates_replace_a_password_only_on_a_tls_only_server() {
+        let with = |change| {
+            let config = [("bind", "*"), ("port", "0"), ("tls-port", "7000"), ("tls-auth-clients", "yes"), change];
+            let mut facts = Facts { asks_for_password: Some(false), ..facts(OURS, &config) };
+            facts.config.iter_mut().for_each(|(name, value)| *value = crate::doctor::redaction::shown(name, value));
+            facts
+        };
+        check(&with(("http-plain", "off")), &[]);
+        for gap in [("port", "7001"), ("tls-port", "0"), ("tls-auth-clients", "optional"), ("http-plain", "on"), ("http-plain", "")] {
+            check(&with(gap), &[("access", Verdict::Bad)]);
         }
     }
 

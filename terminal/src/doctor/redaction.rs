@@ -11,7 +11,7 @@ const SECRET: [&str; 6] = ["pass", "auth", "secret", "token", "credential", "mas
 pub(super) fn shown(name: &str, value: &str) -> String {
     let name = name.to_ascii_lowercase();
     let is_secret = SECRET.iter().any(|part| name.contains(part)) || (value.contains("://") && value.contains('@'));
-    if is_secret && !value.is_empty() { HIDDEN.to_owned() } else { harmless(value) }
+    if is_secret && name != "tls-auth-clients" && !value.is_empty() { HIDDEN.to_owned() } else { harmless(value) }
 }
 
 /// The slow log with names and sizes: arguments are keys and values.

@@ -51,7 +51,7 @@ enum Action {
 pub(crate) fn run(options: ConfigOptions) -> ExitCode {
     let result = match options.action {
         Action::Check(options) => options.load().map(|loaded| check(&loaded)),
-        Action::Show { changed, options } => options.load().map(|loaded| show(&loaded, changed)),
+        Action::Show { changed, options } => options.load().map(|loaded| show(&options, &loaded, changed)),
         Action::Describe { names } => Ok(describe(&names)),
         Action::Diff { running, tls, options } => options.load().map(|loaded| diff(&loaded.config.settings, &running, &tls)),
     };
@@ -89,7 +89,7 @@ fn describe(names: &[String]) -> ExitCode {
     print_out(out.as_bytes(), ExitCode::SUCCESS)
 }
 
-fn show(LoadedConfig { config, sources, .. }: &LoadedConfig, changed: bool) -> ExitCode {
+fn show(args: &ServerArgs, LoadedConfig { config, sources, .. }: &LoadedConfig, changed: bool) -> ExitCode {
     let settings = &config.settings;
     let defaults: BTreeMap<&str, String> = Settings::default().pairs().collect();
     let mut out = String::new();
@@ -100,11 +100,10 @@ fn show(LoadedConfig { config, sources, .. }: &LoadedConfig, changed: bool) -> E
         if changed && (is_default || is_derived) {
             continue;
         }
-        // A password may come from its `-file` setting.
-        let who = match sources.get(name).or_else(|| sources.get(&format!("{name}-file"))) {
-            Some((_, place)) => place.to_string(),
+        let who = match args.source_of(name, sources) {
+            Some(source) => source,
             None if is_default => "default".to_owned(),
-            None => "flag or derived".to_owned(),
+            None => "derived".to_owned(),
         };
         out += &format!("{:<44} # {who}\n", format!("{name} = {}", toml::Value::String(value)));
     }

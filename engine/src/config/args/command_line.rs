@@ -73,6 +73,28 @@ impl ServerArgs {
         normalized
     }
 
+    /// The flag, variable or file that determines a setting. `sources` must come from [`ServerArgs::load`].
+    pub fn source_of(&self, name: &str, sources: &ConfigSources) -> Option<String> {
+        let name = canonical_name(name);
+        if ["masterauth", "requirepass"].contains(&name.as_str())
+            && let Some(source) = self.source_of(&format!("{name}-file"), sources)
+        {
+            return Some(source);
+        }
+        // A flag also overrides a setting through its aliases.
+        let names = match name.as_str() {
+            "appendfsync" | "appendonly" => vec![name.as_str(), "durability"],
+            "durability" => vec!["durability", "appendfsync", "appendonly"],
+            "log-levels" | "loglevel" => vec!["log-levels", "loglevel"],
+            "snapshot-interval-s" => vec!["snapshot-interval-s", "save"],
+            name => vec![name],
+        };
+        if let Some(flag) = names.iter().find(|name| self.options.has_flag(name)) {
+            return Some(format!("--{flag}"));
+        }
+        sources.last_flag(&names).or_else(|| Some(sources.get(&name)?.1)).map(ToString::to_string)
+    }
+
     /// Reads the file and the environment, applies the flags and validates the result.
     ///
     /// # Errors

@@ -310,6 +310,9 @@ impl ServerOptions {
                 return Err(ConfigError::Conflict("`port 0` disables TCP, so unixsocket or tls-port is required".into()));
             }
         }
+        if !settings.has_plain_port() && settings.tls.port.is_some() {
+            self.http_plain.get_or_insert(Switch::Off);
+        }
         let gateway = self.gateway_config(&settings)?;
         settings.door = Some(GatewaySocket::new());
         settings.said_passwords = ConfiguredPasswords { own: settings.password.clone(), origin: settings.origin_password.clone() };
@@ -325,6 +328,21 @@ impl ServerOptions {
             access_log: self.access_log,
             may_lack_ports,
         })
+    }
+
+    /// Whether the native flag for a setting was given.
+    fn has_flag(&self, name: &str) -> bool {
+        match name {
+            "aclfile" => self.aclfile.is_some(),
+            "bind" => !self.bind.is_empty(),
+            "dir" => self.dir.is_some(),
+            "encryption-key-file" => self.encryption_key_file.is_some(),
+            "port" => self.port.is_some(),
+            "tls-port" => self.tls_port.is_some(),
+            "unixsocket" => self.unixsocket.is_some(),
+            "unixsocketperm" => self.unixsocketperm.is_some(),
+            _ => self.flags_of_settings().any(|(flag, _)| flag == name) || self.fixed().get(name).is_some_and(|value| !value.is_empty()),
+        }
     }
 
     /// Values of the flags that map directly to settings.
@@ -470,7 +488,7 @@ impl ServerOptions {
             let GatewayPort::At(port) = wanted.unwrap_or(default) else { return Vec::new() };
             addresses(&settings.bind).into_iter().map(|ip| SocketAddr::new(ip, port)).collect()
         };
-        let only_tls = self.http_plain.map_or(!settings.has_plain_port() && settings.tls.port.is_some(), |switch| switch == Switch::Off);
+        let only_tls = self.http_plain == Some(Switch::Off);
         if only_tls && !settings.tls.is_ready() {
             return Err(ConfigError::Conflict("--http-plain off needs --tls-cert-file and --tls-key-file".into()));
         }

@@ -191,6 +191,12 @@ impl ConfigSources {
         self.entries.get(name).map(|entry| (&entry.value, &entry.source))
     }
 
+    /// The last `--NAME` or `--set` flag that sets one of `names`.
+    pub(super) fn last_flag(&self, names: &[&str]) -> Option<&Source> {
+        let flags = names.iter().filter_map(|name| self.entries.get(*name)).filter(|entry| entry.flag_index.is_some());
+        flags.max_by_key(|entry| entry.flag_index).map(|entry| &entry.source)
+    }
+
     /// Whether the file or the environment determines this setting, directly or through a Redis alias.
     pub fn is_reloadable(&self, name: &str) -> bool {
         let has = |name: &str| self.entries.get(name).is_some_and(|entry| entry.flag_index.is_none());
