@@ -81,6 +81,56 @@ def check_lifecycle(folder: Path) -> None:
         assert client.call("CONFIG", "GET", "timeout")[1] == b"900"
 
 
+def check_log_rotation(folder: Path) -> None:
+    port = free_port()
+    conf, log = folder / "redis.conf", folder / "redis.log"
+    conf.write_text(f"port {port}\nhttp-port 0\ndir {folder}\ndaemonize yes\npidfile redis.pid\nlogfile redis.log\ndbfilename dump.rdb\n")
+    (folder / "dump.rdb").touch()
+    with daemon(conf, folder / "redis.pid") as pid, Client(port) as client:
+        wait_for("startup", lambda: all(text in log.read_text() for text in ("serving:", "  password")))
+        assert log.read_text().count("corewheel import") == 1, log.read_text()
+        rotated = log.rename(folder / "redis.log.1")
+        log.mkdir()
+        os.kill(pid, signal.SIGHUP)
+        wait_for("the failure to reopen", lambda: "logfile: cannot reopen" in rotated.read_text())
+        log.rmdir()
+        os.kill(pid, signal.SIGHUP)
+        wait_for("the new log", lambda: log.exists() and "SIGHUP" in log.read_text())
+        assert client.call("CONFIG", "SET", "loglevel", "debug") == b"OK"
+        wait_for("a line from the gateway", lambda: "gateway log settings updated" in log.read_text())
+
+
+def check_redaction(folder: Path, hides: str) -> None:
+    """The replay report, skipped keys and failed replicated commands quote user data only if that is allowed."""
+    fixture = Path(__file__).resolve().parents[1] / "fixtures/released/0.1.0/clock-skew.tar.xz"
+    subprocess.run(["tar", "-xf", fixture, "-C", folder], check=True)
+    keys = (folder / "acknowledged.txt").read_text().split()
+    flags = ["--dir", str(folder / "data"), "--hide-user-data-from-log", hides]
+    with Server([COREWHEEL, "server"], cores="0,0", extra=flags) as server, Client(server.port) as client:
+        wait_for("recovery", lambda: "serving:" in server.log())
+        assert any(f'"{key}"' in server.log() for key in keys) == (hides == "no"), server.log()
+
+        assert client.call("CONFIG", "SET", "hide-user-data-from-log", "yes" if hides == "no" else "no") == b"OK"
+        with Server(os.environ["REDIS8_SERVER"]) as redis, Client(redis.port) as primary:
+            primary.call("CONFIG", "SET", "repl-diskless-sync-delay", "0")
+            primary.call("ARSET", "private-key", "0", "private-value")
+            assert client.call("REPLICAOF", "127.0.0.1", str(redis.port)) == b"OK"
+            wait_for("the full sync", lambda: "full sync finished" in server.log())
+            primary.call("ARSET", "private-key", "1", "private-value")
+            wait_for("the skipped command", lambda: "skipped ARSET" in server.log())
+        assert ("private-" in server.log()) == (hides == "yes"), server.log()
+
+
+def check_sources(folder: Path) -> None:
+    conf = folder / "redis.conf"
+    conf.write_text(f"dir {folder}\nport 7001\nmaxmemory 1gb\nio auto\nappendonly yes\ntimeout 1\nloglevel debug\nmaxclients 9\n")
+    flags = ["--port=7002", "--maxmemory=2gb", "--io=epoll", "--durability=none", "--timeout=2", "--log-levels=warn"]
+    sources = {line.split()[0]: line.rpartition("# ")[2] for line in run("config", "show", conf, *flags).stdout.splitlines()}
+    for name, flag in zip(("port", "maxmemory", "io", "appendonly", "timeout", "loglevel"), flags, strict=True):
+        assert sources[name] == flag.partition("=")[0], (name, sources[name])
+    assert sources["maxclients"] == str(conf)
+
+
 def check_peer_directives(folder: Path) -> None:
     """Every parameter of Redis and Valkey is accepted with the value that they report."""
     conf = folder / "all.conf"
@@ -100,10 +150,13 @@ def check_config_command() -> None:
 
 
 def main() -> None:
-    with tempfile.TemporaryDirectory() as folder:
-        check_config_command()
-        check_lifecycle(Path(folder))
-        check_peer_directives(Path(folder))
+    check_config_command()
+    for check in (check_lifecycle, check_log_rotation, check_sources, check_peer_directives):
+        with tempfile.TemporaryDirectory() as folder:
+            check(Path(folder))
+    for hides in ("yes", "no"):
+        with tempfile.TemporaryDirectory() as folder:
+            check_redaction(Path(folder), hides)
     print("redis_conf: passed")
 
 

@@ -206,6 +206,17 @@ impl<K: Kernel> Core<K> {
         is_odd
     }
 
+    /// The error reply for client writes, while a failed snapshot or a lack of replicas prevents them.
+    #[inline]
+    pub(crate) fn write_error(&self) -> Option<&'static [u8]> {
+        const SNAPSHOT_FAILED: &[u8] =
+            b"-MISCONF the last snapshot failed: writes are rejected until one succeeds (stop-writes-on-bgsave-error); see the log\r\n";
+        if self.shared.snapshots.blocks_writes(&self.executor.settings) {
+            return Some(SNAPSHOT_FAILED);
+        }
+        self.lacks_replicas().then_some(TOO_FEW_REPLICAS)
+    }
+
     /// Writes an error to `reply` if the request must be rejected.
     fn refuse(&mut self, id: ConnId, route: Route, request: &Request, slot: Slot, authenticated: bool, reply: &mut Reply<'_>) {
         if route == Route::Unresolved {
@@ -239,11 +250,12 @@ impl<K: Kernel> Core<K> {
         if self.transfer.is_busy() && (is_about_all || is_ours) {
             return reply.raw(BUSY);
         }
-        if command.flags.has(Flags::WRITE)
-            && self.lacks_replicas()
+        let is_write = |request: &Request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::WRITE);
+        if let Some(error) = self.write_error()
+            && (is_write(request) || self.queued_by(id, request).iter().any(is_write))
             && !self.connection(id).is_some_and(|conn| conn.modes.has(Modes::SOURCE))
         {
-            return reply.raw(TOO_FEW_REPLICAS);
+            return reply.raw(error);
         }
         match route {
             Route::CrossSlot => reply.error("CROSSSLOT Keys in request don't hash to the same slot"),

@@ -262,6 +262,9 @@ impl<K: Kernel> Core<K> {
         self.executor.notices.set_classes(settings.notices);
         self.update_key_hooks();
         self.follow(&settings);
+        if self.id == CoreId(0) && self.executor.settings.hides_user_data != settings.hides_user_data {
+            logging::hide_user_data(settings.hides_user_data);
+        }
         if self.id == CoreId(0) && self.executor.settings.logging != settings.logging {
             logging::switch(settings.logging.clone());
         }

@@ -1,4 +1,4 @@
-//! What the program says of itself on its standard error: from which level on, by module, and as text or JSON. Both can be switched while it runs.
+//! The process log on standard error. Levels, format and redaction can change at runtime.
 
 use std::fmt;
 use std::io::{IsTerminal, stderr};
@@ -24,6 +24,7 @@ const ALWAYS: &str = "object_store=error,";
 
 static SWITCH: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 static IS_JSON: AtomicBool = AtomicBool::new(false);
+static HIDES_USER_DATA: AtomicBool = AtomicBool::new(false);
 static NOW: Mutex<Option<LogConfig>> = Mutex::new(None);
 
 /// From which level on a process logs, and whether in JSON. Written in a line, so that another process can be told.
@@ -97,7 +98,7 @@ impl FromStr for Levels {
         };
         match text.split(',').find(|part| !is_known(part)) {
             None => Ok(Levels(text)),
-            Some(part) => Err(format!("'{part}': write trace, debug, info, warn, error or off, or MODULE=LEVEL, with commas between")),
+            Some(part) => Err(format!("'{part}': expected a comma-separated list of trace, debug, info, warn, error, off or MODULE=LEVEL")),
         }
     }
 }
@@ -128,6 +129,24 @@ pub fn switch(manner: LogConfig) {
         let _ = switch.reload(targets(&manner.levels));
     }
     *NOW.lock().expect("nobody panics with it") = Some(manner);
+}
+
+/// Applies `hide-user-data-from-log` to this process.
+pub fn hide_user_data(hides: bool) {
+    HIDES_USER_DATA.store(hides, Ordering::Relaxed);
+}
+
+/// Text for the log that may contain keys or values. Error replies count, because they can quote arguments.
+pub(crate) struct UserData<T>(pub(crate) T);
+
+impl<T: fmt::Display> fmt::Display for UserData<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if hides_user_data() { f.write_str("*redacted*") } else { self.0.fmt(f) }
+    }
+}
+
+pub(crate) fn hides_user_data() -> bool {
+    HIDES_USER_DATA.load(Ordering::Relaxed)
 }
 
 fn targets(levels: &Levels) -> Targets {

@@ -340,6 +340,61 @@ fn a_full_disk_ends_a_snapshot_and_nothing_else() {
     assert_eq!(world.ask(&mut client, "DBSIZE").integer(), 300);
 }
 
+/// Fills the disk, so that `SAVE` fails. Returns the options that free it again.
+fn fail_snapshot(world: &mut World, client: &mut Client) -> netio::sim::DiskOptions {
+    let options = disk(world).options();
+    let used = disk(world).files().iter().map(|(_, bytes)| bytes).sum();
+    disk(world).set_options(netio::sim::DiskOptions { capacity_bytes: used, ..options.clone() });
+    assert!(world.ask(client, "SAVE").to_string().starts_with("-ERR snapshot failed"));
+    options
+}
+
+#[test]
+fn a_failed_snapshot_stops_writes_until_a_retry_succeeds() {
+    for cores in [1, 3] {
+        let mut world = world(recipe(4, cores).set("durability", "none").set("save", "3600 1").set("stop-writes-on-bgsave-error", "yes"));
+        let (mut client, mut queued) = (world.client(), world.client());
+        for line in ["SET a 1", "SAVE", "MULTI", "SET a 2"] {
+            world.ask(&mut queued, line);
+        }
+        let options = fail_snapshot(&mut world, &mut client);
+        let scripts = [r#"EVAL "return redis.call('set', 'a', 2)" 1 a"#, r##"EVAL "#!lua\nreturn 1" 1 a"##];
+        for line in ["SET a 2", "SET b 2", "SET c 2", "MSET a 2 b 2 c 2", "BLPOP l 1", "FLUSHALL"].into_iter().chain(scripts) {
+            let reply = world.ask(&mut client, line).to_string();
+            assert!(reply.starts_with("-MISCONF the last snapshot failed"), "{line}: {reply}");
+        }
+        for (line, expected) in [
+            ("EXEC", "-EXECABORT Transaction discarded because of: MISCONF"),
+            ("MULTI", "+OK"),
+            ("SET a 2", "-MISCONF"),
+            ("EXEC", "-EXECABORT"),
+            ("MULTI", "+OK"),
+            ("GET a", "+QUEUED"),
+            ("EXEC", "[\"1\"]"),
+            (r#"EVAL "return redis.call('get', 'a')" 1 a"#, "\"1\""),
+        ] {
+            let reply = world.ask(&mut queued, line).to_string();
+            assert!(reply.starts_with(expected), "{line}: {reply}");
+        }
+        // The retry needs neither unsaved changes nor the snapshot interval.
+        disk(&world).set_options(options);
+        world.pass(Duration::from_secs(7));
+        assert_eq!(world.ask(&mut client, "SET a 2").to_string(), "+OK");
+    }
+}
+
+#[test]
+fn a_failed_snapshot_does_not_stop_writes_by_default_or_with_a_wal() {
+    for (name, value) in [("durability", "none"), ("stop-writes-on-bgsave-error", "yes")] {
+        let mut world = world(recipe(4, 2).set("save", "3600 1").set(name, value));
+        let mut client = world.client();
+        world.ask(&mut client, "SET a 1");
+        let options = fail_snapshot(&mut world, &mut client);
+        disk(&world).set_options(options);
+        assert_eq!(world.ask(&mut client, "SET a 2").to_string(), "+OK", "{name}");
+    }
+}
+
 #[test]
 fn who_waits_for_a_snapshot_is_told_that_the_server_stops() {
     for cores in [1, 3] {

@@ -10,6 +10,7 @@ pub(crate) mod events;
 pub mod key_filter;
 
 use crate::clock::timestamp;
+use crate::telemetry::logging::UserData;
 use flume::{Receiver, Sender, TrySendError};
 use serde::Serialize;
 use shards::command::COMMANDS_BY_NUMBER;
@@ -235,7 +236,7 @@ impl Writer {
             match line {
                 Line::Entry(entry) => {
                     if let Err(error) = self.write(&entry) {
-                        tracing::error!(%error, "cannot write audit log entry: {entry:?}");
+                        tracing::error!(%error, "cannot write audit log entry: {}", UserData(format!("{entry:?}")));
                     }
                 }
                 Line::Reopen => match Writer::open(&self.path) {

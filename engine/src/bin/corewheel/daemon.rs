@@ -26,7 +26,7 @@ impl Daemon {
         let is_supervised = std::env::var_os("NOTIFY_SOCKET").is_some() || std::process::id() == 1;
         Daemon {
             daemonize: value("daemonize").is_some_and(|value| value == "yes") && !is_supervised && !is_child && !is_hot_restart,
-            logfile: value("logfile"),
+            logfile: logfile(settings),
             pidfile: value("pidfile"),
             is_child: is_child && !is_hot_restart,
         }
@@ -83,6 +83,20 @@ impl Drop for Daemon {
         if let Some(path) = self.pidfile.as_ref().filter(|path| fs::read_to_string(path).is_ok_and(|text| text == pid_line())) {
             let _ = fs::remove_file(path);
         }
+    }
+}
+
+/// The path of the log file, if one is configured.
+pub(crate) fn logfile(settings: &Settings) -> Option<String> {
+    settings.value("logfile").filter(|path| !path.is_empty())
+}
+
+/// Reopens the log file after rotation. On failure, the previous file stays open.
+pub(crate) fn reopen_log(settings: &Settings) {
+    if let Some(path) = logfile(settings)
+        && let Err(error) = redirect_output(&path)
+    {
+        tracing::error!("logfile: cannot reopen {path}: {error}");
     }
 }
 

@@ -10,7 +10,7 @@ use engine::telemetry::logging::{self, FORMAT_VARIABLE, LEVELS_VARIABLE, LogConf
 use gateway::backups::Source;
 use gateway::{Collector, Config, Listening, Tls};
 use netio::Listen;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, PipeWriter, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, ChildStdin, Command, ExitCode, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -48,9 +48,11 @@ impl GatewayProcess {
         let (door, secret) = (door.socket.display().to_string(), door.secret().to_owned());
         let backups = backup_to.zip(settings.dir.as_ref()).map(|(store, dir)| Source { dir: dir.display().to_string(), store });
         let plan = Config { door, secret, http, grpc, only_tls, collector, backups, takes_over };
+        let log = crate::daemon::logfile(settings).map(|_| relay_log()).transpose()?;
         let (stop, stopped) = channel();
         let (notify, told) = channel();
-        let supervisor = std::thread::Builder::new().name("gateway".to_owned()).spawn(move || keep(plan, &stopped, &notify))?;
+        let supervisor =
+            std::thread::Builder::new().name("gateway".to_owned()).spawn(move || keep(plan, log.as_ref(), &stopped, &notify))?;
         let listening = told.recv_timeout(STARTUP_TIMEOUT).ok();
         Ok((GatewayProcess { stop, supervisor }, listening))
     }
@@ -62,13 +64,26 @@ impl GatewayProcess {
     }
 }
 
+/// Returns a pipe whose lines are copied to standard error. An inherited descriptor would keep pointing at a rotated log file.
+fn relay_log() -> std::io::Result<PipeWriter> {
+    let (reader, writer) = std::io::pipe()?;
+    std::thread::Builder::new().name("gateway-log".to_owned()).spawn(move || {
+        for mut line in BufReader::new(reader).split(b'\n').map_while(Result::ok) {
+            line.push(b'\n');
+            // Keep draining if the log is unwritable, so that the gateway does not block.
+            let _ = std::io::stderr().write_all(&line);
+        }
+    })?;
+    Ok(writer)
+}
+
 /// Restarts the gateway until the server stops.
-fn keep(mut plan: Config, stopped: &Receiver<()>, notify: &Sender<Listening>) {
+fn keep(mut plan: Config, log: Option<&PipeWriter>, stopped: &Receiver<()>, notify: &Sender<Listening>) {
     let mut pause = PAUSE;
     loop {
         // The gateway shares standard error, so it must use the same log format.
         let log_config = LogConfig::now();
-        match start(&plan, &log_config) {
+        match start(&plan, log, &log_config) {
             Ok((mut child, mut pipe, Ok(listening))) => {
                 // Reuse the same ports after a restart.
                 plan.http.clone_from(&listening.http);
@@ -98,10 +113,13 @@ fn keep(mut plan: Config, stopped: &Receiver<()>, notify: &Sender<Listening>) {
 
 type Started = (Child, ChildStdin, Result<Listening, String>);
 
-fn start(plan: &Config, log_config: &LogConfig) -> std::io::Result<Started> {
+fn start(plan: &Config, log: Option<&PipeWriter>, log_config: &LogConfig) -> std::io::Result<Started> {
     // A separate process group keeps Ctrl-C from stopping the gateway before the server.
     let mut command = Command::new("/proc/self/exe");
     command.env(LEVELS_VARIABLE, log_config.levels.to_string()).env(FORMAT_VARIABLE, if log_config.is_json { "json" } else { "text" });
+    if let Some(log) = log {
+        command.stderr(log.try_clone()?);
+    }
     let mut child = command.arg0("corewheel").arg("gateway").process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let mut pipe = child.stdin.take().expect("stdin is piped");
     writeln!(pipe, "{}", serde_json::to_string(plan)?)?;

@@ -143,7 +143,7 @@ Flags override the environment, which overrides the file. `corewheel config desc
 
 Signals:
   SIGTERM, SIGINT  Shut down gracefully; repeat to exit immediately
-  SIGHUP           Reload the configuration
+  SIGHUP           Reload the configuration and reopen log files
   SIGUSR2          Restart into the installed binary without disconnecting clients";
 
 const CHECK_HELP: &str = "The directory must not be in use by a server.
@@ -212,6 +212,7 @@ fn run_server(args: ServerArgs, is_daemon_child: bool) -> ExitCode {
     }
     logging::begin();
     logging::switch(config.settings.logging.clone());
+    logging::hide_user_data(config.settings.hides_user_data);
     warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
     let reloader = Reloader::new(args, sources, &config.settings);
     serve(config, take_over, &daemon, reloader)
@@ -380,6 +381,7 @@ pub(crate) fn heed_signals(machine: &Server, signals: Signals, mut reloader: Opt
                 (Signal::Reload, None) => tracing::info!("SIGHUP: no configuration to reload"),
                 (Signal::Reload, Some((reloader, door))) => {
                     // Supports external log rotation.
+                    daemon::reopen_log(&settings);
                     [&shared.audit, &shared.accesses].iter().for_each(|log| log.reopen());
                     match reloader.reload(&shared, door) {
                         Ok(told) if told.is_empty() => tracing::info!("SIGHUP: configuration reloaded; no changes"),

@@ -35,6 +35,7 @@ impl ServerOptions {
         if sources.has_redis_conf() {
             // A file written for Redis relies on Redis's stricter defaults.
             settings.protected_mode = true;
+            settings.stops_writes_on_save_error = true;
             settings.debug_command = "no".to_owned();
         }
         // Redis persists to the working directory by default.
@@ -69,7 +70,9 @@ impl ServerOptions {
             return add_rules(if name == "user" { &mut self.user } else { &mut self.role }, entry);
         }
         let mut text = entry.text().ok_or_else(|| SettingError::Invalid("expected a string, an integer, a boolean or a list".into()))?;
-        if let Some(directive) = UNSUPPORTED.iter().find(|directive| directive.name == name) {
+        // Native configurations have always accepted the inert parameters, so those only get a warning.
+        let is_tolerated = entry.syntax == Syntax::Native && INERT.iter().any(|inert| inert.0 == name);
+        if let Some(directive) = UNSUPPORTED.iter().find(|directive| directive.name == name && !is_tolerated) {
             return if text.eq_ignore_ascii_case(directive.default) { Ok(()) } else { Err(SettingError::Unsupported(directive.advice)) };
         }
         match (entry.syntax, &entry.source, &self.dir) {

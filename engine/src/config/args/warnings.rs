@@ -4,6 +4,8 @@ use super::ConfigSources;
 use crate::config::redis_conf::directives::without_effect;
 use crate::config::settings::Settings;
 use std::collections::BTreeSet;
+use std::fs;
+use std::path::PathBuf;
 
 pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<String> {
     let mut warnings = Vec::new();
@@ -15,16 +17,8 @@ pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<Strin
     let has_wal = settings.ladder().logs();
     let differences = [
         (
-            sources.text("hide-user-data-from-log").is_some_and(|value| value.eq_ignore_ascii_case("yes")),
-            "hide-user-data-from-log: recovery and replication errors may still name keys; restrict access to the log",
-        ),
-        (
             sources.has_redis_conf() && settings.dir.is_none() && !is_set_to("save", ""),
             "nothing is persisted because dir is not set; Redis would save snapshots in the working directory",
-        ),
-        (
-            is_set_to("stop-writes-on-bgsave-error", "yes") && !has_wal && !settings.save.is_empty(),
-            "stop-writes-on-bgsave-error: writes continue after a failed snapshot; set appendonly yes, or monitor rdb_last_bgsave_status",
         ),
         (
             is_set_to("aof-load-truncated", "no") && has_wal,
@@ -32,9 +26,11 @@ pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<Strin
         ),
     ];
     warnings.extend(differences.into_iter().filter(|(applies, _)| *applies).map(|(_, warning)| warning.to_owned()));
-    let redis_data = ["dbfilename", "appenddirname", "appendfilename"].map(|name| Some(settings.dir.as_ref()?.join(sources.text(name)?)));
-    for path in redis_data.into_iter().flatten().filter(|path| path.exists() && Some(path) != settings.dir.as_ref()) {
-        warnings.push(format!("Redis data in {} is not loaded at startup; use `corewheel import`", path.display()));
+    for path in redis_data(settings, sources) {
+        let path = path.display();
+        warnings.push(format!(
+            "{path} contains Redis data, which is not loaded at startup; load it with `corewheel import {path} --to HOST:PORT`"
+        ));
     }
     for (name, password) in [("requirepass", &settings.password), ("masterauth", &settings.origin_password)] {
         if password.as_ref().is_some_and(|password| password.bytes().trim_ascii() != password.bytes()) {
@@ -42,4 +38,16 @@ pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<Strin
         }
     }
     warnings
+}
+
+/// The RDB and AOF files in the data directory. Recovery reports a directory that cannot be read.
+fn redis_data(settings: &Settings, sources: &ConfigSources) -> BTreeSet<PathBuf> {
+    let configured = ["dbfilename", "appenddirname", "appendfilename"].map(|name| sources.text(name));
+    let is_redis_data = |path: &PathBuf| {
+        let has_name = |name: &str| path.file_name() == Some(name.as_ref());
+        configured.into_iter().flatten().chain(["appendonlydir"]).any(has_name)
+            || path.extension().is_some_and(|end| end.eq_ignore_ascii_case("rdb") || end.eq_ignore_ascii_case("aof"))
+    };
+    let entries = settings.dir.iter().flat_map(fs::read_dir).flatten();
+    entries.filter_map(|entry| Some(entry.ok()?.path())).filter(is_redis_data).collect()
 }

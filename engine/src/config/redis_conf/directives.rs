@@ -21,6 +21,11 @@ const PLAIN_KEY: &str = "decrypt the key with `openssl pkey` and restrict its fi
 
 /// Directives that prevent startup rather than being ignored.
 pub const UNSUPPORTED: &[Unsupported] = &[
+    unsupported(
+        "aof-load-truncated",
+        "yes",
+        "remove it: missing synced data always prevents startup, and only unsynced writes are discarded",
+    ),
     unsupported("cluster-enabled", "no", "this server cannot join a Redis Cluster; for cluster clients, use cluster-ports"),
     unsupported("import-mode", "no", "use `corewheel import`"),
     unsupported("loadmodule", "", "modules cannot be loaded"),
@@ -90,7 +95,6 @@ pub(in crate::config) const DISCARDED: &[&str] = &[
     "enable-protected-configs",
     "extended-redis-compatibility",
     "hash-seed",
-    "hide-user-data-from-log",
     "ignore-warnings",
     "io-threads",
     "io-threads-do-reads",
@@ -161,7 +165,10 @@ pub(super) const VARIADIC: &[&str] = &[
 
 /// All directives that are accepted and have no effect. A name may occur twice.
 pub fn without_effect() -> impl Iterator<Item = &'static str> {
-    let inert = INERT.iter().map(|inert| inert.0).filter(|name| !PROCESS.contains(name));
+    let inert = INERT
+        .iter()
+        .map(|inert| inert.0)
+        .filter(|name| !PROCESS.contains(name) && UNSUPPORTED.iter().all(|directive| directive.name != *name));
     inert.chain(DISCARDED.iter().copied()).chain(["maxmemory-samples", "tcp-keepalive"])
 }
 

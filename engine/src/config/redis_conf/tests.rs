@@ -74,6 +74,10 @@ fn directives_and_flags_have_their_redis_meaning() {
         ("timeout 9\ninclude $DIR/*.inc", "", "timeout", "2"),
         ("dir $DIR\ninclude 1.inc", "", "maxclients", "7"),
         ("port 7000", "", "protected-mode", "yes"),
+        ("port 7000", "", "stop-writes-on-bgsave-error", "yes"),
+        ("stop-writes-on-bgsave-error no", "", "stop-writes-on-bgsave-error", "no"),
+        ("port = 7000", "", "stop-writes-on-bgsave-error", "no"),
+        ("aof-load-truncated = false", "", "aof-load-truncated", "no"),
         ("port 7000", "", "enable-debug-command", "no"),
         ("port 7000", "--set port=7001", "port", "7001"),
         ("logfile a.log\ndir $DIR", "", "logfile", "$DIR/a.log"),
@@ -116,6 +120,7 @@ fn unsafe_or_malformed_directives_are_errors_that_hide_secrets() {
     for (text, expected) in [
         ("port 1\nrename-command CONFIG sesame", "redis.conf:2: rename-command: not supported; deny the command with an ACL"),
         ("tls-key-file-pass sesame", "not supported"),
+        ("aof-load-truncated no", "not supported"),
         ("cluster-enabled yes", "not supported"),
         ("requirepas sesame", "did you mean requirepass?"),
         ("requirepass open sesame", "expected one value"),

@@ -92,7 +92,6 @@ pub(crate) const INERT: &[Inert] = &[
     Inert("shutdown-on-sigint", "default", Some(Word(&["default"]))),
     Inert("shutdown-on-sigterm", "default", Some(Word(&["default"]))),
     Inert("shutdown-timeout", "10", Some(Count(0, I32_MAX, ""))),
-    Inert("stop-writes-on-bgsave-error", "yes", Some(Switch)),
     Inert("supervised", "no", None),
     Inert("syslog-enabled", "no", None),
 ];

@@ -132,6 +132,8 @@ pub struct Settings {
     pub access_prefixes: KeyFilter,
     /// Log level and format.
     pub logging: LogConfig,
+    /// Whether keys and values are redacted from the server log.
+    pub hides_user_data: bool,
     /// Whether remote clients are rejected while the default user has no password.
     pub protected_mode: bool,
     /// Primary name reported to Sentinel clients.
@@ -164,6 +166,8 @@ pub struct Settings {
     pub snapshot_interval_s: u32,
     /// Redis `save` rules, if configured.
     pub save: String,
+    /// Whether a failed snapshot stops writes, if the data depends on snapshots.
+    pub stops_writes_on_save_error: bool,
     /// Seconds for which clients are served after the signal to stop.
     pub drain_delay_s: u32,
     /// Number of snapshots to retain.
@@ -398,6 +402,7 @@ impl Default for Settings {
             slowlog_entries_max: 128,
             access_prefixes: KeyFilter::default(),
             logging: LogConfig::default(),
+            hides_user_data: false,
             heat_sample: 256,
             trace_sample: 0,
             busy_ms: 1000,
@@ -419,6 +424,7 @@ impl Default for Settings {
             snapshot_log_bytes: 1024 * MIB as u64,
             snapshot_interval_s: 3600,
             save: String::new(),
+            stops_writes_on_save_error: false,
             drain_delay_s: 0,
             snapshot_keep: 2,
             backlog_bytes: MIB,

@@ -13,7 +13,7 @@ pub(super) fn set_save(settings: &mut Settings, text: &str) -> Result<(), String
         // Snapshots are still needed to truncate the WAL.
         None => settings.snapshot_interval_s = Settings::default().snapshot_interval_s,
         Some([0, _]) => return Err("Invalid save parameters".into()),
-        Some(_) if settings.dir.is_none() => return Err("snapshots are not available without a log directory".into()),
+        Some(_) if settings.dir.is_none() => return Err("snapshots require a data directory; start the server with --dir".into()),
         Some(pair) => settings.snapshot_interval_s = pair[0],
     }
     settings.save = numbers.iter().map(u32::to_string).collect::<Vec<_>>().join(" ");

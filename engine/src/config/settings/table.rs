@@ -197,6 +197,13 @@ pub static SETTINGS: &[Setting] = &[
         }),
     },
     Setting {
+        name: "hide-user-data-from-log",
+        summary: "Redact keys and values from the server log.",
+        kind: Switch,
+        get: |s| yes(s.hides_user_data),
+        set: Some(|s, text| keep(&mut s.hides_user_data, text == "yes")),
+    },
+    Setting {
         name: "hll-sparse-max-bytes",
         summary: "Maximum size of a sparse HyperLogLog.",
         kind: Count(0, ENDLESS, "bytes"),
@@ -618,6 +625,13 @@ pub static SETTINGS: &[Setting] = &[
         kind: Count(0, 1_000_000, "microseconds"),
         get: |s| s.spin_us.to_string(),
         set: Some(|s, text| put(&mut s.spin_us, text)),
+    },
+    Setting {
+        name: "stop-writes-on-bgsave-error",
+        summary: "Reject writes after a failed snapshot, if the data depends on snapshots. Defaults to yes with a redis.conf.",
+        kind: Switch,
+        get: |s| yes(s.stops_writes_on_save_error),
+        set: Some(|s, text| keep(&mut s.stops_writes_on_save_error, text == "yes")),
     },
     Setting {
         name: "stream-node-max-bytes",

@@ -217,15 +217,8 @@ async fn find_node(
     is_new: bool,
 ) -> Result<(NodeId, Option<SegmentHeader>), RecoveryError> {
     let there = list_finished(desk, directory.root()).await?;
-    for path in there.iter().map(|entry| directory.root().join(&entry.name)) {
-        if path == directory.unlogged() {
-            desk.unlink(&path).await?;
-        } else if is_redis_data(&path) {
-            tracing::warn!(
-                "{0} contains Redis data, which is not loaded at startup; load it with `corewheel import {0} --to HOST:PORT`",
-                path.display()
-            );
-        }
+    if there.iter().any(|entry| directory.root().join(&entry.name) == directory.unlogged()) {
+        desk.unlink(&directory.unlogged()).await?;
     }
     if there.iter().any(|entry| entry.name == "node") {
         return read_node(desk, directory).await;
@@ -248,11 +241,6 @@ async fn find_node(
     };
     desk.write_file(&directory.node(), &header.to_bytes()).await?;
     Ok((NodeId(chance), None))
-}
-
-fn is_redis_data(path: &Path) -> bool {
-    path.ends_with("appendonlydir")
-        || path.extension().is_some_and(|end| end.eq_ignore_ascii_case("rdb") || end.eq_ignore_ascii_case("aof"))
 }
 
 async fn read_node(desk: &TaskContext, directory: &DataDir) -> Result<(NodeId, Option<SegmentHeader>), RecoveryError> {

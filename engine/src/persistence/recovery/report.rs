@@ -1,5 +1,6 @@
 //! The WAL entries that did not replay as they were executed. [`shards::replay::StreamReplay`] detects and resolves them.
 
+use crate::telemetry::logging::UserData;
 use shards::replay::{Divergence, Resolution};
 use shards::wal::{Lsn, StreamId};
 use std::collections::BTreeSet;
@@ -29,12 +30,17 @@ impl ReplayReport {
                 (&mut self.recovered, "recovered; it was logged with an inaccurate timestamp".to_owned())
             }
             Resolution::Ambiguous => (&mut self.ambiguous, "ambiguous; applied after the key expired, but may have run before".to_owned()),
-            Resolution::Skipped(why) => (&mut self.skipped, format!("skipped; {why}")),
+            Resolution::Skipped(why) => (&mut self.skipped, format!("skipped; {}", UserData(why))),
         };
         *count += 1;
         if self.listed.len() < LISTED_MAX {
             key.truncate(KEY_BYTES_MAX);
-            self.listed.push(format!("{stream} entry {}: {command} \"{}\" in database {}: {outcome}", lsn.0, key.escape_ascii(), db.0));
+            self.listed.push(format!(
+                "{stream} entry {}: {command} \"{}\" in database {}: {outcome}",
+                lsn.0,
+                UserData(key.escape_ascii()),
+                db.0
+            ));
         }
     }
 

@@ -1,6 +1,8 @@
 //! Snapshot state shared by all cores: requests, progress and the last result.
 
+use super::final_save::FinalSave;
 use super::writer::Written;
+use crate::config::settings::Settings;
 use crate::mesh::slot_map::SlotMap;
 use shards::wal::{Generation, Lsn, Manifest, StreamId};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,6 +15,8 @@ pub struct Snapshots {
     begun: AtomicU64,
     /// The number of snapshots finished or failed.
     ended: AtomicU64,
+    /// Mirrors `Progress::failure`, so that the request path needs no lock.
+    failed: AtomicBool,
     cancelled: AtomicBool,
     wanted: AtomicBool,
     /// The requested snapshot is a WAL rewrite.
@@ -177,6 +181,12 @@ impl Snapshots {
         self.cancelled.load(Ordering::Acquire)
     }
 
+    /// Whether `stop-writes-on-bgsave-error` currently rejects writes.
+    #[inline]
+    pub(crate) fn blocks_writes(&self, settings: &Settings) -> bool {
+        settings.stops_writes_on_save_error && self.failed.load(Ordering::Acquire) && FinalSave::is_needed(settings, self)
+    }
+
     /// Whether one is under way.
     pub(crate) fn is_making(&self) -> bool {
         self.meeting().making.is_some()
@@ -295,6 +305,7 @@ impl Snapshots {
         meeting.making = None;
         let begun_ms = meeting.progress.begun_ms.take().unwrap_or(now_ms);
         meeting.progress.took_ms = Some(now_ms.saturating_sub(begun_ms));
+        self.failed.store(failure.is_some(), Ordering::Release);
         meeting.progress.failure = failure;
         if !announced {
             self.begun.fetch_add(1, Ordering::Release);

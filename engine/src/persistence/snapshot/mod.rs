@@ -347,7 +347,8 @@ impl Snapshotter {
         let elapsed_s = now.since(self.begun) / 1_000_000_000;
         let by_time = settings.snapshot_interval_s > 0 && elapsed_s >= u64::from(settings.snapshot_interval_s);
         let snapshots = &cx.shared.snapshots;
-        if now >= self.retry_next && (((by_size || by_time) && cx.shared.changes_unsaved() > 0) || snapshots.needs_base()) {
+        let is_urgent = snapshots.needs_base() || snapshots.blocks_writes(&settings);
+        if now >= self.retry_next && (((by_size || by_time) && cx.shared.changes_unsaved() > 0) || is_urgent) {
             snapshots.want(false);
         }
         // Whoever began to log is gone before it had asked for the snapshot that belongs to it.

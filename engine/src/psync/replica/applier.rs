@@ -3,6 +3,7 @@
 //! A full socket applies backpressure to the primary. Memory is bounded by one batch plus the largest request.
 
 use crate::psync::upstream::{Answer, Peer, UpstreamError};
+use crate::telemetry::logging::UserData;
 use shards::wire::put_request;
 use std::collections::{HashSet, VecDeque};
 use std::io::{self, Write};
@@ -165,10 +166,11 @@ impl Applier {
             Answer::Error(why) => {
                 let name = String::from_utf8_lossy(name.split(|byte| *byte == 0).next().unwrap_or_default()).to_ascii_uppercase();
                 let code = why.split(' ').next().unwrap_or_default();
+                let why = format!("{code} {}", UserData(why[code.len()..].trim_start()));
                 if HOPELESS.contains(&code) || ["SELECT", "SWAPDB"].contains(&name.as_str()) {
                     return Err(UpstreamError::new(format!("cannot apply {name}: {why}")));
                 }
-                self.tell(&name, why);
+                self.tell(&name, &why);
                 Ok(())
             }
             _ => Ok(()),

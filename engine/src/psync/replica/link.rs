@@ -9,6 +9,7 @@ use super::state_file::StateFile;
 use super::{Order, Stage, now_ms};
 use crate::psync::upstream::{Address, Next, Password, Peer, Requests, UpstreamError, announce_capabilities, put_store, stream_database};
 use crate::shared_state::SharedState;
+use crate::telemetry::logging::{UserData, hides_user_data};
 use shards::rdb::{Entry, Item, ReadError, Reader, Value};
 use shards::wire::put_request;
 use std::io::{self, BufRead, BufReader, Write};
@@ -238,7 +239,7 @@ impl Link {
                 Ok(Item::Key(entry)) => has_place(entry.db, order).inspect_err(|_| self.was_in_vain = true)?,
                 Ok(_) => {}
                 Err(ReadError::Ended { at }) if at == READ_AHEAD_BYTES as u64 => return Ok(()),
-                Err(error) => return Err(unreadable(reader.describe(&error))),
+                Err(error) => return Err(unreadable(describe(&reader, &error))),
             }
             let synced_bytes = reader.position().at;
             self.board.following.tell(|report| (report.synced_bytes, report.heard_ms) = (synced_bytes, now_ms()));
@@ -282,7 +283,7 @@ impl Link {
             }
             let item = match reader.next() {
                 Ok(item) => item,
-                Err(error) => return Err(unreadable(reader.describe(&error))),
+                Err(error) => return Err(unreadable(describe(&reader, &error))),
             };
             match item {
                 Item::About { name, value } => *stream_db = stream_database(name, value).unwrap_or(*stream_db),
@@ -290,7 +291,7 @@ impl Link {
                 Item::Library(code) => inlet.say(&[b"FUNCTION", b"LOAD", b"REPLACE", code])?,
                 Item::ModuleData => inlet.tell("module data", "modules are not supported"),
                 Item::Key(Entry { value: Value::Other(kind), .. }) => {
-                    inlet.report_skipped(reader.type_name(kind), kind.reason(), &reader.key_label())
+                    inlet.report_skipped(reader.type_name(kind), kind.reason(), &UserData(reader.key_label()).to_string())
                 }
                 Item::Key(Entry { db: of, key, value, expires_at_ms }) => {
                     if of != db {
@@ -360,6 +361,11 @@ impl Link {
             following.tell(|report| (report.offset, report.heard_ms) = (offset, heard_ms));
         }
     }
+}
+
+/// Formats a read error, with its key unless user data is hidden.
+fn describe(reader: &Reader<impl BufRead>, error: &ReadError) -> String {
+    if hides_user_data() { error.to_string() } else { reader.describe(error) }
 }
 
 fn unreadable(error: impl std::fmt::Display) -> UpstreamError {

@@ -5,7 +5,7 @@ use crate::auth::Caller;
 use crate::auth::audit::events::record_script_call;
 use crate::auth::audit::is_told;
 use crate::commands::{debug_in_script, tell_time};
-use crate::exec::executor::{OUT_OF_MEMORY, TOO_FEW_REPLICAS};
+use crate::exec::executor::OUT_OF_MEMORY;
 use crate::mesh::slot_map::CoreId;
 use crate::psync::replica::state::READ_ONLY;
 use crate::pubsub::Publication;
@@ -89,8 +89,8 @@ impl<K: Kernel> Core<K> {
         if self.is_read_only() {
             return Some(b"-READONLY Can not run script with write flag on readonly replica.\r\n");
         }
-        if self.lacks_replicas() {
-            return Some(TOO_FEW_REPLICAS);
+        if let Some(error) = self.write_error() {
+            return Some(error);
         }
         if flags.allow_oom {
             return None;
@@ -328,8 +328,11 @@ impl<K: Kernel> ScriptHost<'_, K> {
             return Err(veil.text().into());
         }
         // What has begun to write comes to its end.
-        if flags.has(Flags::WRITE) && !self.footing.has_written && self.core.lacks_replicas() {
-            return Err("NOREPLICAS Not enough good replicas to write.".into());
+        if flags.has(Flags::WRITE)
+            && !self.footing.has_written
+            && let Some(error) = self.core.write_error()
+        {
+            return Err(String::from_utf8_lossy(&error[1..]).trim_end().to_owned().into());
         }
         if let Some(caller) = self.caller
             && let Some(why) = self.core.denial_in_script(caller, request)
