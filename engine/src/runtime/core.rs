@@ -1,4 +1,4 @@
-//! One core: everything its thread owns, and the turn that drives it.
+//! A worker's state, construction and shutdown.
 
 use super::event_loop::Timers;
 use crate::auth::audit::events::AuditEvents;
@@ -125,18 +125,18 @@ macro_rules! context {
 }
 pub(crate) use context;
 
-/// How far a core is with ending.
+/// A worker's shutdown phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// Not at all.
+    /// Not shutting down.
     Running,
-    /// Takes no clients; answers what it has, until this moment at most.
+    /// Accepts no clients, and finishes pending replies until this deadline.
     Draining(MonotonicNs),
-    /// The turn loop may end.
+    /// The event loop may exit.
     Stopped,
 }
 
-/// How long clients that do not read may hold up the end.
+/// How long clients that do not read can delay shutdown.
 const DRAIN_NS_MAX: u64 = 1_000_000_000;
 
 impl<K: Kernel> Core<K> {
@@ -209,17 +209,17 @@ impl<K: Kernel> Core<K> {
         self.listeners.open_all(&mut context!(self), &settings)
     }
 
-    /// The memory this core's shard will use next.
+    /// The handle for prefaulting this shard's memory.
     pub fn ground(&self) -> Prefaulter {
         self.executor.shard.ground()
     }
 
-    /// What this core owns, to look at.
+    /// This core's shard.
     pub fn shard(&self) -> &Shard {
         &self.executor.shard
     }
 
-    /// Milliseconds since 1970 by the clock that decides what has expired.
+    /// The entry clock, which decides expiry, in Unix milliseconds.
     pub fn clock_ms(&self) -> u64 {
         self.now_ms()
     }
@@ -229,29 +229,29 @@ impl<K: Kernel> Core<K> {
         !self.is_loading() && self.stop == Stop::Running
     }
 
-    /// Whether this core takes no more clients, and ends what is under way.
+    /// Whether shutdown has begun.
     pub(crate) fn is_draining(&self) -> bool {
         self.stop != Stop::Running
     }
 
-    /// Whether the turn loop may end.
+    /// Whether the event loop may exit.
     pub fn is_stopped(&self) -> bool {
         self.stop == Stop::Stopped
     }
 
-    /// Milliseconds since 1970: the clock of every entry this turn.
+    /// This iteration's entry clock, in Unix milliseconds.
     #[inline]
     pub(crate) fn now_ms(&self) -> u64 {
         self.now.wall.0
     }
 
-    /// The connection of this name, if it still exists.
+    /// The connection `id`, unless it was closed.
     #[inline]
     pub(crate) fn connection(&mut self, id: ConnId) -> Option<&mut Connection> {
         self.clients.get_mut(id)
     }
 
-    /// Takes new settings.
+    /// Applies new settings.
     pub(crate) fn apply_settings(&mut self, settings: Arc<Settings>) {
         self.executor.watch_slow(&settings);
         let lfu = Lfu { log_factor: settings.lfu_log_factor.into(), decay_minutes: settings.lfu_decay_minutes.into() };
@@ -274,7 +274,7 @@ impl<K: Kernel> Core<K> {
         self.limit_namespaces();
     }
 
-    /// Takes no more clients; what is under way is still answered.
+    /// Stops accepting clients and starts draining.
     pub(crate) fn begin_stop(&mut self) {
         self.listeners.stop(&mut self.kernel);
         self.stop = Stop::Draining(MonotonicNs(self.now.monotonic.0 + DRAIN_NS_MAX));
@@ -291,13 +291,13 @@ impl<K: Kernel> Core<K> {
         }
         let clients: Vec<ConnId> = conns().filter(is_client).map(|conn| conn.id).collect();
         clients.into_iter().for_each(|id| self.close(id));
-        // They were answered; now replicas are told the last of it.
+        // Clients are done. Now send replicas the rest of the stream.
         if self.owes_replicas() && self.now.monotonic < until {
             return;
         }
         let replicas: Vec<ConnId> = self.clients.iter().map(|conn| conn.id).collect();
         replicas.into_iter().for_each(|id| self.close(id));
-        // What was begun has no bound, because it is in the log of other cores; a core that failed can promise nothing any more.
+        // No timeout: cross-shard writes already in other WALs must finish. After a core has failed, that is impossible.
         if self.shared.has_failed() || self.end_log() {
             self.stop = Stop::Stopped;
         }

@@ -14,12 +14,12 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Registry, reload};
 
-/// Where a program finds its levels before it has read any settings, and `json` if that is how lines are to look.
+/// The environment variable for the log levels until settings are loaded.
 pub const LEVELS_VARIABLE: &str = "COREWHEEL_LOG";
-/// See above.
+/// The environment variable that selects JSON output with the value `json`.
 pub const FORMAT_VARIABLE: &str = "COREWHEEL_LOG_FORMAT";
 
-/// What the store's client tries again is said when it has failed for good.
+/// Hides the object store client's retries. The final failure is still reported.
 const ALWAYS: &str = "object_store=error,";
 
 static SWITCH: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
@@ -27,12 +27,12 @@ static IS_JSON: AtomicBool = AtomicBool::new(false);
 static HIDES_USER_DATA: AtomicBool = AtomicBool::new(false);
 static NOW: Mutex<Option<LogConfig>> = Mutex::new(None);
 
-/// From which level on a process logs, and whether in JSON. Written in a line, so that another process can be told.
+/// Log levels and format. Serializes to one line for passing to another process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogConfig {
     /// See [`Levels`].
     pub levels: Levels,
-    /// Else it is text.
+    /// JSON instead of text.
     pub is_json: bool,
 }
 
@@ -59,12 +59,12 @@ impl FromStr for LogConfig {
     type Err = String;
 
     fn from_str(text: &str) -> Result<LogConfig, String> {
-        let (format, levels) = text.trim_end().split_once(' ').ok_or("a format and levels are missing")?;
+        let (format, levels) = text.trim_end().split_once(' ').ok_or("expected a log format and levels")?;
         Ok(LogConfig { levels: levels.parse()?, is_json: format == "json" })
     }
 }
 
-/// A level, and others for some modules: `info,engine::psync::replica=debug`.
+/// A default level with per-module overrides, such as `info,engine::psync::replica=debug`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Levels(String);
 
@@ -158,7 +158,7 @@ fn targets(levels: &Levels) -> Targets {
     given.clone().with_targets(aliases)
 }
 
-/// One line an event, as text or as JSON.
+/// Formats each event as one line of text or JSON.
 struct Lines {
     text: Format<Full>,
     json: Format<Json>,
