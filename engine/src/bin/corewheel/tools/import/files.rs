@@ -49,11 +49,12 @@ impl Parts {
 
     /// Whether this is one file that ends as an RDB file does, so that no commands follow the keys.
     pub(crate) fn is_snapshot(&self) -> bool {
-        let mut tail = [0; 9];
-        self.files.len() == 1
-            && File::open(&self.files[0]).and_then(|file| file.read_exact_at(&mut tail, self.bytes.saturating_sub(9))).is_ok()
-            && tail[0] == 0xFF
-            && !tail.ends_with(b"\r\n")
+        self.files.len() == 1 && tail(&self.files[0]).is_some_and(|tail| tail[0] == 0xFF && !tail.ends_with(b"\r\n"))
+    }
+
+    /// Whether a file ends with a command. Misses a file whose last command is truncated.
+    pub(super) fn ends_with_command(&self) -> bool {
+        self.files.iter().any(|path| tail(path).is_some_and(|tail| tail[0] != 0xFF && tail.ends_with(b"\r\n")))
     }
 
     fn manifest_in(folder: &Path) -> Result<PathBuf, ToolError> {
@@ -106,6 +107,13 @@ fn manifest_names(text: &[u8]) -> Result<Vec<String>, String> {
     }
     names.sort();
     if names.is_empty() { Err("the manifest lists no files".into()) } else { Ok(names.into_iter().map(|(.., name)| name).collect()) }
+}
+
+/// The last bytes of a file: in an RDB file, the EOF opcode and the checksum.
+fn tail(path: &Path) -> Option<[u8; 9]> {
+    let (file, mut tail) = (File::open(path).ok()?, [0; 9]);
+    file.read_exact_at(&mut tail, file.metadata().ok()?.len().checked_sub(9)?).ok()?;
+    Some(tail)
 }
 
 pub(super) fn open(path: &Path) -> Result<BufReader<File>, ToolError> {

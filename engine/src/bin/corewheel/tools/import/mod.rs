@@ -289,6 +289,10 @@ impl Import {
 
     /// Imports RDB and AOF files, with expiry suspended if commands may follow. Returns false if a signal interrupted it.
     fn replay_files(&mut self, parts: &Parts) -> Result<bool, ToolError> {
+        if parts.ends_with_command() {
+            // Before the base is loaded: without the commands that follow, its keys are outdated.
+            self.check_may_overwrite()?;
+        }
         if !parts.is_snapshot() {
             self.position.suspension.horizon_ms = expiry::HORIZON_MAX_MS;
         }
@@ -435,13 +439,18 @@ impl Import {
         }
     }
 
-    /// From here on an interruption that nobody announced cannot be mended: commands may not be carried out twice.
-    pub(super) fn begin_commands(&mut self) -> Result<(), ToolError> {
+    fn check_may_overwrite(&self) -> Result<(), ToolError> {
         if self.occupied && !self.replace {
             return Err(ToolError::usage(
                 "the target is not empty and replayed commands may overwrite its keys; empty it or pass --existing replace",
             ));
         }
+        Ok(())
+    }
+
+    /// Marks the position as not resumable after a crash, because commands must not be applied twice.
+    pub(super) fn begin_commands(&mut self) -> Result<(), ToolError> {
+        self.check_may_overwrite()?;
         if !self.live {
             self.position.suspension.horizon_ms = expiry::HORIZON_MAX_MS;
         }
