@@ -98,6 +98,13 @@ impl Import {
         if state.horizon_ms == 0 {
             return at_ms;
         }
+        if self.rules.denies_scan {
+            // A suspended time could never be restored.
+            if at_ms <= now_ms() {
+                tally.skip("overdue expiry time", "applied at once because the target denies SCAN or PEXPIRETIME");
+            }
+            return at_ms;
+        }
         state.in_use = true;
         if SUSPENDED.contains(&at_ms) {
             tally.skip("exact expiry time", "times in the years 3079 to 3205 are reserved and move to the end of that range");
@@ -151,7 +158,7 @@ impl Import {
         if let Some(time) = TimeArgument::find(&name, &args) {
             let (at_ms, is_hash) = (time.absolute_ms(), name[0] == b'H');
             self.position.suspension.has_fields |= is_hash;
-            if name.ends_with(b"EXPIRE") || name.ends_with(b"EXPIREAT") {
+            if !self.rules.denies_scan && (name.ends_with(b"EXPIRE") || name.ends_with(b"EXPIREAT")) {
                 count_text = self.resolve_comparison(db, &mut args, at_ms, is_hash)?.map(|count| count.to_string());
                 match count_text.as_deref() {
                     Some("0") => return Ok(()),

@@ -66,17 +66,23 @@ pub(crate) fn scan_page(peer: &mut Peer, cursor: &[u8]) -> Result<(Vec<u8>, Vec<
     Err(peer.nonsense().into())
 }
 
-/// Databases in which the target changes expiry times by itself.
+/// Where the target changes expiry times by itself, and whether the importer can read them back.
 #[derive(Default)]
 pub(super) struct ExpiryRules {
     retention: Vec<u32>,
     default_ttl: Vec<u32>,
+    /// The target denies or lacks `SCAN` or `PEXPIRETIME`.
+    pub(super) denies_scan: bool,
 }
 
 impl ExpiryRules {
-    /// Empty if the target does not list its namespaces.
+    /// No namespace rules are found if the target does not list its namespaces.
     pub(super) fn fetch(peer: &mut Peer) -> Result<ExpiryRules, ToolError> {
         let mut rules = ExpiryRules::default();
+        for probe in [[&b"SCAN"[..], b"0"], [b"PEXPIRETIME", b""]] {
+            // An error about the key only means that the user is limited to other keys.
+            rules.denies_scan |= matches!(peer.call(&probe)?, Answer::Error(error) if error.contains(" command"));
+        }
         let Answer::Array(namespaces) = peer.call(&[b"NAMESPACE", b"LIST"])? else { return Ok(rules) };
         for namespace in namespaces {
             let Answer::Array(fields) = namespace else { continue };

@@ -252,7 +252,7 @@ impl Live<'_> {
             }
         }
         // Clients may have written to the target between two runs.
-        if !self.import.position.started_empty || self.resumed {
+        if !self.import.position.started_empty || self.resumed || self.import.rules.denies_scan {
             return Ok(true);
         }
         let mut scan = Scan::new(self.target()?)?;

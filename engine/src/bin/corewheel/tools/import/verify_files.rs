@@ -57,7 +57,7 @@ impl Import {
                 self.expect_from(reference, db, &key)?;
             }
         }
-        if self.position.started_empty {
+        if self.position.started_empty && !self.rules.denies_scan {
             let mut scan = Scan::new(self.pipeline.peer(&mut self.position.tally)?)?;
             while let Some((db, keys)) = scan.next_page(self.pipeline.peer(&mut self.position.tally)?)? {
                 for key in keys {
