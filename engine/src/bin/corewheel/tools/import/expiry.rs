@@ -42,6 +42,15 @@ pub(super) fn real_time(at_ms: u64) -> u64 {
     if SUSPENDED.contains(&at_ms) { at_ms - OFFSET_MS } else { at_ms }
 }
 
+/// Printed in advance, because a killed process cannot report what it leaves behind.
+pub(super) fn announce() {
+    eprintln!("note: expiry is suspended in the target (TTLs show about 1,100 years) until this import completes");
+}
+
+pub(super) fn warn_not_restored(error: &ToolError) {
+    eprintln!("warning: imported keys will not expire until this import is run to completion: {error}");
+}
+
 /// The argument of a command that sets an expiry time.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct TimeArgument {
@@ -105,7 +114,9 @@ impl Import {
             }
             return at_ms;
         }
-        state.in_use = true;
+        if !std::mem::replace(&mut state.in_use, true) {
+            announce();
+        }
         if SUSPENDED.contains(&at_ms) {
             tally.skip("exact expiry time", "times in the years 3079 to 3205 are reserved and move to the end of that range");
             return SUSPENDED.end;
@@ -227,12 +238,16 @@ impl Import {
         if !self.position.suspension.in_use {
             return;
         }
-        let restored = self.pipeline.discard().and_then(|()| self.resume_expiry()).and_then(|()| {
+        if let Err(error) = self.pipeline.discard().and_then(|()| self.resume_expiry()) {
+            return warn_not_restored(&error);
+        }
+        eprintln!("the keys imported so far remain in the target; their expiry times have been restored");
+        // Keys that the rest of a file renews may now be gone. A resumed live import copies such keys again.
+        if !self.live {
             self.position.unsure = true;
-            self.save()
-        });
-        if let Err(error) = restored {
-            eprintln!("warning: imported keys will not expire until an import completes: {error}");
+            if let Err(error) = self.save() {
+                eprintln!("warning: do not resume this import; empty the target and use --restart: {error}");
+            }
         }
     }
 

@@ -220,6 +220,9 @@ impl Import {
         let mut peer = Peer::open("target", &address, password.as_ref(), tls.as_ref())?;
         let occupied = position.tally.total() == 0 && peer.key_counts()?.iter().any(|(_, keys)| *keys > 0);
         position.started_empty |= position.tally.total() == 0 && !occupied;
+        if position.suspension.in_use {
+            expiry::announce();
+        }
         Ok(Import {
             rules: ExpiryRules::fetch(&mut peer)?,
             horizon_scan: None,
@@ -297,10 +300,11 @@ impl Import {
             self.position.suspension.horizon_ms = expiry::HORIZON_MAX_MS;
         }
         match self.files(parts) {
-            Ok(true) => {
-                self.pause()?;
-                self.resume_expiry().map(|()| true)
-            }
+            Ok(true) => self.pause().and_then(|()| self.resume_expiry()).map(|()| true).inspect_err(|error| {
+                if self.position.suspension.in_use {
+                    expiry::warn_not_restored(error);
+                }
+            }),
             Ok(false) => {
                 if self.position.suspension.in_use {
                     eprintln!("imported keys do not expire until the import is resumed and completes");

@@ -1,0 +1,99 @@
+"""What a failed, refused or interrupted import leaves in the target, and what it reports."""
+
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from judge import resp
+from judge.cases import run_cases
+from judge.server import Server
+from migration import LATER, PROGRAM, await_info, peer, run, tool, until, url
+
+
+def aof(ours: Server, name: str, tail: bytes = b"") -> Path:
+    """Empties the target and writes an AOF that starts with an expiring key."""
+    run(ours, "FLUSHALL")
+    path = Path(ours.folder.name, name)
+    path.write_bytes(resp.encode(["SET", "k", "v", "PXAT", LATER]) + tail)
+    return path
+
+
+def as_user(ours: Server, rules: str) -> list[str]:
+    run(ours, f"ACL SETUSER mover reset on >secret ~* +@all {rules}")
+    password = Path(ours.folder.name, "password")
+    password.write_text("secret")
+    return ["--to", f"redis://mover@127.0.0.1:{ours.port}", "--to-password-file", str(password)]
+
+
+def case_non_empty_target(ours: Server) -> None:
+    """A refused import must not leave the outdated base of the AOF behind."""
+    with peer("redis-7.0", "--appendonly", "yes", "--appendfsync", "always") as source:
+        run(source, "SET deleted 1; BGREWRITEAOF")
+        await_info(source, "aof_rewrite_in_progress:0")
+        run(source, "DEL deleted")
+        run(ours, "FLUSHALL; SET mine 1")
+        assert "--existing replace" in tool("import", f"{source.folder.name}/appendonlydir", "--to", url(ours), code=2)
+        assert run(ours, "KEYS *") == [b"mine"]
+
+
+def case_restricted_user(ours: Server) -> None:
+    """Expiry is not suspended if the user could not restore it."""
+    for rule in ("-scan", "-pexpiretime"):
+        tool("import", aof(ours, "restricted.aof"), *as_user(ours, rule))
+        assert run(ours, "PEXPIRETIME k") == LATER
+        overdue = aof(ours, "overdue.aof", resp.encode(["SET", "old", "v", "PXAT", 5]))
+        assert "overdue expiry time" in tool("import", overdue, *as_user(ours, rule), code=3)
+
+
+def case_failed_restore(ours: Server) -> None:
+    path = aof(ours, "denied.aof")
+    assert "warning: imported keys will not expire" in tool("import", path, *as_user(ours, "-pexpireat"), code=1)
+    tool("import", path, "--to", url(ours))
+    assert run(ours, "PEXPIRETIME k") == LATER
+
+
+def case_damaged_file(ours: Server) -> None:
+    path = aof(ours, "damaged.aof", resp.encode(["INCR", "n"]) * 2000 + b"garbage\r\n")
+    assert "expiry times have been restored" in tool("import", path, "--to", url(ours), code=1)
+    assert run(ours, "PEXPIRETIME k") == LATER
+
+
+def case_interrupted_file(ours: Server) -> None:
+    command = ["import", str(aof(ours, "interrupted.aof", resp.encode(["INCR", "n"]) * 20000)), "--to", url(ours), "--quiet"]
+    run(ours, "CLIENT PAUSE 30000 WRITE")
+    with subprocess.Popen([PROGRAM, *command], stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True) as importer:
+        try:
+            assert importer.stderr and "expiry is suspended" in importer.stderr.readline()
+            importer.send_signal(signal.SIGINT)
+            assert "stopping" in importer.stderr.readline()
+        finally:
+            run(ours, "CLIENT UNPAUSE")
+        assert "do not expire until" in importer.stderr.read() and importer.wait() == 4
+    tool(*command)
+    assert (run(ours, "PEXPIRETIME k"), run(ours, "GET n")) == (LATER, b"20000")
+
+
+def case_refused_resume(ours: Server) -> None:
+    """A source that refuses PSYNC once must not invalidate the saved position."""
+    run(ours, "FLUSHALL")
+    with peer("redis-7.0") as source:
+        command = ["import", url(source), "--to", url(ours), "--position", f"{source.folder.name}/position"]
+        run(source, f"SET k v PXAT {LATER}")
+        tool(*command)
+        until(lambda: b"connected_slaves:0" in run(source, "INFO"))
+        run(source, "INCR n; ACL SETUSER default -psync")
+        assert "NOPERM" in tool(*command, code=1)
+        assert run(ours, "PEXPIRETIME k") == LATER
+        run(source, "ACL SETUSER default +psync")
+        tool(*command)
+        assert run(ours, "GET n") == b"1"
+
+
+if __name__ == "__main__":
+    CASES = [case_non_empty_target, case_restricted_user, case_failed_restore, case_damaged_file, case_interrupted_file,
+             case_refused_resume]
+    with Server([PROGRAM, "server"]) as corewheel:
+        sys.exit(run_cases("import failures", CASES, sys.argv[1:], corewheel))
