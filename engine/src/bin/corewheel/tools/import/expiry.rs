@@ -302,6 +302,78 @@ fn expiring_fields(reply: Answer) -> Result<Vec<(Vec<u8>, u64)>, ToolError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::tools::Stop;
+    use crate::tools::import::ImportOptions;
+    use crate::tools::import::checkpoint::{Position, PositionFile};
+    use clap::{Args as _, FromArgMatches};
+    use engine::psync::upstream::{Next, Requests};
+    use std::io::Write;
+    use std::net::TcpListener;
+    use std::sync::{Arc, Mutex};
+
+    /// Expiry times by database and key. A key's name is its index.
+    type Times = Arc<Mutex<[[i64; 3]; 2]>>;
+
+    /// Connects a live import to a mock target that returns one key per `SCAN` page.
+    fn import_into(times: Times) -> Import {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        std::thread::spawn(move || {
+            let (mut requests, mut db) = (Requests::new(listener.accept().unwrap().0, 0), 0);
+            while let Ok(Next::Command) = requests.read_next() {
+                let (args, mut times) = (requests.args(), times.lock().unwrap());
+                let number = |index| parse_i64(args.get(index)).unwrap_or(0);
+                let reply = match args.get(0) {
+                    b"INFO" => "$21\r\ndb0:keys=3\ndb1:keys=3".to_owned(),
+                    b"SCAN" => format!("*2\r\n$1\r\n{}\r\n*1\r\n$1\r\n{}", (number(1) + 1) % 3, number(1)),
+                    b"PEXPIRETIME" => format!(":{}", times[db][number(1) as usize]),
+                    b"PEXPIREAT" => {
+                        times[db][number(1) as usize] = number(2);
+                        ":1".to_owned()
+                    }
+                    b"SELECT" => {
+                        db = number(1) as usize;
+                        "+OK".to_owned()
+                    }
+                    _ => "+OK".to_owned(),
+                };
+                requests.input().write_all(format!("{reply}\r\n").as_bytes()).unwrap();
+            }
+        });
+        let matches = ImportOptions::augment_args(clap::Command::new("import")).get_matches_from([
+            "import",
+            "source",
+            "-q",
+            "--to",
+            address.as_str(),
+        ]);
+        let options = ImportOptions::from_arg_matches(&matches).unwrap();
+        Import::connect(&options, Stop(Arc::default()), PositionFile::new(None), Position::start(String::new()), None).unwrap()
+    }
+
+    #[test]
+    fn the_periodic_scan_suspends_times_that_enter_the_window() {
+        let (now, offset) = (now_ms() as i64, OFFSET_MS as i64);
+        let minutes = |count: i64| now + count * 60_000;
+        let (soon, near, far) = (minutes(5), minutes(55), minutes(600));
+        let initial = [[soon + offset, far, near], [near, -1, far]];
+        let times = Arc::new(Mutex::new(initial));
+        let mut import = import_into(times.clone());
+        let mut advance_from = |horizon: i64| {
+            import.position.suspension = Suspension { horizon_ms: horizon as u64, in_use: true, has_fields: false };
+            import.advance_horizon().unwrap();
+            while import.horizon_scan.is_some() {
+                import.advance_horizon().unwrap();
+            }
+            *times.lock().unwrap()
+        };
+        assert_eq!(advance_from(minutes(50)), initial, "more than half of the window is left");
+        for _ in 0..2 {
+            assert_eq!(advance_from(minutes(29)), [[soon + offset, far, near + offset], [near + offset, -1, far]]);
+        }
+        import.resume_expiry().unwrap();
+        assert_eq!(*times.lock().unwrap(), [[soon, far, near], [near, -1, far]]);
+    }
 
     #[test]
     fn values_are_not_mistaken_for_time_options() {

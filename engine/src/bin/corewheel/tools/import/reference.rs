@@ -126,3 +126,57 @@ impl Replay for Reference {
     // The import has already reported it.
     fn skip(&mut self, _: u32, _: Args<'_>, _: &str) {}
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn replayed(input_bytes: u64, script: &str) -> Reference {
+        let mut reference = Reference::new(input_bytes, 2);
+        for command in script.split_terminator(';') {
+            let args: Vec<&[u8]> = command.split_whitespace().map(str::as_bytes).collect();
+            with_args(&request(&args), |args| reference.write(0, args)).unwrap();
+        }
+        reference
+    }
+
+    #[test]
+    fn a_sample_stores_only_its_share_of_the_keys() {
+        let script: String = (0..1000).map(|n| format!("SET k{n} v PXAT 5;")).collect();
+        assert_eq!(replayed(SAMPLE_BYTES - 1, &script).keys(0).len(), 1000);
+        let mut sample = replayed(3 * SAMPLE_BYTES, &script);
+        let keys = sample.keys(0);
+        assert!((150..350).contains(&keys.len()), "{}", keys.len());
+        for key in keys {
+            assert!(matches!(sample.state(0, &key), Some(KeyState::Present { expires_at_ms: Some(5), .. })));
+        }
+    }
+
+    #[test]
+    fn a_sampled_key_matches_the_full_replay_or_is_unknown() {
+        let empty = replayed(SAMPLE_BYTES, "");
+        let (sampled, other): (Vec<_>, Vec<_>) = (0..64).map(|n| format!("k{n}")).partition(|key| empty.samples(key.as_bytes()));
+        let (a, b, x) = (&sampled[0], &sampled[1], &other[0]);
+        let start = format!("SET {a} 1; SET {b} 2; SET {x} 3;");
+        let before = replayed(0, &start).state(0, a.as_bytes());
+        for (commands, is_known) in [
+            (format!("RENAME {b} {a}"), true),
+            (format!("DEL {x} {a}"), true),
+            (format!("MOVE {a} 1"), true),
+            ("SWAPDB 0 1".to_owned(), true),
+            ("FLUSHALL".to_owned(), true),
+            (format!("RENAME {x} {a}"), false),
+            (format!("RENAME {a} {x}"), false),
+            (format!("COPY {x} {b} REPLACE; RENAME {b} {a}; INCR {a}"), false),
+        ] {
+            let script = format!("{start}{commands}");
+            let (mut full, mut sample) = (replayed(0, &script), replayed(SAMPLE_BYTES, &script));
+            assert_ne!(full.state(0, a.as_bytes()), before, "{commands}");
+            for db in 0..2 {
+                let expected = full.state(db, a.as_bytes()).unwrap();
+                assert_eq!(sample.state(db, a.as_bytes()), is_known.then_some(expected), "{commands}");
+                assert_eq!(sample.state(db, x.as_bytes()), None);
+            }
+        }
+    }
+}
