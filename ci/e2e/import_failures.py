@@ -39,6 +39,13 @@ def case_non_empty_target(ours: Server) -> None:
         assert run(ours, "KEYS *") == [b"mine"]
 
 
+def case_missing_database(ours: Server) -> None:
+    """Writes that follow a rejected SELECT must not reach the previous database."""
+    path = aof(ours, "database.aof", resp.encode(["SELECT", 99]) + resp.encode(["SET", "k", "wrong"]))
+    assert "no database 99" in tool("import", path, "--to", url(ours), code=1)
+    assert (run(ours, "GET k"), run(ours, "PEXPIRETIME k")) == (b"v", LATER), run(ours, "GET k")
+
+
 def case_restricted_user(ours: Server) -> None:
     """Expiry is not suspended if the user could not restore it."""
     for rule in ("-scan", "-pexpiretime"):
@@ -94,6 +101,6 @@ def case_refused_resume(ours: Server) -> None:
 
 if __name__ == "__main__":
     CASES = [case_non_empty_target, case_restricted_user, case_failed_restore, case_damaged_file, case_interrupted_file,
-             case_refused_resume]
+             case_refused_resume, case_missing_database]
     with Server([PROGRAM, "server"]) as corewheel:
         sys.exit(run_cases("import failures", CASES, sys.argv[1:], corewheel))

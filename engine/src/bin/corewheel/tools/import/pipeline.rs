@@ -5,7 +5,7 @@ use crate::tools::ToolError;
 use engine::psync::upstream::{Answer, Peer, put_store};
 use shards::rdb::Value;
 use shards::wire::put_request;
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 
 /// A batch is sent when it is so long,
 const BATCH_BYTES: usize = 128 * 1024;
@@ -38,11 +38,13 @@ pub(crate) struct Pipeline {
     waiting: Vec<Sent>,
     under_way: VecDeque<Vec<Sent>>,
     db: Option<u32>,
+    /// The databases for which the target has accepted `SELECT`.
+    confirmed: HashSet<u32>,
 }
 
 impl Pipeline {
     pub(crate) fn new(peer: Peer) -> Pipeline {
-        Pipeline { peer, gathered: Vec::new(), waiting: Vec::new(), under_way: VecDeque::new(), db: None }
+        Pipeline { peer, gathered: Vec::new(), waiting: Vec::new(), under_way: VecDeque::new(), db: None, confirmed: HashSet::new() }
     }
 
     /// Stores a value, in place of what is there only if `replace`.
@@ -55,7 +57,7 @@ impl Pipeline {
         replace: bool,
         tally: &mut Tally,
     ) -> Result<(), ToolError> {
-        self.select(db);
+        self.select(db, tally)?;
         if let Value::Other(_) = value {
             return Ok(());
         }
@@ -72,14 +74,14 @@ impl Pipeline {
 
     /// Sends a command whose failure ends the import.
     pub(crate) fn require(&mut self, db: u32, args: &[&[u8]], tally: &mut Tally) -> Result<(), ToolError> {
-        self.select(db);
+        self.select(db, tally)?;
         put_request(&mut self.gathered, args);
         self.sent(Sent::Required, tally)
     }
 
     /// Sends a command of the source.
     pub(crate) fn command(&mut self, db: u32, args: &[&[u8]], tally: &mut Tally) -> Result<(), ToolError> {
-        self.select(db);
+        self.select(db, tally)?;
         put_request(&mut self.gathered, args);
         self.sent(Sent::Command { db, name: args[0].to_ascii_uppercase() }, tally)
     }
@@ -101,12 +103,18 @@ impl Pipeline {
         Ok(())
     }
 
-    fn select(&mut self, db: u32) {
+    fn select(&mut self, db: u32, tally: &mut Tally) -> Result<(), ToolError> {
         if self.db != Some(db) {
             put_request(&mut self.gathered, &[b"SELECT", db.to_string().as_bytes()]);
             self.waiting.push(Sent::Select(db));
+            // Requests pipelined after a rejected SELECT would run in the previous database.
+            if !self.confirmed.contains(&db) {
+                self.drain(tally)?;
+                self.confirmed.insert(db);
+            }
             self.db = Some(db);
         }
+        Ok(())
     }
 
     fn sent(&mut self, sent: Sent, tally: &mut Tally) -> Result<(), ToolError> {
