@@ -10,7 +10,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge import resp
 from judge.cases import run_cases
 from judge.server import Server
-from migration import LATER, PROGRAM, await_info, peer, run, tool, until, url
+from e2e.migration import LATER, PROGRAM, await_info, peer, run, tool, until, url
 
 
 def aof(ours: Server, name: str, tail: bytes = b"") -> Path:
