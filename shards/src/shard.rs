@@ -174,6 +174,8 @@ pub struct Shard {
     pub(crate) counts: Counts,
     /// How often anything changed that a log must know of; see [`Shard::changes`].
     pub(crate) changes: u64,
+    /// How many of `changes` were to system records.
+    pub(crate) system_changes: u64,
     /// The node's, if it is this shard that keeps them.
     pub(crate) libraries: Libraries,
     pub(crate) system_records: crate::system::Records,
@@ -225,6 +227,7 @@ impl Shard {
             pack_limits: PackLimits::default(),
             counts: Counts::default(),
             changes: 0,
+            system_changes: 0,
             libraries: Libraries::default(),
             system_records: Default::default(),
             walked: NOT_WALKING,

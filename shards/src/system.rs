@@ -27,10 +27,16 @@ impl Shard {
     /// Sets a system record, or deletes it if `value` is `None`.
     pub fn store_system_record(&mut self, name: &[u8], value: Option<&[u8]>) {
         self.changes += 1;
+        self.system_changes += 1;
         match value {
             Some(value) => self.system_records.insert(name.to_vec(), value.to_vec()),
             None => self.system_records.remove(name),
         };
+    }
+
+    /// [`Shard::changes`] without the changes to system records.
+    pub fn data_changes(&self) -> u64 {
+        self.changes - self.system_changes
     }
 
     /// Discards all system records, so that recovery can start over.

@@ -62,7 +62,7 @@ impl<K: Kernel> Core<K> {
                 self.account_all_clients();
             }
             ShardQuery::Users => self.refresh_users(),
-            ShardQuery::Pause { until_ns, .. } if *until_ns <= self.now.monotonic.0 => self.clients.end_pause(),
+            ShardQuery::Pause { until_ns, .. } if *until_ns <= self.now.monotonic.0 => self.unpause_clients(),
             ShardQuery::Pause { until_ns, writes_only } => self.clients.extend_pause(MonotonicNs(*until_ns), *writes_only),
             ShardQuery::Monitored => {
                 self.monitors.set_active(true);

@@ -16,18 +16,32 @@ impl<K: Kernel> Core<K> {
         self.snapshotter.as_mut().expect("recovery has finished").await_final_save(ticket, outcome);
     }
 
+    /// Ends a `CLIENT PAUSE`. Writes stay paused during a final save, which would otherwise miss them.
+    pub(super) fn unpause_clients(&mut self) {
+        self.clients.end_pause();
+        if self.shared.final_save.is_requested() {
+            self.pause_for_final_save();
+        }
+    }
+
+    fn pause_for_final_save(&mut self) {
+        self.clients.extend_pause(MonotonicNs(self.now.monotonic.0 + PAUSE_NS), true);
+    }
+
     /// Runs at every periodic tick, before the write pause is checked for expiry.
     pub(crate) fn poll_final_save(&mut self) {
         if self.transfer.is_busy() {
             self.shared.final_save.fail("a script is still running");
         }
+        // System records keep changing during the pause, but they are in the WAL under every durability policy.
+        let has_changed = self.snapshotter.as_ref().is_some_and(|snapshotter| snapshotter.has_unsaved_data(&self.executor.shard));
         // The replication stream is not paused, and a replica fetches what it missed from its primary.
-        let has_unsaved = self.transfer.is_at_hand().then(|| self.changes_unsaved() > 0 && self.executor.settings.origin.is_none());
+        let has_unsaved = self.transfer.is_at_hand().then_some(has_changed && self.executor.settings.origin.is_none());
         // Collected first, so that the step below reflects their outcome.
         let clients = self.snapshotter.as_mut().map(|snapshotter| snapshotter.take_final_save_clients()).unwrap_or_default();
         let step = self.shared.final_save.poll(&self.shared.snapshots, self.placement, self.id, has_unsaved);
         if matches!(step, SaveStep::PauseWrites | SaveStep::Stop) {
-            self.clients.extend_pause(MonotonicNs(self.now.monotonic.0 + PAUSE_NS), true);
+            self.pause_for_final_save();
         }
         match step {
             SaveStep::Stop => self.shared.stop(),

@@ -72,3 +72,42 @@ fn abort_cancels_a_shutdown_that_is_saving() {
     assert_eq!(world.reply(&mut first).to_string(), "-ERR Errors trying to SHUTDOWN. Check logs.");
     assert_eq!(world.ask(&mut first, "INCR k").integer(), 1);
 }
+
+#[test]
+fn commands_that_are_not_paused_neither_cancel_a_shutdown_nor_lose_writes() {
+    for cores in [1, 3] {
+        let (mut world, writes, _) = shut_down_during(cores, |_| "CLIENT UNPAUSE".to_owned());
+        assert_eq!(world.ask(&mut world.client(), "INCRBY k 0").integer(), writes, "{cores} cores");
+        let (mut world, _, users) = shut_down_during(cores, |number| format!("ACL SETUSER u{number}"));
+        assert_eq!(world.ask(&mut world.client(), &format!("ACL DELUSER u{}", users - 1)).integer(), 1, "{cores} cores");
+    }
+}
+
+/// Shuts down while one client repeats `INCR k` and another `command`. Returns the restarted server and both clients' reply counts.
+fn shut_down_during(cores: u16, command: impl Fn(i64) -> String) -> (World, i64, i64) {
+    let mut world = start(snapshot_only(1, cores));
+    let (mut operator, mut writer, mut admin) = (world.client(), world.client(), world.client());
+    let (mut writes, mut commands, mut next_ns) = (0, 0, 0);
+    operator.send("SHUTDOWN");
+    writer.send("INCR k");
+    admin.send(&command(0));
+    world.run_until("the shutdown", |net| {
+        for client in [&mut operator, &mut writer, &mut admin] {
+            client.pump();
+        }
+        assert!(operator.take_reply().is_none(), "{} cancelled the shutdown", command(0));
+        if writer.take_reply().is_some() {
+            writes += 1;
+            writer.send("INCR k");
+        }
+        // Paced, so that the simulated clock can skip ahead.
+        if (net.now().monotonic.0 >= next_ns || admin.is_closed()) && admin.take_reply().is_some() {
+            next_ns = net.now().monotonic.0 + 5_000_000;
+            commands += 1;
+            admin.send(&command(commands));
+        }
+        writer.is_closed() && admin.is_closed()
+    });
+    world.power_cycle(cores);
+    (world, writes, commands)
+}

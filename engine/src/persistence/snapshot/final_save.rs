@@ -73,6 +73,11 @@ impl FinalSave {
         attempt.outcome.clone()
     }
 
+    /// Whether a save is in progress, or has succeeded and the server is about to stop.
+    pub(crate) fn is_requested(&self) -> bool {
+        self.attempt().is_some()
+    }
+
     /// Fails the save in progress. Returns whether there was one.
     pub(crate) fn fail(&self, why: &str) -> bool {
         self.attempt().as_ref().is_some_and(|attempt| attempt.outcome.set(Err(why.to_owned())).is_ok())

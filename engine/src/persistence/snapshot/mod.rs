@@ -28,8 +28,8 @@ use crate::persistence::wal::policy::DurabilityPolicy;
 use coordination::RetainedSnapshot;
 use coordinator::Coordinator;
 use netio::{Kernel, MonotonicNs};
-use shards::Db;
 use shards::wal::{Lsn, StreamId};
+use shards::{Db, Shard};
 use std::sync::Arc;
 use writer::{Ended, ShardSnapshot, Written};
 
@@ -58,6 +58,8 @@ pub(crate) struct Snapshotter {
     waiting: Vec<(ReplyHandle, u64)>,
     /// The shard's change counter when the last successful snapshot began.
     changes_saved: u64,
+    /// [`Shard::data_changes`] at that time. `None` until this process has taken a snapshot.
+    data_changes_saved: Option<u64>,
     /// The WAL builds on unlogged data, and does not yet record a base snapshot for it.
     gap_is_open: bool,
     /// Since when a base snapshot has been needed but not requested. Core 0 only.
@@ -78,6 +80,7 @@ pub(crate) struct Snapshotter {
 struct Part {
     stage: Stage,
     changes: u64,
+    data_changes: u64,
 }
 
 enum Stage {
@@ -105,6 +108,7 @@ impl Snapshotter {
             look_next: now,
             waiting: Vec::new(),
             changes_saved: changes,
+            data_changes_saved: None,
             gap_is_open: false,
             base_missed: None,
             begun: now,
@@ -169,7 +173,8 @@ impl Snapshotter {
         if self.part.is_none() && snapshots.begun() > self.seen {
             self.seen = snapshots.begun();
             let stage = Stage::Preparing(Lsn(cx.executor.journal.last().0 + 1));
-            self.part = snapshots.is_making().then(|| Part { stage, changes: cx.executor.shard.changes() });
+            let shard = &cx.executor.shard;
+            self.part = snapshots.is_making().then(|| Part { stage, changes: shard.changes(), data_changes: shard.data_changes() });
         }
         if let Some(part) = self.part.take() {
             self.part = self.step_part(cx, wal, part);
@@ -202,6 +207,11 @@ impl Snapshotter {
     /// The shard's change counter when the last complete snapshot began.
     pub(crate) fn changes_saved(&self) -> u64 {
         self.changes_saved
+    }
+
+    /// Whether the last snapshot may lack a change other than to system records.
+    pub(crate) fn has_unsaved_data(&self, shard: &Shard) -> bool {
+        self.data_changes_saved != Some(shard.data_changes())
     }
 
     /// Records in the WAL that logging starts on top of unlogged data of `db` (`None`: all databases), which needs a base snapshot.
@@ -305,6 +315,7 @@ impl Snapshotter {
             Stage::Told => match snapshots.floor() {
                 Some(floor) => {
                     self.changes_saved = part.changes;
+                    self.data_changes_saved = Some(part.data_changes);
                     self.begin_compaction(cx, wal, &floor)
                 }
                 None => Stage::Told,
