@@ -9,6 +9,9 @@ use netio::{Kernel, MonotonicNs};
 /// The write pause is renewed at every periodic tick, and lapses this long after a save has failed.
 const PAUSE_NS: u64 = 200_000_000;
 
+/// The save waits for a script until it has run this long: half the stop timeout of the packaged services.
+const SCRIPT_NS_MAX: u64 = 30_000_000_000;
+
 impl<K: Kernel> Core<K> {
     /// Saves and stops for a client, which gets a reply only if the shutdown fails.
     pub(crate) fn save_and_stop(&mut self, ticket: ReplyHandle, after: AfterSave) {
@@ -30,7 +33,7 @@ impl<K: Kernel> Core<K> {
 
     /// Runs at every periodic tick, before the write pause is checked for expiry.
     pub(crate) fn poll_final_save(&mut self) {
-        if self.transfer.is_busy() {
+        if self.transfer.is_stuck(self.now.monotonic, SCRIPT_NS_MAX) {
             self.shared.final_save.fail("a script is still running");
         }
         // System records keep changing during the pause, but they are in the WAL under every durability policy.

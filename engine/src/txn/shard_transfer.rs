@@ -125,6 +125,11 @@ impl ShardTransfer {
         self.is_busy || self.is_spoiled
     }
 
+    /// Whether the shard has been away for `limit_ns`, or will never be usable again.
+    pub(crate) fn is_stuck(&self, now: MonotonicNs, limit_ns: u64) -> bool {
+        self.is_spoiled || (self.is_out && now.since(self.since) >= limit_ns)
+    }
+
     /// Whether there is a shard to be looked at, and changed.
     #[inline]
     pub(crate) fn is_at_hand(&self) -> bool {
