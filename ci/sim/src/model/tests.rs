@@ -122,7 +122,7 @@ fn nothing_expired_comes_back() {
 
 #[test]
 fn a_refused_command_changed_nothing() {
-    let mut it = Model::new(Ladder::of(Level::Batch), 1, core_of);
+    let mut it = Model::new(DurabilityPolicy::of(Level::Batch), 1, core_of);
     for value in ["1", "2"] {
         it.call(0, 0, vec!["APPEND".into(), "a".into(), value.into()], moment(0));
     }
