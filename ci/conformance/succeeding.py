@@ -165,7 +165,7 @@ def replaced(command, rounds, cores, extra):
 
 def heirs(server):
     """The processes that were started to take over."""
-    return [int(pid) for pid in re.findall(r"process (\d+) of \S+ is to take over", server.log())]
+    return [int(pid) for pid in re.findall(r"hot restart: started process (\d+)", server.log())]
 
 
 def parent(pid):

@@ -253,7 +253,7 @@ mod tests {
             ("1 name=a; 2 name=a", "namespace 1 is already named a"),
             ("1 name=a; 1 name=b", "defined twice"),
             ("1 max-keys=many", "max-keys: argument couldn't be parsed into an integer"),
-            ("1 durability=often", "no durability"),
+            ("1 durability=often", "invalid durability"),
             ("1 eviction=often", "one of the following"),
             ("1 retention=user:", "prefix:seconds"),
             ("1 retention=a:1+a:2", "defined twice"),
