@@ -42,7 +42,7 @@ fn a_namespace_is_made_selected_changed_and_dropped() {
         b> NAMESPACE LIST
         = []
         b> CONFIG SET namespaces \"3 name=x durability=batch\"
-        = -ERR CONFIG SET failed (possibly related to argument 'namespaces') - nothing can be kept without a directory; …
+        = -ERR CONFIG SET failed (possibly related to argument 'namespaces') - persistence requires a data directory; …
         ",
     );
 }
