@@ -219,7 +219,7 @@ impl Default for Metrics {
 
 impl Metrics {
     /// Counts a command that ran.
-    #[inline]
+    #[inline(always)]
     pub fn count_run(&mut self, command: u16, ns: u64, tracking: bool) {
         self.count_runs(command, ns, 1, tracking);
     }

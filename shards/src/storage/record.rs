@@ -296,9 +296,7 @@ impl<'a> Record<'a> {
 
     /// Whole length if the parts that say so are there, without trusting anything.
     fn extent(self) -> Option<usize> {
-        let flags = *self.0.first()?;
-        let parts =
-            HEAD_BYTES + if flags & FLAG_LONG != 0 { LONG_BYTES } else { 0 } + if flags & FLAG_DEADLINE != 0 { DEADLINE_BYTES } else { 0 };
+        let parts = header_bytes(*self.0.first()?);
         if self.0.len() < parts {
             return None;
         }
@@ -335,7 +333,8 @@ impl<'a> Record<'a> {
     /// Exactly the record's bytes.
     #[inline]
     pub(crate) fn bytes(self) -> &'a [u8] {
-        &self.0[..self.shape().bytes()]
+        let (key_bytes, value_bytes) = self.lengths();
+        &self.0[..header_bytes(self.head().kind_flags) + key_bytes + value_bytes]
     }
 
     #[inline]
@@ -350,18 +349,17 @@ impl<'a> Record<'a> {
 
     #[inline]
     pub(crate) fn key(self) -> &'a [u8] {
-        let shape = self.shape();
-        let start = shape.key_start();
-        // SAFETY: a record is at least as long as its shape says, see `trusted` and `check`.
-        unsafe { self.0.get_unchecked(start..start + shape.key_bytes) }
+        let (start, (key_bytes, _)) = (header_bytes(self.head().kind_flags), self.lengths());
+        // SAFETY: a record is at least as long as its flags and lengths say, see `trusted` and `check`.
+        unsafe { self.0.get_unchecked(start..start + key_bytes) }
     }
 
     #[inline]
     pub(crate) fn value(self) -> &'a [u8] {
-        let shape = self.shape();
-        let start = shape.key_start() + shape.key_bytes;
+        let (key_bytes, value_bytes) = self.lengths();
+        let start = header_bytes(self.head().kind_flags) + key_bytes;
         // SAFETY: as in `key`.
-        unsafe { self.0.get_unchecked(start..start + shape.value_bytes) }
+        unsafe { self.0.get_unchecked(start..start + value_bytes) }
     }
 
     /// The packed elements of a collection that is in its record.
@@ -532,6 +530,12 @@ pub(crate) fn is_dead(bytes: &[u8]) -> bool {
 
 fn length_u32(bytes: usize) -> u32 {
     u32::try_from(bytes).expect("commands refuse strings above 512 MiB")
+}
+
+/// Bytes before the key in a record with these flags.
+#[inline]
+fn header_bytes(flags: u8) -> usize {
+    HEAD_BYTES + if flags & FLAG_LONG != 0 { LONG_BYTES } else { 0 } + if flags & FLAG_DEADLINE != 0 { DEADLINE_BYTES } else { 0 }
 }
 
 #[cfg(test)]
