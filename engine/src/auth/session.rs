@@ -68,7 +68,7 @@ impl Auth {
         self.verified.take()
     }
 
-    /// Whom a word proves somebody to be, as far as that is quick to tell; or who will tell.
+    /// The identity that a password or token proves. `Err` is the pending verdict of a slow check on the verifier thread.
     pub(crate) fn recognise<K>(
         &self,
         cx: &WorkerContext<'_, K>,
@@ -92,13 +92,13 @@ impl Auth {
 }
 
 impl Connection {
-    /// From now on it is this user's.
+    /// Assigns the connection to `user`.
     pub(crate) fn belong_to(&mut self, user: Arc<User>) {
         self.modes.set(Modes::CHECKED, !user.rights.is_all());
         self.user = Some(user);
     }
 
-    /// It has not said whose it is: it is the default user's, and may run commands if that needs no password.
+    /// Assigns the connection to the default user. It is authenticated only if that user needs no password.
     pub(crate) fn belong_to_anybody(&mut self, default: Arc<User>) {
         self.hold_until(None);
         self.authenticated = default.is_open() && !self.is_at_the_door();
@@ -128,7 +128,7 @@ impl Connection {
         self.user.as_ref().map_or(Err(Denial::Command), |user| user.rights.check(command, args, db, find))
     }
 
-    /// Whether it is told what its user may not hear any more.
+    /// Whether the connection has a subscription or feed that its user is no longer permitted.
     pub(crate) fn hears_too_much(&self) -> bool {
         let Some(user) = &self.user else { return false };
         let may_ask = |words: &[&[u8]]| {

@@ -139,10 +139,10 @@ fn keys_reviewed(settings: &Settings, request: &Request) -> Option<(u16, Vec<Str
     (words.len() > 1).then_some((request.db.0, words))
 }
 
-/// A request in words, if it is told; for `EXEC` the names of what it runs.
+/// The arguments to log, or none if the request is not audited. For `EXEC`, the names of the audited commands.
 fn audited_args(conn: &Connection, request: &Request) -> Vec<String> {
     let name = COMMANDS_BY_NUMBER[usize::from(request.command)].full_name;
-    // Whoever reads settings again looks at those there are first.
+    // A configuration reload first reads the current settings.
     let only_looks = name == "gateway|config" && request.args().get(2).eq_ignore_ascii_case(b"get");
     if is_told(request.command) && !only_looks {
         return words(request).collect();
@@ -161,10 +161,10 @@ fn words(request: &Request) -> impl Iterator<Item = String> {
     audited(request.command, request.args()).into_iter().take(WORDS_MAX).map(|word| cut(&word)).collect::<Vec<_>>().into_iter()
 }
 
-/// What came of it, by its answer. Without one it was refused by nobody.
+/// The result to log for a reply. An empty reply means that the request was accepted and its result is unknown.
 fn result(reply: &[u8]) -> String {
     match reply {
-        // What follows is a rule that makes no sense: a password, perhaps, that lacks its mark.
+        // These errors quote the invalid rule, which may be a password without its prefix.
         [b'-', error @ ..] if error.starts_with(b"ERR Error in ACL") || error.starts_with(b"ERR Unmatched") => {
             "ERR a rule that makes no sense".to_owned()
         }
