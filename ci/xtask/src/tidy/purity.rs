@@ -39,9 +39,20 @@ const PURE: &[Pure] = &[
         // None of these reaches a device on the path of a request for a key.
         except: &[
             // The program, and reading the configuration.
-            "engine/src/bin/",
+            "engine/src/bin/corewheel/tools/",
+            "engine/src/bin/corewheel/daemon.rs",
+            "engine/src/bin/corewheel/demo.rs",
+            "engine/src/bin/corewheel/healthcheck.rs",
+            "engine/src/bin/corewheel/hot_restart.rs",
+            "engine/src/bin/corewheel/main.rs",
+            "engine/src/config/args/mod.rs",
+            "engine/src/config/args/warnings.rs",
+            "engine/src/config/redis_conf/tests.rs",
+            "engine/src/config/settings/bind.rs",
+            "engine/src/config/settings/file.rs",
+            "engine/src/config/settings/mod.rs",
+            "engine/src/config/text_file.rs",
             "engine/src/clock/boot.rs",
-            "engine/src/config/",
             // Small files that are read at startup or by an administrative command.
             "engine/src/auth/jwt",
             "engine/src/auth/users.rs",
