@@ -37,7 +37,7 @@ pub enum BarrierStep {
 
 /// How long after an entry that a crash could cut at a line should be drawn, in nanoseconds: early enough that two syncs which take a
 /// quarter of the period each do not make anybody wait.
-pub(crate) fn line_after_ns(levels: impl Iterator<Item = Level>) -> u64 {
+pub(crate) fn barrier_delay_ns(levels: impl Iterator<Item = Level>) -> u64 {
     let periods = levels.filter_map(|level| if let Level::Periodic { ms } = level { Some(u64::from(ms) * 375_000) } else { None });
     // Where no period is promised any more, whoever waits asks for it.
     periods.min().unwrap_or(0)

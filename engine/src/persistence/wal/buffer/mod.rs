@@ -5,25 +5,26 @@
 
 mod expiry;
 mod group;
+mod parts;
+
+pub use parts::PartTag;
 
 use crate::exec::executor::Job;
 use crate::fault_injection::{Bug, planted};
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::commit::CommitLog;
-use crate::persistence::wal::barrier::line_after_ns;
 use crate::persistence::wal::policy::{DurabilityPolicy, Level};
-use crate::txn::locks::TxnId;
 use expiry::Expiry;
 use group::Group;
 use netio::MonotonicNs;
+use parts::Cuts;
 use shards::command::spec::{KeyAccess, KeySpec};
 use shards::command::{Command, Flags, Keys, Spread, keys_of};
 use shards::propagation::{Propagation, key_of};
-use shards::wal::{Body, Cores, Entry, Lsn, PARTITION_ALL, Part, PartMode, Words, encode, encode_command, gap, gap_filled, gap_of};
+use shards::wal::{Body, Cores, Entry, Lsn, PARTITION_ALL, Part, Words, encode, encode_command, gap, gap_filled, gap_of};
 use shards::wire::{Args, Span};
 use shards::{Db, Key, LIBRARIES, LIBRARIES_AT, PartitionId, Shard};
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 /// Bytes of entries after which a frame is closed. A single group may be larger.
 pub const FRAME_BYTES_TARGET: usize = 256 * 1024;
@@ -63,29 +64,6 @@ impl Payload {
     pub fn last(&self) -> Lsn {
         Lsn(self.first.0 + u64::from(self.count) - 1)
     }
-}
-
-/// Marks an entry as one core's part of a cross-shard write.
-#[derive(Clone, Debug)]
-pub struct PartTag {
-    /// The operation.
-    pub joint: TxnId,
-    /// How recovery treats the write if parts are missing.
-    pub mode: PartMode,
-    /// Every core that has a part.
-    pub participants: Arc<[CoreId]>,
-    /// The coordinator's latest barrier; see [`crate::persistence::wal::barrier`].
-    pub line: u64,
-}
-
-/// Points where recovery could truncate synced entries because a cross-shard write is incomplete. Holds the LSN and time of the
-/// first such part before the pending barrier, and of the first after it.
-#[derive(Debug, Default)]
-struct Cuts {
-    open: Option<(Lsn, MonotonicNs)>,
-    behind: Option<(Lsn, MonotonicNs)>,
-    /// A barrier is placed but not yet complete.
-    drawn: bool,
 }
 
 /// The namespaces whose entries build on data that is in no WAL or snapshot yet.
@@ -259,39 +237,6 @@ impl WalBuffer {
     /// Everything up to here is durable.
     pub fn synced(&self) -> Lsn {
         self.synced
-    }
-
-    /// Everything up to here is durable, and no crash takes it back.
-    #[inline]
-    pub fn safe(&self) -> Lsn {
-        match self.cuts.open {
-            Some((first, _)) if first <= self.synced && !planted(Bug::CutTakenForSafe) => Lsn(first.0 - 1),
-            _ => self.synced,
-        }
-    }
-
-    /// Whether the stream could still be cut at a command over several cores.
-    pub fn has_open_cut(&self) -> bool {
-        self.cuts.open.is_some()
-    }
-
-    /// When a line should be drawn behind what could be cut. `None` if nothing could.
-    pub fn line_due(&self) -> Option<MonotonicNs> {
-        let (_, since) = self.cuts.open?;
-        Some(MonotonicNs(since.0 + line_after_ns(self.ladder.levels())))
-    }
-
-    /// Draws a line here: how far the log must be durable before it is safe. `None` if nothing before it could be cut.
-    pub fn draw_line(&mut self) -> Option<Lsn> {
-        self.cuts.drawn = self.cuts.open.is_some();
-        self.cuts.drawn.then_some(self.last)
-    }
-
-    /// The line that was drawn last is safe in all streams.
-    pub fn pass_line(&mut self) {
-        if std::mem::take(&mut self.cuts.drawn) {
-            self.cuts.open = self.cuts.behind.take();
-        }
     }
 
     /// The newest entry's timestamp.
@@ -501,25 +446,6 @@ impl WalBuffer {
         now <= self.clock_ms
     }
 
-    /// What is appended until [`WalBuffer::end_part`] is this part of a command over several cores.
-    pub fn begin_part(&mut self, part: PartTag) {
-        if part.mode == PartMode::Cut {
-            let first = if self.cuts.drawn { &mut self.cuts.behind } else { &mut self.cuts.open };
-            first.get_or_insert((Lsn(self.last.0 + 1), self.now));
-        }
-        self.part = Some(part);
-        self.part_appended = false;
-    }
-
-    /// The part is complete. One that did nothing still says that it is there. Returns its last entry.
-    pub fn end_part(&mut self, now: u64) -> Lsn {
-        if !self.part_appended {
-            self.append(PARTITION_ALL, Db(0), now, Body::Tick, false);
-        }
-        self.part = None;
-        self.last
-    }
-
     /// Says that what came before is in no log: of one namespace, or of all.
     pub fn open_gap(&mut self, core: CoreId, db: Option<Db>, now: u64) {
         match db {
@@ -662,7 +588,7 @@ impl WalBuffer {
 
     /// Whether something older than so many milliseconds is still not durable, or not complete.
     fn is_late(&self, ms: u32) -> bool {
-        let mut oldest = self.ages.front().into_iter().chain(&self.cuts.open);
+        let mut oldest = self.ages.front().into_iter().chain(self.cuts.first());
         oldest.any(|(_, since)| self.now.since(*since) >= u64::from(ms) * 1_000_000)
     }
 

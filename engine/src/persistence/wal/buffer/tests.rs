@@ -8,8 +8,10 @@ use crate::telemetry::latency::LatencyMonitor;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::slowlog::Slowlog;
 use crate::txn::locks::KeyLocks;
+use crate::txn::locks::TxnId;
 use proptest::prelude::*;
 use shards::command::{COMMANDS_BY_NUMBER, Resolved, resolve};
+use shards::wal::PartMode;
 use shards::wal::{FrameFlags, FrameHeader, entries};
 use shards::wire::{Proto, split_words};
 use shards::{KeySeed, ShardConfig, Slot};
@@ -371,4 +373,25 @@ proptest! {
             prop_assert_eq!(again.digest(db, now), executor.shard.digest(db, now), "namespace {}", db.0);
         }
     }
+}
+
+#[test]
+fn barrier_framing_separates_the_entries_that_need_a_barrier() {
+    let mut executor = executor("periodic:40");
+    executor.journal.set_barrier_framing(true);
+    for number in 0..2 {
+        run(&mut executor, 0, "SET a 1", CLOCK);
+        let (joint, participants) = (TxnId { core: CoreId(1), number }, [CoreId(0), CoreId(1)].into());
+        executor.journal.begin_part(PartTag { joint, mode: PartMode::Cut, participants, line: 0 });
+        executor.journal.end_part(CLOCK);
+        run(&mut executor, 0, "SET b 1", CLOCK);
+        if number == 0 {
+            executor.journal.draw_line();
+        }
+    }
+    let wal = &mut executor.journal;
+    let frames: Vec<_> = std::iter::from_fn(|| wal.take_payload().map(|frame| (frame.first.0, wal.barrier_for(frame.first)))).collect();
+    assert_eq!(frames, [(1, None), (2, Some(1)), (4, None), (5, Some(2))]);
+    assert_eq!((wal.take_barriers(), wal.has_new_barriers()), (vec![(1, Lsn(3))], false));
+    assert_eq!((wal.needs_barrier_from(), wal.line_due()), (Some(Lsn(5)), Some(MonotonicNs(0))));
 }
