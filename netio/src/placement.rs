@@ -60,6 +60,12 @@ pub fn raise_descriptor_limit(wanted: u64) -> io::Result<u64> {
     Ok(raised.rlim_cur)
 }
 
+/// How many processors this process can keep busy: the affinity mask, capped by the tightest enclosing cgroup v1 or v2 CPU quota.
+/// A fractional quota is rounded down, to no less than one, because a throttled thread stalls for the rest of the period.
+pub fn usable_cpu_count() -> io::Result<usize> {
+    std::thread::available_parallelism().map(usize::from)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -61,7 +61,8 @@ pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> Str
     if !missing.is_empty() {
         line("without", missing.join(", "));
     }
-    line("cores", format!("{} (CPUs {})", settings.cpus.len(), ranges(&settings.cpus)));
+    let cpus = if settings.pins_workers { format!("CPUs {}", ranges(&settings.cpus)) } else { "cgroup CPU quota, not pinned".to_owned() };
+    line("cores", format!("{} ({cpus})", settings.cpus.len()));
     let plain = settings.has_plain_port().then(|| format!("{} port {}", settings.bind.join(" and "), settings.port));
     line("listening", plain.unwrap_or_else(|| "no plaintext TCP port".to_owned()));
     if let Some(path) = &settings.unix_socket {

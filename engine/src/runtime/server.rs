@@ -203,7 +203,9 @@ fn run_core<K: Kernel>(
     words: &mpsc::Sender<WorkerEvent<K::Waker>>,
     orders: &mpsc::Receiver<WorkerCommand<K::Waker>>,
 ) -> Result<(), FatalError> {
-    pin(settings.cpus[usize::from(id.0)]);
+    if settings.pins_workers {
+        pin(settings.cpus[usize::from(id.0)]);
+    }
     // The ring is opened on the thread that will use it: only that thread may.
     let kernel = match open(id) {
         Ok(kernel) => kernel,

@@ -68,7 +68,7 @@ pub struct ServerOptions {
     #[arg(long, value_name = "MODE", value_parser = permission_bits)]
     pub unixsocketperm: Option<u32>,
 
-    /// CPUs to run on, one shard each, such as 0-3 or 0,2,4. Default: all available CPUs.
+    /// CPUs to run on, one shard each, such as 0-3 or 0,2,4. Default: all available CPUs, up to the cgroup CPU quota.
     #[arg(long, value_name = "LIST")]
     pub cores: Option<CpuList>,
 
@@ -407,7 +407,12 @@ impl ServerOptions {
         let allowed =
             netio::placement::allowed_cpus().map_err(|error| ConfigError::Conflict(format!("cannot read the CPU affinity: {error}")))?;
         settings.cpus = match &self.cores {
-            None => allowed.clone(),
+            None => {
+                let count = netio::placement::usable_cpu_count().unwrap_or(allowed.len());
+                // A quota reserves no particular CPUs. If workers were pinned, all containers on a host would share the first few.
+                settings.pins_workers = count >= allowed.len();
+                allowed.iter().copied().take(count).collect()
+            }
             Some(CpuList(cpus)) => {
                 if let Some(cpu) = cpus.iter().find(|cpu| !allowed.contains(cpu)) {
                     return Err(ConfigError::Conflict(format!(

@@ -60,6 +60,8 @@ pub struct Settings {
     pub unix_socket_mode: Option<u32>,
     /// Processor each core is pinned to. Fixed at start.
     pub cpus: Vec<usize>,
+    /// Whether each worker is pinned to its CPU.
+    pub pins_workers: bool,
     /// TLS configuration.
     pub tls: TlsSettings,
     /// JWT authentication.
@@ -368,6 +370,7 @@ impl Default for Settings {
             unix_socket: None,
             unix_socket_mode: None,
             cpus: vec![0],
+            pins_workers: true,
             tls: TlsSettings::default(),
             jwt: JwtSettings::default(),
             login_limits: LoginLimits::default(),
