@@ -67,6 +67,9 @@ pub struct SharedState {
     failed: AtomicBool,
     /// The final writes have been passed to replicas during shutdown.
     passed_on: AtomicBool,
+    /// Running sums of the per-core counters that are read in every iteration.
+    client_bytes: Total,
+    replicas_following: Total,
     /// Seed of the key hash, the same on all cores.
     pub key_seed: u64,
     /// Forty hexadecimal digits that name this run.
@@ -97,6 +100,21 @@ struct CoreCounters {
     replicas_following: AtomicU64,
 }
 
+/// The sum of a per-core counter, on its own cache line.
+#[derive(Default)]
+#[repr(align(128))]
+struct Total(AtomicU64);
+
+impl Total {
+    /// Sets the calling core's part of the sum.
+    fn update(&self, part: &AtomicU64, value: usize) {
+        let change = (value as u64).wrapping_sub(part.swap(value as u64, Ordering::Relaxed));
+        if change != 0 {
+            self.0.fetch_add(change, Ordering::Relaxed);
+        }
+    }
+}
+
 impl SharedState {
     /// For the cores of `placement`; `entropy` gives 64 bits of chance at a time.
     pub fn new(placement: SlotMap, started_wall: WallMs, started: MonotonicNs, mut entropy: impl FnMut() -> u64) -> SharedState {
@@ -120,7 +138,7 @@ impl SharedState {
             access: Access::default(),
             system: SystemRecords::default(),
             interest: Interest::new(placement.core_count()),
-            waiting_sockets: Sockets::default(),
+            waiting_sockets: Sockets::new(placement),
             migrations: Idle::default(),
             following: ReplicaControl::default(),
             uses: Arc::default(),
@@ -128,6 +146,8 @@ impl SharedState {
             succession: HotRestart::default(),
             failed: AtomicBool::new(false),
             passed_on: AtomicBool::new(false),
+            client_bytes: Total::default(),
+            replicas_following: Total::default(),
             key_seed: entropy(),
             run_id,
             node_ids,
@@ -242,12 +262,12 @@ impl SharedState {
 
     /// How many replicas have said lately how far they are, as the core knows that looks after them.
     pub fn publish_replicas(&self, core: CoreId, count: usize) {
-        self.line(core).replicas_following.store(count as u64, Ordering::Relaxed);
+        self.replicas_following.update(&self.line(core).replicas_following, count);
     }
 
     /// The same for all cores, as of a tenth of a second ago.
     pub fn replicas_following(&self) -> u64 {
-        self.sum(|line| &line.replicas_following)
+        self.replicas_following.0.load(Ordering::Relaxed)
     }
 
     /// A core's watching clients changed.
@@ -265,12 +285,12 @@ impl SharedState {
 
     /// What a core's clients hold. Only where there is a limit for it.
     pub fn publish_client_bytes(&self, core: CoreId, bytes: usize) {
-        self.line(core).client_bytes.store(bytes as u64, Ordering::Relaxed);
+        self.client_bytes.update(&self.line(core).client_bytes, bytes);
     }
 
     /// What all clients hold.
     pub fn client_bytes(&self) -> u64 {
-        self.sum(|line| &line.client_bytes)
+        self.client_bytes.0.load(Ordering::Relaxed)
     }
 
     /// A core has found out what its largest client holds, of those that may be closed for it.

@@ -4,34 +4,50 @@
 //! even one pushed after the disconnect. The owner therefore checks the socket before popping.
 
 use super::waitlist::Client;
-use crate::mesh::message::ReplyHandle;
-use crate::mesh::slot_map::CoreId;
+use crate::mesh::slot_map::{CoreId, SlotMap};
 use netio::ConnId;
-use std::collections::HashMap;
 use std::os::fd::RawFd;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Sockets by home core and connection, shared by all cores. The home core removes a socket before closing it.
-#[derive(Debug, Default)]
-pub(crate) struct Sockets(Mutex<HashMap<(CoreId, ConnId), RawFd>>);
+/// A slot without a socket. No descriptor has this number.
+const VACANT: u64 = 1 << 31;
+
+/// One core's slots by connection index. Chunk `n` has 2^n slots, so the table grows without moving any.
+type Table = [OnceLock<Box<[AtomicU64]>>; 32];
+
+/// A slot per connection, holding its generation and descriptor. Only the home core writes it, and vacates it before closing.
+#[derive(Debug)]
+pub(crate) struct Sockets(Box<[Table]>);
 
 impl Sockets {
-    fn lock(&self) -> MutexGuard<'_, HashMap<(CoreId, ConnId), RawFd>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn new(placement: SlotMap) -> Sockets {
+        Sockets(placement.cores().map(|_| Table::default()).collect())
     }
 
     /// Registers the socket of a client that blocks.
     pub(super) fn put(&self, home: CoreId, conn: ConnId, socket: RawFd) {
-        self.lock().insert((home, conn), socket);
+        self.slot(home, conn).store((u64::from(conn.generation) << 32) | u64::from(socket as u32), Ordering::SeqCst);
     }
 
     /// Removes the socket of an unblocked or closing client.
     pub(super) fn take_away(&self, home: CoreId, conn: ConnId) {
-        self.lock().remove(&(home, conn));
+        self.slot(home, conn).store(VACANT, Ordering::SeqCst);
     }
 
-    /// Whether the client has disconnected. Holds the lock during the system call, so that the descriptor cannot be reused.
-    pub(super) fn has_left(&self, Client { home, ticket: ReplyHandle { conn, .. } }: Client) -> bool {
-        self.lock().get(&(home, conn)).is_some_and(|socket| netio::has_ended(*socket))
+    /// Whether a client that was registered has disconnected.
+    pub(super) fn has_left(&self, Client { home, ticket }: Client) -> bool {
+        let slot = self.slot(home, ticket.conn);
+        let entry = slot.load(Ordering::SeqCst);
+        let is_registered = entry != VACANT && entry >> 32 == u64::from(ticket.conn.generation);
+        // The descriptor may be closed and reused meanwhile. Polling another file has no effect, and the second load detects it.
+        !is_registered || netio::has_ended(entry as RawFd) || slot.load(Ordering::SeqCst) != entry
+    }
+
+    fn slot(&self, home: CoreId, conn: ConnId) -> &AtomicU64 {
+        let position = conn.index as usize + 1;
+        let chunk = position.ilog2() as usize;
+        let slots = self.0[usize::from(home.0)][chunk].get_or_init(|| (0..1_usize << chunk).map(|_| AtomicU64::new(VACANT)).collect());
+        &slots[position - slots.len()]
     }
 }
