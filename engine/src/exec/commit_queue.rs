@@ -2,7 +2,7 @@
 //!
 //! A connection's own replies wait in the connection (see [`Pending`]); the queue holds its ID while the first of them waits.
 
-use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::message::ReplyHandle;
 use crate::mesh::scatter_gather::ShardResponse;
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Pending};
@@ -25,16 +25,12 @@ pub(crate) enum CommitWaiter {
     Reply(ReplyHandle, Vec<u8>),
     /// The answer to another core's request.
     Answer(CoreId, ReplyHandle, Vec<u8>),
-    /// The reply to another core's blocked client.
-    Served(CoreId, ReplyHandle, Vec<u8>),
     /// The result of another core's transaction.
     Outcome(CoreId, ReplyHandle, Box<Outcome>),
     /// A scatter-gather response.
     Finding(CoreId, ReplyHandle, Box<ShardResponse>),
     /// A pub/sub message that reveals a write. With a handle, the publisher awaits the receiver count.
     Publication(Option<ReplyHandle>, Publication),
-    /// An invalidation for another core's client. It must follow the responses that it may invalidate.
-    Stale(CoreId, Box<MeshMessage>),
     /// Function libraries and their version.
     Libraries(u64, Sources),
     /// A lock grant that includes key contents.
@@ -134,7 +130,7 @@ impl CommitQueue {
 impl CommitWaiter {
     fn answer_bytes(&self) -> usize {
         match self {
-            CommitWaiter::Answer(_, _, bytes) | CommitWaiter::Served(_, _, bytes) => bytes.len() + size_of::<CommitWaiter>(),
+            CommitWaiter::Answer(_, _, bytes) => bytes.len() + size_of::<CommitWaiter>(),
             CommitWaiter::Outcome(_, _, outcome) => outcome.bytes() + size_of::<CommitWaiter>(),
             _ => 0,
         }

@@ -366,6 +366,7 @@ impl<K: Kernel> Core<K> {
     /// Handles responses from other cores.
     pub(crate) fn poll_responses(&mut self) {
         while let Some((from, mut parcel)) = self.mesh.next_answers() {
+            self.poll_pushes();
             let mut items = parcel.take_items();
             for item in items.drain(..) {
                 match item {
@@ -383,6 +384,7 @@ impl<K: Kernel> Core<K> {
         // Keep accepting requests during a durability barrier: it depends on them, so stopping would deadlock.
         while !self.waits_for_disk() || self.txn.is_at_barrier() {
             let Some((from, mut parcel)) = self.mesh.next_asks() else { return };
+            self.poll_pushes();
             if let Some(Departure { sent_ns, .. }) = parcel.departure
                 && self.executor.settings.latency_tracking
             {
@@ -413,7 +415,7 @@ impl<K: Kernel> Core<K> {
         if to == self.id { self.on_message(to, item, None) } else { self.mesh.put(to, way, item) }
     }
 
-    fn on_message(&mut self, from: CoreId, item: MeshMessage, parcel: Option<&MessageBatch>) {
+    pub(crate) fn on_message(&mut self, from: CoreId, item: MeshMessage, parcel: Option<&MessageBatch>) {
         match item {
             MeshMessage::Ask(ask) => self.on_request(from, ask, parcel.expect("requests travel in parcels")),
             MeshMessage::Answer { ticket, reply } => self.complete_reply(ticket, parcel.expect("replies travel in parcels").bytes(&reply)),
@@ -500,7 +502,7 @@ impl<K: Kernel> Core<K> {
         self.end_tracked(from, ask.ticket, || {
             keys_of(COMMANDS_BY_NUMBER[usize::from(ask.command)], args).map(|index| args.get(index).into()).collect()
         });
-        self.run_key_hooks_for(from, ask.ticket.conn);
+        self.run_key_hooks_after(from, ask.ticket);
     }
 
     /// Answers a scatter-gather query once the writes it observed are durable.
@@ -577,7 +579,7 @@ impl<K: Kernel> Core<K> {
                         until => self.after_commit(until, CommitWaiter::Answer(from, ask.ticket, reply)),
                     }
                     self.end_tracked(from, ask.ticket, || keys_read(&request));
-                    self.run_key_hooks_for(from, ask.ticket.conn);
+                    self.run_key_hooks_after(from, ask.ticket);
                 }
             }
         }

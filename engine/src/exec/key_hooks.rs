@@ -3,6 +3,7 @@
 //! While there is an observer, the shard records modified keys (see `shards::modified_keys`). [`Core::run_key_hooks`] delivers
 //! them in order. It must be called after every command on this shard, and after expiry and eviction.
 
+use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
 use crate::pubsub::tracking::TrackingClient;
 use crate::runtime::core::Core;
@@ -33,6 +34,16 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn run_key_hooks_for(&mut self, core: CoreId, conn: ConnId) {
         if self.executor.shard.has_touched() {
             self.notify_key_observers(Some(TrackingClient { core, conn }));
+        }
+    }
+
+    /// Like [`Core::run_key_hooks_for`]. Pushes to that client directly follow the reply `ticket`, even in a pipeline.
+    #[inline]
+    pub(crate) fn run_key_hooks_after(&mut self, core: CoreId, ticket: ReplyHandle) {
+        if self.executor.shard.has_touched() {
+            let outer = self.pubsub.replace_cause(Some((core, ticket)));
+            self.notify_key_observers(Some(TrackingClient { core, conn: ticket.conn }));
+            self.pubsub.replace_cause(outer);
         }
     }
 

@@ -1,15 +1,26 @@
 //! The SPSC queues between each pair of cores, and the wakeup protocol.
+//!
+//! An iteration visits only the links that have traffic. A sender sets its bit in the receiver's ready bitmap after each batch,
+//! and the receiver takes one batch per ready sender in turn until the iteration's byte budget is spent.
+//!
+//! Push messages (pub/sub, invalidations) bypass the batches. Each core has one multi-producer queue for them, written at once,
+//! so a push is there before any client or core can learn of the write that caused it.
 
-use crate::mesh::message::{BATCHES_IN_FLIGHT_MAX, MeshMessage, MessageBatch};
+use crate::mesh::core_set::{AtomicCoreSet, CoreSet};
+use crate::mesh::message::{BATCH_BYTES_TARGET, BATCHES_IN_FLIGHT_MAX, MeshMessage, MessageBatch, ReplyHandle};
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::mesh::spsc::{Receiver, Sender, lane};
 use crate::telemetry::request_trace::{Arrival, Departure};
 use netio::{Kernel, Wake};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering, fence};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
+use std::sync::{Arc, mpsc};
 
 /// Maximum message batches kept for reuse.
 const SPARE_MAX: usize = 64;
+/// Bytes received per channel and iteration. The last batch may exceed it.
+const POLL_BYTES_MAX: usize = 1024 * 1024;
+/// Queued push bytes above which a core counts as congested.
+const PUSH_BYTES_CONGESTED: usize = BATCHES_IN_FLIGHT_MAX * BATCH_BYTES_TARGET;
 
 /// One of the two queues to a core; see [`crate::mesh::message`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,78 +31,114 @@ pub enum Channel {
     Answer,
 }
 
+/// A message that is delivered ahead of all batches.
+pub(crate) struct Push {
+    pub(crate) from: CoreId,
+    pub(crate) message: MeshMessage,
+    /// The receiver's request that caused it, if any.
+    pub(crate) cause: Option<ReplyHandle>,
+    bytes: usize,
+}
+
 /// One core's view of the others.
 pub struct Mesh<W: Wake> {
     me: CoreId,
     links: Vec<Link<W>>,
-    sleeping: Arc<[Sleeping]>,
+    inboxes: Arc<[Inbox]>,
+    pushes: mpsc::Receiver<Push>,
+    /// Indexed by [`Channel`].
+    polls: [Poll; 2],
+    /// Destinations with unsent messages, a pending wakeup or a push backlog.
+    dirty: CoreSet,
     asleep: bool,
     spare: Vec<MessageBatch>,
+    messages_sent: u64,
 }
 
-/// Whether a core may be blocked in the kernel. Written by that core and read by senders.
+/// The state that senders share with one core.
 #[repr(align(128))]
-struct Sleeping(AtomicBool);
+struct Inbox {
+    /// Whether the core may be blocked in the kernel.
+    sleeping: AtomicBool,
+    /// Per channel, the senders of batches since the core last looked.
+    ready: [AtomicCoreSet; 2],
+    pushes: mpsc::Sender<Push>,
+    push_bytes: AtomicUsize,
+}
+
+/// The round-robin state of one channel.
+#[derive(Default)]
+struct Poll {
+    ready: CoreSet,
+    /// The sender to try first.
+    cursor: u16,
+    /// Bytes received in this iteration.
+    bytes: usize,
+}
 
 struct Link<W: Wake> {
-    core: CoreId,
     /// Set once every kernel exists.
     waker: Option<W>,
-    asks_out: Sender<MessageBatch>,
-    asks_in: Receiver<MessageBatch>,
-    answers_out: Sender<MessageBatch>,
-    answers_in: Receiver<MessageBatch>,
-    /// The batch being filled in this iteration.
-    asks: MessageBatch,
-    answers: MessageBatch,
+    queues: [Queues; 2],
     wake: bool,
+    /// The destination may be congested with pushes from this core.
+    has_pushed: bool,
+}
+
+/// Both directions of one channel.
+struct Queues {
+    sender: Sender<MessageBatch>,
+    receiver: Receiver<MessageBatch>,
+    /// The batch being filled in this iteration.
+    outbox: MessageBatch,
+}
+
+impl Queues {
+    fn pair() -> [Queues; 2] {
+        let ((to_b, from_a), (to_a, from_b)) = (lane(BATCHES_IN_FLIGHT_MAX), lane(BATCHES_IN_FLIGHT_MAX));
+        [(to_b, from_b), (to_a, from_a)].map(|(sender, receiver)| Queues { sender, receiver, outbox: MessageBatch::default() })
+    }
 }
 
 impl<W: Wake> Mesh<W> {
     /// Creates the endpoints of all cores, in core order.
     pub fn all(placement: SlotMap) -> Vec<Mesh<W>> {
-        let sleeping: Arc<[Sleeping]> = placement.cores().map(|_| Sleeping(AtomicBool::new(false))).collect();
-        let mut views: Vec<Mesh<W>> = placement
-            .cores()
-            .map(|me| Mesh { me, links: Vec::new(), sleeping: sleeping.clone(), asleep: false, spare: Vec::new() })
-            .collect();
+        let (senders, receivers): (Vec<_>, Vec<_>) = placement.cores().map(|_| mpsc::channel()).unzip();
+        let inbox = |pushes| Inbox { sleeping: AtomicBool::new(false), ready: Default::default(), pushes, push_bytes: AtomicUsize::new(0) };
+        let inboxes: Arc<[Inbox]> = senders.into_iter().map(inbox).collect();
+        let view = |(me, pushes)| Mesh {
+            me,
+            links: Vec::new(),
+            inboxes: inboxes.clone(),
+            pushes,
+            polls: Default::default(),
+            dirty: CoreSet::default(),
+            asleep: false,
+            spare: Vec::new(),
+            messages_sent: 0,
+        };
+        let mut views: Vec<Mesh<W>> = placement.cores().zip(receivers).map(view).collect();
         for a in 0..views.len() {
             for b in a + 1..views.len() {
-                let (asks_ab, asks_ab_in) = lane(BATCHES_IN_FLIGHT_MAX);
-                let (asks_ba, asks_ba_in) = lane(BATCHES_IN_FLIGHT_MAX);
-                let (answers_ab, answers_ab_in) = lane(BATCHES_IN_FLIGHT_MAX);
-                let (answers_ba, answers_ba_in) = lane(BATCHES_IN_FLIGHT_MAX);
-                let link = |core: usize, asks_out, asks_in, answers_out, answers_in| Link {
-                    core: CoreId(core as u16),
-                    waker: None,
-                    asks_out,
-                    asks_in,
-                    answers_out,
-                    answers_in,
-                    asks: MessageBatch::default(),
-                    answers: MessageBatch::default(),
-                    wake: false,
-                };
-                views[a].links.push(link(b, asks_ab, asks_ba_in, answers_ab, answers_ba_in));
-                views[b].links.push(link(a, asks_ba, asks_ab_in, answers_ba, answers_ab_in));
+                for ((core, asks), answers) in [a, b].into_iter().zip(Queues::pair()).zip(Queues::pair()) {
+                    views[core].links.push(Link { waker: None, queues: [asks, answers], wake: false, has_pushed: false });
+                }
             }
-        }
-        for view in &mut views {
-            view.links.sort_by_key(|link| link.core);
         }
         views
     }
 
     /// Sets the wakers, given in core order.
     pub fn set_wakers(&mut self, wakers: &[W]) {
-        for link in &mut self.links {
-            link.waker = Some(wakers[usize::from(link.core.0)].clone());
+        for core in self.others() {
+            self.link(core).waker = Some(wakers[usize::from(core.0)].clone());
         }
     }
 
     /// Every other core.
     pub fn others(&self) -> impl Iterator<Item = CoreId> + use<W> {
-        self.links.iter().map(|link| link.core).collect::<Vec<_>>().into_iter()
+        let me = self.me;
+        (0..self.inboxes.len() as u16).map(CoreId).filter(move |core| *core != me)
     }
 
     /// The batch to send to `core` at the end of this iteration.
@@ -100,11 +147,8 @@ impl<W: Wake> Mesh<W> {
     /// If `core` is this core.
     #[inline]
     pub fn outbox(&mut self, core: CoreId, way: Channel) -> &mut MessageBatch {
-        let link = self.link(core);
-        match way {
-            Channel::Ask => &mut link.asks,
-            Channel::Answer => &mut link.answers,
-        }
+        self.dirty.insert(core);
+        &mut self.queues(core, way).outbox
     }
 
     /// Queues a message for `core`.
@@ -112,36 +156,91 @@ impl<W: Wake> Mesh<W> {
         self.outbox(core, way).put(item);
     }
 
+    /// Sends a [`Push`] that references `bytes` of data. The caller must bound [`Mesh::push_bytes`].
+    pub(crate) fn push(&mut self, core: CoreId, message: MeshMessage, cause: Option<ReplyHandle>, bytes: usize) {
+        let (inbox, bytes) = (self.inbox(core), bytes + size_of::<Push>());
+        inbox.push_bytes.fetch_add(bytes, Ordering::SeqCst);
+        if inbox.pushes.send(Push { from: self.me, message, cause, bytes }).is_err() {
+            // That core has shut down, and has no clients left.
+            inbox.push_bytes.store(0, Ordering::SeqCst);
+        }
+        let link = self.link(core);
+        (link.wake, link.has_pushed) = (true, true);
+        self.dirty.insert(core);
+        self.messages_sent += 1;
+    }
+
+    /// The size of the pushes that are queued for `core`.
+    #[inline]
+    pub(crate) fn push_bytes(&self, core: CoreId) -> usize {
+        self.inbox(core).push_bytes.load(Ordering::SeqCst)
+    }
+
+    /// The next push, if `bytes_left` is positive. Its size is deducted.
+    pub(crate) fn next_push(&mut self, bytes_left: &mut usize) -> Option<Push> {
+        let push = if *bytes_left > 0 { self.pushes.try_recv().ok()? } else { return None };
+        *bytes_left = bytes_left.saturating_sub(push.bytes);
+        self.inbox(self.me).push_bytes.fetch_sub(push.bytes, Ordering::SeqCst);
+        Some(push)
+    }
+
     /// Whether backpressure applies: both the request batch and the queue to `core` are full.
     #[inline]
     pub fn is_congested(&mut self, core: CoreId) -> bool {
-        let link = self.link(core);
-        link.asks.is_heavy() && link.asks_out.is_full()
+        let queues = self.queues(core, Channel::Ask);
+        queues.outbox.is_heavy() && queues.sender.is_full()
     }
 
-    /// Whether any core is congested.
+    /// Whether any core is congested with this core's requests or pushes.
     pub fn any_congested(&mut self) -> bool {
-        self.links.iter_mut().any(|link| link.asks.is_heavy() && link.asks_out.is_full())
+        self.dirty.iter().any(|core| self.is_congested(core) || self.has_push_backlog(core))
+    }
+
+    fn has_push_backlog(&mut self, core: CoreId) -> bool {
+        self.link(core).has_pushed && self.push_bytes(core) > PUSH_BYTES_CONGESTED
     }
 
     /// Whether the request queue to `core` can take this iteration's batch.
     pub fn has_room(&mut self, core: CoreId) -> bool {
-        !self.link(core).asks_out.is_full()
+        !self.queues(core, Channel::Ask).sender.is_full()
     }
 
-    /// The next response batch and its sender.
+    /// The next response batch and its sender, within the budget that [`Mesh::publish`] renews.
+    #[inline]
     pub fn next_answers(&mut self) -> Option<(CoreId, MessageBatch)> {
-        self.links.iter_mut().find_map(|link| Some((link.core, link.answers_in.receive()?)))
+        if self.links.is_empty() { None } else { self.receive(Channel::Answer) }
     }
 
-    /// The next request batch and its sender. Skips cores whose response queue is backed up.
+    /// Like [`Mesh::next_answers`], for requests. Skips cores whose response queue is backed up.
+    #[inline]
     pub fn next_asks(&mut self) -> Option<(CoreId, MessageBatch)> {
-        self.links.iter_mut().find_map(|link| {
-            if link.answers.is_heavy() {
-                link.publish(Channel::Answer, &mut self.spare);
+        if self.links.is_empty() { None } else { self.receive(Channel::Ask) }
+    }
+
+    fn receive(&mut self, way: Channel) -> Option<(CoreId, MessageBatch)> {
+        let poll = &mut self.polls[way as usize];
+        if poll.bytes >= POLL_BYTES_MAX {
+            return None;
+        }
+        self.inboxes[usize::from(self.me.0)].ready[way as usize].drain_into(&mut poll.ready);
+        let (mut candidates, cursor) = (poll.ready, poll.cursor);
+        while let Some(core) = candidates.take_next(cursor) {
+            if way == Channel::Ask && self.queues(core, Channel::Answer).outbox.is_heavy() && !self.send(core, Channel::Answer) {
+                continue;
             }
-            if link.answers.is_heavy() { None } else { Some((link.core, link.asks_in.receive()?)) }
-        })
+            let receiver = &mut self.queues(core, way).receiver;
+            let (batch, is_drained) = (receiver.receive(), receiver.is_empty());
+            let poll = &mut self.polls[way as usize];
+            if is_drained {
+                poll.ready.remove(core);
+            }
+            if let Some(batch) = batch {
+                poll.cursor = core.0 + 1;
+                poll.bytes += batch.weight_bytes() + batch.len() * size_of::<MeshMessage>();
+                return Some((core, batch));
+            }
+        }
+        None
     }
 
     /// Keeps a batch for reuse.
@@ -151,27 +250,52 @@ impl<W: Wake> Mesh<W> {
         }
     }
 
-    /// Sends this iteration's batches and wakes sleeping receivers. `arrival` is set if requests are being timed.
+    /// Ends an iteration: sends its batches and wakes sleeping receivers. `arrival` is set if requests are being timed.
     pub fn publish<K: Kernel<Waker = W>>(&mut self, kernel: &mut K, arrival: Option<Arrival>) {
-        let mut sent = false;
-        if self.links.iter().any(|link| !link.asks.is_empty()) {
-            let departure = arrival.map(|arrival| Departure { arrival, sent_ns: kernel.stamp_ns() });
-            self.links.iter_mut().for_each(|link| link.asks.departure = departure);
-        }
-        for link in &mut self.links {
-            sent |= link.publish(Channel::Answer, &mut self.spare);
-            sent |= link.publish(Channel::Ask, &mut self.spare);
-        }
-        if !sent {
+        self.polls.iter_mut().for_each(|poll| poll.bytes = 0);
+        if self.dirty.is_empty() {
             return;
+        }
+        let (dirty, mut departure) = (self.dirty, None);
+        for core in dirty.iter() {
+            let asks = &mut self.queues(core, Channel::Ask).outbox;
+            if !asks.is_empty() {
+                departure = departure.or_else(|| arrival.map(|arrival| Departure { arrival, sent_ns: kernel.stamp_ns() }));
+                asks.departure = departure;
+            }
+            let is_sent = [Channel::Answer, Channel::Ask].map(|way| self.send(core, way)) == [true; 2];
+            if is_sent && !self.has_push_backlog(core) {
+                self.link(core).has_pushed = false;
+                self.dirty.remove(core);
+            }
         }
         // Pairs with the fence in `may_sleep`: either we see that the core sleeps, or it sees what we sent.
         fence(Ordering::SeqCst);
-        for link in &mut self.links {
-            if std::mem::take(&mut link.wake) && self.sleeping[usize::from(link.core.0)].0.load(Ordering::Relaxed) {
-                kernel.wake(link.waker.as_ref().expect("wakers are set before the first turn"));
+        for core in dirty.iter() {
+            if std::mem::take(&mut self.link(core).wake) && self.inbox(core).sleeping.load(Ordering::Relaxed) {
+                kernel.wake(self.link(core).waker.as_ref().expect("wakers are set before the first iteration"));
             }
         }
+    }
+
+    /// Sends the current batch, if there is one. Returns `false` if it must wait because the queue is full.
+    fn send(&mut self, core: CoreId, way: Channel) -> bool {
+        let queues = self.queues(core, way);
+        if queues.outbox.is_empty() || queues.sender.is_full() {
+            return queues.outbox.is_empty();
+        }
+        self.messages_sent += queues.outbox.len() as u64;
+        let spare = self.spare.pop().unwrap_or_default();
+        let Queues { sender, outbox, .. } = self.queues(core, way);
+        assert!(sender.send(std::mem::replace(outbox, spare)).is_ok(), "the queue is not full");
+        self.inbox(core).ready[way as usize].insert(self.me);
+        self.link(core).wake = true;
+        true
+    }
+
+    /// Takes the number of messages sent since the last call.
+    pub(crate) fn take_messages_sent(&mut self) -> u64 {
+        std::mem::take(&mut self.messages_sent)
     }
 
     /// Announces that this core is about to sleep. Returns `false` if it must not, because work is pending.
@@ -180,7 +304,7 @@ impl<W: Wake> Mesh<W> {
             return true;
         }
         self.asleep = true;
-        self.sleeping[usize::from(self.me.0)].0.store(true, Ordering::Relaxed);
+        self.inbox(self.me).sleeping.store(true, Ordering::Relaxed);
         fence(Ordering::SeqCst);
         if self.has_work() {
             self.awake();
@@ -193,43 +317,36 @@ impl<W: Wake> Mesh<W> {
     #[inline]
     pub fn awake(&mut self) {
         if std::mem::take(&mut self.asleep) {
-            self.sleeping[usize::from(self.me.0)].0.store(false, Ordering::Relaxed);
+            self.inbox(self.me).sleeping.store(false, Ordering::Relaxed);
         }
     }
 
-    /// Whether any batch is waiting to be received or sent.
+    /// Whether any message is waiting to be received or sent.
     pub fn has_work(&mut self) -> bool {
-        self.links
-            .iter_mut()
-            .any(|link| !link.answers_in.is_empty() || !link.asks_in.is_empty() || !link.asks.is_empty() || !link.answers.is_empty())
+        !self.links.is_empty()
+            && (!self.dirty.is_empty()
+                || self.polls.iter().any(|poll| !poll.ready.is_empty())
+                || self.inbox(self.me).ready.iter().any(|ready| !ready.is_empty())
+                || self.push_bytes(self.me) > 0)
     }
 
-    /// Memory of the outgoing and spare batches.
+    /// Memory of the outgoing and spare batches, and of incoming pushes. Linear in the number of cores.
     pub fn memory_bytes(&self) -> usize {
-        self.links.iter().map(|link| link.asks.memory_bytes() + link.answers.memory_bytes()).sum::<usize>()
-            + self.spare.iter().map(MessageBatch::memory_bytes).sum::<usize>()
+        let outboxes = self.links.iter().flat_map(|link| &link.queues).map(|queues| &queues.outbox);
+        outboxes.chain(&self.spare).map(MessageBatch::memory_bytes).sum::<usize>() + self.push_bytes(self.me)
+    }
+
+    fn inbox(&self, core: CoreId) -> &Inbox {
+        &self.inboxes[usize::from(core.0)]
+    }
+
+    fn queues(&mut self, core: CoreId, way: Channel) -> &mut Queues {
+        &mut self.link(core).queues[way as usize]
     }
 
     fn link(&mut self, core: CoreId) -> &mut Link<W> {
         assert_ne!(core, self.me, "a core does not send to itself");
         let index = usize::from(core.0) - usize::from(core > self.me);
         &mut self.links[index]
-    }
-}
-
-impl<W: Wake> Link<W> {
-    /// Sends the current batch unless it is empty or the queue is full. Returns whether it was sent.
-    fn publish(&mut self, way: Channel, spare: &mut Vec<MessageBatch>) -> bool {
-        let (parcel, lane) = match way {
-            Channel::Ask => (&mut self.asks, &mut self.asks_out),
-            Channel::Answer => (&mut self.answers, &mut self.answers_out),
-        };
-        if parcel.is_empty() || lane.is_full() {
-            return false;
-        }
-        let full = std::mem::replace(parcel, spare.pop().unwrap_or_default());
-        assert!(lane.send(full).is_ok(), "just seen that it has room");
-        self.wake = true;
-        true
     }
 }

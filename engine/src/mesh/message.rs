@@ -148,6 +148,11 @@ impl MessageBatch {
         self.items.is_empty()
     }
 
+    /// The number of messages.
+    pub fn len(&self) -> usize {
+        self.items.len()
+    }
+
     /// Whether the batch is full and should be sent.
     pub fn is_heavy(&self) -> bool {
         self.weight_bytes() >= BATCH_BYTES_TARGET || self.items.len() >= 4096

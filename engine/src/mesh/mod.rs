@@ -1,6 +1,7 @@
 //! Communication between cores: SPSC queues, the messages they carry, and the map from slots to cores.
 
 pub mod channels;
+mod core_set;
 pub mod message;
 pub mod scatter_gather;
 pub mod slot_map;

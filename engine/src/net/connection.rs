@@ -528,7 +528,12 @@ impl Connection {
         let position = sequence.wrapping_sub(self.sequence_front) as usize;
         assert!(position < self.pending.len(), "a reply nobody is owed");
         let silent = matches!(self.pending[position], Pending::OwedSilently | Pending::OwedCount { silent: true });
-        let reply = if silent { &[][..] } else { reply };
+        let mut reply = if silent { &[][..] } else { reply };
+        let joined;
+        if let Some(pushes) = self.ear.as_deref_mut().and_then(|ear| ear.attached.take(sequence)) {
+            joined = [reply, &pushes].concat();
+            reply = &joined;
+        }
         if position == 0 {
             // Push messages received while blocked precede the reply.
             self.catch_up();

@@ -1,5 +1,6 @@
 //! Routes published messages over the mesh and delivers them to this core's subscribers.
 
+use super::order::PushKind;
 use super::subscriptions::{self, ChannelKind};
 use super::{EncodedMessage, LISTENERS_PER_TURN, Publication, ReceiverCount, WAITING_BYTES_MAX};
 use crate::config::settings::ClientClass;
@@ -28,12 +29,12 @@ impl<K: Kernel> Core<K> {
         let (bytes, patterned) = (publication.bytes.len(), !publication.is_shard);
         let (mut publication, mut travelling, mut cores) = (Some(publication), None, 0);
         for core in shared.interest.cores(*id, bucket, patterned) {
-            if ticket.is_none() && mesh.outbox(core, Channel::Ask).weight_bytes() > WAITING_BYTES_MAX {
+            if ticket.is_none() && mesh.push_bytes(core) > WAITING_BYTES_MAX {
                 pubsub.dropped += 1;
                 continue;
             }
             let publication = travelling.get_or_insert_with(|| Arc::new(publication.take().expect("taken once")));
-            mesh.outbox(core, Channel::Ask).put_heavy(MeshMessage::Publication(ticket, publication.clone()), bytes);
+            mesh.push(core, MeshMessage::Publication(ticket, publication.clone()), pubsub.cause_on(core), bytes);
             cores += 1;
         }
         if let Some(ticket) = ticket {
@@ -57,7 +58,7 @@ impl<K: Kernel> Core<K> {
 
     /// Whether anybody may hear what is said on this ordinary channel.
     pub(crate) fn has_subscribers(&self, channel: &[u8]) -> bool {
-        self.pubsub.audience.hears(channel) || self.has_remote_subscribers(false, channel)
+        self.pubsub.audience.read().hears(channel) || self.has_remote_subscribers(false, channel)
     }
 
     /// Whether other cores may have to be asked how many have heard a message to this channel.
@@ -65,6 +66,52 @@ impl<K: Kernel> Core<K> {
         let space = if is_shard { ChannelKind::Shard } else { ChannelKind::Channel };
         let bucket = subscriptions::bucket_of(space, &self.executor.shard.key(channel));
         self.shared.interest.cores(self.id, bucket, !is_shard).next().is_some()
+    }
+
+    /// The number of subscriptions on all cores that a publication would reach.
+    pub(crate) fn count_subscribers(&self, publication: &Publication) -> usize {
+        let (interest, channel, matches_patterns) = (&self.shared.interest, publication.channel(), !publication.is_shard);
+        let bucket = subscriptions::bucket_of(publication.space(), &self.executor.shard.key(channel));
+        let count_on = |core| {
+            let table = interest.subscriptions(core).read();
+            let by_pattern = if matches_patterns { table.matching(channel).map(|(_, subscribers)| subscribers.len()).sum() } else { 0 };
+            table.of(publication.space(), channel).map_or(0, BTreeSet::len) + by_pattern
+        };
+        interest.cores(self.id, bucket, matches_patterns).chain([self.id]).map(count_on).sum()
+    }
+
+    /// Delivers the pushes that other cores have sent so far. Call it between receiving any input and acting on it.
+    #[inline]
+    pub(crate) fn poll_pushes(&mut self) {
+        if self.mesh.push_bytes(self.id) > 0 {
+            self.deliver_pushes();
+        }
+    }
+
+    #[inline(never)]
+    fn deliver_pushes(&mut self) {
+        let mut bytes_left = self.mesh.push_bytes(self.id);
+        while let Some(push) = self.mesh.next_push(&mut bytes_left) {
+            let outer = self.pubsub.replace_cause(push.cause.map(|ticket| (self.id, ticket)));
+            self.on_message(push.from, push.message, None);
+            self.pubsub.replace_cause(outer);
+        }
+    }
+
+    /// Sends a message through a core's push queue, or handles it directly if that is this core.
+    pub(crate) fn send_push(&mut self, to: CoreId, message: MeshMessage, bytes: usize) {
+        if to == self.id { self.on_message(to, message, None) } else { self.mesh.push(to, message, self.pubsub.cause_on(to), bytes) }
+    }
+
+    /// Sends the pushes that were held for a blocking request, because it stays blocked.
+    pub(crate) fn release_pushes(&mut self, ticket: ReplyHandle) {
+        if let Some(conn) = self.clients.get_mut(ticket.conn)
+            && let Some(pushes) = conn.ear.as_deref_mut().and_then(|ear| ear.attached.take(ticket.sequence))
+        {
+            let message = self.pubsub.message(pushes);
+            // They were checked against the output limit when they were held.
+            self.pubsub.tell(conn, &message, PushKind::Publication, 0);
+        }
     }
 
     /// Another core's publication.
@@ -95,13 +142,14 @@ impl<K: Kernel> Core<K> {
 
     /// Tells a publication to this core's listeners, and counts their subscriptions.
     fn deliver_locally(&mut self, publication: &Publication) -> u64 {
-        if self.pubsub.audience.is_empty() {
+        let table = self.shared.interest.subscriptions(self.id);
+        let audience = table.read();
+        if audience.is_empty() {
             return 0;
         }
         let (channel, message) = (publication.channel(), publication.message());
         let bytes_max = self.executor.settings.output_limit(ClientClass::Pubsub).hard_bytes;
         let Core { clients, pubsub, .. } = self;
-        let audience = std::mem::take(&mut pubsub.audience);
         let total = pubsub.message_bytes.clone();
         let (mut heard, mut over) = (0, Vec::new());
         let mut tell = |listeners: &BTreeSet<ConnId>, words: &[&[u8]]| {
@@ -109,7 +157,7 @@ impl<K: Kernel> Core<K> {
             for id in listeners {
                 let conn = clients.get_mut(*id).expect("who goes stops listening");
                 let message = wording.in_dialect(conn.proto);
-                if !pubsub.tell(conn, message, bytes_max) {
+                if !pubsub.tell(conn, message, PushKind::Publication, bytes_max) {
                     over.push(*id);
                 }
             }
@@ -122,7 +170,7 @@ impl<K: Kernel> Core<K> {
         if !publication.is_shard {
             audience.matching(channel).for_each(|(pattern, listeners)| tell(listeners, &[&b"pmessage"[..], &**pattern, channel, message]));
         }
-        pubsub.audience = audience;
+        drop(audience);
         self.close_over_limit(over);
         heard
     }
@@ -182,7 +230,7 @@ impl<K: Kernel> Core<K> {
         let conn = clients.get_mut(id).expect("whoever asks is there");
         let ear = conn.ear.get_or_insert_default();
         if !ear.names(space).contains(name) {
-            let name = pubsub.audience.join(space, &executor.shard.key(name), id, &shared.interest, *me);
+            let name = pubsub.audience.write().join(space, &executor.shard.key(name), id, &shared.interest, *me);
             ear.names_mut(space).insert(name);
         }
         let count = ear.count(space);
@@ -196,7 +244,7 @@ impl<K: Kernel> Core<K> {
         let conn = clients.get_mut(id).expect("whoever asks is there");
         let Some(ear) = conn.ear.as_deref_mut() else { return 0 };
         if ear.names_mut(space).remove(name) {
-            pubsub.audience.leave(space, &executor.shard.key(name), id, &shared.interest, *me);
+            pubsub.audience.write().leave(space, &executor.shard.key(name), id, &shared.interest, *me);
         }
         let count = ear.count(space);
         conn.mark_listener();
@@ -209,7 +257,7 @@ impl<K: Kernel> Core<K> {
         let Core { pubsub, shared, executor, id: me, .. } = self;
         for space in [ChannelKind::Channel, ChannelKind::Pattern, ChannelKind::Shard] {
             for name in ear.names(space) {
-                pubsub.audience.leave(space, &executor.shard.key(name), id, &shared.interest, *me);
+                pubsub.audience.write().leave(space, &executor.shard.key(name), id, &shared.interest, *me);
             }
         }
         if let Some(conn) = self.connection(id) {

@@ -3,8 +3,10 @@
 //! Channels hash to buckets with one bit per core. False positives are possible, false negatives are not. A core changes only its
 //! own bits, and only for a bucket's first or last subscription, so the bitmap usually stays in every core's cache.
 
+use super::subscriptions::SharedSubscriptions;
 use crate::mesh::slot_map::CoreId;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 /// Buckets that channels are spread over.
 pub(super) const BUCKET_COUNT: usize = 1 << 15;
@@ -16,6 +18,9 @@ pub struct Interest {
     buckets: Box<[AtomicU64]>,
     /// Cores with pattern subscriptions, which may match any channel.
     patterns: Box<[AtomicU64]>,
+    tables: Box<[Arc<SharedSubscriptions>]>,
+    /// Keys in the tracking tables of all cores, as of the end of their last iterations.
+    pub(super) tracked_keys: Box<AtomicUsize>,
 }
 
 impl Interest {
@@ -23,7 +28,17 @@ impl Interest {
     pub fn new(core_count: u16) -> Interest {
         let words = usize::from(core_count).div_ceil(64);
         let silent = |count: usize| (0..count).map(|_| AtomicU64::new(0)).collect();
-        Interest { words, buckets: silent(BUCKET_COUNT * words), patterns: silent(words) }
+        Interest {
+            words,
+            buckets: silent(BUCKET_COUNT * words),
+            patterns: silent(words),
+            tables: (0..core_count).map(|_| Arc::default()).collect(),
+            tracked_keys: Box::default(),
+        }
+    }
+
+    pub(super) fn subscriptions(&self, core: CoreId) -> &Arc<SharedSubscriptions> {
+        &self.tables[usize::from(core.0)]
     }
 
     /// Somebody on `core` listens to a channel of this bucket, or nobody does any more.

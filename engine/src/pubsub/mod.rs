@@ -1,7 +1,7 @@
 //! Pub/sub delivery across cores. The commands are in [`crate::commands`].
 //!
 //! Subscriptions live on the connection's core. A message is delivered locally at once, and sent as one shared allocation to the
-//! cores that may have subscribers. Mesh queues are FIFO, so a subscriber gets each publisher's messages once and in order. A
+//! cores that may have subscribers. Push queues are FIFO, so a subscriber gets each publisher's messages once and in order. A
 //! publish waits for the client's earlier requests (see [`Stalls::ORDER`](crate::net::connection::Stalls::ORDER)).
 //!
 //! A message is encoded once per protocol version and core. Slow subscribers block nobody; they are closed at their output limit.
@@ -11,6 +11,7 @@
 mod driver;
 mod interest;
 pub mod keyspace_events;
+mod order;
 mod subscriber;
 mod subscriptions;
 pub mod tracking;
@@ -18,17 +19,20 @@ pub mod tracking;
 pub use interest::Interest;
 pub(crate) use subscriber::Message;
 pub use subscriber::Subscriber;
-pub(crate) use subscriptions::{ChannelKind, Name, Subscriptions};
+use subscriptions::SharedSubscriptions;
+pub(crate) use subscriptions::{ChannelKind, Name};
 
 #[doc(hidden)]
 pub use crate::compat::in_pubsub::*;
 use crate::mesh::message::ReplyHandle;
 use crate::mesh::scatter_gather::LISTENED_MAX;
+use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Modes};
 use netio::ConnId;
+use order::PushKind;
 use shards::Shard;
 use shards::wire::{Proto, Reply};
-use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -43,9 +47,11 @@ const TOLD_PER_TURN_MAX: usize = 16 * 1024;
 const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// One core's pub/sub state.
-#[derive(Default)]
 pub(crate) struct Pubsub {
-    audience: Subscriptions,
+    core: CoreId,
+    audience: Arc<SharedSubscriptions>,
+    /// The request whose side effects are being pushed, and the core of its connection.
+    cause: Option<(CoreId, ReplyHandle)>,
     /// Subscribers with unsent messages.
     listeners: VecDeque<ConnId>,
     /// Publishers awaiting receiver counts from other cores.
@@ -117,6 +123,30 @@ impl<'a> EncodedMessage<'a> {
 }
 
 impl Pubsub {
+    pub(crate) fn new(core: CoreId, interest: &Interest) -> Pubsub {
+        Pubsub {
+            core,
+            audience: interest.subscriptions(core).clone(),
+            cause: None,
+            listeners: VecDeque::new(),
+            tallies: HashMap::new(),
+            message_bytes: Arc::default(),
+            told_in_turn: 0,
+            room: Vec::new(),
+            dropped: 0,
+        }
+    }
+
+    /// Attributes the following pushes to a request. The caller must restore the returned value afterwards.
+    pub(crate) fn replace_cause(&mut self, cause: Option<(CoreId, ReplyHandle)>) -> Option<(CoreId, ReplyHandle)> {
+        std::mem::replace(&mut self.cause, cause)
+    }
+
+    /// The request that causes the current pushes, if its connection is on `core`.
+    fn cause_on(&self, core: CoreId) -> Option<ReplyHandle> {
+        self.cause.filter(|(home, _)| *home == core).map(|(_, ticket)| ticket)
+    }
+
     /// Wraps encoded bytes in a message that counts toward this core's pub/sub memory.
     pub(crate) fn message(&self, bytes: Vec<u8>) -> Arc<Message> {
         Message::new(bytes, &self.message_bytes)
@@ -130,12 +160,13 @@ impl Pubsub {
     /// What somebody on this core listens to, of what matches.
     pub(crate) fn names_listened(&self, space: ChannelKind, pattern: Option<&[u8]>) -> Vec<Vec<u8>> {
         let matches = |name: &[u8]| pattern.is_none_or(|pattern| shards::glob::matches(pattern, name));
-        self.audience.names(space).filter(|name| matches(name)).map(|name| name.to_vec()).collect()
+        self.audience.read().names(space).filter(|name| matches(name)).map(|name| name.to_vec()).collect()
     }
 
     /// Hashes of what somebody on this core listens to, if there are not too many, and how many there are.
     pub(crate) fn hashes_listened(&self, shard: &Shard, space: ChannelKind) -> (Vec<u32>, u64) {
-        let names = || self.audience.names(space);
+        let table = self.audience.read();
+        let names = || table.names(space);
         let count = names().count();
         let hashes = if count > LISTENED_MAX { Vec::new() } else { names().map(|name| shard.key(name).hash).collect() };
         (hashes, count as u64)
@@ -143,16 +174,7 @@ impl Pubsub {
 
     /// How many on this core listen to each of these names.
     pub(crate) fn count_listeners(&self, space: ChannelKind, names: &[Vec<u8>]) -> Vec<u64> {
-        names.iter().map(|name| self.audience.of(space, name).map_or(0, |listeners| listeners.len() as u64)).collect()
-    }
-
-    /// How many subscriptions on this core a message would reach.
-    pub(crate) fn count_subscribers(&self, publication: &Publication) -> u64 {
-        let audience = &self.audience;
-        let exact = audience.of(publication.space(), publication.channel()).map_or(0, BTreeSet::len);
-        let matching: usize =
-            if publication.is_shard { 0 } else { audience.matching(publication.channel()).map(|(_, listeners)| listeners.len()).sum() };
-        (exact + matching) as u64
+        names.iter().map(|name| self.audience.read().of(space, name).map_or(0, |listeners| listeners.len() as u64)).collect()
     }
 
     /// Whether this turn has told so much that a publisher should wait for the next.
@@ -171,12 +193,13 @@ impl Pubsub {
     }
 
     /// Puts a message in a client's line. `false` if that is more than its class may have waiting.
-    pub(crate) fn tell(&mut self, conn: &mut Connection, message: &Arc<Message>, bytes_max: usize) -> bool {
+    fn tell(&mut self, conn: &mut Connection, message: &Arc<Message>, kind: PushKind, bytes_max: usize) -> bool {
         self.told_in_turn += 1;
         if conn.modes.has(Modes::CLOSE_AFTER_REPLY) {
             return true;
         }
-        let (waiting, is_new) = conn.hear(message);
+        let cause = self.cause_on(self.core).filter(|ticket| ticket.conn == conn.id).map(|ticket| ticket.sequence);
+        let (waiting, is_new) = conn.attach_push(message.bytes(), kind, cause).map_or_else(|| conn.hear(message), |bytes| (bytes, false));
         if is_new {
             self.listeners.push_back(conn.id);
         }

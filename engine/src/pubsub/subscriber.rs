@@ -3,6 +3,7 @@
 //! Subscribers share messages, so a slow client holds only references. Its queue is moved to its output before its next requests
 //! run, which keeps replies and messages in order.
 
+use super::order::AttachedPushes;
 use super::subscriptions::{ChannelKind, Name};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -46,6 +47,7 @@ pub struct Subscriber {
     told_bytes: usize,
     /// The client is scheduled for a flush.
     pub(crate) is_queued: bool,
+    pub(crate) attached: AttachedPushes,
 }
 
 impl Subscriber {
@@ -90,7 +92,7 @@ impl Subscriber {
     /// Bytes of the line itself and of what it listens to; messages and names are counted by the core.
     pub(crate) fn memory_bytes(&self) -> usize {
         let names = self.count(ChannelKind::Channel) + self.count(ChannelKind::Shard);
-        size_of::<Subscriber>() + (self.told.capacity() + 2 * names) * size_of::<Name>()
+        size_of::<Subscriber>() + self.attached.bytes() + (self.told.capacity() + 2 * names) * size_of::<Name>()
     }
 
     /// The next bytes to be sent, put together in `room` unless they are one message's; `None` if there are none.

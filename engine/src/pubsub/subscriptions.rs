@@ -7,7 +7,7 @@ use crate::mesh::slot_map::CoreId;
 use netio::ConnId;
 use shards::{Key, glob};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 /// The name of a channel, or a pattern.
 pub(crate) type Name = Arc<[u8]>;
@@ -21,6 +21,21 @@ pub enum ChannelKind {
     Pattern,
     /// One shard channel, which patterns do not reach.
     Shard,
+}
+
+/// A core's table. Other cores read it only to count the receivers of a script's `PUBLISH`, so the lock is rarely contended.
+#[derive(Default)]
+#[repr(align(128))]
+pub(super) struct SharedSubscriptions(RwLock<Subscriptions>);
+
+impl SharedSubscriptions {
+    pub(super) fn read(&self) -> RwLockReadGuard<'_, Subscriptions> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn write(&self) -> RwLockWriteGuard<'_, Subscriptions> {
+        self.0.write().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// All subscriptions of one core's clients.

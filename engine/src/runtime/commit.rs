@@ -62,9 +62,6 @@ impl<K: Kernel> Core<K> {
             match parked {
                 CommitWaiter::Conn(id) => self.release_connection(id, safe),
                 CommitWaiter::Reply(ticket, reply) => self.complete_reply(ticket, &reply),
-                CommitWaiter::Served(home, ticket, reply) => {
-                    self.mesh.outbox(home, Channel::Ask).put_answer(ticket, |out| out.extend_from_slice(&reply));
-                }
                 CommitWaiter::Outcome(from, ticket, outcome) => {
                     self.send_message(from, Channel::Answer, MeshMessage::Outcome(ticket, outcome))
                 }
@@ -77,7 +74,6 @@ impl<K: Kernel> Core<K> {
                 CommitWaiter::Publication(ticket, publication) => {
                     self.publish(publication, ticket);
                 }
-                CommitWaiter::Stale(core, item) => self.mesh.put(core, Channel::Answer, *item),
                 CommitWaiter::Libraries(edition, sources) => self.shared.scripts.put_libraries(edition, sources),
                 CommitWaiter::Held(held) => self.send_message(held.joint.core, Channel::Answer, MeshMessage::Held(held)),
                 CommitWaiter::Settled(joint, reply) => {

@@ -151,6 +151,7 @@ impl<K: Kernel> Core<K> {
     ) -> Core<K> {
         let executor = Executor::new(id, placement, &settings, &shared, kernel.entropy());
         let now = kernel.now();
+        let pubsub = Pubsub::new(id, &shared.interest);
         let stream_id = shared.run_id.clone();
         let users = shared.access.users(&settings);
         let mut core = Core {
@@ -172,7 +173,7 @@ impl<K: Kernel> Core<K> {
             clients: Clients::default(),
             auth: Auth::new(users),
             blocked: Blocked::default(),
-            pubsub: Pubsub::default(),
+            pubsub,
             tracking: TrackingTable::default(),
             batch: Batch::default(),
             commands: EngineCommands::new(),

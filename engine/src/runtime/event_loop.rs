@@ -85,6 +85,7 @@ impl<K: Kernel> Core<K> {
     /// Handles messages from other cores, then this core's clients, then a slice of each long-running script.
     fn execute_requests(&mut self) {
         self.check_memory();
+        self.poll_pushes();
         self.poll_responses();
         self.poll_requests();
         self.run_batch();
@@ -127,6 +128,7 @@ impl<K: Kernel> Core<K> {
         self.evict_clients();
         let arrival = self.executor.times_requests.then_some(Arrival { came_ns: self.turn_ns, ..self.arrival });
         self.mesh.publish(&mut self.kernel, arrival);
+        self.executor.metrics.mesh_messages += self.mesh.take_messages_sent();
     }
 
     /// How long the next iteration may block.

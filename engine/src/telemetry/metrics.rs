@@ -139,6 +139,8 @@ pub struct Metrics {
     pub pauses: u64,
     /// Requests delayed by mesh backpressure.
     pub lane_pushbacks: u64,
+    /// Messages sent to other cores.
+    pub mesh_messages: u64,
     /// Failed logins.
     pub auth_failures: u64,
     /// ACL denials for a command.
@@ -198,6 +200,7 @@ impl Default for Metrics {
             closed_for_memory: 0,
             pauses: 0,
             lane_pushbacks: 0,
+            mesh_messages: 0,
             auth_failures: 0,
             denied_commands: 0,
             denied_databases: 0,
@@ -303,6 +306,7 @@ impl Metrics {
         self.closed_for_memory += other.closed_for_memory;
         self.pauses += other.pauses;
         self.lane_pushbacks += other.lane_pushbacks;
+        self.mesh_messages += other.mesh_messages;
         self.auth_failures += other.auth_failures;
         self.denied_commands += other.denied_commands;
         self.denied_databases += other.denied_databases;

@@ -7,16 +7,20 @@ use crate::exec::executor::held_key;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
+use crate::pubsub::tracking::keys_read;
 use crate::runtime::core::Core;
 use crate::txn::locks::{DbKey, Request};
 use netio::Kernel;
-use shards::command::{COMMANDS_BY_NUMBER, Flags, streams};
+use shards::command::{COMMANDS_BY_NUMBER, streams};
 use shards::wal::Lsn;
 use shards::{Db, Slot};
 
 impl<K: Kernel> Core<K> {
     /// Runs a blocking request on local keys, or queues it behind a key lock.
     pub(super) fn take_wait(&mut self, ticket: ReplyHandle, request: Request, hash: u32, slot: Slot) {
+        if self.is_tracked(ticket.conn, &request) {
+            self.mark_tracked(self.id, ticket);
+        }
         if let Some(held) = held_key(request.command, request.args(), request.db, &self.executor.holds) {
             let (db, held): (Db, Box<[u8]>) = (request.db, held.into());
             return self.executor.holds.wait(db, &held, crate::txn::locks::Waiter::Own(ticket, hash, slot, request));
@@ -36,7 +40,8 @@ impl<K: Kernel> Core<K> {
         if !self.blocked.list.is_contested(request.db, &keys)
             && let Some((reply, until)) = self.try_once(&request, hash, slot)
         {
-            return self.answer(client, &reply, until);
+            self.answer_served(client, &request, &reply, until);
+            return self.run_key_hooks_after(home, ticket);
         }
         let request = if streams::floats(request.args()) { self.pin(&request) } else { request };
         let keys = awaited(command, request.args());
@@ -67,6 +72,7 @@ impl<K: Kernel> Core<K> {
     /// Sends a reply to a local or remote client once `until` is committed.
     fn answer(&mut self, client: Client, reply: &[u8], until: Lsn) {
         let Client { home, ticket } = client;
+        self.tracking.take_mark(home, ticket);
         match (home == self.id, until) {
             (true, Lsn(0)) => self.complete_reply(ticket, reply),
             (true, _) => self.after_commit(until, CommitWaiter::Reply(ticket, reply.to_vec())),
@@ -75,18 +81,11 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Replies to a client that was blocked. The request channel keeps the reply behind earlier pub/sub messages. A reply that
-    /// the client may cache uses the response channel instead, so that it precedes its invalidation.
-    fn answer_served(&mut self, client: Client, request: &Request, reply: Vec<u8>, until: Lsn) {
-        let Client { home, ticket } = client;
-        let may_be_copy = COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::READONLY) && !self.tracking.is_idle();
-        if home == self.id || may_be_copy {
-            self.answer(client, &reply, until);
-        } else if until > Lsn(0) {
-            self.after_commit(until, CommitWaiter::Served(home, ticket, reply));
-        } else {
-            self.mesh.outbox(home, Channel::Ask).put_answer(ticket, |out| out.extend_from_slice(&reply));
-        }
+    /// Replies with data, and tracks the keys if the client caches them.
+    fn answer_served(&mut self, client: Client, request: &Request, reply: &[u8], until: Lsn) {
+        self.send_push(client.home, MeshMessage::Wait(WaitStep::Served(client.ticket)), 0);
+        self.end_tracked(client.home, client.ticket, || keys_read(request));
+        self.answer(client, reply, until);
     }
 
     /// Retries the clients that are blocked on changed keys.
@@ -138,7 +137,7 @@ impl<K: Kernel> Core<K> {
                     None => self.blocked.list.end_turn(client, &key),
                     Some((reply, until)) => {
                         self.blocked.list.leave(client);
-                        self.answer_served(client, &request, reply, until);
+                        self.answer_served(client, &request, &reply, until);
                     }
                 }
             }
@@ -177,6 +176,7 @@ impl<K: Kernel> Core<K> {
                 self.end_wait(Client { home: from, ticket }, ending);
             }
             WaitStep::Offer(ticket) => return self.take_offer(from, ticket),
+            WaitStep::Served(ticket) => return self.hold_pushes(ticket),
         }
         self.serve_blocked();
         self.run_key_hooks();

@@ -120,6 +120,8 @@ pub enum WaitStep {
     Leave(ReplyHandle, UnblockReason),
     /// To the client's home core: one of its keys has changed.
     Offer(ReplyHandle),
+    /// To the client's home core, as a push: the reply is on its way, and later pushes must follow it.
+    Served(ReplyHandle),
 }
 
 /// One core's share of a wait that spans several cores.

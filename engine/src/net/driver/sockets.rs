@@ -335,6 +335,10 @@ impl<K: Kernel> Core<K> {
 
     /// Sends the connection's output followed by `more`, and buffers what the socket does not accept.
     pub(crate) fn flush(&mut self, id: ConnId, more: &mut Vec<u8>) {
+        if self.tracking.has_news() {
+            // Invalidations must be on their way before the write is acknowledged.
+            self.broadcast_invalidations();
+        }
         self.send_output(id, more);
         if !self.traces.is_empty() {
             self.finish_traces(id);

@@ -3,13 +3,12 @@
 use super::table::TrackingClient;
 use super::{CHANNEL, Concern, Invalidation, TrackingOptions, invalidate, keys_read, names, split_read};
 use crate::config::settings::ClientClass;
-use crate::exec::commit_queue::CommitWaiter;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
-use crate::persistence::commit::CommitLog;
-use crate::pubsub::{Message, Name};
+use crate::pubsub::order::PushKind;
+use crate::pubsub::{Message, Name, WAITING_BYTES_MAX};
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
 use crate::txn::multi::{Outcome, Replies, Transaction, is_script};
@@ -18,6 +17,7 @@ use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::modified_keys::{Fate, ModifiedKeys, Touch};
 use shards::wire::{Proto, Reply};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl<K: Kernel> Core<K> {
@@ -54,12 +54,11 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Gives up keys that are too many, once a turn: by then whoever has read them has been answered.
+    /// Enforces `tracking-table-max-keys` for the whole server, once per iteration.
     pub(crate) fn evict_tracked_keys(&mut self) {
-        let keys_max = self.executor.settings.tracked_keys_max;
-        // Each core has its part, and more than nothing.
-        let keys_max = if keys_max == 0 { 0 } else { keys_max.div_ceil(usize::from(self.placement.core_count())) };
-        while let Some((name, keepers)) = self.tracking.give_up(keys_max) {
+        let (keys_max, cores) = (self.executor.settings.tracked_keys_max, usize::from(self.placement.core_count()));
+        for _ in 0..self.tracking.claim_excess(&self.shared.interest.tracked_keys, keys_max, cores) {
+            let (name, keepers) = self.tracking.evict_oldest();
             let keys: Arc<[Name]> = Arc::new([name]);
             keepers.into_iter().for_each(|cacher| self.send_invalidation(cacher, Some(keys.clone()), Concern::Read { is_own: false }));
         }
@@ -105,11 +104,12 @@ impl<K: Kernel> Core<K> {
 
     fn remember_on_owners(&mut self, id: ConnId, keys: Vec<Box<[u8]>>) {
         let cacher = TrackingClient { core: self.id, conn: id };
-        for core in self.placement.cores() {
-            let mine: Vec<Box<[u8]>> = keys.iter().filter(|key| self.placement.core_of(Slot::of(key)) == core).cloned().collect();
-            if !mine.is_empty() {
-                self.send_message(core, Channel::Ask, MeshMessage::Cached(cacher, mine));
-            }
+        let mut by_owner: BTreeMap<CoreId, Vec<Box<[u8]>>> = BTreeMap::new();
+        for key in keys {
+            by_owner.entry(self.placement.core_of(Slot::of(&key))).or_default().push(key);
+        }
+        for (core, keys) in by_owner {
+            self.send_message(core, Channel::Ask, MeshMessage::Cached(cacher, keys));
         }
     }
 
@@ -183,16 +183,10 @@ impl<K: Kernel> Core<K> {
     }
 
     fn send_invalidation(&mut self, cacher: TrackingClient, keys: Invalidation, concern: Concern) {
-        if cacher.core == self.id {
-            return self.on_invalidation(cacher.conn, keys, concern);
-        }
-        let item = MeshMessage::Stale(cacher.conn, keys, concern);
-        if self.commit_queue.is_empty() {
-            self.mesh.put(cacher.core, Channel::Answer, item);
-        } else {
-            // The answer that brings the copy may still wait.
-            self.after_commit(self.executor.journal.requested(), CommitWaiter::Stale(cacher.core, Box::new(item)));
-        }
+        let bytes = bytes_of(&keys);
+        // Invalidations cannot be dropped. If the core is far behind, invalidate everything, which takes no memory for key names.
+        let (keys, bytes) = if self.mesh.push_bytes(cacher.core) > WAITING_BYTES_MAX { (None, 0) } else { (keys, bytes) };
+        self.send_push(cacher.core, MeshMessage::Stale(cacher.conn, keys, concern), bytes);
     }
 
     /// A client of this core has copies that are out of date.
@@ -208,7 +202,10 @@ impl<K: Kernel> Core<K> {
         let Some(caching) = conn.caching.as_deref().filter(|caching| wants(caching)) else { return };
         let (redirect, proto) = (caching.redirect, conn.proto);
         match redirect {
-            Some((_, target)) => self.send_message(target.core, Channel::Ask, MeshMessage::Redirected(target.conn, me, keys)),
+            Some((_, target)) => {
+                let bytes = bytes_of(&keys);
+                self.send_push(target.core, MeshMessage::Redirected(target.conn, me, keys), bytes);
+            }
             None if proto == Proto::Resp3 => self.push_to(id, |reply| invalidate(&keys, reply)),
             // Nothing can be told in RESP2 that was not asked for.
             None => {}
@@ -260,7 +257,7 @@ impl<K: Kernel> Core<K> {
         let message = Message::new(bytes, &self.pubsub.message_bytes);
         let Core { clients, pubsub, .. } = self;
         let conn = clients.get_mut(id).expect("just seen");
-        if !pubsub.tell(conn, &message, bytes_max) {
+        if !pubsub.tell(conn, &message, PushKind::Invalidation, bytes_max) {
             self.close_over_limit(vec![id]);
         }
     }
@@ -298,4 +295,8 @@ impl<K: Kernel> Core<K> {
         }
         self.update_key_hooks();
     }
+}
+
+fn bytes_of(keys: &Invalidation) -> usize {
+    keys.as_deref().unwrap_or_default().iter().map(|key| key.len()).sum()
 }

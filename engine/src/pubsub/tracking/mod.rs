@@ -1,7 +1,7 @@
 //! Client-side caching (`CLIENT TRACKING`).
 //!
-//! A key's owner registers the reader when the read executes, so no change is missed. Invalidations use the response channel, so
-//! they never overtake the reply they invalidate. The connection's core decides whether to deliver, redirect or drop them.
+//! A key's owner registers the reader when the read executes, so no change is missed. Invalidations use the push queue and
+//! follow the reply that they invalidate. The connection's core decides whether to deliver, redirect or drop them.
 //!
 //! Clients in broadcast mode are registered on every core.
 

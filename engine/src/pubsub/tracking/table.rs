@@ -7,6 +7,7 @@ use crate::mesh::slot_map::CoreId;
 use crate::pubsub::Name;
 use netio::ConnId;
 use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// A client with tracking enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -27,6 +28,8 @@ pub(crate) struct TrackingTable {
     /// Keys in insertion order, with their sequence numbers. Contains stale entries for removed or reinserted keys.
     order: VecDeque<(u64, Name)>,
     number_next: u64,
+    /// The number of keys included in the server's total.
+    counted: usize,
     /// The number of key-client pairs.
     keepers: usize,
     /// The broadcast clients of all cores.
@@ -118,15 +121,37 @@ impl TrackingTable {
         Some((name, copied.keepers))
     }
 
-    /// Gives up a key if there are more than so many; 0 for no bound.
-    pub(super) fn give_up(&mut self, keys_max: usize) -> Option<(Name, Vec<TrackingClient>)> {
-        if keys_max == 0 || self.keys.len() <= keys_max {
-            return None;
+    /// Updates this table's part of the server's `total`, and deducts and returns the number of keys that the caller must evict.
+    /// A table keeps half of an even share, so that a full server does not evict every new key of a core that has few.
+    #[inline]
+    pub(super) fn claim_excess(&mut self, total: &AtomicUsize, keys_max: usize, cores: usize) -> usize {
+        let len = self.keys.len();
+        if len != self.counted {
+            total.fetch_add(len.wrapping_sub(self.counted), Ordering::Relaxed);
         }
+        let mut excess = 0;
+        if len > 0 && keys_max > 0 {
+            let evictable = len.saturating_sub(keys_max / cores / 2);
+            let mut seen = total.load(Ordering::Relaxed);
+            loop {
+                excess = seen.saturating_sub(keys_max).min(evictable);
+                if excess == 0 {
+                    break;
+                }
+                let Err(current) = total.compare_exchange(seen, seen - excess, Ordering::Relaxed, Ordering::Relaxed) else { break };
+                seen = current;
+            }
+        }
+        self.counted = len - excess;
+        excess
+    }
+
+    /// Removes the oldest key of a non-empty table, and returns it with its clients.
+    pub(super) fn evict_oldest(&mut self) -> (Name, Vec<TrackingClient>) {
         loop {
             let (number, name) = self.order.pop_front().expect("every key is in the order");
             if self.keys.get(&name).is_some_and(|copied| copied.number == number) {
-                return self.forget(&name);
+                return self.forget(&name).expect("the key is tracked");
             }
         }
     }
@@ -194,18 +219,20 @@ mod tests {
     #[test]
     fn with_too_many_keys_the_oldest_is_given_up() {
         let mut copies = TrackingTable::default();
+        let total = AtomicUsize::new(0);
         for round in 0..3000_u32 {
             let key = (round % 7).to_le_bytes();
             if round % 3 == 0 {
                 copies.forget(&key);
             }
             copies.remember(&key, cacher(round % 5));
-            while let Some((name, keepers)) = copies.give_up(4) {
+            for _ in 0..copies.claim_excess(&total, 4, 1) {
+                let (name, keepers) = copies.evict_oldest();
                 assert!(!keepers.is_empty() && *name != key, "the newest stays");
             }
             assert!(copies.counts().0 <= 4 && copies.order.len() <= 2 * 5 + 1024 + 1);
         }
-        assert!(copies.give_up(0).is_none(), "no bound");
+        assert_eq!(copies.claim_excess(&total, 0, 1), 0, "no bound");
     }
 
     #[test]

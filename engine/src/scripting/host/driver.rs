@@ -440,9 +440,8 @@ impl<K: Kernel> ScriptHost<'_, K> {
             }
             "debug" => debug_in_script(args, &mut reply),
             "publish" | "spublish" => {
-                // A script waits for nobody: it learns who listens on this core.
                 let publication = Publication::new(name == "spublish", args.get(1), args.get(2));
-                reply.integer(self.core.pubsub.count_subscribers(&publication) as i64);
+                reply.integer(self.core.count_subscribers(&publication) as i64);
                 self.footing.said.push(publication);
             }
             _ if tells_of_server(name) => self.core.serve_script(request, out),

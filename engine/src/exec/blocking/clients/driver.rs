@@ -90,7 +90,19 @@ impl<K: Kernel> Core<K> {
         for (core, joining) in joining {
             self.send_message(core, Channel::Ask, MeshMessage::Wait(WaitStep::Join(Box::new(joining))));
         }
+        self.begin_attempt(ticket, request);
+    }
+
+    fn begin_attempt(&mut self, ticket: ReplyHandle, request: Request) {
+        self.hold_pushes(ticket);
         self.begin_cross_shard_for(ticket, request);
+    }
+
+    /// Keeps pushes behind the reply of a blocking request that is being served.
+    pub(crate) fn hold_pushes(&mut self, ticket: ReplyHandle) {
+        if let Some(conn) = self.connection(ticket.conn) {
+            conn.hold_pushes(ticket.sequence);
+        }
     }
 
     /// Whether an earlier attempt for this request found no data.
@@ -124,7 +136,7 @@ impl<K: Kernel> Core<K> {
         } else if let Some(search) = self.search(ticket) {
             search.is_trying = true;
             let request = search.request.clone();
-            self.begin_cross_shard_for(ticket, request);
+            self.begin_attempt(ticket, request);
         }
     }
 
@@ -132,6 +144,9 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn goes_on_waiting(&mut self, ticket: ReplyHandle, reply: &[u8]) -> bool {
         if !is_nothing(reply) {
             return false;
+        }
+        if self.search(ticket).is_some() {
+            self.release_pushes(ticket);
         }
         let is_closing = self.connection(ticket.conn).is_some_and(|conn| conn.modes.has(Modes::CLOSE_AFTER_REPLY));
         let Some(search) = self.search(ticket) else { return false };
@@ -145,7 +160,7 @@ impl<K: Kernel> Core<K> {
         } else if std::mem::take(&mut search.tries_again) {
             search.is_trying = true;
             let request = search.request.clone();
-            self.begin_cross_shard_for(ticket, request);
+            self.begin_attempt(ticket, request);
         } else {
             for core in std::mem::take(&mut search.offers) {
                 self.send_message(core, Channel::Ask, MeshMessage::Wait(WaitStep::Pass(ticket)));
