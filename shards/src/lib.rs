@@ -24,6 +24,7 @@ mod quota;
 pub mod rdb;
 pub mod replay;
 mod rng;
+pub mod savepoint;
 mod scan;
 pub mod shard;
 pub mod slot;

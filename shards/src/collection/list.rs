@@ -9,15 +9,18 @@ mod packed;
 mod snapshot_cursor;
 #[cfg(test)]
 mod tests;
+mod undo;
 
 pub(crate) use edit::EditedList;
 
+use super::undo::UndoLog;
 use super::{Large, View};
 use crate::storage::heap::Heap;
 use node::Node;
 use snapshot_cursor::SnapshotCursor;
 use std::collections::{VecDeque, vec_deque};
 use std::ops::Range;
+use undo::Undo;
 
 /// One of the two ends of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +55,7 @@ pub(crate) struct List {
     /// The last number that a node was marked with.
     mark: u64,
     leaving: Option<Box<SnapshotCursor>>,
+    undo: UndoLog<Undo>,
 }
 
 impl List {
@@ -81,6 +85,7 @@ impl List {
         if self.leaving.is_some() {
             self.keep_edge(end);
         }
+        self.undo.record(|| Undo::Pop(end));
         self.len += 1;
         if !self.edge_mut(end).is_some_and(|node| node.push(end, element)) {
             self.grow(heap, end, element);
@@ -108,6 +113,7 @@ impl List {
         if self.leaving.is_some() {
             self.keep_edge(end);
         }
+        self.log_undo(|list| list.inverse_of_pop(end, 1));
         let Some(node) = self.edge_mut(end) else { return false };
         show(node.edge(end).unwrap_or_default());
         node.drop_edge(end);
@@ -146,6 +152,7 @@ impl List {
     pub(crate) fn set(&mut self, heap: &mut Heap, index: usize, element: &[u8]) {
         let (at, within) = self.locate(index);
         self.keep(at);
+        self.log_undo(|list| Undo::Set(index, list.walk(index, End::Tail).next().unwrap_or_default().into()));
         if !self.nodes[at].overwrite(within, element) {
             self.splice(heap, index, 1, Some(element));
         }
@@ -158,6 +165,7 @@ impl List {
         } else if index == self.len {
             self.push(heap, End::Tail, element);
         } else {
+            self.undo.record(|| Undo::Remove(index));
             self.splice(heap, index, 0, Some(element));
         }
     }
@@ -178,6 +186,7 @@ impl List {
 
     /// Removes elements that are these bytes, no more than `most`, those nearest to one end. How many there were.
     pub(crate) fn remove_equal(&mut self, heap: &mut Heap, element: &[u8], most: usize, from: End) -> usize {
+        self.log_undo(|list| list.inverse_of_remove_equal(element, most, from));
         let mut removed = 0;
         self.account(heap, |list| {
             let (mut edited, mut last) = (0, 0);
@@ -216,6 +225,7 @@ impl List {
         let mut cut = List::default();
         self.account(heap, |list| {
             if keep.end < list.len {
+                list.log_undo(|list| list.inverse_of_pop(End::Tail, list.len - keep.end));
                 let (at, within) = list.locate(keep.end);
                 let from = at + usize::from(within > 0);
                 if within > 0 {
@@ -229,6 +239,7 @@ impl List {
                 list.len = keep.end;
             }
             if keep.start > 0 {
+                list.log_undo(|list| list.inverse_of_pop(End::Head, keep.start.min(list.len)));
                 let kept = list.len - keep.start.min(list.len);
                 let (at, within) = if kept == 0 { (list.nodes.len(), 0) } else { list.locate(keep.start) };
                 let mut head = list.nodes.drain(..at).collect();

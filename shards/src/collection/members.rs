@@ -7,6 +7,7 @@
 use super::field_ttl;
 use super::pack::Packer;
 use super::snapshot_cursor::{Budget, Early, MARK_MAX};
+use super::undo::{OldMember, UndoLog};
 use crate::key::KeySeed;
 use crate::shard::Shard;
 use crate::storage::heap::{Handle, Heap};
@@ -22,6 +23,7 @@ pub(crate) struct Members {
     /// The last mark that was used, see [`super::snapshot_cursor`].
     mark: u32,
     leaving: Option<Box<Leaving>>,
+    pub(super) undo: UndoLog<OldMember>,
 }
 
 /// Where a member is, or would be. Good until the members change, so that what was looked at is not looked up again to change it.
@@ -70,7 +72,7 @@ impl Members {
 
     /// None yet.
     pub(crate) fn new(seed: &KeySeed) -> Members {
-        Members { table: Table::of_elements(), seed: *seed, record_bytes: 0, mark: 0, leaving: None }
+        Members { table: Table::of_elements(), seed: *seed, record_bytes: 0, mark: 0, leaving: None, undo: UndoLog::default() }
     }
 
     /// What its elements are hashed with.
@@ -150,6 +152,7 @@ impl Members {
         let Seat { hash, found } = seat;
         debug_assert!(found.is_none_or(|(_, handle)| record(heap, handle).key() == member), "the members have changed since");
         let bytes = Shape::new(member.len(), value.len(), deadline).bytes();
+        self.undo.record(|| old_member(heap, member, seat.record()));
         let mark = if self.leaving.is_some() { self.leave_early(heap, hash, found.map(|(_, handle)| handle)) } else { 0 };
         if let Some((_, handle)) = found
             && heap.fits_exactly(handle, bytes)
@@ -174,6 +177,7 @@ impl Members {
     pub(crate) fn remove(&mut self, heap: &mut Heap, member: &[u8]) -> bool {
         let hash = self.seed.hash(member);
         let Some((place, handle)) = self.table.find(hash, |handle| record(heap, handle).key() == member) else { return false };
+        self.undo.record(|| old_member(heap, member, Some(handle)));
         if self.leaving.is_some() {
             self.leave_early(heap, hash, Some(handle));
         }
@@ -331,6 +335,10 @@ impl Members {
         change(&mut self.table, heap);
         heap.note_directory(before, self.table.directory_bytes());
     }
+}
+
+fn old_member(heap: &Heap, name: &[u8], handle: Option<Handle>) -> OldMember {
+    OldMember { name: name.into(), value: handle.map(|handle| record(heap, handle)).map(|old| (old.value().into(), old.deadline())) }
 }
 
 #[inline]

@@ -22,6 +22,7 @@ pub(crate) mod set;
 pub(crate) mod snapshot_cursor;
 pub(crate) mod sorted_set;
 pub(crate) mod stream;
+mod undo;
 
 use crate::hyperloglog::SPARSE_BYTES_DEFAULT;
 use crate::key::{Db, Key};
@@ -126,7 +127,7 @@ pub(crate) struct Larges {
     free: Vec<u32>,
     /// Nobody can find them any more.
     doomed: Vec<Large>,
-    /// The same, but they have not left yet as they were: see [`leaving`].
+    /// Deleted, but still needed by a snapshot or a savepoint.
     held: Vec<LargeId>,
 }
 
@@ -147,7 +148,7 @@ impl Larges {
     /// The record that named it is gone.
     pub(crate) fn doom(&mut self, id: LargeId) {
         self.homes[id.0 as usize] = NOWHERE;
-        if self.is_leaving(id) {
+        if self.is_leaving(id) || self.get(id).is_undo_active() {
             return self.held.push(id);
         }
         self.doomed.extend(self.slots[id.0 as usize].take());

@@ -8,6 +8,7 @@ use super::order::{Direction, Entry, Order};
 use super::pack::{Packer, SCORE_BYTES};
 use super::snapshot_cursor::{Budget, Early, MARK_MAX};
 use super::sorted_set::Point;
+use super::undo::{OldMember, UndoLog};
 use crate::key::KeySeed;
 use crate::shard::Shard;
 use crate::storage::heap::{Handle, Heap};
@@ -82,6 +83,10 @@ impl Ranked {
     #[inline]
     pub(super) fn members(&self) -> &Members {
         &self.members
+    }
+
+    pub(super) fn undo_log(&mut self) -> &mut UndoLog<OldMember> {
+        &mut self.members.undo
     }
 
     /// The score of a member.
@@ -320,7 +325,7 @@ fn member_of(heap: &Heap, handle: Handle) -> &[u8] {
 }
 
 #[inline]
-fn score_of(value: &[u8]) -> f64 {
+pub(super) fn score_of(value: &[u8]) -> f64 {
     let bytes: [u8; SCORE_BYTES] = value.try_into().expect("the value of a member is its score");
     f64::from_le_bytes(bytes)
 }

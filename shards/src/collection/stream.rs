@@ -11,6 +11,7 @@ pub(crate) mod row;
 mod snapshot_cursor;
 #[cfg(test)]
 mod tests;
+mod undo;
 
 pub(crate) use group::{ConsumerId, Group, Pending};
 pub(crate) use id::EntryId;
@@ -20,6 +21,7 @@ pub(crate) use row::{Keep, NodeLimits, Row, Toward, Trim};
 pub(crate) use snapshot_cursor::Part;
 pub use snapshot_cursor::StreamRest;
 
+use super::undo::UndoLog;
 use super::{Large, LargeId, WrongKind};
 use crate::key::{Db, Key};
 use crate::modified_keys::Fate;
@@ -28,6 +30,7 @@ use crate::storage::heap::Handle;
 use crate::storage::record::Kind;
 use snapshot_cursor::SnapshotCursor;
 use std::collections::BTreeMap;
+use undo::Undo;
 
 /// See the head of this file.
 #[derive(Default)]
@@ -42,6 +45,7 @@ pub(crate) struct Stream {
     groups: BTreeMap<Box<[u8]>, Group>,
     group_bytes: usize,
     leaving: Option<Box<SnapshotCursor>>,
+    undo: UndoLog<Undo>,
 }
 
 impl Stream {
@@ -118,14 +122,18 @@ impl Stream {
 
     /// Changes a group that there is. What is read of the entries meanwhile is lent.
     pub(crate) fn edit_group<T>(&mut self, name: &[u8], edit: impl FnOnce(&mut Group, Reading<'_>) -> T) -> T {
-        let Stream { entries, last, last_removed, added, groups, group_bytes, leaving } = self;
+        let Stream { entries, last, last_removed, added, groups, group_bytes, leaving, undo } = self;
         let group = groups.get_mut(name).expect("the caller has seen it");
         let reading = Reading { entries, last: *last, last_removed: *last_removed, added: *added };
         if let Some(leaving) = leaving {
             leaving.lend(name, group);
         }
         *group_bytes -= group.bytes();
+        if undo.is_active() {
+            group.begin_undo();
+        }
         let result = edit(group, reading);
+        undo.record(|| Undo::EditGroup(name.into(), group.end_undo()));
         *group_bytes += group.bytes();
         if let Some(leaving) = leaving {
             leaving.take_back(name, group);
@@ -140,11 +148,13 @@ impl Stream {
         }
         self.group_bytes += group.bytes() + name.len();
         self.groups.insert(name.into(), group);
+        self.undo.record(|| Undo::RemoveGroup(name.into()));
     }
 
     /// Removes a group. What it has not acknowledged comes back, to be taken apart later: nothing if it is still to leave.
     pub(crate) fn remove_group(&mut self, name: &[u8]) -> Option<Stream> {
         let group = self.groups.remove(name)?;
+        self.undo.record(|| Undo::AddGroup(name.into(), Box::new(group.copy())));
         self.group_bytes -= group.bytes() + name.len();
         let group = match &mut self.leaving {
             Some(leaving) => leaving.keep_removed(name, group),

@@ -5,6 +5,7 @@
 //! `# ` begins a comment.
 
 use shards::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, keys_of, resolve};
+use shards::savepoint::Savepoint;
 use shards::shard::Deadline;
 use shards::wire::{Args, Proto, Reply, Span};
 use shards::{Db, KeySeed, Shard, ShardConfig};
@@ -18,6 +19,7 @@ pub(super) struct Session {
     db: Db,
     now: u64,
     proto: Proto,
+    savepoint: Option<Savepoint>,
 }
 
 /// Every reply must be as the script has it. All lines that are not are told at once.
@@ -48,7 +50,7 @@ impl Session {
     /// With an empty shard.
     pub(super) fn new() -> Session {
         let shard = Shard::new(ShardConfig { key_seed: KeySeed::new(7), chance_seed: 7, db_count: 16 });
-        Session { shard, db: Db(0), now: NOW_MS, proto: Proto::Resp2 }
+        Session { shard, db: Db(0), now: NOW_MS, proto: Proto::Resp2, savepoint: None }
     }
 
     pub(super) fn order(&mut self, order: &str) {
@@ -67,6 +69,13 @@ impl Session {
     /// The same to do what happens between commands.
     pub(super) fn with_shard_mut<T>(&mut self, work: impl FnOnce(&mut Shard, u64) -> T) -> T {
         work(&mut self.shard, self.now)
+    }
+
+    /// Runs requests after a savepoint, and returns it.
+    pub(super) fn ask_after_savepoint(&mut self, requests: &[Vec<Vec<u8>>]) -> Savepoint {
+        self.savepoint = Some(Savepoint::new(&self.shard));
+        requests.iter().for_each(|request| drop(self.ask(request)));
+        self.savepoint.take().expect("just set")
     }
 
     /// Lets the shard do what it has put off.
@@ -101,6 +110,9 @@ impl Session {
             }
         };
         let Handler::Shard(handler) = command.handler else { panic!("{} does not run on a shard", command.full_name) };
+        if let Some(savepoint) = &mut self.savepoint {
+            assert!(savepoint.prepare(&mut self.shard, command, args, self.db, self.now));
+        }
         let first_key = keys_of(command, args).next().map_or(b"".as_slice(), |index| args.get(index));
         let key = self.shard.key(first_key);
         handler(&mut self.shard, &mut Call { args, key, db: self.db, now: self.now, reply });

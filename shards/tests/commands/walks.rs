@@ -120,6 +120,22 @@ const CHANGES: &[&str] = &[
 const KEY_CHANGES: &[&str] =
     &["DEL %", "RENAME % %", "COPY % % REPLACE", "COPY % % DB 1 REPLACE", "PEXPIRE % 40", "PERSIST %", "EXPIRE % 1000"];
 
+/// Writes to a long string, and others that a savepoint treats specially.
+const SAVEPOINT_CHANGES: &[&str] = &[
+    "SETRANGE {w}text 9000 $",
+    "SETRANGE {w}text # $",
+    "APPEND {w}text $",
+    "SETBIT {w}text # 1",
+    "BITFIELD {w}text SET i64 # -1 INCRBY u13 #70 #",
+    "EXPIRE {w}text #",
+    "PERSIST {w}text",
+    "MOVE % 1",
+    "SORT % ALPHA STORE {w}list0",
+    "LTRIM % 1 0",
+    "ZREMRANGEBYRANK % 0 -1",
+    "XADD % @ f $",
+];
+
 /// What changes databases.
 const DB_CHANGES: &[&str] = &["FLUSHDB", "SWAPDB 0 1"];
 
@@ -128,6 +144,7 @@ enum Event {
     Ask { request: Vec<Vec<u8>> },
     Pass { ms: u64 },
     Evict,
+    Savepoint { requests: Vec<Vec<Vec<u8>>>, rolls_back: bool },
     Step { records: usize, bytes: usize },
 }
 
@@ -138,7 +155,11 @@ fn event() -> impl Strategy<Value = Event> {
             Event::Ask { request }
         })
     };
+    let line = prop::sample::select([CHANGES, KEY_CHANGES, SAVEPOINT_CHANGES].concat());
+    let any = (line, 0..10usize, prop::collection::vec(0..1200usize, 6)).prop_map(|(line, keys, elements)| request(line, keys, &elements));
+    let savepoint = (prop::collection::vec(any, 1..60), prop::bool::weighted(0.8));
     prop_oneof![
+        8 => savepoint.prop_map(|(requests, rolls_back)| Event::Savepoint { requests, rolls_back }),
         300 => ask(CHANGES),
         30 => ask(KEY_CHANGES),
         2 => ask(DB_CHANGES),
@@ -261,6 +282,18 @@ proptest! {
             match event {
                 Event::Ask { request } => {
                     session.ask(request);
+                }
+                Event::Savepoint { requests, rolls_back } => {
+                    let state = |shard: &Shard, now| (digests(shard, now), streams(shard, now));
+                    session.ask(&["SETRANGE", "{w}text", "5000", "x"]);
+                    let before = session.with_shard(state);
+                    let savepoint = session.ask_after_savepoint(requests);
+                    if *rolls_back {
+                        session.with_shard_mut(|shard, now| savepoint.roll_back(shard, now));
+                        prop_assert!(session.with_shard(state) == before, "the rollback changed the data");
+                    } else {
+                        session.with_shard_mut(|shard, _| savepoint.release(shard));
+                    }
                 }
                 Event::Pass { ms } => {
                     session.order(&format!("+{ms}"));

@@ -4,10 +4,13 @@
 //! those of each consumer. Names are in the order of their bytes.
 
 mod snapshot_cursor;
+mod undo;
 
 use super::id::EntryId;
+use crate::collection::undo::UndoLog;
 pub(super) use snapshot_cursor::{Left, Was};
 use std::collections::{BTreeMap, BTreeSet};
+pub(super) use undo::GroupUndo;
 
 /// Names a consumer of one group while it is there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +34,7 @@ pub(crate) struct Pending {
 }
 
 /// Who reads for a group.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Consumer {
     name: Box<[u8]>,
     /// When it last asked for something.
@@ -73,6 +76,7 @@ pub(crate) struct Group {
     consumer_bytes: usize,
     /// What it was when its stream began to leave: here while either is looked at.
     pub(super) was: Option<Box<Was>>,
+    undo: UndoLog<GroupUndo>,
 }
 
 /// What a pending entry takes in the two trees, whose nodes are a little more than half full where entries are added at the end.
@@ -105,7 +109,9 @@ impl Group {
         if self.was.is_some() {
             self.keep_consumer(id);
         }
-        self.consumers[id.0 as usize].as_mut().expect("who has the number has seen the consumer")
+        let consumer = self.consumers[id.0 as usize].as_mut().expect("who has the number has seen the consumer");
+        self.undo.record(|| GroupUndo::Times { consumer: id, seen_ms: consumer.seen_ms, active_ms: consumer.active_ms });
+        consumer
     }
 
     /// All consumers, by name.
@@ -127,6 +133,7 @@ impl Group {
             self.keep_new_consumer(name);
         }
         self.names.insert(name.into(), id);
+        self.undo.record(|| GroupUndo::RemoveConsumer(id));
         id
     }
 
@@ -142,8 +149,11 @@ impl Group {
         self.consumer_bytes -= bytes_of(&consumer);
         self.names.remove(&consumer.name);
         for entry in &consumer.pending {
-            self.pending.remove(entry);
+            let pending = self.pending.remove(entry);
+            self.undo.record(|| GroupUndo::Pending(*entry, pending));
         }
+        self.undo.record(|| GroupUndo::Times { consumer: id, seen_ms: consumer.seen_ms, active_ms: consumer.active_ms });
+        self.undo.record(|| GroupUndo::AddConsumer(id, consumer.name));
         consumer.pending.len()
     }
 
@@ -171,6 +181,7 @@ impl Group {
     /// Makes an entry pending, or says something else of one that is: it is the consumer's then, whoever had it.
     pub(crate) fn give(&mut self, entry: EntryId, pending: Pending) {
         let before = self.pending.insert(entry, pending);
+        self.undo.record(|| GroupUndo::Pending(entry, before));
         if self.was.is_some() {
             if let Some(before) = before {
                 self.keep_pending(before.consumer, entry, Some(before));
@@ -189,6 +200,7 @@ impl Group {
     /// An entry is not pending any more. Whether it was.
     pub(crate) fn acknowledge(&mut self, entry: EntryId) -> bool {
         let Some(pending) = self.pending.remove(&entry) else { return false };
+        self.undo.record(|| GroupUndo::Pending(entry, Some(pending)));
         if self.was.is_some() {
             self.keep_pending(pending.consumer, entry, Some(pending));
         }

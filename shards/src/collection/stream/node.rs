@@ -13,6 +13,7 @@ use crate::wal::varint;
 const BUFFER_BYTES_MIN: usize = 64;
 
 /// See the head of this file.
+#[derive(Clone)]
 pub(super) struct Node {
     /// The first that an entry here had: what the others are counted from.
     base: EntryId,

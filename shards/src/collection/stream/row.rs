@@ -3,6 +3,7 @@
 //! An entry is added to the last node; one is found by halving, and a look at the entries of one node. Whole nodes go at once.
 
 mod snapshot_cursor;
+mod undo;
 
 use super::id::EntryId;
 use super::node::{Entry, Node};
@@ -68,6 +69,7 @@ pub(crate) struct Row {
     /// Of all nodes.
     buffer_bytes: usize,
     leaving: Option<Box<SnapshotCursor>>,
+    undo: Option<Box<undo::SavedNodes>>,
 }
 
 /// A trim that cuts off more nodes leaves them to later ticks.
@@ -77,7 +79,7 @@ impl Row {
     /// Of nodes in any order, to be given away or taken apart.
     fn of(nodes: VecDeque<Node>) -> Row {
         let (len, buffer_bytes) = nodes.iter().fold((0, 0), |(len, bytes), node| (len + node.len(), bytes + node.buffer_bytes()));
-        Row { nodes, len, buffer_bytes, leaving: None }
+        Row { nodes, len, buffer_bytes, leaving: None, undo: None }
     }
 
     #[inline]
@@ -113,6 +115,7 @@ impl Row {
         if self.nodes.back().is_none_or(|last| is_full(last, limits, bytes)) {
             self.begin_node(id, fields.clone());
         }
+        self.save_node(self.nodes.len() - 1);
         let Some(last) = self.nodes.back_mut() else { unreachable!("there is one now") };
         let before = last.buffer_bytes();
         last.push(id, fields);
@@ -278,6 +281,7 @@ impl Row {
         if count == 0 {
             return None;
         }
+        (0..count).for_each(|index| self.save_node(index));
         let mut nodes: VecDeque<Node> = self.nodes.drain(..count).collect();
         self.len -= len;
         self.buffer_bytes -= nodes.iter().map(Node::buffer_bytes).sum::<usize>();

@@ -12,7 +12,7 @@ pub(super) struct SnapshotCursor {
     /// Nodes that start before this ID have been emitted.
     from: EntryId,
     /// Live entries after this ID are not part of the snapshot.
-    last: EntryId,
+    pub(super) last: EntryId,
     /// Number of nodes not yet emitted.
     left: usize,
     /// Original contents of modified nodes, keyed by starting ID.
@@ -125,6 +125,7 @@ impl Row {
     /// A node is about to lose an entry.
     #[inline]
     pub(super) fn keep(&mut self, at: usize) {
+        self.save_node(at);
         if let Some(leaving) = &mut self.leaving {
             leaving.keep(&self.nodes[at]);
         }
@@ -133,6 +134,9 @@ impl Row {
     /// From now on entries may come behind this one, which is not before any that is there.
     pub(in crate::collection::stream) fn note_last(&mut self, last: EntryId) {
         if let Some(leaving) = &mut self.leaving {
+            if let Some(saved) = &mut self.undo {
+                saved.snapshot_last.get_or_insert(leaving.last);
+            }
             leaving.last = leaving.last.min(last);
         }
     }

@@ -1,0 +1,43 @@
+//! The undo log of a stream's metadata and consumer groups. Its entries have their own, in [`super::row`].
+
+use super::group::GroupUndo;
+use super::{EntryId, Group, Stream};
+
+/// The inverse of one change.
+pub(super) enum Undo {
+    Metadata {
+        last: EntryId,
+        last_removed: EntryId,
+        added: u64,
+    },
+    /// A group's name and its inverse operations, newest first.
+    EditGroup(Box<[u8]>, Vec<GroupUndo>),
+    RemoveGroup(Box<[u8]>),
+    AddGroup(Box<[u8]>, Box<Group>),
+}
+
+impl Stream {
+    pub(in crate::collection) fn set_undo_active(&mut self, is_active: bool) {
+        self.entries.set_undo_active(is_active);
+        self.undo.set_active(is_active);
+        self.undo.record(|| Undo::Metadata { last: self.last, last_removed: self.last_removed, added: self.added });
+    }
+
+    pub(in crate::collection) fn is_undo_active(&self) -> bool {
+        self.undo.is_active()
+    }
+
+    pub(in crate::collection) fn undo(&mut self) {
+        self.entries.undo();
+        for entry in self.undo.take() {
+            match entry {
+                Undo::Metadata { last, last_removed, added } => (self.last, self.last_removed, self.added) = (last, last_removed, added),
+                Undo::EditGroup(name, entries) => {
+                    self.edit_group(&name, |group, _| entries.into_iter().for_each(|entry| group.undo(entry)))
+                }
+                Undo::RemoveGroup(name) => drop(self.remove_group(&name)),
+                Undo::AddGroup(name, group) => self.add_group(&name, *group),
+            }
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! Rolls back the commands that ran on a shard since a savepoint.
+//!
+//! A record is copied before its first write. The record of a large collection holds only an ID, and the collection logs the
+//! elements that change. Partial writes to a long string save only the bytes that they replace. The cost is therefore
+//! proportional to what the commands change, whatever the size of the values.
+
+use crate::collection::LargeId;
+use crate::command::{Command, Flags, Spread, keys_of, validate};
+use crate::key::Db;
+use crate::modified_keys::{Fate, Touch};
+use crate::number;
+use crate::shard::{Deadline, Expiry, Kind, Shard};
+use crate::storage::record::Record;
+use crate::wire::Args;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+/// Strings up to this length are always copied whole.
+const COPIED_STRING_BYTES_MAX: usize = 4096;
+/// The most bytes that one `SETBIT` or `BITFIELD` operation spans.
+const BIT_FIELD_BYTES_MAX: usize = 9;
+
+type DbKey = (Db, Box<[u8]>);
+
+/// The state to return to. A shard has at most one, which must end with [`Savepoint::release`] or [`Savepoint::roll_back`].
+/// Until then only commands and eviction may change the shard, all with the same `now`.
+#[derive(Debug)]
+pub struct Savepoint {
+    /// `None` if the key did not exist.
+    records: BTreeMap<DbKey, Option<Box<[u8]>>>,
+    /// Oldest first. A key's patches all precede its entry in `records`.
+    patches: Vec<Patch>,
+    hits: u64,
+    misses: u64,
+}
+
+/// A long string before a partial write.
+#[derive(Debug)]
+struct Patch {
+    key: DbKey,
+    len: usize,
+    deadline: Option<Deadline>,
+    /// Offsets and the bytes that were there.
+    parts: Vec<(usize, Box<[u8]>)>,
+}
+
+impl Savepoint {
+    /// A savepoint at the shard's current state.
+    pub fn new(shard: &Shard) -> Savepoint {
+        Savepoint { records: BTreeMap::new(), patches: Vec::new(), hits: shard.counts.hits, misses: shard.counts.misses }
+    }
+
+    /// Call before each command. Returns `false` if it cannot be rolled back because it changes whole databases.
+    pub fn prepare(&mut self, shard: &mut Shard, command: &Command, args: Args<'_>, db: Db, now: u64) -> bool {
+        if !command.flags.has(Flags::WRITE) {
+            return true;
+        }
+        // A malformed request changes nothing.
+        let Ok(target_db) = validate::target_db(command, args, shard.db_count()) else { return true };
+        for index in keys_of(command, args) {
+            for db in [db].into_iter().chain(target_db) {
+                self.save(shard, (db, args.get(index).into()), command, args, now);
+            }
+        }
+        command.spread != Spread::Everywhere
+    }
+
+    fn save(&mut self, shard: &mut Shard, key: DbKey, command: &Command, args: Args<'_>, now: u64) {
+        if self.records.contains_key(&key) {
+            return;
+        }
+        let record = shard.live_record(key.0, &shard.key(&key.1), now);
+        if let Some(record) = record.filter(|record| record.kind() == Kind::String && record.value().len() > COPIED_STRING_BYTES_MAX)
+            && let Some(ranges) = overwritten_ranges(command, args)
+        {
+            let (value, len) = (record.value(), record.value().len());
+            let parts =
+                ranges.into_iter().filter_map(|Range { start, end }| Some((start, value.get(start..end.min(len))?.into()))).collect();
+            return self.patches.push(Patch { key, len, deadline: record.deadline(), parts });
+        }
+        self.records.insert(key, record.map(|record| record.bytes().into()));
+        if let Some(id) = record.filter(|record| record.tag().is_large()).map(LargeId::of) {
+            shard.larges.begin_undo(id);
+        }
+    }
+
+    /// Keeps the changes.
+    pub fn release(self, shard: &mut Shard) {
+        let records = self.records.values().flatten().map(|bytes| Record::trusted(bytes));
+        shard.larges.end_undo(records.filter(|record| record.tag().is_large()).map(LargeId::of));
+    }
+
+    /// Reverts the changes, and drops them from the shard's modified keys. Keys that expired or were evicted may stay absent.
+    pub fn roll_back(self, shard: &mut Shard, now: u64) {
+        // Delete first: a collection may have been renamed to another saved key.
+        for (db, key) in self.records.keys() {
+            shard.delete(*db, &shard.key(key), now);
+        }
+        for ((db, key), bytes) in &self.records {
+            let Some(record) = bytes.as_deref().map(Record::trusted) else { continue };
+            if record.tag().is_large() {
+                shard.larges.undo(&mut shard.heap, LargeId::of(record), record.tag());
+            }
+            let key = shard.key(key);
+            shard.put_tagged(*db, &key, record.tag(), record.value(), record.deadline().map_or(Expiry::Never, Expiry::At), now);
+            shard.set_access(*db, &key, record.access());
+        }
+        for Patch { key: (db, key), len, deadline, parts } in self.patches.iter().rev() {
+            let key = shard.key(key);
+            if shard.peek(*db, &key, now).is_some() {
+                let value = shard.resize(*db, &key, *len, now);
+                parts.iter().for_each(|(start, bytes)| value[*start..][..bytes.len()].copy_from_slice(bytes));
+                shard.set_deadline(*db, &key, *deadline, now);
+            }
+        }
+        for touch in shard.take_touched().iter() {
+            if let Touch::Key(db, key, fate @ (Fate::Expired | Fate::Withered | Fate::Evicted)) = touch
+                && shard.peek(db, &shard.key(key), now).is_none()
+            {
+                shard.touch_key(db, key, fate);
+            }
+        }
+        (shard.counts.hits, shard.counts.misses) = (self.hits, self.misses);
+        self.release(shard);
+    }
+}
+
+/// The bytes of a string that a command may overwrite, besides growing it or changing its TTL. `None` if it may replace the string.
+fn overwritten_ranges(command: &Command, args: Args<'_>) -> Option<Vec<Range<usize>>> {
+    let parse = |text: &[u8]| usize::try_from(number::parse_i64(text)?).ok();
+    let field_at = |bit: usize| bit / 8..bit / 8 + BIT_FIELD_BYTES_MAX;
+    let mut ranges = Vec::new();
+    match command.name {
+        "append" | "persist" => {}
+        "expire" | "pexpire" if parse(args.get(2))? > 0 => {}
+        "setbit" => ranges.push(field_at(parse(args.get(2))?)),
+        "setrange" => ranges.push(parse(args.get(2)).map(|start| start..start + args.get(3).len())?),
+        "bitfield" => {
+            let writes = |at: &usize| args.get(*at).eq_ignore_ascii_case(b"set") || args.get(*at).eq_ignore_ascii_case(b"incrby");
+            for at in (2..args.len() - 2).filter(writes) {
+                ranges.push(field_at(match args.get(at + 2) {
+                    [b'#', index @ ..] => parse(index)?.checked_mul(parse(args.get(at + 1).get(1..)?)?)?,
+                    offset => parse(offset)?,
+                }));
+            }
+        }
+        _ => return None,
+    }
+    Some(ranges)
+}
