@@ -5,6 +5,7 @@ use base64::prelude::BASE64_STANDARD;
 use shards::wire::put_request;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
 
@@ -24,7 +25,7 @@ pub struct Caller {
 }
 
 /// Client credentials.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub enum Proof {
     /// No credentials: the default user, if it has no password.
     None,
@@ -85,6 +86,11 @@ impl std::fmt::Debug for Proof {
 }
 
 impl Caller {
+    /// The same client with a new deadline, for the next call of a stream.
+    pub fn renewed(&self, timeout: Duration) -> Caller {
+        Caller { until: Instant::now() + timeout, ..self.clone() }
+    }
+
     /// Appends the `GATEWAY AS` command that identifies this caller.
     pub(crate) fn introduce(&self, out: &mut Vec<u8>) {
         let origin = self.origin.to_string();

@@ -2,8 +2,57 @@
 
 use crate::backups::Source;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
+
+/// Everything that the gateway process is started with.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Setup {
+    /// The connection to the server, and the HTTP and gRPC listeners.
+    pub config: Config,
+    /// Listen addresses of the optional protocols.
+    pub optional: BTreeMap<Protocol, Vec<SocketAddr>>,
+    /// Number of threads that serve clients.
+    pub threads: usize,
+    /// Secret that encrypts etcd authentication tokens. Nodes with the same secret accept each other's tokens. Never logged.
+    pub token_secret: String,
+}
+
+impl From<Config> for Setup {
+    fn from(config: Config) -> Setup {
+        Setup { optional: BTreeMap::new(), threads: 1, token_secret: config.secret.clone(), config }
+    }
+}
+
+/// A protocol that is off until its port is set.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Protocol {
+    /// The etcd v3 API.
+    Etcd,
+}
+
+impl Protocol {
+    /// Every optional protocol.
+    pub const ALL: &[Protocol] = &[Protocol::Etcd];
+
+    /// The name in the startup banner and in the `NAME-port` setting.
+    pub fn name(self) -> &'static str {
+        match self {
+            Protocol::Etcd => "etcd",
+        }
+    }
+}
+
+/// The addresses of all listeners.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Bound {
+    /// HTTP and gRPC.
+    pub standard: Listening,
+    /// The optional protocols that are enabled.
+    pub optional: BTreeMap<Protocol, Vec<SocketAddr>>,
+}
 
 /// Gateway configuration.
 #[derive(Clone, Serialize, Deserialize)]

@@ -1,148 +1,182 @@
-//! One pooled connection to the server: pipelines calls from the queue and matches replies to them.
+//! Connections to the server, and the task that pipelines a queue of calls over a shared one.
 
 use crate::config::Config;
 use crate::pool::{Call, PoolError};
 use shards::wire::{Extent, Value, put_request};
+use std::collections::VecDeque;
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixStream as StdStream};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
-use tokio::sync::mpsc;
 
 /// Maximum calls in flight per connection.
-const CALLS_UNDER_WAY_MAX: usize = 64;
+const IN_FLIGHT_MAX: usize = 256;
+
+/// Queued calls are combined into one write until it has this size.
+const WRITE_BYTES: usize = 64 * 1024;
 
 /// Delay between connection attempts.
-const PAUSE: Duration = Duration::from_millis(100);
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
-/// Bytes read at once.
-const READ_BYTES: usize = 64 * 1024;
+/// Minimum free space in the read buffer.
+const READ_BYTES_MIN: usize = 8 * 1024;
 
 /// Read buffer capacity retained between replies.
-const KEPT_BYTES_MAX: usize = 1024 * 1024;
+const RETAINED_BYTES_MAX: usize = 1024 * 1024;
 
 /// Size limit for the replies to one call.
 const REPLY_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// Forwards calls until the queue closes, reconnecting as needed.
-pub(crate) async fn run(config: Arc<Config>, calls: flume::Receiver<Call>) {
-    let mut unsent = None;
-    loop {
-        // Connect lazily.
-        let first = match unsent.take() {
-            Some(call) => call,
-            None => match calls.recv_async().await {
-                Ok(call) => call,
-                Err(_) => return,
-            },
-        };
+/// Which part of the server a connection should reach.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Route {
+    /// This node, for the gateway's own commands.
+    Local,
+    /// Any core.
+    Any,
+    /// Preferably this core. Any other gives the same results, with one more hop.
+    Core(u16),
+}
+
+/// Everything needed to open a connection.
+#[derive(Clone)]
+pub(crate) struct Target {
+    pub(crate) config: Arc<Config>,
+    pub(crate) route: Route,
+}
+
+impl Target {
+    /// The name of the abstract Unix socket.
+    fn socket(&self) -> String {
+        let name = self.config.door.trim_start_matches('@');
+        match self.route {
+            Route::Local | Route::Any => name.to_owned(),
+            Route::Core(core) => format!("{name}.{core}"),
+        }
+    }
+}
+
+/// Opens a connection and authenticates it as the gateway.
+pub(crate) async fn connect(target: &Target) -> Result<UnixStream, PoolError> {
+    let connected = async {
+        let stream = StdStream::connect_addr(&SocketAddr::from_abstract_name(target.socket())?)?;
+        stream.set_nonblocking(true)?;
+        let mut stream = UnixStream::from_std(stream)?;
+        let mut handshake = Vec::new();
+        put_request(&mut handshake, &[b"GATEWAY", b"OPEN", target.config.secret.as_bytes()]);
+        stream.write_all(&handshake).await?;
+        let mut reply = [0; 5];
+        stream.read_exact(&mut reply).await?;
+        if reply == *b"+OK\r\n" { Ok(stream) } else { Err(io::Error::from(io::ErrorKind::PermissionDenied)) }
+    };
+    connected.await.map_err(|error| {
+        tracing::debug!(%error, "cannot connect to the server");
+        PoolError::Away
+    })
+}
+
+/// Forwards calls until the queue closes. Connects lazily, and again after a failure.
+pub(crate) async fn run(target: Target, calls: flume::Receiver<Call>) {
+    while let Ok(first) = calls.recv_async().await {
         if first.answer.is_closed() {
             continue;
         }
-        match connect(&config).await {
-            Ok(stream) => unsent = carry(stream, first, &calls).await,
-            Err(error) => {
-                tracing::debug!(%error, "cannot connect to the server");
-                let _ = first.answer.send(Err(PoolError::Away));
-                tokio::time::sleep(PAUSE).await;
-            }
-        }
-    }
-}
-
-async fn connect(config: &Config) -> io::Result<UnixStream> {
-    let name = config.door.strip_prefix('@').unwrap_or(&config.door);
-    let stream = StdStream::connect_addr(&SocketAddr::from_abstract_name(name)?)?;
-    stream.set_nonblocking(true)?;
-    let mut stream = UnixStream::from_std(stream)?;
-    let mut opening = Vec::new();
-    put_request(&mut opening, &[b"GATEWAY", b"OPEN", config.secret.as_bytes()]);
-    stream.write_all(&opening).await?;
-    let mut reply = [0; 5];
-    stream.read_exact(&mut reply).await?;
-    if reply == *b"+OK\r\n" { Ok(stream) } else { Err(io::ErrorKind::PermissionDenied.into()) }
-}
-
-/// Forwards calls until the connection fails or the queue closes. Returns a call that was dequeued but not sent.
-async fn carry(stream: UnixStream, first: Call, calls: &flume::Receiver<Call>) -> Option<Call> {
-    let (mut from, mut to) = stream.into_split();
-    let (sent, under_way) = mpsc::channel::<Call>(CALLS_UNDER_WAY_MAX);
-    // Read in a separate task: the server applies backpressure when its replies are not read.
-    let mut replies = tokio::spawn(async move { take_replies(&mut from, under_way).await });
-    let mut next = Some(first);
-    loop {
-        let mut call = match next.take() {
-            Some(call) => call,
-            None => tokio::select! {
-                call = calls.recv_async() => match call {
-                    Ok(call) => call,
-                    Err(_) => break,
-                },
-                _ = &mut replies => return None,
-            },
-        };
-        // The caller has gone, so the call can be skipped.
-        if call.answer.is_closed() {
-            continue;
-        }
-        let Ok(place) = sent.reserve().await else { return Some(call) };
-        let bytes = std::mem::take(&mut call.bytes);
-        place.send(call);
-        if to.write_all(&bytes).await.is_err() {
-            break;
-        }
-    }
-    drop(sent);
-    let _ = replies.await;
-    None
-}
-
-/// Delivers replies in request order. If the connection fails, all pending calls fail.
-async fn take_replies(from: &mut (impl AsyncReadExt + Unpin), mut under_way: mpsc::Receiver<Call>) {
-    let mut received = Vec::new();
-    while let Some(call) = under_way.recv().await {
-        let mut replies = Vec::new();
-        let mut bytes = 0;
-        for _ in 0..call.replies {
-            match next_reply(from, &mut received).await {
-                Ok((reply, length)) => {
-                    bytes += length;
-                    // Oversized replies must still be consumed.
-                    if bytes > REPLY_BYTES_MAX { replies.clear() } else { replies.push(reply) }
-                }
-                Err(error) => {
+        match connect(&target).await {
+            Ok(stream) => {
+                if let Err(error) = pipeline(stream, first, &calls).await {
                     tracing::debug!(%error, "lost the connection to the server");
-                    under_way.close();
-                    let _ = call.answer.send(Err(PoolError::Lost));
-                    while let Some(lost) = under_way.recv().await {
-                        let _ = lost.answer.send(Err(PoolError::Lost));
-                    }
-                    return;
                 }
             }
+            Err(error) => {
+                let _ = first.answer.send(Err(error));
+                tokio::time::sleep(RECONNECT_DELAY).await;
+            }
         }
-        let _ = call.answer.send(if bytes > REPLY_BYTES_MAX { Err(PoolError::Large) } else { Ok(replies) });
     }
 }
 
-/// A reply and its length.
-async fn next_reply(from: &mut (impl AsyncReadExt + Unpin), received: &mut Vec<u8>) -> io::Result<(Value, usize)> {
-    let garbled = |error| io::Error::new(io::ErrorKind::InvalidData, error);
-    let mut extent = Extent::default();
+/// Forwards calls until the connection fails or the queue closes. Dropping the calls in flight reports them as lost.
+async fn pipeline(mut stream: UnixStream, mut first: Call, calls: &flume::Receiver<Call>) -> io::Result<()> {
+    if first.answer.is_closed() {
+        return Ok(());
+    }
+    let (mut from, mut to) = stream.split();
+    let mut reader = ReplyReader::default();
+    let mut output = io::Cursor::new(std::mem::take(&mut first.bytes));
+    let mut in_flight = VecDeque::from([first]);
     loop {
-        if let Some(length) = extent.find(received).map_err(garbled)? {
-            let (value, _) = Value::take(&received[..length]).map_err(garbled)?.ok_or(io::ErrorKind::InvalidData)?;
-            received.drain(..length);
-            // Release the capacity left by a large reply.
-            received.shrink_to(KEPT_BYTES_MAX);
-            return Ok((value, length));
+        tokio::select! {
+            // Reading comes first, so that a call is not sent on a connection that the server has closed.
+            biased;
+            filled = reader.fill(&mut from) => {
+                filled?;
+                while let Some(call) = in_flight.front()
+                    && let Some(replies) = reader.take(call.replies)?
+                    && let Some(call) = in_flight.pop_front()
+                {
+                    let _ = call.answer.send(replies);
+                }
+            }
+            written = to.write_all_buf(&mut output), if !output.get_ref().is_empty() => {
+                written?;
+                output = io::Cursor::default();
+            }
+            call = calls.recv_async(), if output.get_ref().is_empty() && in_flight.len() < IN_FLIGHT_MAX => {
+                let Ok(call) = call else { return Ok(()) };
+                for mut call in std::iter::once(call).chain(calls.try_iter()).filter(|call| !call.answer.is_closed()) {
+                    let (batch, bytes) = (output.get_mut(), std::mem::take(&mut call.bytes));
+                    if batch.is_empty() { *batch = bytes } else { batch.extend(bytes) }
+                    in_flight.push_back(call);
+                    if batch.len() >= WRITE_BYTES || in_flight.len() == IN_FLIGHT_MAX {
+                        break;
+                    }
+                }
+            }
         }
-        received.reserve(READ_BYTES);
-        if from.read_buf(received).await? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+}
+
+/// Incremental parser of a connection's replies.
+#[derive(Default)]
+pub(crate) struct ReplyReader {
+    buffer: Vec<u8>,
+    consumed: usize,
+    extent: Extent,
+    /// The replies to the current call so far, and their encoded size.
+    replies: Vec<Value>,
+    reply_bytes: usize,
+}
+
+impl ReplyReader {
+    /// Reads more input. Cancel-safe.
+    pub(crate) async fn fill(&mut self, from: &mut (impl AsyncRead + Unpin)) -> io::Result<()> {
+        if self.consumed > 0 {
+            self.buffer.drain(..std::mem::take(&mut self.consumed));
+            self.buffer.shrink_to(RETAINED_BYTES_MAX);
         }
+        self.buffer.reserve(READ_BYTES_MIN);
+        if from.read_buf(&mut self.buffer).await? == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
+    }
+
+    /// The next `count` replies, or `None` if more input is needed.
+    pub(crate) fn take(&mut self, count: usize) -> io::Result<Option<Result<Vec<Value>, PoolError>>> {
+        let malformed = |error| io::Error::new(io::ErrorKind::InvalidData, error);
+        while self.replies.len() < count {
+            let input = &self.buffer[self.consumed..];
+            let Some(length) = self.extent.find(input).map_err(malformed)? else { return Ok(None) };
+            self.extent = Extent::default();
+            self.consumed += length;
+            self.reply_bytes += length;
+            // Oversized replies are consumed without being decoded.
+            self.replies.push(match self.reply_bytes {
+                ..=REPLY_BYTES_MAX => Value::take(&input[..length]).map_err(malformed)?.ok_or(io::ErrorKind::InvalidData)?.0,
+                _ => Value::Null,
+            });
+        }
+        let replies = std::mem::take(&mut self.replies);
+        Ok(Some(if std::mem::take(&mut self.reply_bytes) > REPLY_BYTES_MAX { Err(PoolError::Large) } else { Ok(replies) }))
     }
 }

@@ -1,9 +1,7 @@
-//! The HTTP and gRPC gateway.
+//! The gateway for HTTP, gRPC and the etcd API.
 //!
 //! It runs as a separate process, so overload or a crash here does not affect the workers; the server restarts it. The gateway is a RESP
 //! client on an authenticated internal socket. It identifies the caller before each request, and the server makes all access decisions.
-//!
-//! It is single-threaded, so it takes at most one CPU from the workers.
 
 #![forbid(unsafe_code)]
 
@@ -15,6 +13,7 @@ mod certificates;
 mod compat;
 pub mod config;
 mod connection;
+mod dedicated;
 mod grpc;
 mod http;
 mod listener;
@@ -27,7 +26,7 @@ pub use compat::*;
 
 pub use caller::{Caller, Proof};
 pub use certificates::{Certify, Tls};
-pub use config::{Collector, Config, Listening};
+pub use config::{Bound, Collector, Config, Listening, Protocol, Setup};
 pub use pool::{Pool, PoolError};
 
 use backups::Backups;
@@ -38,9 +37,14 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpListener;
+use tokio::runtime::Builder;
 
 /// Connections that may wait to be accepted.
 const BACKLOG: i32 = 1024;
+
+/// Maximum connections per HTTP or gRPC listener, and concurrent HTTP/2 streams on each.
+const CONNECTIONS_MAX: usize = 1024;
+const STREAMS_MAX: u32 = 64;
 
 /// A gateway startup error.
 #[derive(Debug)]
@@ -73,17 +77,44 @@ pub fn run(
     certify: Certify,
     tell: impl FnOnce(&Listening),
 ) -> Result<(), Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::Runtime)?;
+    serve(&config.into(), until_orphaned, certify, |bound| tell(&bound.standard))
+}
+
+/// Like [`run`], with the optional protocols and several threads.
+///
+/// # Errors
+/// If startup fails.
+pub fn serve(
+    setup: &Setup,
+    until_orphaned: impl FnOnce() + Send + 'static,
+    certify: Certify,
+    on_bound: impl FnOnce(&Bound),
+) -> Result<(), Failure> {
+    let config = &setup.config;
+    // The single-threaded scheduler needs less CPU per request.
+    let mut runtime = if setup.threads > 1 { Builder::new_multi_thread() } else { Builder::new_current_thread() };
+    let runtime = runtime.worker_threads(setup.threads.max(1)).thread_name("gateway").enable_all().build().map_err(Failure::Runtime)?;
     runtime.block_on(async {
-        let pool = Pool::connect(&config);
+        let pool = Pool::connect(config);
         if let Some(collector) = config.collector.clone() {
             tokio::spawn(traces::export(pool.clone(), collector));
         }
         let certificates = Arc::new(Certificates::new(pool.clone(), certify));
-        let endpoint = |router| Arc::new(Endpoint::new(router, certificates.clone(), config.only_tls));
-        let http = listen(&config.http, config.takes_over, &endpoint(http::router(pool.clone(), Backups::new(config.backups.clone()))))?;
-        let listening = Listening { http, grpc: listen(&config.grpc, config.takes_over, &endpoint(grpc::router(pool)))? };
-        tell(&listening);
+        let start = |addresses: &[SocketAddr], handler, connections_max| {
+            let endpoint = Endpoint { handler, certificates: certificates.clone(), only_tls: config.only_tls, connections_max };
+            listen(addresses, config.takes_over, &Arc::new(endpoint))
+        };
+        let mut bound = Bound::default();
+        let rest = http::router(pool.clone(), Backups::new(config.backups.clone()));
+        bound.standard.http = start(&config.http, listener::http(rest, STREAMS_MAX), CONNECTIONS_MAX)?;
+        bound.standard.grpc = start(&config.grpc, listener::http(grpc::router(pool.clone()), STREAMS_MAX), CONNECTIONS_MAX)?;
+        for (protocol, addresses) in &setup.optional {
+            let addresses = match protocol {
+                Protocol::Etcd => start(addresses, listener::http(grpc::router(pool.clone()), STREAMS_MAX), CONNECTIONS_MAX)?,
+            };
+            bound.optional.insert(*protocol, addresses);
+        }
+        on_bound(&bound);
         end_of(until_orphaned).await;
         Ok(())
     })

@@ -3,13 +3,13 @@
 use crate::caller::TlsInfo;
 use crate::certificates::{Certificates, Tls};
 use axum::Router;
-use axum::extract::{ConnectInfo, Extension};
+use axum::extract::ConnectInfo;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
 use std::net::SocketAddr;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
@@ -19,11 +19,6 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
-use tower::Layer;
-
-/// Maximum connections per listener. Further connections wait in the accept queue.
-const CONNECTIONS_MAX: usize = 1024;
 
 /// Timeout for the TLS handshake, for request headers and for idle connections.
 const HEAD_WITHIN: Duration = Duration::from_secs(30);
@@ -31,33 +26,40 @@ const HEAD_WITHIN: Duration = Duration::from_secs(30);
 /// How long a client may leave output unread before it is disconnected.
 const STUCK_MAX: Duration = Duration::from_secs(60);
 
-/// Maximum concurrent HTTP/2 streams per connection.
-const STREAMS_MAX: u32 = 64;
-
 /// Delay after a failed accept, such as when file descriptors run out.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// First byte of a TLS handshake. No HTTP request starts with it.
 const HANDSHAKE: u8 = 0x16;
 
-/// Router and protocol settings shared by a listener's connections.
+/// Serves one connection of some protocol.
+pub(crate) type Handler = Arc<dyn Fn(Client) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
+
+/// The protocol and limits of a listener.
 pub(crate) struct Endpoint {
-    router: Router,
-    certificates: Arc<Certificates>,
+    pub(crate) handler: Handler,
+    pub(crate) certificates: Arc<Certificates>,
     /// Whether plaintext connections are rejected.
-    only_tls: bool,
-    http: Builder<TokioExecutor>,
+    pub(crate) only_tls: bool,
+    /// Further connections wait in the accept queue.
+    pub(crate) connections_max: usize,
 }
 
-/// A connection after TLS detection.
-enum Opened {
-    Plain(TcpStream),
-    Tls(Box<TlsStream<TcpStream>>, TlsInfo),
+/// A TCP or TLS stream.
+pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Transport for T {}
+
+/// An accepted connection, after the TLS handshake if there was one.
+pub(crate) struct Client {
+    pub(crate) stream: Box<dyn Transport>,
+    pub(crate) peer: SocketAddr,
+    pub(crate) tls: TlsInfo,
 }
 
 /// The accept loop.
 pub(crate) async fn serve(listener: TcpListener, endpoint: Arc<Endpoint>) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let places = Arc::new(Semaphore::new(endpoint.connections_max));
     loop {
         let place = places.clone().acquire_owned().await.expect("it is never closed");
         let (stream, peer) = match listener.accept().await {
@@ -73,57 +75,52 @@ pub(crate) async fn serve(listener: TcpListener, endpoint: Arc<Endpoint>) {
         let _ = stream.set_nodelay(true).and_then(|()| socket.set_tcp_user_timeout(Some(STUCK_MAX)));
         let endpoint = endpoint.clone();
         tokio::spawn(async move {
-            endpoint.converse(stream, peer).await;
+            if let Ok(Some(client)) = timeout(HEAD_WITHIN, endpoint.open(stream, peer)).await {
+                (endpoint.handler)(client).await;
+            }
             drop(place);
         });
     }
 }
 
 impl Endpoint {
-    pub(crate) fn new(router: Router, certificates: Arc<Certificates>, only_tls: bool) -> Endpoint {
-        let mut http = Builder::new(TokioExecutor::new());
-        http.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_WITHIN);
-        http.http2().timer(TokioTimer::new()).keep_alive_interval(HEAD_WITHIN).max_concurrent_streams(STREAMS_MAX);
-        Endpoint { router, certificates, only_tls, http }
-    }
-
-    async fn converse(&self, stream: TcpStream, peer: SocketAddr) {
-        match timeout(HEAD_WITHIN, self.open(stream)).await {
-            Ok(Some(Opened::Plain(stream))) => self.answer(stream, peer, TlsInfo::default()).await,
-            Ok(Some(Opened::Tls(stream, shown))) => self.answer(*stream, peer, shown).await,
-            Ok(None) | Err(_) => {}
-        }
-    }
-
     /// Detects TLS and completes the handshake. Returns `None` if the connection is rejected.
-    async fn open(&self, stream: TcpStream) -> Option<Opened> {
+    async fn open(&self, stream: TcpStream, peer: SocketAddr) -> Option<Client> {
         let mut first = [0];
         let has_spoken = stream.peek(&mut first).await.ok()? > 0;
         if !has_spoken || first[0] != HANDSHAKE {
-            return (has_spoken && !self.only_tls).then_some(Opened::Plain(stream));
+            return (has_spoken && !self.only_tls).then(|| Client { stream: Box::new(stream), peer, tls: TlsInfo::default() });
         }
         let Tls { config, user_of } = self.certificates.newest().await?;
-        let peer = stream.peer_addr().ok()?;
         let stream = TlsAcceptor::from(config).accept(stream).await.map_err(|error| log_tls_failure(peer, error)).ok()?;
         let shown = stream.get_ref().1.peer_certificates().and_then(|certificates| certificates.first());
         let user = user_of.zip(shown).and_then(|(user_of, certificate)| user_of(certificate)).map(Arc::from);
-        Some(Opened::Tls(Box::new(stream), TlsInfo { is_tls: true, user }))
+        Some(Client { stream: Box::new(stream), peer, tls: TlsInfo { is_tls: true, user } })
     }
+}
 
-    /// Serves HTTP/1.1 or HTTP/2.
-    async fn answer(&self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, peer: SocketAddr, shown: TlsInfo) {
-        let service = TowerToHyperService::new(Extension(ConnectInfo(peer)).layer(Extension(shown).layer(self.router.clone())));
-        let has_asked = Arc::new(AtomicBool::new(false));
-        let asked = has_asked.clone();
-        let service = service_fn(move |request| {
-            asked.store(true, Relaxed);
-            service.call(request)
-        });
-        let mut served = pin!(self.http.serve_connection(TokioIo::new(stream), service));
-        // Hyper applies no timeout until it has detected the HTTP version.
-        if timeout(HEAD_WITHIN, &mut served).await.is_err() && has_asked.load(Relaxed) {
-            let _ = served.await;
-        }
+/// A handler for HTTP/1.1, and HTTP/2 with up to `streams_max` concurrent requests per connection.
+pub(crate) fn http(router: Router, streams_max: u32) -> Handler {
+    Arc::new(move |client| Box::pin(serve_http(router.clone(), streams_max, client)))
+}
+
+async fn serve_http(router: Router, streams_max: u32, Client { stream, peer, tls }: Client) {
+    let mut http = Builder::new(TokioExecutor::new());
+    http.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_WITHIN);
+    http.http2().timer(TokioTimer::new()).keep_alive_interval(HEAD_WITHIN).max_concurrent_streams(streams_max);
+    let router = TowerToHyperService::new(router);
+    let has_request = Arc::new(AtomicBool::new(false));
+    let on_request = has_request.clone();
+    let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
+        on_request.store(true, Relaxed);
+        request.extensions_mut().insert(ConnectInfo(peer));
+        request.extensions_mut().insert(tls.clone());
+        router.call(request)
+    });
+    let mut served = pin!(http.serve_connection(TokioIo::new(stream), service));
+    // Hyper applies no timeout until it has detected the HTTP version.
+    if timeout(HEAD_WITHIN, &mut served).await.is_err() && has_request.load(Relaxed) {
+        let _ = served.await;
     }
 }
 

@@ -1,12 +1,14 @@
-//! Connection pool: a bounded queue of calls with deadlines, drained by a fixed number of connections.
+//! Connection pool: for each route, a bounded queue of calls with deadlines, drained by a fixed number of connections.
 
 use crate::answer;
 use crate::caller::Caller;
 use crate::config::Config;
-use crate::connection;
+use crate::connection::{self, Route, Target};
+use crate::dedicated::Dedicated;
 use shards::wire::{Value, put_request};
+use std::collections::HashMap;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
@@ -14,8 +16,11 @@ use tokio::time::{Instant, timeout_at};
 /// Queue capacity. Further calls wait for space until their deadline.
 const CALLS_WAITING_MAX: usize = 1024;
 
-/// Pool size. A slow command delays only the calls behind it on the same connection.
+/// Connections to any core. A slow command delays only the calls behind it on the same connection.
 const CONNECTIONS: usize = 8;
+
+/// Connections to a particular core.
+const CORE_CONNECTIONS: usize = 2;
 
 /// Default request timeout.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
@@ -23,11 +28,22 @@ pub const TIMEOUT: Duration = Duration::from_secs(10);
 /// Handle to the connection pool. Cheap to clone.
 #[derive(Clone)]
 pub struct Pool {
+    queue: Arc<Queue>,
+    shared: Arc<Shared>,
+}
+
+/// The calls that wait for one route.
+struct Queue {
+    target: Target,
     calls: flume::Sender<Call>,
+}
+
+/// State common to all routes.
+struct Shared {
     /// A separate queue for the gateway's own commands, so that client load cannot make a liveness probe fail.
-    own: flume::Sender<Call>,
-    /// Whether trace export is enabled.
-    traces: bool,
+    own: Queue,
+    cores: Mutex<HashMap<u16, Arc<Queue>>>,
+    dedicated: Dedicated,
 }
 
 /// Encoded commands from one client, and the number of replies to expect.
@@ -72,18 +88,43 @@ impl fmt::Display for PoolError {
 
 impl std::error::Error for PoolError {}
 
+impl PoolError {
+    /// Whether the cause is temporary, so that an idempotent call is worth repeating.
+    pub fn is_transient(&self) -> bool {
+        match self {
+            PoolError::Refused(why) => {
+                matches!(why.split(' ').next(), Some("LOADING" | "BUSY" | "MASTERDOWN" | "TRYAGAIN" | "CLUSTERDOWN" | "UNBLOCKED"))
+            }
+            PoolError::Busy | PoolError::Late | PoolError::Lost | PoolError::Away => true,
+            PoolError::Large | PoolError::Odd => false,
+        }
+    }
+}
+
+impl Queue {
+    fn start(target: Target, connections: usize) -> Queue {
+        let (calls, receiver) = flume::bounded(CALLS_WAITING_MAX);
+        for _ in 0..connections {
+            tokio::spawn(connection::run(target.clone(), receiver.clone()));
+        }
+        Queue { target, calls }
+    }
+}
+
 impl Pool {
     /// Starts the pool. Must be called inside the Tokio runtime.
     pub fn connect(config: &Config) -> Pool {
-        let (calls, taken) = flume::bounded(CALLS_WAITING_MAX);
-        let traces = config.collector.is_some();
-        let config = Arc::new(config.clone());
-        for _ in 0..CONNECTIONS {
-            tokio::spawn(connection::run(config.clone(), taken.clone()));
-        }
-        let (own, taken) = flume::bounded(CALLS_WAITING_MAX);
-        tokio::spawn(connection::run(config, taken));
-        Pool { calls, own, traces }
+        let target = Target { config: Arc::new(config.clone()), route: Route::Any };
+        let own = Queue::start(Target { route: Route::Local, ..target.clone() }, 1);
+        let shared = Arc::new(Shared { own, cores: Mutex::default(), dedicated: Dedicated::new() });
+        Pool { queue: Arc::new(Queue::start(target, CONNECTIONS)), shared }
+    }
+
+    /// A handle whose calls go to one of the server's cores, which saves a hop if that core owns the data.
+    pub fn on_core(&self, core: u16) -> Pool {
+        let start = || Arc::new(Queue::start(Target { route: Route::Core(core), ..self.queue.target.clone() }, CORE_CONNECTIONS));
+        let queue = self.shared.cores.lock().unwrap_or_else(PoisonError::into_inner).entry(core).or_insert_with(start).clone();
+        Pool { queue, shared: self.shared.clone() }
     }
 
     /// Runs one command on behalf of `caller`.
@@ -99,22 +140,32 @@ impl Pool {
     /// # Errors
     /// If authentication or the connection fails.
     pub async fn ask_all<W: AsRef<[u8]>, R: AsRef<[W]>>(&self, caller: &Caller, requests: &[R]) -> Result<Vec<Value>, PoolError> {
-        let mut bytes = Vec::new();
+        let (bytes, preamble) = self.encode(caller, requests);
+        skip_preamble(send(&self.queue.calls, bytes, preamble + requests.len(), caller.until).await?, preamble)
+    }
+
+    /// Runs a blocking command on a dedicated connection. Dropping the future or reaching the caller's deadline cancels it.
+    ///
+    /// # Errors
+    /// If too many calls are blocked, there is no reply, or it is an error.
+    pub async fn ask_blocking<W: AsRef<[u8]>>(&self, caller: &Caller, args: &[W]) -> Result<Value, PoolError> {
+        let (bytes, preamble) = self.encode(caller, &[args]);
+        let call = self.shared.dedicated.call(&self.queue.target, &bytes, preamble + 1);
+        only(skip_preamble(timeout_at(caller.until, call).await.map_err(|_| PoolError::Late)??, preamble)?)
+    }
+
+    /// Encodes `requests` after a preamble that identifies the caller. Also returns the number of commands in the preamble.
+    fn encode<W: AsRef<[u8]>, R: AsRef<[W]>>(&self, caller: &Caller, requests: &[R]) -> (Vec<u8>, usize) {
+        let mut bytes = Vec::with_capacity(512);
         caller.introduce(&mut bytes);
-        let trace = caller.trace.as_ref().filter(|_| self.traces);
+        let trace = caller.trace.as_ref().filter(|_| self.queue.target.config.collector.is_some());
         if let Some(parent) = trace {
             put_request(&mut bytes, &[b"GATEWAY", b"TRACE", parent.as_bytes()]);
         }
         for words in requests {
             put_request(&mut bytes, &words.as_ref().iter().map(AsRef::as_ref).collect::<Vec<_>>());
         }
-        let words = 1 + usize::from(trace.is_some());
-        let replies = send(&self.calls, bytes, words + requests.len(), caller.until).await?;
-        let mut replies = replies.into_iter();
-        match replies.next() {
-            Some(Value::Error(why)) => Err(PoolError::Refused(why)),
-            _ => Ok(replies.skip(words - 1).collect()),
-        }
+        (bytes, 1 + usize::from(trace.is_some()))
     }
 
     /// Runs commands in `MULTI`/`EXEC`.
@@ -142,7 +193,7 @@ impl Pool {
     pub async fn ask_as_gateway(&self, words: &[&str]) -> Result<Value, PoolError> {
         let mut bytes = Vec::new();
         put_request(&mut bytes, &words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>());
-        only(send(&self.own, bytes, 1, Instant::now() + TIMEOUT).await?)
+        only(send(&self.shared.own.calls, bytes, 1, Instant::now() + TIMEOUT).await?)
     }
 }
 
@@ -158,6 +209,14 @@ async fn send(calls: &flume::Sender<Call>, bytes: Vec<u8>, replies: usize, until
         Ok(Err(_)) => Err(PoolError::Lost),
         Err(_) => Err(PoolError::Late),
     }
+}
+
+/// Removes the replies to the preamble, or fails if the caller was not authenticated.
+fn skip_preamble(mut replies: Vec<Value>, preamble: usize) -> Result<Vec<Value>, PoolError> {
+    if let Some(Value::Error(why)) = replies.drain(..preamble).next() {
+        return Err(PoolError::Refused(why));
+    }
+    Ok(replies)
 }
 
 /// The reply to a single request.

@@ -200,3 +200,37 @@ async fn who_is_not_let_in_has_done_nothing() {
     let (answered, ()) = tokio::join!(get(shards.clone(), "a"), refusing);
     assert_eq!(answered, Err(PoolError::Away));
 }
+
+#[tokio::test]
+async fn a_blocking_call_has_its_own_connection_and_closes_it_when_cancelled() {
+    let (server, pool) = Server::new("blocking");
+    let block = |key: &'static str| {
+        let pool = pool.clone();
+        tokio::spawn(async move { pool.ask_blocking(&patient(), &["BLPOP", key]).await })
+    };
+    let first = block("a");
+    let mut dedicated = server.accept().await;
+    dedicated.echo().await;
+    assert_eq!(first.await.unwrap(), said("a"));
+
+    let second = block("b");
+    dedicated.request().await;
+    assert_eq!(dedicated.request().await, "BLPOP b", "the idle connection is reused");
+    let (answered, ()) = tokio::join!(get(pool.clone(), "c"), async { server.accept().await.echo().await });
+    assert_eq!(answered, said("c"));
+    second.abort();
+    assert_eq!(dedicated.stream.read(&mut [0]).await.unwrap(), 0);
+}
+
+#[tokio::test]
+async fn an_idle_connection_that_the_server_closes_is_dropped() {
+    let (server, pool) = Server::new("idle");
+    for _ in 0..=CARRIERS {
+        let asking = tokio::spawn(get(pool.clone(), "a"));
+        let mut connection = server.accept().await;
+        connection.echo().await;
+        assert_eq!(asking.await.unwrap(), said("a"));
+        connection.stream.shutdown().await.unwrap();
+        assert_eq!(connection.stream.read(&mut [0]).await.unwrap(), 0);
+    }
+}

@@ -111,11 +111,14 @@ impl Listener {
 /// The TCP sockets on which this process listens, and where.
 static TCP_SOCKETS: Mutex<Vec<(SocketAddr, Weak<OwnedFd>)>> = Mutex::new(Vec::new());
 
-/// Every socket on which this process listens, but for the one at the path `except`.
+/// Every socket on which this process listens, other than those at `except` and `except.SUFFIX`.
 pub(crate) fn every_listener(except: Option<&Path>) -> Vec<Arc<OwnedFd>> {
     let mut every: Vec<Arc<OwnedFd>> = lock(&TCP_SOCKETS).iter().filter_map(|(_, socket)| socket.upgrade()).collect();
-    let unix: Vec<Arc<UnixSocket>> =
-        lock(&UNIX_SOCKETS).iter().filter(|(path, _)| Some(path.as_path()) != except).filter_map(|(_, socket)| socket.upgrade()).collect();
+    let unix: Vec<Arc<UnixSocket>> = lock(&UNIX_SOCKETS)
+        .iter()
+        .filter(|(path, _)| except.is_none_or(|except| *path != except && path.with_extension("") != except))
+        .filter_map(|(_, socket)| socket.upgrade())
+        .collect();
     every.extend(unix.iter().map(|socket| socket.fd.clone()));
     every
 }

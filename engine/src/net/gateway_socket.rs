@@ -79,6 +79,11 @@ impl GatewaySocket {
         GatewaySocket { socket: format!("@corewheel-{}", text(name)).into(), secret: Arc::new(Zeroizing::new(text(secret))) }
     }
 
+    /// The socket on which only one core accepts, so that the gateway can reach the owner of its data directly.
+    pub(crate) fn core_socket(&self, core: u16) -> PathBuf {
+        self.socket.with_extension(core.to_string())
+    }
+
     /// The secret, to be handed to the gateway and nobody else.
     pub fn secret(&self) -> &str {
         &self.secret

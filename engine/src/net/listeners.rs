@@ -109,7 +109,8 @@ impl Listeners {
             })
         });
         let sealed = settings.tls_addresses().map(|addr| (Listen::Tcp(addr), mode(Modes::TLS, true)));
-        let door = settings.door.iter().map(|door| (Listen::Unix { path: door.socket.clone(), mode: None }, mode(Modes::DOOR, true)));
+        let door = settings.door.iter().flat_map(|door| [door.socket.clone(), door.core_socket(core.0)]);
+        let door = door.map(|path| (Listen::Unix { path, mode: None }, mode(Modes::DOOR, true)));
         if self.state == AcceptState::Aside {
             return door.collect();
         }

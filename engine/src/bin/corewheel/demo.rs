@@ -1,12 +1,12 @@
 //! `corewheel demo`: an in-memory server on free ports, with sample data and a light background load.
 
-use crate::gateway_process::GatewayProcess;
+use crate::gateway_process::{GatewayProcess, banner};
 use crate::{EXIT_FAILED, EXIT_USAGE, complain, heed_signals, start};
 use clap::Args;
 use client::{Connection, Connector, Error};
 use engine::config::args::ServerOptions;
 use engine::net::gateway_socket::GatewayPort;
-use engine::runtime::banner::banner;
+use gateway::{Bound, Protocol};
 use netio::signals::Signals;
 use shards::wire::put_request;
 use std::net::SocketAddr;
@@ -43,6 +43,7 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
         port: Some(options.port),
         http_port: Some(GatewayPort::At(0)),
         grpc_port: Some(GatewayPort::Off),
+        etcd_port: Some(GatewayPort::At(0)),
         ..ServerOptions::default()
     };
     let config = match server.into_config() {
@@ -69,8 +70,8 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
             .ok()
     });
     let (gateway, listening) = gateway.unzip();
-    let http = listening.flatten().unwrap_or_default().http;
-    println!("{}{}", banner(&machine, &http, &[]), hints(port, http.first(), options.keys));
+    let bound = listening.flatten().unwrap_or_default();
+    println!("{}{}", banner(&machine, &bound), hints(port, &bound, options.keys));
     heed_signals(&machine, signals, None);
     let shared = Arc::clone(&machine.shared);
     let load = thread::spawn(move || {
@@ -88,7 +89,9 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
     }
 }
 
-fn hints(port: u16, http: Option<&SocketAddr>, keys: u64) -> String {
+fn hints(port: u16, bound: &Bound, keys: u64) -> String {
+    let (http, etcd) = (bound.standard.http.first(), bound.optional.get(&Protocol::Etcd).and_then(|addresses| addresses.first()));
+    let etcdctl = etcd.map(|etcd| format!("  etcdctl --endpoints {etcd} put /config/mode fast\n")).unwrap_or_default();
     let curl = http.map(|http| format!("  curl http://{http}/v1/keys/user:0:name\n  curl http://{http}/metrics\n")).unwrap_or_default();
     format!(
         "
@@ -100,7 +103,7 @@ Loaded {keys} sample keys. Try these in another terminal:
   corewheel top -p {port}
   corewheel bench -p {port} --rate 10k --duration 5s
   redis-cli -p {port} MONITOR
-{curl}
+{curl}{etcdctl}
 Press Ctrl-C to stop. No data is saved."
     )
 }

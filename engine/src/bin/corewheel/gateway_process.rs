@@ -3,14 +3,16 @@
 //! The gateway is this same binary. It reads its configuration, and later any logging changes, from a pipe, and exits when the pipe closes.
 
 use crate::{EXIT_FAILED, complain};
-use engine::config::settings::Settings;
+use engine::config::settings::{Settings, addresses};
 use engine::net::gateway_socket::{GatewayConfig, GatewaySocket};
 use engine::net::tls::common_name;
+use engine::runtime::server::Server;
 use engine::telemetry::logging::{self, FORMAT_VARIABLE, LEVELS_VARIABLE, LogConfig};
 use gateway::backups::Source;
-use gateway::{Collector, Config, Listening, Tls};
+use gateway::{Bound, Collector, Config, Protocol, Setup, Tls};
 use netio::Listen;
 use std::io::{BufRead, BufReader, PipeWriter, Write};
+use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, ChildStdin, Command, ExitCode, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -41,13 +43,20 @@ impl GatewayProcess {
         door: &GatewaySocket,
         settings: &Settings,
         takes_over: bool,
-    ) -> std::io::Result<(GatewayProcess, Option<Listening>)> {
+    ) -> std::io::Result<(GatewayProcess, Option<Bound>)> {
         let GatewayConfig { http, grpc, only_tls, otlp_endpoint, backup_to } = config.clone();
         let server = settings.listens.iter().find_map(|at| if let Listen::Tcp(address) = at { Some(*address) } else { None });
         let collector = otlp_endpoint.map(|endpoint| Collector { endpoint, server });
         let (door, secret) = (door.socket.display().to_string(), door.secret().to_owned());
         let backups = backup_to.zip(settings.dir.as_ref()).map(|(store, dir)| Source { dir: dir.display().to_string(), store });
-        let plan = Config { door, secret, http, grpc, only_tls, collector, backups, takes_over };
+        let mut plan = Setup::from(Config { door, secret, http, grpc, only_tls, collector, backups, takes_over });
+        let number = |name: &str| settings.fixed.get(name).and_then(|value| value.parse::<u16>().ok());
+        plan.threads = number("gateway-threads").map_or(settings.cpus.len().div_ceil(4), usize::from);
+        for protocol in Protocol::ALL {
+            if let Some(port) = number(&format!("{}-port", protocol.name())) {
+                plan.optional.insert(*protocol, addresses(&settings.bind).into_iter().map(|ip| SocketAddr::new(ip, port)).collect());
+            }
+        }
         let log = crate::daemon::logfile(settings).map(|_| relay_log()).transpose()?;
         let (stop, stopped) = channel();
         let (notify, told) = channel();
@@ -64,6 +73,15 @@ impl GatewayProcess {
     }
 }
 
+/// The startup banner with the gateway's addresses.
+pub(crate) fn banner(server: &Server, bound: &Bound) -> String {
+    let optional = bound.optional.iter().filter_map(|(protocol, at)| Some(format!("  {:<11} {}\n", protocol.name(), at.first()?)));
+    let mut text = engine::runtime::banner::banner(server, &bound.standard.http, &bound.standard.grpc);
+    // The list of listeners ends before the memory line.
+    text.insert_str(text.find("  memory ").unwrap_or(text.len()), &optional.collect::<String>());
+    text
+}
+
 /// Returns a pipe whose lines are copied to standard error. An inherited descriptor would keep pointing at a rotated log file.
 fn relay_log() -> std::io::Result<PipeWriter> {
     let (reader, writer) = std::io::pipe()?;
@@ -78,7 +96,7 @@ fn relay_log() -> std::io::Result<PipeWriter> {
 }
 
 /// Restarts the gateway until the server stops.
-fn keep(mut plan: Config, log: Option<&PipeWriter>, stopped: &Receiver<()>, notify: &Sender<Listening>) {
+fn keep(mut plan: Setup, log: Option<&PipeWriter>, stopped: &Receiver<()>, notify: &Sender<Bound>) {
     let mut pause = PAUSE;
     loop {
         // The gateway shares standard error, so it must use the same log format.
@@ -86,9 +104,10 @@ fn keep(mut plan: Config, log: Option<&PipeWriter>, stopped: &Receiver<()>, noti
         match start(&plan, log, &log_config) {
             Ok((mut child, mut pipe, Ok(listening))) => {
                 // Reuse the same ports after a restart.
-                plan.http.clone_from(&listening.http);
-                plan.grpc.clone_from(&listening.grpc);
-                plan.takes_over = false;
+                plan.config.http.clone_from(&listening.standard.http);
+                plan.config.grpc.clone_from(&listening.standard.grpc);
+                plan.optional.clone_from(&listening.optional);
+                plan.config.takes_over = false;
                 let _ = notify.send(listening);
                 pause = PAUSE;
                 if is_ended_by_stop(&mut child, &mut pipe, log_config, stopped) {
@@ -111,9 +130,9 @@ fn keep(mut plan: Config, log: Option<&PipeWriter>, stopped: &Receiver<()>, noti
     }
 }
 
-type Started = (Child, ChildStdin, Result<Listening, String>);
+type Started = (Child, ChildStdin, Result<Bound, String>);
 
-fn start(plan: &Config, log: Option<&PipeWriter>, log_config: &LogConfig) -> std::io::Result<Started> {
+fn start(plan: &Setup, log: Option<&PipeWriter>, log_config: &LogConfig) -> std::io::Result<Started> {
     // A separate process group keeps Ctrl-C from stopping the gateway before the server.
     let mut command = Command::new("/proc/self/exe");
     command.env(LEVELS_VARIABLE, log_config.levels.to_string()).env(FORMAT_VARIABLE, if log_config.is_json { "json" } else { "text" });
@@ -170,12 +189,12 @@ pub(crate) fn serve() -> ExitCode {
     let mut parent = BufReader::new(std::io::stdin());
     let mut word = String::new();
     let read = parent.read_line(&mut word).map_err(|error| error.to_string());
-    let plan = read.and_then(|_| serde_json::from_str::<Config>(&word).map_err(|error| error.to_string()));
+    let plan = read.and_then(|_| serde_json::from_str::<Setup>(&word).map_err(|error| error.to_string()));
     let plan = match plan {
         Ok(plan) => plan,
         Err(_) => return complain(EXIT_FAILED, &"this is an internal command; use corewheel server --http-port"),
     };
-    let notify = |listening: &Listening| println!("{}", serde_json::to_string(listening).expect("addresses can be written"));
+    let notify = |listening: &Bound| println!("{}", serde_json::to_string(listening).expect("addresses can be written"));
     let until_orphaned = move || {
         for line in parent.lines().map_while(Result::ok) {
             match line.parse() {
@@ -187,7 +206,7 @@ pub(crate) fn serve() -> ExitCode {
             }
         }
     };
-    match gateway::run(plan, until_orphaned, certify, notify) {
+    match gateway::serve(&plan, until_orphaned, certify, notify) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             println!("{failure}");

@@ -21,7 +21,6 @@ use engine::config::args::{IoChoice, LoadedConfig, ServerArgs, ServerConfig};
 use engine::config::settings::{Settings, addresses};
 use engine::mesh::slot_map::CoreId;
 use engine::persistence::snapshot::AfterSave;
-use engine::runtime::banner::banner;
 use engine::runtime::server::{Server, ServerError};
 use engine::shared_state::SharedState;
 use engine::telemetry::capacity_forecast;
@@ -271,7 +270,7 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
     if let Some(predecessor) = predecessor {
         predecessor.dismiss();
     }
-    print!("{}", banner(&machine, &listening.http, &listening.grpc));
+    print!("{}", gateway_process::banner(&machine, &listening));
     sd_notify::notify_when_ready(machine.shared.clone());
     heed_signals(&machine, signals, Some(reloader));
     let ended = machine.join();

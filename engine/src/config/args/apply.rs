@@ -112,6 +112,8 @@ impl ServerOptions {
             "audit-log" => keep(&mut self.audit_log, text.into()),
             "http-port" => keep(&mut self.http_port, text.parse()?),
             "grpc-port" => keep(&mut self.grpc_port, text.parse()?),
+            "etcd-port" => keep(&mut self.etcd_port, text.parse()?),
+            "gateway-threads" => keep(&mut self.gateway_threads, text.parse().map_err(|_| "expected a number from 1 to 255")?),
             "cluster-port-first" => keep(&mut self.cluster_port_first, port()?),
             "http-plain" => keep(&mut self.http_plain, parse_switch(text)?),
             "io" => keep(&mut self.io, IoChoice::from_str(text, true).map_err(|_| "expected auto, uring or epoll")?),

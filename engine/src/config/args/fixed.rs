@@ -30,6 +30,8 @@ pub static FIXED: &[Fixed] = &[
         kind: Kind::Text("a CPU list, such as 0-3 or 0,2,4"),
         said: |o| o.cores.as_ref().map_or_else(String::new, |CpuList(cpus)| ranges(cpus)),
     },
+    Fixed { name: "etcd-port", kind: PORT_OR_OFF, said: |o| text(o.etcd_port.as_ref()) },
+    Fixed { name: "gateway-threads", kind: Kind::Count(1, 255, ""), said: |o| text(o.gateway_threads.as_ref()) },
     Fixed { name: "grpc-port", kind: PORT_OR_OFF, said: |o| text(o.grpc_port.as_ref()) },
     Fixed { name: "http-plain", kind: ON_OR_OFF, said: |o| word(o.http_plain.as_ref()) },
     Fixed { name: "http-port", kind: PORT_OR_OFF, said: |o| text(o.http_port.as_ref()) },

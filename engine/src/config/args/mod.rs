@@ -150,7 +150,15 @@ pub struct ServerOptions {
     #[arg(long, value_name = "PORT")]
     pub grpc_port: Option<GatewayPort>,
 
-    /// Allow HTTP and gRPC without TLS. Default: on, unless the RESP port is TLS-only.
+    /// Port of the etcd v3 API (gRPC and JSON), usually 2379. Default: off.
+    #[arg(long, value_name = "PORT")]
+    pub etcd_port: Option<GatewayPort>,
+
+    /// Threads that serve HTTP, gRPC and the etcd API. Default: one per four cores.
+    #[arg(long, value_name = "COUNT")]
+    pub gateway_threads: Option<std::num::NonZeroU8>,
+
+    /// Allow HTTP, gRPC and the etcd API without TLS. Default: on, unless the RESP port is TLS-only.
     #[arg(long, value_enum, value_name = "on|off")]
     pub http_plain: Option<Switch>,
 
@@ -503,7 +511,8 @@ impl ServerOptions {
         }
         let backup_to = self.backup_to.clone();
         let (http, grpc) = (at(self.http_port, HTTP_PORT_ABOVE), at(self.grpc_port, GRPC_PORT_ABOVE));
-        let is_wanted = !http.is_empty() || !grpc.is_empty() || otlp_endpoint.is_some();
+        let has_optional = [self.etcd_port].iter().any(|port| matches!(port, Some(GatewayPort::At(_))));
+        let is_wanted = has_optional || !http.is_empty() || !grpc.is_empty() || otlp_endpoint.is_some();
         Ok(is_wanted.then_some(GatewayConfig { http, grpc, only_tls, otlp_endpoint, backup_to }))
     }
 }
