@@ -36,6 +36,10 @@ pub struct SharedState {
     pub(crate) final_save: FinalSave,
     /// The script cache.
     pub scripts: ScriptCache,
+    /// Held by scripts that have exceeded `busy-reply-threshold`.
+    pub(crate) busy_scripts: Condition,
+    /// Held by transactions that are about to run `CLIENT PAUSE`. Expiry and eviction already wait.
+    pub(crate) pending_pauses: Condition,
     /// WAL archive status.
     pub archive: Archive,
     /// The newest settings.
@@ -100,6 +104,17 @@ struct CoreCounters {
     replicas_following: AtomicU64,
 }
 
+/// A server-wide condition that is true while any clone of it exists.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Condition(Arc<()>);
+
+impl Condition {
+    #[inline]
+    pub(crate) fn is_held(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
+}
+
 /// The sum of a per-core counter, on its own cache line.
 #[derive(Default)]
 #[repr(align(128))]
@@ -130,6 +145,8 @@ impl SharedState {
             scripts: ScriptCache::default(),
             snapshots: Snapshots::default(),
             final_save: FinalSave::default(),
+            busy_scripts: Condition::default(),
+            pending_pauses: Condition::default(),
             archive: Archive::default(),
             settings: LatestSettings::default(),
             audit: Audit::default(),

@@ -244,10 +244,9 @@ impl<K: Kernel> Core<K> {
                 command.full_name
             ));
         }
-        // A busy script on this shard does not block requests for other shards.
-        let is_about_all = self.placement.core_count() == 1 && !command.flags.has(Flags::ALLOW_BUSY);
+        let is_any_busy = self.shared.busy_scripts.is_held() && !command.flags.has(Flags::ALLOW_BUSY);
         let is_ours = matches!(route, Route::Own | Route::Everywhere) || route == Route::Wait(Some(self.id));
-        if self.transfer.is_busy() && (is_about_all || is_ours) {
+        if is_any_busy || (self.transfer.is_busy() && is_ours) {
             return reply.raw(BUSY);
         }
         let is_write = |request: &Request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::WRITE);
@@ -444,6 +443,8 @@ impl<K: Kernel> Core<K> {
             MeshMessage::Stale(conn, keys, concern) => self.on_invalidation(conn, keys, concern),
             MeshMessage::Redirected(conn, cacher, keys) => self.take_redirected(conn, cacher, keys),
             MeshMessage::RedirectLost(conn) => self.take_redirect_lost(conn),
+            MeshMessage::ScriptQuery(query) => self.on_script_query(from, &query),
+            MeshMessage::ScriptResponse(response) => self.scripts.on_response(*response),
             MeshMessage::Emptied => self.invalidate_all(),
             MeshMessage::Relieve => self.evict_clients(),
         }

@@ -12,6 +12,7 @@ use crate::runtime::core::Core;
 use crate::telemetry::request_trace::{Times, TraceSample};
 use crate::txn::locks::Request;
 use crate::txn::multi::session::watched_of;
+use crate::txn::multi::{Replies, is_script};
 use crate::txn::shard_transfer::BUSY;
 use netio::{ConnId, Kernel, MonotonicNs};
 use shards::wire::{Proto, Reply};
@@ -74,12 +75,28 @@ impl<K: Kernel> Core<K> {
                 self.executor.metrics.count_error(reply);
             }
         }
-        if self.executor.is_slow(ns) {
+        if self.executor.is_slow(ns) && !(reply.is_empty() && is_script(&request)) {
             self.note_slow(id, &request, ns);
         }
     }
 
-    /// Runs an engine command for a script. Scripts cannot wait, so scatter-gather queries only reach this core.
+    /// Completes the metrics of a script that finished after its handler had returned.
+    pub(crate) fn count_deferred_script(&mut self, id: ConnId, request: &Request, replies: &Replies) {
+        let (metrics, ns) = (&mut self.executor.metrics, replies.script_ns);
+        let count = &mut metrics.commands[usize::from(request.command)];
+        (count.ns, count.ns_max) = (count.ns + ns, count.ns_max.max(ns));
+        if replies.bytes().first() == Some(&b'-') {
+            count.failed += 1;
+            if !replies.error_is_counted {
+                metrics.count_error(replies.bytes());
+            }
+        }
+        if self.executor.is_slow(ns) {
+            self.note_slow(id, request, ns);
+        }
+    }
+
+    /// Runs an engine command for a script. See [`Core::responses_for_script`] for its scatter-gather queries.
     #[cold]
     pub(crate) fn serve_script(&mut self, request: &Request, reply: &mut Vec<u8>) {
         self.commands.script_reply = Some((request.proto, Vec::new()));
@@ -121,8 +138,9 @@ impl<K: Kernel> Core<K> {
     /// Like [`Core::scatter`], for the given cores.
     pub(crate) fn scatter_to(&mut self, id: ConnId, cores: &[CoreId], question: ShardQuery, then: OnGathered<K>) {
         if let Some((proto, mut told)) = self.commands.script_reply.take() {
-            let finding = self.answer_query(&question);
-            then(self, id, vec![finding], &mut Reply::new(&mut told, proto));
+            if let Some(responses) = self.responses_for_script(&question) {
+                then(self, id, responses, &mut Reply::new(&mut told, proto));
+            }
             self.commands.script_reply = Some((proto, told));
             return;
         }

@@ -85,6 +85,10 @@ pub enum MeshMessage {
     Question(ReplyHandle, Box<ShardQuery>),
     /// The answer to an [`MeshMessage::Question`].
     Finding(ReplyHandle, Box<ShardResponse>),
+    /// A query from the script that has the receiver's shard.
+    ScriptQuery(Box<ShardQuery>),
+    /// The response to a [`MeshMessage::ScriptQuery`].
+    ScriptResponse(Box<ShardResponse>),
     /// `MONITOR` output. No response.
     Feed(Arc<[u8]>),
     /// A message for the receiver's subscribers. With a handle, the response is their number.

@@ -3,7 +3,7 @@
 //! Channels hash to buckets with one bit per core. False positives are possible, false negatives are not. A core changes only its
 //! own bits, and only for a bucket's first or last subscription, so the bitmap usually stays in every core's cache.
 
-use super::subscriptions::SharedSubscriptions;
+use super::subscriptions::{ChannelKind, SharedSubscriptions};
 use crate::mesh::slot_map::CoreId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -35,6 +35,18 @@ impl Interest {
             tables: (0..core_count).map(|_| Arc::default()).collect(),
             tracked_keys: Box::default(),
         }
+    }
+
+    /// The names that have subscribers on `core` and match `pattern`.
+    pub(crate) fn names(&self, core: CoreId, kind: ChannelKind, pattern: Option<&[u8]>) -> Vec<Vec<u8>> {
+        let matches = |name: &[u8]| pattern.is_none_or(|pattern| shards::glob::matches(pattern, name));
+        self.subscriptions(core).read().names(kind).filter(|name| matches(name)).map(|name| name.to_vec()).collect()
+    }
+
+    /// The number of subscribers to each name on `core`.
+    pub(crate) fn counts(&self, core: CoreId, kind: ChannelKind, names: &[Vec<u8>]) -> Vec<u64> {
+        let table = self.subscriptions(core).read();
+        names.iter().map(|name| table.of(kind, name).map_or(0, |subscribers| subscribers.len() as u64)).collect()
     }
 
     pub(super) fn subscriptions(&self, core: CoreId) -> &Arc<SharedSubscriptions> {

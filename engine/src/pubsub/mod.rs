@@ -157,12 +157,6 @@ impl Pubsub {
         self.dropped
     }
 
-    /// What somebody on this core listens to, of what matches.
-    pub(crate) fn names_listened(&self, space: ChannelKind, pattern: Option<&[u8]>) -> Vec<Vec<u8>> {
-        let matches = |name: &[u8]| pattern.is_none_or(|pattern| shards::glob::matches(pattern, name));
-        self.audience.read().names(space).filter(|name| matches(name)).map(|name| name.to_vec()).collect()
-    }
-
     /// Hashes of what somebody on this core listens to, if there are not too many, and how many there are.
     pub(crate) fn hashes_listened(&self, shard: &Shard, space: ChannelKind) -> (Vec<u32>, u64) {
         let table = self.audience.read();
@@ -170,11 +164,6 @@ impl Pubsub {
         let count = names().count();
         let hashes = if count > LISTENED_MAX { Vec::new() } else { names().map(|name| shard.key(name).hash).collect() };
         (hashes, count as u64)
-    }
-
-    /// How many on this core listen to each of these names.
-    pub(crate) fn count_listeners(&self, space: ChannelKind, names: &[Vec<u8>]) -> Vec<u64> {
-        names.iter().map(|name| self.audience.read().of(space, name).map_or(0, |listeners| listeners.len() as u64)).collect()
     }
 
     /// Whether this turn has told so much that a publisher should wait for the next.

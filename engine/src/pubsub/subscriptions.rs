@@ -23,7 +23,7 @@ pub enum ChannelKind {
     Shard,
 }
 
-/// A core's table. Other cores read it only to count the receivers of a script's `PUBLISH`, so the lock is rarely contended.
+/// A core's table. Other cores read it only for `PUBLISH` and `PUBSUB` in scripts, so the lock is rarely contended.
 #[derive(Default)]
 #[repr(align(128))]
 pub(super) struct SharedSubscriptions(RwLock<Subscriptions>);

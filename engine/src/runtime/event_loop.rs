@@ -210,6 +210,7 @@ impl<K: Kernel> Core<K> {
     fn may_expire_keys(&self) -> bool {
         self.active_expire
             && self.clients.pause().is_none()
+            && !self.shared.pending_pauses.is_held()
             && !self.executor.effects.awaits_listener()
             && self.transfer.is_at_hand()
             && self.recovery.is_none()

@@ -117,8 +117,10 @@ impl<K: Kernel> Core<K> {
                 return ShardResponse::Client(found.map(|conn| conn.id));
             }
             ShardQuery::Listen(cacher, prefixes) => self.on_broadcast_prefixes(*cacher, prefixes),
-            ShardQuery::Listened { space, pattern } => return ShardResponse::Keys(self.pubsub.names_listened(*space, pattern.as_deref())),
-            ShardQuery::Listeners { space, names } => return ShardResponse::Counts(self.pubsub.count_listeners(*space, names)),
+            ShardQuery::Listened { space, pattern } => {
+                return ShardResponse::Keys(self.shared.interest.names(self.id, *space, pattern.as_deref()));
+            }
+            ShardQuery::Listeners { space, names } => return ShardResponse::Counts(self.shared.interest.counts(self.id, *space, names)),
         }
         ShardResponse::Done
     }

@@ -5,12 +5,13 @@
 
 mod driver;
 
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::pubsub::Publication;
 use crate::scripting::functions::Sources;
 use crate::scripting::libraries::SharedLibraries;
 use crate::scripting::reads::ScriptReads;
 use crate::txn::locks::Request;
-use crate::txn::multi::{Image, Progress};
+use crate::txn::multi::{Progress, Undo};
 use scripts::{Answer, Digest, Function, Host, Level, Pulse, Runtime, Script};
 use shards::Db;
 use shards::command::COMMANDS_BY_NUMBER;
@@ -131,9 +132,27 @@ pub(crate) struct LocalScripts {
     error_is_counted: bool,
     /// `DEBUG SET-DISABLE-DENY-SCRIPTS`: scripts may call `DEBUG`.
     may_debug: bool,
+    query: ScriptQuery,
+}
+
+/// A server-wide query, such as `INFO`, made by a script. Such a script has all shards, so there is at most one.
+#[derive(Default)]
+enum ScriptQuery {
+    #[default]
+    None,
+    /// A handler needs the responses to this query, and must be called again with them.
+    Wanted(Box<ShardQuery>),
+    /// The responses so far.
+    Sent(Vec<ShardResponse>),
 }
 
 impl LocalScripts {
+    /// Collects one core's response to a script's query.
+    pub(crate) fn on_response(&mut self, response: ShardResponse) {
+        let ScriptQuery::Sent(responses) = &mut self.query else { unreachable!("the script waits for every response") };
+        responses.push(response);
+    }
+
     pub(crate) fn allow_debug(&mut self, allowed: bool) {
         self.may_debug = allowed;
     }
@@ -201,12 +220,12 @@ pub(crate) struct ScriptScope {
     pub(crate) is_killed: bool,
     /// The script accessed undeclared keys on other shards.
     roams: bool,
-    /// The undo log for that case.
-    pub(crate) image: Image,
+    /// Present while the transaction has only one of several shards.
+    pub(crate) undo: Option<Undo>,
     /// The keys read so far, if the client tracks them.
     pub(crate) reads: Option<ScriptReads>,
-    /// Messages to publish when the script ends.
-    said: Vec<Publication>,
+    /// Messages to publish when the transaction ends.
+    pub(crate) said: Vec<Publication>,
 }
 
 impl Progress {

@@ -350,7 +350,7 @@ fn whoever_needs_a_core_that_a_script_has_for_too_long_is_told_so() {
         world.net.advance(Duration::from_millis(100));
     }
     assert_eq!(world.reply(&mut early).to_string(), BUSY, "it came before it was known");
-    for (line, expected) in [("RENAME b a", BUSY), ("FLUSHALL", BUSY), ("SET b 1", "+OK"), ("DEL b", ":1"), ("SCRIPT KILL", "+OK")] {
+    for (line, expected) in [("RENAME b a", BUSY), ("FLUSHALL", BUSY), ("SET b 1", BUSY), ("PING", BUSY), ("SCRIPT KILL", "+OK")] {
         assert_eq!(world.ask(&mut other, line).to_string(), expected, "{line}");
     }
     assert!(world.reply(&mut client).to_string().contains("killed"));

@@ -437,6 +437,7 @@ impl Batch {
         let now = core.now.wall.0;
         // In these states, every request takes the general path.
         let mut observed = core.monitors.is_active() || core.is_loading() || core.transfer.is_busy() || core.write_error().is_some();
+        observed |= core.shared.busy_scripts.is_held();
         let (mut is_read_only, is_veiled) = (core.is_read_only(), core.read_restriction().is_some());
         let is_audited = core.shared.audit.is_on();
         let reviews = core.shared.accesses.is_on();

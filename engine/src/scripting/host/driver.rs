@@ -1,5 +1,7 @@
 //! Runs scripts on this core and executes the commands that they call.
 
+mod queries;
+
 use super::{Named, REQUEST_BYTES_KEPT, SLICE_NS, SLICE_PULSES, ScriptScope, log, tells_of_server};
 use crate::auth::Caller;
 use crate::auth::audit::events::record_script_call;
@@ -11,7 +13,7 @@ use crate::psync::replica::state::READ_ONLY;
 use crate::pubsub::Publication;
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
-use crate::txn::multi::{Pause, Progress, reaches_far, seen_of};
+use crate::txn::multi::{Pause, Progress, counters, reaches_far, seen_of};
 use crate::txn::shard_transfer::TransferredShard;
 use netio::Kernel;
 use scripts::{Answer, Call, Digest, Host, Level, Library, Pulse, Runtime, Script, Step};
@@ -177,6 +179,8 @@ impl<K: Kernel> Core<K> {
                 }
             },
         };
+        let ns = host.core.kernel.stamp_ns().saturating_sub(host.begun_ns);
+        replies.script_ns += ns;
         if footing.roams {
             return Pause::Roams;
         }
@@ -188,10 +192,8 @@ impl<K: Kernel> Core<K> {
         let ScriptScope { db, is_killed, has_written, flags, error, .. } = &mut progress.footing;
         (*db, *is_killed, *has_written, *flags) = (None, false, false, scripts::Flags::default());
         let error = std::mem::take(error);
-        self.scripts.error_is_counted = !error.is_empty() && reply[reply_from..].starts_with(error.trim_ascii_end());
-        for publication in std::mem::take(&mut progress.footing.said) {
-            self.publish_after(progress.until, publication);
-        }
+        self.scripts.error_is_counted = !error.is_empty() && replies.bytes()[reply_from..].starts_with(error.trim_ascii_end());
+        replies.error_is_counted = self.scripts.error_is_counted;
         replies.end();
         Pause::Done
     }
@@ -249,8 +251,17 @@ impl<K: Kernel> Host for ScriptHost<'_, K> {
         request.fill(words);
         (request.db, request.proto) = (db, proto);
         let from = reply.len();
-        let answer = match self.refusal(&mut request) {
-            Ok(()) => self.run(&request, reply),
+        let admitted = self.refusal(&mut request);
+        let command = match admitted.is_err().then(|| resolve(request.args())) {
+            Some(Resolved::WrongArity { command }) => command,
+            _ => request.command,
+        };
+        let before = counters(&self.core.executor.metrics, command);
+        let answer = match admitted {
+            Ok(()) => match self.run(&request, reply) {
+                Answer::Done if self.core.monitors.is_active() => self.monitor(&request),
+                answer => answer,
+            },
             Err(why) => {
                 Reply::new(reply, proto).error(&why);
                 let metrics = &mut self.core.executor.metrics;
@@ -262,6 +273,9 @@ impl<K: Kernel> Host for ScriptHost<'_, K> {
                 Answer::Done
             }
         };
+        if let Some(undo) = &mut self.footing.undo {
+            undo.note_counted(&self.core.executor.metrics, command, before, &reply[from..]);
+        }
         // What has to run again elsewhere is told there.
         if self.core.shared.audit.is_on() && matches!(answer, Answer::Done) && is_told(request.command) {
             record_script_call(&self.core.shared, self.core.now_ms(), self.caller, &request, &reply[from..]);
@@ -344,12 +358,12 @@ impl<K: Kernel> ScriptHost<'_, K> {
 
     fn run(&mut self, request: &Request, reply: &mut Vec<u8>) -> Answer {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
-        if self.core.monitors.is_active() {
-            self.core.monitors.record(self.core.now, "lua", request);
-        }
         let from = reply.len();
         if !matches!(command.handler, Handler::Shard(_)) {
-            self.answer_itself(command.full_name, request, reply);
+            let answer = self.answer_itself(command.full_name, request, reply);
+            if answer != Answer::Done {
+                return answer;
+            }
             let metrics = &mut self.core.executor.metrics;
             metrics.count_run(request.command, 0, false);
             metrics.count_failure(request.command, &reply[from..]);
@@ -358,9 +372,8 @@ impl<K: Kernel> ScriptHost<'_, K> {
             }
             return Answer::Done;
         }
-        if !self.has_at_hand(request) || !self.can_be_taken_back(request) {
-            self.footing.roams = true;
-            return Answer::Kill;
+        if self.footing.undo.is_some() && !(self.is_local(request) && self.core.prepare_undo(self.footing, self.loans, request, self.now)) {
+            return self.restart();
         }
         if let Some(why) = self.core.executor.refusal_of_size(command, request.args(), request.db, self.now) {
             reply.extend_from_slice(why);
@@ -390,13 +403,9 @@ impl<K: Kernel> ScriptHost<'_, K> {
         Answer::Done
     }
 
-    /// Whether the shards that a request is about are at hand.
-    fn has_at_hand(&self, request: &Request) -> bool {
+    /// Whether a request needs only this core's shard.
+    fn is_local(&self, request: &Request) -> bool {
         let placement = self.core.placement;
-        let count = usize::from(placement.core_count());
-        if count == 1 || self.loans.len() == count {
-            return true;
-        }
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         let args: Args<'_> = request.args();
         (command.spread != Spread::Everywhere || self.node.is_some())
@@ -404,21 +413,22 @@ impl<K: Kernel> ScriptHost<'_, K> {
             && keys_of(command, args).all(|index| placement.core_of(Slot::of(args.get(index))) == self.core.id)
     }
 
-    /// Keeps what a request may change, in case the script reaches for other cores later. `false` if that is not possible.
-    fn can_be_taken_back(&mut self, request: &Request) -> bool {
-        let count = usize::from(self.core.placement.core_count());
-        if count == 1 || self.loans.len() == count {
-            return true;
-        }
-        let ScriptScope { image, .. } = self.footing;
-        match self.loans.first_mut() {
-            None => image.keep(&self.core.executor, request, self.now),
-            Some((_, lent)) => lent.with(&mut self.core.executor, |executor| image.keep(executor, request, self.now)),
-        }
+    /// Aborts the script, so that it is rolled back and rerun with the shards that it needs.
+    fn restart(&mut self) -> Answer {
+        self.footing.roams = true;
+        Answer::Kill
+    }
+
+    fn monitor(&mut self, request: &Request) -> Answer {
+        let Some(undo) = &mut self.footing.undo else {
+            self.core.monitors.record(self.core.now, "lua", request);
+            return Answer::Done;
+        };
+        if undo.monitor(request) { Answer::Done } else { self.restart() }
     }
 
     /// Commands without a shard that scripts may use.
-    fn answer_itself(&mut self, name: &str, request: &Request, out: &mut Vec<u8>) {
+    fn answer_itself(&mut self, name: &str, request: &Request, out: &mut Vec<u8>) -> Answer {
         let args = request.args();
         let mut reply = Reply::new(out, request.proto);
         match name {
@@ -444,8 +454,9 @@ impl<K: Kernel> ScriptHost<'_, K> {
                 reply.integer(self.core.count_subscribers(&publication) as i64);
                 self.footing.said.push(publication);
             }
-            _ if tells_of_server(name) => self.core.serve_script(request, out),
+            _ if tells_of_server(name) => return self.report(request, out),
             _ => reply.error("ERR This Redis command is not allowed from script"),
         }
+        Answer::Done
     }
 }

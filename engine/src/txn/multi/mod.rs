@@ -13,7 +13,7 @@ pub(crate) mod session;
 mod undo;
 
 pub(crate) use progress::{CUT_OFF, Pause, Progress, ReplyTarget, Suspended};
-pub(crate) use undo::Image;
+pub(crate) use undo::{Undo, counters};
 
 use crate::auth::Caller;
 use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY, held_key};
@@ -80,6 +80,10 @@ pub struct Replies {
     ends: Vec<usize>,
     /// What scripts read to produce them. Empty unless the client tracks keys.
     pub(crate) script_reads: ScriptReads,
+    /// Time spent in scripts.
+    pub(crate) script_ns: u64,
+    /// The last script's error was already counted, for the command that raised it.
+    pub(crate) error_is_counted: bool,
 }
 
 impl Replies {

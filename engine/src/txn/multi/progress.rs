@@ -10,6 +10,7 @@ use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
 use crate::scripting::host::ScriptScope;
 use crate::scripting::reads::ScriptReads;
+use crate::shared_state::Condition;
 use crate::txn::locks::TxnId;
 use crate::txn::shard_transfer::TransferredShard;
 use scripts::Run;
@@ -53,6 +54,8 @@ pub(crate) struct Suspended {
     /// The lock on the local shard; `None` if a cross-shard operation holds the locks.
     hold: Option<TxnId>,
     teller: ReplyTarget,
+    /// Makes all cores reply `BUSY`, once the script has exceeded the threshold.
+    busy: Option<Condition>,
 }
 
 /// Where to send the result.

@@ -7,6 +7,7 @@ mod driver;
 
 use super::{Replies, Transaction};
 use crate::mesh::scatter_gather::ShardResponse;
+use crate::shared_state::Condition;
 use crate::txn::locks::Request;
 use crate::txn::watch::Watched;
 use shards::command::COMMANDS_BY_NUMBER;
@@ -58,6 +59,8 @@ struct Rest {
     told: usize,
     /// The LSN that the replies must wait for.
     until: Lsn,
+    /// Keeps keys from being removed between an earlier step and a `CLIENT PAUSE`.
+    _pending_pause: Option<Condition>,
 }
 
 impl RunningExec {

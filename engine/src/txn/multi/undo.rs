@@ -1,45 +1,103 @@
-//! Rolls back a single-shard script that accessed another shard's keys.
+//! Rolls back a script that started on one shard and then needs another.
 //!
-//! Records are saved before each write. Large collections are not copied: a script that would change one restarts with all
-//! shards, where it never needs a rollback.
+//! It cannot simply wait for that shard: two scripts that have each written their own shard and then read the other's have no
+//! serial order. The data is restored from a [`Savepoint`]; statistics and `MONITOR` output show only the final run.
 
-mod driver;
-
-use crate::exec::executor::Executor;
-use crate::persistence::wal::buffer::written;
+use crate::exec::executor::{Executor, first_word_of_error};
+use crate::persistence::wal::buffer::WalBuffer;
+use crate::telemetry::metrics::Metrics;
 use crate::txn::locks::{DbKey, Request};
-use shards::command::{COMMANDS_BY_NUMBER, Flags, Keys, Spread, validate};
-use std::collections::BTreeMap;
+use shards::Shard;
+use shards::command::{COMMANDS_BY_NUMBER, Flags};
+use shards::savepoint::Savepoint;
 
-/// Records as they were before a script first wrote to them; none where there was no such key.
-#[derive(Debug, Default)]
-pub(crate) struct Image(BTreeMap<DbKey, Option<Vec<u8>>>);
+/// The limit on a script's write commands and `MONITOR` lines. Beyond it, the script restarts on all shards and needs no undo log.
+const BYTES_MAX: usize = 256 << 20;
+/// What each argument counts toward that limit, besides its length.
+const ARGUMENT_OVERHEAD_BYTES: usize = 32;
 
-impl Image {
-    /// Keeps what a request may change. `false` if it must not run, because that could not be taken back.
-    pub(crate) fn keep(&mut self, executor: &Executor, request: &Request, now: u64) -> bool {
+/// What is needed to revert a transaction.
+#[derive(Debug)]
+pub(crate) struct Undo {
+    savepoint: Savepoint,
+    bytes: usize,
+    /// Each distinct contribution to the command statistics, and how often it was made.
+    counted: Vec<(Counted, u64)>,
+    /// Commands to show to monitors if the transaction completes.
+    monitored: Vec<Request>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct Counted {
+    command: u16,
+    /// Changes of [`counters`].
+    added: [u64; 3],
+    error: Option<Box<str>>,
+}
+
+/// A command's numbers of calls, failures and rejections.
+pub(crate) fn counters(metrics: &Metrics, command: u16) -> [u64; 3] {
+    let count = &metrics.commands[usize::from(command)];
+    [count.calls, count.failed, count.rejected]
+}
+
+impl Undo {
+    pub(crate) fn new(shard: &Shard) -> Undo {
+        Undo { savepoint: Savepoint::new(shard), bytes: 0, counted: Vec::new(), monitored: Vec::new() }
+    }
+
+    /// Call before a request runs. Returns `false` if it must not, because it could not be reverted.
+    pub(crate) fn prepare(&mut self, shard: &mut Shard, request: &Request, now: u64) -> bool {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
-        if !command.flags.has(Flags::WRITE) {
-            return true;
+        !command.flags.has(Flags::WRITE)
+            || (self.charge(request) && self.savepoint.prepare(shard, command, request.args(), request.db, now))
+    }
+
+    /// Holds back a `MONITOR` line. Returns `false` at the size limit.
+    pub(crate) fn monitor(&mut self, request: &Request) -> bool {
+        self.monitored.push(request.clone());
+        self.charge(request)
+    }
+
+    fn charge(&mut self, request: &Request) -> bool {
+        self.bytes += request.bytes.len() + request.spans.len() * ARGUMENT_OVERHEAD_BYTES;
+        self.bytes <= BYTES_MAX
+    }
+
+    /// Records what a command has added to the statistics, given its [`counters`] from before.
+    pub(crate) fn note_counted(&mut self, metrics: &Metrics, command: u16, before: [u64; 3], reply: &[u8]) {
+        let after = counters(metrics, command);
+        let new = Counted { command, added: std::array::from_fn(|index| after[index] - before[index]), error: first_word_of_error(reply) };
+        match self.counted.iter_mut().find(|(known, _)| *known == new) {
+            Some((_, times)) => *times += 1,
+            None => self.counted.push((new, 1)),
         }
-        // `XREADGROUP` changes streams, which cannot be saved, although its keys are declared read-only.
-        if command.spread == Spread::Everywhere || command.keys == Keys::Streams {
-            return false;
-        }
-        let args = request.args();
-        // A malformed request changes nothing.
-        let Ok(target_db) = validate::target_db(command, args, executor.shard.db_count()) else { return true };
-        for (db, bytes) in written(command, args, request.db, target_db) {
-            let key: DbKey = (db, bytes.into());
-            if self.0.contains_key(&key) {
-                continue;
+    }
+
+    /// Keeps the changes, and returns the commands to show to monitors.
+    pub(crate) fn commit(self, shard: &mut Shard) -> Vec<Request> {
+        self.savepoint.release(shard);
+        self.monitored
+    }
+
+    /// Reverts the changes. Of the discarded WAL entries (`transcript`) and removals for replicas (`removed`), those for keys that
+    /// stay evicted or expired are recorded again.
+    pub(crate) fn roll_back(self, executor: &mut Executor, transcript: &WalBuffer, removed: &[DbKey], now: u64) {
+        let Executor { shard, journal, effects, metrics, notices, .. } = executor;
+        self.savepoint.roll_back(shard, now);
+        notices.take();
+        let is_gone = |(db, key): &&DbKey| shard.peek(*db, &shard.key(key), now).is_none();
+        transcript.evicted().iter().filter(is_gone).for_each(|(db, key)| journal.evict(*db, &shard.key(key), now));
+        removed.iter().filter(is_gone).for_each(|(db, key)| effects.record_removal(*db, key));
+        for (Counted { command, added, error }, times) in self.counted {
+            let count = &mut metrics.commands[usize::from(command)];
+            for (counter, added) in [&mut count.calls, &mut count.failed, &mut count.rejected].into_iter().zip(added) {
+                *counter = counter.saturating_sub(added * times);
             }
-            let hashed = executor.shard.key(bytes);
-            if executor.shard.peek(db, &hashed, now).is_some_and(|found| found.is_large) {
-                return false;
+            if let Some((_, count)) = error.and_then(|error| metrics.errors.iter_mut().find(|(name, _)| name == error.as_bytes())) {
+                *count = count.saturating_sub(times);
+                metrics.errors_total = metrics.errors_total.saturating_sub(times);
             }
-            self.0.insert(key, executor.shard.export(db, &hashed, now));
         }
-        true
     }
 }

@@ -2,18 +2,24 @@
 
 use super::{CUT_OFF, Pause, Progress, ReplyTarget, Suspended};
 use crate::mesh::slot_map::CoreId;
+use crate::persistence::wal::buffer::WalBuffer;
 use crate::pubsub::tracking::TrackingClient;
 use crate::runtime::core::Core;
-use crate::txn::locks::{LockScope, TxnId};
-use crate::txn::multi::{Outcome, Ran, Transaction, is_script, seen_of};
+use crate::scripting::host::ScriptScope;
+use crate::txn::locks::{DbKey, LockScope, Request, TxnId};
+use crate::txn::multi::{Outcome, Ran, Transaction, Undo, counters, is_script, seen_of};
 use crate::txn::shard_transfer::TransferredShard;
 use netio::{ConnId, Kernel};
+use shards::Shard;
 use shards::wal::Lsn;
 
 impl<K: Kernel> Core<K> {
     /// Runs a transaction on this core's shard, whose group has begun.
     pub(crate) fn begin_progress(&mut self, transaction: Transaction, now: u64, tracker: Option<TrackingClient>) -> Ran {
         let mut progress = Progress::new(transaction, now, Vec::new(), tracker.is_some());
+        if self.placement.core_count() > 1 && progress.transaction.has_script() {
+            progress.footing.undo = Some(Undo::new(&self.executor.shard));
+        }
         match self.advance(&mut progress) {
             Pause::Done => {
                 self.executor.end_group(now);
@@ -25,15 +31,13 @@ impl<K: Kernel> Core<K> {
             Pause::Roams => {
                 let transcript = self.executor.journal.set_group_apart();
                 let gone = self.executor.effects.forget_group();
-                self.executor.notices.take();
-                self.take_back_script(progress.footing.image, &transcript, &gone, now);
-                Ran::Through(Outcome::Roams, Lsn(0))
+                Ran::Through(self.roll_back(progress.footing, &transcript, &gone, now), Lsn(0))
             }
             Pause::Suspended => {
                 let hold = TxnId { core: self.id, number: self.txn.next_number() };
                 self.executor.holds.hold(hold, &LockScope::Whole).expect("it was asked before whether anything is held");
                 progress.loans.push((self.id, self.lend_in_group()));
-                Ran::Partly(Box::new(Suspended { progress, hold: Some(hold), teller: ReplyTarget::Joint(0) }))
+                Ran::Partly(Box::new(Suspended { progress, hold: Some(hold), teller: ReplyTarget::Joint(0), busy: None }))
             }
         }
     }
@@ -49,7 +53,7 @@ impl<K: Kernel> Core<K> {
     ) {
         let mut progress = Progress::new(transaction, now, loans, self.read_tracker(conn).is_some());
         progress.loans.iter_mut().for_each(|(_, lent)| lent.begin_group());
-        self.go_on(Suspended { progress, hold: None, teller: ReplyTarget::Joint(number) });
+        self.go_on(Suspended { progress, hold: None, teller: ReplyTarget::Joint(number), busy: None });
     }
 
     /// A script that takes long goes on with the next turn.
@@ -78,6 +82,9 @@ impl<K: Kernel> Core<K> {
         }
         let pause = self.advance(&mut suspended.progress);
         if pause == Pause::Suspended {
+            if self.transfer.is_busy() {
+                suspended.busy.get_or_insert_with(|| self.shared.busy_scripts.clone());
+            }
             return self.txn.suspended.push(suspended);
         }
         let Suspended { progress, hold, teller, .. } = suspended;
@@ -102,9 +109,7 @@ impl<K: Kernel> Core<K> {
             (Outcome::Done(replies), until.max(self.seen_until()))
         } else {
             let (transcript, gone) = self.take_back_unsaid(*lent);
-            self.executor.notices.take();
-            self.take_back_script(footing.image, &transcript, &gone, now);
-            (Outcome::Roams, Lsn(0))
+            (self.roll_back(footing, &transcript, &gone, now), Lsn(0))
         };
         if let Outcome::Done(replies) = &outcome {
             self.remember_script_reads(TrackingClient { core: home, conn: ticket.conn }, replies);
@@ -129,7 +134,13 @@ impl<K: Kernel> Core<K> {
                     Pause::Done => stamp_ns = self.kernel.stamp_ns(),
                     pause => return pause,
                 }
-            } else if progress.loans.is_empty() {
+                continue;
+            }
+            if !self.prepare_undo(&mut progress.footing, &mut progress.loans, request, progress.now) {
+                return Pause::Roams;
+            }
+            let (before, index) = (counters(&self.executor.metrics, request.command), progress.replies.count());
+            if progress.loans.is_empty() {
                 let Core { executor, kernel, .. } = self;
                 executor.granted = true;
                 stamp_ns = progress.replies.push(|out| executor.run_request(request, progress.now, out, stamp_ns, || kernel.stamp_ns()));
@@ -139,8 +150,43 @@ impl<K: Kernel> Core<K> {
                 let loans = seen_of(progress.transaction.node, request, &mut progress.loans);
                 progress.replies.push(|out| self.run_on_lent(request, loans, progress.now, true, out));
             }
+            if let Some(undo) = &mut progress.footing.undo {
+                undo.note_counted(&self.executor.metrics, request.command, before, progress.replies.get(index));
+            }
+        }
+        if let Some(undo) = progress.footing.undo.take() {
+            let monitored = self.with_own_shard(&mut progress.loans, |shard| undo.commit(shard));
+            monitored.iter().for_each(|request| self.monitors.record(self.now, "lua", request));
+        }
+        for publication in std::mem::take(&mut progress.footing.said) {
+            self.publish_after(progress.until, publication);
         }
         progress.replies.script_reads = progress.footing.reads.take().unwrap_or_default();
         Pause::Done
+    }
+
+    /// See [`Undo::prepare`]. Always true for a transaction that is never rolled back.
+    pub(crate) fn prepare_undo(
+        &mut self,
+        scope: &mut ScriptScope,
+        loans: &mut [(CoreId, Box<TransferredShard>)],
+        request: &Request,
+        now: u64,
+    ) -> bool {
+        scope.undo.as_mut().is_none_or(|undo| self.with_own_shard(loans, |shard| undo.prepare(shard, request, now)))
+    }
+
+    /// Accesses the shard of a single-shard transaction, which is in `loans` if the transaction was suspended.
+    fn with_own_shard<R>(&mut self, loans: &mut [(CoreId, Box<TransferredShard>)], access: impl FnOnce(&mut Shard) -> R) -> R {
+        match loans.first_mut() {
+            None => access(&mut self.executor.shard),
+            Some((_, lent)) => lent.with(&mut self.executor, |executor| access(&mut executor.shard)),
+        }
+    }
+
+    fn roll_back(&mut self, scope: ScriptScope, transcript: &WalBuffer, removed: &[DbKey], now: u64) -> Outcome {
+        scope.undo.expect("a transaction with all shards never restarts").roll_back(&mut self.executor, transcript, removed, now);
+        self.run_key_hooks();
+        Outcome::Roams
     }
 }

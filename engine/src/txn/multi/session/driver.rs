@@ -188,6 +188,11 @@ impl<K: Kernel> Core<K> {
         }
         let under_way = multi.under_way.take().expect("it was sent");
         if under_way.steps.is_none() {
+            if let (Outcome::Done(replies), [request]) = (&outcome, &*under_way.transaction.requests)
+                && is_script(request)
+            {
+                self.count_deferred_script(id, request, replies);
+            }
             // What it watches stays. Its place among the replies knows whether its client wants to be told.
             self.complete_reply(ticket, outcome.words_alone());
             self.end_answer(id);
@@ -236,7 +241,9 @@ impl<K: Kernel> Core<K> {
             return self.tell(id, &words, until, out);
         }
         self.tell(id, &words, until, None);
-        self.tell_steps(id, Rest { steps: steps.into_iter(), replies, told: 0, until });
+        let pauses = |step: &Step| matches!(step, Step::Engine(request) if COMMANDS_BY_NUMBER[usize::from(request.command)].full_name == "client|pause");
+        let pending_pause = steps.iter().any(pauses).then(|| self.shared.pending_pauses.clone());
+        self.tell_steps(id, Rest { steps: steps.into_iter(), replies, told: 0, until, _pending_pause: pending_pause });
     }
 
     /// Answers commands of `EXEC`, one after the other. Who has to wait for other cores' words keeps the others waiting: they find done what it does.
