@@ -497,6 +497,7 @@ impl View {
             "joints_ordered": metrics.joints_ordered,
             "lane_pushbacks": metrics.lane_pushbacks,
             "mesh_messages": metrics.mesh_messages,
+            "script_restarts": metrics.script_restarts,
             "memory_records": self.usage.memory.records,
             "memory_tables": self.usage.memory.buckets + self.usage.memory.directories,
             "memory_wheel": self.usage.memory.wheel,

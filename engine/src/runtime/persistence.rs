@@ -184,6 +184,7 @@ impl<K: Kernel> Core<K> {
 
     /// Changes to this core's shard since the last snapshot.
     pub(crate) fn changes_unsaved(&self) -> u64 {
-        self.executor.shard.changes() - self.snapshotter.as_deref().map_or(0, Snapshotter::changes_saved)
+        // While a script has the shard, this wraps around and the script adds the shard's count.
+        self.executor.shard.changes().wrapping_sub(self.snapshotter.as_deref().map_or(0, Snapshotter::changes_saved))
     }
 }

@@ -6,6 +6,7 @@
 mod driver;
 
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::slot_map::CoreId;
 use crate::pubsub::Publication;
 use crate::scripting::functions::Sources;
 use crate::scripting::libraries::SharedLibraries;
@@ -16,7 +17,7 @@ use scripts::{Answer, Digest, Function, Host, Level, Pulse, Runtime, Script};
 use shards::Db;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::wire::Span;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -28,9 +29,6 @@ const SLICE_PULSES: u32 = 100;
 
 /// Maximum cached `EVAL` scripts. Scripts from `SCRIPT LOAD` stay until `SCRIPT FLUSH`.
 const PASSING_TEXTS_MAX: usize = 500;
-
-/// Maximum scripts remembered as accessing undeclared keys on other shards.
-const ROAMERS_MAX: usize = 4096;
 
 /// The largest request buffer kept between a script's commands.
 const REQUEST_BYTES_KEPT: usize = 64 * 1024;
@@ -124,8 +122,6 @@ pub(crate) struct LocalScripts {
     flushes: u64,
     /// Which edition of the libraries this core has.
     edition: u64,
-    /// Scripts known to access undeclared keys on other shards.
-    roamers: HashSet<Digest>,
     /// Used again for each command of a script.
     request: Option<Request>,
     /// The last script's error was already counted for the command that raised it.
@@ -175,26 +171,15 @@ impl LocalScripts {
     pub(crate) fn vm_bytes(&self) -> u64 {
         self.runtime.as_ref().map_or(0, Runtime::memory_used_bytes) as u64
     }
+}
 
-    /// Whether the script of a request has reached for keys of other cores before.
-    pub(crate) fn roams(&self, request: &Request) -> bool {
-        !self.roamers.is_empty() && self.roamers.contains(&digest_of_request(request))
-    }
-
-    /// It has.
-    pub(crate) fn note_roamer(&mut self, request: &Request) {
-        let digest = digest_of_request(request);
-        if self.roamers.len() >= ROAMERS_MAX {
-            self.roamers.clear();
-        }
-        if self.roamers.insert(digest) {
-            tracing::info!(
-                "script {} accesses undeclared keys on other shards and must lock all shards, which is slower; \
-                 give its keys a common {{hash tag}} to keep it on one shard",
-                String::from_utf8_lossy(&digest)
-            );
-        }
-    }
+/// Explains why a script is slow.
+pub(crate) fn log_restart(request: &Request) {
+    tracing::info!(
+        "script {} needs other shards than that of its declared keys and must lock all shards, which is slower; \
+         give its keys a common {{hash tag}}. Further cases are counted in script_restarts in INFO",
+        String::from_utf8_lossy(&digest_of_request(request))
+    );
 }
 
 fn digest_of_request(request: &Request) -> Digest {
@@ -220,6 +205,8 @@ pub(crate) struct ScriptScope {
     pub(crate) is_killed: bool,
     /// The script accessed undeclared keys on other shards.
     roams: bool,
+    /// The owner of the first key that a script accessed.
+    pub(crate) first_owner: Option<CoreId>,
     /// Present while the transaction has only one of several shards.
     pub(crate) undo: Option<Undo>,
     /// The keys read so far, if the client tracks them.

@@ -141,6 +141,8 @@ pub struct Metrics {
     pub lane_pushbacks: u64,
     /// Messages sent to other cores.
     pub mesh_messages: u64,
+    /// Scripts that were rolled back and rerun on all shards.
+    pub script_restarts: u64,
     /// Failed logins.
     pub auth_failures: u64,
     /// ACL denials for a command.
@@ -201,6 +203,7 @@ impl Default for Metrics {
             pauses: 0,
             lane_pushbacks: 0,
             mesh_messages: 0,
+            script_restarts: 0,
             auth_failures: 0,
             denied_commands: 0,
             denied_databases: 0,
@@ -307,6 +310,7 @@ impl Metrics {
         self.pauses += other.pauses;
         self.lane_pushbacks += other.lane_pushbacks;
         self.mesh_messages += other.mesh_messages;
+        self.script_restarts += other.script_restarts;
         self.auth_failures += other.auth_failures;
         self.denied_commands += other.denied_commands;
         self.denied_databases += other.denied_databases;

@@ -26,6 +26,7 @@ pub(crate) struct Transactions {
     number_next: u64,
     /// Transactions whose script has yielded to the event loop.
     suspended: Vec<Suspended>,
+    interrupted: multi::session::InterruptedPipelines,
     barriers: Barriers,
     scratch: ScratchShard,
 }

@@ -8,6 +8,8 @@ mod blocked;
 mod bounds;
 /// Malformed commands in every execution context.
 mod command_fuzz;
+/// Behavior and message counts do not depend on the number of cores.
+mod core_count;
 /// What the log promises, by level.
 mod durable;
 /// What clients may do while this server follows another.

@@ -358,6 +358,7 @@ impl Batch {
                     }
                     next += 1;
                     core.dispatch(id, route, request, hash, slot, &mut output);
+                    self.pipeline_scripts(core, &run, &mut next, &mut output);
                     if let Some(conn) = core.connection(id).filter(|conn| conn.told_bytes() > 0) {
                         // Messages that the command sent to its own client go between this reply and the next.
                         conn.output.append(&mut output);
@@ -387,6 +388,19 @@ impl Batch {
         core.close_if_finished(id);
         output.clear();
         core.reply_buffer = output;
+    }
+
+    /// After a script was forwarded, also forwards the scripts for the same shard that directly follow it.
+    fn pipeline_scripts<K: Kernel>(&self, core: &mut Core<K>, run: &Run, next: &mut usize, output: &mut Vec<u8>) {
+        while *next < run.requests.end
+            && let ParsedRequest { route: Route::Engine, hash, slot, .. } = self.requests[*next]
+            && let Some(owner) = core.script_pipeline(run.conn)
+            && let request = self.request(core, run, *next)
+            && core.script_owner(&request) == Some(owner)
+        {
+            *next += 1;
+            core.dispatch(run.conn, Route::Engine, request, hash, slot, output);
+        }
     }
 
     /// Saves the unexecuted input and releases the receive buffer.

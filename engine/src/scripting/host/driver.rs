@@ -404,13 +404,13 @@ impl<K: Kernel> ScriptHost<'_, K> {
     }
 
     /// Whether a request needs only this core's shard.
-    fn is_local(&self, request: &Request) -> bool {
+    fn is_local(&mut self, request: &Request) -> bool {
         let placement = self.core.placement;
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         let args: Args<'_> = request.args();
-        (command.spread != Spread::Everywhere || self.node.is_some())
-            && !reaches_far(request)
-            && keys_of(command, args).all(|index| placement.core_of(Slot::of(args.get(index))) == self.core.id)
+        let mut owners = keys_of(command, args).map(|index| placement.core_of(Slot::of(args.get(index)))).peekable();
+        self.footing.first_owner = self.footing.first_owner.or(owners.peek().copied());
+        (command.spread != Spread::Everywhere || self.node.is_some()) && !reaches_far(request) && owners.all(|owner| owner == self.core.id)
     }
 
     /// Aborts the script, so that it is rolled back and rerun with the shards that it needs.

@@ -20,10 +20,6 @@ impl<K: Kernel> Core<K> {
         }
         match self.run_transaction(transaction, tracker) {
             Ran::Through(Outcome::Busy, _) => None,
-            Ran::Through(Outcome::Roams, _) => {
-                self.scripts.note_roamer(&transaction.requests[0]);
-                None
-            }
             ran => Some(ran),
         }
     }
@@ -51,6 +47,9 @@ impl<K: Kernel> Core<K> {
     /// Runs a transaction of another core's connection, all of whose keys are here.
     pub(crate) fn on_transaction(&mut self, from: CoreId, ticket: ReplyHandle, transaction: &Transaction) {
         let tracker = self.tracking.take_mark(from, ticket).then_some(TrackingClient { core: from, conn: ticket.conn });
+        if self.txn.interrupted.must_return(from, ticket.conn, transaction.start) {
+            return self.tell_home(from, ticket, Outcome::RerunOn(self.id), Lsn(0));
+        }
         // A request that this connection sent before may still wait here.
         if self.executor.holds.is_asking(from, ticket.conn) {
             return self.tell_home(from, ticket, Outcome::Busy, Lsn(0));
@@ -68,6 +67,7 @@ impl<K: Kernel> Core<K> {
 
     /// Tells a connection's core what came of its transaction, when the log is durable up to `until`.
     pub(crate) fn tell_home(&mut self, home: CoreId, ticket: ReplyHandle, outcome: Outcome, until: Lsn) {
+        self.txn.interrupted.note(home, ticket.conn, &outcome);
         if until > Lsn(0) {
             return self.after_commit(until, CommitWaiter::Outcome(home, ticket, Box::new(outcome)));
         }
@@ -97,8 +97,8 @@ impl Transaction {
     fn cores<K: Kernel>(&self, core: &Core<K>) -> Vec<CoreId> {
         let placement = core.placement;
         let cores = self.cores_declared(placement);
-        // A script on several cores' keys, or one among other commands, could reach for any.
-        let is_open = self.has_script() && (cores.len() > 1 || self.requests.len() > 1 || core.scripts.roams(&self.requests[0]));
+        // A script on several cores' keys could reach for any.
+        let is_open = self.has_script() && cores.len() > 1;
         if is_open { placement.cores().collect() } else { cores }
     }
 }

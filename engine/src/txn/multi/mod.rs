@@ -40,6 +40,20 @@ pub struct Transaction {
     pub watched: Arc<[Watched]>,
     /// Set for a per-core port, whose clients see only that core's keys.
     pub node: Option<CoreId>,
+    /// Where and when it starts.
+    pub start: Start,
+}
+
+/// Where and when a transaction starts.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Start {
+    /// On the shards of its declared keys.
+    #[default]
+    Declared,
+    /// Likewise, but only if the connection's previous script has completed there.
+    Pipelined,
+    /// On this core, after [`Outcome::RerunOn`].
+    On(CoreId),
 }
 
 /// The result of a transaction.
@@ -55,9 +69,15 @@ pub enum Outcome {
     Busy,
     /// A script accessed another shard's keys and was rolled back.
     Roams,
+    /// Nothing ran. The script must be sent to this core once the earlier ones have finished.
+    RerunOn(CoreId),
 }
 
 impl Outcome {
+    pub(crate) fn needs_rerun(&self) -> bool {
+        matches!(self, Outcome::Busy | Outcome::Roams | Outcome::RerunOn(_))
+    }
+
     /// Bytes of its replies.
     pub(crate) fn bytes(&self) -> usize {
         if let Outcome::Done(replies) = self { replies.bytes.len() } else { 0 }
@@ -144,12 +164,20 @@ impl Transaction {
         self.node.is_some() && self.requests.iter().any(Request::empties)
     }
 
+    /// Whether it is one script that no key ties to a shard.
+    pub(crate) fn is_unplaced(&self, placement: SlotMap) -> bool {
+        self.requests.len() == 1 && self.node.is_none() && self.cores_declared(placement).is_empty()
+    }
+
     /// Whether there is a script in it.
     pub(crate) fn has_script(&self) -> bool {
         self.requests.iter().any(is_script)
     }
 
     fn cores_declared(&self, placement: SlotMap) -> Vec<CoreId> {
+        if let Start::On(core) = self.start {
+            return vec![core];
+        }
         let mut cores: Vec<CoreId> = self.watched.iter().map(|watched| placement.core_of(Slot::of(&watched.key.1))).collect();
         for request in &*self.requests {
             let command = COMMANDS_BY_NUMBER[usize::from(request.command)];

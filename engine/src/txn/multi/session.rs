@@ -4,6 +4,9 @@
 //! afterwards, one at a time, and their replies take their places in the array.
 
 mod driver;
+mod pipeline;
+
+pub(crate) use pipeline::InterruptedPipelines;
 
 use super::{Replies, Transaction};
 use crate::mesh::scatter_gather::ShardResponse;
@@ -28,6 +31,7 @@ pub struct Multi {
     watched: Vec<Watched>,
     /// The transaction being executed.
     under_way: Option<RunningExec>,
+    scripts: pipeline::ScriptPipeline,
     /// The rest of an `EXEC` that is waiting for an engine command.
     rest: Option<Rest>,
 }

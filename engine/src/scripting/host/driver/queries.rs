@@ -54,7 +54,9 @@ impl<K: Kernel> Core<K> {
             (ShardQuery::Listeners { space, names }, _) => {
                 cores.map(|core| ShardResponse::Counts(interest.counts(core, *space, names))).collect()
             }
-            (ShardQuery::Stats | ShardQuery::Slowlog { .. } | ShardQuery::SlowlogLen, _) if self.placement.core_count() > 1 => {
+            (ShardQuery::Stats | ShardQuery::Slowlog { .. } | ShardQuery::SlowlogLen, _)
+                if self.placement.core_count() > 1 || self.transfer.is_out() =>
+            {
                 self.scripts.query = ScriptQuery::Wanted(Box::new(query.clone()));
                 return None;
             }
@@ -72,6 +74,7 @@ impl<K: Kernel> Core<K> {
 /// Adds the statistics that a core could not report without its shard.
 fn fill_in_shard(stats: &mut CoreStats, shard: &Shard, now: u64) {
     (stats.counts, stats.memory, stats.removed_large) = (*shard.counts(), shard.memory(), shard.removed_large_now() as u64);
+    stats.changes_unsaved = stats.changes_unsaved.wrapping_add(shard.changes());
     for ((stats, bytes), db) in stats.dbs.iter_mut().zip(shard.bytes_by_db()).zip((0..shard.db_count()).map(Db)) {
         stats.keys = shard.len(db) as u64;
         stats.timed = shard.len_with_deadline(db) as u64;

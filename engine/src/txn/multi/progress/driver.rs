@@ -5,7 +5,7 @@ use crate::mesh::slot_map::CoreId;
 use crate::persistence::wal::buffer::WalBuffer;
 use crate::pubsub::tracking::TrackingClient;
 use crate::runtime::core::Core;
-use crate::scripting::host::ScriptScope;
+use crate::scripting::host::{ScriptScope, log_restart};
 use crate::txn::locks::{DbKey, LockScope, Request, TxnId};
 use crate::txn::multi::{Outcome, Ran, Transaction, Undo, counters, is_script, seen_of};
 use crate::txn::shard_transfer::TransferredShard;
@@ -31,7 +31,7 @@ impl<K: Kernel> Core<K> {
             Pause::Roams => {
                 let transcript = self.executor.journal.set_group_apart();
                 let gone = self.executor.effects.forget_group();
-                Ran::Through(self.roll_back(progress.footing, &transcript, &gone, now), Lsn(0))
+                Ran::Through(self.roll_back(&progress.transaction, progress.footing, &transcript, &gone, now), Lsn(0))
             }
             Pause::Suspended => {
                 let hold = TxnId { core: self.id, number: self.txn.next_number() };
@@ -88,7 +88,7 @@ impl<K: Kernel> Core<K> {
             return self.txn.suspended.push(suspended);
         }
         let Suspended { progress, hold, teller, .. } = suspended;
-        let Progress { replies, now, until, mut loans, footing, .. } = progress;
+        let Progress { transaction, replies, now, until, mut loans, footing, .. } = progress;
         if is_too_late {
             loans.iter_mut().for_each(|(_, lent)| lent.forget_group());
         }
@@ -109,13 +109,15 @@ impl<K: Kernel> Core<K> {
             (Outcome::Done(replies), until.max(self.seen_until()))
         } else {
             let (transcript, gone) = self.take_back_unsaid(*lent);
-            (self.roll_back(footing, &transcript, &gone, now), Lsn(0))
+            (self.roll_back(&transaction, footing, &transcript, &gone, now), Lsn(0))
         };
         if let Outcome::Done(replies) = &outcome {
             self.remember_script_reads(TrackingClient { core: home, conn: ticket.conn }, replies);
             self.run_key_hooks_for(home, ticket.conn);
             self.remember_late();
         }
+        // Before the scripts that wait for this shard run.
+        self.txn.interrupted.note(home, ticket.conn, &outcome);
         self.take_late();
         self.wake_waiters(hold);
         self.tell_home(home, ticket, outcome, until);
@@ -184,9 +186,16 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    fn roll_back(&mut self, scope: ScriptScope, transcript: &WalBuffer, removed: &[DbKey], now: u64) -> Outcome {
+    fn roll_back(&mut self, transaction: &Transaction, scope: ScriptScope, transcript: &WalBuffer, removed: &[DbKey], now: u64) -> Outcome {
         scope.undo.expect("a transaction with all shards never restarts").roll_back(&mut self.executor, transcript, removed, now);
         self.run_key_hooks();
+        if let Some(owner) = scope.first_owner.filter(|owner| *owner != self.id && transaction.is_unplaced(self.placement)) {
+            return Outcome::RerunOn(owner);
+        }
+        self.executor.metrics.script_restarts += 1;
+        if self.executor.metrics.script_restarts == 1 {
+            transaction.requests.iter().filter(|request| is_script(request)).take(1).for_each(log_restart);
+        }
         Outcome::Roams
     }
 }

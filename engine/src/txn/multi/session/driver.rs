@@ -7,7 +7,7 @@ use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::net::connection::{Modes, Stalls};
 use crate::runtime::core::{Core, context};
 use crate::txn::locks::{DbKey, Request};
-use crate::txn::multi::{Outcome, Ran, Replies, ReplyTarget, Transaction, is_script};
+use crate::txn::multi::{Outcome, Ran, Replies, ReplyTarget, Start, Transaction, is_script};
 use crate::txn::watch::Watched;
 use netio::{ConnId, Kernel};
 use shards::Slot;
@@ -48,17 +48,21 @@ impl<K: Kernel> Core<K> {
             }
         }
         let node = self.connection(id).is_some_and(|conn| conn.modes.has(Modes::CLUSTER_PORT)).then_some(self.id);
-        let transaction = Transaction { caller: self.caller(id), requests: requests.into(), watched: watched.into(), node };
+        let transaction =
+            Transaction { caller: self.caller(id), requests: requests.into(), watched: watched.into(), node, ..Transaction::default() };
         let under_way = RunningExec { transaction, steps: Some(steps) };
         self.begin_transaction(id, under_way, out);
     }
 
     /// Runs a transaction of a connection and answers into `out`, or sends it where it can run.
     pub(crate) fn begin_transaction(&mut self, id: ConnId, under_way: RunningExec, out: &mut Vec<u8>) {
+        if self.connection(id).and_then(|conn| conn.multi.as_ref()).is_some_and(|multi| multi.scripts.owner.is_some()) {
+            return self.send_follower(id, under_way.transaction);
+        }
         let tracker = self.read_tracker(id);
         let ran = self.run_if_own(&under_way.transaction, tracker);
         let requests = &under_way.transaction.requests;
-        let has_run = matches!(ran, Some(Ran::Through(..)));
+        let has_run = matches!(&ran, Some(Ran::Through(outcome, _)) if !outcome.needs_rerun());
         if has_run {
             self.remember_ran(id, requests);
         } else {
@@ -66,18 +70,22 @@ impl<K: Kernel> Core<K> {
             self.remember_held(id, requests);
         }
 
-        if let Some(Ran::Through(outcome, until)) = ran {
+        if has_run && let Some(Ran::Through(outcome, until)) = ran {
             self.invalidate_script_reads(id, &outcome);
             return self.tell_outcome(id, under_way, outcome, until, Some(out));
         }
+        let owner = if ran.is_none() && under_way.steps.is_none() { self.script_owner(&requests[0]) } else { None };
+        let owner = owner.filter(|owner| *owner != self.id);
         let Some(conn) = self.connection(id) else { return };
         let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
         let transaction = under_way.transaction.clone();
-        conn.multi.get_or_insert_default().under_way = Some(under_way);
+        let multi = conn.multi.get_or_insert_default();
+        (multi.under_way, multi.scripts.owner) = (Some(under_way), owner);
         self.clients.stall(id, Stalls::JOINT);
         match ran {
             Some(Ran::Partly(suspended)) => self.keep_suspended(*suspended, ReplyTarget::Home(self.id, ticket)),
-            _ => self.send_transaction(ticket, transaction),
+            Some(Ran::Through(outcome, _)) => self.on_outcome(ticket, outcome),
+            None => self.send_transaction(ticket, transaction),
         }
     }
 
@@ -174,17 +182,18 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// What came of a transaction that had to go elsewhere.
-    pub(crate) fn on_outcome(&mut self, ticket: ReplyHandle, outcome: Outcome) {
+    /// Answers or reruns the connection's running transaction. Returns the next result to apply, if there is one.
+    pub(super) fn apply_outcome(&mut self, ticket: ReplyHandle, outcome: Outcome) -> Option<(ReplyHandle, Outcome)> {
         let id = ticket.conn;
         self.invalidate_script_reads(id, &outcome);
-        let Some(multi) = self.connection(id).and_then(|conn| conn.multi.as_mut()) else { return };
-        if matches!(outcome, Outcome::Busy | Outcome::Roams) {
+        let multi = self.connection(id)?.multi.as_mut()?;
+        if outcome.needs_rerun() {
             let transaction = multi.under_way.as_ref().expect("it was sent").transaction.clone();
-            if matches!(outcome, Outcome::Roams) {
-                self.scripts.note_roamer(&transaction.requests[0]);
+            match outcome {
+                Outcome::RerunOn(core) => self.send_transaction(ticket, Transaction { start: Start::On(core), ..transaction }),
+                _ => self.send_cross_shard_multi(ticket, transaction),
             }
-            return self.send_cross_shard_multi(ticket, transaction);
+            return None;
         }
         let under_way = multi.under_way.take().expect("it was sent");
         if under_way.steps.is_none() {
@@ -195,8 +204,7 @@ impl<K: Kernel> Core<K> {
             }
             // What it watches stays. Its place among the replies knows whether its client wants to be told.
             self.complete_reply(ticket, outcome.words_alone());
-            self.end_answer(id);
-            return self.unstall(id, Stalls::JOINT);
+            return self.advance_script_pipeline(id);
         }
         self.connection(id).expect("just seen").multi = None;
         self.audit.exec_ended(&context!(self), id, &outcome);
@@ -208,6 +216,7 @@ impl<K: Kernel> Core<K> {
         if self.connection(id).is_some_and(|conn| conn.multi.is_none()) {
             self.unstall(id, Stalls::JOINT);
         }
+        None
     }
 
     /// Answers `EXEC`: into `out`, where nothing stands between, else behind what the connection is owed.
@@ -234,7 +243,7 @@ impl<K: Kernel> Core<K> {
                 reply.array(steps.len());
                 replies = done;
             }
-            Outcome::Busy | Outcome::Roams => unreachable!("then it is tried again"),
+            Outcome::Busy | Outcome::Roams | Outcome::RerunOn(_) => unreachable!("then it is tried again"),
         }
         if is_whole {
             words.extend_from_slice(replies.bytes());

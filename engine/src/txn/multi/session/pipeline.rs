@@ -1,0 +1,107 @@
+//! Forwards a connection's consecutive scripts for one shard without waiting for each result.
+//!
+//! Any script may turn out to need other shards, so all other requests wait until the scripts have finished. If one must be
+//! rerun, the shard returns those behind it unexecuted, and the connection's core resends them one at a time.
+
+use super::RunningExec;
+use crate::mesh::message::ReplyHandle;
+use crate::mesh::slot_map::CoreId;
+use crate::net::connection::{Modes, Stalls};
+use crate::runtime::core::Core;
+use crate::txn::locks::Request;
+use crate::txn::multi::{Outcome, Start, Transaction, is_script};
+use netio::{ConnId, Kernel};
+use shards::Slot;
+use shards::command::{COMMANDS_BY_NUMBER, keys_of};
+use std::collections::{HashSet, VecDeque};
+
+/// The scripts that were sent behind a connection's running one. Its reply window limits them.
+#[derive(Debug, Default)]
+pub(super) struct ScriptPipeline {
+    /// The core to which the running script was sent.
+    pub(super) owner: Option<CoreId>,
+    followers: VecDeque<Follower>,
+}
+
+#[derive(Debug)]
+struct Follower {
+    ticket: ReplyHandle,
+    transaction: Transaction,
+    /// Set if it arrived before the earlier scripts had finished.
+    outcome: Option<Outcome>,
+}
+
+/// The connections, by core and index, whose last transaction on this shard must be rerun.
+#[derive(Default)]
+pub(crate) struct InterruptedPipelines(HashSet<(CoreId, u32)>);
+
+impl InterruptedPipelines {
+    pub(crate) fn note(&mut self, home: CoreId, conn: ConnId, outcome: &Outcome) {
+        if outcome.needs_rerun() {
+            self.0.insert((home, conn.index));
+        }
+    }
+
+    /// Whether a transaction must be returned unexecuted, because it would overtake such a rerun.
+    pub(crate) fn must_return(&mut self, home: CoreId, conn: ConnId, start: Start) -> bool {
+        // Returning it inserts the connection again.
+        !self.0.is_empty() && self.0.remove(&(home, conn.index)) && start == Start::Pipelined
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// The core that owns all of a script's declared keys. `None` if there is no such core or this is no script.
+    pub(crate) fn script_owner(&self, request: &Request) -> Option<CoreId> {
+        let args = is_script(request).then(|| request.args())?;
+        let keys = keys_of(COMMANDS_BY_NUMBER[usize::from(request.command)], args);
+        let mut owners = keys.map(|index| self.placement.core_of(Slot::of(args.get(index))));
+        owners.next().filter(|first| owners.all(|owner| owner == *first))
+    }
+
+    /// If the connection waits only for forwarded scripts and may send another, the core that runs them.
+    pub(crate) fn script_pipeline(&self, id: ConnId) -> Option<CoreId> {
+        let conn = self.clients.get(id)?;
+        let owner = conn.multi.as_ref()?.scripts.owner?;
+        // Pushes are held back until the last reply, so clients that receive them send one script at a time.
+        let is_plain = ![Modes::PER_REQUEST, Modes::LISTENS, Modes::CLOSE_AFTER_REPLY].into_iter().any(|modes| conn.modes.has(modes));
+        let is_open = is_plain && conn.stalls == Stalls::JOINT && conn.window_is_open() && self.clients.pause().is_none();
+        is_open.then_some(owner)
+    }
+
+    /// Sends a script behind the connection's running one.
+    pub(super) fn send_follower(&mut self, id: ConnId, transaction: Transaction) {
+        let Some(conn) = self.connection(id) else { return };
+        let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
+        let sent = Transaction { start: Start::Pipelined, ..transaction.clone() };
+        conn.multi.get_or_insert_default().scripts.followers.push_back(Follower { ticket, transaction, outcome: None });
+        self.send_transaction(ticket, sent);
+    }
+
+    /// Handles the result of a transaction that did not finish immediately. Results take effect in request order.
+    pub(crate) fn on_outcome(&mut self, ticket: ReplyHandle, outcome: Outcome) {
+        let Some(multi) = self.connection(ticket.conn).and_then(|conn| conn.multi.as_mut()) else { return };
+        multi.scripts.owner = None;
+        let followers = &mut multi.scripts.followers;
+        if let Ok(index) = followers.binary_search_by_key(&0, |follower| follower.ticket.sequence.wrapping_sub(ticket.sequence) as i32) {
+            followers[index].outcome = Some(outcome);
+            return;
+        }
+        let mut next = Some((ticket, outcome));
+        while let Some((ticket, outcome)) = next {
+            next = self.apply_outcome(ticket, outcome);
+        }
+    }
+
+    /// Call when a standalone transaction has been answered. Returns the next script's result, if it has already arrived.
+    pub(super) fn advance_script_pipeline(&mut self, id: ConnId) -> Option<(ReplyHandle, Outcome)> {
+        let multi = self.connection(id)?.multi.as_mut()?;
+        let Some(Follower { ticket, transaction, outcome }) = multi.scripts.followers.pop_front() else {
+            multi.scripts = ScriptPipeline::default();
+            self.end_answer(id);
+            self.unstall(id, Stalls::JOINT);
+            return None;
+        };
+        multi.under_way = Some(RunningExec::alone(transaction));
+        Some((ticket, outcome?))
+    }
+}

@@ -1,0 +1,268 @@
+//! Compares servers with one core and with several, and counts the messages between cores.
+
+use crate::scripts::ask;
+use engine::mesh::channels::{Channel, Mesh};
+use engine::mesh::message::{BATCH_BYTES_TARGET, MeshMessage};
+use engine::mesh::slot_map::{CoreId, SlotMap};
+use netio::sim::{Rng, SimNet, SimOptions};
+use netio::{Kernel, Options};
+use simulation::{Client, Recipe, World};
+use std::time::Duration;
+
+const KEYS: [&str; 5] = ["a", "b", "c", "d", "e"];
+const ZADD: &str = r#"EVAL "return redis.call('ZADD', KEYS[1], 1, 'm')" 1 a"#;
+
+/// A server and three RESP3 clients, with a record of all that they receive.
+struct Session {
+    world: World,
+    clients: Vec<Client>,
+    transcript: Vec<String>,
+}
+
+impl Session {
+    fn new(seed: u64, cores: u16) -> Session {
+        let mut world = World::new(Recipe::new(seed, cores));
+        let mut clients: Vec<Client> = (0..3).map(|_| world.client()).collect();
+        clients.iter_mut().for_each(|client| drop(world.ask(client, "HELLO 3")));
+        Session { world, clients, transcript: Vec::new() }
+    }
+
+    /// Pipelines the commands, separated by semicolons, and records replies and pushes up to a final `ECHO`.
+    fn run(&mut self, client: usize, commands: &str) {
+        commands.split_terminator("; ").chain(["ECHO end"]).for_each(|line| self.clients[client].send(line));
+        let replies = std::iter::repeat_with(|| self.world.reply(&mut self.clients[client]).to_string());
+        let replies: Vec<String> = replies.take_while(|reply| reply != "\"end\"").collect();
+        self.transcript.push(format!("{client}> {commands} => {}", replies.join(" ")));
+    }
+
+    /// Records the `INFO` lines with these prefixes, without timings.
+    fn info(&mut self, prefixes: &[&str]) {
+        let info = self.world.ask(&mut self.clients[2], "INFO everything").text();
+        for prefix in prefixes {
+            let line = info.lines().find(|line| line.starts_with(prefix)).unwrap_or_else(|| panic!("no {prefix} in {info}"));
+            self.transcript.push(line.split(',').filter(|field| !field.starts_with("usec")).collect());
+        }
+    }
+
+    fn counter(&mut self, name: &str) -> u64 {
+        let info = self.world.ask(&mut self.clients[2], "INFO everything").text();
+        info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok()).expect("a counter")
+    }
+
+    /// The messages between cores that these commands cause.
+    fn messages(&mut self, commands: &str) -> u64 {
+        let [_, first, second] = [(); 3].map(|()| self.counter("mesh_messages"));
+        self.run(0, commands);
+        assert!(!self.transcript.concat().contains("-ERR"), "{:?}", self.transcript);
+        self.counter("mesh_messages") - second - (second - first)
+    }
+}
+
+/// Asserts that a scenario has the same transcript on any number of cores.
+#[track_caller]
+fn compare(scenario: impl Fn(&mut Session, &mut Rng)) {
+    for (seed, cores) in [(1, 2), (2, 2), (3, 3), (4, 5), (5, 8)] {
+        let [one, several] = [1, cores].map(|cores| {
+            let mut session = Session::new(seed, cores);
+            scenario(&mut session, &mut Rng::new(seed));
+            session.transcript
+        });
+        one.iter().zip(&several).for_each(|(one, several)| assert_eq!(one, several, "seed {seed}, {cores} cores"));
+    }
+}
+
+/// A pipeline of random templates, with a random key for each `%`.
+fn pipeline(rng: &mut Rng, templates: &[&str], len: usize) -> String {
+    let mut pick = |from: &[&str]| from[rng.below(from.len() as u64) as usize].to_owned();
+    let text = (0..len).map(|_| pick(templates)).collect::<Vec<_>>().join("; ");
+    text.chars().map(|letter| if letter == '%' { pick(&KEYS) } else { letter.to_string() }).collect()
+}
+
+#[test]
+fn pipelined_scripts_with_undeclared_keys_run_once_and_in_order() {
+    const TEMPLATES: &[&str] = &[
+        r#"EVAL "return redis.call('RPUSH', KEYS[1], '%')" 1 a"#,
+        r#"EVAL "return redis.call('RPOP', KEYS[1])" 1 a"#,
+        r#"EVAL "return redis.call('LPUSH', '%', redis.call('LPOP', KEYS[1]))" 1 a"#,
+        r#"EVAL "redis.pcall('INCR', KEYS[1]) redis.pcall('LLEN') return redis.call('LLEN', KEYS[1]) + redis.call('LLEN', '%')" 1 %"#,
+        r#"EVAL "return redis.call('RPUSH', '%', redis.call('RPOP', '%'))" 0"#,
+        r#"EVAL "return redis.call('INCR', KEYS[1])" 1 %"#,
+        r#"EVAL "return {err='MINE failed'}" 1 a"#,
+        r#"MULTI; LPOP a; EVAL "return redis.call('PUBLISH', 'c', '%')" 0; EVAL "return redis.call('RPOP', '%')" 0; EXEC"#,
+        "EVALSHA unknown 1 a",
+        "LRANGE % -2 -1",
+    ];
+    compare(|session, rng| {
+        session.run(1, "CONFIG SET list-max-listpack-size 4; SUBSCRIBE c");
+        session.run(0, r#"EVAL "for i = 1, 1000 do redis.call('RPUSH', KEYS[i % 5 + 1], i) end" 5 a b c d e"#);
+        for _ in 0..12 {
+            session.run(0, &pipeline(rng, TEMPLATES, 12));
+            session.run(1, "");
+        }
+        KEYS.iter().for_each(|key| session.run(0, &format!("LRANGE {key} 0 -1")));
+        session.info(&["cmdstat_eval:", "cmdstat_lpop:", "cmdstat_llen:", "cmdstat_incr:", "errorstat_WRONGTYPE", "errorstat_MINE"]);
+        session.info(&["total_error_replies", "keyspace_hits", "total_commands_processed"]);
+    });
+}
+
+#[test]
+fn a_script_that_restarts_after_yielding_is_not_overtaken() {
+    const SLOW: &str =
+        r#"EVAL "redis.call('INCR', KEYS[1]) for _ = 1, 2e6 do end return redis.call('INCRBY', 'b', redis.call('INCR', KEYS[1]))" 1 a"#;
+    const FAST: &str = r#"EVAL "return redis.call('INCR', KEYS[1])" 1 a"#;
+    compare(|session, _| session.run(0, &[FAST, SLOW, FAST, FAST, "GET b"].join("; ")));
+}
+
+#[test]
+fn scripts_see_the_whole_server() {
+    compare(|session, _| {
+        session.run(1, "MSET a 1 b 1 c 1; SUBSCRIBE x y; PSUBSCRIBE x*; SSUBSCRIBE x");
+        session.run(2, "SUBSCRIBE x");
+        for call in [
+            "('PUBLISH', 'x', 'm')",
+            "('SPUBLISH', 'x', 'm')",
+            "('PUBSUB', 'NUMSUB', 'x', 'y')",
+            "('PUBSUB', 'CHANNELS')",
+            "('PUBSUB', 'NUMPAT')",
+            "('INFO', 'keyspace')",
+            "('INFO', 'clients'):match('connected_clients:%d+')",
+            "('SLOWLOG', 'LEN')",
+            "('DBSIZE')",
+        ] {
+            session.run(0, &format!(r#"EVAL "return {{redis.call('INCR', KEYS[1]), redis.call{call}}}" 1 d"#));
+            session.run(1, "");
+        }
+    });
+}
+
+#[test]
+fn invalidations_keep_their_place_among_replies() {
+    const TEMPLATES: &[&str] =
+        &["GET %", "GET %", "MGET % %", "INCR %", "DEL %", "PING", r#"EVAL "return redis.call('INCR', KEYS[1])" 1 %"#];
+    compare(|session, rng| {
+        session.run(0, "CLIENT TRACKING ON");
+        session.run(2, "CLIENT TRACKING ON BCAST PREFIX x");
+        for _ in 0..30 {
+            session.run(0, &pipeline(rng, TEMPLATES, 6));
+            session.run(1, &pipeline(rng, &["INCR %; INCR x%"], 1));
+            session.run(2, "");
+        }
+    });
+}
+
+#[test]
+fn notifications_precede_replies_to_later_requests() {
+    compare(|session, rng| {
+        session.run(0, "CONFIG SET notify-keyspace-events KA; PSUBSCRIBE *");
+        for round in 0..40 {
+            session.run(round % 3, &pipeline(rng, &["INCR %; PING", "DEL %", "PUBLISH % m"], 1));
+        }
+    });
+}
+
+#[test]
+fn a_blocked_client_gets_its_reply_before_the_invalidation_that_it_causes() {
+    compare(|session, _| {
+        session.run(0, "CLIENT TRACKING ON");
+        for (source, target) in [("s{a}", "a"), ("s{b}", "b"), ("s{a}", "b"), ("s{b}", "a")] {
+            session.run(0, &format!("LLEN {target}; GET c"));
+            session.clients[0].send(&format!("BLMOVE {source} {target} LEFT LEFT 0"));
+            session.world.pass(Duration::from_millis(50));
+            session.run(1, "INCR c");
+            assert!(session.world.reply(&mut session.clients[0]).to_string().contains("invalidate"), "it is sent while blocked");
+            session.run(1, &format!("RPUSH {source} x"));
+            session.run(0, "");
+        }
+        session.run(0, "XADD d 1 f v; XREAD BLOCK 0 STREAMS d 0; DEL d");
+        assert!(session.transcript.last().is_some_and(|replies| replies.contains("invalidate")), "a blocking read is tracked");
+    });
+}
+
+#[test]
+fn the_tracking_table_limit_is_for_the_whole_server() {
+    compare(|session, _| {
+        session.run(0, "CONFIG SET tracking-table-max-keys 1; CLIENT TRACKING ON");
+        KEYS.iter().for_each(|key| session.clients[0].send(&format!("GET {key}")));
+        session.world.pass(Duration::from_millis(50));
+        assert_eq!(session.counter("tracking_total_keys"), 1);
+    });
+}
+
+#[test]
+fn nothing_is_evicted_before_a_transaction_pauses_clients() {
+    compare(|session, _| {
+        session.run(0, "MSET a 1 b 1 c 1; MULTI; CONFIG SET maxmemory-policy allkeys-random maxmemory 1; CLIENT PAUSE 5000 WRITE; EXEC");
+        session.run(0, "EXISTS a b c");
+    });
+}
+
+#[test]
+fn a_busy_script_fails_health_checks_on_every_core() {
+    let Session { mut world, mut clients, .. } = Session::new(3, 3);
+    world.ask(&mut clients[0], "CONFIG SET busy-reply-threshold 10");
+    // Simulated time does not advance by itself while a script runs.
+    let mut pass = || {
+        for _ in 0..8 {
+            world.turn_all();
+            world.net.advance(Duration::from_millis(100));
+        }
+    };
+    clients[0].send(r#"EVAL "while true do end" 0"#);
+    pass();
+    let lines = ["PING", "CONFIG SET lua-time-limit 10", "GET a", "GET b"];
+    lines.into_iter().chain(["SCRIPT KILL"]).for_each(|line| clients[1].send(line));
+    pass();
+    lines.iter().for_each(|line| assert!(world.reply(&mut clients[1]).to_string().starts_with("-BUSY"), "{line}"));
+    assert!(world.reply(&mut clients[0]).to_string().contains("killed"));
+    assert_eq!(world.ask(&mut clients[0], "PING").to_string(), "+PONG");
+}
+
+#[test]
+fn messages_per_request_do_not_grow_with_the_core_count() {
+    const TOUCH: &str = r#"EVAL "redis.call('ZADD', KEYS[1], 2, 'm') return redis.call('INCR', ARGV[1])" 1 a"#;
+    for cores in [2, 8, 32] {
+        let mut session = Session::new(7, cores);
+        ask(&mut session.world, &mut session.clients[0], &["EVAL", "for i = 1, 2000 do redis.call('ZADD', KEYS[1], i, i) end", "1", "a"]);
+        session.run(0, &format!("{TOUCH} b"));
+        for (commands, messages_max) in [
+            ("SET b 1", 2),
+            ("MSET b 1 d 1", 10),
+            ("MGET b d", 6),
+            ("PUBLISH c m", 0),
+            (ZADD, 2),
+            (&format!("{TOUCH} {{a}}n"), 2),
+            (&format!("MULTI; ZCARD a; {ZADD}; EXEC"), 2),
+            (r#"EVAL "return redis.call('ZREM', 'a', 1)" 0"#, 2),
+            (r#"EVAL "return redis.call('XADD', KEYS[1], '*', 'f', 'v')" 1 s"#, 2),
+        ] {
+            let messages = session.messages(&[commands; 8].join("; "));
+            assert!(messages <= 8 * messages_max, "{messages} messages for 8 times {commands}; {cores} cores");
+        }
+        assert_eq!(session.counter("script_restarts"), 1);
+    }
+}
+
+#[test]
+fn polling_is_fair_and_has_a_budget() {
+    let net = SimNet::new(1, SimOptions::default());
+    let mut kernel = net.kernel(Options::default());
+    let mut meshes = Mesh::all(SlotMap::new(70));
+    let wakers = vec![kernel.waker(); meshes.len()];
+    for way in [Channel::Ask, Channel::Answer] {
+        for sender in (1..70).chain(1..70) {
+            meshes[sender].set_wakers(&wakers);
+            meshes[sender].outbox(CoreId(0), way).put_heavy(MeshMessage::Emptied, BATCH_BYTES_TARGET);
+            meshes[sender].publish(&mut kernel, None);
+        }
+        let (receiver, mut senders) = (&mut meshes[0], Vec::new());
+        while receiver.has_work() {
+            let before = senders.len();
+            while let Some((from, _)) = if way == Channel::Ask { receiver.next_asks() } else { receiver.next_answers() } {
+                senders.push(from.0);
+            }
+            assert!((1..=32).contains(&(senders.len() - before)), "an iteration takes some batches, but not all");
+            receiver.publish(&mut kernel, None);
+        }
+        assert_eq!(senders, (1..70).chain(1..70).collect::<Vec<_>>());
+    }
+}
