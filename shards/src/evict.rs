@@ -8,6 +8,11 @@
 //! What is freed at once counts at once, but the slot of a key with a deadline may stay until the wheel forgets it. It
 //! counts as used until then; eviction pays for sweeps as it goes, so that such slots stay a small part.
 
+mod ledger;
+
+pub(crate) use ledger::Membership;
+pub use ledger::MemoryLedger;
+
 use crate::collection::LargeId;
 use crate::key::{Db, PartitionId};
 use crate::keyspace::Keyspace;
@@ -17,7 +22,7 @@ use crate::scan::DRAWS_MAX;
 use crate::shard::Shard;
 use crate::storage::heap::{Handle, RECORD_BYTES_MIN};
 use crate::storage::record::Record;
-use crate::storage::table::Entry;
+use crate::storage::table::{Entry, Place};
 
 /// Who may be removed to make room, and in which order. Redis' eight policies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -190,6 +195,8 @@ const SAMPLE_TABLES_TIMED: usize = 64;
 /// Places of the wheel looked at for that, and chunks from each on.
 const SAMPLE_PLACES: usize = 16;
 const SAMPLE_CHUNKS: usize = 64;
+/// Samples of the wheel before the tables are tried. A wheel that has shrunk is mostly empty chunks.
+const SAMPLE_ATTEMPTS: usize = 4;
 /// The best candidates of earlier looks that are kept.
 const POOL: usize = 16;
 /// Keys that one call evicts at most: what a command adds is rarely more than a few, and the rest is done by ticks.
@@ -210,6 +217,13 @@ struct Candidate {
     hash: u32,
     handle: Handle,
     partition: PartitionId,
+}
+
+/// A candidate that still exists, with its current score. Valid until the shard changes.
+struct Victim {
+    db: Db,
+    place: Place,
+    candidate: Candidate,
 }
 
 impl Pool {
@@ -266,7 +280,7 @@ impl Victims {
 
 impl Shard {
     /// Whether evicted keys are remembered until [`Shard::drain_victims`] tells of them. Whoever turns it on drains after
-    /// every [`Shard::make_room`] and [`Shard::tick`], each of which adds at most 128.
+    /// every [`Shard::make_room`] and [`Shard::tick`], each of which adds at most a few hundred.
     pub fn note_victims(&mut self, noted: bool) {
         self.victims = Victims::noted(noted);
     }
@@ -305,11 +319,11 @@ impl Shard {
     /// room is then refused. Bounded work: what a call leaves over, later calls and ticks do, and it answers `true`.
     #[inline]
     pub fn make_room(&mut self, now: u64) -> bool {
-        !self.is_over_budget() || self.evict(now)
+        !self.is_over_budget() || self.reclaim(now)
     }
 
-    #[cold]
-    fn evict(&mut self, now: u64) -> bool {
+    /// Evicts one slice of keys towards the budget, stopping at the first victim whose rank is below `floor`.
+    fn evict(&mut self, floor: u64, now: u64) -> bool {
         self.free_doomed_larges(DOOMED_PER_CALL);
         self.free_doomed(DOOMED_PER_CALL);
         let has_removed = !self.doomed.is_empty() || self.larges.has_doomed();
@@ -318,9 +332,12 @@ impl Shard {
             if !self.is_over_budget() || self.has_room_coming() {
                 return true;
             }
-            if !self.evict_one(None, now) {
+            let Some(victim) = self.next_victim(None, now) else { break };
+            if self.eviction.rank(victim.candidate.score, now) < floor {
+                self.spare(&victim);
                 break;
             }
+            self.remove_victim(&victim);
             has_evicted = true;
             if self.dead.count > 0 {
                 self.wheel.start_sweep();
@@ -356,23 +373,29 @@ impl Shard {
 
     /// Removes the best candidate: of all databases by the shard's policy, or of one by its own. `false` if there is none.
     pub(crate) fn evict_one(&mut self, whose: Option<Db>, now: u64) -> bool {
+        let Some(victim) = self.next_victim(whose, now) else { return false };
+        self.remove_victim(&victim);
+        true
+    }
+
+    fn next_victim(&mut self, whose: Option<Db>, now: u64) -> Option<Victim> {
         let eviction = whose.map_or(self.eviction, |db| self.eviction_of(db));
         // What was seen for all says nothing of one.
         let mut pool = if whose.is_none() { std::mem::take(&mut self.pool) } else { Pool::default() };
-        let has_evicted = self.evict_from(&mut pool, whose, eviction, now);
+        let victim = self.victim_from(&mut pool, whose, eviction, now);
         if whose.is_none() {
             self.pool = pool;
         }
-        has_evicted
+        victim
     }
 
-    fn evict_from(&mut self, pool: &mut Pool, whose: Option<Db>, eviction: Eviction, now: u64) -> bool {
+    fn victim_from(&mut self, pool: &mut Pool, whose: Option<Db>, eviction: Eviction, now: u64) -> Option<Victim> {
         // Candidates may have been used or removed since they were seen; then the next one is tried, and in the end
         // there is a fresh sample that holds nothing stale.
-        for _ in 0..4 {
+        for attempt in 0..=SAMPLE_ATTEMPTS {
             match whose {
-                _ if eviction == Eviction::NoEviction => return false,
-                None if eviction.spares_lasting() => self.sample_wheel(pool, eviction, now),
+                _ if eviction == Eviction::NoEviction => return None,
+                None if eviction.spares_lasting() && attempt < SAMPLE_ATTEMPTS => self.sample_wheel(pool, eviction, now),
                 _ => self.sample_tables(pool, whose, eviction, now),
             }
             while let Some(candidate) = pool.0.pop() {
@@ -383,24 +406,36 @@ impl Shard {
                 });
                 let Some((db, place)) = found else { continue };
                 let record = self.record(handle);
-                if (self.score(eviction, record, now) < score && !eviction.is_random()) || !self.may_go(db, record) {
-                    continue;
+                let current = self.score(eviction, record, now);
+                if (current >= score || eviction.is_random()) && self.may_go(db, record) {
+                    return Some(Victim { db, place, candidate: Candidate { score: current, ..candidate } });
                 }
-                if record.tag().is_large() {
-                    let bytes = self.larges.get(LargeId::of(record)).bytes(&self.heap);
-                    self.note_large_gone(db, bytes);
-                }
-                self.counts.evicted += 1;
-                let key = Record::trusted(self.heap.bytes(handle)).key();
-                self.victims.note(db, key);
-                if self.touches_noted {
-                    self.touched.note(db, key, Some(Fate::Evicted));
-                }
-                self.remove_at(db, partition, place, handle);
-                return true;
             }
         }
-        false
+        None
+    }
+
+    /// Returns a victim to the pool. Random policies keep no candidates.
+    fn spare(&mut self, victim: &Victim) {
+        if !self.eviction.is_random() {
+            self.pool.offer(victim.candidate);
+        }
+    }
+
+    fn remove_victim(&mut self, victim: &Victim) {
+        let Victim { db, place, candidate: Candidate { handle, partition, .. } } = *victim;
+        let record = self.record(handle);
+        if record.tag().is_large() {
+            let bytes = self.larges.get(LargeId::of(record)).bytes(&self.heap);
+            self.note_large_gone(db, bytes);
+        }
+        self.counts.evicted += 1;
+        let key = Record::trusted(self.heap.bytes(handle)).key();
+        self.victims.note(db, key);
+        if self.touches_noted {
+            self.touched.note(db, key, Some(Fate::Evicted));
+        }
+        self.remove_at(db, partition, place, handle);
     }
 
     /// Whether the policy of its own database lets a record go.

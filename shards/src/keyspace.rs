@@ -36,6 +36,11 @@ impl Keyspace {
         self.tables.get(usize::from(partition.0))
     }
 
+    /// For defragmentation, which must not add or remove entries.
+    pub(crate) fn table_mut(&mut self, partition: PartitionId) -> Option<&mut Table> {
+        self.tables.get_mut(usize::from(partition.0))
+    }
+
     /// Whether it was ever used, and so holds memory.
     pub(crate) fn has_tables(&self) -> bool {
         !self.tables.is_empty()

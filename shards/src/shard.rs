@@ -6,7 +6,8 @@
 //! Records go to other places in `carry`. Time and removal are in `expire`, walks over many records in `scan`, the memory limit in `evict`.
 
 use crate::collection::{LargeId, Larges, PackLimits};
-use crate::evict::{self, Eviction, Lfu, Pool, Victims};
+use crate::defrag::{Defrag, DefragCounts};
+use crate::evict::{self, Eviction, Lfu, Membership, Pool, Victims};
 use crate::key::{Db, Key, KeySeed, PartitionId};
 use crate::keyspace::{ENTRY_BYTES, Keyspace};
 use crate::libraries::Libraries;
@@ -202,6 +203,9 @@ pub struct Shard {
     pub(crate) keeps_expired: bool,
     /// Bytes that may be used, if there is a limit.
     pub(crate) budget_bytes: Option<usize>,
+    /// Set if the limit is shared. `budget_bytes` is then the usage at which to consult the ledger again.
+    pub(crate) membership: Option<Box<Membership>>,
+    pub(crate) defrag: Defrag,
     /// What single databases may hold; none if all may hold everything.
     pub(crate) bounds: Bounds,
     pub(crate) pool: Pool,
@@ -247,6 +251,8 @@ impl Shard {
             no_touch: false,
             keeps_expired: false,
             budget_bytes: None,
+            membership: None,
+            defrag: Defrag::default(),
             bounds: Bounds::default(),
             pool: Pool::default(),
             config,
@@ -666,6 +672,7 @@ impl Shard {
     /// `CONFIG RESETSTAT`.
     pub fn reset_counts(&mut self) {
         self.counts = Counts::default();
+        self.defrag.counts = DefragCounts::default();
     }
 
     #[inline]

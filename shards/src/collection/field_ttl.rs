@@ -11,7 +11,7 @@ use super::order::{Direction, Entry, Order};
 use super::pack::{Pack, Packer};
 use crate::key::KeySeed;
 use crate::rng::Rng;
-use crate::storage::heap::{Handle, Heap};
+use crate::storage::heap::{Handle, Heap, Relocation};
 use crate::storage::record::{DEADLINE_BYTES, Deadline, FieldEnds, Kind, Record, put_field_deadline, take_field_deadline};
 
 /// Places drawn by chance until a field that is not over must be looked for. So many are only in vain while the wheel has yet to
@@ -257,6 +257,19 @@ impl TimedMembers {
             self.members.remove(heap, &name);
         }
         count
+    }
+
+    /// See [`Large::defrag`](crate::collection::Large::defrag).
+    pub(super) fn defrag(&mut self, heap: &mut Heap, pass: &mut Relocation, cursor: u64) -> Option<u64> {
+        let next = self.members.defrag(heap, pass, cursor, |heap, old, handle| {
+            let Some(deadline) = record(heap, handle).deadline() else { return };
+            // Handles break ties, so the entry's position changes.
+            let (score, before) = (deadline.0 as f64, self.order.bytes());
+            self.order.remove_scored(score, |other| other.bits() <= old.bits());
+            self.order.insert_scored(Entry { score, handle }, |other| other.bits() < handle.bits());
+            heap.note_directory(before, self.order.bytes());
+        });
+        next.or_else(|| self.order.defrag(pass, cursor))
     }
 
     /// All fields, packed. O(n).

@@ -15,7 +15,7 @@ pub(crate) use edit::EditedList;
 
 use super::undo::UndoLog;
 use super::{Large, View};
-use crate::storage::heap::Heap;
+use crate::storage::heap::{Heap, Relocation};
 use node::Node;
 use snapshot_cursor::SnapshotCursor;
 use std::collections::{VecDeque, vec_deque};
@@ -71,6 +71,11 @@ impl List {
     #[inline]
     pub(crate) fn len(&self) -> usize {
         self.len
+    }
+
+    /// See [`Large::defrag`](crate::collection::Large::defrag).
+    pub(super) fn defrag(&mut self, pass: &mut Relocation, cursor: u64) -> Option<u64> {
+        pass.reallocate_node(&mut self.nodes, cursor, Node::reallocate)
     }
 
     /// Memory of all nodes and of the deque, which is outside of the heap.

@@ -10,7 +10,7 @@ use super::snapshot_cursor::{Budget, Early, MARK_MAX};
 use super::undo::{OldMember, UndoLog};
 use crate::key::KeySeed;
 use crate::shard::Shard;
-use crate::storage::heap::{Handle, Heap};
+use crate::storage::heap::{Handle, Heap, Relocation};
 use crate::storage::record::{self, Deadline, Kind, Record, Shape, Tag};
 use crate::storage::table::{Entry, Place, Table};
 
@@ -273,6 +273,19 @@ impl Members {
             push(leaving.early.pack(), old, leaving.what);
         }
         self.mark
+    }
+
+    /// See [`Large::defrag`](crate::collection::Large::defrag).
+    /// `moved` gets the old and the new handle while both are readable.
+    pub(super) fn defrag(
+        &mut self,
+        heap: &mut Heap,
+        pass: &mut Relocation,
+        cursor: u64,
+        mut moved: impl FnMut(&mut Heap, Handle, Handle),
+    ) -> Option<u64> {
+        let from = u32::try_from(cursor).ok()?;
+        self.table.defrag(heap, pass, from, |heap, pass, old| heap.relocate(pass, old, |heap, new| moved(heap, old, new))).map(u64::from)
     }
 
     /// Memory of the table that is outside of the heap.

@@ -28,7 +28,7 @@ use crate::hyperloglog::SPARSE_BYTES_DEFAULT;
 use crate::key::{Db, Key};
 use crate::modified_keys::Fate;
 use crate::shard::{Expiry, Shard};
-use crate::storage::heap::{Handle, Heap};
+use crate::storage::heap::{Handle, Heap, Relocation};
 use crate::storage::record::{FieldEnds, Kind, Record, Tag};
 use field_ttl::{Field, Timed, TimedMembers};
 use list::{End, List};
@@ -155,6 +155,11 @@ impl Larges {
         self.free.push(id.0);
     }
 
+    /// The slot with this index, or `None` past the last.
+    pub(crate) fn slot_mut(&mut self, index: usize) -> Option<&mut Option<Large>> {
+        self.slots.get_mut(index)
+    }
+
     /// Whether there are none.
     pub(crate) fn is_empty(&self) -> bool {
         self.slots.len() == self.free.len()
@@ -277,7 +282,7 @@ impl Large {
     }
 
     /// Of that, what the elements take. O(1).
-    fn element_bytes(&self) -> usize {
+    pub(crate) fn element_bytes(&self) -> usize {
         match self {
             Large::Set(members) | Large::Hash(members) => members.record_bytes(),
             Large::TimedHash(timed) => timed.members().record_bytes(),
@@ -337,6 +342,23 @@ impl Large {
         match self {
             Large::TimedHash(members) => members,
             _ => unreachable!("only fields of hashes have deadlines"),
+        }
+    }
+
+    /// Defragments a few elements and returns the next cursor, or `None` at the end. The first cursor is zero; any value is safe.
+    pub(crate) fn defrag(&mut self, heap: &mut Heap, pass: &mut Relocation, cursor: u64) -> Option<u64> {
+        match self {
+            Large::Set(members) | Large::Hash(members) => members.defrag(heap, pass, cursor, |_, _, _| {}),
+            Large::TimedHash(members) => members.defrag(heap, pass, cursor),
+            Large::List(list) => list.defrag(pass, cursor),
+            Large::SortedSet(ranked) => ranked.defrag(heap, pass, cursor),
+            Large::Stream(stream) => {
+                if cursor == 0 && pass.reallocates(size_of::<Stream>()) {
+                    let copy = Box::new(std::mem::take(&mut **stream));
+                    *stream = copy;
+                }
+                stream.defrag(pass, cursor)
+            }
         }
     }
 

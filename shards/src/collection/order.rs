@@ -8,7 +8,7 @@
 //! joined when they fit well into one, and a node that is full at its end goes on in an empty one, which keeps a set dense
 //! that grows at its end.
 
-use crate::storage::heap::Handle;
+use crate::storage::heap::{Handle, Relocation};
 use std::ops::Range;
 
 /// Most entries of a leaf, and children of an inner node.
@@ -58,6 +58,7 @@ struct Inner {
 }
 
 /// Scores apart from handles: a search reads many of the one and few of the other.
+#[derive(Clone)]
 struct Entries {
     len: usize,
     scores: [f64; WIDTH_MAX],
@@ -152,6 +153,39 @@ impl Order {
             self.bytes -= self.root.take().map_or(0, |root| root.own_bytes());
         }
         entry
+    }
+
+    /// Replaces the entry that [`Order::remove_scored`] would remove.
+    pub(super) fn replace_scored(&mut self, entry: Entry, up_to: impl FnMut(Handle) -> bool) {
+        self.root.as_mut().expect("the entry exists").replace(&mut ToScored(entry.score, up_to), entry);
+    }
+
+    /// Reallocates one leaf and the inner nodes that start with it. Its cursors follow the 32-bit cursors of the member table.
+    pub(super) fn defrag(&mut self, pass: &mut Relocation, cursor: u64) -> Option<u64> {
+        const FIRST_CURSOR: u64 = 1 << 32;
+        let cursor = cursor.max(FIRST_CURSOR);
+        let mut place = (cursor - FIRST_CURSOR) as usize;
+        let mut node = self.root.as_mut().filter(|root| place < root.len())?;
+        loop {
+            match node {
+                Node::Leaf(entries) => {
+                    if pass.reallocates(LEAF_BYTES) {
+                        *entries = entries.clone();
+                    }
+                    return Some(cursor + (entries.len - place) as u64);
+                }
+                Node::Inner(inner) => {
+                    if place == 0 && pass.reallocates(INNER_BYTES) {
+                        let mut copy = Box::new(Inner { firsts: inner.firsts.clone(), counts: inner.counts, ..Inner::new() });
+                        copy.children.append(&mut inner.children);
+                        *inner = copy;
+                    }
+                    let at;
+                    (at, place) = inner.child_of(place);
+                    node = &mut inner.children[at];
+                }
+            }
+        }
     }
 
     /// Shows the entries at some places, all of which there are.
@@ -323,6 +357,20 @@ impl Node {
                 };
                 inner.note(at);
                 inner.take_in(at + 1, new).map(|right| Node::inner(right, bytes))
+            }
+        }
+    }
+
+    fn replace(&mut self, way: &mut impl Way, entry: Entry) {
+        match self {
+            Node::Leaf(entries) => {
+                let place = way.place(entries);
+                entries.set(place, entry);
+            }
+            Node::Inner(inner) => {
+                let at = way.child(inner);
+                inner.children[at].replace(way, entry);
+                inner.firsts.set(at, inner.children[at].first());
             }
         }
     }

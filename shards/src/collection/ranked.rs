@@ -11,7 +11,7 @@ use super::sorted_set::Point;
 use super::undo::{OldMember, UndoLog};
 use crate::key::KeySeed;
 use crate::shard::Shard;
-use crate::storage::heap::{Handle, Heap};
+use crate::storage::heap::{Handle, Heap, Relocation};
 use crate::storage::record::{self, Record};
 use std::ops::Range;
 
@@ -186,6 +186,15 @@ impl Ranked {
     /// Shows the members of some hashes, as [`Members::scan`] does.
     pub(crate) fn scan(&self, heap: &Heap, cursor: u32, visit: &mut dyn FnMut(&[u8], f64)) -> Option<u32> {
         self.members.scan(heap, cursor, &mut |member, score| visit(member, score_of(score)))
+    }
+
+    /// See [`Large::defrag`](crate::collection::Large::defrag).
+    pub(super) fn defrag(&mut self, heap: &mut Heap, pass: &mut Relocation, cursor: u64) -> Option<u64> {
+        let next = self.members.defrag(heap, pass, cursor, |heap, _, handle| {
+            let record = Record::trusted(heap.bytes(handle));
+            self.order.replace_scored(Entry { score: score_of(record.value()), handle }, |other| member_of(heap, other) <= record.key());
+        });
+        next.or_else(|| self.order.defrag(pass, cursor))
     }
 
     /// Begins to leave as it is now, see [`super::snapshot_cursor`]. O(1).

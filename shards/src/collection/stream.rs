@@ -26,7 +26,7 @@ use super::{Large, LargeId, WrongKind};
 use crate::key::{Db, Key};
 use crate::modified_keys::Fate;
 use crate::shard::Shard;
-use crate::storage::heap::Handle;
+use crate::storage::heap::{Handle, Relocation};
 use crate::storage::record::Kind;
 use snapshot_cursor::SnapshotCursor;
 use std::collections::BTreeMap;
@@ -206,6 +206,11 @@ impl Stream {
         self.groups.values().for_each(Group::check);
         assert!(self.entries.last_id().is_none_or(|id| id <= self.last), "an entry behind the last");
         assert_eq!(self.groups.iter().map(|(name, group)| group.bytes() + name.len()).sum::<usize>(), self.group_bytes);
+    }
+
+    /// See [`Large::defrag`](crate::collection::Large::defrag).
+    pub(super) fn defrag(&mut self, pass: &mut Relocation, cursor: u64) -> Option<u64> {
+        self.entries.defrag(pass, cursor)
     }
 }
 

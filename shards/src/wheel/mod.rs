@@ -244,6 +244,11 @@ impl Wheel {
         self.chunks.sample(chance, chunks, see);
     }
 
+    /// Lets `update` replace the id stored at `cursor`, if any. Returns the next cursor in memory order; the first is zero.
+    pub(crate) fn update_at(&mut self, cursor: u64, update: impl FnOnce(&mut u32)) -> Option<u64> {
+        self.chunks.update_at(cursor, update)
+    }
+
     /// Sets the hands of an empty wheel.
     fn turn_to(&mut self, now: u64) {
         self.opened[0] = now + 1;

@@ -5,6 +5,7 @@
 
 mod any_words; // every command with words it does not expect
 mod bits; // bit commands and ranges against one bit at a time
+mod defrag; // defragmentation frees pages and changes no data
 mod fields; // hashes whose fields end, against a map
 mod lists; // list commands against a deque, whatever form a list has
 mod ranking; // sorted sets against a map, from few members to many

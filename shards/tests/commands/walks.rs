@@ -279,6 +279,11 @@ proptest! {
         let end = Event::Step { records: 100, bytes: STEP_BYTES };
         let mut completed = 0;
         for event in events.iter().chain(std::iter::repeat_n(&end, 2000)) {
+            session.with_shard_mut(|shard, _| {
+                if !shard.defrag_step(100) {
+                    shard.defrag_begin();
+                }
+            });
             match event {
                 Event::Ask { request } => {
                     session.ask(request);

@@ -4,6 +4,7 @@
 //! taking one from either side moves nothing, and adding one moves nothing while there is room on that side.
 
 use super::End;
+use crate::storage::heap::Relocation;
 use crate::wal::varint;
 
 /// Most bytes of a buffer, unless it holds a single element that needs more: few enough to be copied in passing.
@@ -47,6 +48,12 @@ impl Node {
     fn of_pieces(pieces: &[&[u8]], len: usize) -> Node {
         let buffer = pieces.concat().into_boxed_slice();
         Node { start: 0, end: buffer.len(), buffer, len, mark: 0 }
+    }
+
+    pub(super) fn reallocate(&mut self, pass: &mut Relocation) {
+        if pass.reallocates(self.buffer.len()) {
+            self.buffer = self.buffer.clone();
+        }
     }
 
     /// A node of the same elements.

@@ -7,6 +7,7 @@
 use super::id::EntryId;
 use crate::collection::pack::take_element;
 use crate::rdb::listpack::{EMPTY_BYTES, number_bytes, text_bytes};
+use crate::storage::heap::Relocation;
 use crate::wal::varint;
 
 /// Bytes of the smallest buffer: a stream of one short entry takes no more.
@@ -290,6 +291,10 @@ impl Node {
             last = Some(entry.id);
         }
         assert_eq!((self.entries().count(), last), (self.len(), Some(self.last_id())));
+    }
+
+    pub(super) fn reallocate(&mut self, pass: &mut Relocation) {
+        pass.reallocate_vec(&mut self.bytes);
     }
 }
 

@@ -7,6 +7,7 @@ mod undo;
 
 use super::id::EntryId;
 use super::node::{Entry, Node};
+use crate::storage::heap::Relocation;
 use snapshot_cursor::SnapshotCursor;
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -326,6 +327,11 @@ impl Row {
         assert!(self.nodes.iter().zip(self.nodes.iter().skip(1)).all(|(node, next)| node.last_id() < next.base()), "nodes in order");
         assert_eq!(self.nodes.iter().map(Node::len).sum::<usize>(), self.len);
         assert_eq!(self.nodes.iter().map(Node::buffer_bytes).sum::<usize>(), self.buffer_bytes);
+    }
+
+    /// See [`Large::defrag`](crate::collection::Large::defrag).
+    pub(super) fn defrag(&mut self, pass: &mut Relocation, cursor: u64) -> Option<u64> {
+        pass.reallocate_node(&mut self.nodes, cursor, Node::reallocate)
     }
 }
 

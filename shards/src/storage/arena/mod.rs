@@ -136,11 +136,37 @@ impl Arena {
         if self.warm.len() < WARM_PAGES_MIN.max(self.pages_used() / 256) {
             self.warm.push(Reverse(page));
         } else {
-            // SAFETY: the page is open and empty: nobody refers to its bytes.
-            unsafe { machine::discard(self.base().add(page as usize * PAGE_BYTES), PAGE_BYTES) };
-            self.cold.push(Reverse(page));
-            self.steps[step as usize].is_split = true;
+            self.discard(page);
         }
+        self.mend_if_empty(step);
+    }
+
+    /// Returns a bounded number of warm pages to the operating system. Returns the free page that [`Arena::take`] yields next, which
+    /// is the lowest once no warm page is left.
+    pub(crate) fn release_warm(&mut self) -> Option<u32> {
+        for _ in 0..WARM_PAGES_MIN {
+            let Some(Reverse(page)) = self.warm.pop() else { break };
+            self.discard(page);
+            self.mend_if_empty(page / STEP_PAGES);
+        }
+        self.warm.peek().or(self.cold.peek()).map(|page| page.0)
+    }
+
+    /// A page number below which all pages in use would fit, if they now span an eighth more huge pages than that.
+    pub(crate) fn compaction_frontier(&self) -> Option<u32> {
+        let needed = self.pages_used().div_ceil(STEP_PAGES as usize) + 1;
+        let spanned = self.steps.iter().filter(|step| step.used > 0).count();
+        (spanned > needed + needed / 8).then_some(needed as u32 * STEP_PAGES)
+    }
+
+    fn discard(&mut self, page: u32) {
+        // SAFETY: the page is accessible and free, so nothing refers to its bytes.
+        unsafe { machine::discard(self.base().add(page as usize * PAGE_BYTES), PAGE_BYTES) };
+        self.cold.push(Reverse(page));
+        self.steps[(page / STEP_PAGES) as usize].is_split = true;
+    }
+
+    fn mend_if_empty(&mut self, step: u32) {
         let Step { used, is_split } = self.steps[step as usize];
         if used == 0 && is_split && (step + 1) * STEP_PAGES <= self.fresh {
             self.mend(step);

@@ -15,6 +15,9 @@ const WORDS: usize = PAGE_LINES / 64;
 /// Longest block that lives in a page.
 pub(super) const BLOCK_LINES_MAX: usize = 128;
 
+/// Defragmentation empties pages with fewer allocated lines.
+const DENSE_LINES: u32 = PAGE_LINES as u32 * 2 / 3;
+
 const NONE: u32 = u32::MAX;
 
 /// Pages that hold blocks.
@@ -27,6 +30,8 @@ pub(super) struct Blocks {
     /// List heads, indexed by a page's longest free run, capped at [`BLOCK_LINES_MAX`].
     by_run: [u32; BLOCK_LINES_MAX + 1],
     page_count: usize,
+    /// The index of the page that defragmentation is filling, or `NONE`.
+    target: u32,
 }
 
 struct BlockPage {
@@ -40,7 +45,14 @@ struct BlockPage {
 
 impl Blocks {
     pub(super) fn new() -> Blocks {
-        Blocks { pages: Vec::new(), vacant: Vec::new(), index_of: Vec::new(), by_run: [NONE; BLOCK_LINES_MAX + 1], page_count: 0 }
+        Blocks {
+            pages: Vec::new(),
+            vacant: Vec::new(),
+            index_of: Vec::new(),
+            by_run: [NONE; BLOCK_LINES_MAX + 1],
+            page_count: 0,
+            target: NONE,
+        }
     }
 
     /// Finds room for `lines`, at most [`BLOCK_LINES_MAX`]. Returns the arena's page and the first line in it, `None` when
@@ -51,13 +63,34 @@ impl Blocks {
             Some(&first) => first,
             None => self.open_page(arena)?,
         };
+        Some(self.take_in(index, lines))
+    }
+
+    /// Like [`Blocks::take`], for a block of page `source` that should move: beyond the frontier or, without one, in a sparse page.
+    pub(super) fn take_replacement(&mut self, arena: &mut Arena, source: u32, lines: usize, frontier: Option<u32>) -> Option<(u32, usize)> {
+        let index = self.index_of[source as usize];
+        let taken: u32 = self.pages[index as usize].taken.iter().map(|word| word.count_ones()).sum();
+        if frontier.map_or(taken >= DENSE_LINES || index == self.target, |frontier| source < frontier) {
+            return None;
+        }
+        let is_usable = |target: &BlockPage| target.longest as usize >= lines && target.page < frontier.unwrap_or(NONE);
+        if !self.pages.get(self.target as usize).is_some_and(is_usable) {
+            if let Some(frontier) = frontier {
+                arena.release_warm().filter(|lowest| *lowest < frontier)?;
+            }
+            self.target = self.open_page(arena)?;
+        }
+        Some(self.take_in(self.target, lines))
+    }
+
+    fn take_in(&mut self, index: u32, lines: usize) -> (u32, usize) {
         self.unlink(index);
         let page = &mut self.pages[index as usize];
         let (start, _) = best_run(&page.taken, lines).expect("its longest run is long enough");
         mark(&mut page.taken, start, lines, true);
         let place = (page.page, start);
         self.link(index);
-        Some(place)
+        place
     }
 
     /// Takes back what [`Blocks::take`] gave.
@@ -66,6 +99,9 @@ impl Blocks {
         self.unlink(index);
         mark(&mut self.pages[index as usize].taken, start, lines, false);
         if self.pages[index as usize].taken == [0; WORDS] {
+            if self.target == index {
+                self.target = NONE;
+            }
             self.vacant.push(index);
             self.page_count -= 1;
             arena.give(page);

@@ -1,20 +1,22 @@
 //! The allocator for records and buckets: pages of equal-sized slots, addressed by 32-bit handles.
 //!
 //! A handle encodes a page and a slot. It is half the size of a pointer, and records carry no allocator header. A record too large for
-//! a slot gets a separate allocation, referenced by a small descriptor. The heap never moves or interprets records, but it reuses the
-//! bytes of free slots.
+//! a slot gets a separate allocation, referenced by a small descriptor. The heap never interprets records and moves them only in
+//! [`Heap::relocate`], but it reuses the bytes of free slots.
 //!
 //! A handle is valid from [`Heap::take`] until [`Heap::free`]. Buckets and the timer wheel must drop their copies by then. Only debug
 //! builds check this.
 
 mod blocks;
 mod class;
+mod relocate;
 
 use crate::storage::arena::{Arena, PAGE_BYTES, PageSize, Prefaulter};
 pub(crate) use blocks::LINE_BYTES;
 use blocks::{BLOCK_LINES_MAX, Blocks};
 use class::{CLASS_COUNT, CLASS_DESCRIPTOR, DESCRIPTOR_BYTES, STRIDES, record_class, slots_per_page};
 pub(crate) use class::{RECORD_BYTES_MAX, RECORD_BYTES_MIN};
+pub(crate) use relocate::Relocation;
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error, realloc};
 use std::num::NonZeroU32;
 use std::ptr::NonNull;
@@ -381,6 +383,12 @@ impl Heap {
             NONE => self.open_page(class),
             page => page,
         };
+        self.take_slot_in(index, class)
+    }
+
+    /// The page must belong to `class` and have a free slot.
+    #[inline]
+    fn take_slot_in(&mut self, index: u32, class: u8) -> Handle {
         let stride = STRIDES[usize::from(class)];
         let page = &mut self.pages[index as usize];
         let slot = if page.free == SLOT_NONE {

@@ -16,7 +16,7 @@ use bucket::BUCKET_ENTRIES;
 pub(crate) use bucket::Entry;
 use segment::Segment;
 
-use crate::storage::heap::{Handle, Heap, prefetch};
+use crate::storage::heap::{Handle, Heap, Relocation, prefetch};
 
 /// Most buckets of a segment before it splits: from here to twice as many, by partition.
 const BUCKETS_MAX_LEAST: usize = 32;
@@ -257,6 +257,41 @@ impl Table {
             }
             at = segment.after(at);
         }
+    }
+
+    /// Defragments one range of [`Table::visit_range`], and the segment if the range is its first. `relocate` returns a record's new
+    /// handle if it moved.
+    pub(crate) fn defrag(
+        &mut self,
+        heap: &mut Heap,
+        pass: &mut Relocation,
+        from: u32,
+        mut relocate: impl FnMut(&mut Heap, &mut Relocation, Handle) -> Option<Handle>,
+    ) -> Option<u32> {
+        let index = self.index(from);
+        let segment = *self.directory.get(index)?;
+        if from == 0 {
+            pass.reallocate_vec(&mut self.directory);
+            pass.reallocate_vec(&mut self.lens);
+        }
+        if from << segment.depth() == 0
+            && let Some(copy) = segment.relocated(heap, pass)
+        {
+            self.point(index, self.pointers(segment), copy, self.lens[index] as usize);
+            segment.free(heap);
+        }
+        let mut entries = Vec::with_capacity(2 * BUCKET_ENTRIES);
+        let next = self.visit_range(from, &mut |entry| {
+            heap.prefetch(entry.handle);
+            entries.push(entry);
+        });
+        for Entry { hash, handle } in entries {
+            if let Some(new) = relocate(heap, pass, handle) {
+                let (place, _) = self.find(hash, |other| other == handle).expect("the entry was just visited");
+                self.replace(place, new);
+            }
+        }
+        next
     }
 
     /// Looks at entries from a place picked by chance on, bucket by bucket, until `visit` says enough or so many buckets

@@ -4,7 +4,7 @@
 //! up to, but excluding, its actual bucket is full; and at least one bucket is not full, so every probe terminates.
 
 use super::bucket::{BUCKET_ENTRIES, Bucket, Entry};
-use crate::storage::heap::Heap;
+use crate::storage::heap::{Heap, Relocation};
 use std::ptr::NonNull;
 
 /// The bucket address, bucket count and local depth (the number of top hash bits its entries share), packed into one word.
@@ -18,7 +18,20 @@ const COUNT_BITS: u32 = 64 - ADDRESS_BITS - DEPTH_BITS;
 impl Segment {
     /// An empty one.
     pub(super) fn new(heap: &mut Heap, bucket_count: usize, depth: u32) -> Segment {
-        let address = heap.take_block(bucket_count).as_ptr().expose_provenance() as u64;
+        Segment::at(heap.take_block(bucket_count), bucket_count, depth)
+    }
+
+    /// An identical copy, if defragmentation should move this segment.
+    pub(super) fn relocated(self, heap: &mut Heap, pass: &mut Relocation) -> Option<Segment> {
+        let block = heap.take_replacement_block(pass, self.address(0), self.bucket_count())?;
+        let copy = Segment::at(block, self.bucket_count(), self.depth());
+        // SAFETY: both blocks hold `bucket_count` aligned buckets, and the new one was just allocated.
+        unsafe { copy.start().copy_from_nonoverlapping(self.start(), self.bucket_count()) };
+        Some(copy)
+    }
+
+    fn at(block: NonNull<u8>, bucket_count: usize, depth: u32) -> Segment {
+        let address = block.as_ptr().expose_provenance() as u64;
         assert!(address.is_multiple_of(64) && address >> 47 == 0, "user addresses have 47 bits");
         // Two million entries whose hashes share more bits than a directory can split by: the hash is broken.
         assert!(bucket_count < 1 << COUNT_BITS && depth < 1 << DEPTH_BITS, "a segment of {bucket_count} buckets at depth {depth}");

@@ -1,0 +1,53 @@
+//! Defragmentation frees pages and changes no data. `walks` runs it during snapshots and writes.
+
+use super::script::Session;
+use shards::Db;
+
+const COUNT: usize = 12_000;
+
+/// Runs commands with `#` replaced by a number, `%` by one of a few scores, and `$` by a long unique string.
+fn run(session: &mut Session, commands: &str, number: usize) {
+    for command in commands.split("; ") {
+        let expand = |word| match word {
+            "#" => number.to_string(),
+            "%" => (number % 7).to_string(),
+            "$" => number.to_string() + &"x".repeat(1000),
+            _ => word.to_owned(),
+        };
+        let reply = session.ask(&command.split(' ').map(expand).collect::<Vec<_>>());
+        assert_ne!(reply[0], b'-', "{command}");
+    }
+}
+
+#[test]
+fn survivors_of_every_type_are_compacted() {
+    for (add, remove, expires) in [
+        ("SET # $", "DEL #", false),
+        ("SET # $ EX 1000", "DEL #", true),
+        ("HSET # field $", "DEL #", false),
+        ("SADD key $", "SREM key $", false),
+        ("HSET key # $", "HDEL key #", false),
+        ("HSET key # $; HEXPIRE key 1000 FIELDS 1 #", "HDEL key #", true),
+        ("ZADD key % $", "ZREM key $", false),
+    ] {
+        let mut session = Session::new();
+        (0..COUNT).for_each(|number| run(&mut session, add, number));
+        (0..COUNT).filter(|number| number % 20 != 0).for_each(|number| run(&mut session, remove, number));
+        session.tick_until_idle();
+        session.with_shard_mut(|shard, now| {
+            let (resident, digest, changes) = (shard.memory().resident, shard.digest(Db(0), now), shard.changes());
+            shard.defrag_begin();
+            let mut hits = 0;
+            while shard.defrag_step(50) {
+                let before = std::mem::replace(&mut hits, shard.defrag_counts().hits);
+                assert!(hits - before < 100, "{add}: a step exceeded its budget");
+            }
+            shard.check();
+            assert_eq!((shard.digest(Db(0), now), shard.changes()), (digest, changes), "{add}");
+            assert!(shard.memory().resident < resident / 8, "{add}: from {resident} to {:?}", shard.memory());
+        });
+        session.order("+1000000");
+        session.tick_until_idle();
+        assert_eq!(session.with_shard(|shard, _| shard.len(Db(0)) == 0), expires, "{add}");
+    }
+}
