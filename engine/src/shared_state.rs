@@ -7,6 +7,7 @@ use crate::auth::Access;
 use crate::auth::audit::Audit;
 use crate::config::settings::{LatestSettings, Settings};
 use crate::exec::blocking::Sockets;
+use crate::memory::DefragSignals;
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::migration::Idle;
 use crate::namespaces::quota::Uses;
@@ -20,6 +21,7 @@ use crate::scripting::host::ScriptCache;
 use crate::system::SystemRecords;
 use crate::telemetry::capacity_forecast::CapacityForecast;
 use netio::{MonotonicNs, WallMs};
+use shards::MemoryLedger;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -50,6 +52,10 @@ pub struct SharedState {
     pub accesses: Audit,
     /// When memory and the disk will be full.
     pub outlook: CapacityForecast,
+    /// Every shard's use of `maxmemory`.
+    pub(crate) ledger: Arc<MemoryLedger>,
+    /// Measured fragmentation and `MEMORY PURGE` requests.
+    pub(crate) defrag: DefragSignals,
     /// Users and authentication state.
     pub access: Access,
     /// Persistence state of users and namespace definitions.
@@ -152,6 +158,8 @@ impl SharedState {
             audit: Audit::default(),
             accesses: Audit::default(),
             outlook: CapacityForecast::default(),
+            ledger: Arc::new(MemoryLedger::new(usize::from(placement.core_count()))),
+            defrag: DefragSignals::default(),
             access: Access::default(),
             system: SystemRecords::default(),
             interest: Interest::new(placement.core_count()),

@@ -229,8 +229,9 @@ pub(super) fn malloc_stats<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request:
     });
 }
 
-/// `MEMORY PURGE`: the allocators give unused pages back by themselves; every core takes stock at once.
+/// `MEMORY PURGE`: starts a defragmentation cycle on every core, without waiting for it to finish.
 pub(super) fn purge<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Request, _out: &mut Vec<u8>) {
+    ctx.shared().defrag.request_cycle();
     ctx.scatter(ShardQuery::Settings(ctx.settings().clone()), Box::new(|_, _, reply| reply.ok()));
 }
 

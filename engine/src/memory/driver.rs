@@ -1,15 +1,18 @@
-//! Sums this core's memory and sets its shard's share of `maxmemory`.
+//! Sums this core's memory, evicts on behalf of other cores, and runs defragmentation steps.
 
-use super::{CLIENT_BYTES_LARGE, MemoryUsage, SHARE_NS};
+use super::{CLIENT_BYTES_LARGE, MemoryUsage};
+use crate::mesh::channels::Channel;
+use crate::mesh::message::MeshMessage;
+use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
 use crate::runtime::core::Core;
 use netio::Kernel;
 
 impl<K: Kernel> Core<K> {
-    /// Tells the others how much memory this core holds, and takes its part of what is left.
+    /// Measures this core's overhead and applies the memory settings.
     pub(crate) fn share_memory(&mut self) {
         self.memory.overhead_bytes = self.memory_usage().limited() as usize;
-        self.take_share();
+        self.apply_memory_settings();
     }
 
     /// What this core holds beside its shard.
@@ -34,34 +37,69 @@ impl<K: Kernel> Core<K> {
         self.kernel.memory_bytes().saturating_sub(rests)
     }
 
-    /// Before keys go because there is no room: somebody may have given some back since the last round.
+    /// Exchanges usage and eviction debt with the other cores. Runs before and after the requests of an iteration.
     #[inline]
     pub(crate) fn check_memory(&mut self) {
-        if self.executor.shard.is_over_budget() && self.now.monotonic.since(self.memory.taken) >= SHARE_NS {
-            self.take_share();
+        if self.placement.core_count() > 1 && self.transfer.is_at_hand() {
+            self.balance_memory();
         }
+    }
+
+    fn balance_memory(&mut self) {
+        let now = self.now_ms();
+        self.executor.shard.sync_ledger(now);
+        if self.executor.shard.is_over_budget() && self.may_reclaim_memory() {
+            self.executor.has_room(now);
+            self.run_key_hooks();
+        }
+        while let Some(debtor) = self.executor.shard.take_new_debtor() {
+            self.mesh.put(CoreId(debtor as u16), Channel::Ask, MeshMessage::Relieve);
+        }
+    }
+
+    /// Runs a defragmentation step if one is due.
+    #[inline]
+    pub(crate) fn defragment(&mut self) {
+        if self.memory.defrag.due().is_some_and(|due| due <= self.now.monotonic) && self.may_reclaim_memory() {
+            let started_ns = self.kernel.stamp_ns();
+            let has_more = self.executor.shard.defrag_step(self.executor.settings.defrag.step_len);
+            let step_ns = self.kernel.stamp_ns().saturating_sub(started_ns);
+            self.memory.defrag.after_step(has_more, step_ns, &self.shared.defrag, self.now.monotonic);
+        }
+    }
+
+    /// How long the event loop may sleep before eviction or defragmentation has work.
+    #[inline]
+    pub(crate) fn memory_wait_ns(&self) -> u64 {
+        let due = if self.executor.shard.has_ledger_work() { Some(self.now.monotonic) } else { self.memory.defrag.due() };
+        due.filter(|_| self.may_reclaim_memory()).map_or(u64::MAX, |due| due.since(self.now.monotonic))
+    }
+
+    /// Whether background work may change the shard, and evictions can be logged.
+    fn may_reclaim_memory(&self) -> bool {
+        self.transfer.is_at_hand() && self.recovery.is_none() && !self.wal.is_closing() && self.clients.pause().is_none()
     }
 
     /// A client has gone that held so much.
     pub(crate) fn give_back(&mut self, bytes: usize) {
         if bytes >= CLIENT_BYTES_LARGE {
             self.memory.overhead_bytes = self.memory.overhead_bytes.saturating_sub(bytes);
-            self.take_share();
+            self.apply_memory_settings();
         }
     }
 
-    fn take_share(&mut self) {
+    fn apply_memory_settings(&mut self) {
         if !self.transfer.is_at_hand() {
             return;
         }
-        self.memory.taken = self.now.monotonic;
-        let shard = self.executor.shard.used_bytes();
-        let total = self.shared.publish_memory(self.id, (shard + self.memory.overhead_bytes) as u64);
-        // Who follows holds what its leader holds, and removes nothing by itself.
+        let (now, overhead_bytes) = (self.now_ms(), self.memory.overhead_bytes);
+        // A replica keeps what its primary keeps, and never evicts.
         let max = if self.executor.settings.origin.is_none() { self.executor.settings.memory_bytes_max } else { 0 };
-        // What nobody uses is divided evenly; what is used stays where it is. So skewed keys do not waste memory.
-        let spare = (max as i64 - total as i64) / i64::from(self.placement.core_count());
-        let budget = (shard as i64 + spare).max(0) as usize;
-        self.executor.shard.set_memory_budget(Some(budget).filter(|_| max > 0));
+        let shard = &mut self.executor.shard;
+        let total = self.shared.publish_memory(self.id, (shard.used_bytes() + overhead_bytes) as u64);
+        shard.share_limit(&self.shared.ledger, usize::from(self.id.0), (max > 0).then_some(max as usize), overhead_bytes, now);
+        if self.recovery.is_none() {
+            self.memory.defrag.plan(shard, &self.executor.settings.defrag, &self.shared.defrag, total, self.now.monotonic);
+        }
     }
 }

@@ -1,12 +1,16 @@
-//! Detects host and cgroup memory limits, and divides `maxmemory` between the cores.
+//! Detects host and cgroup memory limits, enforces `maxmemory` across the cores, and schedules defragmentation.
 
+pub(crate) mod allocator;
 pub(crate) mod clients;
+mod defrag;
 mod driver;
 pub(crate) mod prefault;
 
 #[doc(hidden)]
 pub use crate::compat::in_memory::*;
-use netio::MonotonicNs;
+pub(crate) use defrag::DefragSignals;
+pub use defrag::DefragStats;
+use defrag::Defragmenter;
 use std::fs;
 
 /// The default `maxmemory`, as a share of available memory. The rest is left for socket buffers and page tables.
@@ -90,9 +94,6 @@ fn parse_limit(text: &str) -> Option<u64> {
 /// Closing a client of this size updates the budget immediately. Smaller ones wait for the periodic tick.
 const CLIENT_BYTES_LARGE: usize = 16 * 1024;
 
-/// How often a core that is short of memory recomputes its share.
-const SHARE_NS: u64 = 1_000_000;
-
 /// A core's memory use outside its shard, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MemoryUsage {
@@ -127,12 +128,12 @@ impl MemoryUsage {
     }
 }
 
-/// One core's part of `maxmemory`.
+/// One core's memory management state.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryBudget {
     /// Memory used outside the shard, as of the last periodic tick.
     overhead_bytes: usize,
-    taken: MonotonicNs,
+    pub(crate) defrag: Defragmenter,
 }
 
 #[cfg(test)]

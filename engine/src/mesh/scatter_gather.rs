@@ -399,6 +399,8 @@ pub struct CoreStats {
     pub paused: u64,
     /// Requests waiting for key locks.
     pub waiting: u64,
+    /// Defragmentation progress.
+    pub defrag: crate::memory::DefragStats,
     /// The shard's memory breakdown.
     pub memory: Memory,
     /// Large values being freed incrementally.

@@ -91,6 +91,7 @@ impl<K: Kernel> Core<K> {
         self.run_batch();
         self.run_ready();
         self.resume_scripts();
+        self.check_memory();
     }
 
     /// Resumes clients that waited for backpressure, a rate limit, a timeout or a background thread.
@@ -154,6 +155,7 @@ impl<K: Kernel> Core<K> {
             let ms = deadline.0.saturating_sub(self.now.wall.0);
             until_ns = until_ns.min(ms.saturating_mul(1_000_000).saturating_sub(u64::from(self.now.wall_us_part) * 1000));
         }
+        until_ns = until_ns.min(self.memory_wait_ns());
         if self.auth.is_verifying() || !self.migrations.is_empty() || !self.promotions.is_empty() {
             until_ns = until_ns.min(THREAD_POLL_NS);
         }
@@ -197,6 +199,7 @@ impl<K: Kernel> Core<K> {
         if self.may_expire_keys() {
             self.expire();
         }
+        self.defragment();
         if self.now.monotonic >= self.timers.tick_next {
             self.periodic_tick();
         }

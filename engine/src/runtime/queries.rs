@@ -23,6 +23,7 @@ impl<K: Kernel> Core<K> {
                 self.executor.metrics.reset();
                 self.executor.quotas.reset_counts();
                 self.executor.shard.reset_counts();
+                self.memory.defrag.reset_stats();
             }
             ShardQuery::Clients(filter) => return ShardResponse::Clients(self.client_lines(filter)),
             ShardQuery::Kill(filter, connected_by) => return ShardResponse::Killed(self.close_clients(filter, *connected_by)),
@@ -172,6 +173,7 @@ impl<K: Kernel> Core<K> {
             stalled: conns().filter(|conn| conn.stalls.any()).count() as u64,
             waiting: self.executor.holds.waiters() as u64,
             memory: shard.memory(),
+            defrag: self.memory.defrag.stats(shard, self.now.monotonic),
             removed_large: shard.removed_large_now() as u64,
             held: self.memory_usage(),
             client_input_max: conns().map(|conn| conn.input.capacity() as u64).max().unwrap_or(0),

@@ -162,6 +162,7 @@ impl Server {
             }
         }
         prefault::start(grounds, settings.cpus.clone()).map_err(ServerError::Thread)?;
+        memory::allocator::start(&shared).map_err(ServerError::Thread)?;
         // Serve only after every core is listening.
         for gate in &gates {
             let _ = gate.send(WorkerCommand::Serve);

@@ -80,6 +80,7 @@ const PURE: &[Pure] = &[
 const UNSAFE_PLACES: &[&str] = &[
     "netio/",                    // the kernel's interfaces
     "engine/src/mesh/spsc",      // rings between two cores
+    "engine/src/memory/alloc",   // mimalloc's purge function
     "loadgen/src/machine",       // the generator is its own program: threads pinned
     "loadgen/src/port/",         // … and sockets of its own
     "scripts/src/lua",           // Lua's interface in C

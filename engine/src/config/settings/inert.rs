@@ -25,14 +25,7 @@ impl Inert {
 
 /// In alphabetical order.
 pub(crate) const INERT: &[Inert] = &[
-    Inert("active-defrag-cycle-max", "25", Some(Count(1, 99, ""))),
-    Inert("active-defrag-cycle-min", "1", Some(Count(1, 99, ""))),
-    Inert("active-defrag-ignore-bytes", "104857600", Some(Bytes(0, u64::MAX))),
-    Inert("active-defrag-max-scan-fields", "1000", Some(Count(1, ENDLESS, ""))),
-    Inert("active-defrag-threshold-lower", "10", Some(Count(0, 1000, ""))),
-    Inert("active-defrag-threshold-upper", "100", Some(Count(0, 1000, ""))),
     Inert("active-expire-effort", "1", Some(Count(1, 10, ""))),
-    Inert("activedefrag", "no", Some(Switch)),
     Inert("activerehashing", "yes", Some(Switch)),
     Inert("always-show-logo", "no", None),
     Inert("aof-disable-auto-gc", "no", Some(Switch)),

@@ -3,6 +3,7 @@
 //! Every worker holds an `Arc<Settings>`. A change creates a new value and broadcasts it, so no worker sees a partial update.
 
 mod bind;
+mod defrag;
 mod file;
 mod inert;
 mod kind;
@@ -22,6 +23,7 @@ use crate::persistence::keyring::Keyring;
 use crate::persistence::wal::policy::{DurabilityPolicy, Level};
 use crate::telemetry::logging::LogConfig;
 pub use bind::{addresses, bind_word, bind_words};
+pub use defrag::DefragSettings;
 pub use file::ConfiguredPasswords;
 use inert::OLD_NAMES;
 pub(crate) use inert::{INERT, name_now};
@@ -82,6 +84,8 @@ pub struct Settings {
     pub memory_bytes_asked: u64,
     /// Eviction policy.
     pub policy: Eviction,
+    /// Active defragmentation.
+    pub defrag: DefragSettings,
     /// Memory limit for all client buffers.
     pub client_share: ClientShare,
     /// Unused: eviction samples whole buckets.
@@ -381,6 +385,7 @@ impl Default for Settings {
             memory_bytes_max: 0,
             memory_bytes_asked: 0,
             policy: Eviction::default(),
+            defrag: DefragSettings::default(),
             client_share: ClientShare::Bytes(0),
             maxmemory_samples: 5,
             lfu_log_factor: 10,

@@ -1,5 +1,6 @@
 //! The table of settings.
 
+use super::defrag;
 use super::kind::{ENDLESS, I32_MAX, U32_MAX, put};
 use super::persistence::{appendfsync_of, set_appendfsync, set_appendonly, set_ladder, set_save};
 use super::{
@@ -55,6 +56,13 @@ pub static SETTINGS: &[Setting] = &[
         get: |s| s.refusals_max.to_string(),
         set: Some(|s, text| put(&mut s.refusals_max, text)),
     },
+    defrag::CYCLE_MAX,
+    defrag::CYCLE_MIN,
+    defrag::IGNORE_BYTES,
+    defrag::MAX_SCAN_FIELDS,
+    defrag::THRESHOLD_LOWER,
+    defrag::THRESHOLD_UPPER,
+    defrag::ENABLED,
     Setting {
         name: "appendfsync",
         summary: "Redis alias for the durability level: always is batch, everysec is periodic:1000, no is periodic:30000.",
@@ -815,7 +823,7 @@ pub static SETTINGS: &[Setting] = &[
     },
 ];
 
-fn keep<T>(place: &mut T, value: T) -> Result<(), String> {
+pub(super) fn keep<T>(place: &mut T, value: T) -> Result<(), String> {
     *place = value;
     Ok(())
 }
@@ -836,7 +844,7 @@ fn path_of(text: &str) -> Option<PathBuf> {
     (!text.is_empty()).then(|| text.into())
 }
 
-fn yes(value: bool) -> String {
+pub(super) fn yes(value: bool) -> String {
     (if value { "yes" } else { "no" }).to_owned()
 }
 

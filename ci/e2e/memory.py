@@ -1,0 +1,103 @@
+"""One memory limit across cores, and the return of memory to the operating system, with real server processes."""
+
+import itertools
+import os
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from judge import resp
+from judge.cases import run_cases
+from judge.server import Server
+
+MIB = 1 << 20
+Command = Sequence[str | bytes | int]
+
+
+def server(binary: str, *flags: str) -> Server:
+    """A server on two cores, which own the hash tags {b} and {a} respectively."""
+    first, second = sorted(os.sched_getaffinity(0))[:2]
+    return Server([binary, "server"], cores=f"{first},{second}", extra=["--http-port", "off", "--grpc-port", "off", *flags])
+
+
+def run(client: resp.Client, commands: Iterable[Command]) -> None:
+    remaining = iter(commands)
+    while batch := list(itertools.islice(remaining, 100)):
+        errors = [reply for reply in client.pipeline_raw(batch) if reply.startswith(b"-")]
+        assert not errors, errors[0]
+
+
+def stat(client: resp.Client, name: str) -> int:
+    return int(resp.info(client)[name])
+
+
+def wait_until(condition: Callable[[], bool], describe: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 60
+    while not condition():
+        if time.monotonic() > deadline:
+            raise TimeoutError(describe())
+        time.sleep(0.05)
+
+
+def case_idle_core_evicts_and_logs_it(binary: str) -> None:
+    value = b"v" * 4000
+    with tempfile.TemporaryDirectory() as data, server(binary, "--dir", data, "--maxmemory-policy", "volatile-lru") as target:
+        with target.client() as client:
+            wait_until(lambda: client.call("DBSIZE") == 0, target.log)
+            run(client, (["SET", f"{{a}}{i}", value, "EX", 3600] for i in range(6000)))
+            run(client, [["CONFIG", "SET", "maxmemory", stat(client, "used_memory")]])
+            run(client, (["SET", f"{{b}}{i}", value] for i in range(2000)))
+            wait_until(lambda: stat(client, "evicted_keys") > 1500, lambda: resp.info(client, "memory"))
+            run(client, [["CONFIG", "SET", "maxmemory", 0], ["SET", "{a}durable", 1]])
+            keys = client.call("DBSIZE")
+        target.kill()
+        target.start()
+        with target.client() as client:
+            wait_until(lambda: client.call("DBSIZE") == keys, lambda: (client.call("DBSIZE"), keys))
+
+
+def fragment(client: resp.Client) -> None:
+    """Writes about 20 MB of each layout and deletes 19 keys in 20."""
+    members = [word for i in range(10) for word in (i, b"%d" % i * 1000)]
+    layouts: list[tuple[int, Command]] = [
+        (10_000, ["SET", b"v" * 1900, "EX", 3600]),
+        (4000, ["SET", b"v" * 5000]),
+        (1000, ["SET", b"v" * 20_000]),
+        (2000, ["RPUSH", *[b"v" * 3000] * 3]),
+        (4000, ["XADD", "*", "field", b"v" * 4000]),
+        (2000, ["ZADD", *members]),
+    ]
+    for layout, (count, (name, *arguments)) in enumerate(layouts):
+        run(client, ([name, f"{layout}:{i}", *arguments] for i in range(count)))
+    for layout, (count, _) in enumerate(layouts):
+        run(client, (["DEL", f"{layout}:{i}"] for i in range(count) if i % 20))
+
+
+def case_defragments_by_default(binary: str) -> None:
+    with server(binary) as target, target.client() as client:
+        empty = target.rss_bytes()
+        fragment(client)
+        wait_until(lambda: target.rss_bytes() < empty + 40 * MIB, lambda: (empty, resp.info(client, "memory")))
+        assert stat(client, "active_defrag_key_hits") > 0
+
+
+def case_purge_during_shard_transfers(binary: str) -> None:
+    script = "return redis.call('STRLEN', '{a}') + redis.call('STRLEN', '{b}')"
+    with server(binary, "--set", "activedefrag=no") as target, target.client() as client:
+        fragment(client)
+        dumps = [["DUMP", key] for key in client.call("KEYS", "*00")]
+        before, resident = client.pipeline_raw(dumps), target.rss_bytes()
+        assert stat(client, "active_defrag_hits") == 0
+        run(client, [["MEMORY", "PURGE"]])
+        while stat(client, "active_defrag_running"):
+            assert client.call("EVAL", script, 0) == 0
+        wait_until(lambda: target.rss_bytes() < resident - 50 * MIB, lambda: (resident, target.rss_bytes()))
+        assert client.pipeline_raw(dumps) == before
+
+
+if __name__ == "__main__":
+    CASES = [case_idle_core_evicts_and_logs_it, case_defragments_by_default, case_purge_during_shard_transfers]
+    sys.exit(run_cases("memory", CASES, sys.argv[1:], os.environ["COREWHEEL"]))

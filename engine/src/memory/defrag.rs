@@ -1,0 +1,159 @@
+//! Decides when a core defragments its shard, and how much CPU time that may take.
+//!
+//! *Waste* is the process's resident memory minus its used memory. Some of it cannot be reclaimed (code, stacks, rounding), so the
+//! thresholds apply to the waste above a baseline: what the last cycle that made no difference left behind.
+
+use super::allocator;
+use crate::config::settings::DefragSettings;
+use netio::MonotonicNs;
+use shards::{DefragCounts, Shard};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+
+/// The time after a cycle until a sample reflects it.
+const SETTLE_NS: u64 = 2 * allocator::SAMPLE_INTERVAL.as_nanos() as u64;
+
+/// A cycle that changes the waste by less than one part in this many made no difference.
+const PROGRESS_DIVISOR: u64 = 8;
+
+/// The longest pause between steps, so that a preempted step does not suspend the cycle.
+const PAUSE_NS_MAX: u64 = 50_000_000;
+
+/// Process-wide inputs of all cores' schedulers.
+#[derive(Debug, Default)]
+pub(crate) struct DefragSignals {
+    waste_bytes: AtomicU64,
+    /// The number of `MEMORY PURGE` commands so far.
+    requests: AtomicU64,
+    needs_purge: AtomicBool,
+}
+
+impl DefragSignals {
+    /// Makes every core run a cycle, whatever the settings say.
+    pub(crate) fn request_cycle(&self) {
+        self.requests.fetch_add(1, Relaxed);
+    }
+
+    pub(super) fn publish_sample(&self, waste_bytes: u64) {
+        self.waste_bytes.store(waste_bytes, Relaxed);
+    }
+
+    pub(super) fn take_purge(&self) -> bool {
+        self.needs_purge.swap(false, Relaxed)
+    }
+}
+
+/// One core's defragmentation statistics.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DefragStats {
+    /// Allocations and keys visited.
+    pub counts: DefragCounts,
+    /// The CPU share of the running cycle, or zero.
+    pub cpu_percent: u64,
+    /// The age of the running cycle.
+    pub current_ms: u64,
+    /// The duration of all cycles, including the running one.
+    pub total_ms: u64,
+}
+
+/// One core's scheduler.
+#[derive(Debug, Default)]
+pub(crate) struct Defragmenter {
+    cycle: Option<Cycle>,
+    /// When the last cycle ended and the waste before it, until its effect has been measured.
+    settling: Option<(MonotonicNs, u64)>,
+    baseline_bytes: u64,
+    requests_seen: u64,
+    total_ns: u64,
+}
+
+#[derive(Debug)]
+struct Cycle {
+    started: MonotonicNs,
+    step_next: MonotonicNs,
+    waste_bytes: u64,
+    cpu_percent: u64,
+    is_requested: bool,
+}
+
+impl Defragmenter {
+    /// Starts, stops or speeds up a cycle. `used_bytes` is the whole server's.
+    pub(super) fn plan(
+        &mut self,
+        shard: &mut Shard,
+        settings: &DefragSettings,
+        signals: &DefragSignals,
+        used_bytes: u64,
+        now: MonotonicNs,
+    ) {
+        let (waste_bytes, requests) = (signals.waste_bytes.load(Relaxed), signals.requests.load(Relaxed));
+        if let Some((_, before)) = self.settling.take_if(|(ended, _)| now.since(*ended) >= SETTLE_NS)
+            && before.abs_diff(waste_bytes) <= before / PROGRESS_DIVISOR
+        {
+            self.baseline_bytes = waste_bytes;
+        }
+        self.baseline_bytes = self.baseline_bytes.min(waste_bytes);
+        let is_requested = requests != self.requests_seen;
+        let effort = if is_requested {
+            Some(settings.cpu_percent_max)
+        } else {
+            cpu_percent(settings, waste_bytes - self.baseline_bytes, used_bytes)
+        };
+        match (&mut self.cycle, effort) {
+            (Some(cycle), _) if !settings.is_enabled && !cycle.is_requested => {
+                shard.defrag_abort();
+                self.finish(now);
+                self.settling = None;
+            }
+            (Some(cycle), _) => cycle.cpu_percent = cycle.cpu_percent.max(effort.unwrap_or(0)).min(settings.cpu_percent_max),
+            (None, Some(cpu_percent)) if is_requested || self.settling.is_none() => {
+                shard.defrag_begin();
+                self.requests_seen = requests;
+                self.cycle = Some(Cycle { started: now, step_next: now, waste_bytes, cpu_percent, is_requested });
+            }
+            (None, _) => {}
+        }
+    }
+
+    /// When the next step should run.
+    #[inline]
+    pub(super) fn due(&self) -> Option<MonotonicNs> {
+        self.cycle.as_ref().map(|cycle| cycle.step_next)
+    }
+
+    /// Schedules what follows a step that began at `now`.
+    pub(super) fn after_step(&mut self, has_more: bool, step_ns: u64, signals: &DefragSignals, now: MonotonicNs) {
+        if has_more && let Some(cycle) = &mut self.cycle {
+            cycle.step_next = MonotonicNs(now.0 + (step_ns * 100 / cycle.cpu_percent.max(1)).min(step_ns + PAUSE_NS_MAX));
+        } else {
+            self.finish(now);
+            allocator::release_thread_cache();
+            signals.needs_purge.store(true, Relaxed);
+        }
+    }
+
+    fn finish(&mut self, now: MonotonicNs) {
+        if let Some(cycle) = self.cycle.take() {
+            self.total_ns += now.since(cycle.started);
+            self.settling = Some((now, cycle.waste_bytes));
+        }
+    }
+
+    pub(crate) fn stats(&self, shard: &Shard, now: MonotonicNs) -> DefragStats {
+        let (cpu_percent, current_ns) = self.cycle.as_ref().map_or((0, 0), |cycle| (cycle.cpu_percent, now.since(cycle.started)));
+        let total_ms = (self.total_ns + current_ns) / 1_000_000;
+        DefragStats { counts: shard.defrag_counts(), cpu_percent, current_ms: current_ns / 1_000_000, total_ms }
+    }
+
+    pub(crate) fn reset_stats(&mut self) {
+        self.total_ns = 0;
+    }
+}
+
+/// The CPU share for this much waste, interpolated between the thresholds as in Redis. `None` if no cycle should start.
+fn cpu_percent(settings: &DefragSettings, waste_bytes: u64, used_bytes: u64) -> Option<u64> {
+    let above = (waste_bytes * 100 / used_bytes.max(1)).checked_sub(settings.waste_percent_lower)?;
+    let range = settings.waste_percent_upper.saturating_sub(settings.waste_percent_lower).max(1);
+    let percent = settings.cpu_percent_min + settings.cpu_percent_max.saturating_sub(settings.cpu_percent_min) * above / range;
+    (settings.is_enabled && waste_bytes > settings.waste_bytes_ignored).then_some(percent.min(settings.cpu_percent_max))
+}
