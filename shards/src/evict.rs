@@ -393,9 +393,11 @@ impl Shard {
         // Candidates may have been used or removed since they were seen; then the next one is tried, and in the end
         // there is a fresh sample that holds nothing stale.
         for attempt in 0..=SAMPLE_ATTEMPTS {
+            // The wheel finds rare volatile keys, but only the tables give the uniform sample that a random policy needs.
+            let uses_tables = attempt == if eviction.is_random() { 0 } else { SAMPLE_ATTEMPTS };
             match whose {
                 _ if eviction == Eviction::NoEviction => return None,
-                None if eviction.spares_lasting() && attempt < SAMPLE_ATTEMPTS => self.sample_wheel(pool, eviction, now),
+                None if eviction.spares_lasting() && !uses_tables => self.sample_wheel(pool, eviction, now),
                 _ => self.sample_tables(pool, whose, eviction, now),
             }
             while let Some(candidate) = pool.0.pop() {
