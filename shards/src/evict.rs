@@ -322,8 +322,9 @@ impl Shard {
         !self.is_over_budget() || self.reclaim(now)
     }
 
-    /// Evicts one slice of keys towards the budget, stopping at the first victim whose rank is below `floor`.
-    fn evict(&mut self, floor: u64, now: u64) -> bool {
+    /// Evicts one slice of keys towards the budget, stopping at the first victim whose rank is below `floor`, or once
+    /// [`Shard::live_bytes`] is down to `live_bytes_min`.
+    fn evict(&mut self, floor: u64, live_bytes_min: usize, now: u64) -> bool {
         self.free_doomed_larges(DOOMED_PER_CALL);
         self.free_doomed(DOOMED_PER_CALL);
         let has_removed = !self.doomed.is_empty() || self.larges.has_doomed();
@@ -342,6 +343,9 @@ impl Shard {
             if self.dead.count > 0 {
                 self.wheel.start_sweep();
                 self.sweep(SWEEP_PER_EVICTION);
+                if self.live_bytes() <= live_bytes_min {
+                    break;
+                }
             }
         }
         has_evicted || ((has_removed || self.sweep_for_room()) && self.may_hold_more())

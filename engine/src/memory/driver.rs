@@ -77,7 +77,7 @@ impl<K: Kernel> Core<K> {
 
     /// Whether background work may change the shard, and evictions can be logged.
     fn may_reclaim_memory(&self) -> bool {
-        self.transfer.is_at_hand() && self.recovery.is_none() && !self.wal.is_closing() && self.clients.pause().is_none()
+        self.transfer.is_at_hand() && !self.is_loading() && !self.wal.is_closing() && self.clients.pause().is_none()
     }
 
     /// A client has gone that held so much.
@@ -98,7 +98,8 @@ impl<K: Kernel> Core<K> {
         let shard = &mut self.executor.shard;
         let total = self.shared.publish_memory(self.id, (shard.used_bytes() + overhead_bytes) as u64);
         shard.share_limit(&self.shared.ledger, usize::from(self.id.0), (max > 0).then_some(max as usize), overhead_bytes, now);
-        if self.recovery.is_none() {
+        if !self.is_loading() {
+            let shard = &mut self.executor.shard;
             self.memory.defrag.plan(shard, &self.executor.settings.defrag, &self.shared.defrag, total, self.now.monotonic);
         }
     }

@@ -178,9 +178,9 @@ impl Shard {
     /// The slow path of [`Shard::make_room`].
     #[cold]
     pub(super) fn reclaim(&mut self, now: u64) -> bool {
-        let Some(mut member) = self.membership.take() else { return self.evict(RANK_NONE, now) };
+        let Some(mut member) = self.membership.take() else { return self.evict(RANK_NONE, 0, now) };
         self.budget_bytes = None;
-        let has_addresses = !self.heap.is_almost_full() || self.evict(RANK_NONE, now);
+        let has_addresses = !self.heap.is_almost_full() || self.evict(RANK_NONE, 0, now);
         let has_memory = self.balance(&mut member, now);
         if member.ledger.is_exhausted.load(Relaxed) == has_memory {
             member.ledger.is_exhausted.store(!has_memory, Relaxed);
@@ -225,12 +225,13 @@ impl Shard {
 
     /// Evicts one slice of victims of rank `floor` or higher, up to `bytes`. Returns the bytes freed.
     fn free_bytes(&mut self, member: &Membership, bytes: usize, floor: u64, now: u64) -> usize {
-        let before = self.retained_bytes();
+        let (before, live_before) = (self.retained_bytes(), self.live_bytes());
         self.budget_bytes = Some(before.saturating_sub(bytes));
-        self.evict(floor, now);
+        // Dead slots count as paid. Otherwise shards with small volatile keys would evict more than their share.
+        self.evict(floor, live_before.saturating_sub(bytes), now);
         self.publish_usage(member);
         self.publish_victim(member, now);
-        before.saturating_sub(self.retained_bytes())
+        before.saturating_sub(self.retained_bytes()).max(live_before.saturating_sub(self.live_bytes()))
     }
 
     /// Distributes the unassigned excess over the coldest shards, so that each of their keys is equally likely to be evicted.
@@ -244,8 +245,8 @@ impl Shard {
         let part = excess.div_ceil(DEBT_PARTS).max(member.quantum_bytes());
         let (mut total_weight, mut debtors) = (0, Vec::new());
         for (index, account) in member.ledger.accounts.iter().enumerate().filter(|(_, account)| account.rank.load(Relaxed) >= floor) {
-            // A key larger than the part is evicted whole, so its size must not raise the weight further.
-            total_weight += 1 + account.evictable_keys.load(Relaxed) * account.victim_bytes.load(Relaxed).min(part);
+            let victims_per_part = part.div_ceil(account.victim_bytes.load(Relaxed).max(1));
+            total_weight += 1 + account.evictable_keys.load(Relaxed) * (part / victims_per_part);
             debtors.push((total_weight, index));
         }
         if debtors.is_empty() {
@@ -264,6 +265,11 @@ impl Shard {
     /// Used memory without deleted collections that are still being freed.
     fn retained_bytes(&self) -> usize {
         self.used_bytes().saturating_sub(self.larges.removed_bytes())
+    }
+
+    /// The same, also without dead slots.
+    pub(super) fn live_bytes(&self) -> usize {
+        self.retained_bytes().saturating_sub(self.dead.bytes)
     }
 
     /// Returns whether the usage changed.
