@@ -46,6 +46,11 @@ impl ReadBuffer {
         self.bytes.capacity()
     }
 
+    /// How many bytes can be appended without moving any.
+    pub(crate) fn spare_capacity(&self) -> usize {
+        self.bytes.capacity() - self.bytes.len()
+    }
+
     /// Appends bytes, compacting when capacity runs out. On average a byte moves at most twice, and capacity stays within twice
     /// the peak length.
     pub fn extend(&mut self, more: &[u8]) {
@@ -69,6 +74,8 @@ impl ReadBuffer {
         let needed = self.bytes.len() + more;
         if self.from == 0 && (self.bytes.capacity() + 1..=wanted).contains(&needed) && wanted < 2 * needed {
             self.bytes.reserve_exact(wanted - self.bytes.len());
+        } else if self.from == 0 {
+            self.bytes.reserve(more);
         }
     }
 

@@ -35,10 +35,11 @@ const OUTPUT_BYTES_KEPT: usize = 64 * 1024;
 impl<K: Kernel> Core<K> {
     /// Handles I/O completions.
     pub(crate) fn on_io_events(&mut self, events: &mut Vec<Event>) {
-        for event in events.drain(..) {
+        let mut events = events.drain(..);
+        while let Some(event) = events.next() {
             match event {
                 Event::Accepted { listener, conn } => self.accept(listener, conn),
-                Event::Received { conn, buffer } => self.receive(conn, buffer),
+                Event::Received { conn, buffer } => self.receive(conn, buffer, events.as_slice()),
                 Event::Ended { conn, error } => self.end(conn, error.is_some()),
                 Event::SentRest { conn, bytes, result } => self.sent_rest(conn, bytes, result.is_ok()),
                 Event::Woken => {}
@@ -111,7 +112,12 @@ impl<K: Kernel> Core<K> {
         self.kernel.close(id);
     }
 
-    fn receive(&mut self, id: ConnId, buffer: netio::BufferId) {
+    /// `later` holds the remaining events of this iteration.
+    fn receive(&mut self, id: ConnId, buffer: BufferId, later: &[Event]) {
+        let continuation = |event: &Event| match event {
+            Event::Received { conn, buffer } if *conn == id => Some(*buffer),
+            _ => None,
+        };
         let now = self.now.monotonic;
         let Some(conn) = self.clients.get_mut(id) else {
             self.kernel.release(buffer);
@@ -126,15 +132,21 @@ impl<K: Kernel> Core<K> {
             self.receive_tls(id, buffer);
         } else if conn.modes.has(Modes::CLOSE_AFTER_REPLY) {
             self.kernel.release(buffer);
-        } else if conn.input.is_empty() && !conn.queued && !conn.stalls.any() {
+        } else if conn.input.is_empty() && !conn.queued && !conn.stalls.any() && later.first().and_then(continuation).is_none() {
             conn.queued = true;
             self.batch.take_buffer(id, conn.db, buffer, self.turn_ns);
         } else {
             conn.input.came(self.turn_ns);
-            conn.input.grow_towards(conn.input_bytes_wanted, bytes.len());
+            // A large request arrives in many buffers at once. Allocate for all of them, and check the limits after the last.
+            if conn.input.spare_capacity() < bytes.len() {
+                let later_bytes: usize = later.iter().map_while(continuation).map(|buffer| self.kernel.bytes(buffer).len()).sum();
+                conn.input.grow_towards(conn.input_bytes_wanted, bytes.len() + later_bytes);
+            }
             conn.input.extend(bytes);
             self.kernel.release(buffer);
-            self.input_grew(id);
+            if later.first().and_then(continuation).is_none() {
+                self.input_grew(id);
+            }
         }
     }
 
