@@ -22,18 +22,19 @@ use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The copy budget per event-loop iteration: about 50 microseconds.
-const STEP_RECORDS: usize = 256;
+/// The copy budget per event-loop iteration: about 25 microseconds.
+const STEP_RECORDS: usize = 128;
 const STEP_BYTES: usize = 64 * 1024;
 
-/// Bytes of items after which a block is closed. A single record may be larger.
-const BLOCK_BYTES_TARGET: usize = 256 * 1024;
+/// Bytes of items after which a block is closed. A single record may be larger. A block is compressed, and later verified,
+/// within one iteration, so its size bounds the delay that clients see.
+const BLOCK_BYTES_TARGET: usize = 64 * 1024;
 
 /// Maximum block writes in flight. More would only use memory.
-const BLOCKS_AHEAD: usize = 2;
+const BLOCKS_AHEAD: usize = 8;
 
 /// Bytes verified per event-loop iteration.
-const VERIFY_BYTES: usize = 128 * 1024;
+const VERIFY_BYTES: usize = 8 * 1024;
 
 /// The inputs for writing one snapshot file.
 pub(super) struct ShardSnapshot {
