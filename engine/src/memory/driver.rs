@@ -11,6 +11,7 @@ use netio::Kernel;
 impl<K: Kernel> Core<K> {
     /// Measures this core's overhead and applies the memory settings.
     pub(crate) fn share_memory(&mut self) {
+        self.mesh.trim_spare();
         self.memory.overhead_bytes = self.memory_usage().limited() as usize;
         self.apply_memory_settings();
     }

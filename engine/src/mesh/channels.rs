@@ -250,6 +250,11 @@ impl<W: Wake> Mesh<W> {
         }
     }
 
+    /// Frees half of the spare batches. Called periodically, so that a burst does not count toward `maxmemory` forever.
+    pub(crate) fn trim_spare(&mut self) {
+        self.spare.truncate(self.spare.len() / 2);
+    }
+
     /// Ends an iteration: sends its batches and wakes sleeping receivers. `arrival` is set if requests are being timed.
     pub fn publish<K: Kernel<Waker = W>>(&mut self, kernel: &mut K, arrival: Option<Arrival>) {
         self.polls.iter_mut().for_each(|poll| poll.bytes = 0);

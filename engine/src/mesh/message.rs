@@ -109,7 +109,7 @@ pub enum MeshMessage {
     RedirectLost(ConnId),
     /// A database was flushed on the sender's shard only.
     Emptied,
-    /// Total client memory is over the limit, and the receiver has the largest client.
+    /// Memory is over a limit, and the receiver has the largest client or the coldest keys.
     Relieve,
     /// A replication message. No response.
     Replica(Box<PsyncMessage>),
