@@ -40,7 +40,10 @@ const fn program(to: &'static str) -> Edge {
 
 const MEMBERS: &[Member] = &[
     Member { name: "netio", folder: "netio/", may_name: &[] },
-    Member { name: "shards", folder: "shards/", may_name: &[] },
+    Member { name: "store", folder: "services/store/", may_name: &[] },
+    Member { name: "coordination", folder: "services/coordination/", may_name: &[free("store")] },
+    Member { name: "services", folder: "services/registry/", may_name: &[free("store"), free("coordination")] },
+    Member { name: "shards", folder: "shards/", may_name: &[free("store"), free("services")] },
     Member { name: "scripts", folder: "scripts/", may_name: &[] },
     Member { name: "replication", folder: "replication/", may_name: &[module("shards", "wal")] },
     Member { name: "objects", folder: "objects/", may_name: &[] },

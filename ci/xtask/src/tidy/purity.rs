@@ -20,6 +20,7 @@ struct Pure {
 }
 
 const PURE: &[Pure] = &[
+    Pure { folder: "services/", modules: &["fs", "net", "thread", "process", "env", "os"], types: &["Instant", "SystemTime"], except: &[] },
     Pure {
         folder: "shards/src/",
         modules: &["fs", "net", "thread", "process", "env", "os"],

@@ -1,0 +1,177 @@
+//! Leases. They live in unversioned rows, because granting or renewing one makes no revision.
+//!
+//! | Row key | Value |
+//! | --- | --- |
+//! | `l`, lease ID | A [`Lease`] |
+//! | `k`, lease ID, key | Empty: the key is attached to the lease |
+//! | `i` | The last generated ID |
+//! | `r` | The time of the last restart or failover |
+//!
+//! Each lease has a deadline whose ID is the lease ID.
+
+use crate::budget::REQUEST_BYTES_MAX;
+use crate::kv::size;
+use store::limits::SCAN_KEYS_MAX;
+use store::{Access, Args, Context, Error, KeyRange, Result, Value, array, record};
+
+const LEASES: &[u8] = b"l";
+const ATTACHED: &[u8] = b"k";
+const LAST_ID: &[u8] = b"i";
+const RESUMED_AT: &[u8] = b"r";
+
+/// etcd's maximum.
+const TTL_MS_MAX: i64 = 9_000_000_000_000;
+
+#[derive(rkyv::Archive, rkyv::Serialize)]
+struct Lease {
+    ttl_ms: u64,
+    /// The size of the attached keys and values. It is limited, because they are deleted in one step.
+    bytes: u64,
+}
+
+pub(crate) fn grant(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
+    let ttl_ms = parse_ttl(args)?;
+    let id = if args.keyword("ID") { args.integer("lease ID")? } else { 0 };
+    args.finish()?;
+    Ok(array![ctx.revision(), create(ctx, id, ttl_ms)?, ttl_ms])
+}
+
+pub(crate) fn renew(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
+    let id = args.integer("lease ID")?;
+    let ttl_ms = ttl_ms(ctx, id)?;
+    ctx.set_deadline(&id.to_be_bytes(), expiry(ctx.now(), ttl_ms))?;
+    Ok(array![ctx.revision(), ttl_ms])
+}
+
+pub(crate) fn revoke(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
+    let id = args.integer("lease ID")?;
+    load(ctx, id)?;
+    let deleted = remove(ctx, id)?;
+    Ok(array![ctx.revision(), deleted])
+}
+
+pub(crate) fn time_to_live(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
+    let (id, lists_keys) = (args.integer("lease ID")?, args.keyword("KEYS"));
+    args.finish()?;
+    let Some(deadline) = ctx.deadline(&id.to_be_bytes()) else { return Ok(array![ctx.revision(), -1, 0, array![]]) };
+    let ttl_ms = ttl_ms(ctx, id)?;
+    let remaining = deadline.max(expiry(number(ctx, RESUMED_AT)?, ttl_ms)).saturating_sub(ctx.now() + 1);
+    let keys = if lists_keys { attached_keys(ctx, id, Access::Read)? } else { Vec::new() };
+    Ok(array![ctx.revision(), remaining, ttl_ms, Value::from_iter(keys)])
+}
+
+pub(crate) fn list(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
+    let after = if args.keyword("AFTER") { args.integer("lease ID")? } else { 0 };
+    args.finish()?;
+    let rows = ctx.rows(&KeyRange::prefix(LEASES).after(&lease_row(after)));
+    let more = rows.len() > SCAN_KEYS_MAX;
+    Ok(array![ctx.revision(), more, rows.take(SCAN_KEYS_MAX).map(|(key, _)| trailing_id(key)).collect::<Value>()])
+}
+
+/// The deadline hook.
+pub(crate) fn expire(ctx: &mut Context<'_>, deadline: &[u8]) -> Result<()> {
+    let id = trailing_id(deadline);
+    let extended = expiry(number(ctx, RESUMED_AT)?, ttl_ms(ctx, id).unwrap_or(0));
+    if extended > ctx.now() { ctx.set_deadline(deadline, extended) } else { remove(ctx, id).map(drop) }
+}
+
+/// Gives every lease a full TTL, since its holder could not renew it while there was no leader. [`expire`] applies this lazily.
+pub(crate) fn extend_all(ctx: &mut Context<'_>) -> Result<()> {
+    if ctx.stats().deadlines == 0 { Ok(()) } else { ctx.put_row(RESUMED_AT, &record::encode(&ctx.now())) }
+}
+
+pub(crate) fn parse_ttl(args: &mut Args<'_>) -> Result<u64> {
+    match args.integer("TTL")? {
+        ttl_ms @ 1..=TTL_MS_MAX => Ok(ttl_ms as u64),
+        _ => Err(Error::new("LEASETTL", format!("the TTL must be from 1 to {TTL_MS_MAX} milliseconds"))),
+    }
+}
+
+/// Creates a lease, with a generated ID if `id` is zero. Returns the ID.
+pub(crate) fn create(ctx: &mut Context<'_>, id: i64, ttl_ms: u64) -> Result<i64> {
+    let id = if id == 0 { generate_id(ctx)? } else { id };
+    if ctx.row(&lease_row(id)).is_some() {
+        return Err(Error::new("LEASEEXISTS", format!("lease {id} already exists")));
+    }
+    ctx.put_row(&lease_row(id), &record::encode(&Lease { ttl_ms, bytes: 0 }))?;
+    ctx.set_deadline(&id.to_be_bytes(), expiry(ctx.now(), ttl_ms))?;
+    Ok(id)
+}
+
+/// IDs follow the clock, so that they are not reused even if the data is lost. They fit a JavaScript number.
+fn generate_id(ctx: &mut Context<'_>) -> Result<i64> {
+    let mut id = (number(ctx, LAST_ID)? + 1).max(ctx.now() * 1000);
+    while ctx.row(&lease_row(id as i64)).is_some() {
+        id += 1;
+    }
+    ctx.put_row(LAST_ID, &record::encode(&id))?;
+    Ok(id as i64)
+}
+
+/// The granted TTL. Fails with `NOLEASE` if the lease does not exist.
+pub(crate) fn ttl_ms(ctx: &Context<'_>, id: i64) -> Result<u64> {
+    load(ctx, id).map(|lease| lease.ttl_ms)
+}
+
+pub(crate) fn attach(ctx: &mut Context<'_>, id: i64, key: &[u8], bytes: usize) -> Result<()> {
+    let mut lease = load(ctx, id)?;
+    lease.bytes += bytes as u64;
+    if lease.bytes > REQUEST_BYTES_MAX as u64 || ctx.rows(&KeyRange::prefix(&attached_row(id, b""))).len() >= SCAN_KEYS_MAX {
+        return Err(Error::too_large(format!("a lease holds at most {SCAN_KEYS_MAX} keys and {} MiB", REQUEST_BYTES_MAX >> 20)));
+    }
+    ctx.put_row(&attached_row(id, key), b"")?;
+    ctx.put_row(&lease_row(id), &record::encode(&lease))
+}
+
+/// Detaches the current version of `key` from its lease, if it has one.
+pub(crate) fn detach(ctx: &mut Context<'_>, key: &[u8]) -> Result<()> {
+    let Some((id, bytes)) = ctx.get(key).filter(|entry| entry.tag != 0).map(|entry| (entry.tag, size(entry))) else { return Ok(()) };
+    let mut lease = load(ctx, id)?;
+    lease.bytes = lease.bytes.saturating_sub(bytes as u64);
+    ctx.delete_row(&attached_row(id, key));
+    ctx.put_row(&lease_row(id), &record::encode(&lease))
+}
+
+/// Deletes a lease and its keys. Returns the number of keys.
+fn remove(ctx: &mut Context<'_>, id: i64) -> Result<usize> {
+    let keys = attached_keys(ctx, id, Access::Write)?;
+    for key in &keys {
+        ctx.delete(key);
+        ctx.delete_row(&attached_row(id, key));
+    }
+    ctx.delete_row(&lease_row(id));
+    ctx.clear_deadline(&id.to_be_bytes());
+    Ok(keys.len())
+}
+
+fn attached_keys(ctx: &Context<'_>, id: i64, access: Access) -> Result<Vec<Vec<u8>>> {
+    let prefix = attached_row(id, b"");
+    let keys = ctx.rows(&KeyRange::prefix(&prefix)).map(|(row, _)| &row[prefix.len()..]);
+    keys.map(|key| ctx.authorize(key, access).map(|()| key.to_vec())).collect()
+}
+
+fn load(ctx: &Context<'_>, id: i64) -> Result<Lease> {
+    let row = ctx.row(&lease_row(id)).ok_or_else(|| Error::new("NOLEASE", format!("lease {id} does not exist or has expired")))?;
+    record::read::<Lease>(row).map(|lease| Lease { ttl_ms: lease.ttl_ms.into(), bytes: lease.bytes.into() })
+}
+
+/// The clock is rounded down, so one more millisecond ensures that a lease never expires early.
+fn expiry(start_ms: u64, ttl_ms: u64) -> u64 {
+    start_ms + ttl_ms + 1
+}
+
+fn number(ctx: &Context<'_>, row: &[u8]) -> Result<u64> {
+    ctx.row(row).map_or(Ok(0), |bytes| record::read::<u64>(bytes).map(|number| number.to_native()))
+}
+
+fn lease_row(id: i64) -> Vec<u8> {
+    [LEASES, &id.to_be_bytes()].concat()
+}
+
+fn attached_row(id: i64, key: &[u8]) -> Vec<u8> {
+    [ATTACHED, &id.to_be_bytes(), key].concat()
+}
+
+fn trailing_id(bytes: &[u8]) -> i64 {
+    bytes.last_chunk().map_or(0, |id| i64::from_be_bytes(*id))
+}

@@ -1,0 +1,24 @@
+//! The coordination service: versioned keys, watches, leases, locks, elections and counters, with etcd's semantics.
+//!
+//! Each namespace has one store. Its revision is etcd's revision, and an entry's tag is its lease ID.
+
+mod admin;
+mod budget;
+mod commands;
+mod counter;
+mod kv;
+mod lease;
+mod lock;
+mod range;
+#[cfg(test)]
+mod tests;
+mod txn;
+mod watch;
+
+use store::{Retention, Service};
+
+/// The service.
+pub const SERVICE: Service = Service::new("kv", commands::COMMANDS)
+    .retention(Retention { revisions: 100_000, age_ms: 0 })
+    .on_deadline(lease::expire)
+    .on_resume(lease::extend_all);

@@ -1,0 +1,227 @@
+//! `KV.TXN`: compare, then run one of two branches.
+
+use crate::budget::Budget;
+use crate::kv::{Delete, Get, Operation, Put, size};
+use crate::range::{Field, Range, parse_range};
+use std::collections::BTreeSet;
+use store::{Access, Accesses, Args, Context, Entry, Error, KeyRange, Result, Value, array};
+
+/// The most comparisons or operations in one list. As in etcd, a nested transaction gets what its parent leaves.
+const LIST_LEN_MAX: usize = 128;
+/// The most comparisons and operations in a request, over all levels.
+const TOTAL_LEN_MAX: usize = 4096;
+const DEPTH_MAX: usize = 16;
+
+pub(crate) fn execute(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
+    run(ctx, &Txn::parse(args)?, true)
+}
+
+pub(crate) fn execute_read_only(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
+    run(ctx, &Txn::parse(args)?, false)
+}
+
+fn run(ctx: &mut Context<'_>, txn: &Txn<'_>, may_write: bool) -> Result<Value> {
+    let writes = txn.validate(LIST_LEN_MAX)?;
+    if !(may_write || (writes.puts.is_empty() && writes.deletes.is_empty())) {
+        return Err(Error::syntax("KV.TXN_RO cannot contain PUT or DEL"));
+    }
+    let (mut budget, mut path) = (Budget { in_txn: true, ..Budget::default() }, Vec::new());
+    txn.decide(ctx, &mut budget, &mut path)?;
+    txn.run(ctx, &mut budget, &mut path.into_iter())
+}
+
+pub(crate) struct Txn<'a> {
+    comparisons: Vec<Comparison>,
+    success: Vec<Op<'a>>,
+    failure: Vec<Op<'a>>,
+}
+
+enum Op<'a> {
+    Get(Get<'a>),
+    Range(Range),
+    Put(Put<'a>),
+    Delete(Delete),
+    Txn(Txn<'a>),
+}
+
+impl<'a> Txn<'a> {
+    pub(crate) fn parse(args: &mut Args<'a>) -> Result<Txn<'a>> {
+        let txn = Parser { args, len: 0 }.txn(0)?;
+        args.finish().map(|()| txn)
+    }
+
+    /// Lists the keys of both branches.
+    pub(crate) fn accesses(&self, accesses: &mut Accesses) {
+        accesses.extend(self.comparisons.iter().map(|comparison| (comparison.range.clone(), Access::Read)));
+        for op in self.success.iter().chain(&self.failure) {
+            match op {
+                Op::Get(get) => accesses.push(get.access()),
+                Op::Range(range) => accesses.push(range.access()),
+                Op::Put(put) => accesses.push(put.access()),
+                Op::Delete(delete) => accesses.push(delete.access()),
+                Op::Txn(txn) => txn.accesses(accesses),
+            }
+        }
+    }
+
+    /// Checks the list lengths, and that no path writes a key twice. Returns what either branch may write.
+    fn validate(&self, len_max: usize) -> Result<Writes<'_>> {
+        let len = self.comparisons.len().max(self.success.len()).max(self.failure.len());
+        let nested_len_max = len_max.checked_sub(len).ok_or_else(too_many_operations)?;
+        let mut either = Writes::default();
+        for branch in [&self.success, &self.failure] {
+            let mut writes = Writes::default();
+            for op in branch {
+                let more = match op {
+                    Op::Get(_) | Op::Range(_) => continue,
+                    Op::Put(put) => Writes { puts: [put.key].into(), deletes: Vec::new() },
+                    Op::Delete(delete) => Writes { puts: BTreeSet::new(), deletes: vec![&delete.range] },
+                    Op::Txn(txn) => txn.validate(nested_len_max)?,
+                };
+                if !writes.puts.is_disjoint(&more.puts) || writes.deletes_a_put_of(&more) || more.deletes_a_put_of(&writes) {
+                    return Err(Error::new("DUPLICATEKEY", "the transaction writes a key twice"));
+                }
+                writes.extend(more);
+            }
+            either.extend(writes);
+        }
+        Ok(either)
+    }
+
+    fn branch(&self, succeeded: bool) -> &[Op<'a>] {
+        if succeeded { &self.success } else { &self.failure }
+    }
+
+    /// Evaluates the comparisons at every level before anything is written, and appends the outcomes in execution order.
+    fn decide(&self, ctx: &Context<'_>, budget: &mut Budget, path: &mut Vec<bool>) -> Result<()> {
+        let mut succeeded = true;
+        for comparison in &self.comparisons {
+            succeeded = succeeded && comparison.holds(ctx, budget)?;
+        }
+        path.push(succeeded);
+        self.branch(succeeded).iter().try_for_each(|op| if let Op::Txn(txn) = op { txn.decide(ctx, budget, path) } else { Ok(()) })
+    }
+
+    fn run(&self, ctx: &mut Context<'_>, budget: &mut Budget, path: &mut impl Iterator<Item = bool>) -> Result<Value> {
+        let succeeded = path.next().expect("every executed level was decided");
+        let replies = self.branch(succeeded).iter().map(|op| match op {
+            Op::Get(get) => get.run(ctx, budget),
+            Op::Range(range) => range.run(ctx, budget),
+            Op::Put(put) => put.run(ctx, budget),
+            Op::Delete(delete) => delete.run(ctx, budget),
+            Op::Txn(txn) => txn.run(ctx, budget, path),
+        });
+        let replies: Value = replies.collect::<Result<_>>()?;
+        Ok(array![ctx.revision(), succeeded, replies])
+    }
+}
+
+#[derive(Default)]
+struct Writes<'a> {
+    puts: BTreeSet<&'a [u8]>,
+    deletes: Vec<&'a KeyRange>,
+}
+
+impl<'a> Writes<'a> {
+    fn deletes_a_put_of(&self, other: &Writes<'a>) -> bool {
+        self.deletes.iter().any(|range| other.puts.range(&range.start[..]..).next().is_some_and(|key| range.contains(key)))
+    }
+
+    fn extend(&mut self, other: Writes<'a>) {
+        self.puts.extend(other.puts);
+        self.deletes.extend(other.deletes);
+    }
+}
+
+struct Comparison {
+    field: Field,
+    range: KeyRange,
+    operator: fn(&Value, &Value) -> bool,
+    operand: Value,
+}
+
+impl Comparison {
+    fn parse(args: &mut Args<'_>) -> Result<Comparison> {
+        let (field, range) = (Field::parse(args)?, parse_range(args)?);
+        let operator = match args.bytes("operator")? {
+            b"=" => Value::eq,
+            b"!=" => Value::ne,
+            b"<" => Value::lt,
+            b">" => Value::gt,
+            _ => return Err(Error::syntax("expected =, !=, < or >")),
+        };
+        let operand =
+            if matches!(field, Field::Key | Field::Value) { args.bytes("operand")?.into() } else { args.integer("operand")?.into() };
+        Ok(Comparison { field, range, operator, operand })
+    }
+
+    /// It must hold for every key in the range. Without a key, numbers count as zero and a comparison of bytes fails.
+    fn holds(&self, ctx: &Context<'_>, budget: &mut Budget) -> Result<bool> {
+        let test = |entry| (self.operator)(&self.field.of(entry), &self.operand);
+        let is_numeric = matches!(self.operand, Value::Integer(_));
+        let mut holds = is_numeric && test(Entry::default());
+        for entry in ctx.range(&self.range) {
+            budget.spend(1, if is_numeric { 0 } else { size(entry) })?;
+            holds = test(entry);
+            if !holds {
+                break;
+            }
+        }
+        Ok(holds)
+    }
+}
+
+struct Parser<'p, 'a> {
+    args: &'p mut Args<'a>,
+    /// Comparisons and operations so far.
+    len: usize,
+}
+
+impl<'a> Parser<'_, 'a> {
+    fn txn(&mut self, depth: usize) -> Result<Txn<'a>> {
+        if depth > DEPTH_MAX {
+            return Err(too_many_operations());
+        }
+        let mut comparisons = Vec::new();
+        while self.args.keyword(if comparisons.is_empty() { "IF" } else { "AND" }) {
+            self.count()?;
+            comparisons.push(Comparison::parse(self.args)?);
+        }
+        let txn = Txn { comparisons, success: self.branch("THEN", depth)?, failure: self.branch("ELSE", depth)? };
+        if depth > 0 && !self.args.keyword("END") {
+            self.args.finish()?;
+            return Err(Error::syntax("missing END of a nested TXN"));
+        }
+        Ok(txn)
+    }
+
+    fn branch(&mut self, keyword: &str, depth: usize) -> Result<Vec<Op<'a>>> {
+        let mut ops = Vec::new();
+        if !self.args.keyword(keyword) {
+            return Ok(ops);
+        }
+        loop {
+            ops.push(match self.args.one_of(&["GET", "RANGE", "PUT", "DEL", "TXN"]) {
+                Some("GET") => Op::Get(Get::parse(self.args)?),
+                Some("RANGE") => Op::Range(Range::parse(self.args)?),
+                Some("PUT") => Op::Put(Put::parse(self.args)?),
+                Some("DEL") => Op::Delete(Delete::parse(self.args)?),
+                Some("TXN") => Op::Txn(self.txn(depth + 1)?),
+                _ => return Ok(ops),
+            });
+            self.count()?;
+        }
+    }
+
+    fn count(&mut self) -> Result<()> {
+        self.len += 1;
+        if self.len > TOTAL_LEN_MAX { Err(too_many_operations()) } else { Ok(()) }
+    }
+}
+
+fn too_many_operations() -> Error {
+    Error::new(
+        "TOOMANYOPS",
+        format!("a transaction has at most {LIST_LEN_MAX} operations per list, {TOTAL_LEN_MAX} in all and {DEPTH_MAX} levels"),
+    )
+}

@@ -1,0 +1,18 @@
+//! Size limits. They bound the time for which one operation occupies a core.
+
+/// The longest versioned key.
+pub const KEY_BYTES_MAX: usize = 16 * 1024;
+/// The longest row key or deadline ID. It leaves room to index any versioned key under a prefix.
+pub const ROW_KEY_BYTES_MAX: usize = 2 * KEY_BYTES_MAX;
+/// The longest value.
+pub const VALUE_BYTES_MAX: usize = 2 * 1024 * 1024;
+/// The most bytes that one transaction may insert.
+pub const TRANSACTION_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The most keys that a service should examine in one call.
+pub const SCAN_KEYS_MAX: usize = 10_000;
+/// The size at which a service should end a paged reply.
+pub const PAGE_BYTES: usize = 4 * 1024 * 1024;
+/// The longest name of a named store.
+pub const NAME_BYTES_MAX: usize = 256;
+/// The most stores that commands may create on one shard.
+pub const STORES_MAX: usize = 10_000;

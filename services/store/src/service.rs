@@ -1,0 +1,187 @@
+//! How a service declares itself and its commands.
+
+use crate::{Args, Context, KeyRange, Result, Retention, Value};
+
+/// Runs a command. The arguments start after the command name.
+pub type Handler = fn(&mut Context<'_>, &mut Args<'_>) -> Result<Value>;
+/// Handles the deadline with this ID.
+pub type DeadlineHook = fn(&mut Context<'_>, &[u8]) -> Result<()>;
+/// The keys that a request may access.
+pub type Accesses = Vec<(KeyRange, Access)>;
+/// Lists a request's keys for ACL checks and the access log. If it fails, the handler must fail too.
+pub type KeyFinder = fn(&mut Args<'_>, &mut Accesses) -> Result<()>;
+
+/// The permission that an access needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// `%R~pattern`.
+    Read,
+    /// `%W~pattern`.
+    Write,
+    /// Both.
+    ReadWrite,
+}
+
+/// The store on which a command runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// The service's single store in the namespace.
+    Namespace,
+    /// The store that the first argument names. The handler still receives that argument.
+    Named,
+    /// Each of the service's stores in the namespace. The reply is an array of the non-null results. For reads only.
+    Each,
+}
+
+/// A family of commands with their own stores.
+#[derive(Clone, Copy)]
+pub struct Service {
+    /// A lower-case word. It prefixes the names of the stores on disk, so it must never change.
+    pub name: &'static str,
+    /// The commands.
+    pub commands: &'static [Command],
+    pub(crate) retention: Retention,
+    pub(crate) on_deadline: DeadlineHook,
+    pub(crate) on_resume: fn(&mut Context<'_>) -> Result<()>,
+}
+
+impl Service {
+    /// A service without hooks that keeps all history.
+    pub const fn new(name: &'static str, commands: &'static [Command]) -> Service {
+        Service { name, commands, retention: Retention { revisions: 0, age_ms: 0 }, on_deadline: |_, _| Ok(()), on_resume: |_| Ok(()) }
+    }
+
+    /// Sets the retention of new stores.
+    pub const fn retention(self, retention: Retention) -> Service {
+        Service { retention, ..self }
+    }
+
+    /// Sets the hook that the leader runs for a due deadline, in the transaction that removes it. A failure is retried after a second.
+    pub const fn on_deadline(self, on_deadline: DeadlineHook) -> Service {
+        Service { on_deadline, ..self }
+    }
+
+    /// Sets the hook that runs on each store after a restart or promotion, before any write or deadline. It should be O(1).
+    pub const fn on_resume(self, on_resume: fn(&mut Context<'_>) -> Result<()>) -> Service {
+        Service { on_resume, ..self }
+    }
+
+    /// The full name of a command's store: `service` or `service/name`. Its hash slot decides which core owns the store.
+    pub fn store_name(&self, command: &Command, first_arg: Option<&[u8]>) -> Vec<u8> {
+        match command.scope {
+            Scope::Named => [self.name.as_bytes(), b"/", first_arg.unwrap_or_default()].concat(),
+            Scope::Namespace | Scope::Each => self.name.into(),
+        }
+    }
+}
+
+/// A command of a service.
+#[derive(Clone, Copy)]
+pub struct Command {
+    /// In lower case, such as `kv.put`.
+    pub name: &'static str,
+    /// The number of arguments, including the name. Negative for a minimum.
+    pub arity: i16,
+    /// Whether it may change the store.
+    pub writes: bool,
+    /// The store it runs on.
+    pub scope: Scope,
+    /// See [`Command::blocking`].
+    pub blocks: bool,
+    /// See [`Command::allow_oom`].
+    pub allows_oom: bool,
+    /// See [`Command::checks_keys`].
+    pub needs_authorizer: bool,
+    /// The arguments, in the grammar of the command table.
+    pub syntax: &'static str,
+    /// One sentence.
+    pub summary: &'static str,
+    /// The time complexity.
+    pub complexity: &'static str,
+    pub(crate) handler: Handler,
+    pub(crate) on_cancel: Handler,
+    keys: KeyFinder,
+}
+
+impl Command {
+    /// A command that only reads. Followers can run it.
+    pub const fn read(name: &'static str, arity: i16, handler: Handler) -> Command {
+        Command {
+            name,
+            arity,
+            writes: false,
+            scope: Scope::Namespace,
+            blocks: false,
+            allows_oom: false,
+            needs_authorizer: false,
+            syntax: "",
+            summary: "",
+            complexity: "",
+            handler,
+            on_cancel: |_, _| Ok(Value::Ok),
+            keys: |_, _| Ok(()),
+        }
+    }
+
+    /// A command that may write.
+    pub const fn write(name: &'static str, arity: i16, handler: Handler) -> Command {
+        Command { writes: true, ..Command::read(name, arity, handler) }
+    }
+
+    /// Sets the store it runs on.
+    pub const fn scope(self, scope: Scope) -> Command {
+        assert!(!(self.writes && matches!(scope, Scope::Each)), "a transaction cannot span stores");
+        Command { scope, ..self }
+    }
+
+    /// Declares its keys. Without this, it needs no key permission.
+    pub const fn keys(self, keys: KeyFinder) -> Command {
+        Command { keys, ..self }
+    }
+
+    /// Lets it call [`Context::wait`] in requests that have a `BLOCK` argument.
+    pub const fn blocking(self) -> Command {
+        Command { blocks: true, ..self }
+    }
+
+    /// Sets a handler that runs, with the same arguments, if a blocked client leaves.
+    pub const fn on_cancel(self, on_cancel: Handler) -> Command {
+        Command { on_cancel, ..self }
+    }
+
+    /// Lets it run when `maxmemory` or the namespace's quota is exhausted.
+    pub const fn allow_oom(self) -> Command {
+        Command { allows_oom: true, ..self }
+    }
+
+    /// Lets it call [`Context::authorize`]. Later requests of the connection wait for its reply.
+    pub const fn checks_keys(self) -> Command {
+        Command { needs_authorizer: true, ..self }
+    }
+
+    /// Sets the text for `COMMAND DOCS`.
+    pub const fn docs(self, syntax: &'static str, summary: &'static str, complexity: &'static str) -> Command {
+        Command { syntax, summary, complexity, ..self }
+    }
+
+    /// The keys of a request. A malformed request may yield only some, since its handler rejects it.
+    pub fn accesses(&self, args: &[&[u8]]) -> Accesses {
+        let mut accesses = Vec::new();
+        _ = (self.keys)(&mut Args::new(args), &mut accesses);
+        accesses
+    }
+
+    pub(crate) fn finds_keys(&self, args: &[&[u8]]) -> bool {
+        (self.keys)(&mut Args::new(args), &mut Vec::new()).is_ok()
+    }
+}
+
+/// A [`KeyFinder`] for commands that read their first argument.
+pub fn first_key_read(args: &mut Args<'_>, accesses: &mut Accesses) -> Result<()> {
+    args.bytes("key").map(|key| accesses.push((KeyRange::key(key), Access::Read)))
+}
+
+/// A [`KeyFinder`] for commands that read and write their first argument.
+pub fn first_key_written(args: &mut Args<'_>, accesses: &mut Accesses) -> Result<()> {
+    args.bytes("key").map(|key| accesses.push((KeyRange::key(key), Access::ReadWrite)))
+}

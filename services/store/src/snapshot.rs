@@ -1,0 +1,88 @@
+//! Saves and loads stores in chunks.
+//!
+//! A chunk starts with a table number and holds that table's rows. A store's last chunk starts with [`TRAILER`] and holds its header
+//! and digest.
+
+use crate::codec::{put_bytes, put_numbers, take_bytes, take_number};
+use crate::mvcc::{Header, Table};
+use crate::tree::{Leaves, Row, Tree};
+use crate::{Change, Corrupt, Entry, Retention, Store, StoreId};
+
+const TRAILER: u8 = 0xff;
+const CHUNK_BYTES: usize = if cfg!(test) { 200 } else { 64 * 1024 };
+
+/// A point-in-time copy of some stores, yielding their chunks. It shares memory with the live stores until they change.
+pub struct Snapshot(Vec<Remaining>);
+
+struct Remaining {
+    id: StoreId,
+    tables: Vec<Leaves>,
+    trailer: Vec<u8>,
+}
+
+impl Snapshot {
+    pub(crate) fn of<'a>(stores: impl Iterator<Item = (&'a StoreId, &'a Store)>) -> Snapshot {
+        let copy = |(id, store): (&StoreId, &Store)| {
+            let mut trailer = vec![TRAILER];
+            put_numbers(&mut trailer, store.header.to_numbers());
+            put_numbers(&mut trailer, [store.digest()]);
+            Remaining { id: id.clone(), tables: store.tables.clone().map(Tree::into_leaves).into(), trailer }
+        };
+        Snapshot(stores.map(copy).collect())
+    }
+}
+
+impl Iterator for Snapshot {
+    type Item = (StoreId, Vec<u8>);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let store = self.0.last_mut()?;
+        while let Some(table) = store.tables.len().checked_sub(1) {
+            let mut chunk = vec![table as u8];
+            while chunk.len() < CHUNK_BYTES {
+                if !store.tables[table].visit_next(|(key, value)| [key, value].iter().for_each(|bytes| put_bytes(&mut chunk, bytes))) {
+                    store.tables.pop();
+                    break;
+                }
+            }
+            if chunk.len() > 1 {
+                return Some((store.id.clone(), chunk));
+            }
+        }
+        self.0.pop().map(|store| (store.id, store.trailer))
+    }
+}
+
+/// Adds a chunk to a store that is being loaded.
+pub(crate) fn load(store: &mut Store, mut chunk: &[u8]) -> Result<(), Corrupt> {
+    let kind = *chunk.split_off_first().ok_or(Corrupt::Malformed)?;
+    if kind == TRAILER {
+        store.header = take_header(&mut chunk).ok_or(Corrupt::Malformed)?;
+        return if take_number(&mut chunk) == Some(store.digest()) { Ok(()) } else { Err(Corrupt::Digest) };
+    }
+    let table = *Table::ALL.get(usize::from(kind)).ok_or(Corrupt::Malformed)?;
+    while !chunk.is_empty() {
+        let (key, value) = take_row(&mut chunk, table).ok_or(Corrupt::Malformed)?;
+        store.tables[table as usize].set(key, Some(value));
+    }
+    Ok(())
+}
+
+fn take_header(input: &mut &[u8]) -> Option<Header> {
+    let mut number = || take_number(input);
+    let (revision, compacted, purged, time_ms) = (number()?, number()?, number()?, number()?);
+    let retention = Retention { revisions: number()?, age_ms: number()? };
+    (compacted <= revision && revision <= i64::MAX as u64).then_some(Header { revision, compacted, purged, time_ms, retention })
+}
+
+fn take_row<'a>(input: &mut &'a [u8], table: Table) -> Option<Row<'a>> {
+    let row = (take_bytes(input, u16::MAX.into())?, take_bytes(input, usize::MAX)?);
+    let is_valid = match table {
+        Table::Current | Table::History => Entry::decode(row).is_some(),
+        Table::Changes => Change::decode(row).is_some(),
+        Table::Rows => true,
+        Table::Deadlines => row.1.len() == 8,
+        Table::Schedule => row.0.len() >= 8,
+    };
+    is_valid.then_some(row)
+}

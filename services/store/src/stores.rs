@@ -1,0 +1,354 @@
+//! A shard's stores: runs commands and background work on them, and collects the effects to log.
+
+use crate::codec::put_numbers;
+use crate::context::Cache;
+use crate::limits::{NAME_BYTES_MAX, STORES_MAX};
+use crate::transaction::{self, Op, Transaction};
+use crate::tree::{Leaves, Tree, hash_numbers};
+use crate::{Args, Attempt, Command, Context, Corrupt, Error, Result, Scope, Service, Snapshot, Store, Value, Wait, snapshot};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Background work per call, in deadlines fired. A slice of compaction counts as half of it.
+const MAINTENANCE_BUDGET: usize = 256;
+/// Logged bytes that count as one more deadline, so that a large hook ends the call.
+const EFFECT_BYTES_PER_UNIT: usize = 256;
+const PURGE_SLICE_BYTES: u64 = if cfg!(test) { 4096 } else { 512 * 1024 };
+const LEAVES_FREED_PER_CALL: usize = 1024;
+const DEADLINE_RETRY_MS: u64 = 1000;
+
+/// Identifies a store.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StoreId {
+    /// The namespace's database number.
+    pub db: u16,
+    /// See [`Service::store_name`].
+    pub name: Arc<[u8]>,
+}
+
+impl StoreId {
+    /// The service's name and the store's own.
+    fn split(&self) -> (&[u8], &[u8]) {
+        let mut parts = self.name.splitn(2, |byte| *byte == b'/');
+        (parts.next().unwrap_or_default(), parts.next().unwrap_or_default())
+    }
+}
+
+/// How a successful command ended.
+#[derive(Debug)]
+pub enum Outcome {
+    /// Send this reply.
+    Reply(Value),
+    /// Block the client; see [`crate::Waiters`].
+    Wait(StoreId, Wait),
+}
+
+/// A store with its state that is not persisted.
+#[derive(Default)]
+struct Slot {
+    store: Store,
+    cache: Cache,
+    needs_resume: bool,
+    /// The values last recorded in [`Stores::schedule`] and [`Stores::bytes_by_db`].
+    due: Option<u64>,
+    bytes: usize,
+    /// [`Stores::version`] after the store's last change.
+    version: u64,
+}
+
+/// The stores of one shard. A store exists from its first write.
+pub struct Stores {
+    services: &'static [Service],
+    slots: BTreeMap<StoreId, Box<Slot>>,
+    /// When each store next has background work.
+    schedule: BTreeSet<(u64, StoreId)>,
+    bytes: usize,
+    bytes_by_db: BTreeMap<u16, usize>,
+    version: u64,
+    effects: Vec<(StoreId, Vec<u8>)>,
+    /// Tables of removed stores, which are freed in slices.
+    garbage: Vec<Leaves>,
+}
+
+impl Stores {
+    /// No stores yet.
+    pub fn new(services: &'static [Service]) -> Stores {
+        let (slots, schedule, bytes_by_db) = Default::default();
+        Stores { services, slots, schedule, bytes: 0, bytes_by_db, version: 0, effects: Vec::new(), garbage: Vec::new() }
+    }
+
+    /// Runs a command. `args` exclude its name. The caller must then log [`Stores::effects`], even after an error.
+    pub fn execute(
+        &mut self,
+        service: &Service,
+        command: &Command,
+        db: u16,
+        args: &[&[u8]],
+        now: u64,
+        attempt: &Attempt,
+    ) -> Result<Outcome> {
+        self.effects.clear();
+        let handler = if attempt.is_cancelled { command.on_cancel } else { command.handler };
+        let run = |ctx: &mut Context<'_>| Ok((handler(ctx, &mut Args::new(args))?, ctx.wait.take()));
+        if command.scope == Scope::Each {
+            let ids = self.ids(|id| id.db == db && id.split().0 == service.name.as_bytes());
+            let values = ids.iter().map(|id| Ok(self.transact(id, now, false, attempt, run)?.0));
+            return values.filter(|value| *value != Ok(Value::Null)).collect::<Result<Value>>().map(Outcome::Reply);
+        }
+        if command.scope == Scope::Named && !args.first().is_some_and(|name| (1..=NAME_BYTES_MAX).contains(&name.len())) {
+            return Err(Error::syntax(format!("the name must have 1 to {NAME_BYTES_MAX} bytes")));
+        }
+        let id = StoreId { db, name: service.store_name(command, args.first().copied()).into() };
+        if command.writes {
+            if command.scope == Scope::Named && self.slots.len() >= STORES_MAX && !self.slots.contains_key(&id) {
+                return Err(Error::too_large(format!("a core holds at most {STORES_MAX} stores")));
+            }
+            self.resume_if_needed(&id, now);
+        }
+        let (value, wait) = self.transact(&id, now, command.writes, attempt, run)?;
+        Ok(wait.map_or(Outcome::Reply(value), |wait| Outcome::Wait(id, wait)))
+    }
+
+    /// The Unix time in milliseconds from which [`Stores::maintain`] has work.
+    #[inline]
+    pub fn due(&self) -> Option<u64> {
+        self.schedule.first().map(|(due, _)| *due)
+    }
+
+    /// Fires due deadlines and compacts, within a budget. Only a leader may call it, and must then log [`Stores::effects`].
+    pub fn maintain(&mut self, now: u64) {
+        self.effects.clear();
+        let mut spent = 0;
+        // Stores take turns, so that one store's backlog does not delay another's deadlines.
+        while spent < MAINTENANCE_BUDGET && self.due().is_some_and(|due| due <= now) {
+            let due = self.schedule.iter().take_while(|(due, _)| *due <= now).take(MAINTENANCE_BUDGET / 16);
+            for id in due.map(|(_, id)| id.clone()).collect::<Vec<_>>() {
+                spent += self.maintain_store(&id, now);
+            }
+        }
+    }
+
+    /// Returns the budget spent.
+    fn maintain_store(&mut self, id: &StoreId, now: u64) -> usize {
+        self.resume_if_needed(id, now);
+        let mut spent = 1;
+        let hook = self.service(id).on_deadline;
+        while spent < MAINTENANCE_BUDGET / 4
+            && let Some((_, deadline)) = self.get(id).and_then(Store::first_deadline).filter(|(at, _)| *at <= now)
+        {
+            let deadline = deadline.to_vec();
+            let fired = self.write(id, now, |ctx| {
+                ctx.clear_deadline(&deadline);
+                hook(ctx, &deadline)
+            });
+            if !fired {
+                self.write(id, now, |ctx| ctx.set_deadline(&deadline, now + DEADLINE_RETRY_MS));
+            }
+            spent += 1 + self.effects.last().map_or(0, |(_, effects)| effects.len() / EFFECT_BYTES_PER_UNIT);
+        }
+        if self.get(id).and_then(Store::compaction_due).is_some_and(|due| due <= now) {
+            self.write(id, now, |ctx| {
+                ctx.apply(Op::Compact(ctx.oldest_to_keep(now)));
+                ctx.apply(Op::Purge(PURGE_SLICE_BYTES));
+                Ok(())
+            });
+            spent += MAINTENANCE_BUDGET / 2;
+        }
+        spent
+    }
+
+    /// Removes a namespace's stores. The caller must then log [`Stores::effects`].
+    pub fn drop_namespace(&mut self, db: u16, now: u64) {
+        self.effects.clear();
+        for id in self.ids(|id| id.db == db) {
+            self.write(&id, now, |ctx| {
+                ctx.destroy();
+                Ok(())
+            });
+        }
+    }
+
+    /// The transactions of the last command, maintenance call or namespace removal, encoded for [`Stores::replay`].
+    pub fn effects(&self) -> &[(StoreId, Vec<u8>)] {
+        &self.effects
+    }
+
+    /// Applies one logged transaction. On error, nothing has changed.
+    pub fn replay(&mut self, id: &StoreId, effects: &[u8]) -> Result<(), Corrupt> {
+        self.restore(id, |store| transaction::replay(store, effects).ok_or(Corrupt::Malformed))
+    }
+
+    /// Copies the selected stores in O(1) each.
+    pub fn snapshot(&self, select: impl Fn(&StoreId) -> bool) -> Snapshot {
+        Snapshot::of(self.iter().filter(|(id, _)| select(id)))
+    }
+
+    /// Loads the next chunk of a [`Snapshot`]. After an error, the caller must [`Stores::clear`].
+    pub fn load(&mut self, id: &StoreId, chunk: &[u8]) -> Result<(), Corrupt> {
+        self.restore(id, |store| snapshot::load(store, chunk).map(|()| false))
+    }
+
+    /// Removes every store without logging it.
+    pub fn clear(&mut self) {
+        self.ids(|_| true).iter().for_each(|id| self.reindex(id, true));
+    }
+
+    /// Schedules the resume hook of every store. Replay and loading do so for the stores that they change.
+    pub fn resume(&mut self) {
+        self.slots.values_mut().for_each(|slot| slot.needs_resume = true);
+        self.ids(|_| true).iter().for_each(|id| self.reindex(id, false));
+    }
+
+    /// Whether [`Stores::free_garbage`] has work.
+    #[inline]
+    pub fn has_garbage(&self) -> bool {
+        !self.garbage.is_empty()
+    }
+
+    /// Frees some memory of removed stores.
+    pub fn free_garbage(&mut self) {
+        for _ in 0..LEAVES_FREED_PER_CALL {
+            self.garbage.pop_if(|leaves| !leaves.visit_next(|_| {}));
+        }
+    }
+
+    /// Every store, in order.
+    pub fn iter(&self) -> impl Iterator<Item = (&StoreId, &Store)> {
+        self.slots.iter().map(|(id, slot)| (id, &slot.store))
+    }
+
+    /// The XOR of the selected stores' digests.
+    pub fn digest(&self, select: impl Fn(&StoreId) -> bool) -> u64 {
+        let stores = self.iter().filter(|(id, _)| select(id));
+        stores.fold(0, |digest, (id, store)| digest ^ hash_numbers([id.db.into(), seahash::hash(&id.name), store.digest()]))
+    }
+
+    /// Estimated memory of all stores.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Estimated memory of one namespace's stores.
+    pub fn bytes_of(&self, db: u16) -> usize {
+        self.bytes_by_db.get(&db).copied().unwrap_or(0)
+    }
+
+    /// A counter that advances whenever a store changes.
+    #[inline]
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// Like [`Stores::version`] for one store. Zero if it does not exist.
+    pub(crate) fn version_of(&self, id: &StoreId) -> u64 {
+        self.slots.get(id).map_or(0, |slot| slot.version)
+    }
+
+    pub(crate) fn get(&self, id: &StoreId) -> Option<&Store> {
+        self.slots.get(id).map(|slot| &slot.store)
+    }
+
+    fn ids(&self, select: impl Fn(&StoreId) -> bool) -> Vec<StoreId> {
+        self.slots.keys().filter(|id| select(id)).cloned().collect()
+    }
+
+    fn service(&self, id: &StoreId) -> &'static Service {
+        /// Keeps the deadlines of a service that only a newer version has.
+        const UNKNOWN: Service = Service::new("", &[]).on_deadline(|_, _| Err(Error::syntax("unknown service")));
+        self.services.iter().find(|service| service.name.as_bytes() == id.split().0).unwrap_or(&UNKNOWN)
+    }
+
+    fn resume_if_needed(&mut self, id: &StoreId, now: u64) {
+        if self.slots.get_mut(id).is_some_and(|slot| std::mem::take(&mut slot.needs_resume)) {
+            self.reindex(id, false);
+            self.write(id, now, self.service(id).on_resume);
+        }
+    }
+
+    /// Runs a background transaction. Returns whether it committed.
+    fn write(&mut self, id: &StoreId, now: u64, body: impl FnOnce(&mut Context<'_>) -> Result<()>) -> bool {
+        self.transact(id, now, true, &Attempt::default(), body).is_ok()
+    }
+
+    fn transact<T>(
+        &mut self,
+        id: &StoreId,
+        now: u64,
+        is_writable: bool,
+        attempt: &Attempt,
+        body: impl FnOnce(&mut Context<'_>) -> Result<T>,
+    ) -> Result<T> {
+        let retention = self.service(id).retention;
+        let mut created = None;
+        let slot = self.slots.get_mut(id).unwrap_or_else(|| {
+            let slot = created.insert(Box::<Slot>::default());
+            slot.store.header.retention = retention;
+            slot
+        });
+        let (base, name) = (slot.store.revision(), id.split().1);
+        let (transaction, cache) = (Transaction::begin(&mut slot.store), &mut slot.cache);
+        let mut ctx = Context { transaction, name, now, is_writable, attempt, cache, ops: Vec::new(), wait: None, destroys: false };
+        let result = body(&mut ctx);
+        if ctx.ops.is_empty() {
+            return result;
+        }
+        if result.is_err() {
+            ctx.transaction.roll_back();
+            slot.cache = None;
+            return result;
+        }
+        // A write pays for the compaction backlog in proportion to its size, so that heavy writers cannot outrun compaction.
+        if ctx.has_garbage() {
+            ctx.apply(Op::Purge(ctx.transaction.purge_share(ctx.ops.len())));
+        }
+        let Context { transaction, ops, destroys, .. } = ctx;
+        transaction.commit(now);
+        let mut effects = Vec::with_capacity(32 + ops.len());
+        put_numbers(&mut effects, [base, now]);
+        if let Some(slot) = created {
+            Op::SetRetention(retention).encode(&mut effects);
+            self.slots.insert(id.clone(), slot);
+        }
+        effects.extend_from_slice(&ops);
+        self.effects.push((id.clone(), effects));
+        self.reindex(id, destroys);
+        result
+    }
+
+    /// Applies persisted data. `change` returns whether to remove the store.
+    fn restore(&mut self, id: &StoreId, change: impl FnOnce(&mut Store) -> Result<bool, Corrupt>) -> Result<(), Corrupt> {
+        let slot = self.slots.entry(id.clone()).or_default();
+        let is_new = slot.version == 0;
+        (slot.cache, slot.needs_resume) = (None, true);
+        let result = change(&mut slot.store);
+        self.reindex(id, result.unwrap_or(is_new));
+        result.map(drop)
+    }
+
+    /// Updates the schedule and the memory totals after a store has changed.
+    fn reindex(&mut self, id: &StoreId, remove: bool) {
+        let Some(slot) = self.slots.get_mut(id) else { return };
+        self.version += 1;
+        let store = &slot.store;
+        let (due, bytes) = match (remove, slot.needs_resume) {
+            (true, _) => (None, 0),
+            (false, true) => (Some(0), store.stats().bytes),
+            (false, false) => {
+                (store.first_deadline().map(|(at, _)| at).into_iter().chain(store.compaction_due()).min(), store.stats().bytes)
+            }
+        };
+        if due != slot.due {
+            if let Some(old) = slot.due {
+                self.schedule.remove(&(old, id.clone()));
+            }
+            self.schedule.extend(due.map(|due| (due, id.clone())));
+        }
+        for total in [&mut self.bytes, self.bytes_by_db.entry(id.db).or_default()] {
+            *total = *total + bytes - slot.bytes;
+        }
+        (slot.due, slot.bytes, slot.version) = (due, bytes, self.version);
+        if remove && let Some(slot) = self.slots.remove(id) {
+            self.garbage.extend(slot.store.tables.map(Tree::into_leaves));
+        }
+    }
+}

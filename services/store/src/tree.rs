@@ -1,0 +1,394 @@
+//! A copy-on-write B+ tree from byte strings to byte strings.
+//!
+//! A leaf packs its rows into one allocation. Inner nodes count the rows below each child, so ranges are counted and skipped in
+//! O(log n). Cloning is O(1); a write then copies only its own path. Only a root leaf is ever empty.
+
+use crate::KeyRange;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// A leaf above this size has exactly one row.
+const LEAF_BYTES_MAX: usize = if cfg!(test) { 96 } else { 4096 };
+const CHILDREN_MAX: usize = if cfg!(test) { 4 } else { 64 };
+/// Leaves grow by this much rather than by doubling, so a half-full leaf wastes little.
+const LEAF_SLACK_BYTES: usize = 256;
+/// A row's key length and offset.
+const ROW_OVERHEAD_BYTES: usize = 6;
+
+/// A key and its value.
+pub(crate) type Row<'a> = (&'a [u8], &'a [u8]);
+
+#[derive(Clone, Default)]
+pub(crate) struct Tree {
+    root: Arc<Node>,
+    len: usize,
+    row_bytes: usize,
+    /// The XOR of the rows' hashes.
+    digest: u64,
+}
+
+#[derive(Clone)]
+enum Node {
+    Leaf(Leaf),
+    Inner(Vec<Child>),
+}
+
+#[derive(Clone)]
+struct Child {
+    /// A lower bound of the child's keys, above all keys of the previous child. Ignored for a first child.
+    separator: Box<[u8]>,
+    len: usize,
+    node: Arc<Node>,
+}
+
+/// Rows in key order, each as `key length u16 | key | value`.
+#[derive(Clone, Default)]
+struct Leaf {
+    bytes: Vec<u8>,
+    offsets: Vec<u32>,
+}
+
+impl Tree {
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Estimated memory: the rows, plus a quarter for nodes, spare capacity and allocator rounding.
+    pub(crate) fn bytes(&self) -> usize {
+        self.row_bytes + self.row_bytes / 4
+    }
+
+    pub(crate) fn digest(&self) -> u64 {
+        self.digest
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Option<Row<'_>> {
+        let mut node = &*self.root;
+        loop {
+            match node {
+                Node::Inner(children) => node = &children[child_for(children, key)].node,
+                Node::Leaf(leaf) => return leaf.search(key).ok().map(|index| leaf.row(index)),
+            }
+        }
+    }
+
+    pub(crate) fn iter(&self) -> Rows<'_> {
+        self.by_rank(0..self.len)
+    }
+
+    pub(crate) fn iter_from(&self, start: &[u8]) -> Rows<'_> {
+        self.by_rank(self.rank(start)..self.len)
+    }
+
+    pub(crate) fn range(&self, range: &KeyRange) -> Rows<'_> {
+        self.by_rank(self.rank(&range.start)..range.end.as_ref().map_or(self.len, |end| self.rank(end)))
+    }
+
+    fn by_rank(&self, ranks: Range<usize>) -> Rows<'_> {
+        Rows { tree: self, ranks, leaf: None }
+    }
+
+    /// The number of keys below `key`.
+    fn rank(&self, key: &[u8]) -> usize {
+        let (mut node, mut rank) = (&*self.root, 0);
+        loop {
+            match node {
+                Node::Inner(children) => {
+                    let index = child_for(children, key);
+                    rank += children[..index].iter().map(|child| child.len).sum::<usize>();
+                    node = &children[index].node;
+                }
+                Node::Leaf(leaf) => return rank + leaf.search(key).unwrap_or_else(|index| index),
+            }
+        }
+    }
+
+    /// The leaf that holds `rank`, and the rank of its first row.
+    fn leaf_at(&self, rank: usize) -> (&Leaf, usize) {
+        let (mut node, mut first) = (&*self.root, 0);
+        loop {
+            match node {
+                Node::Inner(children) => {
+                    let mut index = 0;
+                    while rank >= first + children[index].len {
+                        first += children[index].len;
+                        index += 1;
+                    }
+                    node = &children[index].node;
+                }
+                Node::Leaf(leaf) => return (leaf, first),
+            }
+        }
+    }
+
+    /// Inserts, replaces or, given `None`, removes a row. Returns the previous value. The key must be shorter than 64 KiB.
+    pub(crate) fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> Option<Vec<u8>> {
+        let (old, siblings) = Arc::make_mut(&mut self.root).set(key, value);
+        if !siblings.is_empty() {
+            let first = Child { separator: Box::default(), len: self.root.len(), node: self.root.clone() };
+            self.root = Arc::new(Node::Inner(std::iter::once(first).chain(siblings).collect()));
+        }
+        while let Node::Inner(children) = &*self.root
+            && children.len() <= 1
+        {
+            self.root = children.first().map(|child| child.node.clone()).unwrap_or_default();
+        }
+        let key_hash = seahash::hash(key);
+        let measure = |value: Option<&[u8]>| {
+            value.map_or((0, 0, 0), |value| {
+                (1, ROW_OVERHEAD_BYTES + key.len() + value.len(), hash_numbers([key_hash, seahash::hash(value)]))
+            })
+        };
+        let (added, removed) = (measure(value), measure(old.as_deref()));
+        self.len = self.len + added.0 - removed.0;
+        self.row_bytes = self.row_bytes + added.1 - removed.1;
+        self.digest ^= added.2 ^ removed.2;
+        old
+    }
+
+    pub(crate) fn into_leaves(self) -> Leaves {
+        Leaves(vec![self.root])
+    }
+}
+
+/// A portable hash of a sequence of numbers.
+pub(crate) fn hash_numbers<const N: usize>(numbers: [u64; N]) -> u64 {
+    seahash::hash(numbers.map(u64::to_le_bytes).as_flattened())
+}
+
+fn child_for(children: &[Child], key: &[u8]) -> usize {
+    children[1..].partition_point(|child| *child.separator <= *key)
+}
+
+impl Default for Node {
+    fn default() -> Node {
+        Node::Leaf(Leaf::default())
+    }
+}
+
+impl Node {
+    fn len(&self) -> usize {
+        match self {
+            Node::Leaf(leaf) => leaf.offsets.len(),
+            Node::Inner(children) => children.iter().map(|child| child.len).sum(),
+        }
+    }
+
+    /// Returns the previous value, and the new right siblings if the node was split.
+    fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> (Option<Vec<u8>>, Vec<Child>) {
+        let children = match self {
+            Node::Leaf(leaf) => return leaf.set(key, value),
+            Node::Inner(children) => children,
+        };
+        let index = child_for(children, key);
+        let child = &mut children[index];
+        let (old, siblings) = Arc::make_mut(&mut child.node).set(key, value);
+        child.len = child.len + usize::from(value.is_some()) - usize::from(old.is_some());
+        if child.len == 0 {
+            children.remove(index);
+        } else if value.is_none() || !siblings.is_empty() {
+            child.len -= siblings.iter().map(|sibling| sibling.len).sum::<usize>();
+            let last = index + siblings.len();
+            children.splice(index + 1..index + 1, siblings);
+            merge_if_small(children, last + 1);
+            merge_if_small(children, index);
+        }
+        if children.len() <= CHILDREN_MAX {
+            return (old, Vec::new());
+        }
+        let right = children.split_off(children.len() / 2);
+        children.shrink_to_fit();
+        (old, vec![Node::Inner(right).into_child()])
+    }
+
+    fn into_child(self) -> Child {
+        let separator = match &self {
+            Node::Leaf(leaf) => leaf.row(0).0.into(),
+            Node::Inner(children) => children[0].separator.clone(),
+        };
+        Child { separator, len: self.len(), node: Arc::new(self) }
+    }
+}
+
+/// Merges the child at `index` into its left neighbor if together they fill at most three quarters of a node.
+fn merge_if_small(children: &mut Vec<Child>, index: usize) {
+    let Some([left, right]) = children.get(index.saturating_sub(1)..=index) else { return };
+    let fits = match (&*left.node, &*right.node) {
+        (Node::Leaf(left), Node::Leaf(right)) => left.bytes.len() + right.bytes.len() <= LEAF_BYTES_MAX * 3 / 4,
+        (Node::Inner(left), Node::Inner(right)) => left.len() + right.len() <= CHILDREN_MAX * 3 / 4,
+        _ => unreachable!("siblings have equal heights"),
+    };
+    if !fits {
+        return;
+    }
+    let Child { separator, len, node } = children.remove(index);
+    let left = &mut children[index - 1];
+    left.len += len;
+    match (Arc::make_mut(&mut left.node), Arc::unwrap_or_clone(node)) {
+        (Node::Leaf(left), Node::Leaf(right)) => {
+            let base = left.bytes.len() as u32;
+            left.offsets.extend(right.offsets.iter().map(|offset| base + offset));
+            left.bytes = [&left.bytes[..], &right.bytes].concat();
+        }
+        (Node::Inner(left), Node::Inner(mut right)) => {
+            right[0].separator = separator;
+            left.append(&mut right);
+        }
+        _ => unreachable!("siblings have equal heights"),
+    }
+}
+
+impl Leaf {
+    fn offset(&self, index: usize) -> usize {
+        self.offsets.get(index).map_or(self.bytes.len(), |offset| *offset as usize)
+    }
+
+    fn row(&self, index: usize) -> Row<'_> {
+        split_row(&self.bytes[self.offset(index)..self.offset(index + 1)])
+    }
+
+    fn search(&self, key: &[u8]) -> Result<usize, usize> {
+        self.offsets.binary_search_by(|offset| split_row(&self.bytes[*offset as usize..]).0.cmp(key))
+    }
+
+    fn set(&mut self, key: &[u8], value: Option<&[u8]>) -> (Option<Vec<u8>>, Vec<Child>) {
+        let found = self.search(key);
+        let old = found.ok().map(|index| self.row(index).1.to_vec());
+        let mut siblings = Vec::new();
+        match (found, value) {
+            (Err(_), None) => {}
+            (Ok(index), None) => {
+                self.resize_row(index, 0);
+                self.offsets.remove(index);
+            }
+            (Ok(index), Some(value)) => self.write_row(index, key, value),
+            // A new neighbor of a large row gets its own leaf, so that the large row is not copied.
+            (Err(index), Some(value)) if self.bytes.len() > LEAF_BYTES_MAX => {
+                let mut other = Leaf { bytes: Vec::new(), offsets: vec![0] };
+                other.write_row(0, key, value);
+                if index == 0 {
+                    std::mem::swap(self, &mut other);
+                }
+                siblings.push(Node::Leaf(other).into_child());
+            }
+            (Err(index), Some(value)) => {
+                self.offsets.insert(index, self.offset(index) as u32);
+                self.write_row(index, key, value);
+            }
+        }
+        self.split(&mut siblings);
+        (old, siblings)
+    }
+
+    fn write_row(&mut self, index: usize, key: &[u8], value: &[u8]) {
+        let key_len = u16::try_from(key.len()).expect("callers limit key lengths");
+        let row = self.resize_row(index, 2 + key.len() + value.len());
+        row[..2].copy_from_slice(&key_len.to_le_bytes());
+        row[2..2 + key.len()].copy_from_slice(key);
+        row[2 + key.len()..].copy_from_slice(value);
+    }
+
+    fn resize_row(&mut self, index: usize, len: usize) -> &mut [u8] {
+        let (start, end, old_total) = (self.offset(index), self.offset(index + 1), self.bytes.len());
+        let total = old_total - (end - start) + len;
+        if total > self.bytes.capacity() || total + 2 * LEAF_SLACK_BYTES < self.bytes.capacity() {
+            // Not `shrink_to`: the allocator keeps a block that is still half used.
+            let mut bytes = vec![0; total + LEAF_SLACK_BYTES];
+            bytes[..start].copy_from_slice(&self.bytes[..start]);
+            bytes[start + len..total].copy_from_slice(&self.bytes[end..]);
+            self.bytes = bytes;
+        } else {
+            self.bytes.resize(total.max(old_total), 0);
+            self.bytes.copy_within(end..old_total, start + len);
+        }
+        self.bytes.truncate(total);
+        for offset in &mut self.offsets[index + 1..] {
+            *offset = *offset + total as u32 - old_total as u32;
+        }
+        &mut self.bytes[start..start + len]
+    }
+
+    /// Halves an oversized leaf until every part fits or has one row. Appends the parts after the first to `siblings`.
+    fn split(&mut self, siblings: &mut Vec<Child>) {
+        let len = self.offsets.len();
+        if self.bytes.len() <= LEAF_BYTES_MAX || len == 1 {
+            return;
+        }
+        let middle = self.offsets.partition_point(|offset| (*offset as usize) < self.bytes.len() / 2).min(len - 1);
+        let mut right = self.copy(middle..len);
+        *self = self.copy(0..middle);
+        self.split(siblings);
+        let position = siblings.len();
+        right.split(siblings);
+        siblings.insert(position, Node::Leaf(right).into_child());
+    }
+
+    fn copy(&self, rows: Range<usize>) -> Leaf {
+        let bytes = self.offset(rows.start)..self.offset(rows.end);
+        Leaf { offsets: self.offsets[rows].iter().map(|offset| offset - bytes.start as u32).collect(), bytes: self.bytes[bytes].to_vec() }
+    }
+}
+
+fn split_row(bytes: &[u8]) -> Row<'_> {
+    bytes[2..].split_at(usize::from(u16::from_le_bytes([bytes[0], bytes[1]])))
+}
+
+/// An iterator over keys and values in key order. `len` is O(1), and `nth` and `skip` are O(log n).
+#[derive(Clone)]
+pub struct Rows<'a> {
+    tree: &'a Tree,
+    ranks: Range<usize>,
+    /// The last leaf visited, and the rank of its first row.
+    leaf: Option<(&'a Leaf, usize)>,
+}
+
+impl<'a> Rows<'a> {
+    fn row(&mut self, rank: usize) -> Row<'a> {
+        let cached = self.leaf.filter(|(leaf, first)| (*first..first + leaf.offsets.len()).contains(&rank));
+        let (leaf, first) = *self.leaf.insert(cached.unwrap_or_else(|| self.tree.leaf_at(rank)));
+        leaf.row(rank - first)
+    }
+}
+
+impl<'a> Iterator for Rows<'a> {
+    type Item = (&'a [u8], &'a [u8]);
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.ranks.next().map(|rank| self.row(rank))
+    }
+
+    fn nth(&mut self, n: usize) -> Option<Self::Item> {
+        self.ranks.nth(n).map(|rank| self.row(rank))
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        self.ranks.size_hint()
+    }
+}
+
+impl DoubleEndedIterator for Rows<'_> {
+    fn next_back(&mut self) -> Option<Self::Item> {
+        self.ranks.next_back().map(|rank| self.row(rank))
+    }
+}
+
+impl ExactSizeIterator for Rows<'_> {}
+
+/// Consumes a tree leaf by leaf, releasing each node once it has been visited.
+pub(crate) struct Leaves(Vec<Arc<Node>>);
+
+impl Leaves {
+    /// Visits the rows of the next leaf. Returns `false` if there is none.
+    pub(crate) fn visit_next(&mut self, visit: impl FnMut(Row<'_>)) -> bool {
+        while let Some(node) = self.0.pop() {
+            match &*node {
+                Node::Inner(children) => self.0.extend(children.iter().rev().map(|child| child.node.clone())),
+                Node::Leaf(leaf) => {
+                    (0..leaf.offsets.len()).map(|index| leaf.row(index)).for_each(visit);
+                    return true;
+                }
+            }
+        }
+        false
+    }
+}

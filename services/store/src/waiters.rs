@@ -1,0 +1,87 @@
+//! Decides which blocked commands to rerun.
+//!
+//! Writers do not notify waiters. [`Waiters::poll`] reads each store's new changes once per event-loop iteration, so it batches
+//! wake-ups and treats replicated changes like local ones.
+
+use crate::limits::SCAN_KEYS_MAX;
+use crate::{KeyRange, Revision, Store, StoreId, Stores, Wait, Wake};
+use std::collections::BTreeMap;
+
+/// The blocked commands of one shard. The caller numbers them in arrival order.
+#[derive(Default)]
+pub struct Waiters {
+    groups: BTreeMap<StoreId, Group>,
+    /// Woken waiters, each with its [`crate::Context::quiet_through`].
+    ready: BTreeMap<u64, Revision>,
+    /// [`Stores::version`] at the last poll.
+    version: u64,
+}
+
+/// The sleeping waiters of one store.
+struct Group {
+    /// The store's version and revision at the last poll.
+    version: u64,
+    revision: Revision,
+    /// Each waiter's condition, and the revision at which it blocked.
+    waiters: BTreeMap<u64, (Wake, Revision)>,
+}
+
+impl Waiters {
+    /// Adds a command that has just asked to wait.
+    pub fn insert(&mut self, stores: &Stores, number: u64, id: StoreId, wait: Wait) {
+        let (version, revision) = (stores.version_of(&id), stores.get(&id).map_or(1, Store::revision));
+        let group = self.groups.entry(id).or_insert_with(|| Group { version, revision, waiters: BTreeMap::new() });
+        group.waiters.insert(number, (wait.wake, revision));
+    }
+
+    /// Wakes a waiter without a change, such as at its timeout.
+    pub fn wake(&mut self, number: u64, id: &StoreId) {
+        let Some(group) = self.groups.get_mut(id) else { return };
+        self.ready.extend(group.waiters.remove(&number).map(|(_, since)| (number, since.max(group.revision))));
+        if group.waiters.is_empty() {
+            self.groups.remove(id);
+        }
+    }
+
+    /// Whether a waiter is ready, or a poll could find one.
+    pub fn has_work(&self, stores: &Stores) -> bool {
+        !self.ready.is_empty() || (!self.groups.is_empty() && self.version != stores.version())
+    }
+
+    /// Wakes the waiters affected by the changes since the last poll. It waits for earlier wake-ups to be taken, so that none starves.
+    pub fn poll(&mut self, stores: &Stores) {
+        if !self.ready.is_empty() || std::mem::replace(&mut self.version, stores.version()) == stores.version() {
+            return;
+        }
+        self.groups.retain(|id, group| {
+            if std::mem::replace(&mut group.version, stores.version_of(id)) == group.version {
+                return true;
+            }
+            let seen = std::mem::replace(&mut group.revision, stores.get(id).map_or(1, Store::revision));
+            let changed = stores.get(id).and_then(|store| changed_keys(store, seen));
+            let woken = group.waiters.extract_if(.., |_, (wake, _)| match (wake, &changed) {
+                (Wake::Keys(ranges), Some(keys)) => ranges.iter().any(|range| contains_any(range, keys)),
+                _ => true,
+            });
+            self.ready.extend(woken.map(|(number, (_, since))| (number, since.max(seen))));
+            !group.waiters.is_empty()
+        });
+    }
+
+    /// Removes the oldest woken waiter. Returns its number and its [`crate::Context::quiet_through`].
+    pub fn pop_ready(&mut self) -> Option<(u64, Revision)> {
+        self.ready.pop_first()
+    }
+}
+
+/// The sorted keys that changed after revision `seen`. `None` if they are unknown or too many.
+fn changed_keys(store: &Store, seen: Revision) -> Option<Vec<&[u8]>> {
+    let changes = store.changes(seen + 1).ok().filter(|changes| seen <= store.revision() && changes.len() <= SCAN_KEYS_MAX)?;
+    let mut keys: Vec<&[u8]> = changes.map(|change| change.key).collect();
+    keys.sort_unstable();
+    Some(keys)
+}
+
+fn contains_any(range: &KeyRange, sorted_keys: &[&[u8]]) -> bool {
+    sorted_keys.get(sorted_keys.partition_point(|key| **key < *range.start)).is_some_and(|key| range.contains(key))
+}
