@@ -31,6 +31,7 @@ pub mod shard;
 pub mod slot;
 pub mod snapshot;
 mod storage;
+pub mod stores;
 pub mod system;
 pub mod wal;
 pub mod wheel;

@@ -92,6 +92,10 @@ impl Shard {
                 self.delete(entry.db, &key, entry.clock_ms);
                 Ok(())
             }
+            Body::StoreChange { name, effects } => {
+                in_partition(entry, Slot::of(name))?;
+                self.replay_store(entry.db, name, effects)
+            }
             Body::Tick => Ok(()),
         }
     }

@@ -138,7 +138,7 @@ const AT_ONCE_LEN_MAX: usize = 64;
 /// Where a shard's memory is, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
-    /// Slots and allocations of records, dead ones included.
+    /// Slots and allocations of records, dead ones included, and versioned stores.
     pub records: usize,
     /// Of those, slots that wait for the wheel to forget them.
     pub dead: usize,
@@ -180,6 +180,7 @@ pub struct Shard {
     /// The node's, if it is this shard that keeps them.
     pub(crate) libraries: Libraries,
     pub(crate) system_records: crate::system::Records,
+    pub(crate) store_host: crate::stores::StoreHost,
     /// The partition that is walked for a snapshot: what every change compares its own with.
     pub(crate) walked: u16,
     pub(crate) walk: Option<Box<Walk>>,
@@ -234,6 +235,7 @@ impl Shard {
             system_changes: 0,
             libraries: Libraries::default(),
             system_records: Default::default(),
+            store_host: Default::default(),
             walked: NOT_WALKING,
             walk: None,
             victims: Victims::default(),
@@ -649,10 +651,10 @@ impl Shard {
     /// Where this shard's memory is.
     pub fn memory(&self) -> Memory {
         Memory {
-            records: self.heap.bytes_records(),
+            records: self.heap.bytes_records() + self.stores().bytes(),
             dead: self.dead.bytes,
             buckets: self.heap.bytes_blocks(),
-            directories: self.heap.bytes_directories(),
+            directories: self.heap.bytes_directories() - self.stores().bytes(),
             wheel: self.wheel.bytes_used(),
             resident: self.heap.bytes_resident() + self.wheel.bytes(),
         }

@@ -146,7 +146,8 @@ pub(crate) fn join_everywhere(name: &str, parts: Vec<Part>, proto: Proto, chance
     }
     match name {
         "dbsize" => reply.integer(parts.iter().map(|(bytes, _)| integer_of(bytes)).sum()),
-        "keys" => {
+        // `KEYS`, and service commands that list stores.
+        _ if parts[0].0.first() == Some(&b'*') => {
             reply.array(parts.iter().map(|(bytes, _)| integer_of(bytes) as usize).sum());
             parts.iter().for_each(|(bytes, _)| reply.raw(&bytes[line_bytes(bytes)..]));
         }

@@ -39,7 +39,7 @@ pub(super) fn create<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
         let held = merged_dbs(&stats_of(findings));
         let mut chosen = Db(0);
         let change = |namespaces: &mut Namespaces| {
-            let is_free = |db: &Db| namespaces.get(*db).is_none() && held[usize::from(db.0)].keys == 0;
+            let is_free = |db: &Db| namespaces.get(*db).is_none() && !has_data(&held[usize::from(db.0)]);
             let free =
                 || (1..db_count).map(Db).find(is_free).ok_or_else(|| "every database is in use; choose one with the DB option".to_owned());
             chosen = wanted.map_or_else(free, Ok)?;
@@ -87,7 +87,7 @@ pub(super) fn remove<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
                 let (flush, _) = find(b"flushdb").expect("there is such a command");
                 ctx.begin_cross_shard(Request::of(flush, db, proto, std::iter::once(&b"FLUSHDB"[..])));
             });
-            ctx.spread(next, emptied);
+            ctx.spread(next, Box::new(move |ctx, _, _| ctx.scatter(ShardQuery::DropStores(db), emptied)));
         }
         Err(why) => reply.error(&format!("ERR {why}")),
     }
@@ -108,12 +108,17 @@ pub(super) fn list<K: Kernel>(ctx: &mut CommandContext<'_, K>, _request: &Reques
     let then: GatherCallback<K> = Box::new(|ctx, findings, reply| {
         let held = merged_dbs(&stats_of(findings));
         let namespaces = &ctx.settings().namespaces;
-        let is_told = |(db, stats): &(Db, &DbStats)| stats.keys > 0 || namespaces.get(*db).is_some();
+        let is_told = |(db, stats): &(Db, &DbStats)| has_data(stats) || namespaces.get(*db).is_some();
         let told: Vec<(Db, &DbStats)> = (0..).map(Db).zip(&held).filter(is_told).collect();
         reply.array(told.len());
         told.into_iter().for_each(|(db, stats)| describe(namespaces, db, stats, reply));
     });
     ctx.scatter(ShardQuery::Stats, then);
+}
+
+/// A database without keys can still hold versioned stores.
+fn has_data(stats: &DbStats) -> bool {
+    stats.keys > 0 || stats.bytes > 0
 }
 
 /// What is said of a namespace, and what it uses.

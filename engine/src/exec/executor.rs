@@ -345,7 +345,7 @@ impl Executor {
     #[inline(never)]
     fn tell(&mut self, job: &Job<'_>, command: &Command, changes_before: u64) {
         self.tell_gone(job.now, false);
-        if self.shard.changes() != changes_before {
+        if self.shard.changes() != changes_before && !command.flags.has(Flags::SERVICE) {
             self.effects.record(&self.shard, job, command);
         }
     }

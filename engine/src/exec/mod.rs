@@ -10,3 +10,4 @@ pub mod executor;
 pub(crate) mod key_hooks;
 mod pause;
 pub(crate) mod pipeline;
+mod stores;

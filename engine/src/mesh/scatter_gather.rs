@@ -152,6 +152,8 @@ pub enum ShardQuery {
     },
     /// Finds a connection by client ID.
     FindClient(u64),
+    /// Removes a namespace's versioned stores.
+    DropStores(shards::Db),
     /// Deletes the next batch of keys with a prefix.
     Erase {
         /// The database.

@@ -8,6 +8,9 @@
 //! Until it has the data, the new server only listens on its gateway socket, and client input waits in the kernel.
 
 mod driver;
+mod stores;
+
+pub(crate) use stores::release_stores;
 
 use crate::net::connection::{Connection, Modes, Names};
 use crate::psync::replica::Stage;
@@ -43,6 +46,7 @@ pub struct HotRestart {
     heir: OnceLock<FdChannel>,
     /// The final replication offset.
     said: AtomicU64,
+    stores: stores::StoreTransfer,
 }
 
 /// Messages between the old and the new process, in protocol order.

@@ -2,6 +2,7 @@
 
 use crate::exec::executor::Executor;
 use crate::mesh::slot_map::CoreId;
+use crate::net::hot_restart::release_stores;
 use crate::persistence::recovery::Recovery;
 use crate::persistence::snapshot::Snapshotter;
 use crate::runtime::core::{Core, Stop, context};
@@ -43,6 +44,7 @@ impl<K: Kernel> Core<K> {
             let wait = self.wait();
             self.turn(wait)?;
         }
+        release_stores(&context!(self));
         Ok(())
     }
 
@@ -104,6 +106,7 @@ impl<K: Kernel> Core<K> {
         if self.now.monotonic >= self.commands.timeout_next() {
             self.expire_gathers();
         }
+        self.poll_stores();
         self.poll_logins();
         self.poll_migrations();
         self.poll_promotions();
@@ -146,6 +149,7 @@ impl<K: Kernel> Core<K> {
             return Wait::Poll;
         }
         let mut until_ns = self.timers.tick_next.min(self.commands.timeout_next()).min(self.blocked.due()).since(self.now.monotonic);
+        until_ns = until_ns.min(self.stores_due().since(self.now.monotonic));
         if let Some(ns) = self.recovery.as_ref().map(Recovery::wait_ns) {
             until_ns = until_ns.min(ns);
         } else if self.may_expire_keys()
@@ -188,6 +192,7 @@ impl<K: Kernel> Core<K> {
 
     /// Catches up on the per-iteration shard work that was skipped while the shard was transferred.
     pub(crate) fn use_shard(&mut self) {
+        self.poll_stores();
         self.replicate();
         self.poll_snapshot();
         if self.may_expire_keys() {

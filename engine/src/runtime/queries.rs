@@ -104,6 +104,7 @@ impl<K: Kernel> Core<K> {
                 self.depend_on_all();
             }
             ShardQuery::Standing => return ShardResponse::Standing(self.replication.standing().map(Box::new)),
+            ShardQuery::DropStores(db) => self.drop_stores(*db),
             ShardQuery::Erase { db, prefix, places } => {
                 let (_, from) = places.iter().find(|(core, _)| *core == self.id).expect("who is asked has a place");
                 return ShardResponse::Erased(Box::new(self.erase_some(*db, prefix, *from)));

@@ -7,6 +7,7 @@ use crate::codec::{put_bytes, put_numbers, take_bytes, take_number};
 use crate::mvcc::{Header, Table};
 use crate::tree::{Leaves, Row, Tree};
 use crate::{Change, Corrupt, Entry, Retention, Store, StoreId};
+use std::fmt;
 
 const TRAILER: u8 = 0xff;
 const CHUNK_BYTES: usize = if cfg!(test) { 200 } else { 64 * 1024 };
@@ -29,6 +30,12 @@ impl Snapshot {
             Remaining { id: id.clone(), tables: store.tables.clone().map(Tree::into_leaves).into(), trailer }
         };
         Snapshot(stores.map(copy).collect())
+    }
+}
+
+impl fmt::Debug for Snapshot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.0.iter().map(|store| &store.id)).finish()
     }
 }
 

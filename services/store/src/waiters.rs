@@ -72,6 +72,11 @@ impl Waiters {
     pub fn pop_ready(&mut self) -> Option<(u64, Revision)> {
         self.ready.pop_first()
     }
+
+    /// Puts back a result of [`Waiters::pop_ready`] that could not run yet.
+    pub fn push_ready(&mut self, (number, quiet_through): (u64, Revision)) {
+        self.ready.insert(number, quiet_through);
+    }
 }
 
 /// The sorted keys that changed after revision `seen`. `None` if they are unknown or too many.

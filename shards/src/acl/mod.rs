@@ -153,6 +153,11 @@ impl Permissions {
         if self.selectors().any(|selector| selector.check(setuser, args, db, find).is_ok()) { Ok(()) } else { Err(Denial::Setting(index)) }
     }
 
+    /// Whether a service command may access a versioned key that its arguments do not name.
+    pub fn allows_store_key(&self, command: u16, db: Db, key: &[u8], access: crate::stores::Access) -> bool {
+        self.selectors().any(|selector| selector.allows_store_key(command, db, key, access))
+    }
+
     /// Whether a client may go on listening to this channel; a pattern only if it is allowed by its very words.
     pub fn may_listen(&self, channel: &[u8], is_pattern: bool) -> bool {
         self.selectors().any(|selector| selector.allows_channel(channel, is_pattern))

@@ -9,6 +9,7 @@ use crate::command::table::{COMMAND_COUNT, COMMANDS_BY_NUMBER, find_full};
 use crate::command::{Category, Flags, KeyAccess, keys_with_access};
 use crate::glob;
 use crate::number;
+use crate::stores::{self, KeyRange, ServiceCommand};
 use crate::wire::Args;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -248,6 +249,12 @@ impl Selector {
         {
             return Err(Denial::Key(index));
         }
+        if self.keys.is_some()
+            && let Some(service) = ServiceCommand::of(command)
+            && let Some((range, _)) = service.accesses(args).iter().find(|(range, access)| !self.allows_range(range, *access))
+        {
+            return Err(Denial::Key(args.iter_from(0).position(|arg| arg == range.start).unwrap_or(usize::from(args.len() > 1))));
+        }
         if let Some(index) = prefix_of(command)
             && !self.writes_all_keys_with(args.get(index))
         {
@@ -275,6 +282,20 @@ impl Selector {
         self.keys.as_ref().is_none_or(|keys| {
             keys.iter().any(|(pattern, known)| (known.reads || !reads) && (known.writes || !writes) && glob::matches(pattern, key))
         })
+    }
+
+    /// Whether one pattern grants `access` to every versioned key that can be in the range.
+    fn allows_range(&self, range: &KeyRange, access: stores::Access) -> bool {
+        let grants = |known: &Access| (known.reads || access == stores::Access::Write) && (known.writes || access == stores::Access::Read);
+        let covers =
+            |pattern: &[u8]| range.as_key().map_or_else(|| glob::covers(pattern, range.common_prefix()), |key| glob::matches(pattern, key));
+        self.keys.as_ref().is_none_or(|keys| keys.iter().any(|(pattern, known)| grants(known) && covers(pattern)))
+    }
+
+    pub(super) fn allows_store_key(&self, command: u16, db: Db, key: &[u8], access: stores::Access) -> bool {
+        self.commands.has(command)
+            && self.dbs.as_ref().is_none_or(|dbs| dbs.contains(&db))
+            && self.allows_range(&KeyRange::key(key), access)
     }
 
     pub(super) fn reads_all_keys(&self) -> bool {

@@ -638,8 +638,10 @@ impl Flags {
     pub const NO_MULTI: Flags = Flags(1 << 19);
     /// Touches keys that no argument names.
     pub const TOUCHES_ARBITRARY_KEYS: Flags = Flags(1 << 20);
+    /// Belongs to a service and runs on a versioned store; see [`crate::stores`].
+    pub const SERVICE: Flags = Flags(1 << 30);
 
-    /// What Redis calls them in `COMMAND INFO`, in its order there. Two are not shown.
+    /// What Redis calls them in `COMMAND INFO`, in its order there. Internal ones are not shown.
     pub const NAMES: &'static [(Flags, &'static str)] = &[
         (Flags::WRITE, "write"),
         (Flags::READONLY, "readonly"),

@@ -16,6 +16,7 @@ mod pubsub;
 mod scripting;
 mod sentinel;
 mod server;
+mod service_commands;
 mod sets;
 mod sorted_sets;
 mod streams;
@@ -41,6 +42,7 @@ const GROUPS: &[&[Command]] = &[
     scripting::COMMANDS,
     sentinel::COMMANDS,
     server::COMMANDS,
+    service_commands::COMMANDS,
     sets::COMMANDS,
     sorted_sets::COMMANDS,
     streams::COMMANDS,
@@ -603,11 +605,8 @@ mod tests {
             assert!(!command.complexity.is_empty() && !command.since.is_empty() && !command.group.is_empty(), "{name}");
             assert!(!(command.flags.has(Flags::WRITE) && command.flags.has(Flags::READONLY)), "{name}");
             assert_eq!(matches!(command.keys, Keys::None), command.key_specs[0].is_none(), "{name}");
-            assert_eq!(
-                command.spread == Spread::Everywhere,
-                command.keys == Keys::None && matches!(command.handler, Handler::Shard(_)),
-                "{name}"
-            );
+            let is_keyless = command.keys == Keys::None && matches!(command.handler, Handler::Shard(_));
+            assert_eq!(command.spread == Spread::Everywhere || command.flags.has(Flags::SERVICE), is_keyless, "{name}");
             if matches!(command.handler, Handler::Container) {
                 assert!(!command.subcommands.is_empty(), "{name}");
                 assert!(command.subcommands.iter().any(|subcommand| subcommand.name == "help"), "{name}");

@@ -89,6 +89,15 @@ pub enum SnapshotItem<'a> {
         /// The record's value.
         value: &'a [u8],
     },
+    /// A chunk of a versioned store. Not part of the section's count or digest: a store carries its own digest.
+    Store {
+        /// The store's database.
+        db: Db,
+        /// The store's name.
+        name: &'a [u8],
+        /// See [`crate::stores::Snapshot`].
+        chunk: &'a [u8],
+    },
     /// All records of a partition have come.
     SectionEnd {
         /// Whose.
@@ -120,6 +129,7 @@ const PART: u8 = 7;
 const STREAM_PART: u8 = 8;
 const LIBRARY: u8 = 9;
 const SYSTEM: u8 = 10;
+const STORE: u8 = 11;
 
 impl<'a> SnapshotItem<'a> {
     /// Appends it.
@@ -156,6 +166,10 @@ impl<'a> SnapshotItem<'a> {
             }
             SnapshotItem::Library { name, code } => put_named(LIBRARY, name, code, out),
             SnapshotItem::System { name, value } => put_named(SYSTEM, name, value, out),
+            SnapshotItem::Store { db, name, chunk } => {
+                put_named(STORE, name, chunk, out);
+                varint::put(u64::from(db.0), out);
+            }
             SnapshotItem::SectionEnd { partition, count, digest } => {
                 out.push(SECTION_END);
                 out.extend_from_slice(&partition.to_le_bytes());
@@ -237,6 +251,7 @@ fn take<'a>(bytes: &mut &'a [u8]) -> Option<SnapshotItem<'a>> {
         },
         LIBRARY => SnapshotItem::Library { name: run(bytes)?, code: run(bytes)? },
         SYSTEM => SnapshotItem::System { name: run(bytes)?, value: run(bytes)? },
+        STORE => SnapshotItem::Store { name: run(bytes)?, chunk: run(bytes)?, db: db(bytes)? },
         SECTION_END => SnapshotItem::SectionEnd {
             partition: u16::from_le_bytes(fixed(bytes)?),
             count: u64::from_le_bytes(fixed(bytes)?),
@@ -409,7 +424,7 @@ impl Tally {
                 *self = Tally::default();
                 return if is_right { Ok(None) } else { Err(LogError::new(0, "section record count or digest mismatch")) };
             }
-            SnapshotItem::Library { .. } | SnapshotItem::System { .. } => return Ok(None),
+            SnapshotItem::Library { .. } | SnapshotItem::System { .. } | SnapshotItem::Store { .. } => return Ok(None),
             _ => {
                 *self = Tally::default();
                 return Ok(None);

@@ -47,6 +47,13 @@ pub enum Body<'a> {
     },
     /// Only advances the clock.
     Tick,
+    /// Applies a transaction to a versioned store.
+    StoreChange {
+        /// The store's name.
+        name: &'a [u8],
+        /// See [`crate::stores::Stores::effects`].
+        effects: &'a [u8],
+    },
 }
 
 /// How recovery treats a cross-shard command when one of its parts is missing.
@@ -162,6 +169,7 @@ const KIND_COMMAND: u8 = 1;
 const KIND_STORE: u8 = 2;
 const KIND_EVICT: u8 = 3;
 const KIND_TICK: u8 = 4;
+const KIND_STORE_CHANGE: u8 = 5;
 
 /// Appends one entry. `clock_base_ms` is the clock of the frame that it will be in.
 pub fn encode(entry: &Entry<'_>, clock_base_ms: u64, out: &mut Vec<u8>) {
@@ -170,6 +178,7 @@ pub fn encode(entry: &Entry<'_>, clock_base_ms: u64, out: &mut Vec<u8>) {
         Body::Store { .. } => KIND_STORE,
         Body::Evict { .. } => KIND_EVICT,
         Body::Tick => KIND_TICK,
+        Body::StoreChange { .. } => KIND_STORE_CHANGE,
     };
     let ahead = entry.clock_ms.wrapping_sub(clock_base_ms);
     let body_bytes = match &entry.body {
@@ -177,6 +186,7 @@ pub fn encode(entry: &Entry<'_>, clock_base_ms: u64, out: &mut Vec<u8>) {
         Body::Store { key, record } => bytes_len(key) + 1 + record.map_or(0, bytes_len),
         Body::Evict { key } => bytes_len(key),
         Body::Tick => 0,
+        Body::StoreChange { name, effects } => bytes_len(name) + bytes_len(effects),
     };
     let mut part_bytes = 0;
     if let Some(part) = &entry.part {
@@ -212,6 +222,10 @@ pub fn encode(entry: &Entry<'_>, clock_base_ms: u64, out: &mut Vec<u8>) {
         }
         Body::Evict { key } => put_bytes(key, out),
         Body::Tick => {}
+        Body::StoreChange { name, effects } => {
+            put_bytes(name, out);
+            put_bytes(effects, out);
+        }
     }
 }
 
@@ -349,6 +363,7 @@ fn read(mut bytes: &[u8], clock_base_ms: u64) -> Option<Entry<'_>> {
         },
         KIND_EVICT => Body::Evict { key: take_bytes(bytes)? },
         KIND_TICK => Body::Tick,
+        KIND_STORE_CHANGE => Body::StoreChange { name: take_bytes(bytes)?, effects: take_bytes(bytes)? },
         _ => return None,
     };
     let entry = Entry { partition, db, clock_ms, in_group: tag & TAG_GROUP != 0, part, body };

@@ -13,7 +13,7 @@ use std::ops::Range;
 const MAGIC: [u8; 8] = *b"CWSEGMT1";
 
 /// The format version of new files. Raise it whenever a file can hold something that the last release cannot read.
-const VERSION: u16 = 2;
+const VERSION: u16 = 3;
 
 /// The oldest readable version.
 const VERSION_1: u16 = 1;

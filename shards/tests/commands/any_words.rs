@@ -35,8 +35,13 @@ const EDGES: [&str; 24] = [
     "#144115188075855872",
 ];
 
+/// The keyspace commands. Services fuzz their own.
 pub(super) fn shard_commands() -> Vec<&'static Command> {
-    COMMANDS_BY_NUMBER.iter().copied().filter(|command| matches!(command.handler, Handler::Shard(_))).collect()
+    COMMANDS_BY_NUMBER
+        .iter()
+        .copied()
+        .filter(|command| matches!(command.handler, Handler::Shard(_)) && !command.flags.has(shards::command::Flags::SERVICE))
+        .collect()
 }
 
 /// Words in capitals, as the command's own syntax has them, types of fields, and bytes of all kinds.

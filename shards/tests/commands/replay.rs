@@ -266,7 +266,7 @@ fn writes_everywhere_are_those_that_replay_knows() {
     let all: Vec<&str> = COMMANDS_BY_NUMBER
         .iter()
         .filter(|command| matches!(command.handler, Handler::Shard(_)) && command.flags.has(Flags::WRITE))
-        .filter(|command| command.spread == Spread::Everywhere || command.keys == Keys::None)
+        .filter(|command| command.spread == Spread::Everywhere || (command.keys == Keys::None && !command.flags.has(Flags::SERVICE)))
         .map(|command: &&Command| command.full_name)
         .collect();
     assert_eq!(all, ["flushall", "flushdb", "swapdb"]);

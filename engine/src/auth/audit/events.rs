@@ -12,6 +12,7 @@ use crate::txn::locks::Request;
 use crate::txn::multi::Outcome;
 use netio::{ConnId, Kernel};
 use shards::command::{COMMANDS_BY_NUMBER, keys_of};
+use shards::stores::ServiceCommand;
 
 /// The first word of a transaction's event.
 const EXEC: &str = "EXEC";
@@ -135,6 +136,8 @@ fn keys_reviewed(settings: &Settings, request: &Request) -> Option<(u16, Vec<Str
     let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
     let keys = keys_of(command, args).map(|index| args.get(index));
     let keys = keys.filter(|key| settings.access_prefixes.cover(key));
+    let ranges = ServiceCommand::of(command).map(|service| service.accesses(args)).unwrap_or_default();
+    let keys = keys.chain(ranges.iter().filter(|(range, _)| settings.access_prefixes.overlaps(range)).map(|(range, _)| &range.start[..]));
     let words: Vec<String> = std::iter::once(command.full_name.to_uppercase()).chain(keys.map(cut)).take(WORDS_MAX).collect();
     (words.len() > 1).then_some((request.db.0, words))
 }

@@ -2,6 +2,7 @@
 //!
 //! It runs for every key of every request, so most keys are rejected by their first byte.
 
+use shards::stores::KeyRange;
 use std::fmt;
 
 /// A set of key prefixes.
@@ -25,6 +26,11 @@ impl KeyFilter {
     #[inline]
     pub fn cover(&self, name: &[u8]) -> bool {
         name.first().is_some_and(|first| self.firsts[usize::from(first >> 6)] >> (first & 63) & 1 != 0) && self.cover_wholly(name)
+    }
+
+    /// Whether a key in the range can have one of the prefixes.
+    pub(crate) fn overlaps(&self, range: &KeyRange) -> bool {
+        self.each.iter().any(|prefix| range.overlaps_prefix(prefix))
     }
 
     #[inline(never)]

@@ -42,6 +42,8 @@ const TOLD: &[&str] = &[
     "failover",
     "flushall",
     "flushdb",
+    "kv.compact",
+    "kv.retention",
     "migrate",
     "monitor",
     "psync",

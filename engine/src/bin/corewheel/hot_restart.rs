@@ -148,7 +148,7 @@ fn installed_program() -> io::Result<PathBuf> {
     Ok(replaced.unwrap_or(path))
 }
 
-/// Sends `Ended`. Without a data directory, the system records follow through an attached pipe.
+/// Sends `Ended`. Without a data directory, the system records and versioned stores follow through an attached pipe.
 fn send_ended(shared: &SharedState, successor: &FdChannel) -> io::Result<()> {
     let ended = RestartMessage::Ended { said: shared.succession.said() };
     let Some(records) = shared.export_system_records() else { return ended.say(successor, None) };
@@ -156,8 +156,8 @@ fn send_ended(shared: &SharedState, successor: &FdChannel) -> io::Result<()> {
     ended.say(successor, Some(reader.as_fd()))?;
     drop(reader);
     // An older release closes the pipe unread.
-    if let Err(error) = writer.write_all(&records) {
-        tracing::warn!(%error, "the new process did not take over the users and namespaces");
+    if let Err(error) = writer.write_all(&records).and_then(|()| shared.export_stores(&mut writer)) {
+        tracing::warn!(%error, "the new process did not take over the users, namespaces and versioned stores");
     }
     Ok(())
 }
@@ -199,6 +199,7 @@ pub(crate) fn start(mut config: ServerConfig) -> Result<(Server, Predecessor), S
     if let Some(mut pipe) = handover.system_records.as_ref() {
         let mut records = Vec::new();
         pipe.read_to_end(&mut records).map_err(|error| format!("cannot receive the users and namespaces: {error}"))?;
+        machine.shared.import_stores(&records).map_err(|error| format!("cannot receive the versioned stores: {error}"))?;
         // The promotion below makes every worker adopt them.
         machine.shared.import_system_records(&records, &machine.settings).map_err(|error| error.to_string())?;
     }

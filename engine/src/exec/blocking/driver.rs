@@ -11,7 +11,7 @@ use crate::pubsub::tracking::keys_read;
 use crate::runtime::core::Core;
 use crate::txn::locks::{DbKey, Request};
 use netio::Kernel;
-use shards::command::{COMMANDS_BY_NUMBER, streams};
+use shards::command::{COMMANDS_BY_NUMBER, Flags, streams};
 use shards::wal::Lsn;
 use shards::{Db, Slot};
 
@@ -36,6 +36,9 @@ impl<K: Kernel> Core<K> {
             return self.answer(client, &ending.reply(request.proto), Lsn(0));
         }
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        if command.flags.has(Flags::SERVICE) {
+            return self.attempt_on_store(client, request, slot);
+        }
         let keys = awaited(command, request.args());
         if !self.blocked.list.is_contested(request.db, &keys)
             && let Some((reply, until)) = self.try_once(&request, hash, slot)
@@ -70,7 +73,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Sends a reply to a local or remote client once `until` is committed.
-    fn answer(&mut self, client: Client, reply: &[u8], until: Lsn) {
+    pub(super) fn answer(&mut self, client: Client, reply: &[u8], until: Lsn) {
         let Client { home, ticket } = client;
         self.tracking.take_mark(home, ticket);
         match (home == self.id, until) {
@@ -190,6 +193,9 @@ impl<K: Kernel> Core<K> {
     }
 
     fn end_wait(&mut self, client: Client, ending: UnblockReason) -> bool {
+        if self.blocked.stores.end(client, ending) {
+            return true;
+        }
         let Some(waiter) = self.blocked.list.leave(client) else {
             let from = (client.home != self.id).then_some(client.home);
             let is_held_up = self.executor.holds.has_request(from, client.ticket);

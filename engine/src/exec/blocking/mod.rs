@@ -19,6 +19,7 @@
 mod clients;
 mod driver;
 mod sockets;
+mod stores;
 mod waitlist;
 
 use crate::clock::NEVER;
@@ -31,6 +32,7 @@ use shards::Db;
 use shards::command::blocking::Patience;
 use shards::command::{Command, Flags, keys_of};
 use shards::modified_keys::Touch;
+use shards::stores::ServiceCommand;
 use shards::wire::{Args, Proto, Reply};
 pub(crate) use sockets::Sockets;
 use std::collections::{BTreeSet, HashMap};
@@ -44,6 +46,8 @@ const CHANCES_PER_TURN_MAX: usize = 4096;
 pub(crate) struct Blocked {
     /// Clients blocked on this core's keys.
     list: Waitlist,
+    /// Clients blocked on this core's versioned stores.
+    stores: stores::StoreWaits,
     /// Retries made in this iteration.
     chances: usize,
     /// Clients to unblock whose request has not run yet because it waits for a key lock.
@@ -166,7 +170,15 @@ impl UnblockReason {
 /// Whether the request can block.
 #[inline]
 pub(crate) fn may_wait(command: &Command, args: Args<'_>) -> bool {
-    command.flags.has(Flags::BLOCKING) && command.patience.is_some_and(|patience| patience.ms(args).is_some())
+    command.flags.0 & (Flags::BLOCKING | Flags::SERVICE).0 != 0 && takes_blocking_path(command, args)
+}
+
+#[inline(never)]
+fn takes_blocking_path(command: &Command, args: Args<'_>) -> bool {
+    match ServiceCommand::of(command) {
+        Some(service) => service.may_block(args) || service.needs_authorizer(),
+        None => command.patience.is_some_and(|patience| patience.ms(args).is_some()),
+    }
 }
 
 /// Whether the reply is null.

@@ -500,7 +500,7 @@ impl Batch {
             let bytes_of_key = if request.key_index == 0 { b"" } else { args.get(usize::from(request.key_index)) };
             if reviews {
                 let prefixes = &executor.settings.access_prefixes;
-                if prefixes.cover(bytes_of_key) || (request.has_more_keys && request.touches(args, prefixes)) {
+                if request.key_index == 0 || prefixes.cover(bytes_of_key) || (request.has_more_keys && request.touches(args, prefixes)) {
                     break Pause::Engine;
                 }
             }

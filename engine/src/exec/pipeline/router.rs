@@ -4,6 +4,7 @@ use super::{ParsedRequest, Route};
 use crate::exec::blocking::may_wait;
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use shards::command::{COMMANDS, COMMANDS_BY_NUMBER, Command, Flags, Handler, Keys, Resolved, Spread, keys_of, resolve, sort};
+use shards::stores::ServiceCommand;
 use shards::wire::{Args, Span};
 use shards::{Key, Shard, Slot};
 
@@ -146,10 +147,7 @@ impl<'a> Router<'a> {
             return;
         }
         let mut keys = keys_of(command, args);
-        let Some(first) = keys.next() else {
-            parsee.route = Route::Own;
-            return;
-        };
+        let Some(first) = keys.next() else { return self.route_keyless(command, args, parsee) };
         let (key, is_repeated) = self.hash(argument(first), shard);
         (parsee.hash, parsee.slot, parsee.key_index) = (key.hash, key.slot, first as u8);
         parsee.has_more_keys = keys.clone().next().is_some();
@@ -190,6 +188,17 @@ impl<'a> Router<'a> {
         parsee.route = self.waiting(parsee.route, command, args);
         if is_repeated {
             self.note_beginning(request, spans, command, parsee.route);
+        }
+    }
+
+    /// A service command goes to its store's core, from any port. Other shard commands without a key run here.
+    #[inline(never)]
+    fn route_keyless(&self, command: &Command, args: Args<'_>, parsee: &mut ParsedRequest) {
+        parsee.route = Route::Own;
+        if let Some(service) = ServiceCommand::of(command) {
+            parsee.slot = service.slot(args);
+            let owner = self.placement.core_of(parsee.slot);
+            parsee.route = self.waiting(if owner == self.me { Route::Own } else { Route::Hop(owner) }, command, args);
         }
     }
 

@@ -13,6 +13,9 @@ use std::sync::atomic::Ordering;
 impl<K: Kernel> Core<K> {
     /// Advances the new server's takeover on each periodic tick.
     pub(crate) fn poll_hot_restart(&mut self) {
+        if matches!(self.listeners.state(), AcceptState::Aside) && self.transfer.is_at_hand() {
+            super::stores::adopt_stores(&mut context!(self));
+        }
         match self.listeners.state() {
             AcceptState::Open => {}
             AcceptState::Aside if self.shared.succession.is_aside.load(Ordering::Acquire) || !self.knows_users() => {}

@@ -292,6 +292,7 @@ fn clear_shard(Executor { shard, .. }: &mut Executor) {
     (0..shard.db_count()).for_each(|db| shard.clear(Db(db)));
     shard.forget_libraries();
     shard.clear_system_records();
+    shard.clear_stores();
 }
 
 /// What would be lost because a stream goes on from a snapshot, was relied on, and the snapshot is not the one at hand.

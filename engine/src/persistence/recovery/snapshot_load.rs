@@ -192,6 +192,7 @@ impl SnapshotLoader {
         }
         match *item {
             SnapshotItem::Slice { .. } => Ok(()),
+            SnapshotItem::Store { db, name, chunk } => executor.shard.load_store(db, name, chunk),
             SnapshotItem::System { name, value } => {
                 executor.shard.store_system_record(name, Some(value));
                 Ok(())

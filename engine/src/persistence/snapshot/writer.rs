@@ -11,6 +11,7 @@ use crate::persistence::task::{Answer, Open, TaskContext};
 use crate::shared_state::SharedState;
 use netio::{Aligned, FileDone, FileFailure, FileRequest};
 use shards::snapshot::{SnapshotItem, Step, Tally};
+use shards::stores::{self, partition_of};
 use shards::system::SYSTEM_PARTITION;
 use shards::wal::{
     Blocks, FrameFlags, FrameSpec, LogError, Lsn, NodeId, SEGMENT_HEADER_BYTES, Section, SegmentHeader, SegmentKind, StreamId, frame_bytes,
@@ -160,11 +161,12 @@ impl ShardSnapshot {
                         executor.shard.snapshot_begin(PartitionId(partition), clock_ms);
                         let libraries = (PartitionId(partition) == LIBRARIES_AT).then(|| executor.shard.libraries().clone());
                         let system = (PartitionId(partition) == SYSTEM_PARTITION).then(|| executor.shard.system_records().clone());
-                        (Lsn(executor.journal.last().0 + 1), libraries.unwrap_or_default(), system.unwrap_or_default())
+                        let stores = executor.shard.stores().snapshot(|id| partition_of(id).0 == partition);
+                        (Lsn(executor.journal.last().0 + 1), libraries.unwrap_or_default(), system.unwrap_or_default(), stores)
                     })
                 })
                 .await;
-            let Some((next, libraries, system)) = begun else {
+            let Some((next, libraries, system, stores)) = begun else {
                 // A replica is being given another partition.
                 if self.snapshots().is_cancelled() {
                     self.desk.act(|executor| executor.turnstile.leave(Scanner::Snapshot)).await;
@@ -186,6 +188,7 @@ impl ShardSnapshot {
                 }
             }
             if let Some((count, digest)) = self.write_records(output).await? {
+                self.write_stores(stores, output).await?;
                 SnapshotItem::SectionEnd { partition, count, digest }.encode(&mut output.items);
                 return Ok(Section { partition, as_of, clock_ms, file: self.stream.core, at, count, digest });
             }
@@ -228,6 +231,21 @@ impl ShardSnapshot {
                 }
             }
         }
+    }
+
+    /// Writes versioned stores, one chunk per event-loop iteration.
+    async fn write_stores(&self, stores: stores::Snapshot, output: &mut Output) -> Result<(), Ended> {
+        for (id, chunk) in stores {
+            if self.snapshots().is_cancelled() {
+                return Err(Ended::Cancelled);
+            }
+            SnapshotItem::Store { db: shards::Db(id.db), name: &id.name, chunk: &chunk }.encode(&mut output.items);
+            if output.items.len() >= BLOCK_BYTES_TARGET {
+                output.seal().await?;
+            }
+            self.desk.turn().await;
+        }
+        Ok(())
     }
 
     async fn abort(&self) {

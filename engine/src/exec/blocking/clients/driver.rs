@@ -29,6 +29,7 @@ impl<K: Kernel> Core<K> {
         match to {
             None => self.begin_search(ticket, request),
             Some(to) => {
+                let request = self.append_caller(id, request);
                 self.blocked.vigils.insert(id, BlockedClient { ticket, place: WaitLocation::Core(to) });
                 if to == self.id { self.take_wait(ticket, request, hash, slot) } else { self.send_request(ticket, to, request, hash, slot) }
             }

@@ -122,7 +122,7 @@ impl WalBuffer {
                     is_everything |= keys.len() == before;
                 }
                 Body::Store { key, .. } | Body::Evict { key } => keys.push((entry.db, key.into())),
-                Body::Tick => {}
+                Body::Tick | Body::StoreChange { .. } => {}
             }
         }
         if is_everything {

@@ -6,6 +6,7 @@
 mod expiry;
 mod group;
 mod parts;
+mod stores;
 
 pub use parts::PartTag;
 
@@ -318,6 +319,9 @@ impl WalBuffer {
         let plain = !self.mixed && self.part.is_none() && self.group.is_none();
         if plain && command.spread == Spread::Single && command.keys != Keys::None {
             return self.append_command(job, job.key.partition());
+        }
+        if command.flags.has(Flags::SERVICE) {
+            return self.record_stores(shard, job.now);
         }
         if command.keys == Keys::None {
             self.append(PARTITION_ALL, job.db, job.now, Body::Command(Words::write(job.args, &mut Vec::new())), false);

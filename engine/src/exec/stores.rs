@@ -1,0 +1,57 @@
+//! Background work of the versioned stores: deadlines, compaction and freeing memory.
+
+use crate::clock::NEVER;
+use crate::runtime::core::Core;
+use netio::{Kernel, MonotonicNs};
+use shards::Db;
+use shards::stores::Stores;
+
+impl<K: Kernel> Core<K> {
+    /// Reruns woken commands and does a slice of the work that is due.
+    #[inline]
+    pub(crate) fn poll_stores(&mut self) {
+        if self.stores_due() > self.now.monotonic {
+            return;
+        }
+        // First, so that compaction cannot overtake a blocked watcher.
+        self.serve_store_waiters();
+        if self.may_write_stores() {
+            let now = self.now_ms();
+            self.executor.shard.change_stores(|stores| stores.maintain(now));
+            self.executor.journal.record_stores(&self.executor.shard, now);
+        }
+        if self.executor.shard.stores().has_garbage() {
+            self.executor.shard.change_stores(Stores::free_garbage);
+        }
+    }
+
+    /// When [`Core::poll_stores`] next has work.
+    #[inline]
+    pub(crate) fn stores_due(&self) -> MonotonicNs {
+        let stores = self.executor.shard.stores();
+        let own_ms = if stores.has_garbage() { Some(0) } else { stores.due().filter(|_| self.may_write_stores()) };
+        let own = own_ms.map_or(NEVER, |due_ms| {
+            let ns =
+                due_ms.saturating_sub(self.now.wall.0).saturating_mul(1_000_000).saturating_sub(u64::from(self.now.wall_us_part) * 1000);
+            MonotonicNs(self.now.monotonic.0.saturating_add(ns))
+        });
+        let due = own.min(self.store_waiters_due());
+        if due == NEVER || (self.transfer.is_at_hand() && !self.is_loading()) { due } else { NEVER }
+    }
+
+    /// Whether deadlines, compaction and woken commands may write.
+    pub(crate) fn may_write_stores(&self) -> bool {
+        let journal = &self.executor.journal;
+        let wal_is_blocked = journal.refuses_all() || journal.is_full() || self.wal.is_closing();
+        !(wal_is_blocked || self.is_read_only() || self.is_draining() || self.clients.pause().is_some())
+    }
+
+    /// Removes a namespace's stores from this shard. The response waits for the commit.
+    pub(crate) fn drop_stores(&mut self, db: Db) {
+        let now = self.now_ms();
+        let executor = &mut self.executor;
+        executor.shard.change_stores(|stores| stores.drop_namespace(db.0, now));
+        executor.journal.record_stores(&executor.shard, now);
+        executor.depends = executor.journal.park_until(executor.journal.ladder().level(db), executor.journal.last());
+    }
+}

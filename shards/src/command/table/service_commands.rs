@@ -1,0 +1,44 @@
+//! Rows for the commands of the registered services.
+//!
+//! They have no key specifications, because their keys are not in the keyspace. [`crate::stores`] routes and authorizes them.
+
+use crate::command::spec::{Command, Flags, Handler, Spread};
+use services::SERVICES;
+use store::Scope;
+
+const COUNT: usize = {
+    let (mut count, mut service) = (0, 0);
+    while service < SERVICES.len() {
+        count += SERVICES[service].commands.len();
+        service += 1;
+    }
+    count
+};
+
+pub(super) const COMMANDS: &[Command] = &{
+    let mut rows = [Command::new("", 0, Handler::Container); COUNT];
+    let (mut count, mut service) = (0, 0);
+    while service < SERVICES.len() {
+        let mut index = 0;
+        while index < SERVICES[service].commands.len() {
+            rows[count] = row(SERVICES[service].name, &SERVICES[service].commands[index]);
+            (count, index) = (count + 1, index + 1);
+        }
+        service += 1;
+    }
+    rows
+};
+
+const fn row(group: &'static str, command: &store::Command) -> Command {
+    let access = match (command.writes, command.allows_oom) {
+        (true, false) => Flags::WRITE.and(Flags::DENYOOM),
+        (true, true) => Flags::WRITE,
+        (false, _) => Flags::READONLY,
+    };
+    let blocking = if command.blocks { Flags::BLOCKING } else { Flags(0) };
+    Command::new(command.name, command.arity, Handler::Shard(crate::stores::execute))
+        .flags(&[Flags::SERVICE, Flags::NOSCRIPT, Flags::NO_MULTI, access, blocking])
+        .spread(if matches!(command.scope, Scope::Each) { Spread::Everywhere } else { Spread::Single })
+        .about(group, "7.4.0", command.complexity)
+        .says(command.syntax, command.summary)
+}
