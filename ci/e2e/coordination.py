@@ -83,8 +83,8 @@ def acls_cover_ranges_and_leases(root: Path) -> None:
         for line in ("ACL SETUSER app on nopass +@all ~app/* %W~inbox/*", f"LEASE.GRANT {HOUR_MS} ID 1", "KV.PUT secret/a 1 LEASE 1"):
             call(admin, line)
         call(admin, "KV.RANGE a TO z")
-        wait_until(lambda: log.exists() and log.read_text().count("\n") == 2)
-        assert [json.loads(line)["what"] for line in log.read_text().splitlines()] == [["KV.PUT", "secret/a"], ["KV.RANGE", "a"]]
+        wait_until(lambda: log.exists() and log.read_text().count("\n") == 3)
+        assert [json.loads(line)["what"] for line in log.read_text().splitlines()[1:]] == [["KV.PUT", "secret/a"], ["KV.RANGE", "a"]]
         for client in [connect(target) for _ in range(4)]:
             for line in ("AUTH app x", "KV.RANGE app/ PREFIX", "KV.RANGE app/x TO app0", "KV.PUT inbox/a 1", "LEASE.TTL 1"):
                 call(client, line)
@@ -131,7 +131,7 @@ def fill_to_the_limit(client: resp.Client) -> None:
     wait_until(lambda: isinstance(client.call("KV.PUT", "k", "v"), list))
 
 
-def crash_backup_and_repair(root: Path) -> None:
+def crash_and_backup(root: Path) -> None:
     with server("--dir", root / "data") as target, connect(target) as client:
         fill(client, "snapshot")
         run(target, "NAMESPACE CREATE shop => 1; SELECT shop; KV.PUT a 1 => 2; SAVE; NAMESPACE DROP shop; KV.GET a => -1")
@@ -140,12 +140,22 @@ def crash_backup_and_repair(root: Path) -> None:
         tool("backup", "create", "--dir", root / "data", "--to", root / "backups")
         target.kill()
     tool("check", root / "data")
-    tool("repair", root / "data")
     tool("restore", "--from", root / "backups", "--dir", root / "restored")
     for name, cores in (("data", 2), ("restored", 1)):
         with server("--dir", root / name, cores=cores) as target, connect(target) as client:
             assert contents(client) == expected
             run(target, "SELECT 1; KV.GET a => -1")
+
+
+def repair_skips_a_damaged_revision(root: Path) -> None:
+    with server("--dir", root) as target, connect(target) as client:
+        for line in ("KV.PUT a 1", "KV.PUT b damage-here", "KV.PUT c 3"):
+            call(client, line)
+    (segment,) = (path for path in root.glob("log/*.log") if b"damage-here" in path.read_bytes())
+    segment.write_bytes(segment.read_bytes().replace(b"damage-here", b"DAMAGE-HERE"))
+    tool("repair", "--skip", root)
+    with server("--dir", root) as target, connect(target) as client:
+        assert call(client, "KV.RANGE a TO z")[3] == [[b"a", b"1", 2, 2, 1, 0], [b"c", b"3", 4, 4, 1, 0]]
 
 
 def hot_restart(root: Path) -> None:
@@ -169,7 +179,8 @@ def main() -> None:
         acls_cover_ranges_and_leases,
         stores_are_outside_the_keyspace,
         memory_limits_refuse_writes,
-        crash_backup_and_repair,
+        crash_and_backup,
+        repair_skips_a_damaged_revision,
         hot_restart,
     ):
         with tempfile.TemporaryDirectory() as root:

@@ -1,4 +1,4 @@
-"""The version 2 fixture opens whole, a version 1 directory is upgraded, and a later version is refused unchanged."""
+"""The fixtures of versions 2 and 3 open whole, a version 1 directory is upgraded, and a later version is refused unchanged."""
 
 import json
 import subprocess
@@ -32,11 +32,17 @@ def crc32c(data: bytes) -> int:
     return crc ^ 0xFFFFFFFF
 
 
-def version_2_opens(root: Path) -> None:
-    unpack("formats/v2.tar.xz", root)
+def later_versions_open(root: Path) -> None:
+    for version in (2, 3):
+        (root / str(version)).mkdir()
+        fixture_opens(root / str(version), version)
+
+
+def fixture_opens(root: Path, version: int) -> None:
+    unpack(f"formats/v{version}.tar.xz", root)
     expected = json.loads((root / "expected.json").read_text())
     for name, flags in [("plain", []), ("encrypted", ["--encryption-key-file", str(root / "test-key")])]:
-        assert {data[VERSION_OFFSET] for data in data_files(root / name).values()} == {2}
+        assert {data[VERSION_OFFSET] for data in data_files(root / name).values()} == {version}
         check_directory(root / name, expected, *flags)
 
 
@@ -49,7 +55,7 @@ def version_1_is_upgraded(root: Path) -> None:
     with serve(directory, 2) as server:
         run(server, "SET k v; SAVE")
     written = {path: data[VERSION_OFFSET] for path, data in data_files(directory).items() if data != before.get(path)}
-    assert directory / "node" in written and set(written.values()) == {2}, written
+    assert directory / "node" in written and set(written.values()) == {3}, written
 
 
 def a_later_version_is_refused(root: Path) -> None:
@@ -69,7 +75,7 @@ def a_later_version_is_refused(root: Path) -> None:
 
 
 def main() -> None:
-    for case in (version_2_opens, version_1_is_upgraded, a_later_version_is_refused):
+    for case in (later_versions_open, version_1_is_upgraded, a_later_version_is_refused):
         with tempfile.TemporaryDirectory() as root:
             case(Path(root))
         print("ok", case.__name__)

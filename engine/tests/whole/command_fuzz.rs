@@ -194,7 +194,7 @@ impl Server {
 
         let expected = if *context == Context::Multi { 3 } else { 1 };
 
-        let is_data = matches!(command.handler, Handler::Shard(_));
+        let is_data = is_keyspace_command(command);
         let is_resp = !matches!(command.name, "sync" | "psync");
         let (mut replies, timeout) = (Vec::new(), world.net.now().monotonic.0 + TIMEOUT_NS);
         world.run_until("replies", |net| {
@@ -226,11 +226,16 @@ fn run_case(servers: &mut [Server], command: &Command, request: &[String], step:
         *step = format!("{request:?}, {:?}, {} cores", server.context, server.world.cores.len());
         errors.push(server.error_of(command, request));
     }
-    if matches!(command.handler, Handler::Shard(_)) {
+    if is_keyspace_command(command) {
         // Each context has its own text for a wrong argument count.
         let agrees = |error: &Option<String>| if command.takes(request.len()) { *error == errors[0] } else { error.is_some() };
         assert!(errors.iter().all(agrees), "{request:?}: {errors:?}");
     }
+}
+
+/// Service commands also run on a shard, but transactions and scripts reject them.
+fn is_keyspace_command(command: &Command) -> bool {
+    matches!(command.handler, Handler::Shard(_)) && !command.flags.has(Flags::SERVICE)
 }
 
 fn fuzz(data_commands: bool, default_cases: u64) {
@@ -240,7 +245,7 @@ fn fuzz(data_commands: bool, default_cases: u64) {
     let mut servers = Server::all(seed, data_commands);
     let mut failures = Vec::new();
     for command in COMMANDS_BY_NUMBER {
-        if EXCLUDED.contains(&command.full_name) || matches!(command.handler, Handler::Shard(_)) != data_commands {
+        if EXCLUDED.contains(&command.full_name) || is_keyspace_command(command) != data_commands {
             continue;
         }
         let mut generator = Generator { rng: rng.fork(), command };

@@ -52,6 +52,8 @@ mod shutdown;
 mod slowlog;
 /// Snapshots: made while commands go on, kept, recovered from, and what they make superfluous.
 mod snapshots;
+/// Versioned stores and the coordination commands.
+mod stores;
 /// Users and namespaces across crashes and configuration changes.
 mod system_records;
 /// What is traced of requests, and where their time went.

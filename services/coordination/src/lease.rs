@@ -126,9 +126,10 @@ pub(crate) fn attach(ctx: &mut Context<'_>, id: i64, key: &[u8], bytes: usize) -
 /// Detaches the current version of `key` from its lease, if it has one.
 pub(crate) fn detach(ctx: &mut Context<'_>, key: &[u8]) -> Result<()> {
     let Some((id, bytes)) = ctx.get(key).filter(|entry| entry.tag != 0).map(|entry| (entry.tag, size(entry))) else { return Ok(()) };
-    let mut lease = load(ctx, id)?;
-    lease.bytes = lease.bytes.saturating_sub(bytes as u64);
     ctx.delete_row(&attached_row(id, key));
+    // After `repair --skip`, a key can have outlived its lease. It must stay writable.
+    let Ok(mut lease) = load(ctx, id) else { return Ok(()) };
+    lease.bytes = lease.bytes.saturating_sub(bytes as u64);
     ctx.put_row(&lease_row(id), &record::encode(&lease))
 }
 

@@ -283,7 +283,7 @@ mod tests {
     #[test]
     fn the_layout_is_for_ever() {
         let bytes = header().to_bytes();
-        assert_eq!(bytes[..24], *b"CWSEGMT1\x02\0\x01\0\x02\0\x04\0\x40\0\x80\0\0\x01\0\0");
+        assert_eq!(bytes[..24], *b"CWSEGMT1\x03\0\x01\0\x02\0\x04\0\x40\0\x80\0\0\x01\0\0");
         assert_eq!(bytes[24..40], *b"0123456789abcdef");
         assert_eq!(bytes[40..64], *b"\x07\0\0\0\0\0\0\0\0\0\0\x01\0\0\0\0\x03\0\0\0\0\0\0\0");
         assert_eq!(bytes[72..84], *b"\0\x02\0\0\x09\0\0\0\x04\x03\x02\x01");

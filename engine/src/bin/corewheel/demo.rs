@@ -99,6 +99,7 @@ Loaded {keys} sample keys. Try these in another terminal:
 
   corewheel cli -p {port} GET user:0:name
   corewheel cli -p {port} --scan --pattern 'counter:*'
+  corewheel cli -p {port} KV.RANGE /config/ PREFIX
   corewheel status -p {port}
   corewheel top -p {port}
   corewheel bench -p {port} --rate 10k --duration 5s
@@ -107,6 +108,20 @@ Loaded {keys} sample keys. Try these in another terminal:
 Press Ctrl-C to stop. No data is saved."
     )
 }
+
+/// Configuration with history, registered services, and an election with a standby.
+const COORDINATION: &[&str] = &[
+    "KV.PUT /config/mode safe",
+    "KV.PUT /config/workers 4",
+    "KV.TXN IF VALUE /config/workers = 4 THEN PUT /config/workers 8 PUT /config/flags/new-checkout on",
+    "LEASE.GRANT 86400000 ID 1",
+    "LEASE.GRANT 86400000 ID 2",
+    "KV.PUT /services/api/node-1 192.0.2.1:8080 LEASE 1",
+    "KV.PUT /services/api/node-2 192.0.2.2:8080 LEASE 2",
+    "ELECTION.CAMPAIGN /elections/scheduler 1 node-1",
+    "ELECTION.CAMPAIGN /elections/scheduler 2 node-2 STAY",
+    "LOCK.ACQUIRE /locks/migration 2",
+];
 
 /// Writes the sample data and generates the load, as an ordinary client.
 struct Client {
@@ -140,6 +155,9 @@ impl Client {
             }
             self.exchange(&batch, (last - first) as usize)?;
         }
+        let mut batch = Vec::new();
+        COORDINATION.iter().for_each(|line| request(&mut batch, &line.split(' ').collect::<Vec<_>>()));
+        self.exchange(&batch, COORDINATION.len())?;
         Ok(())
     }
 
