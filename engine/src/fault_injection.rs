@@ -18,7 +18,7 @@ pub enum Bug {
     ReadNotParked,
     /// A sync that failed counts as done.
     SyncErrorIgnored,
-    /// A cross-shard write releases its locks before all parts are synced.
+    /// Cross-shard writes are logged as if their keys stayed locked until all parts were synced, and so get no barrier.
     HoldsReleasedEarly,
     /// Recovery keeps a cross-shard write with missing parts.
     HalfTransactionKept,
@@ -30,6 +30,12 @@ pub enum Bug {
     CutTakenForSafe,
     /// A cross-shard command advances the clock of a participant's WAL, but not the clock that its commands execute with.
     ClocksNotMerged,
+    /// A core executes request batches by sender instead of in the global order.
+    BatchesUnordered,
+    /// Work that waits for a lock does not reserve its other keys.
+    WaitersOvertaken,
+    /// A barrier is placed while an earlier cross-shard write has yet to execute.
+    BarrierOvertakesWrites,
 }
 
 impl Bug {

@@ -15,11 +15,13 @@ use crate::net::hot_restart::HotRestart;
 use crate::persistence::archive::Archive;
 use crate::persistence::recovery::RecoveryState;
 use crate::persistence::snapshot::{AfterSave, FinalSave, SaveOutcome, Snapshots};
+use crate::persistence::wal::barrier::BarrierProgress;
 use crate::psync::replica::ReplicaControl;
 use crate::pubsub::Interest;
 use crate::scripting::host::ScriptCache;
 use crate::system::SystemRecords;
 use crate::telemetry::capacity_forecast::CapacityForecast;
+use crate::txn::one_hop::WriteAdmission;
 use netio::{MonotonicNs, WallMs};
 use shards::MemoryLedger;
 use std::sync::Arc;
@@ -36,6 +38,10 @@ pub struct SharedState {
     pub snapshots: Snapshots,
     /// The snapshot that precedes a shutdown.
     pub(crate) final_save: FinalSave,
+    /// The durability barrier in progress.
+    pub(crate) barrier: BarrierProgress,
+    /// Whether any core rejects writes.
+    pub(crate) write_admission: WriteAdmission,
     /// The script cache.
     pub scripts: ScriptCache,
     /// Held by scripts that have exceeded `busy-reply-threshold`.
@@ -153,6 +159,8 @@ impl SharedState {
             final_save: FinalSave::default(),
             busy_scripts: Condition::default(),
             pending_pauses: Condition::default(),
+            barrier: BarrierProgress::default(),
+            write_admission: WriteAdmission::default(),
             archive: Archive::default(),
             settings: LatestSettings::default(),
             audit: Audit::default(),

@@ -38,6 +38,7 @@ pub mod wheel;
 pub mod wire;
 
 #[doc(hidden)]
+pub use collection::excerpt::Excerpt;
 pub use compat::*;
 
 pub use collection::PackLimits;

@@ -495,6 +495,8 @@ impl View {
             "hops": metrics.hops,
             "joints": metrics.joints,
             "joints_ordered": metrics.joints_ordered,
+            "shard_transfers": metrics.shard_transfers,
+            "cross_shard_bytes": metrics.cross_shard_bytes,
             "lane_pushbacks": metrics.lane_pushbacks,
             "mesh_messages": metrics.mesh_messages,
             "script_restarts": metrics.script_restarts,

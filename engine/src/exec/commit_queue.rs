@@ -9,7 +9,7 @@ use crate::net::connection::{Connection, Pending};
 use crate::persistence::commit::CommitLog;
 use crate::pubsub::Publication;
 use crate::scripting::functions::Sources;
-use crate::txn::locks::{LockReply, TxnId};
+use crate::txn::locks::TxnId;
 use crate::txn::multi::Outcome;
 use netio::ConnId;
 use shards::wal::Lsn;
@@ -33,8 +33,8 @@ pub(crate) enum CommitWaiter {
     Publication(Option<ReplyHandle>, Publication),
     /// Function libraries and their version.
     Libraries(u64, Sources),
-    /// A lock grant that includes key contents.
-    Held(Box<LockReply>),
+    /// This core's output for the one-hop transaction in a slot of the given core.
+    Part(CoreId, usize, Vec<u8>),
     /// This core's part of a cross-shard reply.
     Settled(TxnId, Vec<u8>),
 }
@@ -45,17 +45,6 @@ pub(crate) enum CommitWaiter {
 pub(crate) struct CommitQueue {
     waiting: Vec<(Lsn, CommitWaiter)>,
     answer_bytes: usize,
-    /// Responses that also wait for other cores to log their parts of cross-shard writes.
-    deferred: Vec<DeferredResponse>,
-}
-
-/// A response that observed cross-shard writes which other cores may not have logged yet.
-pub(crate) struct DeferredResponse {
-    pub(crate) parts: Vec<TxnId>,
-    pub(crate) from: CoreId,
-    pub(crate) ticket: ReplyHandle,
-    pub(crate) finding: Box<ShardResponse>,
-    pub(crate) until: Lsn,
 }
 
 impl CommitQueue {
@@ -75,17 +64,6 @@ impl CommitQueue {
             conn.parked = true;
             self.park(log, until, CommitWaiter::Conn(conn.id));
         }
-    }
-
-    /// Holds a response until every cross-shard write that it has seen is complete.
-    pub(crate) fn defer(&mut self, response: DeferredResponse) {
-        self.deferred.push(response);
-    }
-
-    /// Takes the responses for which `txn` was the last incomplete write.
-    pub(crate) fn release_deferred(&mut self, txn: TxnId) -> Vec<DeferredResponse> {
-        self.deferred.iter_mut().for_each(|response| response.parts.retain(|part| *part != txn));
-        self.deferred.extract_if(.., |response| response.parts.is_empty()).collect()
     }
 
     /// Whether nothing waits.
@@ -130,7 +108,9 @@ impl CommitQueue {
 impl CommitWaiter {
     fn answer_bytes(&self) -> usize {
         match self {
-            CommitWaiter::Answer(_, _, bytes) => bytes.len() + size_of::<CommitWaiter>(),
+            CommitWaiter::Answer(_, _, bytes) | CommitWaiter::Part(_, _, bytes) | CommitWaiter::Reply(_, bytes) => {
+                bytes.len() + size_of::<CommitWaiter>()
+            }
             CommitWaiter::Outcome(_, _, outcome) => outcome.bytes() + size_of::<CommitWaiter>(),
             _ => 0,
         }

@@ -2,8 +2,8 @@
 
 use crate::commands::CommandContext;
 use crate::exec::blocking::may_wait;
-use crate::exec::commit_queue::{CommitWaiter, DeferredResponse};
-use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY, TOO_FEW_REPLICAS, first_key, first_word_of_error, held_key};
+use crate::exec::commit_queue::CommitWaiter;
+use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY, TOO_FEW_REPLICAS, first_key, first_word_of_error};
 use crate::exec::pipeline::Route;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{ForwardedRequest, MeshMessage, MessageBatch, ReplyHandle};
@@ -16,13 +16,16 @@ use crate::runtime::core::{Core, context};
 use crate::telemetry::request_trace::{Departure, Times, TraceSample};
 use crate::txn::locks::{Request, Waiter};
 use crate::txn::multi::reaches_far;
+use crate::txn::scheduler::named_keys;
 use crate::txn::shard_transfer::BUSY;
 use netio::{ConnId, Kernel};
-use shards::command::{COMMANDS_BY_NUMBER, Flags, Resolved, keys_of, resolve};
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Resolved, resolve};
 use shards::wal::Lsn;
-use shards::wire::{Malformed, Proto, Reply};
-use shards::{Db, Slot};
-use std::collections::VecDeque;
+use shards::wire::{Args, Malformed, Proto, Reply};
+use shards::{Db, Shard, Slot};
+
+/// Messages whose keys are prefetched together.
+const PREFETCH_STRIDE: usize = 16;
 
 /// Commands allowed to a RESP2 subscriber.
 const ALLOWED_TO_LISTENERS: &[&str] =
@@ -297,20 +300,16 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Runs a local request or queues it behind a key lock. Returns the LSN that the reply must wait for.
+    /// Runs a local request or queues it behind earlier work. Returns the LSN that the reply must wait for.
     fn run_own_request(&mut self, id: ConnId, request: Request, hash: u32, slot: Slot, reply: &mut Vec<u8>) -> Lsn {
-        let is_tracked = self.is_tracked(id, &request);
-        if let Some(held) = held_key(request.command, request.args(), request.db, &self.executor.holds) {
-            let (db, key): (Db, Box<[u8]>) = (request.db, held.into());
-            let Some(conn) = self.connection(id) else { return Lsn(0) };
-            let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
-            if is_tracked {
-                self.mark_tracked(self.id, ticket);
+        if !self.runs_directly(id) || (!self.executor.holds.is_empty() && self.executor.holds.blocks(request.command, request.args())) {
+            if self.executor.notices_next {
+                self.mesh.put(self.id, Channel::Ask, MeshMessage::Notice);
             }
-            self.executor.holds.wait(db, &key, Waiter::Own(ticket, hash, slot, request));
-            self.clients.stall(id, Stalls::JOINT);
+            self.forward(id, self.id, request, hash, slot);
             return Lsn(0);
         }
+        let is_tracked = self.is_tracked(id, &request);
         let until = self.execute(&request, hash, slot, reply);
         if is_tracked {
             self.remember_keys(TrackingClient { core: self.id, conn: id }, &keys_read(&request));
@@ -336,14 +335,15 @@ impl<K: Kernel> Core<K> {
     }
 
     fn forward(&mut self, id: ConnId, to: CoreId, request: Request, hash: u32, slot: Slot) {
-        let Some(conn) = self.connection(id) else { return };
+        let Some(conn) = self.clients.get_mut(id) else { return };
+        conn.has_queued_locally |= to == self.id;
         let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
         self.send_request(ticket, to, request, hash, slot);
     }
 
     /// Forwards a request to another core. The response fills the reserved reply slot.
     pub(crate) fn send_request(&mut self, ticket: ReplyHandle, to: CoreId, request: Request, hash: u32, slot: Slot) {
-        self.executor.metrics.hops += 1;
+        self.executor.metrics.hops += u64::from(to != self.id);
         if self.is_tracked(ticket.conn, &request) {
             // The marker precedes the request on the same queue.
             self.mark_tracked(to, ticket);
@@ -371,41 +371,62 @@ impl<K: Kernel> Core<K> {
                 match item {
                     // The common case.
                     MeshMessage::Answer { ticket, reply } => self.complete_reply(ticket, parcel.bytes(&reply)),
-                    other => self.on_message(from, other, None),
+                    other => self.on_message(from, other, Some(&parcel)),
                 }
             }
             self.mesh.recycle(parcel, items);
         }
     }
 
-    /// Handles requests from other cores while there is capacity for the responses.
+    /// Executes request batches in the global order, while there is capacity for the responses.
     pub(crate) fn poll_requests(&mut self) {
-        // Keep accepting requests during a durability barrier: it depends on them, so stopping would deadlock.
-        while !self.waits_for_disk() || self.txn.is_at_barrier() {
-            let Some((from, mut parcel)) = self.mesh.next_asks() else { return };
-            self.poll_pushes();
-            if let Some(Departure { sent_ns, .. }) = parcel.departure
-                && self.executor.settings.latency_tracking
-            {
-                self.executor.metrics.lane.record(self.kernel.stamp_ns().saturating_sub(sent_ns));
+        loop {
+            self.retry_waiters();
+            // A commit may need a barrier, and placing one needs requests to run on every core.
+            if self.waits_for_disk() && !self.shared.barrier.is_being_placed() {
+                self.mesh.find_backlog();
+                return;
             }
+            let Some((from, batch)) = self.mesh.next_asks() else { return };
+            self.poll_pushes();
             // The sender may have seen recovery finish before this core did.
             self.poll_recovery();
-            let mut items = parcel.take_items();
-            for item in &items {
-                if let MeshMessage::Ask(ask) = item {
-                    self.executor.shard.prefetch_bucket(ask.db, ask.slot, ask.hash);
-                }
+            self.run_request_batch(from, batch);
+        }
+    }
+
+    fn run_request_batch(&mut self, from: CoreId, mut batch: MessageBatch) {
+        if let Some(Departure { sent_ns, .. }) = batch.departure.filter(|_| from != self.id && self.executor.settings.latency_tracking) {
+            self.executor.metrics.lane.record(self.kernel.stamp_ns().saturating_sub(sent_ns));
+        }
+        let mut items = batch.take_items();
+        let mut rest = items.drain(..);
+        self.prefetch_keys(rest.as_slice(), 0, Shard::prefetch_bucket);
+        while rest.len() > 0 {
+            self.prefetch_keys(rest.as_slice(), PREFETCH_STRIDE, Shard::prefetch_bucket);
+            self.prefetch_keys(rest.as_slice(), 0, Shard::prefetch_record);
+            // One request's end time is the next one's start time.
+            let mut stamp_ns = None;
+            for item in rest.by_ref().take(PREFETCH_STRIDE) {
+                stamp_ns = if let MeshMessage::Ask(request) = item {
+                    self.on_request(from, request, &batch, stamp_ns)
+                } else {
+                    self.on_message(from, item, Some(&batch));
+                    None
+                };
             }
-            for item in &items {
-                if let MeshMessage::Ask(ask) = item {
-                    self.executor.shard.prefetch_record(ask.db, ask.slot, ask.hash);
-                }
+        }
+        drop(rest);
+        self.mesh.recycle(batch, items);
+    }
+
+    fn prefetch_keys(&self, items: &[MeshMessage], from: usize, prefetch: impl Fn(&Shard, Db, Slot, u32)) {
+        for item in items.iter().skip(from).take(PREFETCH_STRIDE) {
+            match item {
+                MeshMessage::Ask(request) => prefetch(&self.executor.shard, request.db, request.slot, request.hash),
+                MeshMessage::Part(txn) => txn.plan.prefetch(self.id, |db, slot, hash| prefetch(&self.executor.shard, db, slot, hash)),
+                _ => {}
             }
-            for item in items.drain(..) {
-                self.on_message(from, item, Some(&parcel));
-            }
-            self.mesh.recycle(parcel, items);
         }
     }
 
@@ -416,21 +437,29 @@ impl<K: Kernel> Core<K> {
 
     pub(crate) fn on_message(&mut self, from: CoreId, item: MeshMessage, parcel: Option<&MessageBatch>) {
         match item {
-            MeshMessage::Ask(ask) => self.on_request(from, ask, parcel.expect("requests travel in parcels")),
+            MeshMessage::Ask(ask) => _ = self.on_request(from, ask, parcel.expect("requests travel in batches"), None),
             MeshMessage::Answer { ticket, reply } => self.complete_reply(ticket, parcel.expect("replies travel in parcels").bytes(&reply)),
             MeshMessage::Notice => self.executor.notice_next(),
             MeshMessage::Noticed(ticket, noticed) => self.on_trace_sample(ticket, *noticed),
             MeshMessage::Fate(fate) => self.executor.slowlog.complete(*fate),
-            MeshMessage::Hold(hold) => self.on_lock_request(*hold),
+            MeshMessage::Hold(hold) => self.schedule(Waiter::Hold(hold)),
             MeshMessage::Held(held) => self.on_lock_reply(*held),
             MeshMessage::Settle(settle) => self.on_commit(*settle),
-            MeshMessage::Settled { joint, reply, late } => self.on_committed(joint, from, reply, late),
-            MeshMessage::Release(joint) => self.on_release(joint),
-            MeshMessage::Transaction(ticket, transaction) => self.on_transaction(from, ticket, &transaction),
+            MeshMessage::Settled { joint, reply, .. } => self.on_committed(joint, from, reply),
+            MeshMessage::Release(txn) => self.wake_waiters(txn),
+            MeshMessage::Part(txn) => self.schedule(Waiter::Part(self.id, txn)),
+            MeshMessage::PartReply(slot, range) => {
+                self.on_part_reply(from, slot, Ok(parcel.expect("replies travel in batches").part_output(range)))
+            }
+            MeshMessage::PartFailed(slot, error) => self.on_part_reply(from, slot, Err(error)),
+            MeshMessage::Transaction(ticket, transaction) => self.schedule(Waiter::Transaction(from, ticket, transaction)),
             MeshMessage::Outcome(ticket, outcome) => self.on_outcome(ticket, *outcome),
             MeshMessage::Unwatch(watched) => self.leave_watched(&watched),
             MeshMessage::Line(step) => self.on_barrier_step(step),
             MeshMessage::Wait(step) => self.on_wait_step(from, step),
+            MeshMessage::Question(ticket, query) if matches!(*query, ShardQuery::Run(..)) => {
+                self.schedule(Waiter::Query(from, ticket, query))
+            }
             MeshMessage::Question(ticket, question) => self.on_query(from, ticket, &question),
             MeshMessage::Finding(ticket, finding) => self.on_response(ticket, *finding),
             MeshMessage::Feed(lines) => self.on_monitor_feed(&lines),
@@ -450,60 +479,79 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    fn on_request(&mut self, from: CoreId, ask: ForwardedRequest, parcel: &MessageBatch) {
-        let args = parcel.args(&ask);
-        // Take the flag, so that a deferred request does not pass it on to the next one.
+    /// Runs or queues a forwarded request. Returns the current time, if it is known.
+    fn on_request(&mut self, from: CoreId, header: ForwardedRequest, batch: &MessageBatch, stamp_ns: Option<u64>) -> Option<u64> {
+        let (args, locks) = (batch.args(&header), &self.executor.holds);
+        if !locks.is_empty() && (locks.blocks(header.command, args) || locks.has_waiter_of(from, header.ticket.conn)) {
+            // A deferred request must not pass its trace flag on to the next one.
+            self.executor.notices_next = false;
+            let request = header.to_request(args);
+            self.schedule(Waiter::Ask(from, header, request));
+            return None;
+        }
+        self.run_forwarded(from, &header, args, batch.departure, stamp_ns.unwrap_or_else(|| self.kernel.stamp_ns()))
+    }
+
+    /// Executes a request of core `from`, which may be this one, and answers it. Returns the current time, if it is known.
+    pub(crate) fn run_forwarded(
+        &mut self,
+        from: CoreId,
+        header: &ForwardedRequest,
+        args: Args<'_>,
+        departure: Option<Departure>,
+        started_ns: u64,
+    ) -> Option<u64> {
+        let ForwardedRequest { ticket, command, proto, db, no_touch, hash, slot, .. } = *header;
         let is_traced = std::mem::take(&mut self.executor.notices_next);
         if self.transfer.is_busy() {
-            return self.answer_busy(from, ask.ticket);
+            self.tracking.take_mark(from, ticket);
+            self.send_reply(from, ticket, BUSY, Lsn(0));
+            return None;
         }
-        if !self.executor.holds.is_empty() {
-            let held = held_key(ask.command, args, ask.db, &self.executor.holds).map(|key| (ask.db, key));
-            if let Some((db, key)) = self.executor.holds.in_the_way(from, ask.ticket.conn, held) {
-                let request = Request::of(ask.command, ask.db, ask.proto, args.iter_from(0));
-                let (key, request): (Box<[u8]>, _) = (key.into(), Request { no_touch: ask.no_touch, ..request });
-                self.executor.holds.wait_to_answer(from, ask, db, &key, request);
-                return;
-            }
+        if may_wait(COMMANDS_BY_NUMBER[usize::from(command)], args) {
+            self.attempt(from, ticket, header.to_request(args), hash, slot);
+            self.run_key_hooks();
+            return None;
         }
-        if may_wait(COMMANDS_BY_NUMBER[usize::from(ask.command)], args) {
-            let request = Request { no_touch: ask.no_touch, ..Request::of(ask.command, ask.db, ask.proto, args.iter_from(0)) };
-            self.attempt(from, ask.ticket, request, ask.hash, ask.slot);
-            return self.run_key_hooks();
-        }
-        let key = first_key(ask.command, args, ask.hash, ask.slot);
-        let job = Job { command: ask.command, args, key, db: ask.db, proto: ask.proto, now: self.now.wall.0, no_touch: ask.no_touch };
-        let Core { kernel, executor, mesh, commit_queue, .. } = self;
+        let job = Job { command, args, key: first_key(command, args, hash, slot), db, proto, now: self.now.wall.0, no_touch };
+        let Core { kernel, executor, mesh, txn, id, .. } = self;
         (executor.noticed, executor.notices_next) = (None, is_traced);
-        let mut is_syncing = false;
-        if executor.journal.is_on() {
-            // Whether the response must wait for a commit is only known after execution.
-            let mut reply = Vec::new();
-            executor.run(&job, &mut reply, kernel.stamp_ns(), || kernel.stamp_ns());
-            match executor.take_depends() {
-                Lsn(0) => mesh.outbox(from, Channel::Answer).put_answer(ask.ticket, |out| out.extend_from_slice(&reply)),
-                until => {
-                    is_syncing = true;
-                    commit_queue.park(&mut executor.journal, until, CommitWaiter::Answer(from, ask.ticket, reply));
-                }
-            }
-        } else {
-            mesh.outbox(from, Channel::Answer).put_answer(ask.ticket, |out| {
-                executor.run(&job, out, kernel.stamp_ns(), || kernel.stamp_ns());
-            });
+        let (mut ended_ns, may_wait_for_commit) = (0, executor.journal.is_on());
+        let mut run = |out: &mut Vec<u8>| ended_ns = executor.run(&job, out, started_ns, || kernel.stamp_ns());
+        let mut held = (from == *id || may_wait_for_commit).then(|| txn.take_buffer());
+        match &mut held {
+            Some(reply) => run(reply),
+            None => mesh.outbox(from, Channel::Answer).put_answer(ticket, run),
         }
-        if let Some(noticed) = executor.noticed.take() {
-            let noticed = match parcel.departure {
-                Some(departure) => noticed.hopped(departure),
-                None => *noticed,
+        let (until, sample, has_hooks) = (executor.take_depends(), executor.noticed.take(), executor.shard.has_touched());
+        self.end_tracked(from, ticket, || named_keys(command, args).map(Box::from).collect());
+        // Before the reply slot is filled, so that pushes can be attached to it.
+        self.run_key_hooks_after(from, ticket);
+        if let Some(reply) = held {
+            self.send_reply(from, ticket, &reply, until);
+            self.txn.recycle_buffer(reply);
+        }
+        if let Some(sample) = sample {
+            let sample = match departure {
+                Some(departure) if from == self.id => sample.arrived(departure.arrival),
+                Some(departure) => sample.hopped(departure),
+                None => *sample,
             };
-            let noticed = TraceSample { is_syncing, ..noticed };
-            mesh.put(from, Channel::Answer, MeshMessage::Noticed(ask.ticket, Box::new(noticed)));
+            let sample = TraceSample { is_syncing: until > Lsn(0), ..sample };
+            self.send_message(from, Channel::Answer, MeshMessage::Noticed(ticket, Box::new(sample)));
         }
-        self.end_tracked(from, ask.ticket, || {
-            keys_of(COMMANDS_BY_NUMBER[usize::from(ask.command)], args).map(|index| args.get(index).into()).collect()
-        });
-        self.run_key_hooks_after(from, ask.ticket);
+        (!has_hooks).then_some(ended_ns)
+    }
+
+    /// Fills a reply slot on core `home`, which may be this one, once `until` is committed.
+    #[inline]
+    pub(crate) fn send_reply(&mut self, home: CoreId, handle: ReplyHandle, reply: &[u8], until: Lsn) {
+        match (home == self.id, until) {
+            (true, Lsn(0)) => self.complete_reply(handle, reply),
+            (true, _) => self.after_commit(until, CommitWaiter::Reply(handle, reply.to_vec())),
+            (false, Lsn(0)) => self.mesh.outbox(home, Channel::Answer).put_answer(handle, |out| out.extend_from_slice(reply)),
+            (false, _) => self.after_commit(until, CommitWaiter::Answer(home, handle, reply.to_vec())),
+        }
     }
 
     /// Answers a scatter-gather query once the writes it observed are durable.
@@ -519,74 +567,7 @@ impl<K: Kernel> Core<K> {
         }
         let finding = Box::new(self.answer_query(question));
         let until = self.executor.take_depends();
-        // Whole-keyspace reads bypass key locks, so they can observe incomplete cross-shard writes.
-        let sees_parts = matches!(question, ShardQuery::Run(..)) && self.executor.journal.ladder().parks_reads();
-        let parts = if sees_parts { self.wal.open_parts() } else { Vec::new() };
-        if !parts.is_empty() {
-            return self.commit_queue.defer(DeferredResponse { parts, from, ticket, finding, until });
-        }
         self.send_response(from, ticket, finding, until);
-    }
-
-    /// Releases an operation's key locks and resumes their waiters.
-    pub(crate) fn wake_waiters(&mut self, joint: crate::txn::locks::TxnId) {
-        let waiters = self.executor.holds.release(joint);
-        self.run_waiters(waiters);
-    }
-
-    /// Resumes lock waiters, then grants a pending whole-shard lock if no key is locked.
-    pub(crate) fn run_waiters(&mut self, waiters: VecDeque<Waiter>) {
-        self.run_key_hooks();
-        self.resume_blocked();
-        for waiter in waiters {
-            match waiter {
-                Waiter::Hold(hold) => self.on_lock_request(*hold),
-                Waiter::Own(ticket, hash, slot, request) => {
-                    if let Some(held) = held_key(request.command, request.args(), request.db, &self.executor.holds) {
-                        let held: Box<[u8]> = held.into();
-                        self.executor.holds.wait(request.db, &held, Waiter::Own(ticket, hash, slot, request));
-                        continue;
-                    }
-                    if may_wait(COMMANDS_BY_NUMBER[usize::from(request.command)], request.args()) {
-                        self.attempt(self.id, ticket, request, hash, slot);
-                        self.run_key_hooks();
-                        continue;
-                    }
-                    let mut reply = Vec::new();
-                    match self.execute(&request, hash, slot, &mut reply) {
-                        Lsn(0) => self.complete_reply(ticket, &reply),
-                        until => self.after_commit(until, CommitWaiter::Reply(ticket, reply)),
-                    }
-                    self.end_tracked(self.id, ticket, || keys_read(&request));
-                    self.unstall(ticket.conn, Stalls::JOINT);
-                    self.run_key_hooks_for(self.id, ticket.conn);
-                }
-                Waiter::Ask(from, ask, request) => {
-                    self.executor.holds.asked_again(from, ask.ticket.conn);
-                    let held = held_key(request.command, request.args(), request.db, &self.executor.holds).map(|key| (request.db, key));
-                    if let Some((db, key)) = self.executor.holds.in_the_way(from, ask.ticket.conn, held) {
-                        let key: Box<[u8]> = key.into();
-                        self.executor.holds.wait_to_answer(from, ask, db, &key, request);
-                        continue;
-                    }
-                    if may_wait(COMMANDS_BY_NUMBER[usize::from(request.command)], request.args()) {
-                        self.attempt(from, ask.ticket, request, ask.hash, ask.slot);
-                        self.run_key_hooks();
-                        continue;
-                    }
-                    let mut reply = Vec::new();
-                    match self.execute(&request, ask.hash, ask.slot, &mut reply) {
-                        Lsn(0) => self.mesh.outbox(from, Channel::Answer).put_answer(ask.ticket, |out| out.extend_from_slice(&reply)),
-                        until => self.after_commit(until, CommitWaiter::Answer(from, ask.ticket, reply)),
-                    }
-                    self.end_tracked(from, ask.ticket, || keys_read(&request));
-                    self.run_key_hooks_after(from, ask.ticket);
-                }
-            }
-        }
-        if let Some(hold) = self.executor.holds.drained() {
-            self.grant(&hold);
-        }
     }
 
     /// Fills a reserved reply slot.
@@ -602,6 +583,9 @@ impl<K: Kernel> Core<K> {
         let safe = self.executor.journal.committed();
         let Some(conn) = self.connection(ticket.conn) else { return };
         conn.settle_reply(ticket.sequence, reply, safe);
+        if conn.is_corked(0) && !conn.stalls.any() && conn.waits_until().is_none() {
+            return;
+        }
         self.park_connection(ticket.conn);
         self.end_order(ticket.conn);
         let Some(conn) = self.connection(ticket.conn) else { return };
@@ -614,7 +598,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Resumes a stalled publisher once its earlier requests have taken effect.
+    /// Resumes a connection once its earlier requests have taken effect.
     pub(crate) fn end_order(&mut self, id: ConnId) {
         if self.connection(id).is_some_and(|conn| conn.stalls.has(Stalls::ORDER) && !conn.awaits_effects()) {
             self.unstall(id, Stalls::ORDER);

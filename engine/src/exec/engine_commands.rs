@@ -150,7 +150,8 @@ impl<K: Kernel> Core<K> {
         self.commands.gathers.insert(ticket, Gather { waiting: cores.len(), findings: Vec::new(), then: Some(then), timeout: None });
         let mut own = false;
         for core in cores {
-            if *core == self.id {
+            // A whole-keyspace read needs the same position in the request order on all shards.
+            if *core == self.id && !matches!(question, ShardQuery::Run(..)) {
                 own = true;
             } else {
                 self.mesh.put(*core, Channel::Ask, MeshMessage::Question(ticket, Box::new(question.clone())));

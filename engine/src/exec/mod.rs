@@ -4,6 +4,7 @@ mod authorize;
 pub(crate) mod blocking;
 pub(crate) mod commit_queue;
 pub(crate) mod context;
+pub(crate) mod cork;
 pub(crate) mod dispatch;
 pub(crate) mod engine_commands;
 pub mod executor;

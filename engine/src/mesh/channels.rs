@@ -1,13 +1,16 @@
 //! The SPSC queues between each pair of cores, and the wakeup protocol.
 //!
 //! An iteration visits only the links that have traffic. A sender sets its bit in the receiver's ready bitmap after each batch,
-//! and the receiver takes one batch per ready sender in turn until the iteration's byte budget is spent.
+//! and the receiver takes batches until the iteration's byte budget is spent: responses from each sender in turn, and requests oldest
+//! first, in the order of the `sequencer`. A core also has queues to itself, for local work that must follow that order.
 //!
 //! Push messages (pub/sub, invalidations) bypass the batches. Each core has one multi-producer queue for them, written at once,
 //! so a push is there before any client or core can learn of the write that caused it.
 
+use crate::fault_injection::{Bug, planted};
 use crate::mesh::core_set::{AtomicCoreSet, CoreSet};
 use crate::mesh::message::{BATCH_BYTES_TARGET, BATCHES_IN_FLIGHT_MAX, MeshMessage, MessageBatch, ReplyHandle};
+use crate::mesh::sequencer::{Sequencer, Stamp};
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::mesh::spsc::{Receiver, Sender, lane};
 use crate::telemetry::request_trace::{Arrival, Departure};
@@ -50,6 +53,13 @@ pub struct Mesh<W: Wake> {
     polls: [Poll; 2],
     /// Destinations with unsent messages, a pending wakeup or a push backlog.
     dirty: CoreSet,
+    sequencer: Arc<Sequencer>,
+    /// The newest request batch to receive before the next publication.
+    horizon: Option<u64>,
+    /// A request batch within the horizon was left in its queue.
+    has_backlog: bool,
+    /// The last publication of requests failed, because one of its queues was full.
+    is_blocked: bool,
     asleep: bool,
     spare: Vec<MessageBatch>,
     messages_sent: u64,
@@ -66,20 +76,28 @@ struct Inbox {
     push_bytes: AtomicUsize,
 }
 
-/// The round-robin state of one channel.
+/// The receive state of one channel.
 #[derive(Default)]
 struct Poll {
     ready: CoreSet,
-    /// The sender to try first.
+    /// The sender of responses to try first.
     cursor: u16,
     /// Bytes received in this iteration.
     bytes: usize,
+}
+
+impl Poll {
+    fn charge(&mut self, batch: &MessageBatch) {
+        self.bytes += batch.weight_bytes() + batch.len() * size_of::<MeshMessage>();
+    }
 }
 
 struct Link<W: Wake> {
     /// Set once every kernel exists.
     waker: Option<W>,
     queues: [Queues; 2],
+    /// The oldest request batch from this core, taken off its queue to read the stamp.
+    head: Option<MessageBatch>,
     wake: bool,
     /// The destination may be congested with pushes from this core.
     has_pushed: bool,
@@ -94,6 +112,11 @@ struct Queues {
 }
 
 impl Queues {
+    fn loopback() -> Queues {
+        let (sender, receiver) = lane(BATCHES_IN_FLIGHT_MAX);
+        Queues { sender, receiver, outbox: MessageBatch::default() }
+    }
+
     fn pair() -> [Queues; 2] {
         let ((to_b, from_a), (to_a, from_b)) = (lane(BATCHES_IN_FLIGHT_MAX), lane(BATCHES_IN_FLIGHT_MAX));
         [(to_b, from_b), (to_a, from_a)].map(|(sender, receiver)| Queues { sender, receiver, outbox: MessageBatch::default() })
@@ -106,6 +129,7 @@ impl<W: Wake> Mesh<W> {
         let (senders, receivers): (Vec<_>, Vec<_>) = placement.cores().map(|_| mpsc::channel()).unzip();
         let inbox = |pushes| Inbox { sleeping: AtomicBool::new(false), ready: Default::default(), pushes, push_bytes: AtomicUsize::new(0) };
         let inboxes: Arc<[Inbox]> = senders.into_iter().map(inbox).collect();
+        let sequencer = Arc::new(Sequencer::default());
         let view = |(me, pushes)| Mesh {
             me,
             links: Vec::new(),
@@ -113,15 +137,26 @@ impl<W: Wake> Mesh<W> {
             pushes,
             polls: Default::default(),
             dirty: CoreSet::default(),
+            sequencer: sequencer.clone(),
+            horizon: None,
+            has_backlog: false,
+            is_blocked: false,
             asleep: false,
             spare: Vec::new(),
             messages_sent: 0,
         };
         let mut views: Vec<Mesh<W>> = placement.cores().zip(receivers).map(view).collect();
         for a in 0..views.len() {
+            views[a].links.push(Link {
+                waker: None,
+                queues: [Queues::loopback(), Queues::loopback()],
+                head: None,
+                wake: false,
+                has_pushed: false,
+            });
             for b in a + 1..views.len() {
                 for ((core, asks), answers) in [a, b].into_iter().zip(Queues::pair()).zip(Queues::pair()) {
-                    views[core].links.push(Link { waker: None, queues: [asks, answers], wake: false, has_pushed: false });
+                    views[core].links.push(Link { waker: None, queues: [asks, answers], head: None, wake: false, has_pushed: false });
                 }
             }
         }
@@ -142,9 +177,6 @@ impl<W: Wake> Mesh<W> {
     }
 
     /// The batch to send to `core` at the end of this iteration.
-    ///
-    /// # Panics
-    /// If `core` is this core.
     #[inline]
     pub fn outbox(&mut self, core: CoreId, way: Channel) -> &mut MessageBatch {
         self.dirty.insert(core);
@@ -187,8 +219,7 @@ impl<W: Wake> Mesh<W> {
     /// Whether backpressure applies: both the request batch and the queue to `core` are full.
     #[inline]
     pub fn is_congested(&mut self, core: CoreId) -> bool {
-        let queues = self.queues(core, Channel::Ask);
-        queues.outbox.is_heavy() && queues.sender.is_full()
+        self.queues(core, Channel::Ask).outbox.is_heavy() && !self.has_room(core)
     }
 
     /// Whether any core is congested with this core's requests or pushes.
@@ -202,45 +233,77 @@ impl<W: Wake> Mesh<W> {
 
     /// Whether the request queue to `core` can take this iteration's batch.
     pub fn has_room(&mut self, core: CoreId) -> bool {
-        !self.queues(core, Channel::Ask).sender.is_full()
+        !self.is_blocked && !self.queues(core, Channel::Ask).sender.is_full()
     }
 
     /// The next response batch and its sender, within the budget that [`Mesh::publish`] renews.
-    #[inline]
     pub fn next_answers(&mut self) -> Option<(CoreId, MessageBatch)> {
-        if self.links.is_empty() { None } else { self.receive(Channel::Answer) }
-    }
-
-    /// Like [`Mesh::next_answers`], for requests. Skips cores whose response queue is backed up.
-    #[inline]
-    pub fn next_asks(&mut self) -> Option<(CoreId, MessageBatch)> {
-        if self.links.is_empty() { None } else { self.receive(Channel::Ask) }
-    }
-
-    fn receive(&mut self, way: Channel) -> Option<(CoreId, MessageBatch)> {
-        let poll = &mut self.polls[way as usize];
-        if poll.bytes >= POLL_BYTES_MAX {
-            return None;
-        }
-        self.inboxes[usize::from(self.me.0)].ready[way as usize].drain_into(&mut poll.ready);
-        let (mut candidates, cursor) = (poll.ready, poll.cursor);
-        while let Some(core) = candidates.take_next(cursor) {
-            if way == Channel::Ask && self.queues(core, Channel::Answer).outbox.is_heavy() && !self.send(core, Channel::Answer) {
-                continue;
+        let poll = &mut self.polls[Channel::Answer as usize];
+        self.inboxes[usize::from(self.me.0)].ready[Channel::Answer as usize].drain_into(&mut poll.ready);
+        while poll.bytes < POLL_BYTES_MAX && !poll.ready.is_empty() {
+            let core = poll.ready.take_next(poll.cursor)?;
+            let receiver = &mut self.links[usize::from(core.0)].queues[Channel::Answer as usize].receiver;
+            let Some(batch) = receiver.receive() else { continue };
+            if !receiver.is_empty() {
+                poll.ready.insert(core);
             }
-            let receiver = &mut self.queues(core, way).receiver;
-            let (batch, is_drained) = (receiver.receive(), receiver.is_empty());
-            let poll = &mut self.polls[way as usize];
-            if is_drained {
-                poll.ready.remove(core);
-            }
-            if let Some(batch) = batch {
-                poll.cursor = core.0 + 1;
-                poll.bytes += batch.weight_bytes() + batch.len() * size_of::<MeshMessage>();
-                return Some((core, batch));
-            }
+            poll.cursor = core.0 + 1;
+            poll.charge(&batch);
+            return Some((core, batch));
         }
         None
+    }
+
+    /// The next request batch in the global order, within the same budget. It waits while its sender's response queue is backed up.
+    pub fn next_asks(&mut self) -> Option<(CoreId, MessageBatch)> {
+        let core = self.find_backlog()?;
+        if self.polls[Channel::Ask as usize].bytes >= POLL_BYTES_MAX
+            || (self.queues(core, Channel::Answer).outbox.is_heavy() && !self.send(core, Channel::Answer))
+        {
+            return None;
+        }
+        let batch = self.link(core).head.take()?;
+        self.polls[Channel::Ask as usize].charge(&batch);
+        Some((core, batch))
+    }
+
+    /// Finds the sender of the oldest request batch within the horizon, and updates [`Mesh::has_backlog`].
+    pub(crate) fn find_backlog(&mut self) -> Option<CoreId> {
+        let (ready, mut oldest) = (&mut self.polls[Channel::Ask as usize].ready, None);
+        let horizon = *self.horizon.get_or_insert_with(|| {
+            // In this order: a batch is announced before it is numbered.
+            let horizon = self.sequencer.horizon();
+            self.inboxes[usize::from(self.me.0)].ready[Channel::Ask as usize].drain_into(ready);
+            horizon
+        });
+        for core in { *ready }.iter() {
+            let link = &mut self.links[usize::from(core.0)];
+            if link.head.is_none() {
+                link.head = link.queues[Channel::Ask as usize].receiver.receive();
+            }
+            match link.head.as_ref().and_then(|batch| batch.stamp.as_ref()).map(|stamp| self.sequencer.number(stamp)) {
+                Some(number) if number > horizon => {}
+                Some(number) if oldest.is_none_or(|(least, _)| number < least || planted(Bug::BatchesUnordered)) => {
+                    oldest = Some((number, core))
+                }
+                Some(_) => {}
+                None => ready.remove(core),
+            }
+        }
+        self.has_backlog = oldest.is_some();
+        oldest.map(|(_, core)| core)
+    }
+
+    /// Whether this core has yet to execute requests whose effects on other shards a client may already have seen.
+    #[inline]
+    pub(crate) fn has_backlog(&self) -> bool {
+        self.has_backlog
+    }
+
+    /// Whether this core has unpublished requests for itself.
+    #[inline]
+    pub(crate) fn has_local_requests(&mut self) -> bool {
+        !self.queues(self.me, Channel::Ask).outbox.is_empty()
     }
 
     /// Keeps a batch for reuse.
@@ -255,20 +318,18 @@ impl<W: Wake> Mesh<W> {
         self.spare.truncate(self.spare.len() / 2);
     }
 
-    /// Ends an iteration: sends its batches and wakes sleeping receivers. `arrival` is set if requests are being timed.
+    /// Sends the batches and wakes sleeping receivers. `arrival` is set if requests are being timed.
     pub fn publish<K: Kernel<Waker = W>>(&mut self, kernel: &mut K, arrival: Option<Arrival>) {
         self.polls.iter_mut().for_each(|poll| poll.bytes = 0);
+        self.horizon = None;
         if self.dirty.is_empty() {
             return;
         }
-        let (dirty, mut departure) = (self.dirty, None);
+        let dirty = self.dirty;
+        dirty.iter().for_each(|core| _ = self.send(core, Channel::Answer));
+        self.send_requests(|| arrival.map(|arrival| Departure { arrival, sent_ns: kernel.stamp_ns() }));
         for core in dirty.iter() {
-            let asks = &mut self.queues(core, Channel::Ask).outbox;
-            if !asks.is_empty() {
-                departure = departure.or_else(|| arrival.map(|arrival| Departure { arrival, sent_ns: kernel.stamp_ns() }));
-                asks.departure = departure;
-            }
-            let is_sent = [Channel::Answer, Channel::Ask].map(|way| self.send(core, way)) == [true; 2];
+            let is_sent = self.link(core).queues.iter().all(|queues| queues.outbox.is_empty());
             if is_sent && !self.has_push_backlog(core) {
                 self.link(core).has_pushed = false;
                 self.dirty.remove(core);
@@ -283,18 +344,36 @@ impl<W: Wake> Mesh<W> {
         }
     }
 
+    /// Sends all request batches under one stamp, or none if one of their queues is full.
+    fn send_requests(&mut self, departure: impl FnOnce() -> Option<Departure>) {
+        let mut targets = CoreSet::default();
+        self.dirty.iter().filter(|core| !self.queues(*core, Channel::Ask).outbox.is_empty()).for_each(|core| targets.insert(core));
+        self.is_blocked = targets.iter().any(|core| self.queues(core, Channel::Ask).sender.is_full());
+        if self.is_blocked || targets.is_empty() {
+            return;
+        }
+        let (stamp, departure) = (Stamp::open(), departure());
+        for core in targets.iter() {
+            let batch = &mut self.queues(core, Channel::Ask).outbox;
+            (batch.stamp, batch.departure) = (Some(stamp.clone()), departure);
+            self.send(core, Channel::Ask);
+        }
+        self.sequencer.seal(&stamp);
+    }
+
     /// Sends the current batch, if there is one. Returns `false` if it must wait because the queue is full.
     fn send(&mut self, core: CoreId, way: Channel) -> bool {
         let queues = self.queues(core, way);
         if queues.outbox.is_empty() || queues.sender.is_full() {
             return queues.outbox.is_empty();
         }
-        self.messages_sent += queues.outbox.len() as u64;
+        let count = queues.outbox.len() as u64;
+        self.messages_sent += if core == self.me { 0 } else { count };
         let spare = self.spare.pop().unwrap_or_default();
         let Queues { sender, outbox, .. } = self.queues(core, way);
         assert!(sender.send(std::mem::replace(outbox, spare)).is_ok(), "the queue is not full");
         self.inbox(core).ready[way as usize].insert(self.me);
-        self.link(core).wake = true;
+        self.link(core).wake = core != self.me;
         true
     }
 
@@ -305,7 +384,7 @@ impl<W: Wake> Mesh<W> {
 
     /// Announces that this core is about to sleep. Returns `false` if it must not, because work is pending.
     pub fn may_sleep(&mut self) -> bool {
-        if self.links.is_empty() {
+        if self.links.len() == 1 {
             return true;
         }
         self.asleep = true;
@@ -328,11 +407,10 @@ impl<W: Wake> Mesh<W> {
 
     /// Whether any message is waiting to be received or sent.
     pub fn has_work(&mut self) -> bool {
-        !self.links.is_empty()
-            && (!self.dirty.is_empty()
-                || self.polls.iter().any(|poll| !poll.ready.is_empty())
-                || self.inbox(self.me).ready.iter().any(|ready| !ready.is_empty())
-                || self.push_bytes(self.me) > 0)
+        !self.dirty.is_empty()
+            || self.polls.iter().any(|poll| !poll.ready.is_empty())
+            || self.inbox(self.me).ready.iter().any(|ready| !ready.is_empty())
+            || self.push_bytes(self.me) > 0
     }
 
     /// Memory of the outgoing and spare batches, and of incoming pushes. Linear in the number of cores.
@@ -350,8 +428,6 @@ impl<W: Wake> Mesh<W> {
     }
 
     fn link(&mut self, core: CoreId) -> &mut Link<W> {
-        assert_ne!(core, self.me, "a core does not send to itself");
-        let index = usize::from(core.0) - usize::from(core > self.me);
-        &mut self.links[index]
+        &mut self.links[usize::from(core.0)]
     }
 }

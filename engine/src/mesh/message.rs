@@ -5,13 +5,15 @@
 
 use crate::exec::blocking::WaitStep;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
+use crate::mesh::sequencer::Stamp;
 use crate::persistence::wal::barrier::BarrierStep;
 use crate::psync::primary::PsyncMessage;
 use crate::pubsub::Publication;
 use crate::pubsub::tracking::{Concern, Invalidation, TrackingClient};
 use crate::telemetry::request_trace::{Departure, TraceCompletion, TraceSample};
-use crate::txn::locks::{Commit, LockReply, LockRequest, TxnId};
+use crate::txn::locks::{Commit, LockReply, LockRequest, Request, TxnId};
 use crate::txn::multi::{Outcome, Transaction};
+use crate::txn::one_hop::OneHopTxn;
 use crate::txn::watch::Watched;
 use netio::ConnId;
 use shards::wire::{Args, Proto, Span};
@@ -35,6 +37,8 @@ pub struct MessageBatch {
     bytes_elsewhere: usize,
     /// The send time, if requests are being timed.
     pub(crate) departure: Option<Departure>,
+    /// The position of a published request batch in the global order.
+    pub(super) stamp: Option<Stamp>,
 }
 
 /// One message.
@@ -72,12 +76,18 @@ pub enum MeshMessage {
         joint: TxnId,
         /// This core's part of the reply.
         reply: Vec<u8>,
-        /// Too many writes are at risk, so the reply must wait for the next barrier. See [`crate::persistence::wal::barrier`].
+        /// Always `false`.
         late: bool,
     },
-    /// Releases an operation's remaining locks once all its parts are durable, or logged if the policy requires no more.
+    /// No longer sent.
     Release(TxnId),
-    /// A durability barrier step. Uses the response channel, because a core waiting for a barrier may not accept requests.
+    /// A transaction that needs no locks. The receiver executes its part.
+    Part(Arc<OneHopTxn>),
+    /// The response to [`MeshMessage::Part`]: the transaction's slot, and the output's range in the batch's bytes.
+    PartReply(usize, Range<usize>),
+    /// The response if the part was not executed: the slot and the error.
+    PartFailed(usize, &'static [u8]),
+    /// A durability barrier step.
     Line(BarrierStep),
     /// Concerns a blocked client. Steps sent to its home core use the response channel, as they can end a wait.
     Wait(WaitStep),
@@ -135,6 +145,13 @@ pub struct ForwardedRequest {
     pub request: Range<u32>,
     /// The range of its arguments in the batch's spans. Span offsets are relative to the request.
     pub spans: Range<u32>,
+}
+
+impl ForwardedRequest {
+    /// Copies the request out of its batch.
+    pub(crate) fn to_request(&self, args: Args<'_>) -> Request {
+        Request { no_touch: self.no_touch, ..Request::of(self.command, self.db, self.proto, args.iter_from(0)) }
+    }
 }
 
 /// Identifies a reserved reply slot of a connection on the requesting core.
@@ -202,6 +219,17 @@ impl MessageBatch {
         self.items.push(MeshMessage::Answer { ticket, reply: from..self.bytes.len() as u32 });
     }
 
+    /// Appends a [`MeshMessage::PartReply`].
+    pub(crate) fn put_part_reply(&mut self, slot: usize, output: &[u8]) {
+        self.items.push(MeshMessage::PartReply(slot, self.bytes.len()..self.bytes.len() + output.len()));
+        self.bytes.extend_from_slice(output);
+    }
+
+    /// The output in a [`MeshMessage::PartReply`].
+    pub(crate) fn part_output(&self, range: Range<usize>) -> &[u8] {
+        &self.bytes[range]
+    }
+
     /// Takes the messages. [`MessageBatch::args`] and [`MessageBatch::bytes`] remain valid for them.
     pub fn take_items(&mut self) -> Vec<MeshMessage> {
         std::mem::take(&mut self.items)
@@ -226,7 +254,7 @@ impl MessageBatch {
         self.items.clear();
         self.bytes.clear();
         self.spans.clear();
-        self.bytes_elsewhere = 0;
+        (self.bytes_elsewhere, self.stamp) = (0, None);
         if self.memory_bytes() > 2 * BATCH_BYTES_TARGET { MessageBatch::default() } else { self }
     }
 }

@@ -4,5 +4,6 @@ pub mod channels;
 mod core_set;
 pub mod message;
 pub mod scatter_gather;
+mod sequencer;
 pub mod slot_map;
 pub mod spsc;

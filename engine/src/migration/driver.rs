@@ -182,7 +182,8 @@ impl<K: Kernel> Core<K> {
             }
             packed.push(Packed { watched, payload: shards::rdb::without_active_times(payload), ttl_ms });
         }
-        self.executor.depends = until;
+        // A lock holder must not wait for a commit, which may need a write that waits for the lock.
+        self.executor.depends = if holds { Lsn(0) } else { until };
         self.update_key_hooks();
         ShardResponse::Packed(packed, held)
     }

@@ -77,6 +77,12 @@ pub struct Connection {
     pub sequence_front: u32,
     /// The limit on outstanding replies from other cores. See [`Connection::note_answer`].
     pub window: u16,
+    /// Reserved reply slots whose requests may not have executed yet.
+    pub(crate) in_flight: u32,
+    /// One of those requests may be queued for this core's shard.
+    pub(crate) has_queued_locally: bool,
+    /// Output is held back until the replies before this sequence number are complete. See `exec::cork`.
+    pub(crate) corked_until: Option<u32>,
     /// Bytes of completed replies in `pending`.
     pub pending_bytes: usize,
     /// Commands run, bytes in and out; shown by `CLIENT LIST`.
@@ -244,7 +250,7 @@ impl Stalls {
     pub const WAIT: Stalls = Stalls(1 << 4);
     /// The namespace has reached its rate limit.
     pub const RATE: Stalls = Stalls(1 << 5);
-    /// A publish waits for the client's earlier requests, so that subscribers can see their effects.
+    /// The next request needs the client's earlier requests to have taken effect.
     pub const ORDER: Stalls = Stalls(1 << 6);
 
     /// Whether any reason holds.
@@ -348,6 +354,9 @@ impl Connection {
             pending: VecDeque::new(),
             sequence_front: 0,
             window: WINDOW_START,
+            in_flight: 0,
+            has_queued_locally: false,
+            corked_until: None,
             pending_bytes: 0,
             totals: Totals::default(),
             ear: None,
@@ -480,6 +489,7 @@ impl Connection {
     pub fn reserve_reply(&mut self) -> u32 {
         let sequence = self.sequence_next();
         let silent = self.modes.has(Modes::REPLY_OFF) || self.modes.has(Modes::REPLY_SKIP);
+        self.in_flight += 1;
         self.pending.push_back(if silent { Pending::OwedSilently } else { Pending::Owed });
         sequence
     }
@@ -487,6 +497,7 @@ impl Connection {
     /// Reserves a slot for a publish's receiver count. Later requests need not wait for it.
     pub fn reserve_count(&mut self) -> u32 {
         let sequence = self.reserve_reply();
+        self.in_flight -= 1;
         let last = self.pending.back_mut().expect("just put there");
         *last = Pending::OwedCount { silent: matches!(last, Pending::OwedSilently) };
         sequence
@@ -527,6 +538,8 @@ impl Connection {
         self.note_answer(reply.len());
         let position = sequence.wrapping_sub(self.sequence_front) as usize;
         assert!(position < self.pending.len(), "a reply nobody is owed");
+        self.in_flight -= u32::from(!matches!(self.pending[position], Pending::OwedCount { .. }));
+        self.has_queued_locally &= self.in_flight > 0;
         let silent = matches!(self.pending[position], Pending::OwedSilently | Pending::OwedCount { silent: true });
         let mut reply = if silent { &[][..] } else { reply };
         let joined;

@@ -44,6 +44,11 @@ impl KeyspaceEvents {
         self.classes.tells()
     }
 
+    /// Exchanges the pending events.
+    pub(crate) fn replace(&mut self, events: Vec<KeyspaceEvent>) -> Vec<KeyspaceEvent> {
+        std::mem::replace(&mut self.named, events)
+    }
+
     /// Takes what was named.
     pub(crate) fn take(&mut self) -> Vec<KeyspaceEvent> {
         std::mem::take(&mut self.named)

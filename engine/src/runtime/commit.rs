@@ -7,7 +7,6 @@ use crate::mesh::scatter_gather::ShardResponse;
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::commit::CommitLog;
 use crate::runtime::core::Core;
-use crate::txn::locks::TxnId;
 use netio::{ConnId, Kernel};
 use shards::wal::Lsn;
 
@@ -21,13 +20,6 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn park_connection(&mut self, id: ConnId) {
         if let Some(conn) = self.clients.get_mut(id) {
             self.commit_queue.park_connection(&mut self.executor.journal, conn);
-        }
-    }
-
-    /// Sends the responses that waited only for the cross-shard write `txn`.
-    pub(crate) fn release_responses(&mut self, txn: TxnId) {
-        for response in self.commit_queue.release_deferred(txn) {
-            self.send_response(response.from, response.ticket, response.finding, response.until);
         }
     }
 
@@ -75,7 +67,7 @@ impl<K: Kernel> Core<K> {
                     self.publish(publication, ticket);
                 }
                 CommitWaiter::Libraries(edition, sources) => self.shared.scripts.put_libraries(edition, sources),
-                CommitWaiter::Held(held) => self.send_message(held.joint.core, Channel::Answer, MeshMessage::Held(held)),
+                CommitWaiter::Part(home, slot, output) => self.send_part_reply(home, slot, &output),
                 CommitWaiter::Settled(joint, reply) => {
                     self.send_message(joint.core, Channel::Answer, MeshMessage::Settled { joint, reply, late: false })
                 }

@@ -7,6 +7,7 @@ use crate::clock::entry::EntryClock;
 use crate::config::settings::Settings;
 use crate::exec::blocking::{Blocked, UnblockReason};
 use crate::exec::commit_queue::CommitQueue;
+use crate::exec::cork::Corks;
 use crate::exec::engine_commands::EngineCommands;
 use crate::exec::executor::Executor;
 use crate::exec::pipeline::Batch;
@@ -78,6 +79,7 @@ pub struct Core<K: Kernel> {
     pub(crate) batch: Batch,
     pub(crate) commands: EngineCommands<K>,
     pub(crate) txn: Transactions,
+    pub(crate) corks: Corks,
     pub(crate) transfer: ShardTransfer,
     pub(crate) watches: Watches,
     pub(crate) scripts: LocalScripts,
@@ -178,6 +180,7 @@ impl<K: Kernel> Core<K> {
             batch: Batch::default(),
             commands: EngineCommands::new(),
             txn: Transactions::default(),
+            corks: Corks::default(),
             transfer: ShardTransfer::default(),
             watches: Watches::default(),
             scripts: LocalScripts::default(),

@@ -92,6 +92,11 @@ impl<K: Kernel> Core<K> {
         self.poll_requests();
         self.run_batch();
         self.run_ready();
+        if self.mesh.has_local_requests() {
+            // Local work that follows requests for other shards can run once those are published.
+            self.publish_messages();
+            self.poll_requests();
+        }
         self.resume_scripts();
         self.check_memory();
     }
@@ -127,9 +132,15 @@ impl<K: Kernel> Core<K> {
     fn send_all_output(&mut self) {
         self.evict_tracked_keys();
         self.broadcast_invalidations();
+        self.corks.expire(&mut self.clients, self.now.monotonic);
         self.flush_dirty();
         self.flush_subscribers();
         self.evict_clients();
+        self.publish_messages();
+    }
+
+    fn publish_messages(&mut self) {
+        self.publish_write_admission();
         let arrival = self.executor.times_requests.then_some(Arrival { came_ns: self.turn_ns, ..self.arrival });
         self.mesh.publish(&mut self.kernel, arrival);
         self.executor.metrics.mesh_messages += self.mesh.take_messages_sent();
@@ -144,6 +155,8 @@ impl<K: Kernel> Core<K> {
             || self.mesh.has_work()
             || self.has_replica_work()
             || self.txn.has_suspended()
+            || self.executor.holds.needs_retry()
+            || self.executor.journal.has_new_barriers()
             || (self.is_draining() && self.executor.effects.is_heard())
         {
             return Wait::Poll;
@@ -166,7 +179,7 @@ impl<K: Kernel> Core<K> {
         if let Some(ns) = self.snapshotter.as_deref().and_then(Snapshotter::wait_ns) {
             until_ns = until_ns.min(ns);
         }
-        if let Some(due) = self.log_due().into_iter().chain(self.executor.quotas.due()).min() {
+        if let Some(due) = self.log_due().into_iter().chain(self.executor.quotas.due()).chain(self.corks.due()).min() {
             until_ns = until_ns.min(due.since(self.now.monotonic));
         }
         let spin_ns = u64::from(self.executor.settings.spin_us) * 1000;

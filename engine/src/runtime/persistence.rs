@@ -122,11 +122,14 @@ impl<K: Kernel> Core<K> {
             self.shared.publish_quiet(self.id);
             return true;
         }
+        if self.shared.barrier.is_abandoned() {
+            return self.wal.close();
+        }
         // Parts logged for other cores end with the operations that those cores coordinate.
         if self.txn.is_coordinating() || !self.barriers_are_settled() || !self.shared.publish_quiet(self.id) {
             return false;
         }
-        let is_idle = self.wal.open_parts().is_empty() && self.executor.holds.is_empty() && self.commit_queue.is_empty();
+        let is_idle = self.executor.holds.is_empty() && self.commit_queue.is_empty();
         is_idle && !self.mesh.has_work() && self.wal.close()
     }
 

@@ -107,8 +107,12 @@ pub struct Metrics {
     pub hops: u64,
     /// Cross-shard operations.
     pub joints: u64,
-    /// Cross-shard operations that fell back to ordered locking.
+    /// Those that needed locks.
     pub joints_ordered: u64,
+    /// Times that this shard was transferred for a transaction.
+    pub shard_transfers: u64,
+    /// Bytes of stored values copied between shards.
+    pub cross_shard_bytes: u64,
     /// Connections accepted.
     pub connections_total: u64,
     /// Connections refused because there were too many.
@@ -187,6 +191,8 @@ impl Default for Metrics {
             hops: 0,
             joints: 0,
             joints_ordered: 0,
+            shard_transfers: 0,
+            cross_shard_bytes: 0,
             connections_total: 0,
             connections_rejected: 0,
             reads_total: 0,
@@ -295,6 +301,8 @@ impl Metrics {
         self.hops += other.hops;
         self.joints += other.joints;
         self.joints_ordered += other.joints_ordered;
+        self.shard_transfers += other.shard_transfers;
+        self.cross_shard_bytes += other.cross_shard_bytes;
         self.connections_total += other.connections_total;
         self.connections_rejected += other.connections_rejected;
         self.reads_total += other.reads_total;

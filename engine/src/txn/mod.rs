@@ -2,8 +2,12 @@
 
 mod barrier;
 pub(crate) mod coordinator;
+mod dependent;
+pub(crate) mod lock_table;
 pub mod locks;
 pub mod multi;
+pub(crate) mod one_hop;
+pub(crate) mod scheduler;
 pub(crate) mod scratch_shard;
 pub mod shard_transfer;
 pub(crate) mod split;
@@ -11,17 +15,19 @@ pub mod watch;
 
 use crate::mesh::scatter_gather::Killed;
 use crate::scripting::host::is_function;
+use crate::telemetry::metrics::CommandCount;
 use crate::txn::locks::Request;
 use crate::txn::multi::Suspended;
 use crate::txn::scratch_shard::ScratchShard;
 use barrier::Barriers;
 use coordinator::CrossShardOp;
+use one_hop::OneHop;
 use std::collections::HashMap;
 
 /// The transactions that one core coordinates or has suspended.
 #[derive(Default)]
 pub(crate) struct Transactions {
-    /// Cross-shard operations in progress, by number.
+    /// Cross-shard operations under locks, by number.
     operations: HashMap<u64, CrossShardOp>,
     number_next: u64,
     /// Transactions whose script has yielded to the event loop.
@@ -29,6 +35,11 @@ pub(crate) struct Transactions {
     interrupted: multi::session::InterruptedPipelines,
     barriers: Barriers,
     scratch: ScratchShard,
+    one_hop: OneHop,
+    /// Receives the statistics of a command's further parts, so that it counts once.
+    discarded_counts: CommandCount,
+    /// Empty buffers for replies.
+    buffers: Vec<Vec<u8>>,
 }
 
 impl Transactions {
@@ -40,17 +51,26 @@ impl Transactions {
 
     /// Whether a cross-shard operation of this core is in progress.
     pub(crate) fn is_coordinating(&self) -> bool {
-        !self.operations.is_empty()
+        !self.operations.is_empty() || !self.one_hop.is_idle()
+    }
+
+    /// An empty buffer, to be returned with [`Transactions::recycle_buffer`].
+    #[inline]
+    pub(crate) fn take_buffer(&mut self) -> Vec<u8> {
+        self.buffers.pop().unwrap_or_default()
+    }
+
+    #[inline]
+    pub(crate) fn recycle_buffer(&mut self, mut buffer: Vec<u8>) {
+        if buffer.capacity() <= 16 * 1024 {
+            buffer.clear();
+            self.buffers.push(buffer);
+        }
     }
 
     /// Whether a script is waiting for its next time slice.
     pub(crate) fn has_suspended(&self) -> bool {
         !self.suspended.is_empty()
-    }
-
-    /// Whether a durability barrier is waiting for cross-shard work to finish.
-    pub(crate) fn is_at_barrier(&self) -> bool {
-        self.barriers.is_paused()
     }
 
     /// Ends the scripts that take long here, or the functions, as far as that is possible.

@@ -1,92 +1,84 @@
-//! A temporary shard for executing cross-shard commands.
-//!
-//! The records are copied in, the normal handler runs, and the changes are returned. This is slow, but works for any command on
-//! keys.
+//! A temporary shard on which a command's ordinary handler runs against the excerpts of its keys. See [`crate::txn::dependent`].
 
-use crate::exec::executor::{Executor, Job};
-use crate::txn::locks::{Replacement, Request};
+use crate::exec::executor::Executor;
+use crate::runtime::core::Core;
+use crate::txn::dependent::Excerpts;
+use crate::txn::locks::{DbKey, Replacement, Request};
 use netio::Kernel;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, keys_of};
 use shards::events::Classes;
 use shards::modified_keys::{Fate, Touch};
 use shards::wire::Args;
 use shards::{Db, Key, KeySeed, Shard, ShardConfig};
-use std::collections::HashMap;
+use std::collections::HashSet;
 
 /// Created on first use, and kept empty between uses.
 #[derive(Default)]
 pub(crate) struct ScratchShard(Option<Shard>);
 
 impl ScratchShard {
-    /// Runs a request on these records, all of its keys. Its reply, and what it wrote, be it the same as before: who watches a key is told of that
-    /// as on one core. A record that was only read is another too, because it remembers when: that is nobody's news.
-    pub(crate) fn run<K: Kernel>(
-        &mut self,
-        executor: &mut Executor,
-        kernel: &K,
-        key_seed: u64,
-        request: &Request,
-        records: Vec<Replacement>,
-        now: u64,
-    ) -> (Vec<u8>, Vec<Replacement>) {
-        let config = ShardConfig { key_seed: KeySeed::new(key_seed), chance_seed: 0, db_count: executor.settings.db_count };
-        let mut scratch = self.0.take().unwrap_or_else(|| Shard::new(config));
-        scratch.set_pack_limits(executor.settings.pack_limits);
-        for Replacement { db, key, record, .. } in &records {
-            if let Some(bytes) = record {
-                scratch.import(*db, &scratch.key(key), bytes, now).expect("another core of this process gives records");
-            }
+    pub(super) fn get(&mut self, executor: &Executor, key_seed: u64) -> &mut Shard {
+        let db_count = executor.settings.db_count;
+        self.0.get_or_insert_with(|| Shard::new(ShardConfig { key_seed: KeySeed::new(key_seed), chance_seed: 0, db_count }))
+    }
+
+    /// Adds the keyspace hits and misses to a real shard's, or discards them.
+    pub(super) fn flush_counts(&mut self, into: Option<&mut Shard>) {
+        match (&mut self.0, into) {
+            (Some(scratch), Some(shard)) => shard.adopt_lookup_counts(scratch),
+            (Some(scratch), None) => scratch.reset_counts(),
+            (None, _) => {}
         }
-        // What comes here is no news; what the command does to it is.
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// Returns the reply and the records written. That includes unchanged values, since `WATCH` must notice the write.
+    pub(super) fn run_on_scratch(&mut self, request: &Request, excerpts: &Excerpts, now: u64) -> (Vec<u8>, Vec<Replacement>) {
+        let Core { executor, kernel, txn, shared, .. } = self;
+        let scratch = txn.scratch.get(executor, shared.key_seed);
+        scratch.set_pack_limits(executor.settings.pack_limits);
+        for ((db, key), excerpt) in excerpts {
+            excerpt.iter().for_each(|excerpt| scratch.put_excerpt(*db, &scratch.key(key), excerpt, now));
+        }
         let classes = executor.notices.classes();
         scratch.note_touched(true);
         scratch.note_news(classes.has(Classes::NEW), classes.has(Classes::MISSED));
-        let args = request.args();
-        let job = Job {
-            command: request.command,
-            args,
-            key: first_key_hashed(request.command, args, &scratch),
-            db: request.db,
-            proto: request.proto,
-            now,
-            no_touch: request.no_touch,
-        };
-        let mut reply = Vec::new();
-        std::mem::swap(&mut scratch, &mut executor.shard);
-        // What it changes here is nobody's; each core logs what it is sent back.
+
+        // The owners have admitted the command, and they log and propagate the result.
+        let (mut reply, granted) = (Vec::new(), std::mem::replace(&mut executor.granted, true));
+        std::mem::swap(scratch, &mut executor.shard);
         executor.journal.mute(true);
         executor.effects.mute(true);
-        executor.run(&job, &mut reply, kernel.stamp_ns(), || kernel.stamp_ns());
+        executor.run_request(request, now, &mut reply, kernel.stamp_ns(), || kernel.stamp_ns());
         executor.journal.mute(false);
         executor.effects.mute(false);
-        std::mem::swap(&mut scratch, &mut executor.shard);
+        std::mem::swap(scratch, &mut executor.shard);
+        executor.granted = granted;
 
         let touched = scratch.take_touched();
         scratch.note_touched(false);
-        // Whether clients read the same as before.
-        let mut written: HashMap<(Db, &[u8]), bool> = HashMap::new();
-        for touch in touched.iter() {
-            if let Touch::Key(db, key, fate @ (Fate::Written | Fate::Kept | Fate::Removed)) = touch {
-                *written.entry((db, key)).or_insert(true) &= fate == Fate::Kept;
-            }
-        }
         let writes = COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::WRITE);
-        let told = |Replacement { db, key, .. }: &Replacement| {
-            let is_kept = *written.get(&(*db, &**key)).filter(|_| writes)?;
-            Some(Replacement { db: *db, key: key.clone(), record: scratch.export(*db, &scratch.key(key), now), is_kept })
+        let written: HashSet<(Db, &[u8])> = touched
+            .iter()
+            .filter_map(|touch| if let Touch::Key(db, key, Fate::Written | Fate::Removed) = touch { Some((db, key)) } else { None })
+            .collect();
+        let keys = || excerpts.iter().map(|(key, _)| key);
+        let export = |(db, key): &DbKey| Replacement {
+            db: *db,
+            key: key.clone(),
+            record: scratch.export(*db, &scratch.key(key), now),
+            is_kept: false,
         };
-        let changed = records.iter().filter_map(told).collect();
-        for Replacement { db, key, .. } in &records {
-            scratch.delete(*db, &scratch.key(key), now);
-        }
-        // What was large here is taken apart now: nobody ticks this shard.
+        let changed = keys().filter(|(db, key)| writes && written.contains(&(*db, &**key))).map(export).collect();
+        keys().for_each(|(db, key)| _ = scratch.delete(*db, &scratch.key(key), now));
+        // Nothing else frees this shard's deleted collections.
         scratch.tick(now, usize::MAX);
-        self.0 = Some(scratch);
         (reply, changed)
     }
 }
 
-/// The first key of a request, hashed now.
+/// The first key of a request, hashed.
 pub(crate) fn first_key_hashed<'a>(command: u16, args: Args<'a>, shard: &Shard) -> Key<'a> {
     let index = keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args).next();
     shard.key(index.map_or(b"", |index| args.get(index)))

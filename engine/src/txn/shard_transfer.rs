@@ -1,4 +1,4 @@
-//! Shard ownership transfer, for cross-shard transactions.
+//! Shard ownership transfer, for scripts on several shards and for commands that read large collections across shards.
 //!
 //! The transaction locks each shard whole (see [`crate::txn::locks`]), and the grant moves the shard to the coordinator without
 //! copying or sharing it. The coordinator runs the commands in order, then returns each shard with its WAL entries.
@@ -27,7 +27,8 @@ pub(crate) const BUSY_WITH_FUNCTION: &[u8] =
 
 /// A transferred shard and the side effects to return with it.
 pub struct TransferredShard {
-    shard: Shard,
+    /// `None` only while the scratch shard reads it.
+    shard: Option<Shard>,
     /// Entries for the owner's WAL.
     transcript: WalBuffer,
     /// Writes to propagate to replicas.
@@ -47,6 +48,10 @@ impl fmt::Debug for TransferredShard {
 }
 
 impl TransferredShard {
+    fn shard(&mut self) -> &mut Shard {
+        self.shard.as_mut().expect("the scratch shard has returned it")
+    }
+
     /// Whether the owner's log has something to say.
     pub(crate) fn was_changed(&self) -> bool {
         !self.transcript.is_blank()
@@ -64,7 +69,7 @@ impl TransferredShard {
 
     /// The group is complete.
     pub(crate) fn end_group(&mut self, now: u64) {
-        self.effects.end_group(&self.shard, now);
+        self.effects.end_group(self.shard.as_ref().expect("no command is running"), now);
     }
 
     /// The group has not happened, as far as log and replicas are concerned. The shard is not served from any more.
@@ -85,7 +90,7 @@ impl TransferredShard {
 
     /// Puts the shard in the place of the executor's, or back.
     fn swap(&mut self, executor: &mut Executor) {
-        std::mem::swap(&mut self.shard, &mut executor.shard);
+        std::mem::swap(self.shard(), &mut executor.shard);
         std::mem::swap(&mut self.transcript, &mut executor.journal);
         std::mem::swap(&mut self.effects, &mut executor.effects);
         executor.quotas.go_abroad_or_home();

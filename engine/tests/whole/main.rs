@@ -10,6 +10,8 @@ mod bounds;
 mod command_fuzz;
 /// Behavior and message counts do not depend on the number of cores.
 mod core_count;
+/// The cost of cross-shard commands.
+mod cross_shard;
 /// What the log promises, by level.
 mod durable;
 /// What clients may do while this server follows another.

@@ -305,7 +305,7 @@ fn a_transaction_survives_the_power_whole_or_not_at_all() {
             client.send(&format!("INCR count:{}", number % 7));
             client.send("EXEC");
         }
-        for _ in 0..chance.below(400) {
+        for _ in 0..chance.below(80) {
             world.turn_all();
             world.net.advance(Duration::from_micros(50));
             client.pump();

@@ -8,6 +8,7 @@
 //! becomes of a large one that is removed is taken apart in slices by later ticks.
 
 pub(crate) mod elements;
+pub(crate) mod excerpt;
 pub(crate) mod field_ttl;
 pub(crate) mod field_ttl_editor;
 pub(crate) mod hash;
@@ -129,6 +130,8 @@ pub(crate) struct Larges {
     doomed: Vec<Large>,
     /// Deleted, but still needed by a snapshot or a savepoint.
     held: Vec<LargeId>,
+    /// See [`Shard::guests_mut`].
+    guests: Vec<Shard>,
 }
 
 /// No database has this number.
@@ -460,7 +463,7 @@ impl Shard {
         if record.kind() != kind {
             return Err(WrongKind);
         }
-        Ok(Some(self.view_of(record, now)))
+        Ok(Some(self.view_or_guest(db, key, record, now)))
     }
 
     /// The same without a trace.
@@ -469,7 +472,7 @@ impl Shard {
         if record.kind() != kind {
             return Err(WrongKind);
         }
-        Ok(Some(self.view_of(record, now)))
+        Ok(Some(self.view_or_guest(db, key, record, now)))
     }
 
     /// The collection that a record of this shard is, or names.

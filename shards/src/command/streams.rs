@@ -11,8 +11,9 @@ pub use claim::{xautoclaim, xclaim};
 pub use delete::{xackdel, xdelex};
 pub use groups::{xack, xgroup_create, xgroup_createconsumer, xgroup_delconsumer, xgroup_destroy, xgroup_setid, xpending};
 pub use info::{xinfo_consumers, xinfo_groups, xinfo_stream};
+pub(crate) use read::group_name;
 pub(crate) use read::keys_at;
-pub use read::{claims, cut_at_refused, floats, pinned, xread, xreadgroup};
+pub use read::{claims, cut_at_refused, first_rejected, floats, pinned, xread, xreadgroup};
 
 use super::{Call, errors};
 use crate::collection::WrongKind;

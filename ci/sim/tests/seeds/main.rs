@@ -1,5 +1,7 @@
 //! Random histories of a whole server, seed by seed. `COREWHEEL_SIM_SEED` is the first, `COREWHEEL_SIM_SEEDS` how many.
 
+mod pipelines;
+
 use netio::sim::{Rng, SimOptions};
 use simulation::history::{Operation, apply, explain};
 use simulation::{Client, Recipe, World};

@@ -150,6 +150,8 @@ pub struct Settings {
     pub hello_server: String,
     /// Microseconds a core spins before it sleeps.
     pub spin_us: u32,
+    /// A pipelined read never overtakes the connection's requests for other shards.
+    pub strict_pipeline_order: bool,
     /// Accept only the gateway until a hot restart completes; see [`crate::net::hot_restart`]. Fixed at start.
     pub stands_aside: bool,
     /// Data directory. Without it, nothing is persisted. Fixed at start.
@@ -422,6 +424,7 @@ impl Default for Settings {
             debug_command: "local".into(),
             hello_server: "redis".into(),
             spin_us: 0,
+            strict_pipeline_order: true,
             dir: None,
             durability: None,
             level_logged: Level::Batch,

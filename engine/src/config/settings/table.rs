@@ -458,6 +458,13 @@ pub static SETTINGS: &[Setting] = &[
         set: Some(|s, text| keep(&mut s.notices, Classes::parse(text).ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")?)),
     },
     Setting {
+        name: "pipeline-order",
+        summary: "With relaxed, a pipelined read may run before the connection's earlier requests for other shards.",
+        kind: Word(&["strict", "relaxed"]),
+        get: |s| (if s.strict_pipeline_order { "strict" } else { "relaxed" }).to_owned(),
+        set: Some(|s, text| keep(&mut s.strict_pipeline_order, text == "strict")),
+    },
+    Setting {
         name: "port",
         summary: "The main TCP port.",
         kind: Count(0, u16::MAX as i64, ""),

@@ -5,14 +5,14 @@
 
 use crate::auth::audit::is_told;
 use crate::auth::audit::key_filter::KeyFilter;
-use crate::exec::executor::{Job, held_key};
+use crate::exec::executor::Job;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{ForwardedRequest, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Modes, OUTPUT_BURST_BYTES, Stalls};
 use crate::net::read_buffer::ReadBuffer;
 use crate::runtime::core::Core;
-use crate::txn::locks::{Request, Waiter};
+use crate::txn::locks::Request;
 use netio::{BufferId, ConnId, Kernel};
 use prefetch::{PrefetchedKey, Prefetcher};
 use router::{Beginning, Router};
@@ -24,6 +24,7 @@ use shards::{Db, Key, Shard, Slot};
 use std::ops::Range;
 use tenants::Tenants;
 
+mod order;
 mod prefetch;
 mod router;
 mod tenants;
@@ -95,7 +96,7 @@ pub(crate) enum Route {
     Own,
     /// To one other core.
     Hop(CoreId),
-    /// To a cross-shard operation, which locks keys or whole shards.
+    /// To a cross-shard operation, see [`crate::txn`].
     Joint,
     /// A blocking command: to the core that owns its keys, or `None` for several.
     Wait(Option<CoreId>),
@@ -327,6 +328,7 @@ impl Batch {
             core.executor.metrics.queue.record(stamp_ns.saturating_sub(run.came_ns));
         }
         let mut blocked = core.connection(id).is_none_or(|conn| conn.stalls.any());
+        let was_idle = core.connection(id).is_some_and(|conn| conn.pending.is_empty());
         while !blocked {
             match self.run_own(core, &run, &mut next, &mut output, &mut stamp_ns) {
                 Pause::Done => break,
@@ -384,6 +386,9 @@ impl Batch {
             core.executor.quotas.give_back(self.requests[next].db, run.requests.end - next);
         }
         self.keep_rest(core, &mut run, from, all_ran);
+        if let Some(conn) = core.clients.get_mut(id).filter(|conn| conn.in_flight > 0 && was_idle && next > run.requests.start + 1) {
+            core.corks.cork(conn, core.now.monotonic);
+        }
         core.flush(id, &mut output);
         core.close_if_finished(id);
         output.clear();
@@ -456,7 +461,7 @@ impl Batch {
         let is_audited = core.shared.audit.is_on();
         let reviews = core.shared.accesses.is_on();
         let pause = core.clients.pause();
-        let Core { clients, kernel, executor, mesh, commit_queue, traces, arrival, .. } = core;
+        let Core { clients, kernel, executor, mesh, commit_queue, traces, arrival, id, .. } = core;
         executor.noticed = None;
         let Some(conn) = clients.get_mut(run.conn) else { return Pause::Done };
         let bytes: &[u8] = match &run.source {
@@ -471,6 +476,8 @@ impl Batch {
         }
         let plain = conn.authenticated && !observed && !is_read_only && pause.is_none() && !conn.modes.has(Modes::LOOKED_AT);
         let first = *next;
+        // Whether a local request may have to queue behind other work.
+        let mut may_queue = conn.in_flight > 0 || mesh.has_backlog() || !executor.holds.is_empty();
         let mut disk_is_behind = false;
         let paused = loop {
             if *next == run.requests.end {
@@ -478,15 +485,17 @@ impl Batch {
             }
             self.ahead.look(&executor.shard, *next);
             let request = &self.requests[*next];
-            if let Route::Hop(to) = request.route
-                && (mesh.is_congested(to) || !conn.window_is_open())
-            {
-                executor.metrics.lane_pushbacks += 1;
-                break Pause::Stall(Stalls::LANE);
-            }
             let spans = &self.spans[request.spans.clone()];
             let args = Args::new(&bytes[request.start..request.end], spans);
-            if !plain || !matches!(request.route, Route::Own | Route::Hop(_)) {
+            let mut route = request.route;
+            if may_queue || route != Route::Own {
+                may_queue = true;
+                match conn.order(request, args, *id, mesh, executor) {
+                    Ok(ordered) => route = ordered,
+                    Err(reason) => break Pause::Stall(reason),
+                }
+            }
+            if !plain || !matches!(route, Route::Own | Route::Hop(_)) {
                 // The full checks, which most connections skip.
                 match conn.gate(request.route, request.command, args, pause, observed || (is_read_only && request.writes())) {
                     Gate::Engine => break Pause::Engine,
@@ -504,26 +513,9 @@ impl Batch {
                     break Pause::Engine;
                 }
             }
-            match request.route {
+            match route {
                 Route::Own => {
                     let key = Key { bytes: bytes_of_key, hash: request.hash, slot: request.slot };
-                    if !executor.holds.is_empty()
-                        && let Some(held) = held_key(request.command, args, conn.db, &executor.holds)
-                    {
-                        let ticket = ReplyHandle { conn: conn.id, sequence: conn.reserve_reply() };
-                        let own = Request {
-                            command: request.command,
-                            db: conn.db,
-                            proto: conn.proto,
-                            no_touch: conn.modes.has(Modes::NO_TOUCH),
-                            bytes: bytes[request.start..request.end].to_vec(),
-                            spans: spans.to_vec(),
-                        };
-                        executor.holds.wait(conn.db, held, Waiter::Own(ticket, request.hash, request.slot, own));
-                        *next += 1;
-                        // Later requests must see this one's effects, including those on unlocked keys.
-                        break Pause::Stall(Stalls::JOINT);
-                    }
                     let no_touch = conn.modes.has(Modes::NO_TOUCH);
                     let job = Job { command: request.command, args, key, db: conn.db, proto: conn.proto, now, no_touch };
                     let from = output.len();
@@ -545,7 +537,8 @@ impl Batch {
                     }
                 }
                 Route::Hop(to) => {
-                    executor.metrics.hops += 1;
+                    executor.metrics.hops += u64::from(to != *id);
+                    conn.has_queued_locally |= to == *id;
                     let ticket = ReplyHandle { conn: conn.id, sequence: conn.reserve_reply() };
                     mesh.outbox(to, Channel::Ask).put_request(&bytes[request.start..request.end], spans, |at, spans| ForwardedRequest {
                         ticket,

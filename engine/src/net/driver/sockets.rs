@@ -351,6 +351,11 @@ impl<K: Kernel> Core<K> {
             // Invalidations must be on their way before the write is acknowledged.
             self.broadcast_invalidations();
         }
+        if let Some(conn) = self.clients.get_mut(id)
+            && conn.is_corked(more.len())
+        {
+            return conn.output.append(more);
+        }
         self.send_output(id, more);
         if !self.traces.is_empty() {
             self.finish_traces(id);

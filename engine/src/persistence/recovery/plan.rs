@@ -102,12 +102,16 @@ impl History {
         later.flat_map(|(_, opening)| &opening.plan.ends).filter(|(stream, _)| *stream == id).map(|(_, end)| *end).min()
     }
 
+    /// Whether an earlier start or repair has dropped this part.
+    pub fn has_dropped(&self, part: &FoundPart) -> bool {
+        self.openings.values().any(|opening| opening.plan.dropped.contains(&part.name()))
+    }
+
     /// Where a stream goes on from a snapshot that is not the one at hand, though somebody has built on what it had. `end` is the first
     /// entry that is not there, `parts` are those that were found in the stream.
     pub fn without_base<'p>(&self, stream: &RequiredStream, end: Lsn, parts: &'p [FoundPart]) -> Option<&'p FoundPart> {
-        let is_dropped = |part: &FoundPart| self.openings.values().any(|opening| opening.plan.dropped.contains(&part.name()));
         // What one namespace did and an earlier start has left out, nobody has built upon.
-        let counts = |part: &&FoundPart| part.is_gap() && !(part.gap_db().is_some() && is_dropped(part));
+        let counts = |part: &&FoundPart| part.is_gap() && !(part.gap_db().is_some() && self.has_dropped(part));
         let was_filled = |gap: &FoundPart| parts.iter().any(|part| part.fills_gap() && (gap.lsn..end).contains(&part.lsn));
         let mut gaps = parts.iter().filter(|part| (stream.replay_from..end).contains(&part.lsn)).filter(counts);
         gaps.find(|gap| stream.decided.is_some() || was_filled(gap))

@@ -257,7 +257,7 @@ impl Snapshotter {
         let generation = self.birth.generation;
         let stream = StreamId { generation, core: cx.id.0 };
         part.stage = match part.stage {
-            Stage::Preparing(from) if wal.parts_have_ended(from) => {
+            Stage::Preparing(from) if cx.executor.journal.commit_parts_before(from) => {
                 snapshots.tell_prepared(stream, from);
                 Stage::Waiting
             }
@@ -301,7 +301,7 @@ impl Snapshotter {
                 // What it shows must not be gone after a crash: else the log could not go on from it.
                 let last = Lsn(written.end.0 - 1);
                 cx.executor.journal.request_commit(last);
-                let is_safe = cx.executor.journal.committed() >= last && wal.parts_have_ended(written.end);
+                let is_safe = cx.executor.journal.committed() >= last;
                 if is_safe {
                     // Other cores may have finished what it shows in turns that began after this one.
                     written.clock_ms = written.clock_ms.max(cx.kernel.precise_now().wall.0);

@@ -1,44 +1,87 @@
-//! Durability barriers: consistent cuts across all WALs that split no cross-shard write. Recovery never truncates before the last
-//! completed barrier.
+//! Durability barriers: consistent cuts across all WALs that split no cross-shard write.
 //!
-//! If `periodic` is the strongest durability level, key locks are released before all parts of a write are durable. When a crash
-//! loses some parts, recovery truncates the other WALs at that write. This can discard parts of other cross-shard writes and
-//! force further truncation. Only barriers bound that cascade (see `docs/internals/persistence.md`).
+//! Other commands may build on a cross-shard write as soon as it has executed. If a crash loses one of its parts, recovery truncates
+//! the other WALs at theirs, which can discard parts of further writes. It never truncates before a completed barrier, so an LSN after
+//! a part counts as committed only once a barrier covers that part.
 //!
-//! Core 0 runs a barrier on request:
+//! Any core may start a barrier, one at a time:
 //!
-//! 1. All cores finish the cross-shard writes they are committing and start no more ([`BarrierStep::Pause`],
-//!    [`BarrierStep::Quiet`]).
-//! 2. Each core records its LSN and resumes ([`BarrierStep::Draw`]), then reports when that LSN is durable
-//!    ([`BarrierStep::Durable`]).
-//! 3. Once all have reported, everything before the barrier is committed ([`BarrierStep::Safe`]).
-//!
-//! The pause costs two messages in each direction and delays only cross-shard writes. It occurs at most once per 3/8 of the sync
-//! period, and only while there are such writes.
+//! 1. It sends [`BarrierStep::Draw`] to all cores. Requests have one global order, so a cross-shard write precedes the barrier on
+//!    all of its shards or on none.
+//! 2. Each core places the barrier after the earlier writes, and syncs its WAL if it has an uncommitted part.
+//! 3. The last core to finish sends [`BarrierStep::Safe`] to all.
 
 use crate::persistence::wal::policy::Level;
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 
-/// A barrier protocol message to or from core 0. The number identifies the barrier.
+/// A barrier protocol message. The number identifies the barrier.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BarrierStep {
-    /// To core 0: requests a barrier.
+    /// No longer sent.
     Want,
-    /// From core 0: start no cross-shard writes.
+    /// No longer sent.
     Pause(u64),
-    /// To core 0: no cross-shard write is being committed.
+    /// No longer sent.
     Quiet(u64),
-    /// From core 0: record the current LSN and resume.
+    /// Place the barrier at this point of the request order.
     Draw(u64),
-    /// To core 0: the WAL is durable up to the barrier.
+    /// No longer sent.
     Durable(u64),
-    /// From core 0: all WALs are durable up to the barrier.
+    /// All WALs are durable up to the barrier.
     Safe(u64),
 }
 
-/// How long after an entry that a crash could cut at a line should be drawn, in nanoseconds: early enough that two syncs which take a
-/// quarter of the period each do not make anybody wait.
+/// The progress of the current barrier, shared by all cores.
+#[derive(Default)]
+#[repr(align(128))]
+pub(crate) struct BarrierProgress {
+    /// Cores that have yet to place it.
+    unplaced: AtomicU16,
+    /// Cores that have yet to place and sync it. Zero between barriers.
+    unsynced: AtomicU16,
+    is_abandoned: AtomicBool,
+}
+
+impl BarrierProgress {
+    /// Starts a barrier. Returns `false` if one is in progress.
+    pub(crate) fn try_start(&self, core_count: u16) -> bool {
+        let started = self.unsynced.compare_exchange(0, core_count, Ordering::SeqCst, Ordering::SeqCst).is_ok();
+        if started {
+            self.unplaced.store(core_count, Ordering::SeqCst);
+        }
+        started
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        self.unsynced.load(Ordering::SeqCst) > 0
+    }
+
+    /// Whether the barrier still depends on requests being executed.
+    pub(crate) fn is_being_placed(&self) -> bool {
+        self.unplaced.load(Ordering::SeqCst) > 0
+    }
+
+    pub(crate) fn note_placed(&self) {
+        self.unplaced.fetch_sub(1, Ordering::SeqCst);
+    }
+
+    /// Returns whether this completes the barrier.
+    pub(crate) fn note_synced(&self) -> bool {
+        !self.is_abandoned() && self.unsynced.fetch_sub(1, Ordering::SeqCst) == 1
+    }
+
+    /// Records that a shutdown has left a part unexecuted. No further barrier completes, and recovery truncates the other parts.
+    pub(crate) fn abandon(&self) {
+        self.is_abandoned.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.is_abandoned.load(Ordering::SeqCst)
+    }
+}
+
+/// How long a part may wait for a barrier if no reply does: 3/8 of the sync period, which leaves time for two slow syncs.
 pub(crate) fn barrier_delay_ns(levels: impl Iterator<Item = Level>) -> u64 {
     let periods = levels.filter_map(|level| if let Level::Periodic { ms } = level { Some(u64::from(ms) * 375_000) } else { None });
-    // Where no period is promised any more, whoever waits asks for it.
     periods.min().unwrap_or(0)
 }

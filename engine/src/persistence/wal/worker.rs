@@ -1,4 +1,4 @@
-//! One core's WAL as the event loop sees it: when to write, and which cross-shard writes are still incomplete.
+//! One core's WAL as the event loop sees it.
 
 use super::disk_space::DiskSpace;
 use super::writer::{Identity, Writer};
@@ -9,18 +9,14 @@ use crate::mesh::scatter_gather::LogStats;
 use crate::persistence::commit::CommitLog;
 use crate::persistence::data_dir::DataDir;
 use crate::persistence::wal::buffer::WalBuffer;
-use crate::txn::locks::TxnId;
 use netio::{FileDone, FileFailure, Kernel, MonotonicNs};
 use shards::Db;
 use shards::wal::{Generation, Lsn, NodeId, StreamId};
-use std::collections::HashMap;
 
 /// One core's WAL. It does nothing until [`Wal::open`], which a server without a data directory never calls.
 #[derive(Default)]
 pub(crate) struct Wal {
     writer: Option<Writer>,
-    /// The last LSN of each cross-shard write that this core has logged and other cores may not have.
-    open_parts: HashMap<TxnId, Lsn>,
     /// The shard's expiry count when the clock was last logged.
     expired_logged: u64,
     /// Why the WAL cannot continue.
@@ -135,26 +131,6 @@ impl Wal {
     /// The I/O error that must stop the worker, if there was one.
     pub(crate) fn take_failure(&mut self) -> Option<String> {
         self.failure.take()
-    }
-
-    /// Records that this core has logged its part of a cross-shard write, ending at `last`.
-    pub(crate) fn open_part(&mut self, txn: TxnId, last: Lsn) {
-        self.open_parts.insert(txn, last);
-    }
-
-    /// Records that every core has its part of a cross-shard write.
-    pub(crate) fn close_part(&mut self, txn: TxnId) {
-        self.open_parts.remove(&txn);
-    }
-
-    /// The cross-shard writes that other cores may not have logged yet.
-    pub(crate) fn open_parts(&self) -> Vec<TxnId> {
-        self.open_parts.keys().copied().collect()
-    }
-
-    /// Whether every cross-shard write logged before `from` is complete on all cores.
-    pub(crate) fn parts_have_ended(&self, from: Lsn) -> bool {
-        self.open_parts.values().all(|last| *last >= from)
     }
 
     /// Gives up the segments that end before `start`. The caller deletes or archives them.

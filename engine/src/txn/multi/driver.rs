@@ -8,37 +8,39 @@ use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
 use crate::pubsub::tracking::TrackingClient;
 use crate::runtime::core::Core;
-use netio::Kernel;
+use crate::txn::shard_transfer::BUSY;
+use netio::{ConnId, Kernel};
 use shards::wal::Lsn;
 
 impl<K: Kernel> Core<K> {
-    /// Runs a transaction if this core has all it needs. Else it is to be sent.
-    pub(crate) fn run_if_own(&mut self, transaction: &Transaction, tracker: Option<TrackingClient>) -> Option<Ran> {
+    /// Runs a transaction if it needs only this shard and need not wait. Otherwise the caller must send it.
+    pub(crate) fn run_if_own(&mut self, id: ConnId, transaction: &Transaction, tracker: Option<TrackingClient>) -> Option<Ran> {
         let is_elsewhere = |transaction: &Transaction| transaction.cores(self).iter().any(|core| *core != self.id);
-        if self.placement.core_count() > 1 && (is_elsewhere(transaction) || transaction.empties_node()) {
+        let locks = &self.executor.holds;
+        if !self.runs_directly(id)
+            || (self.placement.core_count() > 1 && (is_elsewhere(transaction) || transaction.empties_node()))
+            || (!locks.is_empty() && locks.conflicts(&transaction.footprint()))
+        {
             return None;
         }
-        match self.run_transaction(transaction, tracker) {
-            Ran::Through(Outcome::Busy, _) => None,
-            ran => Some(ran),
-        }
+        Some(self.run_transaction(transaction, tracker))
     }
 
-    /// Sends a transaction where it can run; [`Core::on_outcome`] will hear of it. Its connection waits.
-    pub(crate) fn send_transaction(&mut self, ticket: ReplyHandle, transaction: Transaction) {
-        match transaction.cores(self)[..] {
-            [core] if core != self.id => {
-                if self.read_tracker(ticket.conn).is_some() {
-                    self.mark_tracked(core, ticket);
-                }
-                self.executor.metrics.hops += 1;
-                self.mesh.put(core, Channel::Ask, MeshMessage::Transaction(ticket, Box::new(transaction)));
-            }
-            _ => self.send_cross_shard_multi(ticket, transaction),
+    /// Sends a stalled connection's transaction to its shards. The result goes to [`Core::on_outcome`].
+    pub(crate) fn send_transaction(&mut self, handle: ReplyHandle, transaction: Transaction) {
+        let core = match transaction.cores(self)[..] {
+            [] => self.id,
+            [core] if !transaction.empties_node() => core,
+            _ => return self.send_cross_shard_multi(handle, transaction),
+        };
+        if self.read_tracker(handle.conn).is_some() {
+            self.mark_tracked(core, handle);
         }
+        self.executor.metrics.hops += u64::from(core != self.id);
+        self.mesh.put(core, Channel::Ask, MeshMessage::Transaction(handle, Box::new(transaction)));
     }
 
-    /// The same where somebody else holds a key of it, or where it reached for keys of other cores.
+    /// Starts a transaction that may use several shards.
     pub(crate) fn send_cross_shard_multi(&mut self, ticket: ReplyHandle, transaction: Transaction) {
         let cores = if transaction.has_script() { self.placement.cores().collect() } else { transaction.cores(self) };
         self.begin_cross_shard_multi(ticket, cores, transaction);
@@ -49,10 +51,6 @@ impl<K: Kernel> Core<K> {
         let tracker = self.tracking.take_mark(from, ticket).then_some(TrackingClient { core: from, conn: ticket.conn });
         if self.txn.interrupted.must_return(from, ticket.conn, transaction.start) {
             return self.tell_home(from, ticket, Outcome::RerunOn(self.id), Lsn(0));
-        }
-        // A request that this connection sent before may still wait here.
-        if self.executor.holds.is_asking(from, ticket.conn) {
-            return self.tell_home(from, ticket, Outcome::Busy, Lsn(0));
         }
         match self.run_transaction(transaction, tracker) {
             Ran::Through(outcome, until) => self.tell_home(from, ticket, outcome, until),
@@ -74,12 +72,12 @@ impl<K: Kernel> Core<K> {
         self.send_message(home, Channel::Answer, MeshMessage::Outcome(ticket, Box::new(outcome)));
     }
 
-    /// Runs a transaction on this core's shard, unless somebody holds one of its keys.
+    /// Runs a transaction on this core's shard. It must not conflict with a lock.
     fn run_transaction(&mut self, transaction: &Transaction, tracker: Option<TrackingClient>) -> Ran {
         let now = self.now_ms();
         let Core { executor, watches, transfer, .. } = self;
-        if transaction.is_held(executor) || transfer.is_busy() {
-            return Ran::Through(Outcome::Busy, Lsn(0));
+        if transfer.is_busy() {
+            return Ran::Through(Outcome::Refused(BUSY), Lsn(0));
         }
         if transaction.is_disturbed(executor, watches, |_| true, now) {
             return Ran::Through(Outcome::Changed, Lsn(0));

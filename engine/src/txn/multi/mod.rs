@@ -1,8 +1,7 @@
 //! Atomic execution of `EXEC` and scripts.
 //!
-//! A single-shard transaction runs on the owning core, and is forwarded if necessary. If it spans shards or a key is locked,
-//! [`crate::txn::coordinator`] transfers the shards to the connection's core (see [`crate::txn::shard_transfer`]). Either way, it
-//! is atomic in the WAL and on replicas.
+//! A single-shard transaction runs on the owning core, and is forwarded if necessary. One that spans shards goes through
+//! `one_hop` or, if it needs locks, `coordinator`.
 //!
 //! If a single-shard script accesses an undeclared key on another shard, it is rolled back ([`undo`]) and rerun with all shards.
 //! Long scripts yield to the event loop ([`progress`]).
@@ -16,7 +15,7 @@ pub(crate) use progress::{CUT_OFF, Pause, Progress, ReplyTarget, Suspended};
 pub(crate) use undo::{Undo, counters};
 
 use crate::auth::Caller;
-use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY, held_key};
+use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY};
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::persistence::wal::buffer::DISK_FULL;
 use crate::scripting::reads::ScriptReads;
@@ -27,6 +26,7 @@ use crate::txn::watch::{Watched, Watches};
 use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Keys, Spread, keys_of, sort};
 use shards::wal::Lsn;
+use shards::wire::Reply;
 use std::sync::Arc;
 
 /// A transaction to execute.
@@ -65,7 +65,7 @@ pub enum Outcome {
     Changed,
     /// Rejected with this error for lack of capacity. Nothing ran.
     Refused(&'static [u8]),
-    /// A key is locked. Nothing ran.
+    /// No longer produced: a transaction waits for locks.
     Busy,
     /// A script accessed another shard's keys and was rolled back.
     Roams,
@@ -194,15 +194,6 @@ impl Transaction {
         cores
     }
 
-    /// Whether somebody holds one of its keys.
-    fn is_held(&self, executor: &Executor) -> bool {
-        // A script may reach for any key.
-        !executor.holds.is_empty()
-            && (executor.holds.is_held_whole()
-                || self.has_script()
-                || self.requests.iter().any(|request| held_key(request.command, request.args(), request.db, &executor.holds).is_some()))
-    }
-
     /// Whether a watched key of this shard is not as it was.
     pub(crate) fn is_disturbed(&self, executor: &Executor, watches: &Watches, mine: impl Fn(&[u8]) -> bool, now: u64) -> bool {
         self.watched.iter().any(|watched| mine(&watched.key.1) && watches.is_changed(&executor.shard, watched, now))
@@ -226,6 +217,11 @@ pub(crate) fn seen_of<'l>(
         Some(at) => &mut loans[at..=at],
         None => loans,
     }
+}
+
+/// Writes the reply to an `EXEC` that was rejected with the RESP error `error`.
+pub(crate) fn exec_abort(error: &[u8], reply: &mut Reply<'_>) {
+    reply.error(&format!("EXECABORT Transaction discarded because of: {}", String::from_utf8_lossy(&error[1..]).trim_end()));
 }
 
 /// Whether a request runs a script.

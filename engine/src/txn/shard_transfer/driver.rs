@@ -1,24 +1,24 @@
 //! Transfers shards between cores, and runs commands on the transferred shards.
 
-use super::{BUSY, TransferredShard, lent_by};
+use super::{TransferredShard, lent_by};
 use crate::commands::keyspace::{core_of_cursor, join_everywhere, pass_cursor_on};
-use crate::exec::executor::Executor;
-use crate::mesh::channels::Channel;
-use crate::mesh::message::ReplyHandle;
+use crate::exec::executor::OUT_OF_MEMORY;
 use crate::mesh::scatter_gather::ShardResponse;
 use crate::mesh::slot_map::CoreId;
-use crate::net::connection::Stalls;
-use crate::persistence::wal::buffer::WalBuffer;
+use crate::persistence::wal::buffer::{DISK_FULL, WalBuffer};
 use crate::runtime::core::Core;
-use crate::txn::locks::{DbKey, LockOutcome, Replacement, Request, TxnId, Waiter};
+use crate::txn::dependent::{Decision, Excerpts, keys_by_core};
+use crate::txn::locks::{DbKey, Request, TxnId, Work};
 use crate::txn::multi::reaches_far;
-use crate::txn::split::{Portion, cut_at_first_error, join};
+use crate::txn::scheduler::named_keys;
 use netio::Kernel;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Spread, sort};
 use shards::wal::Lsn;
 use shards::wire::Reply;
-use shards::{KeySeed, Shard, ShardConfig, Slot, number};
+use shards::{Excerpt, KeySeed, Shard, ShardConfig, Slot, number};
 use std::slice;
+
+const TOO_LONG: &[u8] = b"-ERR a collection larger than 768 MiB cannot be copied between shards\r\n";
 
 impl<K: Kernel> Core<K> {
     /// Gives this core's shard away. It is held whole.
@@ -38,9 +38,10 @@ impl<K: Kernel> Core<K> {
             ShardConfig { key_seed: KeySeed::new(self.shared.key_seed), chance_seed: 0, db_count: self.executor.settings.db_count };
         let stand_in = self.transfer.stand_in.take().unwrap_or_else(|| Shard::new(config));
         assert!(!std::mem::replace(&mut self.transfer.is_out, true), "who holds a core whole is alone");
+        self.executor.metrics.shard_transfers += 1;
         self.transfer.since = self.now.monotonic;
         Box::new(TransferredShard {
-            shard: std::mem::replace(&mut self.executor.shard, stand_in),
+            shard: Some(std::mem::replace(&mut self.executor.shard, stand_in)),
             transcript,
             effects: std::mem::take(&mut self.executor.effects),
             is_spoiled: false,
@@ -49,10 +50,10 @@ impl<K: Kernel> Core<K> {
         })
     }
 
-    /// Takes it back, with what was done to it. The keys that were written; `None` if it was all of them.
-    pub(crate) fn take_back(&mut self, lent: TransferredShard) -> Option<Vec<DbKey>> {
+    /// Takes it back, with what was done to it.
+    pub(crate) fn take_back(&mut self, lent: TransferredShard) {
         let transcript = self.take_shard_back(lent);
-        self.executor.journal.take_in(&self.executor.shard, transcript)
+        self.executor.journal.take_in(&self.executor.shard, transcript);
     }
 
     /// Takes it back from a group that will not have happened: what would have been said of it is only returned, and the keys that had to
@@ -66,7 +67,7 @@ impl<K: Kernel> Core<K> {
         let TransferredShard { shard, transcript, effects, is_spoiled, has_moved, .. } = lent;
         assert!(std::mem::take(&mut self.transfer.is_out), "it was lent once");
         self.transfer.is_busy = false;
-        self.transfer.stand_in = Some(std::mem::replace(&mut self.executor.shard, shard));
+        self.transfer.stand_in = Some(std::mem::replace(&mut self.executor.shard, shard.expect("no command is running")));
         self.executor.effects = effects;
         if is_spoiled {
             self.transfer.is_spoiled = true;
@@ -96,27 +97,7 @@ impl<K: Kernel> Core<K> {
         for (from, ticket, _) in refused {
             self.send_response(from, ticket, Box::new(ShardResponse::Busy), Lsn(0));
         }
-        for waiter in self.executor.holds.take_impatient() {
-            match waiter {
-                Waiter::Own(ticket, ..) => {
-                    // It has read nothing that its client could keep.
-                    self.tracking.take_mark(self.id, ticket);
-                    self.complete_reply(ticket, BUSY);
-                    self.unstall(ticket.conn, Stalls::JOINT);
-                }
-                Waiter::Ask(from, ask, _) => {
-                    self.executor.holds.asked_again(from, ask.ticket.conn);
-                    self.answer_busy(from, ask.ticket);
-                }
-                Waiter::Hold(hold) => self.answer_hold(hold.joint, LockOutcome::InScript, Lsn(0)),
-            }
-        }
-    }
-
-    /// Answers a request of another core that nothing can be done for it.
-    pub(crate) fn answer_busy(&mut self, from: CoreId, ticket: ReplyHandle) {
-        self.tracking.take_mark(from, ticket);
-        self.mesh.outbox(from, Channel::Answer).put_answer(ticket, |out| out.extend_from_slice(BUSY));
+        self.executor.holds.request_retry();
     }
 
     /// Goes on with what came while the shard was away. Before the next one may borrow it: else, where somebody always waits for it, this
@@ -152,91 +133,118 @@ impl<K: Kernel> Core<K> {
         if command.spread == Spread::Everywhere {
             return self.run_on_all(request, loans, now, out);
         }
-        let cut = cut_at_first_error(request);
-        let request = cut.as_ref().unwrap_or(request);
-        let portions = Portion::all(request, self.placement, self.executor.settings.db_count);
-        let others = if reaches_far(request) { self.records_reached(request, &portions, loans, now) } else { Vec::new() };
-        if portions.len() <= 1 && others.is_empty() {
-            let owner = portions.first().map_or(loans[0].0, |portion| portion.core);
-            return self.run_on_one(request, lent_by(loans, owner), now, out);
+        let slots = self.placement;
+        let mut owners = named_keys(request.command, request.args()).map(|key| slots.core_of(Slot::of(key)));
+        let first = owners.next().unwrap_or(loans[0].0);
+        if owners.all(|owner| owner == first) && (slots.core_count() == 1 || !reaches_far(request)) {
+            return self.run_on_one(request, lent_by(loans, first), now, out);
         }
-        if matches!(command.spread, Spread::Sum | Spread::Gather | Spread::Read | Spread::Each) {
-            let mut parts: Vec<Vec<u8>> = Vec::with_capacity(portions.len());
-            for portion in &portions {
-                let mut part = Vec::new();
-                self.run_on_one(&portion.request(request), lent_by(loans, portion.core), now, &mut part);
-                parts.push(part);
-            }
-            return out.extend_from_slice(&join(request, portions.iter().zip(parts.iter().map(|part| Some(&part[..])))));
-        }
+        let mut keys = request.db_keys(self.executor.settings.db_count);
         if !self.executor.granted
-            && let Some(why) = self.refusal_on_loans(request, &portions, loans, now)
+            && let Some(error) = self.admit_on_loans(request, &keys, loans, now)
         {
-            self.executor.metrics.count_error(why);
-            return out.extend_from_slice(why);
+            self.executor.metrics.count_error(error);
+            return out.extend_from_slice(error);
         }
-        let mut records = others;
-        for Portion { core, keys, .. } in &portions {
-            let lent = lent_by(loans, *core);
-            if lent.shard.keeps_expired() && command.flags.has(Flags::WRITE) {
-                lent.with(&mut self.executor, |executor| keys.iter().for_each(|(db, key)| executor.revive(*db, key, now)));
-            }
-            let shard = &lent.shard;
-            let record_of = |(db, key): &DbKey| {
-                let record = shard.export(*db, &shard.key(key), now);
-                Replacement { db: *db, key: key.clone(), record, is_kept: false }
-            };
-            records.extend(keys.iter().map(record_of));
+        if reaches_far(request) {
+            let named = sort::keys_by_pattern(lent_by(loans, first).shard(), request.args(), request.db, now);
+            keys.extend(named.into_iter().map(|key| (request.db, key.into())));
         }
-        let (reply, changed) = self.txn.scratch.run(&mut self.executor, &self.kernel, self.shared.key_seed, request, records, now);
-        for Portion { core, .. } in &portions {
-            let mine: Vec<_> = changed.iter().filter(|changed| self.placement.core_of(Slot::of(&changed.key)) == *core).cloned().collect();
-            if !mine.is_empty() {
-                let lent = lent_by(loans, *core);
-                lent.swap(&mut self.executor);
-                self.store_records(&mine, now);
-                lent.swap(&mut self.executor);
-                lent.has_moved = true;
-            }
+        self.executor.granted = true;
+        let mut decision = match self.split_plan(slice::from_ref(request)) {
+            Some(plan) => Decision::split(plan, false, false),
+            None => self.decide_on_loans(request, keys, loans, now),
+        };
+        for (core, work) in std::mem::take(&mut decision.work) {
+            let lent = lent_by(loans, core);
+            lent.has_moved |= matches!(work, Work::Store(_));
+            lent.swap(&mut self.executor);
+            decision.add_output(core, self.apply_work(core, &work, now).0);
+            lent.swap(&mut self.executor);
         }
-        out.extend_from_slice(&reply);
+        decision.write_reply(0, out);
     }
 
-    /// Why a command may not write keys of several shards, as far as their namespace is concerned.
-    fn refusal_on_loans(
+    /// Why one of the keys' shards rejects a script's command.
+    fn admit_on_loans(
         &mut self,
         request: &Request,
-        portions: &[Portion],
+        keys: &[DbKey],
         loans: &mut [(CoreId, Box<TransferredShard>)],
         now: u64,
     ) -> Option<&'static [u8]> {
-        let placement = self.placement;
-        portions.iter().find_map(|Portion { core, .. }| {
-            let is_mine = |key: &[u8]| placement.core_of(Slot::of(key)) == *core;
-            let look = |executor: &mut Executor| executor.refusal_of_requests(slice::from_ref(request), is_mine, now);
-            lent_by(loans, *core).with(&mut self.executor, look)
+        let (slots, flags) = (self.placement, COMMANDS_BY_NUMBER[usize::from(request.command)].flags);
+        keys_by_core(keys.to_vec(), slots).into_keys().find_map(|core| {
+            lent_by(loans, core).with(&mut self.executor, |executor| {
+                if flags.has(Flags::WRITE) && executor.logs(request.db) && executor.journal.refuses_all() {
+                    Some(DISK_FULL)
+                } else if flags.has(Flags::DENYOOM) && !executor.has_room(now) {
+                    Some(OUT_OF_MEMORY)
+                } else {
+                    executor.refusal_of_requests(slice::from_ref(request), |key| slots.core_of(Slot::of(key)) == core, now)
+                }
+            })
         })
     }
 
-    /// Records that a request reads beside those that it names.
-    fn records_reached(
-        &self,
+    /// [`Core::decide`], with access to the large values that excerpts leave out.
+    fn decide_on_loans(
+        &mut self,
         request: &Request,
-        portions: &[Portion],
+        keys: Vec<DbKey>,
         loans: &mut [(CoreId, Box<TransferredShard>)],
         now: u64,
-    ) -> Vec<Replacement> {
-        let args = request.args();
-        let source = self.placement.core_of(Slot::of(args.get(1)));
-        let mut keys = sort::keys_by_pattern(&lent_by(loans, source).shard, args, request.db, now);
-        let is_named = |key: &Vec<u8>| portions.iter().any(|portion| portion.keys.iter().any(|(_, named)| **named == **key));
-        keys.retain(|key| !is_named(key));
-        let mut record_of = |key: Vec<u8>| {
-            let shard = &lent_by(loans, self.placement.core_of(Slot::of(&key))).shard;
-            let record = shard.export(request.db, &shard.key(&key), now)?;
-            Some(Replacement { db: request.db, key: key.into_boxed_slice(), record: Some(record), is_kept: false })
-        };
-        keys.into_iter().filter_map(&mut record_of).collect()
+    ) -> Decision {
+        let (mut excerpts, mut guests) = (Vec::new(), Vec::new());
+        for (core, keys) in keys_by_core(keys, self.placement) {
+            let found = lent_by(loans, core).with(&mut self.executor, |executor| executor.excerpts(request, &keys, now));
+            guests.extend(found.iter().flat_map(|(_, excerpt)| excerpt).any(Excerpt::needs_shard).then_some(core));
+            excerpts.extend(found);
+        }
+        if excerpts.iter().flat_map(|(_, excerpt)| excerpt).any(Excerpt::is_deferred) {
+            return self.carry_large_value(request, &excerpts, loans, now);
+        }
+        let shards = guests.iter().filter_map(|core| lent_by(loans, *core).shard.take());
+        self.txn.scratch.get(&self.executor, self.shared.key_seed).guests_mut().extend(shards);
+        let decision = self.decide(request, &excerpts, now);
+        for (core, shard) in guests.into_iter().zip(self.txn.scratch.get(&self.executor, self.shared.key_seed).guests_mut().drain(..)) {
+            lent_by(loans, core).shard = Some(shard);
+        }
+        self.txn.scratch.flush_counts(Some(loans[0].1.shard()));
+        decision
+    }
+
+    /// Runs `RENAME` or `COPY` on a placeholder and, if it succeeds, brings the value to its target.
+    fn carry_large_value(
+        &mut self,
+        request: &Request,
+        excerpts: &Excerpts,
+        loans: &mut [(CoreId, Box<TransferredShard>)],
+        now: u64,
+    ) -> Decision {
+        let [from, to] = [1, 2].map(|index| self.executor.shard.key(request.args().get(index)));
+        let [source_core, target_core] = [from, to].map(|key| self.placement.core_of(key.slot));
+        if !lent_by(loans, source_core).shard().is_portable(request.db, &from, now) {
+            self.executor.metrics.count_error(TOO_LONG);
+            return Decision::reply(TOO_LONG.to_vec());
+        }
+        let mut decision = self.decide(request, excerpts, now);
+        self.txn.scratch.flush_counts(Some(loans[0].1.shard()));
+        let is_move = decision.work.contains_key(&source_core);
+        if let Some(Work::Store(records)) = decision.work.get_mut(&target_core)
+            && let Some(mut target) = records.pop()
+        {
+            let mut source = lent_by(loans, source_core).shard.take().expect("no command is running");
+            lent_by(loans, target_core).with(&mut self.executor, |executor| {
+                let placeholder = target.record.take().expect("the target was written");
+                let copied = executor.shard.carry_from(&mut source, [(request.db, from), (target.db, to)], &placeholder, is_move, now);
+                executor.metrics.cross_shard_bytes += copied as u64;
+                target.record = executor.logs(target.db).then(|| executor.shard.export(target.db, &to, now)).flatten();
+                executor.propagate_records(&[target], now);
+            });
+            lent_by(loans, source_core).shard = Some(source);
+        }
+        decision
     }
 
     fn run_on_one(&mut self, request: &Request, lent: &mut TransferredShard, now: u64, out: &mut Vec<u8>) {
@@ -277,7 +285,7 @@ impl<K: Kernel> Core<K> {
             let mut part = Vec::new();
             self.run_on_one(request, lent, now, &mut part);
             lent.effects.set_joint(None);
-            parts.push((part, lent.shard.len(request.db) as u64));
+            parts.push((part, lent.shard().len(request.db) as u64));
         }
         let chance = self.kernel.entropy();
         join_everywhere(name, parts, request.proto, chance, &mut Reply::new(out, request.proto));

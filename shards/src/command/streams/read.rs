@@ -87,6 +87,28 @@ pub fn pinned<'a>(shard: &Shard, db: Db, args: Args<'a>, now: u64) -> Vec<Cow<'a
     words
 }
 
+/// The consumer group that an `XREADGROUP` names.
+pub(crate) fn group_name(args: Args<'_>) -> Option<&[u8]> {
+    let (mut index, end, mut name) = (1, keys_at(args).start, None);
+    while index + 2 < end {
+        if args.get(index).eq_ignore_ascii_case(b"GROUP") {
+            name = Some(args.get(index + 1));
+            index += 2;
+        }
+        index += 1;
+    }
+    name
+}
+
+/// The first stream that makes an `XREADGROUP` fail, and the arguments for that stream alone. `has_group` tells whether a key is a
+/// stream with the consumer group.
+pub fn first_rejected(args: Args<'_>, has_group: impl Fn(&[u8]) -> bool) -> Option<(&[u8], Vec<&[u8]>)> {
+    let keys = keys_at(args);
+    let mut streams = keys.clone().map(|index| (args.get(index), args.get(index + keys.len())));
+    let (key, id) = streams.find(|(key, id)| !has_group(key) || (*id != b">" && EntryId::parse(id, 0).is_none()))?;
+    Some((key, args.iter_from(0).take(keys.start).chain([key, id]).collect()))
+}
+
 /// What a reader asks for.
 struct Asked {
     /// No more entries of each stream.

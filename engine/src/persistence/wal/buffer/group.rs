@@ -103,11 +103,11 @@ impl WalBuffer {
         self.filling.count == 0
     }
 
-    /// Appends what a transcript says, as this core's own. The keys that were written; `None` if it was all of them.
-    pub(crate) fn take_in(&mut self, shard: &Shard, transcript: WalBuffer) -> Option<Vec<DbKey>> {
+    /// Appends what a transcript says, as this core's own.
+    pub(crate) fn take_in(&mut self, shard: &Shard, transcript: WalBuffer) {
         self.adopt_expiry(&transcript);
         let Payload { bytes, count, clock_ms, .. } = transcript.filling;
-        let (mut keys, mut is_everything) = (Vec::new(), false);
+        let (mut keys, mut is_everything) = (Vec::<DbKey>::new(), false);
         let mut spans = Vec::new();
         for (nth, entry) in (1..).zip(appended(&bytes, count, clock_ms)) {
             let (_, entry) = entry.expect("this process wrote it a moment ago");
@@ -128,10 +128,7 @@ impl WalBuffer {
         if is_everything {
             self.fresh_all = self.last;
         }
-        keys.sort_unstable();
-        keys.dedup();
         keys.iter().for_each(|(_, key)| self.note_key(&shard.key(key)));
         self.close_if_large();
-        (!is_everything).then_some(keys)
     }
 }

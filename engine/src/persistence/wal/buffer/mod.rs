@@ -265,7 +265,7 @@ impl WalBuffer {
     /// partition or namespace. O(keys).
     pub(crate) fn carried_bytes(&self, shard: &Shard, job: &Job<'_>, command: &Command) -> usize {
         let carries = matches!(command.full_name, "copy" | "move" | "rename" | "renamenx" | "sunionstore" | "zunionstore");
-        if !carries || self.part.is_some() {
+        if !carries || self.is_admitted() {
             return 0;
         }
         let keys = || keys_of(command, job.args).map(|index| shard.key(job.args.get(index)));
@@ -275,14 +275,18 @@ impl WalBuffer {
         keys().map(|key| shard.value_bytes(job.db, &key, job.now)).sum()
     }
 
+    /// Whether the command is part of a cross-shard one, which was checked as a whole and must now succeed on every shard.
+    fn is_admitted(&self) -> bool {
+        self.part.is_some() && self.group.is_none()
+    }
+
     /// Why a command that would write is not to be run; `carried_bytes` as [`WalBuffer::carried_bytes`] says.
     pub fn refusal(&self, command: &Command, args: Args<'_>, db: Db, carried_bytes: usize) -> Option<&'static [u8]> {
-        if self.part.is_some() {
-            // Asked before the hold was granted; now it must happen on every core.
+        if self.is_admitted() {
             return None;
         }
         let logs = self.ladder.level(db) != Level::None;
-        if self.refuses && (logs || (self.mixed && other_db(command, args).is_some())) {
+        if self.refuses && self.part.is_none() && (logs || (self.mixed && other_db(command, args).is_some())) {
             return Some(DISK_FULL);
         }
         if self.mixed && command.name == "swapdb" {
@@ -433,10 +437,10 @@ impl WalBuffer {
     /// Appends that a key had to make room.
     pub fn evict(&mut self, db: Db, key: &Key<'_>, now: u64) {
         if self.ladder.level(db) != Level::None {
-            // It is gone whatever becomes of the command that wanted the room.
-            let part = self.part.take();
+            // Recovery truncates at the first entry of a part, which must not be inside a group.
+            let part = self.part.take_if(|_| self.group.is_none());
             self.append(key.partition().0, db, now, Body::Evict { key: key.bytes }, false);
-            self.part = part;
+            self.part = self.part.take().or(part);
             self.note_key(key);
         }
     }

@@ -85,6 +85,15 @@ impl WalBuffer {
         self.cuts.first().is_some()
     }
 
+    /// Requests a commit of the parts before `end`. Returns whether they are all committed.
+    pub(crate) fn commit_parts_before(&mut self, end: Lsn) -> bool {
+        let is_done = self.cuts.first().is_none_or(|(first, _)| *first >= end);
+        if !is_done {
+            self.requested = self.requested.max(Lsn(end.0 - 1));
+        }
+        is_done
+    }
+
     /// The first part after the last barrier.
     pub fn needs_barrier_from(&self) -> Option<Lsn> {
         self.cuts.uncovered.map(|(lsn, _)| lsn)

@@ -7,7 +7,7 @@ use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::net::connection::{Modes, Stalls};
 use crate::runtime::core::{Core, context};
 use crate::txn::locks::{DbKey, Request};
-use crate::txn::multi::{Outcome, Ran, Replies, ReplyTarget, Start, Transaction, is_script};
+use crate::txn::multi::{Outcome, Ran, Replies, ReplyTarget, Start, Transaction, exec_abort, is_script};
 use crate::txn::watch::Watched;
 use netio::{ConnId, Kernel};
 use shards::Slot;
@@ -60,8 +60,13 @@ impl<K: Kernel> Core<K> {
             return self.send_follower(id, under_way.transaction);
         }
         let tracker = self.read_tracker(id);
-        let ran = self.run_if_own(&under_way.transaction, tracker);
+        let ran = self.run_if_own(id, &under_way.transaction, tracker);
         let requests = &under_way.transaction.requests;
+        let is_plain =
+            under_way.steps.as_ref().is_some_and(|steps| steps.len() == requests.len()) && under_way.transaction.watched.is_empty();
+        if ran.is_none() && is_plain && self.try_one_hop(id, requests, true) {
+            return;
+        }
         let has_run = matches!(&ran, Some(Ran::Through(outcome, _)) if !outcome.needs_rerun());
         if has_run {
             self.remember_ran(id, requests);
@@ -75,7 +80,6 @@ impl<K: Kernel> Core<K> {
             return self.tell_outcome(id, under_way, outcome, until, Some(out));
         }
         let owner = if ran.is_none() && under_way.steps.is_none() { self.script_owner(&requests[0]) } else { None };
-        let owner = owner.filter(|owner| *owner != self.id);
         let Some(conn) = self.connection(id) else { return };
         let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
         let transaction = under_way.transaction.clone();
@@ -235,10 +239,7 @@ impl<K: Kernel> Core<K> {
         }
         match outcome {
             Outcome::Changed => reply.null_array(),
-            Outcome::Refused(why) => {
-                let why = String::from_utf8_lossy(&why[1..]);
-                reply.error(&format!("EXECABORT Transaction discarded because of: {}", why.trim_end()));
-            }
+            Outcome::Refused(error) => exec_abort(error, &mut reply),
             Outcome::Done(done) => {
                 reply.array(steps.len());
                 replies = done;

@@ -7,7 +7,7 @@ use engine::config::args::human_bytes;
 use engine::persistence::recovery::{RecoveryError, ReplayReport};
 use engine::runtime::dry_run::dry_run;
 use shards::Db;
-use shards::wal::{Lsn, Manifest, Plan, StreamId};
+use shards::wal::{FoundPart, Lsn, Manifest, PartMode, Plan, StreamId};
 use std::fmt::Write;
 
 /// The overall result of a check.
@@ -54,11 +54,12 @@ impl View {
         View { surveys, faults }
     }
 
-    /// Where the streams end together.
-    pub(super) fn plan(&self) -> Plan {
+    /// Where the WALs end together. An incomplete cross-shard write that `is_skipped` is dropped without the entries after it.
+    pub(super) fn plan(&self, is_skipped: impl Fn(&FoundPart) -> bool) -> Plan {
         let starts: Vec<(StreamId, Lsn)> = self.surveys.iter().map(|survey| (survey.id(), survey.needed.replay_from)).collect();
         let ends = self.surveys.iter().map(|survey| (survey.id(), survey.end)).collect();
-        let parts: Vec<_> = self.surveys.iter().flat_map(|survey| survey.parts.iter().cloned()).collect();
+        let mut parts: Vec<_> = self.surveys.iter().flat_map(|survey| survey.parts.iter().cloned()).collect();
+        parts.iter_mut().filter(|part| !part.is_gap() && is_skipped(part)).for_each(|part| part.mode = PartMode::Held);
         Plan::since(&starts, ends, &parts)
     }
 
@@ -189,7 +190,7 @@ impl Examined<'_> {
 
     /// What a crash took of commands over several cores.
     fn report_plan(&self, out: &mut String) {
-        let plan = self.view.plan();
+        let plan = self.view.plan(|part| self.home.history.has_dropped(part));
         for survey in &self.view.surveys {
             if let Some(end) = plan.end(survey.id()).filter(|end| *end < survey.end) {
                 let last = survey.end.0 - 1;

@@ -58,7 +58,7 @@ pub(super) fn repair(home: Inventory, way: Way) -> Result<String, IntegrityError
             view.surveys.iter().try_for_each(|survey| skip_damage(&home, survey, &mut report))?;
             view = View::of(&home, home.snapshots.first());
         }
-        let plan = view.plan();
+        let plan = view.plan(|part| way == Way::Skip || home.history.has_dropped(part));
         tell_losses(&home, &view, &plan, &mut report);
         for survey in &view.surveys {
             clear_behind(&home, node, survey, &mut report)?;

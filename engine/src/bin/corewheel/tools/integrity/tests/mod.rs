@@ -75,7 +75,7 @@ fn header(kind: SegmentKind, stream: StreamId, seq: u64) -> SegmentHeader {
 type Write<'a> = &'a [(&'a str, Option<(u64, &'a [u16])>)];
 
 /// A stream's files as its core would have written them, every write synced before the next. A `None` begins a new segment.
-fn write_stream(root: &Path, id: StreamId, writes: &[Option<Write<'_>>]) {
+fn write_stream(root: &Path, id: StreamId, mode: PartMode, writes: &[Option<Write<'_>>]) {
     let (mut seq, mut next) = (0, 1);
     let mut file = header(SegmentKind::Log, id, 0).to_bytes().to_vec();
     let save = |seq: u64, file: &[u8]| fs::write(root.join("log").join(segment_name(id, seq)), file).unwrap();
@@ -92,12 +92,8 @@ fn write_stream(root: &Path, id: StreamId, writes: &[Option<Write<'_>>]) {
             let (name, len) = (3, key.len() as u32);
             let spans = [Span { start: 0, len: name }, Span { start: name, len }, Span { start: name + len, len: 200 }];
             let (mut words, mut cores) = (Vec::new(), Vec::new());
-            let part = part.map(|(number, all)| Part {
-                origin: 0,
-                number,
-                mode: PartMode::Held,
-                participants: Cores::write(all.iter().copied(), &mut cores),
-            });
+            let part =
+                part.map(|(number, all)| Part { origin: 0, number, mode, participants: Cores::write(all.iter().copied(), &mut cores) });
             let body = Body::Command(Words::write(Args::new(bytes.as_bytes(), &spans), &mut words));
             let partition = PartitionId::of(Slot::of(key.as_bytes())).0;
             encode(&Entry { partition, db: Db(0), clock_ms: CLOCK_MS + next, in_group: false, part, body }, CLOCK_MS, &mut payload);
@@ -123,13 +119,17 @@ fn write_stream(root: &Path, id: StreamId, writes: &[Option<Write<'_>>]) {
 
 /// Two cores, one generation; core 0 wrote two segments, and both did command 7 together.
 fn write_directory(root: &Path) {
+    write_directory_in(root, PartMode::Held);
+}
+
+fn write_directory_in(root: &Path, mode: PartMode) {
     fs::write(root.join("node"), header(SegmentKind::Node, stream(0, 0), 0).to_bytes()).unwrap();
     write_opening(root, 1, &[]);
     let both = Some((7, &[0, 1][..]));
     let alone: [Write<'_>; 5] = [&[("a", None), ("b", None)], &[("c", None)], &[("d", both)], &[("e", None), ("f", None)], &[]];
     let [first, second, shared, last, mark] = alone.map(Some);
-    write_stream(root, stream(1, 0), &[first, second, None, shared, last, mark]);
-    write_stream(root, stream(1, 1), &[Some(&[("g", None)]), Some(&[("h", both), ("i", None)]), Some(&[])]);
+    write_stream(root, stream(1, 0), mode, &[first, second, None, shared, last, mark]);
+    write_stream(root, stream(1, 1), mode, &[Some(&[("g", None)]), Some(&[("h", both), ("i", None)]), Some(&[])]);
 }
 
 fn write_opening(root: &Path, generation: u64, ends: &[(StreamId, Lsn)]) {
@@ -319,7 +319,7 @@ fn truncating_ends_a_stream_and_tells_what_goes() {
 #[test]
 fn skipping_leaves_out_one_frame_and_goes_on() {
     let scratch = Scratch::new();
-    write_directory(scratch.path());
+    write_directory_in(scratch.path(), PartMode::Cut);
     // The second segment's first frame: core 0's share of the command of both.
     flip(&log(scratch.path(), 0, 1), SEGMENT_HEADER_BYTES + 100);
     let report = repair(read(scratch.path()).unwrap(), Way::Skip).unwrap();
@@ -367,8 +367,8 @@ fn a_stream_of_an_older_generation_can_be_ended_earlier() {
     let scratch = Scratch::new();
     write_directory(scratch.path());
     write_opening(scratch.path(), 2, &[(stream(1, 0), Lsn(7)), (stream(1, 1), Lsn(4))]);
-    write_stream(scratch.path(), stream(2, 0), &[Some(&[("j", None)]), Some(&[])]);
-    write_stream(scratch.path(), stream(2, 1), &[Some(&[])]);
+    write_stream(scratch.path(), stream(2, 0), PartMode::Cut, &[Some(&[("j", None)]), Some(&[])]);
+    write_stream(scratch.path(), stream(2, 1), PartMode::Cut, &[Some(&[])]);
     assert_eq!(look(scratch.path()), (Verdict::Clean, vec![7, 4, 2, 1]));
     flip(&log(scratch.path(), 1, 0), SEGMENT_HEADER_BYTES + ALIGN_BYTES + 100);
     assert_eq!(look(scratch.path()).0, Verdict::Damaged);

@@ -1,0 +1,172 @@
+//! Pipelined multi-key work on shared keys, with cores scheduled at random and a power loss in every history.
+//!
+//! One serial order must explain all replies and the recovered data. It has to respect real time and each connection's request order.
+//! A request that the crash left unanswered may or may not be part of it.
+
+use super::{command, key, mixed_command, seeds, send};
+use engine::fault_injection::{self, Bug};
+use netio::sim::{DiskOptions, Rng, SimOptions};
+use simulation::history::{State, apply};
+use simulation::{Client, Recipe, World};
+use std::collections::HashSet;
+
+const CLIENTS: usize = 3;
+const DEPTH_MAX: u64 = 4;
+/// The crash comes after at most this many requests.
+const REQUESTS_MAX: u64 = 60;
+
+#[derive(Debug)]
+struct Call {
+    words: Vec<String>,
+    /// A `MULTI` whose first command, a `GET`, is sent between `WATCH` and `MULTI`.
+    is_watched: bool,
+    sent: u64,
+    /// `u64::MAX` until the last reply.
+    answered: u64,
+    replies: Vec<String>,
+    reply_count: usize,
+}
+
+impl Call {
+    fn send(client: &mut Client, mut words: Vec<String>, watched: Option<String>, sent: u64) -> Call {
+        watched.iter().for_each(|key| ["WATCH", "GET"].into_iter().for_each(|name| client.send(&format!("{name} {key}"))));
+        let reply_count = send(client, &words) + if watched.is_some() { 3 } else { 1 };
+        watched.iter().for_each(|key| words.insert(1, format!("GET {key}")));
+        Call { words, is_watched: watched.is_some(), sent, answered: u64::MAX, replies: Vec::new(), reply_count }
+    }
+
+    /// The states that can follow `state` if this call comes next.
+    fn successors(&self, state: &State) -> Vec<State> {
+        let mut after = state.clone();
+        let expected = apply(&mut after, 0, &self.words);
+        let matches = match self.replies.get(self.reply_count - 1) {
+            None => return vec![after, state.clone()],
+            Some(reply) if self.is_watched && reply == "nil[]" => return vec![state.clone()],
+            Some(reply) if self.is_watched => expected == format!("[{} {}", self.replies[1], &reply[1..]),
+            Some(reply) => expected == *reply,
+        };
+        if matches { vec![after] } else { Vec::new() }
+    }
+}
+
+/// Searches for a serial order of the connections' calls whose final state satisfies `is_recovered`.
+fn is_linearizable(calls: &[Vec<Call>], is_recovered: impl Fn(&State) -> bool) -> bool {
+    let (mut stack, mut visited) = (vec![([0; CLIENTS], State::new())], HashSet::new());
+    while let Some((done, state)) = stack.pop() {
+        let heads = || (0..CLIENTS).filter_map(|client| Some((client, calls[client].get(done[client])?)));
+        let first_answer = heads().map(|(_, call)| call.answered).min();
+        if first_answer.is_none() && is_recovered(&state) {
+            return true;
+        }
+        for (client, call) in heads().filter(|(_, call)| Some(call.sent) <= first_answer) {
+            let mut done = done;
+            done[client] += 1;
+            stack.extend(call.successors(&state).into_iter().map(|next| (done, next)).filter(|node| visited.insert(node.clone())));
+        }
+    }
+    false
+}
+
+fn next_command(rng: &mut Rng, number: usize, has_scripts: bool) -> Vec<String> {
+    loop {
+        let words = if rng.one_in(2) { command(rng, number) } else { mixed_command(rng, number) };
+        // A blocking command's timeout is not a point at which its keys were read together.
+        if words[0] != "BLPOP" && (has_scripts || !words[0].starts_with("EVAL")) {
+            return words;
+        }
+    }
+}
+
+/// Sends requests until the crash. With `is_relaxed`, a read outside a transaction is sent only after all earlier replies.
+fn serve(world: &mut World, rng: &mut Rng, is_relaxed: bool) -> Vec<Vec<Call>> {
+    let mut clients: Vec<(Client, Vec<Call>)> = (0..CLIENTS).map(|_| (world.client(), Vec::new())).collect();
+    let (requests, has_scripts, mut steps_left, mut sent) = (10 + rng.below(REQUESTS_MAX - 10), rng.one_in(4), rng.below(60), 0);
+    for step in 0..50_000 {
+        for (client, calls) in &mut clients {
+            client.pump();
+            while let Some(reply) = client.take_reply() {
+                let call = calls.iter_mut().find(|call| call.answered == u64::MAX).expect("a request is open");
+                call.replies.push(reply.to_string());
+                call.answered = if call.replies.len() == call.reply_count { 2 * step } else { u64::MAX };
+            }
+            let open = calls.iter().rev().take_while(|call| call.answered == u64::MAX).count() as u64;
+            for position in open..if sent < requests && rng.one_in(4) { 1 + rng.below(DEPTH_MAX) } else { 0 } {
+                let words = next_command(rng, sent as usize, has_scripts);
+                if is_relaxed && position > 0 && ["GET", "MGET", "EXISTS"].contains(&&*words[0]) {
+                    break;
+                }
+                let watched = (words[0] == "MULTI" && rng.one_in(3)).then(|| key(rng));
+                calls.push(Call::send(client, words, watched, 2 * step + 1));
+                sent += 1;
+            }
+        }
+        if sent >= requests && steps_left == 0 {
+            return clients.into_iter().map(|(_, calls)| calls).collect();
+        }
+        steps_left -= u64::from(sent >= requests);
+        for core in world.cores.iter_mut().filter(|_| rng.one_in(2)) {
+            let wait = core.wait();
+            core.turn(wait).expect("the disk does not fail");
+        }
+        if !world.net.busy() || rng.one_in(4) {
+            world.net.advance_to_next_event();
+        }
+    }
+    panic!("stuck after {sent} requests; seed {}", world.seed);
+}
+
+/// Runs one history. The error describes it if no serial order explains it.
+fn run(seed: u64) -> Result<(), String> {
+    let mut rng = Rng::new(seed ^ 0x91BE);
+    let (cores, is_relaxed, is_logged) = (2 + rng.below(3) as u16, rng.one_in(4), !rng.one_in(5));
+    let network = SimOptions { delay_ns: 1_000..=20_000, ..SimOptions::default() };
+    let recipe = Recipe { network, ..Recipe::new(seed, cores) }.with_directory("/data");
+    let recipe = recipe.set("pipeline-order", if is_relaxed { "relaxed" } else { "strict" });
+    // Without the wait for commits, replies race with the other shards' parts.
+    let mut world = World::new(recipe.set("durability", if is_logged { "batch" } else { "none" }));
+    world.net.disk(0).set_options(DiskOptions { latency_ns: 5_000..=100_000, ..DiskOptions::default() });
+    world.recover();
+    let calls = serve(&mut world, &mut rng, is_relaxed);
+
+    world.power_cycle(1 + rng.below(2) as u16);
+    let mut reader = world.client();
+    let mut recovered = Vec::new();
+    for db in 0..2 {
+        world.ask(&mut reader, &format!("SELECT {db}"));
+        for line in ["MGET k0 k1 k2 k3 k4 k9", "LPOP l0", "LPOP l1", "LPOP l2"] {
+            let mut has_more = true;
+            while has_more {
+                let reply = world.ask(&mut reader, line).to_string();
+                has_more = reply.starts_with('"');
+                recovered.push((db, line.split(' ').map(str::to_owned).collect::<Vec<_>>(), reply));
+            }
+        }
+    }
+    let is_recovered = |state: &State| {
+        let mut state = if is_logged { state.clone() } else { State::new() };
+        recovered.iter().all(|(db, words, reply)| apply(&mut state, *db, words) == *reply)
+    };
+    if is_linearizable(&calls, is_recovered) {
+        return Ok(());
+    }
+    let lines = calls.iter().enumerate().flat_map(|(client, calls)| calls.iter().map(move |call| format!("client {client}: {call:?}")));
+    Err(format!("COREWHEEL_SIM_SEED={seed}: not linearizable on {cores} cores\n{}\n{recovered:?}", lines.collect::<Vec<_>>().join("\n")))
+}
+
+#[test]
+fn pipelined_histories_with_crashes_are_linearizable() {
+    for seed in seeds() {
+        run(seed).unwrap_or_else(|history| panic!("{history}"));
+    }
+}
+
+#[test]
+fn injected_ordering_bugs_are_found() {
+    for bug in [Bug::BatchesUnordered, Bug::WaitersOvertaken, Bug::BarrierOvertakesWrites, Bug::HoldsReleasedEarly] {
+        // A bug may also cause a deadlock, which ends in a panic.
+        let fails = |seed: &u64| !matches!(std::panic::catch_unwind(|| fault_injection::with(Some(bug), || run(*seed))), Ok(Ok(())));
+        let seed = (1..=1000).find(fails).unwrap_or_else(|| panic!("no seed finds {bug:?}"));
+        assert_eq!(run(seed), Ok(()));
+        println!("{bug:?}: found by seed {seed}");
+    }
+}

@@ -1,0 +1,75 @@
+//! A global order of request batches, without locks.
+//!
+//! A core publishes its request batches for all destinations together, and they share one [`Stamp`]. It queues them first, then
+//! *seals* the stamp with the next value of a shared counter. A receiver reads the counter as its *horizon*, and executes the batches
+//! numbered up to it in order. Those were all queued before they were numbered, so none can arrive late.
+//!
+//! Every shard therefore sees the same order, which makes a publication atomic. The order also respects real time, provided that a
+//! core reads a horizon after it has received a client's request, and catches up with it before running that request.
+//!
+//! A preempted sender delays no other core: an unsealed stamp will be numbered after any horizon read so far, and a receiver that
+//! finds a sealed stamp without a number assigns one itself.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::SeqCst;
+
+/// Some batches may not be queued yet.
+const OPEN: u64 = u64::MAX;
+/// All batches are queued, and the stamp needs a number.
+const SEALED: u64 = u64::MAX - 1;
+
+/// The last number assigned. Incremented per publication, not per request.
+#[derive(Default)]
+#[repr(align(128))]
+pub(super) struct Sequencer(AtomicU64);
+
+/// A publication's position in the order.
+#[derive(Clone)]
+pub(super) struct Stamp(Arc<AtomicU64>);
+
+impl Stamp {
+    pub(super) fn open() -> Stamp {
+        Stamp(Arc::new(AtomicU64::new(OPEN)))
+    }
+}
+
+impl Sequencer {
+    pub(super) fn horizon(&self) -> u64 {
+        self.0.load(SeqCst)
+    }
+
+    /// Call once all of the stamp's batches are visible to their receivers.
+    pub(super) fn seal(&self, stamp: &Stamp) {
+        stamp.0.store(SEALED, SeqCst);
+        self.number(stamp);
+    }
+
+    /// The stamp's number, or a value beyond every horizon if it is still open.
+    pub(super) fn number(&self, stamp: &Stamp) -> u64 {
+        let current = stamp.0.load(SeqCst);
+        if current != SEALED {
+            return current;
+        }
+        let next = self.0.fetch_add(1, SeqCst) + 1;
+        stamp.0.compare_exchange(SEALED, next, SeqCst, SeqCst).map_or_else(|assigned| assigned, |_| next)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_preempted_sender_is_ordered_after_the_horizon() {
+        let (sequencer, slow, fast) = (Sequencer::default(), Stamp::open(), Stamp::open());
+        sequencer.seal(&fast);
+        let horizon = sequencer.horizon();
+        assert!(sequencer.number(&fast) <= horizon && sequencer.number(&slow) > horizon);
+        // The sender stops in the middle of `seal`.
+        slow.0.store(SEALED, SeqCst);
+        let number = sequencer.number(&slow);
+        assert!(horizon < number && number <= sequencer.horizon());
+        assert_eq!(sequencer.number(&slow), number);
+    }
+}

@@ -1,0 +1,127 @@
+//! A shard's side of a cross-shard operation under locks.
+
+use crate::exec::commit_queue::CommitWaiter;
+use crate::exec::executor::{Executor, OUT_OF_MEMORY};
+use crate::mesh::channels::Channel;
+use crate::mesh::message::MeshMessage;
+use crate::runtime::core::Core;
+use crate::txn::locks::{Commit, DbKey, KeyView, LockOutcome, LockReply, LockRequest, ReadKind, TxnId, Work};
+use netio::Kernel;
+use shards::Slot;
+use shards::wal::Lsn;
+
+impl<K: Kernel> Core<K> {
+    /// Answers a lock request that conflicts with nothing. The answer never waits for a commit, because a barrier may be waiting for
+    /// this operation.
+    pub(crate) fn grant(&mut self, lock: &LockRequest) {
+        self.merge_clock(lock.now);
+        let outcome = if self.transfer.is_busy() { LockOutcome::InScript } else { self.lock_and_read(lock) };
+        let reply = LockReply { joint: lock.joint, core: self.id, outcome };
+        self.send_message(lock.joint.core, Channel::Answer, MeshMessage::Held(Box::new(reply)));
+    }
+
+    fn lock_and_read(&mut self, lock: &LockRequest) -> LockOutcome {
+        let now = self.now_ms();
+        self.executor.holds.hold(lock.joint, &lock.extent).expect("the scheduler found no conflict");
+        if let Some(rejection) = self.rejection(lock, now) {
+            self.wake_waiters(lock.joint);
+            return rejection;
+        }
+        if lock.may_write() {
+            self.executor.holds.mark_writer(lock.joint);
+        }
+        LockOutcome::Granted(match &lock.look {
+            ReadKind::Loan(_) => KeyView::Loan(self.lend()),
+            ReadKind::Excerpts(_, command) => KeyView::Excerpts(self.executor.excerpts(&command.requests[0], lock.extent.keys(), now)),
+            _ => KeyView::Nothing,
+        })
+    }
+
+    /// Why this shard cannot execute the operation. After the grant, it must.
+    fn rejection(&mut self, lock: &LockRequest, now: u64) -> Option<LockOutcome> {
+        if lock.write && self.executor.journal.is_on() && self.executor.journal.refuses_all() {
+            return Some(LockOutcome::NoDisk);
+        }
+        let (slots, id) = (self.placement, self.id);
+        let is_mine = |key: &[u8]| slots.core_of(Slot::of(key)) == id;
+        let error = if lock.room && !self.executor.has_room(now) { Some(OUT_OF_MEMORY) } else { None };
+        let (ReadKind::Admission(_, transaction) | ReadKind::Excerpts(_, transaction) | ReadKind::Loan(transaction)) = &lock.look else {
+            return error.map(LockOutcome::NoRoom);
+        };
+        let error = error.or_else(|| lock.adds.then(|| self.executor.refusal_of_requests(&transaction.requests, is_mine, now))?);
+        // Eviction may have removed a watched key.
+        self.run_key_hooks();
+        let is_changed = || transaction.is_disturbed(&self.executor, &self.watches, is_mine, now).then_some(LockOutcome::Changed);
+        error.map(LockOutcome::NoRoom).or_else(is_changed)
+    }
+
+    /// Executes this shard's work and unlocks. Acknowledges once everything that the operation wrote or read here is committed.
+    pub(crate) fn on_commit(&mut self, commit: Commit) {
+        let Commit { joint, work, cores, part, now, loan, read } = commit;
+        let (merged, was_transferred) = (self.merge_clock(now), loan.is_some());
+        // Commands on a transferred shard have already run, at the coordinator's time.
+        let now = if was_transferred { now } else { merged };
+        let is_tagged = part.map(|tag| self.begin_part(tag, now)).is_some();
+        if let Some(shard) = loan {
+            self.take_back(*shard);
+        }
+        let (output, written) = self.apply_granted(joint, cores, &work, now);
+        if is_tagged {
+            self.executor.journal.end_part(now);
+        }
+        let keys = self.executor.holds.unlock(joint);
+        let until = written.max(if was_transferred { self.seen_until() } else { self.reply_lsn(&keys) });
+        if let Some((client, keys)) = read {
+            // The client's own writes must not invalidate what it read after them.
+            self.run_key_hooks_for(client.core, client.conn);
+            self.remember_keys(client, &keys);
+        }
+        if was_transferred {
+            self.take_late();
+        }
+        self.run_key_hooks();
+        self.resume_blocked();
+        match (work, until) {
+            (Work::Nothing, _) => {}
+            (_, Lsn(0)) => self.send_message(joint.core, Channel::Answer, MeshMessage::Settled { joint, reply: output, late: false }),
+            _ => self.after_commit(until, CommitWaiter::Settled(joint, output)),
+        }
+    }
+
+    fn apply_granted(&mut self, txn: TxnId, core_count: usize, work: &Work, now: u64) -> (Vec<u8>, Lsn) {
+        self.executor.granted = true;
+        let result = match work {
+            Work::Run(request) if request.empties() => {
+                // Replicas and statistics see one command.
+                let Core { executor, kernel, txn: state, id, .. } = self;
+                let mut output = Vec::new();
+                let mut run =
+                    |executor: &mut Executor| executor.run_request(request, now, &mut output, kernel.stamp_ns(), || kernel.stamp_ns());
+                executor.effects.set_joint(Some((txn, core_count)));
+                _ = if *id == txn.core { run(executor) } else { executor.uncounted(request.command, &mut state.discarded_counts, run) };
+                executor.effects.set_joint(None);
+                (output, executor.take_depends())
+            }
+            _ => self.apply_work(self.id, work, now),
+        };
+        self.executor.granted = false;
+        result
+    }
+
+    /// The LSN that a reply must wait for if it reveals these keys.
+    pub(crate) fn reply_lsn(&mut self, keys: &[DbKey]) -> Lsn {
+        let now = self.now_ms();
+        let Executor { shard, journal, .. } = &mut self.executor;
+        keys.iter().for_each(|(db, key)| journal.observe_key(shard, *db, &shard.key(key), now));
+        let fresh = |(db, key): &DbKey| journal.park_until(journal.ladder().level(*db), journal.fresh_of(&shard.key(key)));
+        keys.iter().map(fresh).max().unwrap_or_default()
+    }
+
+    /// The LSN that a reply must wait for if it may reveal any key of this shard.
+    pub(crate) fn seen_until(&mut self) -> Lsn {
+        let now = self.now_ms();
+        let Executor { shard, journal, .. } = &mut self.executor;
+        journal.observe_all(shard, now);
+        if journal.is_on() { journal.park_until(journal.ladder().strongest(), journal.last()) } else { Lsn(0) }
+    }
+}

@@ -1,0 +1,233 @@
+//! Commands whose effect on one shard depends on the data of another, such as `RENAME`, `SINTERSTORE` and `LMOVE`.
+//!
+//! Each shard provides [`Excerpt`]s of its keys, [`Core::decide`] turns them into work for the shards, and [`Core::apply_work`]
+//! executes it. The steps are the same under key locks and on transferred shards.
+
+use crate::exec::blocking::may_wait;
+use crate::exec::executor::Executor;
+use crate::mesh::slot_map::{CoreId, SlotMap};
+use crate::persistence::wal::buffer::{COMMAND_BYTES_MAX, TOO_LARGE};
+use crate::persistence::wal::policy::Level;
+use crate::runtime::core::Core;
+use crate::txn::locks::{DbKey, Replacement, Request, Work};
+use crate::txn::scheduler::named_keys;
+use crate::txn::split::{SplitPlan, SplitReplies, bulk_of};
+use netio::Kernel;
+use shards::command::lists::MoveApart;
+use shards::command::{COMMANDS_BY_NUMBER, Flags, Keys, Spread, find, streams, validate};
+use shards::wal::Lsn;
+use shards::{Db, Excerpt, Slot};
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+
+/// Keys and their excerpts; `None` for a missing key.
+pub(crate) type Excerpts = Vec<(DbKey, Option<Excerpt>)>;
+
+/// The work for each shard, and the reply as far as it is known.
+#[derive(Default)]
+pub(super) struct Decision {
+    pub(super) work: BTreeMap<CoreId, Work>,
+    reply: Vec<u8>,
+    split: Option<(Arc<SplitPlan>, SplitReplies)>,
+}
+
+impl Decision {
+    /// No work.
+    pub(super) fn reply(reply: Vec<u8>) -> Decision {
+        Decision { reply, ..Decision::default() }
+    }
+
+    /// These cores run the request as it is, and all give the same reply.
+    pub(super) fn run(cores: impl IntoIterator<Item = CoreId>, request: &Request) -> Decision {
+        Decision { work: cores.into_iter().map(|core| (core, Work::Run(request.clone()))).collect(), ..Decision::default() }
+    }
+
+    /// Each core runs its subcommands.
+    pub(super) fn split(plan: Arc<SplitPlan>, as_group: bool, is_retry: bool) -> Decision {
+        let work = plan.cores().iter().map(|core| (*core, Work::Split { plan: plan.clone(), as_group, is_retry })).collect();
+        Decision { work, reply: Vec::new(), split: Some((plan, SplitReplies::default())) }
+    }
+
+    /// Adds the output of [`Core::apply_work`].
+    pub(super) fn add_output(&mut self, core: CoreId, output: Vec<u8>) {
+        match &mut self.split {
+            Some((plan, replies)) => replies.add(plan, core, &output),
+            None if self.reply.is_empty() || output.starts_with(b"-") => self.reply = output,
+            None => {}
+        }
+    }
+
+    /// Appends the reply to the command at `index`, once all work is done.
+    pub(super) fn write_reply(&mut self, index: usize, out: &mut Vec<u8>) {
+        match &mut self.split {
+            Some((plan, replies)) => replies.merge(plan, index, out),
+            None => out.append(&mut self.reply),
+        }
+    }
+}
+
+impl Request {
+    /// The keys that it names, each in the databases where it is used.
+    pub(super) fn db_keys(&self, db_count: u16) -> Vec<DbKey> {
+        let command = COMMANDS_BY_NUMBER[usize::from(self.command)];
+        let mut keys: Vec<DbKey> = named_keys(self.command, self.args()).map(|key| (self.db, key.into())).collect();
+        match (validate::target_db(command, self.args(), db_count), &mut keys[..]) {
+            (Ok(Some(db)), [_, target]) => target.0 = db,
+            (Ok(Some(db)), _) => keys.push((db, self.args().get(1).into())),
+            _ => {}
+        }
+        keys
+    }
+
+    /// Another request from the same client.
+    fn replaced_by(&self, args: &[&[u8]]) -> Request {
+        let (command, _) = find(args[0]).expect("a known command");
+        Request { no_touch: self.no_touch, ..Request::of(command, self.db, self.proto, args.iter().copied()) }
+    }
+}
+
+/// Groups keys by their owner, without repeats.
+pub(super) fn keys_by_core(mut keys: Vec<DbKey>, slots: SlotMap) -> BTreeMap<CoreId, Vec<DbKey>> {
+    keys.sort_unstable();
+    keys.dedup();
+    let mut by_core: BTreeMap<CoreId, Vec<DbKey>> = BTreeMap::new();
+    keys.into_iter().for_each(|key| by_core.entry(slots.core_of(Slot::of(&key.1))).or_default().push(key));
+    by_core
+}
+
+/// The single-key command with which `request` changed `key`, if it moved one element. The scratch shard then has only an excerpt.
+fn element_edit(request: &Request, key: &[u8], reply: &[u8]) -> Option<Request> {
+    let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
+    let is_source = key == args.get(1);
+    if command.name == "smove" {
+        return Some(request.replaced_by(&[if is_source { b"SREM" } else { b"SADD" }, key, args.get(3)]));
+    }
+    let halves = if command.spread == Spread::Move { MoveApart::of(args)? } else { return None };
+    Some(request.replaced_by(&if is_source { halves.take() } else { halves.put(bulk_of(reply)) }))
+}
+
+impl<K: Kernel> Core<K> {
+    /// Determines the effects of a command from the excerpts of all its keys.
+    pub(super) fn decide(&mut self, request: &Request, excerpts: &Excerpts, now: u64) -> Decision {
+        let (command, args, slots) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args(), self.placement);
+        let owner = |key: &[u8]| slots.core_of(Slot::of(key));
+        let existing = || excerpts.iter().filter(|(_, excerpt)| excerpt.is_some()).map(|((_, key), _)| &**key).collect::<HashSet<_>>();
+        if command.keys == Keys::Streams {
+            let existing = existing();
+            return match streams::first_rejected(args, |key| existing.contains(key)) {
+                Some((key, args)) => Decision::run([owner(key)], &request.replaced_by(&args)),
+                None => Decision::split(Arc::new(SplitPlan::of_validated(request, slots, &self.executor.shard)), false, false),
+            };
+        }
+        if command.spread == Spread::First {
+            // To the owner of the first existing key, the keys of other shards look missing, which gives the same result.
+            let existing = existing();
+            if let Some(key) = named_keys(request.command, args).find(|key| existing.contains(key)) {
+                return Decision::run([owner(key)], request);
+            }
+        }
+        self.executor.may_wait = may_wait(command, args);
+        let (reply, changed) = self.run_on_scratch(request, excerpts, now);
+        self.executor.may_wait = false;
+        if changed.iter().flat_map(|change| &change.record).map(Vec::len).sum::<usize>() > COMMAND_BYTES_MAX {
+            self.executor.notices.take();
+            return Decision::reply(TOO_LARGE.to_vec());
+        }
+        let mut decision = Decision::reply(reply);
+        for change in changed {
+            let core = owner(&change.key);
+            if let Some(edit) = element_edit(request, &change.key, &decision.reply) {
+                decision.work.insert(core, Work::Edit(edit));
+            } else if let Work::Store(records) = decision.work.entry(core).or_insert(Work::Store(Vec::new())) {
+                records.push(change);
+            }
+        }
+        decision
+    }
+
+    /// Executes the work of `core` on the executor's shard. Returns its output and the LSN that the reply must wait for.
+    pub(super) fn apply_work(&mut self, core: CoreId, work: &Work, now: u64) -> (Vec<u8>, Lsn) {
+        let (Core { executor, kernel, txn, .. }, mut output) = (self, Vec::new());
+        let clock = || kernel.stamp_ns();
+        let until = match work {
+            Work::Nothing => Lsn(0),
+            Work::Store(records) => executor.store_records(records, now),
+            Work::Run(request) => {
+                executor.run_request(request, now, &mut output, clock(), clock);
+                executor.take_depends()
+            }
+            Work::Edit(request) => {
+                // The scratch shard has already produced the reply, the statistics and the keyspace events.
+                let events = std::mem::take(&mut executor.notices);
+                executor.uncounted(request.command, &mut txn.discarded_counts, |executor| {
+                    executor.run_request(request, now, &mut Vec::new(), clock(), clock)
+                });
+                executor.notices = events;
+                executor.take_depends()
+            }
+            Work::Split { plan, as_group, is_retry } => {
+                let paused = is_retry.then(|| executor.shard.pause_lookup_counts());
+                let until = executor
+                    .grouped(*as_group, now, |executor| plan.run(core, executor, &mut txn.discarded_counts, now, &mut output, clock));
+                paused.into_iter().for_each(|counts| executor.shard.resume_lookup_counts(counts));
+                until
+            }
+        };
+        if executor.notices.is_on() {
+            executor.name_events(None);
+        }
+        (output, until)
+    }
+}
+
+impl Executor {
+    /// What `request` needs of these local keys.
+    pub(super) fn excerpts(&mut self, request: &Request, keys: &[DbKey], now: u64) -> Excerpts {
+        let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        let excerpt = |(db, key): &DbKey| {
+            if self.shard.keeps_expired() && command.flags.has(Flags::WRITE) {
+                self.revive(*db, key, now);
+            }
+            let excerpt = self.shard.excerpt(command, request.args(), *db, &self.shard.key(key), now);
+            self.metrics.cross_shard_bytes += excerpt.as_ref().map_or(0, Excerpt::size_bytes) as u64;
+            ((*db, key.clone()), excerpt)
+        };
+        keys.iter().map(excerpt).collect()
+    }
+
+    /// Stores or deletes whole records. Returns the LSN that the reply must wait for.
+    pub(crate) fn store_records(&mut self, records: &[Replacement], now: u64) -> Lsn {
+        for Replacement { db, key, record, .. } in records {
+            let key = self.shard.key(key);
+            match record {
+                Some(bytes) => self.shard.import(*db, &key, bytes, now).expect("a shard exported it"),
+                None => _ = self.shard.delete(*db, &key, now),
+            }
+            self.metrics.cross_shard_bytes += record.as_ref().map_or(0, Vec::len) as u64;
+        }
+        self.propagate_records(records, now)
+    }
+
+    /// Passes stored records on to the WAL, the quotas and replicas.
+    pub(super) fn propagate_records(&mut self, records: &[Replacement], now: u64) -> Lsn {
+        let logged: Vec<&Replacement> = records.iter().filter(|record| self.logs(record.db)).collect();
+        let (Executor { shard, journal, quotas, .. }, mut until) = (&mut *self, Lsn(0));
+        for (nth, Replacement { db, key, record, .. }) in logged.iter().enumerate() {
+            journal.store(*db, &shard.key(key), record.as_deref(), now, nth + 1 < logged.len());
+            until = until.max(journal.park_until(journal.ladder().level(*db), journal.last()));
+        }
+        if quotas.rule_writes() {
+            quotas.note_moved(shard, |db| records.iter().any(|record| record.db == db));
+        }
+        if self.effects.is_on() && !records.is_empty() {
+            self.tell_removed(now);
+            let keys: Vec<(Db, &[u8])> = records.iter().map(|record| (record.db, &*record.key)).collect();
+            self.effects.record_keys(&self.shard, &keys, now);
+        }
+        until
+    }
+
+    pub(super) fn logs(&self, db: Db) -> bool {
+        self.journal.is_on() && self.journal.ladder().level(db) != Level::None
+    }
+}

@@ -1,0 +1,264 @@
+//! One shard's key locks, and the FIFO queue of work that waits for them.
+//!
+//! Work arrives in the global request order (see [`crate::mesh::sequencer`]). It waits if it conflicts with a lock or with an earlier
+//! waiter, and then reserves its own keys. Execution is therefore equivalent to that order, and since work only ever waits for earlier
+//! work, there is no deadlock or starvation.
+
+use crate::fault_injection::{Bug, planted};
+use crate::mesh::message::ReplyHandle;
+use crate::mesh::slot_map::CoreId;
+use crate::txn::locks::{Busy, DbKey, LockScope, TxnId, Waiter};
+use crate::txn::scheduler::ordering_keys;
+use netio::ConnId;
+use shards::Db;
+use shards::wire::Args;
+use std::collections::{HashMap, HashSet, VecDeque};
+
+/// One core's lock table.
+#[derive(Default)]
+pub struct KeyLocks {
+    /// The databases in which each key is locked.
+    locked: HashMap<Box<[u8]>, Vec<Db>>,
+    holders: HashMap<TxnId, Vec<DbKey>>,
+    /// The holder of the whole-shard lock.
+    whole: Option<TxnId>,
+    /// Holders that may log a part of a cross-shard write.
+    writers: HashSet<TxnId>,
+    /// Bounded by the connections' reply windows.
+    queue: VecDeque<Waiter>,
+    reserved: Reservations,
+    /// Some waiter may be able to run.
+    needs_retry: bool,
+}
+
+/// The union of the waiters' footprints.
+#[derive(Default)]
+struct Reservations {
+    /// In all databases.
+    keys: HashSet<Box<[u8]>>,
+    whole: bool,
+    clients: HashSet<(CoreId, ConnId)>,
+    part: bool,
+    barrier: bool,
+}
+
+/// What a unit of work must stay in order with.
+#[derive(Default)]
+pub(crate) struct Footprint<'a> {
+    /// In any database, since `MOVE` and `COPY` use two.
+    pub(crate) keys: Vec<&'a [u8]>,
+    pub(crate) reach: Reach,
+    /// A connection's requests run in order, even on different keys.
+    pub(crate) client: Option<(CoreId, ConnId)>,
+    /// It may log a part of a cross-shard write, so it must stay on its side of a barrier.
+    pub(crate) logs_part: bool,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Reach {
+    /// Only the listed keys.
+    #[default]
+    Keys,
+    /// Reads any key.
+    ReadsAll,
+    /// Reads and writes any key.
+    WritesAll,
+    /// A durability barrier, which does not use the shard.
+    Barrier,
+}
+
+impl KeyLocks {
+    /// Whether nothing is locked or waiting. The only check on the fast path.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        (self.holders.len() | self.queue.len()) == 0
+    }
+
+    /// The number of waiters.
+    pub fn waiters(&self) -> usize {
+        self.queue.len()
+    }
+
+    /// Whether the key is locked, or reserved by a waiter.
+    pub fn is_held(&self, db: Db, key: &[u8]) -> bool {
+        self.is_held_whole() || self.is_locked(db, key) || self.reserved.keys.contains(key)
+    }
+
+    /// Whether the whole shard is locked, or reserved by a waiter.
+    pub fn is_held_whole(&self) -> bool {
+        self.whole.is_some() || self.reserved.whole
+    }
+
+    /// Whether a command names a key that is locked or reserved in any database.
+    #[inline(never)]
+    pub(crate) fn blocks(&self, command: u16, args: Args<'_>) -> bool {
+        self.is_held_whole() || ordering_keys(command, args).any(|key| self.is_contended(key))
+    }
+
+    /// Whether an earlier request of this connection is waiting.
+    pub(crate) fn has_waiter_of(&self, core: CoreId, conn: ConnId) -> bool {
+        self.reserved.clients.contains(&(core, conn))
+    }
+
+    fn is_contended(&self, key: &[u8]) -> bool {
+        self.locked.contains_key(key) || self.reserved.keys.contains(key)
+    }
+
+    fn is_locked(&self, db: Db, key: &[u8]) -> bool {
+        self.locked.get(key).is_some_and(|dbs| dbs.contains(&db))
+    }
+
+    /// Locks all of `scope`, or nothing if another lock conflicts. The caller must have checked for earlier waiters.
+    pub fn hold(&mut self, txn: TxnId, scope: &LockScope) -> Result<(), Busy> {
+        if self.whole.is_some() {
+            return Err(Busy::Whole);
+        }
+        if let Some(key) = scope.keys().iter().find(|(db, key)| self.is_locked(*db, key)) {
+            return Err(Busy::Key(key.clone()));
+        }
+        match scope {
+            LockScope::Whole if !self.holders.is_empty() => return Err(Busy::Keys),
+            LockScope::Whole => self.whole = Some(txn),
+            LockScope::Keys(keys) => keys.iter().for_each(|(db, key)| self.locked.entry(key.clone()).or_default().push(*db)),
+        }
+        assert!(self.holders.insert(txn, scope.keys().to_vec()).is_none(), "an operation locks once per shard");
+        Ok(())
+    }
+
+    /// Makes barriers and whole-shard reads wait until this holder unlocks.
+    pub(crate) fn mark_writer(&mut self, txn: TxnId) {
+        self.writers.insert(txn);
+    }
+
+    /// Releases an operation's locks and returns its keys.
+    pub(crate) fn unlock(&mut self, txn: TxnId) -> Vec<DbKey> {
+        self.whole.take_if(|holder| *holder == txn);
+        self.writers.remove(&txn);
+        self.request_retry();
+        let keys = self.holders.remove(&txn).unwrap_or_default();
+        for (db, key) in &keys {
+            let Some(dbs) = self.locked.get_mut(key) else { continue };
+            dbs.retain(|locked| locked != db);
+            if dbs.is_empty() {
+                self.locked.remove(key);
+            }
+        }
+        keys
+    }
+
+    /// Whether work with this footprint must wait.
+    pub(crate) fn conflicts(&self, footprint: &Footprint<'_>) -> bool {
+        let reserved = &self.reserved;
+        let on_keys = match footprint.reach {
+            Reach::Barrier => return (reserved.part || !self.writers.is_empty()) && !planted(Bug::BarrierOvertakesWrites),
+            _ if self.is_held_whole() => return true,
+            Reach::Keys => footprint.keys.iter().any(|key| self.is_contended(key)),
+            Reach::ReadsAll => !self.writers.is_empty() || !reserved.keys.is_empty(),
+            Reach::WritesAll => !self.holders.is_empty() || !reserved.keys.is_empty(),
+        };
+        on_keys || (footprint.logs_part && reserved.barrier) || footprint.client.is_some_and(|client| reserved.clients.contains(&client))
+    }
+
+    /// Appends a waiter and reserves its footprint.
+    pub(crate) fn enqueue(&mut self, waiter: Waiter) {
+        let (footprint, reserved) = (waiter.footprint(), &mut self.reserved);
+        reserved.part |= footprint.logs_part;
+        reserved.barrier |= footprint.reach == Reach::Barrier;
+        reserved.whole |= matches!(footprint.reach, Reach::ReadsAll | Reach::WritesAll);
+        if !reserved.whole && !planted(Bug::WaitersOvertaken) {
+            reserved.clients.extend(footprint.client);
+            reserved.keys.extend(footprint.keys.into_iter().map(Box::from));
+        }
+        self.queue.push_back(waiter);
+    }
+
+    /// Queues a waiter that has found this key held.
+    pub fn wait(&mut self, _db: Db, key: &[u8], waiter: Waiter) {
+        self.reserved.keys.insert(key.into());
+        self.enqueue(waiter);
+    }
+
+    /// Has the waiters checked again.
+    pub(crate) fn request_retry(&mut self) {
+        self.needs_retry = !self.queue.is_empty();
+    }
+
+    #[inline]
+    pub(crate) fn needs_retry(&self) -> bool {
+        self.needs_retry
+    }
+
+    /// Removes all waiters and their reservations. The caller must schedule them again, in order, before any other work.
+    pub(crate) fn take_waiters(&mut self) -> VecDeque<Waiter> {
+        (self.reserved, self.needs_retry) = (Reservations::default(), false);
+        std::mem::take(&mut self.queue)
+    }
+
+    /// Whether the request for this reply slot is waiting. `from` is `None` for a connection of this core.
+    pub fn has_request(&self, from: Option<CoreId>, handle: ReplyHandle) -> bool {
+        self.queue.iter().any(|waiter| match waiter {
+            Waiter::Own(own, ..) => from.is_none() && *own == handle,
+            Waiter::Ask(core, request, _) => from == Some(*core) && request.ticket == handle,
+            _ => false,
+        })
+    }
+
+    /// The waiters, oldest first.
+    pub(crate) fn queued(&self) -> impl Iterator<Item = &Waiter> {
+        self.queue.iter()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::txn::locks::{LockRequest, ReadKind};
+
+    fn txn(number: u64) -> TxnId {
+        TxnId { core: CoreId(0), number }
+    }
+
+    fn keys(names: &str) -> LockScope {
+        LockScope::Keys(names.split(' ').map(|name| (Db(0), name.as_bytes().into())).collect())
+    }
+
+    fn waiter(extent: LockScope, write: bool) -> Waiter {
+        let (joint, look) = (txn(9), ReadKind::Nothing);
+        Waiter::Hold(Box::new(LockRequest { joint, extent, wait: true, room: false, adds: false, write, patient: false, look, now: 0 }))
+    }
+
+    #[test]
+    fn all_keys_are_locked_or_none() {
+        let mut locks = KeyLocks::default();
+        locks.hold(txn(1), &keys("a b")).unwrap();
+        assert_eq!(locks.hold(txn(2), &keys("c b")), Err(Busy::Key((Db(0), b"b".as_slice().into()))));
+        assert_eq!(locks.hold(txn(2), &LockScope::Whole), Err(Busy::Keys));
+        assert!(!locks.is_held(Db(0), b"c") && !locks.is_held(Db(1), b"a"));
+        locks.unlock(txn(1));
+        assert!(locks.is_empty() && !locks.needs_retry());
+    }
+
+    #[test]
+    fn a_waiter_reserves_its_keys_until_it_is_retried() {
+        let mut locks = KeyLocks::default();
+        locks.hold(txn(1), &keys("a")).unwrap();
+        locks.enqueue(waiter(keys("a b"), false));
+        locks.unlock(txn(1));
+        assert!(locks.needs_retry() && locks.is_held(Db(0), b"b") && !locks.is_held(Db(0), b"c"));
+        locks.enqueue(waiter(LockScope::Whole, false));
+        assert!(locks.is_held(Db(0), b"c"));
+        assert_eq!(locks.take_waiters().len(), 2);
+        assert!(locks.is_empty() && !locks.is_held(Db(0), b"b"));
+    }
+
+    #[test]
+    fn a_barrier_is_ordered_only_with_cross_shard_writes() {
+        let mut locks = KeyLocks::default();
+        locks.hold(txn(1), &keys("a")).unwrap();
+        assert!(!locks.conflicts(&Waiter::Barrier.footprint()));
+        locks.enqueue(waiter(keys("a"), true));
+        assert!(locks.conflicts(&Waiter::Barrier.footprint()));
+        locks.enqueue(Waiter::Barrier);
+        assert!(locks.conflicts(&waiter(keys("b"), true).footprint()) && !locks.conflicts(&waiter(keys("b"), false).footprint()));
+    }
+}

@@ -1,0 +1,257 @@
+//! Cross-shard transactions that take one round trip and no locks.
+//!
+//! The connection's core sends a [`SplitPlan`] to its participants in one publication of the mesh. Every shard executes publications in
+//! the same order (see [`crate::mesh::sequencer`]), so the transaction is atomic, and the connection need not wait for it.
+//!
+//! No participant can veto a write, because others may have applied theirs. A core that would reject writes therefore announces it in
+//! [`WriteAdmission`], and until that ends, writes go through [`crate::txn::coordinator`], which asks first.
+
+use crate::exec::commit_queue::CommitWaiter;
+use crate::mesh::channels::Channel;
+use crate::mesh::message::{MeshMessage, ReplyHandle};
+use crate::mesh::slot_map::CoreId;
+use crate::net::connection::Modes;
+use crate::persistence::wal::buffer::PartTag;
+use crate::runtime::core::Core;
+use crate::txn::lock_table::Footprint;
+use crate::txn::locks::{Request, TxnId};
+use crate::txn::multi::exec_abort;
+use crate::txn::shard_transfer::BUSY;
+use crate::txn::split::{SplitPlan, SplitReplies};
+use netio::{ConnId, Kernel};
+use shards::command::Flags;
+use shards::wal::Lsn;
+use shards::wire::{Proto, Reply};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
+
+/// A slot keeps its buffers for reuse if the request and the reply together are no larger than this.
+const REUSED_BYTES_MAX: usize = 4096;
+/// The number of slots that keep their buffers.
+const REUSED_SLOTS_MAX: usize = 256;
+
+const INTERRUPTED: &[u8] = b"-ERR the server is stopping: the command may or may not have taken effect\r\n";
+
+/// The number of cores that may reject a write, because of memory, disk space or a long-running script.
+#[derive(Default)]
+#[repr(align(128))]
+pub(crate) struct WriteAdmission(AtomicU16);
+
+/// A transaction, shared by its participants.
+#[derive(Debug)]
+pub struct OneHopTxn {
+    pub(crate) plan: SplitPlan,
+    home: CoreId,
+    handle: ReplyHandle,
+    /// An index into the home core's slots.
+    slot: usize,
+    is_multi: bool,
+    /// The participants that write, ascending.
+    writers: Vec<CoreId>,
+    tag: Option<PartTag>,
+    now: u64,
+}
+
+/// One core's transactions in flight. Their number is bounded by the connections' reply windows.
+#[derive(Default)]
+pub(super) struct OneHop {
+    slots: Vec<InFlight>,
+    free: Vec<usize>,
+    /// This core is counted in [`WriteAdmission`].
+    rejects_writes: bool,
+    /// Eviction has failed since the shard went over its budget.
+    cannot_evict: bool,
+}
+
+#[derive(Default)]
+struct InFlight {
+    txn: Option<Arc<OneHopTxn>>,
+    replies: SplitReplies,
+    /// Participants that have not replied.
+    pending: usize,
+    error: Option<&'static [u8]>,
+}
+
+impl OneHop {
+    pub(super) fn is_idle(&self) -> bool {
+        self.free.len() == self.slots.len()
+    }
+
+    fn allocate(&mut self) -> usize {
+        self.free.pop().unwrap_or_else(|| {
+            self.slots.push(InFlight::default());
+            self.slots.len() - 1
+        })
+    }
+
+    fn release(&mut self, slot: usize) {
+        let InFlight { txn, replies, .. } = &mut self.slots[slot];
+        if replies.clear() + txn.as_ref().map_or(0, |txn| txn.plan.request_bytes()) > REUSED_BYTES_MAX || slot >= REUSED_SLOTS_MAX {
+            self.slots[slot] = InFlight::default();
+        }
+        self.free.push(slot);
+        if self.is_idle() && self.slots.len() > REUSED_SLOTS_MAX {
+            self.slots.truncate(REUSED_SLOTS_MAX);
+            self.slots.shrink_to_fit();
+            self.free = (0..REUSED_SLOTS_MAX).collect();
+        }
+    }
+}
+
+impl OneHopTxn {
+    fn empty(home: CoreId, handle: ReplyHandle, slot: usize) -> OneHopTxn {
+        OneHopTxn { plan: SplitPlan::default(), home, handle, slot, is_multi: false, writers: Vec::new(), tag: None, now: 0 }
+    }
+
+    pub(super) fn footprint(&self, core: CoreId) -> Footprint<'_> {
+        let (keys, client) = (self.plan.keys_on(core).collect(), Some((self.home, self.handle.conn)));
+        Footprint { keys, client, logs_part: self.tag.is_some(), ..Footprint::default() }
+    }
+
+    /// Whether `core` can reject its part without leaving the transaction half applied.
+    pub(super) fn may_fail_on(&self, core: CoreId) -> bool {
+        self.writers.iter().all(|writer| *writer == core)
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// Starts a command, or the commands of an `EXEC`, in one hop. Returns `false`, having done nothing, if they need locks.
+    pub(crate) fn try_one_hop(&mut self, id: ConnId, requests: &[Request], is_multi: bool) -> bool {
+        // A tracking client's reads are registered while the keys are locked.
+        let Some(conn) = self.clients.get(id).filter(|conn| !conn.modes.has(Modes::CACHES) && !requests.is_empty()) else { return false };
+        let (handle, slot) = (ReplyHandle { conn: id, sequence: conn.sequence_next() }, self.txn.one_hop.allocate());
+        let mut shared = self.txn.one_hop.slots[slot].txn.take().unwrap_or_else(|| Arc::new(OneHopTxn::empty(self.id, handle, slot)));
+        let txn = Arc::get_mut(&mut shared).expect("participants drop a transaction before they reply");
+        if !txn.plan.build(requests, self.placement, &self.executor.shard) || !self.admits(&txn.plan) {
+            self.txn.one_hop.release(slot);
+            return false;
+        }
+        txn.writers.clear();
+        txn.writers.extend(txn.plan.cores().iter().filter(|core| txn.plan.writes_on(**core)));
+        let txn_id = TxnId { core: self.id, number: self.txn.next_number() };
+        txn.tag = if self.may_log(requests) { self.part_tag(txn_id, &txn.writers) } else { None };
+        (txn.handle, txn.is_multi, txn.now) = (handle, is_multi, self.now_ms());
+
+        let cores = shared.plan.cores();
+        let conn = self.clients.get_mut(id).expect("checked above");
+        conn.reserve_reply();
+        conn.has_queued_locally |= cores.contains(&self.id);
+        match cores {
+            [only] => self.executor.metrics.hops += u64::from(*only != self.id),
+            _ => self.executor.metrics.joints += 1,
+        }
+        for core in cores {
+            self.mesh.outbox(*core, Channel::Ask).put_heavy(MeshMessage::Part(shared.clone()), shared.plan.request_bytes() / cores.len());
+        }
+        let in_flight = &mut self.txn.one_hop.slots[slot];
+        in_flight.pending = cores.len();
+        in_flight.txn = Some(shared);
+        true
+    }
+
+    /// Whether no participant is expected to reject the plan. `maxmemory` is one limit, so any shard can check it.
+    fn admits(&mut self, plan: &SplitPlan) -> bool {
+        if !plan.has(Flags::WRITE) {
+            return true;
+        }
+        let may_fail =
+            self.executor.quotas.rule_writes() || self.rejects_writes() || self.shared.write_admission.0.load(Ordering::Acquire) > 0;
+        !may_fail && (!plan.has(Flags::DENYOOM) || (!self.transfer.is_out() && self.executor.has_room(self.now.wall.0)))
+    }
+
+    fn rejects_writes(&self) -> bool {
+        let is_full = self.txn.one_hop.cannot_evict && self.executor.shard.is_over_budget();
+        is_full || self.executor.journal.refuses_all() || self.txn.has_suspended() || self.transfer.is_busy()
+    }
+
+    /// Tells the other cores whether this one may reject writes. Call before this iteration's messages are sent.
+    pub(crate) fn publish_write_admission(&mut self) {
+        let rejects = self.rejects_writes();
+        self.txn.one_hop.cannot_evict &= rejects;
+        match (std::mem::replace(&mut self.txn.one_hop.rejects_writes, rejects), rejects) {
+            (false, true) => _ = self.shared.write_admission.0.fetch_add(1, Ordering::Release),
+            (true, false) => _ = self.shared.write_admission.0.fetch_sub(1, Ordering::Release),
+            _ => {}
+        }
+    }
+
+    /// Executes this shard's part, and replies once it is committed.
+    pub(super) fn run_part(&mut self, txn: Arc<OneHopTxn>) {
+        let OneHopTxn { home, handle, slot, .. } = *txn;
+        let tag = txn.tag.clone().filter(|tag| tag.participants.contains(&self.id));
+        if self.transfer.is_busy() {
+            // A part that must not fail only gets here if a shutdown has aborted the script, which leaves the shard unusable.
+            let error = if txn.may_fail_on(self.id) { BUSY } else { INTERRUPTED };
+            if tag.is_some() {
+                self.shared.barrier.abandon();
+            }
+            drop(txn);
+            return self.send_message(home, Channel::Answer, MeshMessage::PartFailed(slot, error));
+        }
+        let now = self.merge_clock(txn.now);
+        if self.executor.shard.is_over_budget() && txn.plan.has(Flags::DENYOOM) {
+            self.txn.one_hop.cannot_evict = !self.executor.has_room(now);
+        }
+        let is_tagged = tag.map(|tag| self.begin_part(tag, now)).is_some();
+        let mut output = self.txn.take_buffer();
+        let Core { executor, kernel, txn: state, id, .. } = self;
+        executor.granted = true;
+        let until = executor.grouped(txn.is_multi, now, |executor| {
+            txn.plan.run(*id, executor, &mut state.discarded_counts, now, &mut output, || kernel.stamp_ns())
+        });
+        executor.granted = false;
+        if is_tagged {
+            self.executor.journal.end_part(now);
+        }
+        drop(txn);
+        self.run_key_hooks_after(home, handle);
+        if until > Lsn(0) {
+            self.after_commit(until, CommitWaiter::Part(home, slot, output.clone()));
+        } else {
+            self.send_part_reply(home, slot, &output);
+        }
+        self.txn.recycle_buffer(output);
+    }
+
+    pub(crate) fn send_part_reply(&mut self, home: CoreId, slot: usize, output: &[u8]) {
+        if home == self.id {
+            return self.on_part_reply(home, slot, Ok(output));
+        }
+        self.mesh.outbox(home, Channel::Answer).put_part_reply(slot, output);
+    }
+
+    /// Records a participant's result, and answers the client after the last.
+    pub(crate) fn on_part_reply(&mut self, from: CoreId, slot: usize, result: Result<&[u8], &'static [u8]>) {
+        let InFlight { txn, replies, pending, error } = &mut self.txn.one_hop.slots[slot];
+        match result {
+            Ok(output) => replies.add(&txn.as_ref().expect("the slot is in use").plan, from, output),
+            Err(reason) => *error = Some(reason),
+        }
+        *pending -= 1;
+        if *pending == 0 {
+            self.finish_one_hop(slot);
+        }
+    }
+
+    fn finish_one_hop(&mut self, slot: usize) {
+        let mut reply = self.txn.take_buffer();
+        let InFlight { txn, replies, error, .. } = &mut self.txn.one_hop.slots[slot];
+        let OneHopTxn { ref plan, handle, is_multi, .. } = **txn.as_ref().expect("the slot is in use");
+        match error.take() {
+            Some(BUSY) if is_multi => exec_abort(BUSY, &mut Reply::new(&mut reply, Proto::Resp2)),
+            Some(error) => {
+                self.executor.metrics.count_error(error);
+                reply.extend_from_slice(error);
+            }
+            None => {
+                if is_multi {
+                    Reply::new(&mut reply, Proto::Resp2).array(plan.command_count());
+                }
+                (0..plan.command_count()).for_each(|index| replies.merge(plan, index, &mut reply));
+            }
+        }
+        self.txn.one_hop.release(slot);
+        self.complete_reply(handle, &reply);
+        self.txn.recycle_buffer(reply);
+    }
+}

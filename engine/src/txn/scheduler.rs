@@ -1,0 +1,124 @@
+//! Runs work on this shard in the global request order, or queues it in the [lock table](crate::txn::lock_table).
+
+use crate::mesh::message::ForwardedRequest;
+use crate::runtime::core::Core;
+use crate::txn::lock_table::{Footprint, Reach};
+use crate::txn::locks::{LockScope, ReadKind, Request, TxnId, Waiter};
+use crate::txn::multi::{Transaction, is_script, reaches_far};
+use netio::{ConnId, Kernel};
+use shards::command::{COMMANDS_BY_NUMBER, Spread, keys_of};
+use shards::wire::Args;
+
+/// The keys that a command names.
+pub(crate) fn named_keys(command: u16, args: Args<'_>) -> impl Iterator<Item = &[u8]> {
+    keys_of(COMMANDS_BY_NUMBER[usize::from(command)], args).map(move |index| args.get(index))
+}
+
+/// The keys that order a command among waiters. All commands without keys share the empty one.
+pub(super) fn ordering_keys(command: u16, args: Args<'_>) -> impl Iterator<Item = &[u8]> {
+    let mut keys = named_keys(command, args);
+    std::iter::once(keys.next().unwrap_or_default()).chain(keys)
+}
+
+impl Transaction {
+    pub(crate) fn footprint(&self) -> Footprint<'_> {
+        let is_unbounded = |request: &Request| {
+            is_script(request) || reaches_far(request) || COMMANDS_BY_NUMBER[usize::from(request.command)].spread == Spread::Everywhere
+        };
+        if self.requests.iter().any(is_unbounded) {
+            return Footprint { reach: Reach::WritesAll, ..Footprint::default() };
+        }
+        let named = self.requests.iter().flat_map(|request| ordering_keys(request.command, request.args()));
+        Footprint { keys: named.chain(self.watched.iter().map(|watched| &*watched.key.1)).collect(), ..Footprint::default() }
+    }
+}
+
+impl Waiter {
+    pub(crate) fn footprint(&self) -> Footprint<'_> {
+        let none = Footprint::default();
+        match self {
+            Waiter::Own(.., request) => Footprint { keys: ordering_keys(request.command, request.args()).collect(), ..none },
+            Waiter::Ask(from, header, request) => Footprint {
+                keys: ordering_keys(request.command, request.args()).collect(),
+                client: Some((*from, header.ticket.conn)),
+                ..none
+            },
+            Waiter::Hold(lock) => Footprint {
+                keys: lock.extent.keys().iter().map(|(_, key)| &**key).collect(),
+                reach: if matches!(lock.extent, LockScope::Whole) { Reach::WritesAll } else { Reach::Keys },
+                logs_part: lock.may_write(),
+                client: match lock.look {
+                    ReadKind::Admission(conn, _) | ReadKind::Excerpts(conn, _) => Some((lock.joint.core, conn)),
+                    _ => None,
+                },
+            },
+            Waiter::Part(core, txn) => txn.footprint(*core),
+            Waiter::Transaction(from, handle, transaction) => Footprint { client: Some((*from, handle.conn)), ..transaction.footprint() },
+            Waiter::Query(..) => Footprint { reach: Reach::ReadsAll, ..none },
+            Waiter::Barrier => Footprint { reach: Reach::Barrier, ..none },
+        }
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    /// Whether a connection's next request may use this shard now. If not, it must be sent to this core through the mesh, which
+    /// orders it after the connection's earlier requests and after everything that its client may have observed.
+    pub(crate) fn runs_directly(&self, id: ConnId) -> bool {
+        !self.mesh.has_backlog() && self.clients.get(id).is_none_or(|conn| conn.in_flight == 0)
+    }
+
+    /// Runs `work` now, or after the locks and earlier waiters that it conflicts with.
+    pub(crate) fn schedule(&mut self, work: Waiter) {
+        let locks = &self.executor.holds;
+        if !locks.is_empty() && !self.fails_as_busy(&work) && locks.conflicts(&work.footprint()) {
+            return self.executor.holds.enqueue(work);
+        }
+        self.run_waiter(work);
+    }
+
+    /// Whether `work` gets `BUSY` instead of waiting for a long-running script.
+    fn fails_as_busy(&self, work: &Waiter) -> bool {
+        self.transfer.is_busy()
+            && match work {
+                Waiter::Barrier => false,
+                _ if !self.transfer.is_out() => true,
+                Waiter::Hold(lock) => !lock.patient || self.is_draining(),
+                Waiter::Part(core, txn) => txn.may_fail_on(*core),
+                _ => true,
+            }
+    }
+
+    fn run_waiter(&mut self, work: Waiter) {
+        match work {
+            Waiter::Own(ticket, hash, slot, request) => {
+                let Request { command, proto, db, no_touch, .. } = request;
+                let header = ForwardedRequest { ticket, command, proto, db, no_touch, hash, slot, request: 0..0, spans: 0..0 };
+                self.run_forwarded(self.id, &header, request.args(), None, self.kernel.stamp_ns());
+            }
+            Waiter::Ask(from, header, request) => {
+                self.run_forwarded(from, &header, request.args(), None, self.kernel.stamp_ns());
+            }
+            Waiter::Hold(lock) => self.grant(&lock),
+            Waiter::Part(_, txn) => self.run_part(txn),
+            Waiter::Transaction(from, handle, transaction) => self.on_transaction(from, handle, &transaction),
+            Waiter::Query(from, handle, query) => self.on_query(from, handle, &query),
+            Waiter::Barrier => self.place_barrier(),
+        }
+    }
+
+    /// Releases an operation's locks. Their waiters run with the next [`Core::retry_waiters`].
+    pub(crate) fn wake_waiters(&mut self, txn: TxnId) {
+        self.executor.holds.unlock(txn);
+        self.run_key_hooks();
+        self.resume_blocked();
+    }
+
+    /// Runs the waiters that no longer conflict. One pass serves all the releases since the last.
+    pub(crate) fn retry_waiters(&mut self) {
+        while self.executor.holds.needs_retry() {
+            let waiters = self.executor.holds.take_waiters();
+            self.resume_blocked();
+            waiters.into_iter().for_each(|work| self.schedule(work));
+        }
+    }
+}

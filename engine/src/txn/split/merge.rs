@@ -1,0 +1,138 @@
+//! Collects the replies of subcommands and merges them into the reply that a single shard would give.
+
+use super::{PlannedCommand, SplitPlan};
+use crate::mesh::slot_map::CoreId;
+use shards::command::Spread;
+use shards::wire::{Proto, Reply};
+use shards::{EntryId, number};
+use std::ops::Range;
+
+const LENGTH_BYTES: usize = size_of::<usize>();
+
+/// Appends what `write` produces, preceded by its length.
+pub(super) fn framed<R>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> R) -> R {
+    out.extend_from_slice(&[0; LENGTH_BYTES]);
+    let from = out.len();
+    let result = write(out);
+    let length = out.len() - from;
+    out[from - LENGTH_BYTES..from].copy_from_slice(&length.to_ne_bytes());
+    result
+}
+
+/// The replies to a [`SplitPlan`].
+#[derive(Default)]
+pub(crate) struct SplitReplies {
+    bytes: Vec<u8>,
+    /// By subcommand.
+    ranges: Vec<Range<usize>>,
+    /// Scratch space: the reply element of each key, by position.
+    elements: Vec<Range<usize>>,
+}
+
+impl SplitReplies {
+    /// Adds the output of [`SplitPlan::run`] on `core`.
+    pub(crate) fn add(&mut self, plan: &SplitPlan, core: CoreId, output: &[u8]) {
+        let mut at = self.bytes.len();
+        self.bytes.extend_from_slice(output);
+        self.ranges.resize(plan.subcommands.len(), 0..0);
+        for (range, _) in self.ranges.iter_mut().zip(&plan.subcommands).filter(|(_, sub)| sub.core == core) {
+            let length = usize::from_ne_bytes(*self.bytes[at..].first_chunk().expect("every subcommand has a reply"));
+            *range = at + LENGTH_BYTES..at + LENGTH_BYTES + length;
+            at = range.end;
+        }
+    }
+
+    /// Discards the replies and returns their size.
+    pub(crate) fn clear(&mut self) -> usize {
+        self.bytes.drain(..).len()
+    }
+
+    /// Appends the reply to the plan's command at `index`. All cores must have replied.
+    pub(crate) fn merge(&mut self, plan: &SplitPlan, index: usize, out: &mut Vec<u8>) {
+        let command = &plan.commands[index];
+        let replies = self.ranges[command.subcommands.clone()].iter().map(|range| &self.bytes[range.clone()]);
+        // `XREAD` was truncated at its first invalid ID, so any type error precedes it.
+        if let Some(error) = replies.clone().filter(|reply| reply[0] == b'-').min_by_key(|reply| !reply.starts_with(b"-WRONGTYPE")) {
+            return out.extend_from_slice(error);
+        }
+        match (command.spec().spread, replies.len()) {
+            (Spread::Sum, 2..) => {
+                let integer = |reply: &[u8]| number::parse_i64(&reply[1..reply.len() - 2]).expect("an integer reply");
+                Reply::new(out, command.proto).integer(replies.map(integer).sum());
+            }
+            (Spread::Gather | Spread::Read | Spread::Borrow, 2..) => self.merge_elements(plan, command, out),
+            _ => out.extend_from_slice(&self.bytes[self.ranges[command.subcommands.start].clone()]),
+        }
+    }
+
+    /// Puts the elements of `MGET`, `XREAD` or `XREADGROUP` back in key order.
+    fn merge_elements(&mut self, plan: &SplitPlan, command: &PlannedCommand, out: &mut Vec<u8>) {
+        let subcommands = &plan.subcommands[command.subcommands.clone()];
+        let is_xread = command.spec().spread != Spread::Gather;
+        self.elements.clear();
+        self.elements.resize(subcommands.iter().map(|sub| sub.keys.len()).sum(), 0..0);
+        for (sub, range) in subcommands.iter().zip(&self.ranges[command.subcommands.clone()]) {
+            let (args, keys) = (plan.args(sub), &plan.keys[sub.keys.clone()]);
+            let mut at = range.start + header(&self.bytes[range.clone()]).0;
+            for (nth, key) in keys.iter().enumerate() {
+                let rest = &self.bytes[at..range.end];
+                let length = if is_xread {
+                    let after = (command.spec().spread == Spread::Read).then(|| args.get(args.len() - keys.len() + nth));
+                    stream_bytes(rest, plan.key_bytes(command, key), after, command.proto)
+                } else {
+                    element_bytes(rest)
+                };
+                self.elements[key.position as usize] = at..at + length;
+                at += length;
+            }
+        }
+        let mut reply = Reply::new(out, command.proto);
+        match self.elements.iter().filter(|element| !element.is_empty()).count() {
+            0 => reply.null_array(),
+            count if is_xread && command.proto == Proto::Resp3 => reply.map(count),
+            count => reply.array(count),
+        }
+        self.elements.iter().for_each(|element| out.extend_from_slice(&self.bytes[element.clone()]));
+    }
+}
+
+/// The length of the first stream in the rest of an `XREAD` reply, or zero if it does not answer `key` and `after`. Streams without
+/// entries are omitted from the reply, and a key may be requested twice.
+fn stream_bytes(rest: &[u8], key: &[u8], after: Option<&[u8]>, proto: Proto) -> usize {
+    if rest.is_empty() {
+        return 0;
+    }
+    let name_at = if proto == Proto::Resp3 { 0 } else { header(rest).0 };
+    let entries_at = name_at + element_bytes(&rest[name_at..]);
+    let entries = &rest[entries_at..];
+    let entry = &entries[header(entries).0..];
+    let first = || EntryId::parse(bulk_of(&entry[header(entry).0..]), 0);
+    let is_old = after.is_some_and(|after| after == b"$" || EntryId::parse(after, 0).is_some_and(|after| Some(after) >= first()));
+    if is_old || bulk_of(&rest[name_at..]) != key { 0 } else { entries_at + element_bytes(entries) }
+}
+
+/// The contents of the bulk string at the start of `reply`.
+pub(crate) fn bulk_of(reply: &[u8]) -> &[u8] {
+    let (line, length) = header(reply);
+    &reply[line..line + length.unwrap_or(0)]
+}
+
+/// The length of the first line, and the count in it if it is not a null.
+#[inline]
+fn header(reply: &[u8]) -> (usize, Option<usize>) {
+    let (mut at, mut count) = (1, 0usize);
+    while reply[at] != b'\r' {
+        count = count.wrapping_mul(10).wrapping_add(usize::from(reply[at] & 0xf));
+        at += 1;
+    }
+    (at + 2, reply[1].is_ascii_digit().then_some(count))
+}
+
+/// The length of the first element.
+fn element_bytes(reply: &[u8]) -> usize {
+    match (reply[0], header(reply)) {
+        (b'$', (line, Some(length))) => line + length + 2,
+        (b'*', (line, Some(count))) => (0..count).fold(line, |at, _| at + element_bytes(&reply[at..])),
+        (_, (line, _)) => line,
+    }
+}

@@ -1,0 +1,259 @@
+//! Splits commands into per-shard subcommands that do not depend on each other, and merges their replies.
+//!
+//! This covers `MGET`, `MSET`, `DEL` and the like, and any `MULTI` made of those and of single-shard commands. A subcommand is a list
+//! of spans into the original request, so keys and values are copied once, and a plan's buffers can be reused.
+
+mod merge;
+
+pub(crate) use merge::{SplitReplies, bulk_of};
+
+use crate::exec::executor::{Executor, Job};
+use crate::mesh::slot_map::{CoreId, SlotMap};
+use crate::telemetry::metrics::CommandCount;
+use crate::txn::locks::Request;
+use crate::txn::multi::reaches_far;
+use shards::command::streams::cut_at_refused;
+use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, Keys, Spread, keys_of, validate};
+use shards::wal::Lsn;
+use shards::wire::{Args, Proto, Span};
+use shards::{Db, Key, Shard, Slot};
+use std::collections::HashSet;
+use std::hash::Hash;
+use std::ops::Range;
+
+/// Commands and their subcommands.
+#[derive(Debug, Default)]
+pub struct SplitPlan {
+    bytes: Vec<u8>,
+    spans: Vec<Span>,
+    commands: Vec<PlannedCommand>,
+    subcommands: Vec<Subcommand>,
+    /// Grouped by subcommand.
+    keys: Vec<PlannedKey>,
+    /// The cores that have subcommands, ascending.
+    cores: Vec<CoreId>,
+}
+
+#[derive(Debug)]
+struct PlannedCommand {
+    number: u16,
+    db: Db,
+    proto: Proto,
+    no_touch: bool,
+    bytes: Range<usize>,
+    subcommands: Range<usize>,
+}
+
+#[derive(Debug)]
+struct Subcommand {
+    core: CoreId,
+    /// An index into the plan's commands.
+    command: usize,
+    spans: Range<usize>,
+    keys: Range<usize>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct PlannedKey {
+    core: CoreId,
+    slot: Slot,
+    hash: u32,
+    /// Its position among the command's keys.
+    position: u32,
+    span: Span,
+}
+
+impl PlannedCommand {
+    fn spec(&self) -> &'static Command {
+        COMMANDS_BY_NUMBER[usize::from(self.number)]
+    }
+}
+
+/// Whether each shard can run the command on its own keys.
+fn is_splittable(command: &Command) -> bool {
+    matches!(command.spread, Spread::Sum | Spread::Gather | Spread::Read | Spread::Each)
+}
+
+impl SplitPlan {
+    /// Plans `requests`, replacing the previous plan. Returns `false` if one of them needs several shards at once. `shard` only
+    /// hashes keys.
+    pub(crate) fn build(&mut self, requests: &[Request], slots: SlotMap, shard: &Shard) -> bool {
+        self.bytes.clear();
+        self.spans.clear();
+        self.commands.clear();
+        self.subcommands.clear();
+        self.keys.clear();
+        self.cores.clear();
+        requests.iter().all(|request| self.push(request, slots, shard, false))
+    }
+
+    /// Plans an `XREADGROUP` that is known to fail on none of its streams.
+    pub(crate) fn of_validated(request: &Request, slots: SlotMap, shard: &Shard) -> SplitPlan {
+        let mut plan = SplitPlan::default();
+        assert!(plan.push(request, slots, shard, true), "the request names streams");
+        plan
+    }
+
+    fn push(&mut self, request: &Request, slots: SlotMap, shard: &Shard, is_validated: bool) -> bool {
+        let spec = COMMANDS_BY_NUMBER[usize::from(request.command)];
+        if !matches!(spec.handler, Handler::Shard(_)) || spec.spread == Spread::Everywhere || reaches_far(request) {
+            return false;
+        }
+        let truncated = if spec.spread == Spread::Read { cut_at_first_error(request) } else { None };
+        let request = truncated.as_ref().unwrap_or(request);
+        let (args, keys_from, subcommands_from) = (request.args(), self.keys.len(), self.subcommands.len());
+        // A malformed request is not split. The owner of its first key rejects it.
+        let keys_max = if validate::check(spec, args, shard.db_count()).is_ok() { usize::MAX } else { 1 };
+        self.keys.extend(keys_of(spec, args).take(keys_max).enumerate().map(|(position, index)| {
+            let Key { slot, hash, .. } = shard.key(args.get(index));
+            PlannedKey { core: slots.core_of(slot), slot, hash, position: position as u32, span: request.spans[index] }
+        }));
+        let keys = &mut self.keys[keys_from..];
+        keys.sort_unstable_by_key(|key| u64::from(key.core.0) << 32 | u64::from(key.position));
+        let Some(first_index) = keys_of(spec, args).next() else { return false };
+        let mut next_key = keys_from;
+        for group in keys.chunk_by(|a, b| a.core == b.core) {
+            let (core, spans_from) = (group[0].core, self.spans.len());
+            if group.len() == keys.len() {
+                self.spans.extend_from_slice(&request.spans);
+            } else if is_validated || is_splittable(spec) {
+                select_arguments(spec, request.spans.split_at(first_index), group, &mut self.spans);
+            } else {
+                return false;
+            }
+            let (spans, keys) = (spans_from..self.spans.len(), next_key..next_key + group.len());
+            next_key = keys.end;
+            self.subcommands.push(Subcommand { core, command: self.commands.len(), spans, keys });
+            if let Err(index) = self.cores.binary_search(&core) {
+                self.cores.insert(index, core);
+            }
+        }
+        let Request { command: number, db, proto, no_touch, .. } = *request;
+        let bytes = self.bytes.len()..self.bytes.len() + request.bytes.len();
+        self.bytes.extend_from_slice(&request.bytes);
+        self.commands.push(PlannedCommand { number, db, proto, no_touch, bytes, subcommands: subcommands_from..self.subcommands.len() });
+        true
+    }
+
+    /// The participants, ascending.
+    pub(crate) fn cores(&self) -> &[CoreId] {
+        &self.cores
+    }
+
+    /// The size of the requests.
+    pub(crate) fn request_bytes(&self) -> usize {
+        self.bytes.len()
+    }
+
+    /// The number of commands.
+    pub(crate) fn command_count(&self) -> usize {
+        self.commands.len()
+    }
+
+    /// Whether any command has one of these flags.
+    pub(crate) fn has(&self, flags: Flags) -> bool {
+        self.commands.iter().any(|command| command.spec().flags.has(flags))
+    }
+
+    /// Whether `core` runs a write command.
+    pub(crate) fn writes_on(&self, core: CoreId) -> bool {
+        self.on(core).any(|(_, command)| command.spec().flags.has(Flags::WRITE))
+    }
+
+    /// The keys that `core` owns, with repeats.
+    pub(crate) fn keys_on(&self, core: CoreId) -> impl Iterator<Item = &[u8]> {
+        self.on(core).flat_map(move |(sub, command)| self.keys[sub.keys.clone()].iter().map(move |key| self.key_bytes(command, key)))
+    }
+
+    /// Calls `prefetch` with the table position of each key that `core` owns.
+    pub(crate) fn prefetch(&self, core: CoreId, prefetch: impl Fn(Db, Slot, u32)) {
+        for (sub, command) in self.on(core) {
+            self.keys[sub.keys.clone()].iter().for_each(|key| prefetch(command.db, key.slot, key.hash));
+        }
+    }
+
+    /// Runs the subcommands of `core` and appends their replies to `out`, for [`SplitReplies::add`]. Returns the LSN that they must
+    /// wait for. A command counts once: its further subcommands are counted in `discarded`.
+    pub(crate) fn run(
+        &self,
+        core: CoreId,
+        executor: &mut Executor,
+        discarded: &mut CommandCount,
+        now: u64,
+        out: &mut Vec<u8>,
+        clock: impl Fn() -> u64,
+    ) -> Lsn {
+        let (mut until, mut stamp_ns) = (Lsn(0), clock());
+        for (sub, command) in self.on(core) {
+            let PlannedCommand { number, db, proto, no_touch, .. } = *command;
+            let first = &self.keys[sub.keys.start];
+            let key = Key { bytes: self.key_bytes(command, first), hash: first.hash, slot: first.slot };
+            let job = Job { command: number, args: self.args(sub), key, db, proto, now, no_touch };
+            let mut run = |executor: &mut Executor| merge::framed(out, |out| executor.run(&job, out, stamp_ns, &clock));
+            stamp_ns = if first.position == 0 { run(executor) } else { executor.uncounted(number, discarded, run) };
+            until = until.max(executor.take_depends());
+        }
+        until
+    }
+
+    fn on(&self, core: CoreId) -> impl Iterator<Item = (&Subcommand, &PlannedCommand)> {
+        self.subcommands.iter().filter(move |sub| sub.core == core).map(|sub| (sub, &self.commands[sub.command]))
+    }
+
+    fn args(&self, sub: &Subcommand) -> Args<'_> {
+        Args::new(&self.bytes[self.commands[sub.command].bytes.clone()], &self.spans[sub.spans.clone()])
+    }
+
+    fn key_bytes(&self, command: &PlannedCommand, key: &PlannedKey) -> &[u8] {
+        &self.bytes[command.bytes.start + key.span.start as usize..][..key.span.len as usize]
+    }
+}
+
+/// Appends the arguments before the first key, then those that belong to `keys`.
+fn select_arguments(spec: &Command, (head, tail): (&[Span], &[Span]), keys: &[PlannedKey], out: &mut Vec<Span>) {
+    out.extend_from_slice(head);
+    if let Keys::Range { step, .. } = spec.keys {
+        for key in keys {
+            tail[key.position as usize * step as usize..][..step as usize].iter().for_each(|span| out.push(*span));
+        }
+    } else {
+        // `XREAD`: all keys, then all IDs.
+        out.extend(tail.chunks(tail.len() / 2).flat_map(|half| keys.iter().map(|key| half[key.position as usize])));
+    }
+}
+
+/// An `XREAD` without the streams after its first invalid ID, so that its parts report the same error as a single shard would.
+fn cut_at_first_error(request: &Request) -> Option<Request> {
+    let args = cut_at_refused(request.args())?;
+    Some(Request { no_touch: request.no_touch, ..Request::of(request.command, request.db, request.proto, args.into_iter()) })
+}
+
+/// Keeps the first occurrence of each key.
+pub(crate) fn drop_repeats<K: Copy + Eq + Hash>(keys: &mut Vec<K>) {
+    if keys.len() > 1 {
+        let mut seen = HashSet::with_capacity(keys.len());
+        keys.retain(|key| seen.insert(*key));
+    }
+}
+
+impl Executor {
+    /// Runs a further part of a command that another shard counts. Its statistics go to `discarded`.
+    pub(super) fn uncounted<R>(&mut self, command: u16, discarded: &mut CommandCount, run: impl FnOnce(&mut Executor) -> R) -> R {
+        std::mem::swap(&mut self.metrics.commands[usize::from(command)], discarded);
+        let result = run(self);
+        std::mem::swap(&mut self.metrics.commands[usize::from(command)], discarded);
+        result
+    }
+
+    /// With `as_group`, makes the writes of `run` atomic in the WAL and on replicas.
+    pub(super) fn grouped(&mut self, as_group: bool, now: u64, run: impl FnOnce(&mut Executor) -> Lsn) -> Lsn {
+        if as_group {
+            self.begin_group();
+        }
+        let until = run(self);
+        if as_group {
+            self.end_group(now);
+        }
+        until
+    }
+}

@@ -1,0 +1,136 @@
+//! The cost of cross-shard commands, by counters: locks, shard transfers, bytes copied and bytes logged.
+
+use engine::mesh::slot_map::SlotMap;
+use shards::Slot;
+use shards::command::{COMMANDS_BY_NUMBER, Spread};
+use simulation::{Client, Recipe, World};
+
+/// Elements of each large value. Copying any of them exceeds [`SMALL_BYTES`].
+const ELEMENTS: usize = 600;
+const SMALL_BYTES: u64 = 1000;
+
+/// Commands whose cost on one shard does not depend on the size of the large values. `{a}` and `{b}` are on different shards.
+const CHEAP: &str = "
+    SINTER {a}set {b}few; SINTERCARD 2 {a}set {b}set LIMIT 3; SDIFF {b}few {a}set; SUNION {a}few {b}few; SUNION {a}list {b}few
+    SINTERSTORE {b}out {a}set {b}few; SDIFFSTORE {a}out {b}few {a}set; SUNIONSTORE {b}old1 {a}few; SINTER {a}stream {b}few
+    SMOVE {a}set {b}set m1; SMOVE {a}set {b}new m2; SMOVE {a}set {b}list m3; SMOVE {a}set {b}set none; SMOVE {b}new {a}set m2
+    ZINTER 2 {a}zset {b}few WITHSCORES; ZINTERCARD 2 {a}zset {b}few; ZDIFF 2 {b}few {a}zset; ZUNION 2 {a}few {b}few
+    ZINTERSTORE {a}out 3 {a}zset {b}zset {b}few; ZDIFFSTORE {b}out 2 {b}few {a}zset; ZUNIONSTORE {b}old2 1 {a}few
+    ZRANGESTORE {b}out {a}zset 0 9; GEOSEARCHSTORE {b}out {a}zset FROMLONLAT 13 38 BYRADIUS 1 km
+    GEORADIUS {a}zset 13 38 1 km STORE {b}out; GEORADIUSBYMEMBER {a}zset place 1 km STORE {b}out
+    SORT {a}list ALPHA LIMIT 0 2 STORE {b}out; SORT {a}few GET {b}hash*->m8 ALPHA
+    LMOVE {a}list {b}list LEFT RIGHT; BLMOVE {a}list {b}list RIGHT RIGHT 0; RPOPLPUSH {a}list {b}set; BRPOPLPUSH {a}list {b}list 0
+    LMPOP 2 {a}none {b}list LEFT COUNT 2; BLMPOP 0 2 {a}list {b}list RIGHT; BLPOP {a}none {b}list 0; BRPOP {a}list {b}list 0
+    ZMPOP 2 {a}none {b}zset MIN; BZMPOP 0 2 {a}zset {b}zset MIN; BZPOPMIN {a}zset {b}zset 0; BZPOPMAX {a}none {b}zset 0
+    XREAD COUNT 1 STREAMS {a}stream {b}stream 0 5; XREADGROUP GROUP g c COUNT 1 STREAMS {a}stream {b}stream > >
+    XREADGROUP GROUP g d COUNT 1 STREAMS {a}stream {b}stream 0 >; XREADGROUP GROUP g c STREAMS {a}stream {b}none > >
+    XREADGROUP GROUP g c STREAMS {a}stream {b}stream > $; XREADGROUP GROUP g c STREAMS {b}stream {a}stream 0 0
+    MSET {a}s abc {b}s abd; MGET {a}s {b}set; EXISTS {a}set {b}set; TOUCH {a}set {b}set; DEL {a}old1 {b}none; UNLINK {a}old2 {b}none
+    MSETNX {a}text 1 {b}set 2; MSETEX 2 {a}old3 1 {b}old3 2 XX KEEPTTL; LCS {a}s {b}s; LCS {a}set {b}s; BITOP AND {b}text {a}s {b}s
+    PFCOUNT {a}none {b}set; PFMERGE {a}hll {b}none
+    RENAMENX {a}set {b}set; RENAMENX {a}text {b}s; COPY {a}zset {b}zset; COPY {a}s {b}old4 REPLACE; RENAME {b}s {a}old4
+    RENAME {a}list {b}list; RENAME {a}stream {b}stream; LRANGE {b}list 0 2; XINFO GROUPS {b}stream";
+
+/// Commands that copy one large value, once.
+const COPYING: &str =
+    "RENAME {a}set {b}set; RENAME {a}zset {b}zset; RENAME {a}text {b}text; COPY {b}list {a}list DB 1; COPY {b}hashm7 {a}h";
+
+fn lines(text: &str) -> impl Iterator<Item = &str> {
+    text.split([';', '\n']).map(str::trim).filter(|line| !line.is_empty())
+}
+
+struct Server {
+    world: World,
+    client: Client,
+}
+
+impl Server {
+    fn new(cores: u16) -> Server {
+        let [a, b] = [b"a", b"b"].map(|tag| SlotMap::new(cores).core_of(Slot::of(tag)));
+        assert!(cores == 1 || a != b);
+        let mut world = World::new(Recipe::new(1, cores).with_directory("/data").set("list-max-listpack-size", "64"));
+        world.recover();
+        Server { client: world.client(), world }
+    }
+
+    fn filled(cores: u16) -> Server {
+        let mut server = Server::new(cores);
+        let all = |element: fn(usize) -> String| (1..=ELEMENTS).map(element).collect::<Vec<_>>().join(" ");
+        let (members, scored, text) = (all(|n| format!("m{n}")), all(|n| format!("{n} m{n}")), "x".repeat(20_000));
+        for tag in ["{a}", "{b}"] {
+            let mut setup = format!(
+                "SADD {tag}few m7; RPUSH {tag}list {members}; ZADD {tag}zset {scored}; GEOADD {tag}zset 13 38 place; SET {tag}text {text}
+                 HSET {tag}hashm7 m8 found {scored}; XGROUP CREATE {tag}stream g 0 MKSTREAM; EXPIREAT {tag}list 9999999999"
+            );
+            setup.extend(["set", "old1", "old2", "old3", "old4"].map(|key| format!(";SADD {tag}{key} {members}")));
+            setup.extend((1..=20).map(|id| format!(";XADD {tag}stream {id} f {}", &text[..100])));
+            assert!(server.pipeline(&setup).iter().all(|reply| !reply.starts_with('-')));
+        }
+        server
+    }
+
+    fn pipeline(&mut self, text: &str) -> Vec<String> {
+        lines(text).for_each(|line| self.client.send(line));
+        lines(text).map(|_| self.world.reply(&mut self.client).to_string()).collect()
+    }
+
+    fn counters<const N: usize>(&mut self, names: [&str; N]) -> [u64; N] {
+        let info = self.pipeline("INFO everything").remove(0);
+        names.map(|name| {
+            let (_, rest) = info.split_once(name).unwrap_or_else(|| panic!("INFO has no {name}"));
+            rest.split(|c: char| !c.is_ascii_digit()).next().unwrap().parse().unwrap()
+        })
+    }
+}
+
+#[test]
+fn every_multi_key_command_costs_the_same_on_several_shards() {
+    for command in COMMANDS_BY_NUMBER.iter().filter(|command| !matches!(command.spread, Spread::Single | Spread::Everywhere)) {
+        assert!(lines(CHEAP).any(|line| line.starts_with(&format!("{} ", command.name.to_uppercase()))), "no case for {}", command.name);
+    }
+    for in_multi in [false, true] {
+        let mut servers = [1, 3].map(Server::filled);
+        let counters = |server: &mut Server| server.counters(["cross_shard_bytes:", "log_payload_bytes:"]);
+        let mut before = servers.each_mut().map(counters);
+        for (line, copied_max) in lines(CHEAP).map(|line| (line, SMALL_BYTES)).chain(lines(COPYING).map(|line| (line, 21_000))) {
+            let text = if in_multi { format!("MULTI; {line}; EXEC") } else { line.to_owned() };
+            let [expected, replies] = servers.each_mut().map(|server| server.pipeline(&text));
+            assert_eq!(replies, expected, "{text}");
+            let after = servers.each_mut().map(counters);
+            let [[_, logged_alone], [copied, logged]] = [0, 1].map(|server| [0, 1].map(|n| after[server][n] - before[server][n]));
+            assert!(
+                copied <= copied_max && logged <= logged_alone + 200,
+                "{text}: copied {copied}, logged {logged} against {logged_alone}"
+            );
+            before = after;
+        }
+        let [one, several] = &mut servers;
+        let live = several.pipeline("DEBUG DIGEST");
+        several.world.cores.iter().for_each(|core| core.shard().check());
+        several.world.power_cycle(2);
+        several.client = several.world.client();
+        assert_eq!(several.pipeline("DEBUG DIGEST"), live);
+        // The stream has delivery times, which differ between the servers.
+        let contents = "XPENDING {b}stream g; DEL {b}stream; DEBUG DIGEST; EXPIRETIME {b}list";
+        assert_eq!(several.pipeline(contents), one.pipeline(contents));
+    }
+}
+
+#[test]
+fn pipelined_transactions_take_no_locks_and_share_syncs() {
+    let mut server = Server::new(3);
+    let replies = server.pipeline(&"MSET {a}k 1 {b}k 1; MULTI; INCR {a}k; INCR {b}k; EXEC; MGET {a}k {b}k; DEL {a}k {b}k;".repeat(100));
+    assert!(replies.chunks(7).all(|round| round[4..] == ["[:2 :2]", r#"["2" "2"]"#, ":2"]), "{replies:?}");
+    let [locked, transfers, calls, syncs] = server.counters(["joints_ordered:", "shard_transfers:", "cmdstat_mset:calls=", "log_syncs:"]);
+    assert_eq!((locked, transfers, calls), (0, 0, 100));
+    assert!(syncs < 150, "{syncs} syncs for 600 parts");
+}
+
+#[test]
+fn watched_transactions_lock_keys_only_across_shards() {
+    let mut server = Server::new(3);
+    for (watched, written, expected) in [("{a}k", "{a}n", [0, 0]), ("{b}k", "{b}n", [0, 0]), ("{a}k", "{b}m", [1, 0])] {
+        assert_eq!(server.pipeline(&format!("WATCH {watched}; MULTI; INCR {written}; EXEC"))[3], "[:1]");
+        assert_eq!(server.counters(["joints_ordered:", "shard_transfers:"]), expected);
+    }
+}
