@@ -1,14 +1,31 @@
-//! A skeleton for log replication between nodes. The server does not use it; `PSYNC` replication is in the engine.
+//! The replication shard: one thread that runs Raft for the whole process. See `docs/internals/raft.md`.
 //!
-//! It contains only [`carrier`], a thread that runs a glommio executor and communicates over bounded flume channels. The design rules
-//! are:
+//! The leader's cores execute commands and send their WAL entries here as [`Request`]s. The shard batches, stores and replicates
+//! them, and reports commits and changes of role as [`Event`]s. It never accesses a record.
 //!
-//! - Membership, election and catch-up logic takes and returns messages. It uses no sockets, clocks, threads or client protocols,
-//!   and may depend only on `shards::wal`.
-//! - The carrier transports WAL entries and snapshots with asynchronous streams and direct I/O, and never accesses a record.
-//!   Workers never run glommio, and use the channels only for low-rate control messages.
-//!
-//! A carrier must be stopped with a message and joined, not dropped. Tasks left in an exiting executor would leak and their waiters
-//! would hang.
+//! All I/O, time and randomness go through [`platform::Platform`], so the same code runs on glommio, on tokio and in the simulator.
 
+mod api;
 pub mod carrier;
+mod encoding;
+mod error;
+mod host;
+mod log;
+mod node;
+pub mod offline;
+mod peer;
+pub mod platform;
+mod raft;
+mod runtime;
+
+pub use api::admin::{AdminError, AdminReply, AdminRequest, Digest};
+pub use api::codec::{Codec, FrameDecoder, FrameEncoder, PlainCodec};
+pub use api::config::{Config, Discovery, InjectedBug, Limits, MEMBERS_MAX, NodeInfo, PeerSource, PeerTls, SECRET_BYTES_MIN, Timeouts};
+pub use api::handle::{BROADCAST_BYTES_MAX, Handle, Synced, WakeCore};
+pub use api::message::{Batch, Event, Payload, Request, Snapshot};
+pub use api::status::{Counters, Election, Health, Member, MemberId, Role, Status};
+pub use error::Error;
+pub use host::Host;
+pub use log::LOG_DIR;
+pub use node::discovery::parse_peers;
+pub use node::shard::Shard;

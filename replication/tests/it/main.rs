@@ -2,3 +2,7 @@
 
 /// The thread behind the boundary.
 mod carrier;
+/// Nodes on real threads, sockets and files, with a list of values in place of the engine.
+mod harness;
+/// Elections, membership and catch-up.
+mod replica_set;

@@ -1,0 +1,8 @@
+//! The types through which the engine configures, feeds and observes the replication shard.
+
+pub(crate) mod admin;
+pub(crate) mod codec;
+pub(crate) mod config;
+pub(crate) mod handle;
+pub(crate) mod message;
+pub(crate) mod status;

@@ -1,0 +1,175 @@
+//! The production [`Platform`]: glommio, or a current-thread tokio runtime where io_uring is refused.
+
+pub(crate) mod disk;
+mod uring;
+
+use crate::platform::{Disk, Pending, Platform, Socket};
+use crate::{Error, Shard};
+use disk::HostDisk;
+use ring::rand::SystemRandom;
+use socket2::{SockRef, TcpKeepalive};
+use std::io;
+use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::os::unix::net::UnixStream;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, SystemTime};
+use tokio::sync::Semaphore;
+
+/// Threads for blocking calls. DNS lookups may occupy only half of them, so that they cannot delay the log.
+const BLOCKING_THREADS_MAX: usize = 8;
+
+/// What the replication shard's thread gets from the process.
+pub struct Host {
+    /// The socket on which peers connect.
+    pub listener: TcpListener,
+    /// Whether to try glommio.
+    pub io_uring: bool,
+    /// Reads `CLOCK_BOOTTIME`.
+    pub now_ns: fn() -> u64,
+    /// Wakes the core with this number.
+    pub wake: Box<dyn Fn(u16) + Send>,
+}
+
+impl Shard {
+    /// Runs the shard on a new thread until [`Handle::stop`](crate::Handle::stop) or a fatal error.
+    pub fn spawn(self, host: Host) -> Result<JoinHandle<Result<(), Error>>, Error> {
+        let Host { listener, io_uring, now_ns, wake } = host;
+        let address = listener.local_addr().map_err(Error::runtime)?;
+        if !address.ip().to_canonical().is_loopback() && self.config.secret.is_none() && self.config.tls.is_none() {
+            return Err(Error::Config(format!("{address} is not a loopback address, so peers need a shared secret or mutual TLS")));
+        }
+        listener.set_nonblocking(true).map_err(Error::runtime)?;
+        let mut tokio = tokio::runtime::Builder::new_current_thread();
+        tokio.enable_all().max_blocking_threads(BLOCKING_THREADS_MAX).thread_name("replication-io");
+        let tokio = tokio.build().map_err(Error::runtime)?;
+        let (started, startup) = flume::bounded(1);
+        let thread = thread::Builder::new().name("replication".into()).stack_size(8 << 20).spawn(move || {
+            let executor = io_uring.then(uring::executor).flatten();
+            let main = async {
+                let listener = match executor {
+                    Some(_) => uring::Listener::new(listener).map(Listener::Glommio),
+                    None => tokio::net::TcpListener::from_std(listener).map(Listener::Tokio),
+                };
+                let disk = Rc::new(HostDisk { pool: Some(tokio.handle().clone()), direct: executor.is_some() });
+                let lookups = Arc::new(Semaphore::new(BLOCKING_THREADS_MAX / 2));
+                let platform = HostPlatform { listener: listener.map_err(Error::runtime)?, disk, now_ns, lookups };
+                let _ = started.send(());
+                self.run(Rc::new(platform), wake).await
+            };
+            let result = match &executor {
+                Some(executor) => executor.run(main),
+                None => tokio.block_on(main),
+            };
+            tokio.shutdown_timeout(Duration::from_secs(1));
+            result
+        });
+        let thread = thread.map_err(Error::runtime)?;
+        match startup.recv() {
+            Ok(()) => Ok(thread),
+            Err(_) => Err(thread.join().ok().and_then(Result::err).unwrap_or_else(|| Error::runtime("its executor did not start"))),
+        }
+    }
+}
+
+enum Listener {
+    Glommio(uring::Listener),
+    Tokio(tokio::net::TcpListener),
+}
+
+struct HostPlatform {
+    listener: Listener,
+    disk: Rc<HostDisk>,
+    now_ns: fn() -> u64,
+    lookups: Arc<Semaphore>,
+}
+
+impl HostPlatform {
+    fn is_glommio(&self) -> bool {
+        matches!(self.listener, Listener::Glommio(_))
+    }
+}
+
+/// Keepalive closes the idle connections of a peer that disappeared.
+fn configure(socket: &socket2::Socket) -> io::Result<()> {
+    socket.set_tcp_nodelay(true)?;
+    socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(Duration::from_secs(15)).with_interval(Duration::from_secs(5)))
+}
+
+pub(crate) fn wall_ms() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().map_or(0, |elapsed| elapsed.as_millis() as u64)
+}
+
+pub(crate) fn random() -> u64 {
+    u64::from_le_bytes(ring::rand::generate(&SystemRandom::new()).expect("the kernel provides random bytes").expose())
+}
+
+impl Platform for HostPlatform {
+    fn now_ns(&self) -> u64 {
+        (self.now_ns)()
+    }
+
+    fn wall_ms(&self) -> u64 {
+        wall_ms()
+    }
+
+    fn random(&self) -> u64 {
+        random()
+    }
+
+    fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()>>> {
+        if self.is_glommio() { Box::pin(glommio::timer::sleep(duration)) } else { Box::pin(tokio::time::sleep(duration)) }
+    }
+
+    fn resolve<'a>(&'a self, address: &'a str) -> Pending<'a, Vec<String>> {
+        let address = address.to_owned();
+        Box::pin(async move {
+            if address.parse::<SocketAddr>().is_ok() {
+                return Ok(vec![address]);
+            }
+            let permit = self.lookups.clone().acquire_owned().await;
+            let lookup = move || {
+                let _permit = permit;
+                Ok(address.to_socket_addrs()?.map(|found| found.to_string()).collect())
+            };
+            self.disk.blocking(lookup).await
+        })
+    }
+
+    fn connect<'a>(&'a self, address: &'a str) -> Pending<'a, Box<dyn Socket>> {
+        Box::pin(async move {
+            let address: SocketAddr = address.parse().map_err(io::Error::other)?;
+            if self.is_glommio() {
+                return uring::connect(address).await;
+            }
+            let socket = tokio::net::TcpStream::connect(address).await?;
+            configure(&SockRef::from(&socket))?;
+            Ok(Box::new(socket) as _)
+        })
+    }
+
+    fn accept(&self) -> Pending<'_, (Box<dyn Socket>, String)> {
+        match &self.listener {
+            Listener::Glommio(listener) => Box::pin(listener.accept()),
+            Listener::Tokio(listener) => Box::pin(async move {
+                let (socket, address) = listener.accept().await?;
+                configure(&SockRef::from(&socket))?;
+                Ok((Box::new(socket) as _, address.to_string()))
+            }),
+        }
+    }
+
+    fn adopt(&self, socket: UnixStream) -> io::Result<Box<dyn Socket>> {
+        if self.is_glommio() {
+            return uring::adopt(socket.into());
+        }
+        socket.set_nonblocking(true)?;
+        Ok(Box::new(tokio::net::UnixStream::from_std(socket)?))
+    }
+
+    fn disk(&self) -> Rc<dyn Disk> {
+        self.disk.clone()
+    }
+}

@@ -1,0 +1,162 @@
+//! Sockets and direct log writes on glommio.
+
+use crate::platform::{AsyncRead, AsyncWrite, File, Pending, ReadBuf, Socket};
+use glommio::io::{DmaFile, OpenOptions, PollState, PollableFd};
+use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
+use socket2::{Domain, Type};
+use std::io::{self, ErrorKind, Read};
+use std::net::{Shutdown, SocketAddr, TcpListener};
+use std::path::Path;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+pub(super) fn executor() -> Option<LocalExecutor> {
+    let builder = LocalExecutorBuilder::new(Placement::Unbound).io_memory(256 << 10).preempt_timer(Duration::from_millis(10));
+    builder.make().inspect_err(|error| tracing::warn!("replication uses epoll, because glommio cannot start: {error}")).ok()
+}
+
+pub(super) struct Listener(PollableFd<TcpListener>);
+
+impl Listener {
+    pub(super) fn new(listener: TcpListener) -> io::Result<Listener> {
+        Ok(Listener(PollableFd::new(listener)?))
+    }
+
+    pub(super) async fn accept(&self) -> io::Result<(Box<dyn Socket>, String)> {
+        loop {
+            self.0.readable().await?;
+            match self.0.get_ref().accept() {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                accepted => {
+                    let (socket, address) = accepted?;
+                    let socket = socket.into();
+                    super::configure(&socket)?;
+                    return Ok((adopt(socket)?, address.to_string()));
+                }
+            }
+        }
+    }
+}
+
+pub(super) async fn connect(address: SocketAddr) -> io::Result<Box<dyn Socket>> {
+    let socket = PollableFd::new(socket2::Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?)?;
+    super::configure(socket.get_ref())?;
+    match socket.get_ref().connect(&address.into()) {
+        Err(error) if error.raw_os_error() == Some(libc::EINPROGRESS) => socket.writable().await?,
+        other => other?,
+    }
+    socket.get_ref().take_error()?.map_or_else(|| adopt(socket.into_inner()), Err)
+}
+
+pub(super) fn adopt(socket: socket2::Socket) -> io::Result<Box<dyn Socket>> {
+    socket.set_nonblocking(true)?;
+    Ok(Box::new(Stream { read: None, write: None, socket: PollableFd::new(socket)? }))
+}
+
+/// A wait for readiness in one direction.
+#[derive(Default)]
+struct Wait {
+    state: PollState,
+    polls: u8,
+}
+
+impl Wait {
+    /// glommio stores another waker at each poll, so a long wait is restarted from time to time.
+    fn state(&mut self) -> &mut PollState {
+        if self.polls == u8::MAX {
+            *self = Wait::default();
+        }
+        self.polls += 1;
+        &mut self.state
+    }
+}
+
+struct Stream {
+    read: Option<Wait>,
+    write: Option<Wait>,
+    socket: PollableFd<socket2::Socket>,
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let Stream { read, socket, .. } = self.get_mut();
+        loop {
+            if let Some(wait) = read {
+                ready!(socket.poll_readable(cx, wait.state()))?;
+            }
+            // Waiting after every read saves the call that would find the socket empty, and lets other tasks run.
+            *read = Some(Wait::default());
+            match socket.get_ref().read(buffer.initialize_unfilled()) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                result => return Poll::Ready(result.map(|bytes| buffer.advance(bytes))),
+            }
+        }
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let Stream { write, socket, .. } = self.get_mut();
+        loop {
+            if let Some(wait) = write {
+                ready!(socket.poll_writable(cx, wait.state()))?;
+                *write = None;
+            }
+            match socket.get_ref().send_with_flags(bytes, libc::MSG_NOSIGNAL) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => *write = Some(Wait::default()),
+                result => return Poll::Ready(result),
+            }
+        }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(self.socket.get_ref().shutdown(Shutdown::Write))
+    }
+}
+
+/// A log segment that is written with direct I/O and `O_DSYNC`.
+pub(super) struct DirectFile(DmaFile);
+
+impl DirectFile {
+    /// `None` if the file system does not support direct I/O with the alignment that glommio assumes.
+    pub(super) async fn open(path: &Path) -> Option<DirectFile> {
+        let file = OpenOptions::new().read(true).write(true).custom_flags(libc::O_DSYNC).dma_open(path).await.ok()?;
+        let file = DirectFile(file);
+        let alignment = file.alignment() as usize;
+        (alignment <= shards::wal::SEGMENT_HEADER_BYTES && file.write(0, vec![0; alignment]).await.is_ok()).then_some(file)
+    }
+}
+
+impl File for DirectFile {
+    fn alignment(&self) -> u32 {
+        self.0.alignment() as u32
+    }
+
+    fn read(&self, offset: u64, length: usize) -> Pending<'_, Vec<u8>> {
+        Box::pin(async move { Ok(self.0.read_at(offset, length).await?.to_vec()) })
+    }
+
+    fn write(&self, offset: u64, bytes: Vec<u8>) -> Pending<'_, ()> {
+        Box::pin(async move {
+            let mut done = 0;
+            while done < bytes.len() {
+                let mut buffer = self.0.alloc_dma_buffer(bytes.len() - done);
+                buffer.as_bytes_mut().copy_from_slice(&bytes[done..]);
+                match self.0.write_at(buffer, offset + done as u64).await? {
+                    0 => return Err(ErrorKind::WriteZero.into()),
+                    written => done += written,
+                }
+            }
+            Ok(())
+        })
+    }
+
+    fn sync(&self) -> Pending<'_, ()> {
+        Box::pin(async move { Ok(self.0.fdatasync().await?) })
+    }
+}

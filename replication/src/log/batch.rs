@@ -1,0 +1,86 @@
+//! Splitting batches into fragments, and reassembling them from committed entries.
+
+use super::record::{Body, Checkpoint, Command, Entry, Fragment};
+use crate::{Batch, Payload};
+use std::collections::VecDeque;
+
+/// Produces the fragments of one term.
+#[derive(Default)]
+pub(crate) struct Splitter {
+    next_number: u64,
+    /// The rest of the current batch.
+    payloads: VecDeque<Payload>,
+    /// The bytes of the first payload that are in earlier fragments.
+    offset: usize,
+}
+
+impl Splitter {
+    pub(crate) fn is_idle(&self) -> bool {
+        self.payloads.is_empty()
+    }
+
+    pub(crate) fn start(&mut self, batch: Vec<Payload>) {
+        assert!(self.is_idle(), "batches do not interleave");
+        self.payloads = batch.into();
+    }
+
+    pub(crate) fn next(&mut self, mut capacity: usize, time_ms: u64) -> Fragment {
+        let (continues, mut pieces) = (self.offset > 0, Vec::new());
+        while let Some(payload) = self.payloads.front().filter(|_| capacity > 0) {
+            let length = capacity.min(payload.bytes.len() - self.offset);
+            capacity = capacity.saturating_sub(length + size_of::<Payload>());
+            if length == payload.bytes.len() {
+                pieces.extend(self.payloads.pop_front());
+                continue;
+            }
+            pieces.push(Payload { bytes: payload.bytes[self.offset..][..length].to_vec(), slots: payload.slots.clone(), ..*payload });
+            self.offset += length;
+            if self.offset == payload.bytes.len() {
+                self.offset = 0;
+                self.payloads.pop_front();
+            }
+        }
+        self.next_number += 1;
+        Fragment { number: self.next_number - 1, time_ms, continues, last: self.is_idle(), pieces }
+    }
+}
+
+/// Turns consecutive entries into batches.
+pub(crate) struct Assembler {
+    checkpoint: Checkpoint,
+    partial: Vec<Payload>,
+    time_ms: u64,
+}
+
+impl Assembler {
+    /// `checkpoint` must not be within a batch.
+    pub(crate) fn new(checkpoint: Checkpoint) -> Assembler {
+        Assembler { checkpoint, partial: Vec::new(), time_ms: 0 }
+    }
+
+    pub(crate) fn index(&self) -> u64 {
+        self.checkpoint.position.index
+    }
+
+    /// Returns nothing within a batch, so replay can restart after any index that it returns.
+    pub(crate) fn push(&mut self, entry: &Entry) -> Option<Batch> {
+        if entry.position.term != self.checkpoint.position.term {
+            self.partial.clear();
+        }
+        let mut complete = self.partial.is_empty();
+        if self.checkpoint.advance(entry)
+            && let Body::Command(Command::Fragment(fragment)) = &entry.body
+        {
+            let mut pieces = fragment.pieces.iter();
+            if fragment.continues
+                && let (Some(payload), Some(piece)) = (self.partial.last_mut(), pieces.next())
+            {
+                payload.bytes.extend_from_slice(&piece.bytes);
+            }
+            self.partial.extend(pieces.cloned());
+            (self.time_ms, complete) = (fragment.time_ms, fragment.last);
+        }
+        let (index, term) = (entry.position.index, entry.position.term);
+        complete.then(|| Batch { index, term, time_ms: self.time_ms, payloads: std::mem::take(&mut self.partial) })
+    }
+}

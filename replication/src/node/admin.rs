@@ -1,0 +1,337 @@
+//! Membership changes, leadership transfer and verification. The leader runs one at a time.
+
+use super::Node;
+use crate::log::record::Command;
+use crate::peer::handshake::dial_member;
+use crate::peer::message::{Call, Purpose, Reply};
+use crate::peer::{PeerError, within};
+use crate::raft::MembershipChange;
+use crate::runtime::{now, race, sleep, timeout};
+use crate::{AdminError, AdminReply, AdminRequest, Digest, Event, Health, MEMBERS_MAX, MemberId, NodeInfo};
+use futures_util::future::{FutureExt, join_all};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::{Mutex, MutexGuard, Semaphore};
+
+const REQUESTS_MAX: usize = 64;
+const HOPS_MAX: u8 = 3;
+const DIGEST_TIMEOUT: Duration = Duration::from_secs(600);
+
+type Outcome<T> = Result<T, AdminError>;
+
+fn refuse<T>(reason: impl Into<String>) -> Outcome<T> {
+    Err(AdminError::Refused(reason.into()))
+}
+
+pub(super) struct Admin {
+    requests: Semaphore,
+    running: Mutex<()>,
+}
+
+impl Default for Admin {
+    fn default() -> Admin {
+        Admin { requests: Semaphore::new(REQUESTS_MAX), running: Mutex::new(()) }
+    }
+}
+
+impl Node {
+    pub(crate) async fn admin(self: &Rc<Self>, request: AdminRequest, hops: u8) -> Outcome<AdminReply> {
+        let _permit = self.admin.requests.try_acquire().map_err(|_| AdminError::Busy)?;
+        timeout(self.config.timeouts.election, self.changed.wait_until(|| self.leader().is_some())).await;
+        let reply = match self.begin().await? {
+            Some((leader, running)) => Box::pin(leader.execute(request, hops, running)).await,
+            None => self.forward(request, hops).await,
+        };
+        self.publish_status();
+        reply
+    }
+
+    /// Waits for the operation in progress. Returns `None` if this node does not lead.
+    async fn begin(self: &Rc<Self>) -> Outcome<Option<(Leader<'_>, MutexGuard<'_, ()>)>> {
+        let running = timeout(self.bulk_timeout(), self.admin.running.lock()).await.ok_or(AdminError::Busy)?;
+        Ok(self.serving_term().map(|term| (Leader { node: self, term }, running)))
+    }
+
+    async fn forward(&self, request: AdminRequest, hops: u8) -> Outcome<AdminReply> {
+        let leader = self.leader().filter(|_| hops < HOPS_MAX).ok_or(AdminError::NoLeader)?;
+        let (mut connection, _) = dial_member(self, leader, Purpose::Calls).await.map_err(|_| AdminError::NoLeader)?;
+        let limit = self.bulk_timeout() * 3 + if request == AdminRequest::Verify { DIGEST_TIMEOUT } else { Duration::ZERO };
+        let died = self.changed.wait_until(|| self.health(leader) == Health::Dead).map(|()| Err(PeerError::TimedOut));
+        match race(within(limit, connection.call(&Call::Admin { request, hops: hops + 1 })), died).await {
+            Ok(Reply::Admin(reply)) => reply,
+            other => Err(AdminError::Unknown(format!("no reply from the leader: {}", other.err().unwrap_or(PeerError::Unexpected)))),
+        }
+    }
+
+    pub(super) async fn resign(self: &Rc<Self>) -> Outcome<AdminReply> {
+        self.leadership.resign();
+        match self.begin().await? {
+            Some((leader, _running)) if !self.is_only_voter() => leader.transfer(None).await.map(AdminReply::Done),
+            _ => Ok(AdminReply::Done(self.leader().unwrap_or(self.id))),
+        }
+    }
+
+    pub(super) async fn maintain_membership(self: Rc<Self>) {
+        loop {
+            sleep(self.config.timeouts.heartbeat).await;
+            let Ok(Some((leader, running))) = self.begin().await else { continue };
+            if let Err(error) = leader.maintain().await {
+                drop(running);
+                tracing::warn!("an automatic membership change or transfer failed: {error}");
+                sleep(self.bulk_timeout()).await;
+            }
+        }
+    }
+}
+
+/// A node that served `term` when the operation began.
+struct Leader<'a> {
+    node: &'a Rc<Node>,
+    term: u64,
+}
+
+impl Leader<'_> {
+    async fn execute(&self, request: AdminRequest, hops: u8, running: MutexGuard<'_, ()>) -> Outcome<AdminReply> {
+        let member = match &request {
+            AdminRequest::Join(id, info) => self.join(*id, info).await,
+            AdminRequest::Promote(name) => self.promote(self.find(name)?).await,
+            AdminRequest::Remove(name) if self.find(name)? == self.node.id => {
+                self.voters_without(self.node.id)?;
+                self.transfer(None).await?;
+                return self.node.forward(request, hops).await;
+            }
+            AdminRequest::Remove(name) => self.remove(self.find(name)?).await,
+            AdminRequest::TransferLeader(name) => self.transfer(name.as_deref().map(|name| self.find(name)).transpose()?).await,
+            AdminRequest::Verify => {
+                let index = self.request_digests().await?;
+                drop(running);
+                let membership = self.node.membership();
+                let digests =
+                    membership.nodes.keys().map(|&id| async move { (id, timeout(DIGEST_TIMEOUT, self.digest(id, index)).await.flatten()) });
+                return Ok(AdminReply::Digests { index, members: join_all(digests).await });
+            }
+        };
+        member.map(AdminReply::Done)
+    }
+
+    fn find(&self, name: &str) -> Outcome<MemberId> {
+        let membership = self.node.membership();
+        let mut matches = membership.nodes.iter().filter(|(id, info)| {
+            !name.is_empty() && (id.to_string().eq_ignore_ascii_case(name) || info.peer_address == name || info.client_address == name)
+        });
+        match (matches.next(), matches.next()) {
+            (Some((&id, _)), None) => Ok(id),
+            (Some(_), Some(_)) => refuse(format!("several members have the address {name}; use an ID")),
+            (None, _) => Err(AdminError::UnknownMember(name.to_owned())),
+        }
+    }
+
+    fn voters(&self) -> BTreeSet<MemberId> {
+        self.node.membership().voters.last().cloned().unwrap_or_default()
+    }
+
+    fn is_serving(&self) -> bool {
+        self.node.serving_term() == Some(self.term)
+    }
+
+    /// Waits for `future`, unless the term ends or it takes too long.
+    async fn while_serving<T>(&self, limit: Duration, what: &str, future: impl Future<Output = T>) -> Outcome<T> {
+        let deposed = self.node.changed.wait_until(|| !self.is_serving()).map(|()| Err(AdminError::Unknown("the leader changed".into())));
+        let outcome = timeout(limit, race(deposed, future.map(Ok))).await;
+        outcome.unwrap_or_else(|| Err(AdminError::Unknown(format!("timed out waiting for {what}"))))
+    }
+
+    async fn change(&self, change: MembershipChange) -> Outcome<()> {
+        let node = self.node;
+        let is_possible = || node.can_propose() && node.log.state().tail.membership_position.index <= node.log.state().commit;
+        let changed = node.changed.wait_until(is_possible).then(|()| Box::pin(node.raft().change_membership(change)));
+        self.while_serving(node.bulk_timeout(), "the membership change to commit", changed).await??;
+        node.peers.reconcile(node);
+        Ok(())
+    }
+
+    async fn join(&self, id: MemberId, info: &NodeInfo) -> Outcome<MemberId> {
+        info.validate().map_err(AdminError::Refused)?;
+        let membership = self.node.membership();
+        match membership.nodes.get(&id) {
+            Some(known) if known == info => return Ok(id),
+            Some(_) => {}
+            None if id == MemberId(0) || self.node.log.state().tail.removed.contains(&id) => {
+                return refuse("this node was removed; empty its data directory to join again");
+            }
+            None if membership.nodes.len() >= MEMBERS_MAX => return refuse(format!("a replica set has at most {MEMBERS_MAX} members")),
+            None => {
+                // This also gives the node the cluster ID.
+                self.node.learn_address(id, &info.peer_address);
+                if let Err(error) = dial_member(self.node, id, Purpose::Calls).await {
+                    return refuse(format!("the leader cannot reach this node at {}: {error}", info.peer_address));
+                }
+                tracing::info!("adding {id} at {} as a learner", info.peer_address);
+            }
+        }
+        self.change(MembershipChange::Set(id, info.clone())).await.map(|()| id)
+    }
+
+    /// Whether the member has kept up with the log for `duration`.
+    fn is_current(&self, id: MemberId, duration: Duration) -> bool {
+        let since = self.node.peers.observed(id).and_then(|observed| observed.current_since);
+        self.node.is_reachable(id) && self.node.leadership.matched(id) > 0 && since.is_some_and(|since| now() - since >= duration)
+    }
+
+    /// Whether `new` answers at the address of `old`, whose directory was therefore wiped.
+    fn replaces(&self, new: MemberId, old: MemberId) -> bool {
+        self.is_current(new, Duration::ZERO) && !self.node.is_reachable(old) && self.node.address_of(old) == self.node.address_of(new)
+    }
+
+    async fn promote(&self, id: MemberId) -> Outcome<MemberId> {
+        let mut voters = self.voters();
+        if !voters.insert(id) {
+            return Ok(id);
+        }
+        if timeout(self.node.call_timeout(), self.node.changed.wait_until(|| self.is_current(id, Duration::ZERO))).await.is_none() {
+            return refuse(format!("learner {id} is unreachable or has not caught up"));
+        }
+        voters.retain(|&old| !self.replaces(id, old));
+        tracing::info!("promoting learner {id}");
+        self.change(MembershipChange::Voters(voters)).await.map(|()| id)
+    }
+
+    fn voters_without(&self, id: MemberId) -> Outcome<BTreeSet<MemberId>> {
+        let mut voters = self.voters();
+        voters.remove(&id);
+        if voters.is_empty() {
+            return refuse("the last voter cannot be removed");
+        }
+        if voters.iter().filter(|&&voter| self.node.is_reachable(voter)).count() * 2 <= voters.len() {
+            return refuse(format!("without {id}, no majority of the voters would be reachable"));
+        }
+        Ok(voters)
+    }
+
+    async fn remove(&self, id: MemberId) -> Outcome<MemberId> {
+        let is_voter = self.node.membership().is_voter(id);
+        let change = if is_voter { MembershipChange::Voters(self.voters_without(id)?) } else { MembershipChange::RemoveLearner(id) };
+        tracing::info!("removing member {id}");
+        self.change(change).await.map(|()| id)
+    }
+
+    /// Makes at most one change that needs no operator.
+    async fn maintain(&self) -> Outcome<()> {
+        let (node, membership) = (self.node, self.node.membership());
+        if membership.voters.len() > 1 {
+            return self.change(MembershipChange::Voters(self.voters())).await;
+        }
+        if membership.nodes.get(&node.id).is_some_and(|info| *info != node.config.node) {
+            return self.join(node.id, &node.config.node).await.map(drop);
+        }
+        for (&id, info) in &membership.nodes {
+            let is_voter = membership.is_voter(id);
+            if !is_voter && !info.permanent_learner && self.is_current(id, Duration::ZERO) {
+                return self.promote(id).await.map(drop);
+            }
+            if membership.nodes.keys().any(|&new| (!is_voter || membership.is_voter(new)) && self.replaces(new, id)) {
+                return self.remove(id).await.map(drop);
+            }
+        }
+        let stable = node.config.timeouts.suspect;
+        let preferred = self.voters().into_iter().filter(|&id| self.is_current(id, stable)).max_by_key(|&id| self.priority(id));
+        match preferred.filter(|&id| self.priority(id) > node.config.node.priority && node.leadership.term_age() >= stable) {
+            Some(id) => self.transfer(Some(id)).await.map(drop),
+            None => Ok(()),
+        }
+    }
+
+    fn priority(&self, id: MemberId) -> u32 {
+        self.node.membership().nodes.get(&id).map_or(0, |info| info.priority)
+    }
+
+    /// Runs `action` once writes are paused and all earlier ones are committed.
+    async fn while_drained<T>(&self, action: impl Future<Output = Outcome<T>>) -> Outcome<T> {
+        let node = self.node;
+        if !self.is_serving() {
+            return Err(AdminError::NoLeader);
+        }
+        node.cores.update_all(|core| core.draining = true);
+        node.cores.send_all(&Event::Drain);
+        let drained = node.changed.wait_until(|| !node.cores.any(|core| core.draining) && node.has_committed_everything());
+        let outcome = match self.while_serving(node.bulk_timeout(), "running writes to commit", drained).await {
+            Ok(()) => action.await,
+            Err(error) => Err(error),
+        };
+        if self.is_serving() {
+            node.cores.send_all(&Event::Resume);
+        }
+        outcome
+    }
+
+    /// The voters among `wanted` that report, now, that they can lead.
+    async fn successors(&self, wanted: Option<MemberId>) -> Vec<MemberId> {
+        let node = self.node;
+        let others =
+            self.voters().into_iter().filter(|&id| id != node.id && wanted.map_or(node.health(id) == Health::Alive, |to| to == id));
+        let pings = others.map(|id| async move {
+            let pong = timeout(node.config.timeouts.election, node.call(id, Call::Ping)).await;
+            matches!(pong, Some(Ok(Reply::Pong { progress, .. })) if progress.can_lead).then_some(id)
+        });
+        join_all(pings).await.into_iter().flatten().collect()
+    }
+
+    async fn transfer(&self, wanted: Option<MemberId>) -> Outcome<MemberId> {
+        let node = self.node;
+        let candidates = self.successors(wanted).await;
+        match wanted {
+            Some(id) if id == node.id => return Ok(id),
+            Some(id) if !self.voters().contains(&id) => return refuse(format!("{id} is a learner and cannot lead")),
+            Some(id) if candidates.is_empty() => return refuse(format!("{id} is unreachable, loading or shutting down")),
+            None if candidates.is_empty() => return refuse("no other voter is ready to lead"),
+            _ => {}
+        }
+        let has_log = |id: &MemberId| node.leadership.matched(*id) == node.log.state().last_index();
+        let hand_over = async {
+            timeout(node.config.timeouts.heartbeat / 2, node.changed.wait_until(|| candidates.iter().all(has_log))).await;
+            let best = node.changed.wait_for(|| candidates.iter().copied().filter(has_log).max_by_key(|&id| self.priority(id)));
+            let target = self.while_serving(node.call_timeout(), "the successor to catch up", best).await?;
+            tracing::info!("transferring leadership to {target}");
+            // The message may arrive at any later time, so this term must never have a lease again.
+            node.retire(self.term);
+            node.raft().transfer(target).await;
+            Ok(())
+        };
+        self.while_drained(hand_over).await?;
+        let successor = timeout(node.call_timeout(), node.changed.wait_for(|| node.leader())).await;
+        if node.vote().term == self.term {
+            node.step_down("the transfer timed out");
+        }
+        let successor = successor.filter(|id| candidates.contains(id));
+        successor.ok_or_else(|| AdminError::Unknown("the successor was not elected in time".into()))
+    }
+
+    /// Logs a digest request while the cores' data equals the committed log, and returns its index.
+    async fn request_digests(&self) -> Outcome<u64> {
+        let node = self.node;
+        let request = async {
+            let time_ms = node.platform.wall_ms();
+            let proposal = node.raft().propose(self.term, Command::Digest { time_ms }).await;
+            let index = self.while_serving(node.bulk_timeout(), "the request to commit", proposal).await?.ok_or(AdminError::NoLeader)?;
+            node.cores.request_digest(index, time_ms);
+            Ok(index)
+        };
+        self.while_drained(request).await
+    }
+
+    async fn digest(&self, id: MemberId, index: u64) -> Option<Digest> {
+        if id == self.node.id {
+            return Some(self.node.changed.wait_for(|| self.node.cores.digest(index)).await);
+        }
+        loop {
+            match self.node.call(id, Call::Digest { index }).await {
+                Ok(Reply::Digest(Some(digest))) => return Some(digest),
+                Ok(Reply::Digest(None)) if self.node.membership().nodes.contains_key(&id) => {
+                    sleep(self.node.config.timeouts.heartbeat / 4).await
+                }
+                _ => return None,
+            }
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Finding peers, founding a replica set and asking to join one.
+//!
+//! A replica set is founded only when every listed peer answers and none belongs to one. All of them then choose the same founder.
+//! A node adopts the cluster ID of the first member that connects to it by its ID, and never another, so two founders cannot both
+//! get a majority of the same peers.
+
+use super::Node;
+use crate::log::record::{Checkpoint, ClusterId, Membership, Position, StoredSnapshot, Vote};
+use crate::peer::handshake::dial;
+use crate::peer::message::{Call, Purpose, Reply, Standing, Welcome};
+use crate::peer::{PeerError, within};
+use crate::runtime::{race, random, random_bytes, sleep};
+use crate::{AdminRequest, Error, MEMBERS_MAX, MemberId, PeerSource};
+use futures_util::FutureExt;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+const PEERS_FILE_BYTES_MAX: usize = 64 << 10;
+
+pub(crate) fn check_address(address: &str) -> Result<(), String> {
+    let is_host =
+        |host: &str| (1..=253).contains(&host.len()) && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte));
+    let is_valid = match address.parse::<SocketAddr>() {
+        Ok(parsed) if parsed.ip().is_unspecified() => return Err(format!("peers cannot connect to the wildcard address {address}")),
+        Ok(parsed) => parsed.port() != 0,
+        Err(_) => address.split_once(':').is_some_and(|(host, port)| is_host(host) && port.parse::<u16>().is_ok_and(|port| port != 0)),
+    };
+    if is_valid { Ok(()) } else { Err(format!("invalid peer address {address:?}: expected HOST:PORT")) }
+}
+
+/// Parses `HOST:PORT` addresses that are separated by commas or white space. `#` starts a comment, and duplicates are dropped.
+pub fn parse_peers(text: &str) -> Result<Vec<String>, Error> {
+    let lines = text.trim_start_matches('\u{feff}').split(['\n', '\r']).map(|line| line.split_once('#').map_or(line, |(before, _)| before));
+    let mut peers: Vec<String> = Vec::new();
+    for address in lines.flat_map(|line| line.split(',')).flat_map(str::split_whitespace) {
+        check_address(address).map_err(Error::Config)?;
+        if !peers.iter().any(|peer| peer == address) {
+            peers.push(address.to_owned());
+        }
+        if peers.len() > MEMBERS_MAX {
+            return Err(Error::Config(format!("a replica set has at most {MEMBERS_MAX} members")));
+        }
+    }
+    Ok(peers)
+}
+
+pub(super) struct Joining {
+    initial_snapshot: Option<String>,
+    problem: RefCell<Option<String>>,
+}
+
+impl Joining {
+    pub(super) fn new(initial_snapshot: Option<String>) -> Joining {
+        Joining { initial_snapshot, problem: RefCell::default() }
+    }
+
+    pub(super) fn problem(&self) -> Option<String> {
+        self.problem.borrow().clone()
+    }
+
+    fn report(&self, problem: Option<String>) {
+        if self.problem.replace(problem.clone()) != problem
+            && let Some(problem) = problem
+        {
+            tracing::info!("waiting for the replica set: {problem}");
+        }
+    }
+}
+
+/// The result of contacting every known address.
+#[derive(Default)]
+struct Probe {
+    nodes: BTreeMap<MemberId, Welcome>,
+    problems: Vec<String>,
+}
+
+impl Probe {
+    fn problem(&mut self) -> Option<String> {
+        self.problems.sort();
+        (!self.problems.is_empty()).then(|| self.problems.join("; "))
+    }
+}
+
+impl Node {
+    pub(crate) fn standing(&self) -> Standing {
+        if self.cluster().is_some() {
+            Standing::Member
+        } else if self.joining.initial_snapshot.is_some() {
+            Standing::HasData
+        } else if self.joins_only() {
+            Standing::JoinsOnly
+        } else {
+            Standing::Empty
+        }
+    }
+
+    fn joins_only(&self) -> bool {
+        self.config.discovery.join_only || self.config.node.permanent_learner
+    }
+
+    pub(crate) fn welcome(&self) -> Welcome {
+        let election_ms = self.config.timeouts.election.as_millis() as u32;
+        Welcome { id: self.id, info: self.config.node.clone(), standing: self.standing(), election_ms }
+    }
+
+    /// Raft starts, and the node answers members, only after this is durable.
+    pub(crate) fn adopt_cluster(&self, cluster: ClusterId) {
+        if self.cluster().is_none() {
+            self.log.update(|hard| hard.cluster = Some(cluster));
+            self.changed.notify();
+        }
+    }
+
+    /// Each address, with the name that its certificate must match.
+    async fn addresses(&self, source: &PeerSource) -> Result<Vec<(String, String)>, String> {
+        match source {
+            PeerSource::Address(address) => Ok(vec![(address.clone(), address.clone())]),
+            PeerSource::Dns(name) => {
+                let resolved = self.platform.resolve(name).await.map_err(|error| format!("{name}: {error}"))?;
+                Ok(resolved.into_iter().take(2 * MEMBERS_MAX).map(|address| (address, name.clone())).collect())
+            }
+            PeerSource::File(path) => {
+                let read = async { self.platform.disk().open(path).await?.0.read(0, PEERS_FILE_BYTES_MAX + 1).await };
+                let peers = match read.await {
+                    Ok(bytes) if bytes.len() > PEERS_FILE_BYTES_MAX => Err(format!("larger than {PEERS_FILE_BYTES_MAX} bytes")),
+                    Ok(bytes) => parse_peers(&String::from_utf8_lossy(&bytes)).map_err(|error| error.to_string()),
+                    Err(error) => Err(error.to_string()),
+                };
+                let peers = peers.and_then(|peers| if peers.is_empty() { Err("it lists no peers".into()) } else { Ok(peers) });
+                Ok(peers.map_err(|error| format!("{}: {error}", path.display()))?.into_iter().map(|peer| (peer.clone(), peer)).collect())
+            }
+        }
+    }
+
+    /// Identifies the node at `address`. If it is a member, asks it to add this node or update its entry.
+    async fn contact(&self, address: &str, name: &str) -> Result<Welcome, PeerError> {
+        let (mut connection, welcome) = dial(self, address, name, None, Purpose::Calls).await?;
+        welcome.info.validate().map_err(PeerError::Refused)?;
+        if welcome.standing != Standing::Member || welcome.id == self.id || self.standing() == Standing::HasData {
+            return Ok(welcome);
+        }
+        self.learn_address(welcome.id, &welcome.info.peer_address);
+        let join = Call::Admin { request: AdminRequest::Join(self.id, self.config.node.clone()), hops: 0 };
+        match within(self.bulk_timeout(), connection.call(&join)).await? {
+            Reply::Admin(joined) => joined.map(|_| welcome).map_err(|error| PeerError::Refused(error.to_string())),
+            _ => Err(PeerError::Unexpected),
+        }
+    }
+
+    async fn probe(&self) -> Probe {
+        let (mut probe, mut addresses) = (Probe::default(), BTreeMap::new());
+        for source in &self.config.discovery.sources {
+            match self.addresses(source).await {
+                Ok(found) => addresses.extend(found),
+                Err(problem) => probe.problems.push(problem),
+            }
+        }
+        let membership = self.membership();
+        let members = membership.nodes.keys().filter(|&&id| id != self.id).filter_map(|&id| self.address_of(id));
+        addresses.extend(members.map(|address| (address.clone(), address)));
+        addresses.remove(&self.config.node.peer_address);
+        let contacts = addresses.iter().map(|(address, name)| self.contact(address, name).map(move |contacted| (address, contacted)));
+        let mut contacts: FuturesUnordered<_> = contacts.collect();
+        while let Some((address, contacted)) = contacts.next().await {
+            match contacted {
+                Ok(welcome) => drop(probe.nodes.insert(welcome.id, welcome)),
+                Err(error) => probe.problems.push(format!("{address}: {error}")),
+            }
+        }
+        probe.nodes.insert(self.id, self.welcome());
+        probe
+    }
+
+    /// Returns once the node has a cluster ID, with whether it founded the replica set.
+    pub(super) async fn discover(&self) -> Result<bool, Error> {
+        let adopted = self.changed.wait_until(|| self.cluster().is_some()).map(|()| Ok(false));
+        let founded = async {
+            while !self.try_to_found(self.probe().await)? {
+                sleep(self.config.timeouts.heartbeat).await;
+            }
+            Ok(true)
+        };
+        race(adopted, founded).await.inspect(|_| self.joining.report(None))
+    }
+
+    fn try_to_found(&self, mut probe: Probe) -> Result<bool, Error> {
+        let has_rival = probe.nodes.values().any(|node| node.id != self.id && node.standing >= Standing::HasData);
+        if self.standing() == Standing::HasData && (has_rival || self.joins_only()) {
+            let problem = "this directory has standalone data, so it can only be the first node of a new replica set whose other nodes \
+                           are empty; use an empty directory to join";
+            return Err(Error::Config(problem.into()));
+        }
+        let (found, expected) = (probe.nodes.len(), self.config.discovery.expected_nodes);
+        let founder = probe.nodes.values().map(|node| (node.standing, node.id)).max();
+        if found < expected || found > MEMBERS_MAX {
+            probe.problems.push(format!("found {found} nodes, but expected {expected} to {MEMBERS_MAX}"));
+        } else if self.joins_only() && !has_rival && probe.problems.is_empty() {
+            probe.problems.push("no peer belongs to a replica set yet".into());
+        }
+        self.joining.report(probe.problem());
+        let may_found = matches!(self.standing(), Standing::Empty | Standing::HasData);
+        if !may_found || !probe.problems.is_empty() || founder != Some((self.standing(), self.id)) {
+            return Ok(false);
+        }
+        // The log starts after a snapshot that only the founder has, so only it can win the first election.
+        let position = Position { term: 1, index: 1 };
+        let voters = probe.nodes.values().filter(|node| !node.info.permanent_learner).map(|node| node.id).collect();
+        let membership = Membership { voters: vec![voters], nodes: probe.nodes.into_iter().map(|(id, node)| (id, node.info)).collect() };
+        let checkpoint = Checkpoint { position, membership: Rc::new(membership), membership_position: position, ..Checkpoint::default() };
+        self.log.update(|hard| {
+            hard.cluster = Some(random_bytes(random));
+            hard.vote = Vote { term: position.term, candidate: self.id, elected: false };
+            hard.snapshot = StoredSnapshot { checkpoint, end_index: position.index, dir: self.joining.initial_snapshot.clone() };
+        });
+        self.changed.notify();
+        tracing::info!("founded a replica set of {found} nodes");
+        Ok(true)
+    }
+
+    /// Contacts the peers whenever this node's entry is missing or outdated, or no leader is known. The leader may have lost the
+    /// entry, or the members may have new addresses.
+    pub(super) async fn announce(self: Rc<Self>) {
+        let is_listed = || self.membership().nodes.get(&self.id) == Some(&self.config.node);
+        let is_settled = || self.is_removed() || is_listed() && self.leader().is_some();
+        loop {
+            sleep(if is_listed() { self.call_timeout() } else { self.config.timeouts.election / 2 }).await;
+            if !is_settled() && self.serving_term().is_none() {
+                self.joining.report(self.probe().await.problem());
+                crate::runtime::timeout(self.config.timeouts.election, self.changed.wait_until(is_settled)).await;
+            }
+            if is_settled() {
+                self.joining.report(None);
+            }
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! One member of a replica set: the state that its tasks share. Each submodule keeps its own part private.
+
+mod admin;
+pub(crate) mod compaction;
+mod cores;
+pub(crate) mod discovery;
+pub(crate) mod leadership;
+mod peers;
+mod proposer;
+mod replay;
+pub(crate) mod shard;
+mod status;
+
+use crate::api::handle::Shared;
+use crate::log::Log;
+use crate::log::record::{ClusterId, Membership, StoredSnapshot, Vote};
+use crate::platform::Platform;
+use crate::raft::Raft;
+use crate::runtime::Signal;
+use crate::{Config, Counters, InjectedBug, MemberId};
+use std::cell::{OnceCell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+pub(crate) struct Node {
+    pub(crate) id: MemberId,
+    pub(crate) config: Config,
+    pub(crate) platform: Rc<dyn Platform>,
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) log: Log,
+    pub(crate) cores: Rc<cores::Cores>,
+    pub(crate) peers: peers::Peers,
+    pub(crate) leadership: leadership::Leadership,
+    pub(crate) compaction: compaction::Compaction,
+    pub(crate) counters: RefCell<Counters>,
+    pub(crate) tunnels: Semaphore,
+    /// Notified after any change that a task may wait for, and at every tick.
+    pub(crate) changed: Signal,
+    /// Set once the node has a cluster ID.
+    raft: OnceCell<Raft>,
+    /// Present while the cores lead.
+    proposer: RefCell<Option<proposer::Proposer>>,
+    admin: admin::Admin,
+    joining: discovery::Joining,
+}
+
+impl Node {
+    pub(crate) fn raft(&self) -> &Raft {
+        self.raft.get().expect("Raft runs before the node has peers or leads")
+    }
+
+    pub(crate) async fn raft_started(&self) {
+        self.changed.wait_until(|| self.raft.get().is_some()).await;
+    }
+
+    pub(crate) fn vote(&self) -> Vote {
+        self.log.state().hard.vote
+    }
+
+    pub(crate) fn cluster(&self) -> Option<ClusterId> {
+        self.log.state().hard.cluster
+    }
+
+    pub(crate) fn snapshot(&self) -> StoredSnapshot {
+        self.log.state().hard.snapshot.clone()
+    }
+
+    /// The latest membership in the log, committed or not.
+    fn membership(&self) -> Rc<Membership> {
+        self.log.state().tail.membership.clone()
+    }
+
+    pub(crate) fn was_removed(&self, id: MemberId) -> bool {
+        self.log.state().committed().removed.contains(&id)
+    }
+
+    fn has_bug(&self, bug: InjectedBug) -> bool {
+        self.config.injected_bug == Some(bug)
+    }
+
+    /// For a handshake or a small request.
+    pub(crate) fn call_timeout(&self) -> Duration {
+        self.config.timeouts.election * 2
+    }
+
+    /// For a request that carries data or waits for a disk.
+    pub(crate) fn bulk_timeout(&self) -> Duration {
+        self.config.timeouts.election * 6
+    }
+}

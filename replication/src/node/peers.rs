@@ -1,0 +1,187 @@
+//! Failure detection and broadcast. Every node pings every other member.
+
+use super::Node;
+use crate::api::handle::QueueBudget;
+use crate::peer::message::{Call, Progress, Reply};
+use crate::peer::{Link, PeerError};
+use crate::runtime::{Instant, Signal, now, race, sleep, spawn};
+use crate::{Health, MEMBERS_MAX, MemberId};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// What a node knows about another.
+#[derive(Clone)]
+pub(super) struct Observed {
+    pub(super) progress: Progress,
+    /// Its last answer, or when this node first knew of it.
+    pub(super) answered: Instant,
+    pub(super) error: Option<PeerError>,
+    /// Since when it has applied, at each ping, what was committed at the one before.
+    pub(super) current_since: Option<Instant>,
+    /// The index of the last snapshot that this node began to send it.
+    pub(super) snapshot_index: u64,
+}
+
+struct Peer {
+    /// Carries pings and votes, so an election needs no new connection.
+    link: Link,
+    observed: RefCell<Observed>,
+    broadcasts: RefCell<VecDeque<Rc<Vec<u8>>>>,
+    budget: QueueBudget,
+    queued: Signal,
+}
+
+#[derive(Default)]
+pub(crate) struct Peers {
+    peers: RefCell<BTreeMap<MemberId, Rc<Peer>>>,
+    /// Addresses from handshakes. They override the membership, which cannot change while a majority has moved.
+    addresses: RefCell<BTreeMap<MemberId, String>>,
+    /// Whether another member has reported this node's removal.
+    removed: Cell<bool>,
+}
+
+impl Peers {
+    /// Starts monitoring new members.
+    pub(super) fn reconcile(&self, node: &Rc<Node>) {
+        for &id in node.membership().nodes.keys().filter(|&&id| id != node.id) {
+            self.get_or_start(node, id);
+        }
+    }
+
+    fn get_or_start(&self, node: &Rc<Node>, id: MemberId) -> Rc<Peer> {
+        let start = || {
+            let observed = Observed { progress: Progress::default(), answered: now(), error: None, current_since: None, snapshot_index: 0 };
+            let peer = Rc::new(Peer {
+                link: Link::open(node, id, node.call_timeout()),
+                observed: RefCell::new(observed),
+                broadcasts: RefCell::default(),
+                budget: QueueBudget::default(),
+                queued: Signal::default(),
+            });
+            let (node, monitored) = (node.clone(), peer.clone());
+            spawn(async move {
+                race(monitored.ping(&node, id), monitored.send_broadcasts(&node, id)).await;
+                node.peers.peers.borrow_mut().remove(&id);
+            });
+            peer
+        };
+        self.peers.borrow_mut().entry(id).or_insert_with(start).clone()
+    }
+
+    pub(super) fn observed(&self, id: MemberId) -> Option<Observed> {
+        self.peers.borrow().get(&id).map(|peer| peer.observed.borrow().clone())
+    }
+
+    pub(crate) fn note_snapshot(&self, id: MemberId, index: u64) {
+        if let Some(peer) = self.peers.borrow().get(&id) {
+            peer.observed.borrow_mut().snapshot_index = index;
+        }
+    }
+}
+
+impl Peer {
+    /// Returns when the peer is no longer a member.
+    async fn ping(&self, node: &Node, id: MemberId) {
+        let mut earlier_commit = node.log.state().last_boundary();
+        while node.membership().nodes.contains_key(&id) {
+            let expected = std::mem::replace(&mut earlier_commit, node.log.state().last_boundary());
+            let reply = self.link.call(Call::Ping).await;
+            self.observe(node, id, reply, expected);
+            sleep(node.config.timeouts.heartbeat.max(node.config.timeouts.suspect / 8).min(Duration::from_secs(1))).await;
+        }
+    }
+
+    fn observe(&self, node: &Node, id: MemberId, reply: Result<Reply, PeerError>, expected: u64) {
+        let mut observed = self.observed.borrow_mut();
+        if let Ok(Reply::Pong { progress, you_were_removed }) = reply {
+            let is_current = progress.can_lead && progress.applied_index >= expected;
+            let current_since = is_current.then(|| observed.current_since.unwrap_or_else(now));
+            *observed = Observed { progress, answered: now(), error: None, current_since, ..*observed };
+            if you_were_removed && !node.peers.removed.replace(true) {
+                tracing::warn!("this node was removed from the replica set; empty its data directory to join again");
+            }
+            return;
+        }
+        let error = reply.err().unwrap_or(PeerError::Unexpected);
+        if observed.error.as_ref() != Some(&error) {
+            tracing::warn!("cannot reach member {id} at {}: {error}", node.address_of(id).unwrap_or_default());
+        }
+        (observed.error, observed.current_since) = (Some(error), None);
+    }
+
+    async fn send_broadcasts(&self, node: &Rc<Node>, id: MemberId) {
+        let link = Link::open(node, id, node.bulk_timeout());
+        loop {
+            self.queued.wait_until(|| !self.broadcasts.borrow().is_empty()).await;
+            let (mut messages, mut bytes) = (Vec::new(), 0);
+            while bytes < node.config.limits.fragment_bytes {
+                let Some(message) = self.broadcasts.borrow_mut().pop_front() else { break };
+                self.budget.release(&message);
+                bytes += message.len() + size_of::<Vec<u8>>();
+                messages.push(message);
+            }
+            let count = messages.len() as u64;
+            if link.call(Call::Broadcast(messages)).await.is_err() {
+                node.counters.borrow_mut().dropped_broadcasts += count;
+                sleep(node.config.timeouts.heartbeat).await;
+            }
+        }
+    }
+}
+
+impl Node {
+    pub(crate) async fn call(self: &Rc<Self>, id: MemberId, call: Call) -> Result<Reply, PeerError> {
+        self.peers.get_or_start(self, id).link.call(call).await
+    }
+
+    pub(crate) fn address_of(&self, id: MemberId) -> Option<String> {
+        let learned = self.peers.addresses.borrow().get(&id).cloned();
+        learned.or_else(|| self.membership().nodes.get(&id).map(|info| info.peer_address.clone()))
+    }
+
+    pub(crate) fn learn_address(&self, id: MemberId, address: &str) {
+        let mut addresses = self.peers.addresses.borrow_mut();
+        if addresses.len() >= 2 * MEMBERS_MAX {
+            addresses.retain(|id, _| self.membership().nodes.contains_key(id));
+        }
+        addresses.insert(id, address.to_owned());
+    }
+
+    pub(super) fn is_removed(&self) -> bool {
+        self.peers.removed.get() || self.was_removed(self.id)
+    }
+
+    pub(super) fn health(&self, id: MemberId) -> Health {
+        match self.peers.observed(id).map(|observed| now() - observed.answered) {
+            Some(silence) if silence >= self.config.timeouts.dead => Health::Dead,
+            Some(silence) if silence >= self.config.timeouts.suspect => Health::Suspect,
+            _ => Health::Alive,
+        }
+    }
+
+    /// Whether the member is alive and its last ping did not fail.
+    pub(super) fn is_reachable(&self, id: MemberId) -> bool {
+        self.health(id) == Health::Alive && self.peers.observed(id).is_none_or(|observed| observed.error.is_none())
+    }
+
+    pub(crate) fn progress(&self) -> Progress {
+        // A leader's cores are ahead of the log, and are not told about Raft's own entries.
+        let applied_index = if self.serving_term().is_some() { self.log.state().commit } else { self.cores.applied() };
+        Progress { synced_index: self.log.stats().synced_index, applied_index, can_lead: self.can_lead() }
+    }
+
+    pub(super) fn broadcast(&self, message: Vec<u8>) {
+        self.shared.outgoing.release(&message);
+        let message = Rc::new(message);
+        for peer in self.peers.peers.borrow().values() {
+            if peer.budget.reserve(&message) {
+                peer.broadcasts.borrow_mut().push_back(message.clone());
+                peer.queued.notify();
+            } else {
+                self.counters.borrow_mut().dropped_broadcasts += 1;
+            }
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Startup, shutdown, the inbox and the periodic tick.
+
+use super::Node;
+use super::cores::Cores;
+use super::discovery::Joining;
+use super::leadership::Leadership;
+use crate::api::handle::{Input, Shared};
+use crate::log::Log;
+use crate::peer::message::Standing;
+use crate::peer::{server, tunnel};
+use crate::platform::Platform;
+use crate::raft::Raft;
+use crate::runtime::{self, sleep, spawn, timeout};
+use crate::{AdminError, Config, Error, Event, Handle, Request, WakeCore};
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use std::rc::Rc;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// A replication shard that is not running yet.
+pub struct Shard {
+    pub(crate) config: Config,
+    shared: Arc<Shared>,
+    inbox: flume::Receiver<Input>,
+    events: Vec<flume::Sender<Event>>,
+}
+
+impl Shard {
+    /// Validates the configuration and creates the channels. It does no I/O.
+    pub fn new(config: Config) -> Result<(Handle, Shard), Error> {
+        config.validate()?;
+        // The channels are bounded in bytes by their senders, which must never block.
+        let (sender, inbox) = flume::unbounded();
+        let (events, receivers): (Vec<_>, Vec<_>) = (0..config.cores).map(|_| flume::unbounded()).unzip();
+        let shared = Arc::<Shared>::default();
+        Ok((Handle { shared: shared.clone(), inbox: sender, events: receivers.into() }, Shard { config, shared, inbox, events }))
+    }
+
+    /// Runs on any executor until [`Handle::stop`] or a fatal error. Dropping the future is equivalent to a crash.
+    pub fn run(self, platform: Rc<dyn Platform>, wake: WakeCore) -> LocalBoxFuture<'static, Result<(), Error>> {
+        let (shared, inbox, cores) = (self.shared.clone(), self.inbox.clone(), Rc::new(Cores::new(self.events.clone(), wake)));
+        Box::pin(async move {
+            let result = runtime::run(platform.clone(), self.main(platform, cores.clone())).await;
+            shared.lease.revoke();
+            inbox.drain();
+            result.inspect_err(|error| cores.send_all(&Event::Failed(error.to_string())))
+        })
+    }
+
+    async fn main(self, platform: Rc<dyn Platform>, cores: Rc<Cores>) -> Result<(), Error> {
+        let Shard { config, shared, inbox, .. } = self;
+        let initial_snapshot = loop {
+            match inbox.recv_async().await {
+                Ok(Input::Start(initial_snapshot)) => break initial_snapshot,
+                Ok(Input::Stop) | Err(_) => return Ok(()),
+                Ok(Input::Admin(_, done) | Input::Resign(done)) => done(Err(AdminError::NoLeader)),
+                Ok(Input::Broadcast(message)) => shared.outgoing.release(&message),
+                Ok(Input::Core(..) | Input::Tunnel(..)) => {}
+            }
+        };
+        let (log, next_segment) = Log::open(platform.clone(), &config).await?;
+        let hard = log.state().hard.clone();
+        let node = Rc::new(Node {
+            id: hard.id,
+            leadership: Leadership::new(&hard, config.timeouts.election),
+            joining: Joining::new(initial_snapshot),
+            tunnels: Semaphore::new(tunnel::TUNNELS_MAX),
+            config,
+            platform,
+            shared,
+            log,
+            cores,
+            peers: Default::default(),
+            compaction: Default::default(),
+            counters: Default::default(),
+            changed: Default::default(),
+            raft: Default::default(),
+            proposer: Default::default(),
+            admin: Default::default(),
+        });
+        node.discard_stale_snapshots().await?;
+        // A directory with standalone data gets no log, and so stays standalone, until the node has founded a replica set.
+        let may_write = || node.changed.wait_until(|| node.standing() != Standing::HasData);
+        let tasks: [LocalBoxFuture<Result<(), Error>>; _] = [
+            Box::pin(node.read_inbox(inbox)),
+            Box::pin(node.tick()),
+            Box::pin(node.participate()),
+            Box::pin(async {
+                may_write().await;
+                node.log.write(next_segment, &node.changed).await
+            }),
+            Box::pin(async {
+                may_write().await;
+                node.log.sync().await;
+                node.drive_cores().await
+            }),
+        ];
+        FuturesUnordered::from_iter(tasks).next().await.unwrap_or(Ok(()))
+    }
+}
+
+impl Node {
+    /// Finds or founds the replica set, then runs Raft.
+    async fn participate(self: &Rc<Self>) -> Result<(), Error> {
+        if self.standing() != Standing::HasData {
+            self.log.sync().await;
+        }
+        spawn(server::listen(self.clone()));
+        let founded = self.discover().await?;
+        self.log.sync().await;
+        let raft = Raft::start(self).await?;
+        let raft = self.raft.get_or_init(|| raft);
+        self.changed.notify();
+        self.peers.reconcile(self);
+        if founded || self.is_only_voter() {
+            raft.campaign().await;
+        }
+        spawn(self.clone().announce());
+        spawn(self.clone().maintain_membership());
+        self.compact().await
+    }
+
+    async fn tick(self: &Rc<Self>) -> Result<(), Error> {
+        loop {
+            if let Some(raft) = self.raft.get() {
+                raft.check()?;
+                self.peers.reconcile(self);
+                self.check_leadership();
+            }
+            self.publish_status();
+            self.changed.notify();
+            sleep(self.config.timeouts.heartbeat).await;
+        }
+    }
+
+    async fn read_inbox(self: &Rc<Self>, inbox: flume::Receiver<Input>) -> Result<(), Error> {
+        'running: while let Ok(first) = inbox.recv_async().await {
+            self.changed.notify();
+            for input in std::iter::once(first).chain(inbox.drain()) {
+                let node = self.clone();
+                match input {
+                    Input::Core(core, request) => self.handle_request(core, request),
+                    Input::Admin(request, done) => spawn(async move { done(node.admin(request, 0).await) }),
+                    Input::Resign(done) => spawn(async move { done(node.resign().await) }),
+                    Input::Broadcast(message) => self.broadcast(message),
+                    Input::Tunnel(target, socket) => spawn(async move {
+                        tunnel::open(&node, target, socket).await.unwrap_or_else(|error| tracing::debug!("tunnel to {target}: {error}"));
+                    }),
+                    Input::Start(_) => {}
+                    Input::Stop => break 'running,
+                }
+            }
+            runtime::yield_now().await;
+        }
+        timeout(self.call_timeout(), self.changed.wait_until(|| self.has_committed_everything())).await;
+        if self.standing() != Standing::HasData {
+            timeout(self.bulk_timeout(), self.log.sync()).await.ok_or_else(|| Error::runtime("the log could not be synced in time"))?;
+        }
+        Ok(())
+    }
+
+    fn handle_request(self: &Rc<Self>, core: u16, request: Request) {
+        match request {
+            Request::Append { term, payload, barrier } => self.with_proposer(term, |proposer| proposer.append(core, payload, barrier)),
+            Request::Barrier { term, barrier } => self.with_proposer(term, |proposer| proposer.reach_barrier(core, barrier)),
+            Request::ReadIndex { term, id } => self.with_proposer(term, |proposer| proposer.request_read(core, id)),
+            Request::Loaded => self.cores.update(core, |state| state.loading = false),
+            Request::Applied(index) => self.cores.update(core, |state| state.applied = index),
+            Request::Drained => self.cores.update(core, |state| state.draining = false),
+            Request::Demoted { dirty } => self.cores.update(core, |state| (state.leading, state.dirty) = (false, dirty)),
+            Request::StepDown => self.step_down("the engine asked for it"),
+            Request::SnapshotFinished(snapshot) => spawn(self.clone().record_snapshot(core, snapshot)),
+            Request::Digest { index, digest, keys } => self.cores.add_digest(index, digest, keys),
+        }
+    }
+}

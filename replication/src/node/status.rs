@@ -1,0 +1,73 @@
+//! Publishes the node's [`Status`].
+
+use super::Node;
+use crate::api::handle::lock;
+use crate::log::record::display_cluster;
+use crate::runtime::now;
+use crate::{Event, Member, MemberId, NodeInfo, Role, Status};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+impl Node {
+    fn role_of(&self, id: MemberId) -> Role {
+        match self.membership().is_voter(id) {
+            _ if self.leader() == Some(id) => Role::Leader,
+            true => Role::Follower,
+            false => Role::Learner,
+        }
+    }
+
+    fn own_role(&self) -> Role {
+        match self.role_of(self.id) {
+            _ if self.is_removed() => Role::Removed,
+            Role::Learner if !self.membership().nodes.contains_key(&self.id) => Role::Joining,
+            Role::Follower if self.vote().candidate == self.id => Role::Candidate,
+            role => role,
+        }
+    }
+
+    fn member(&self, id: MemberId, info: &NodeInfo) -> Member {
+        let observed = self.peers.observed(id);
+        let progress = if id == self.id { self.progress() } else { observed.as_ref().map(|seen| seen.progress).unwrap_or_default() };
+        let synced_index = Some(self.leadership.matched(id)).filter(|&index| index > 0).unwrap_or(progress.synced_index);
+        Member {
+            id,
+            info: info.clone(),
+            role: self.role_of(id),
+            health: self.health(id),
+            silent_ms: observed.as_ref().map_or(0, |observed| (now() - observed.answered).as_millis() as u64),
+            synced_index,
+            applied_index: progress.applied_index,
+            lag_entries: self.log.state().commit.saturating_sub(synced_index),
+            error: observed.and_then(|observed| observed.error).map(|error| error.to_string()),
+        }
+    }
+
+    pub(super) fn publish_status(&self) {
+        let (state, writer, mut counters) = (self.log.state(), self.log.stats(), *self.counters.borrow());
+        (counters.log_syncs, counters.log_written_bytes) = (writer.syncs, writer.written_bytes);
+        counters.dropped_broadcasts += self.shared.dropped_broadcasts.load(Relaxed);
+        let status = Arc::new(Status {
+            cluster_name: self.config.cluster_name.clone(),
+            cluster_id: state.hard.cluster.as_ref().map(display_cluster).unwrap_or_default(),
+            id: self.id,
+            role: self.own_role(),
+            term: state.hard.vote.term,
+            leader: self.leader(),
+            last_index: state.last_index(),
+            commit_index: state.commit,
+            applied_index: self.progress().applied_index,
+            log_bytes: self.log.disk_bytes(),
+            snapshot: state.hard.snapshot.files(),
+            members: state.tail.membership.nodes.iter().map(|(&id, info)| self.member(id, info)).collect(),
+            history: state.committed().elections.to_vec(),
+            counters,
+            problem: writer.disk_full.then(|| "the disk is full".to_owned()).or_else(|| self.joining.problem()),
+        });
+        let previous = std::mem::replace(&mut *lock(&self.shared.status), status.clone());
+        let [before, after] = [&previous, &status].map(|status| status.members.iter().map(|m| (m.id, &m.info, m.role, m.health)));
+        if (previous.role, previous.leader) != (status.role, status.leader) || before.ne(after) {
+            self.cores.send_all(&Event::StatusChanged);
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Connection setup.
+//!
+//! Both sides send a plaintext greeting: `CWPEER | version u8 | flags u8 | 32 random bytes`. The flags only let a mismatch be
+//! reported by name; nothing is negotiated. TLS follows if it is configured, then a [`Hello`] and its answer.
+
+use super::frame::{Cipher, Connection};
+use super::message::{Hello, Purpose, Standing, Welcome};
+use super::{PeerError, within};
+use crate::log::record::display_cluster;
+use crate::node::Node;
+use crate::platform::Socket;
+use crate::runtime::{random, random_bytes};
+use crate::{Config, MemberId};
+use futures_util::future::select_ok;
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+pub(super) const VERSION: u8 = 1;
+const MAGIC: &[u8; 6] = b"CWPEER";
+const FLAG_TLS: u8 = 1;
+const FLAG_SECRET: u8 = 2;
+/// The addresses of one host name that are tried.
+const ADDRESSES_MAX: usize = 8;
+
+/// `server` is the `HOST:PORT` that the certificate must match, or `None` on the accepting side.
+async fn secure(config: &Config, mut socket: Box<dyn Socket>, server: Option<&str>) -> Result<Connection, PeerError> {
+    let flags = config.tls.as_ref().map_or(0, |_| FLAG_TLS) | config.secret.as_ref().map_or(0, |_| FLAG_SECRET);
+    let ours = [&MAGIC[..], &[VERSION, flags], &random_bytes(random)].concat();
+    socket.write_all(&ours).await?;
+    let mut theirs = vec![0; ours.len()];
+    let (magic, rest) = theirs.split_at_mut(MAGIC.len());
+    socket.read_exact(magic).await?;
+    if magic != MAGIC {
+        return Err(PeerError::NotAPeer);
+    }
+    socket.read_exact(rest).await?;
+    match (rest[0], rest[1] ^ flags) {
+        (VERSION, 0) => {}
+        (VERSION, FLAG_SECRET) => return Err(PeerError::Unconfigured("a peer secret")),
+        (VERSION, _) => return Err(PeerError::Unconfigured("peer TLS")),
+        (version, _) => return Err(PeerError::Version(version)),
+    }
+    let socket: Box<dyn Socket> = match (&config.tls, server) {
+        (None, _) => socket,
+        (Some(tls), Some(address)) => {
+            let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+            let name = ServerName::try_from(host.to_owned()).map_err(|error| PeerError::Tls(error.to_string()))?;
+            Box::new(TlsConnector::from(tls.client()).connect(name, socket).await?)
+        }
+        (Some(tls), None) => {
+            let stream = TlsAcceptor::from(tls.server()).accept(socket).await?;
+            stream.get_ref().1.peer_certificates().ok_or_else(|| PeerError::Tls("the peer sent no certificate".into()))?;
+            Box::new(stream)
+        }
+    };
+    let is_client = server.is_some();
+    let greetings = if is_client { [ours, theirs] } else { [theirs, ours] }.concat();
+    let cipher = |from_client| config.secret.as_ref().map(|secret| Cipher::new(secret, &greetings, from_client));
+    Ok(Connection::new(socket, cipher(!is_client), cipher(is_client)))
+}
+
+/// Connects to `address`, whose certificate must match `name`.
+pub(crate) async fn dial(
+    node: &Node,
+    address: &str,
+    name: &str,
+    to: Option<MemberId>,
+    purpose: Purpose,
+) -> Result<(Connection, Welcome), PeerError> {
+    let connect = async {
+        let resolved = node.platform.resolve(address).await?;
+        if resolved.is_empty() {
+            return Err(PeerError::Io("the name has no address".into()));
+        }
+        let (socket, _) = select_ok(resolved.iter().take(ADDRESSES_MAX).map(|address| node.platform.connect(address))).await?;
+        let mut connection = secure(&node.config, socket, Some(name)).await?;
+        let (cluster_name, address) = (node.config.cluster_name.clone(), node.config.node.peer_address.clone());
+        let hello = Hello { cluster_name, cluster: node.cluster(), from: node.id, address, to, purpose };
+        let welcome = connection.call::<Result<Welcome, String>>(&hello).await?.map_err(PeerError::Refused)?;
+        Ok((connection, welcome))
+    };
+    within(node.call_timeout(), Box::pin(connect)).await
+}
+
+pub(crate) async fn dial_member(node: &Node, id: MemberId, purpose: Purpose) -> Result<(Connection, Welcome), PeerError> {
+    let address = node.address_of(id).ok_or_else(|| PeerError::Refused(format!("{id} is not a member")))?;
+    dial(node, &address, &address, Some(id), purpose).await
+}
+
+fn admit(node: &Node, hello: &Hello) -> Result<(), String> {
+    let (name, address) = (&node.config.cluster_name, &node.config.node.peer_address);
+    if hello.cluster_name != *name {
+        return Err(format!("wrong cluster name: {address} is in {name:?}, not {:?}", hello.cluster_name));
+    }
+    if let Some((ours, theirs)) = node.cluster().zip(hello.cluster).filter(|(ours, theirs)| ours != theirs) {
+        return Err(format!("wrong cluster ID: {address} is in {}, not {}", display_cluster(&ours), display_cluster(&theirs)));
+    }
+    match hello.to {
+        None if hello.purpose == Purpose::Calls => Ok(()),
+        Some(to) if to != node.id => Err(format!("wrong node ID: {address} is {}, not {to}; it was wiped or replaced", node.id)),
+        Some(_) if node.standing() == Standing::HasData => Err(format!("{address} has standalone data and cannot join a replica set")),
+        Some(_) if hello.cluster.is_some() && hello.from != node.id => Ok(()),
+        _ => Err("only another member may open this kind of connection".into()),
+    }
+}
+
+pub(super) async fn accept(node: &Node, socket: Box<dyn Socket>) -> Result<(Connection, Hello), PeerError> {
+    let mut connection = secure(&node.config, socket, None).await?;
+    let hello = connection.reader.receive::<Hello>().await;
+    if matches!(hello, Err(PeerError::Authentication)) {
+        connection.writer.reject().await;
+    }
+    let hello = hello?;
+    let admitted = admit(node, &hello);
+    if let (Ok(()), Some(_), Some(cluster)) = (&admitted, hello.to, hello.cluster) {
+        node.adopt_cluster(cluster);
+        node.learn_address(hello.from, &hello.address);
+    }
+    connection.writer.send(&admitted.clone().map(|()| node.welcome())).await?;
+    admitted.map(|()| (connection, hello)).map_err(PeerError::Refused)
+}

@@ -1,0 +1,159 @@
+//! Peer messages. Any change to their layout needs a new protocol version.
+
+use crate::log::record::{Body, ClusterId, Entry, Position, StoredSnapshot, Vote};
+use crate::{AdminError, AdminReply, AdminRequest, Digest, MemberId, NodeInfo};
+use rkyv::{Archive, Deserialize, Serialize};
+use std::rc::Rc;
+
+/// Terms and indexes above this are malformed, which keeps arithmetic on them from overflowing.
+const COUNTER_MAX: u64 = 1 << 62;
+
+/// What follows the handshake.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
+pub(crate) enum Purpose {
+    /// Pipelined [`Call`]s, answered in order.
+    Calls,
+    /// One [`SnapshotOffer`] and the files' contents.
+    Snapshot,
+    /// Bytes in both directions.
+    Tunnel,
+}
+
+/// The first message of a connection. The answer is a `Result<Welcome, String>`.
+#[derive(Debug, Archive, Serialize, Deserialize)]
+pub(crate) struct Hello {
+    pub(crate) cluster_name: String,
+    pub(crate) cluster: Option<ClusterId>,
+    pub(crate) from: MemberId,
+    pub(crate) address: String,
+    /// `None` during discovery. Such a connection can only be used to join.
+    pub(crate) to: Option<MemberId>,
+    pub(crate) purpose: Purpose,
+}
+
+#[derive(Clone, Debug, Archive, Serialize, Deserialize)]
+pub(crate) struct Welcome {
+    pub(crate) id: MemberId,
+    pub(crate) info: NodeInfo,
+    pub(crate) standing: Standing,
+    /// How long the node withholds its vote after hearing from a leader.
+    pub(crate) election_ms: u32,
+}
+
+/// A node's part in founding a replica set. The highest standing, then the highest ID, founds it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Archive, Serialize, Deserialize)]
+pub(crate) enum Standing {
+    JoinsOnly,
+    Empty,
+    HasData,
+    Member,
+}
+
+#[derive(Debug, PartialEq, Archive, Serialize, Deserialize)]
+pub(crate) struct Append {
+    pub(crate) vote: Vote,
+    pub(crate) previous: Position,
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) commit: Position,
+}
+
+impl Append {
+    pub(crate) fn last(&self) -> Position {
+        self.entries.last().map_or(self.previous, |entry| entry.position)
+    }
+
+    fn is_valid(&self, from: MemberId) -> bool {
+        let positions = std::iter::once(self.previous).chain(self.entries.iter().map(|entry| entry.position));
+        let follows = |(before, entry): (Position, &Entry)| {
+            let in_order = before.index > 0 && entry.position.index == before.index + 1 && entry.position.term >= before.term;
+            in_order && !matches!(&entry.body, Body::Membership(membership) if !membership.is_valid())
+        };
+        let in_range = [self.previous, self.last(), self.commit].into_iter().all(|position| is_own_vote(self.vote, from, position));
+        self.vote.elected && in_range && positions.zip(&self.entries).all(follows)
+    }
+}
+
+/// Whether the sender can hold this vote together with this log position.
+fn is_own_vote(vote: Vote, from: MemberId, position: Position) -> bool {
+    vote.candidate == from && vote.term < COUNTER_MAX && position.term <= vote.term && position.index < COUNTER_MAX
+}
+
+#[derive(Debug, PartialEq, Archive, Serialize, Deserialize)]
+pub(crate) struct Ballot {
+    pub(crate) vote: Vote,
+    pub(crate) last: Position,
+    pub(crate) pre_vote: bool,
+    /// The previous leader has revoked its lease.
+    pub(crate) transfer: bool,
+}
+
+#[derive(Debug, PartialEq, Archive, Serialize, Deserialize)]
+pub(crate) enum Call {
+    Append(Append),
+    Heartbeat(Append),
+    Vote(Ballot),
+    Transfer { from: Vote, to: MemberId, last: Position },
+    Ping,
+    Digest { index: u64 },
+    Broadcast(Vec<Rc<Vec<u8>>>),
+    Admin { request: AdminRequest, hops: u8 },
+}
+
+impl Call {
+    /// Checks what openraft would assert.
+    pub(crate) fn is_valid(&self, sender: MemberId) -> bool {
+        match self {
+            Call::Append(append) => append.is_valid(sender),
+            Call::Heartbeat(append) => append.entries.is_empty() && append.is_valid(sender),
+            Call::Vote(ballot) => !ballot.vote.elected && is_own_vote(ballot.vote, sender, ballot.last),
+            Call::Transfer { from, last, .. } => from.elected && is_own_vote(*from, sender, *last),
+            Call::Ping | Call::Digest { .. } | Call::Broadcast(_) | Call::Admin { .. } => true,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Archive, Serialize, Deserialize)]
+pub(crate) enum Appended {
+    Accepted,
+    Conflict,
+    HigherVote(Vote),
+}
+
+#[derive(Clone, Copy, Debug, Default, Archive, Serialize, Deserialize)]
+pub(crate) struct Progress {
+    pub(crate) synced_index: u64,
+    pub(crate) applied_index: u64,
+    /// The node has loaded its data, has disk space and is not shutting down.
+    pub(crate) can_lead: bool,
+}
+
+#[derive(Debug, Archive, Serialize, Deserialize)]
+pub(crate) enum Reply {
+    Done,
+    Appended(Appended),
+    Voted { vote: Vote, granted: bool, last: Position },
+    Pong { progress: Progress, you_were_removed: bool },
+    Digest(Option<Digest>),
+    Admin(Result<AdminReply, AdminError>),
+}
+
+/// Precedes the files of a snapshot. The answer to them is the receiver's [`Vote`].
+#[derive(Debug, Archive, Serialize, Deserialize)]
+pub(crate) struct SnapshotOffer {
+    pub(crate) vote: Vote,
+    pub(crate) snapshot: StoredSnapshot,
+    /// Names and lengths.
+    pub(crate) files: Vec<(String, u64)>,
+}
+
+impl SnapshotOffer {
+    pub(crate) fn is_valid(&self, sender: MemberId) -> bool {
+        let is_plain = |name: &str| !name.is_empty() && !name.contains(['/', '\0']) && name != "." && name != "..";
+        let checkpoint = &self.snapshot.checkpoint;
+        self.vote.elected
+            && is_own_vote(self.vote, sender, checkpoint.position)
+            && checkpoint.membership.is_valid()
+            && (1..=checkpoint.position.index).contains(&checkpoint.membership_position.index)
+            && self.files.iter().all(|(name, _)| is_plain(name))
+    }
+}

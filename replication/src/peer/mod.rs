@@ -1,0 +1,65 @@
+//! The peer protocol: authenticated connections that carry framed messages.
+
+mod frame;
+pub(crate) mod handshake;
+mod link;
+pub(crate) mod message;
+pub(crate) mod server;
+pub(crate) mod snapshot;
+#[cfg(test)]
+mod tests;
+pub(crate) mod tunnel;
+
+pub(crate) use link::Link;
+
+use std::time::Duration;
+
+/// Why a peer connection ended.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum PeerError {
+    #[error("{0}")]
+    Io(String),
+    #[error("the connection was closed")]
+    Closed,
+    #[error("timed out")]
+    TimedOut,
+    #[error("too many requests are waiting")]
+    Overloaded,
+    #[error("the other side does not speak the Corewheel peer protocol; check the port")]
+    NotAPeer,
+    #[error("unsupported peer protocol version {0} (supported: {supported})", supported = handshake::VERSION)]
+    Version(u8),
+    #[error("only one of the two nodes is configured with {0}")]
+    Unconfigured(&'static str),
+    #[error("TLS handshake failed: {0}")]
+    Tls(String),
+    #[error("authentication failed: the peer secrets differ, or a frame was altered")]
+    Authentication,
+    #[error("malformed frame: {0}")]
+    Malformed(&'static str),
+    #[error("the reply does not match the request")]
+    Unexpected,
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl From<std::io::Error> for PeerError {
+    fn from(error: std::io::Error) -> PeerError {
+        use std::io::ErrorKind::{BrokenPipe, ConnectionReset, InvalidData, UnexpectedEof};
+        match error.kind() {
+            UnexpectedEof | ConnectionReset | BrokenPipe => PeerError::Closed,
+            InvalidData => PeerError::Tls(error.to_string()),
+            _ => PeerError::Io(error.to_string()),
+        }
+    }
+}
+
+impl From<crate::Error> for PeerError {
+    fn from(error: crate::Error) -> PeerError {
+        PeerError::Io(error.to_string())
+    }
+}
+
+pub(crate) async fn within<T>(limit: Duration, future: impl Future<Output = Result<T, PeerError>>) -> Result<T, PeerError> {
+    crate::runtime::timeout(limit, future).await.unwrap_or(Err(PeerError::TimedOut))
+}

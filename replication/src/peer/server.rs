@@ -1,0 +1,145 @@
+//! Accepts peer connections and answers their calls.
+
+use super::frame::Connection;
+use super::link::CALLS_MAX;
+use super::message::{Appended, Call, Hello, Purpose, Reply};
+use super::{PeerError, handshake, snapshot, tunnel, within};
+use crate::node::Node;
+use crate::runtime::{Instant, now, race, sleep, spawn};
+use crate::{AdminRequest, Event};
+use futures_util::FutureExt;
+use futures_util::stream::{self, TryStreamExt};
+use std::cell::Cell;
+use std::collections::VecDeque;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// A further connection replaces the oldest handshake, so idle strangers cannot lock out peers.
+const HANDSHAKES_MAX: usize = 1024;
+/// Authenticated connections, apart from tunnels.
+const CONNECTIONS_MAX: usize = 512;
+const WARNING_INTERVAL: Duration = Duration::from_secs(5);
+
+struct Server {
+    node: Rc<Node>,
+    connections: tokio::sync::Semaphore,
+    /// Errors that were logged recently.
+    warned: Cell<Vec<(Instant, PeerError)>>,
+}
+
+pub(crate) async fn listen(node: Rc<Node>) {
+    let server = Rc::new(Server { node: node.clone(), connections: tokio::sync::Semaphore::new(CONNECTIONS_MAX), warned: Cell::default() });
+    let mut handshakes = VecDeque::<oneshot::Sender<()>>::new();
+    loop {
+        let (socket, address) = match node.platform.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                server.report("an unknown address", error.into());
+                sleep(node.config.timeouts.heartbeat).await;
+                continue;
+            }
+        };
+        let (cancel, cancelled) = oneshot::channel();
+        handshakes.retain(|cancel| !cancel.is_closed());
+        handshakes.truncate(HANDSHAKES_MAX - 1);
+        handshakes.push_front(cancel);
+        let server = server.clone();
+        spawn(async move {
+            let accept = within(server.node.call_timeout(), Box::pin(handshake::accept(&server.node, socket)));
+            let accepted = race(accept, cancelled.map(|_| Err(PeerError::Overloaded))).await;
+            let served = match accepted {
+                Ok((connection, hello)) => server.serve(connection, hello).await,
+                Err(error) => Err(error),
+            };
+            served.unwrap_or_else(|error| server.report(&address, error));
+        });
+    }
+}
+
+impl Server {
+    fn report(&self, address: &str, error: PeerError) {
+        if error == PeerError::Closed {
+            return;
+        }
+        if !matches!(error, PeerError::Io(_) | PeerError::TimedOut) {
+            self.node.counters.borrow_mut().refused_connections += 1;
+        }
+        let mut warned = self.warned.take();
+        warned.retain(|(at, _)| now() - *at < WARNING_INTERVAL);
+        if warned.len() < 16 && warned.iter().all(|(_, earlier)| *earlier != error) {
+            tracing::warn!("closed the peer connection from {address}: {error}");
+            warned.push((now(), error));
+        }
+        self.warned.set(warned);
+    }
+
+    async fn serve(&self, connection: Connection, hello: Hello) -> Result<(), PeerError> {
+        let node = &self.node;
+        if hello.purpose == Purpose::Tunnel {
+            return Box::pin(tunnel::accept(node, connection)).await;
+        }
+        let _permit = self.connections.try_acquire().map_err(|_| PeerError::Overloaded)?;
+        if hello.to.is_some() {
+            node.raft_started().await;
+        }
+        if hello.purpose == Purpose::Snapshot {
+            return Box::pin(snapshot::receive(node, connection, hello.from)).await;
+        }
+        let Connection { reader, mut writer } = connection;
+        let calls = stream::try_unfold(reader, |mut reader| async { Ok(Some((reader.receive::<Call>().await?, reader))) });
+        let mut replies = pin!(calls.map_ok(|call| answer(node, &hello, call)).try_buffered(CALLS_MAX));
+        while let Some(reply) = replies.try_next().await? {
+            writer.send(&reply).await?;
+        }
+        Ok(())
+    }
+}
+
+async fn answer(node: &Rc<Node>, hello: &Hello, call: Call) -> Result<Reply, PeerError> {
+    let is_own_join = matches!(&call, Call::Admin { request: AdminRequest::Join(id, _), .. } if *id == hello.from);
+    if !call.is_valid(hello.from) || hello.to.is_none() && !is_own_join {
+        return Err(PeerError::Malformed("the request is inconsistent or not allowed on this connection"));
+    }
+    let is_heartbeat = matches!(call, Call::Heartbeat(_));
+    Ok(match call {
+        Call::Append(append) | Call::Heartbeat(append) => {
+            let vote = append.vote;
+            let is_known = is_heartbeat && node.leadership.follows(vote);
+            let appended = if is_known { node.raft().heartbeat(append).await } else { node.raft().append(append).await };
+            let appended = appended.ok_or(PeerError::Closed)?;
+            if !matches!(appended, Appended::HigherVote(_)) {
+                node.heard_from_leader(vote);
+            }
+            Reply::Appended(appended)
+        }
+        Call::Vote(ballot) if !ballot.transfer && node.leadership.abstains() => {
+            Reply::Voted { vote: node.vote(), granted: false, last: node.log.state().tail.position }
+        }
+        Call::Vote(ballot) => node.raft().vote(ballot).await.ok_or(PeerError::Closed)?,
+        Call::Transfer { from, to, last } => {
+            node.leadership.note_transfer(from.term);
+            node.raft().accept_transfer(from, to, last).await;
+            Reply::Done
+        }
+        Call::Ping => Reply::Pong { progress: node.progress(), you_were_removed: node.was_removed(hello.from) },
+        Call::Digest { index } if node.cores.expects_digest(index) => Reply::Digest(node.cores.digest(index)),
+        Call::Digest { .. } => Reply::Done,
+        Call::Broadcast(messages) => {
+            for message in messages {
+                match !node.was_removed(hello.from) && node.shared.incoming.reserve(&message) {
+                    true => node.cores.send(0, Event::Broadcast(Rc::unwrap_or_clone(message))),
+                    false => node.counters.borrow_mut().dropped_broadcasts += 1,
+                }
+            }
+            Reply::Done
+        }
+        Call::Admin { request, hops } => {
+            // A task finishes the request even if the connection closes.
+            let ((responder, reply), node) = (oneshot::channel(), node.clone());
+            spawn(async move { drop(responder.send(node.admin(request, hops).await)) });
+            Reply::Admin(reply.await.map_err(|_| PeerError::Closed)?)
+        }
+    })
+}

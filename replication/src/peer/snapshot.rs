@@ -1,0 +1,97 @@
+//! Snapshot transfer. Files are streamed unchanged, one chunk in memory at a time.
+
+use super::frame::{Connection, Reader};
+use super::handshake::dial_member;
+use super::message::{Purpose, SnapshotOffer};
+use super::{PeerError, within};
+use crate::log::record::{StoredSnapshot, Vote};
+use crate::node::Node;
+use crate::node::compaction::RECEIVED_PREFIX;
+use crate::runtime::{random, sleep};
+use crate::{Error, LOG_DIR, MemberId};
+
+/// The receiver syncs after this many bytes, so that no sync takes long.
+const SYNC_BYTES: u64 = 16 << 20;
+/// The timeout of each step, in bulk timeouts. It is generous because a failed transfer starts over.
+const STEP_TIMEOUTS: u32 = 4;
+
+/// Returns the receiver's vote.
+pub(crate) async fn send(node: &Node, target: MemberId, vote: Vote, snapshot: StoredSnapshot) -> Result<Vote, PeerError> {
+    let (connection, _) = dial_member(node, target, Purpose::Snapshot).await?;
+    node.peers.note_snapshot(target, snapshot.index());
+    let sent = stream_files(node, connection, vote, snapshot).await;
+    if let Err(error) = &sent {
+        tracing::warn!("cannot send a snapshot to {target}: {error}");
+        sleep(node.config.timeouts.election).await;
+    }
+    sent
+}
+
+async fn stream_files(node: &Node, mut connection: Connection, vote: Vote, snapshot: StoredSnapshot) -> Result<Vote, PeerError> {
+    // Open files stay readable if a newer snapshot replaces them. Deletion may have begun if that happened while they were listed.
+    let files = node.open_snapshot(&snapshot).await?;
+    if node.snapshot().dir != snapshot.dir {
+        return Err(PeerError::Io("a newer snapshot replaced it".into()));
+    }
+    let limit = node.bulk_timeout() * STEP_TIMEOUTS;
+    let offer = SnapshotOffer { vote, snapshot, files: files.iter().map(|(name, _, length)| (name.clone(), *length)).collect() };
+    within(limit, connection.writer.send(&offer)).await?;
+    let chunk_bytes = node.config.limits.fragment_bytes.next_multiple_of(4096);
+    for (_, file, length) in &files {
+        for offset in (0..*length).step_by(chunk_bytes) {
+            let chunk = file.read(offset, chunk_bytes).await?;
+            within(limit, connection.writer.send_bytes(&chunk)).await?;
+        }
+    }
+    let vote = within(limit, connection.reader.receive()).await?;
+    node.counters.borrow_mut().snapshots_sent += u64::from(!files.is_empty());
+    Ok(vote)
+}
+
+pub(super) async fn receive(node: &Node, mut connection: Connection, from: MemberId) -> Result<(), PeerError> {
+    let offer: SnapshotOffer = within(node.bulk_timeout(), connection.reader.receive()).await?;
+    if !offer.is_valid(from) {
+        return Err(PeerError::Malformed("the snapshot offer is inconsistent"));
+    }
+    let dir = offer.snapshot.dir.as_ref().map(|_| format!("{LOG_DIR}/{RECEIVED_PREFIX}{:016x}", random()));
+    let installed = async {
+        if let Some(dir) = &dir {
+            tracing::info!("receiving a snapshot at index {} from {from}", offer.snapshot.index());
+            store_files(node, &mut connection.reader, dir, &offer).await?;
+            node.counters.borrow_mut().snapshots_received += 1;
+        }
+        node.raft().install(offer.vote, StoredSnapshot { dir: dir.clone(), ..offer.snapshot }).await.ok_or(PeerError::Closed)
+    };
+    let installed = installed.await;
+    node.discard_snapshot(dir);
+    connection.writer.send(&installed?).await
+}
+
+async fn store_files(node: &Node, reader: &mut Reader, dir: &str, offer: &SnapshotOffer) -> Result<(), PeerError> {
+    let (disk, dir) = (node.platform.disk(), node.config.dir.join(dir));
+    disk.create_dir(&dir).await.map_err(Error::io("create", &dir))?;
+    for (name, length) in &offer.files {
+        let path = dir.join(name);
+        let file = disk.create(&path, 0).await.map_err(Error::io("create", &path))?;
+        let mut offset = 0;
+        while offset < *length {
+            let chunk = within(node.bulk_timeout() * STEP_TIMEOUTS, reader.receive_bytes()).await?;
+            let end = offset + chunk.len() as u64;
+            if end == offset || end > *length {
+                return Err(PeerError::Malformed("a snapshot chunk does not fit its file"));
+            }
+            if node.vote().term > offer.vote.term {
+                return Err(PeerError::Io("the snapshot's sender no longer leads".into()));
+            }
+            file.write(offset, chunk).await.map_err(Error::io("write", &path))?;
+            if end == *length || end / SYNC_BYTES > offset / SYNC_BYTES {
+                file.sync().await.map_err(Error::io("sync", &path))?;
+            }
+            offset = end;
+        }
+    }
+    for dir in dir.ancestors().take(2) {
+        disk.sync_dir(dir).await.map_err(Error::io("sync", dir))?;
+    }
+    Ok(())
+}
