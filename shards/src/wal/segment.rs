@@ -318,7 +318,7 @@ mod tests {
     #[test]
     fn files_of_other_versions_and_owners_are_refused_in_words() {
         for (at, value, why) in [
-            (8, 3, "unsupported format version 3 (supported: 1 to 2); use a newer release"),
+            (8, 4, "unsupported format version 4 (supported: 1 to 3); use a newer release"),
             (10, 9, "unknown file type"),
             (18, 0, "invalid partition range"),
             (20, 1, "written with a different number of partitions"),
