@@ -5,6 +5,7 @@
 
 pub mod auth;
 pub mod clock;
+pub mod cluster;
 mod commands;
 mod compat;
 pub mod config;

@@ -1,6 +1,7 @@
 //! Descriptions of all settings, for `corewheel config describe` and the generated reference.
 
 use super::args::{FIXED, ServerOptions};
+use super::replica_set::options::OPTIONS;
 use super::settings::{Kind, SETTINGS, Settings};
 use clap::{Arg, Args, Command};
 use std::collections::BTreeMap;
@@ -46,5 +47,9 @@ pub fn descriptions() -> BTreeMap<&'static str, Description> {
         .map(|(name, summary, kind)| {
             (name, Description { summary, kind, default: defaults.value(name).unwrap_or_default(), is_live: false })
         });
-    settings.chain(startup_only).collect()
+    let replica_set = OPTIONS.iter().map(|option| {
+        let (summary, default) = (format!("{}.", option.help), option.kind.show(option.default));
+        (option.name, Description { summary, kind: option.kind, default, is_live: false })
+    });
+    settings.chain(startup_only).chain(replica_set).collect()
 }

@@ -4,6 +4,7 @@ pub mod args;
 pub mod catalog;
 mod error;
 pub mod redis_conf;
+pub mod replica_set;
 pub mod settings;
 mod text_file;
 

@@ -3,6 +3,7 @@
 use super::sources::{Entry, Syntax};
 use super::{ConfigSources, FIXED, IoChoice, ServerOptions, Source, Switch, collector_url, permission_bits};
 use crate::config::redis_conf::directives::{DISCARDED, UNSUPPORTED, is_path};
+use crate::config::replica_set::options::{self, OPTIONS};
 use crate::config::settings::{INERT, SETTINGS, Settings, bind_words};
 use crate::config::{ConfigError, SettingError};
 use clap::ValueEnum;
@@ -15,7 +16,7 @@ const REDIS_DEFAULT_SAVE: &str = "3600 1 300 100 60 10000";
 pub(in crate::config) fn known_names() -> impl Iterator<Item = &'static str> {
     let settings = SETTINGS.iter().map(|setting| setting.name).chain(FIXED.iter().map(|fixed| fixed.name));
     let directives = INERT.iter().map(|inert| inert.0).chain(UNSUPPORTED.iter().map(|directive| directive.name));
-    settings.chain(directives).chain(DISCARDED.iter().copied()).chain(["role", "user"])
+    settings.chain(directives).chain(DISCARDED.iter().copied()).chain(OPTIONS.iter().map(|option| option.name)).chain(["role", "user"])
 }
 
 /// The runtime settings that `sources` alone produce. Opens no files.
@@ -45,12 +46,16 @@ impl ServerOptions {
             keep(&mut self.dir, ".".into());
         }
         settings.dir.clone_from(&self.dir);
+        settings.fixed.extend(OPTIONS.iter().map(|option| (option.name, option.default.to_owned())));
         for (name, entry) in sources.in_order() {
             self.apply_entry(settings, name, entry).map_err(|error| ConfigError::Setting { location: entry.location(name), error })?;
             settings.dir.clone_from(&self.dir);
         }
         for (name, value) in self.flags_of_settings() {
             settings.set(name, &value).map_err(|error| ConfigError::Setting { location: format!("--{name} {value}"), error })?;
+        }
+        if settings.is_replica_set() && sources.get("sentinel-master-name").is_none() {
+            settings.sentinel_master_name = "mymaster".to_owned();
         }
         let is_redis_style = sources.directive("appendonly").or(sources.directive("save")).is_some();
         let has_interval = self.snapshot_interval_s.is_some() || sources.get("snapshot-interval-s").is_some();
@@ -82,6 +87,10 @@ impl ServerOptions {
             }
             (Syntax::Redis, Source::File(_), Some(dir)) if is_path(name) && !text.is_empty() => text = dir.join(text).display().to_string(),
             _ => {}
+        }
+        if let Some(option) = options::find(name) {
+            settings.fixed.insert(option.name, option.kind.check(&text).map_err(SettingError::Invalid)?);
+            return Ok(());
         }
         if self.set_option(name, &text).map_err(SettingError::Invalid)? { Ok(()) } else { settings.set_at_startup(name, &text) }
     }

@@ -3,6 +3,7 @@
 use super::{ConfigError, ConfigSources, ServerConfig, ServerOptions, known_names, otel, warnings};
 use crate::config::redis_conf::directives::canonical_name;
 use crate::config::redis_conf::quote;
+use crate::config::replica_set::options::PeerFlags;
 use crate::config::settings::{Secret, Settings};
 use clap::{Args, Command};
 use std::ffi::OsString;
@@ -22,6 +23,9 @@ pub struct ServerArgs {
     /// The native flags.
     #[command(flatten)]
     pub options: ServerOptions,
+
+    #[command(flatten)]
+    replica_set: PeerFlags,
 }
 
 /// A validated configuration and where it came from.
@@ -43,7 +47,7 @@ impl From<ServerOptions> for ServerArgs {
 impl ServerArgs {
     /// Rewrites `redis-server` style flags into a form that clap can parse. Unknown flags are left for clap to report.
     pub fn normalize(args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
-        let native = ServerOptions::augment_args(Command::new("server"));
+        let native = PeerFlags::augment_args(ServerOptions::augment_args(Command::new("server")));
         let mut args = args.into_iter().peekable();
         let mut normalized = Vec::new();
         while let Some(arg) = args.next() {
@@ -103,7 +107,7 @@ impl ServerArgs {
         let mut options = self.options.clone();
         options.config = self.file.clone().or(options.config);
         let mut sources = ConfigSources::load(options.config.as_deref(), std::env::vars_os())?;
-        sources.add_flags(&self.directives, &options.sets)?;
+        sources.add_flags(&[&self.directives[..], &self.replica_set.0].concat(), &options.sets)?;
         let mut warnings = Vec::new();
         if options.otlp_endpoint.is_none() {
             match otel::endpoint(|name| std::env::var(name).ok()) {

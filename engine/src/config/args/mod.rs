@@ -14,6 +14,7 @@ pub use fixed::{FIXED, Fixed};
 pub use sources::{ConfigSources, Source};
 
 use crate::auth::Users;
+use crate::config::replica_set::{ReplicaSetConfig, cluster_port_offset};
 use crate::config::settings::{ConfiguredPasswords, Secret, Settings, addresses, bind_word, parse_bytes, read_keys};
 use crate::mesh::slot_map::CORE_COUNT_MAX;
 use crate::namespaces::file;
@@ -183,7 +184,7 @@ pub struct ServerOptions {
     #[arg(long, value_enum, value_name = "BACKEND")]
     pub io: Option<IoChoice>,
 
-    /// Give each core its own port, where it appears as a Redis Cluster node. Default: on with several cores.
+    /// Give each core its own port, where it appears as a Redis Cluster node. Default: on with several cores or in a replica set.
     #[arg(long, value_enum, value_name = "on|off")]
     pub cluster_ports: Option<Switch>,
 
@@ -324,7 +325,8 @@ impl ServerOptions {
         let gateway = self.gateway_config(&settings)?;
         settings.door = Some(GatewaySocket::new());
         settings.said_passwords = ConfiguredPasswords { own: settings.password.clone(), origin: settings.origin_password.clone() };
-        settings.fixed = self.fixed();
+        settings.fixed.extend(self.fixed());
+        ReplicaSetConfig::from_settings(&settings)?;
         let may_lack_ports = self.cluster_ports.is_none() && self.cluster_port_first.is_none();
         let archive = self.archive.into_config(settings.dir.clone())?;
         Ok(ServerConfig {
@@ -463,9 +465,10 @@ impl ServerOptions {
         settings.listens.extend(self.unixsocket.clone().map(|path| Listen::Unix { path, mode: self.unixsocketperm }));
         let cores = settings.cpus.len() as u16;
         let base = settings.port_base();
-        let wanted = self.cluster_ports.map_or(cores > 1 && base != 0, |switch| switch == Switch::On);
+        let offset = if settings.is_replica_set() { cluster_port_offset(base, cores) } else { 100 };
+        let wanted = self.cluster_ports.map_or((cores > 1 || settings.is_replica_set()) && base != 0, |switch| switch == Switch::On);
         if wanted {
-            let Some(first) = self.cluster_port_first.or_else(|| if base == 0 { None } else { base.checked_add(100) }) else {
+            let Some(first) = self.cluster_port_first.or_else(|| if base == 0 { None } else { base.checked_add(offset) }) else {
                 return Err(ConfigError::Conflict("--cluster-ports on needs --cluster-port-first when --port is 0 or above 65435".into()));
             };
             if first.checked_add(cores - 1).is_none() {
@@ -489,7 +492,7 @@ impl ServerOptions {
 }
 
 /// Default offsets of the gateway ports from the main port.
-const HTTP_PORT_ABOVE: u16 = 2000;
+pub(super) const HTTP_PORT_ABOVE: u16 = 2000;
 const GRPC_PORT_ABOVE: u16 = 3000;
 
 impl ServerOptions {

@@ -1,0 +1,3 @@
+//! What clients and operators see of a replica set.
+
+pub mod topology;
