@@ -17,11 +17,13 @@ pub struct Setup {
     pub threads: usize,
     /// Secret that encrypts etcd authentication tokens. Nodes with the same secret accept each other's tokens. Never logged.
     pub token_secret: String,
+    /// Whether calls go to the leader of a replica set.
+    pub is_replica_set: bool,
 }
 
 impl From<Config> for Setup {
     fn from(config: Config) -> Setup {
-        Setup { optional: BTreeMap::new(), threads: 1, token_secret: config.secret.clone(), config }
+        Setup { optional: BTreeMap::new(), threads: 1, token_secret: config.secret.clone(), is_replica_set: false, config }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Connections to the server, and the task that pipelines a queue of calls over a shared one.
 
 use crate::config::Config;
+use crate::forward;
 use crate::pool::{Call, PoolError};
 use shards::wire::{Extent, Value, put_request};
 use std::collections::VecDeque;
@@ -46,9 +47,16 @@ pub(crate) enum Route {
 pub(crate) struct Target {
     pub(crate) config: Arc<Config>,
     pub(crate) route: Route,
+    /// Whether the route leads to the leader of a replica set, which may be another node.
+    pub(crate) follows_leader: bool,
 }
 
 impl Target {
+    /// Whether the connection that got these replies no longer reaches this target.
+    pub(crate) fn is_stale(&self, replies: &Result<Vec<Value>, PoolError>) -> bool {
+        self.follows_leader && forward::is_from_follower(replies)
+    }
+
     /// The name of the abstract Unix socket.
     fn socket(&self) -> String {
         let name = self.config.door.trim_start_matches('@');
@@ -62,20 +70,36 @@ impl Target {
 /// Opens a connection and authenticates it as the gateway.
 pub(crate) async fn connect(target: &Target) -> Result<UnixStream, PoolError> {
     let connected = async {
-        let stream = StdStream::connect_addr(&SocketAddr::from_abstract_name(target.socket())?)?;
-        stream.set_nonblocking(true)?;
-        let mut stream = UnixStream::from_std(stream)?;
-        let mut handshake = Vec::new();
-        put_request(&mut handshake, &[b"GATEWAY", b"OPEN", target.config.secret.as_bytes()]);
-        stream.write_all(&handshake).await?;
-        let mut reply = [0; 5];
-        stream.read_exact(&mut reply).await?;
+        let Config { door, secret, .. } = &*target.config;
+        let socket = if target.follows_leader { format!("{}.leader", door.trim_start_matches('@')) } else { target.socket() };
+        let (mut stream, mut reply) = open(&socket, secret).await?;
+        // This node leads, so the server made no tunnel.
+        if reply == *b"+ME\r\n" {
+            // The core number may come from a previous leader that had more cores.
+            (stream, reply) = match open(&target.socket(), secret).await {
+                Ok(opened) => opened,
+                Err(_) => open(door.trim_start_matches('@'), secret).await?,
+            };
+        }
         if reply == *b"+OK\r\n" { Ok(stream) } else { Err(io::Error::from(io::ErrorKind::PermissionDenied)) }
     };
     connected.await.map_err(|error| {
         tracing::debug!(%error, "cannot connect to the server");
         PoolError::Away
     })
+}
+
+/// Sends the handshake and returns the reply.
+async fn open(socket: &str, secret: &str) -> io::Result<(UnixStream, [u8; 5])> {
+    let stream = StdStream::connect_addr(&SocketAddr::from_abstract_name(socket)?)?;
+    stream.set_nonblocking(true)?;
+    let mut stream = UnixStream::from_std(stream)?;
+    let mut handshake = Vec::new();
+    put_request(&mut handshake, &[b"GATEWAY", b"OPEN", secret.as_bytes()]);
+    stream.write_all(&handshake).await?;
+    let mut reply = [0; 5];
+    stream.read_exact(&mut reply).await?;
+    Ok((stream, reply))
 }
 
 /// Forwards calls until the queue closes. Connects lazily, and again after a failure.
@@ -86,7 +110,7 @@ pub(crate) async fn run(target: Target, calls: flume::Receiver<Call>) {
         }
         match connect(&target).await {
             Ok(stream) => {
-                if let Err(error) = pipeline(stream, first, &calls).await {
+                if let Err(error) = pipeline(stream, first, &calls, &target).await {
                     tracing::debug!(%error, "lost the connection to the server");
                 }
             }
@@ -98,8 +122,8 @@ pub(crate) async fn run(target: Target, calls: flume::Receiver<Call>) {
     }
 }
 
-/// Forwards calls until the connection fails or the queue closes. Dropping the calls in flight reports them as lost.
-async fn pipeline(mut stream: UnixStream, mut first: Call, calls: &flume::Receiver<Call>) -> io::Result<()> {
+/// Forwards calls until the connection fails or is retired, or the queue closes. Dropping the calls in flight reports them as lost.
+async fn pipeline(mut stream: UnixStream, mut first: Call, calls: &flume::Receiver<Call>, target: &Target) -> io::Result<()> {
     if first.answer.is_closed() {
         return Ok(());
     }
@@ -107,7 +131,8 @@ async fn pipeline(mut stream: UnixStream, mut first: Call, calls: &flume::Receiv
     let mut reader = ReplyReader::default();
     let mut output = io::Cursor::new(std::mem::take(&mut first.bytes));
     let mut in_flight = VecDeque::from([first]);
-    loop {
+    let mut is_retired = false;
+    while !is_retired || !in_flight.is_empty() {
         tokio::select! {
             // Reading comes first, so that a call is not sent on a connection that the server has closed.
             biased;
@@ -117,6 +142,7 @@ async fn pipeline(mut stream: UnixStream, mut first: Call, calls: &flume::Receiv
                     && let Some(replies) = reader.take(call.replies)?
                     && let Some(call) = in_flight.pop_front()
                 {
+                    is_retired |= target.is_stale(&replies);
                     let _ = call.answer.send(replies);
                 }
             }
@@ -124,7 +150,7 @@ async fn pipeline(mut stream: UnixStream, mut first: Call, calls: &flume::Receiv
                 written?;
                 output = io::Cursor::default();
             }
-            call = calls.recv_async(), if output.get_ref().is_empty() && in_flight.len() < IN_FLIGHT_MAX => {
+            call = calls.recv_async(), if !is_retired && output.get_ref().is_empty() && in_flight.len() < IN_FLIGHT_MAX => {
                 let Ok(call) = call else { return Ok(()) };
                 for mut call in std::iter::once(call).chain(calls.try_iter()).filter(|call| !call.answer.is_closed()) {
                     let (batch, bytes) = (output.get_mut(), std::mem::take(&mut call.bytes));
@@ -137,6 +163,7 @@ async fn pipeline(mut stream: UnixStream, mut first: Call, calls: &flume::Receiv
             }
         }
     }
+    Ok(())
 }
 
 /// Incremental parser of a connection's replies.

@@ -42,8 +42,12 @@ impl Dedicated {
             reader.fill(&mut stream).await.map_err(|_| PoolError::Lost)?;
             if let Some(replies) = reader.take(count).map_err(|_| PoolError::Lost)? {
                 let mut idle = self.idle();
-                idle.push_front((target.route, stream));
-                idle.truncate(IDLE_MAX);
+                if target.is_stale(&replies) {
+                    idle.clear();
+                } else {
+                    idle.push_front((target.route, stream));
+                    idle.truncate(IDLE_MAX);
+                }
                 return replies;
             }
         }

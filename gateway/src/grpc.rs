@@ -109,7 +109,7 @@ impl From<PoolError> for Status {
                 "NOPERM" | "DENIED" => Code::PermissionDenied,
                 "WRONGTYPE" | "READONLY" => Code::FailedPrecondition,
                 "OOM" | "MISCONF" | "LIMIT" | "LOCKED" => Code::ResourceExhausted,
-                "LOADING" | "BUSY" | "MASTERDOWN" | "NOREPLICAS" | "TRYAGAIN" => Code::Unavailable,
+                "LOADING" | "BUSY" | "MASTERDOWN" | "NOREPLICAS" | "TRYAGAIN" | "CLUSTERDOWN" => Code::Unavailable,
                 _ => Code::InvalidArgument,
             },
             PoolError::Busy | PoolError::Away => Code::Unavailable,

@@ -3,6 +3,7 @@
 mod backups;
 mod batch;
 mod clients;
+mod cluster;
 mod config;
 mod counters;
 mod datum;
@@ -78,6 +79,14 @@ fn described_routes() -> OpenApiRouter<Pool> {
         routes!(snapshots::read, snapshots::begin),
         routes!(backups::list, backups::create),
         routes!(backups::verify),
+        routes!(cluster::leader),
+        routes!(cluster::read),
+        routes!(cluster::history),
+        routes!(cluster::transfer),
+        routes!(cluster::promote),
+        routes!(cluster::remove),
+        routes!(cluster::verify),
+        routes!(cluster::recover),
     ];
     routes.into_iter().map(strict::enforce).fold(OpenApiRouter::with_openapi(openapi::opening()), OpenApiRouter::routes)
 }

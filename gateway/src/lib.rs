@@ -14,6 +14,7 @@ mod compat;
 pub mod config;
 mod connection;
 mod dedicated;
+mod forward;
 mod grpc;
 mod http;
 mod listener;
@@ -95,7 +96,7 @@ pub fn serve(
     let mut runtime = if setup.threads > 1 { Builder::new_multi_thread() } else { Builder::new_current_thread() };
     let runtime = runtime.worker_threads(setup.threads.max(1)).thread_name("gateway").enable_all().build().map_err(Failure::Runtime)?;
     runtime.block_on(async {
-        let pool = Pool::connect(config);
+        let pool = Pool::start(config, setup.is_replica_set);
         if let Some(collector) = config.collector.clone() {
             tokio::spawn(traces::export(pool.clone(), collector));
         }

@@ -5,6 +5,7 @@ use crate::caller::Caller;
 use crate::config::Config;
 use crate::connection::{self, Route, Target};
 use crate::dedicated::Dedicated;
+use crate::forward;
 use shards::wire::{Value, put_request};
 use std::collections::HashMap;
 use std::fmt;
@@ -42,6 +43,8 @@ struct Queue {
 struct Shared {
     /// A separate queue for the gateway's own commands, so that client load cannot make a liveness probe fail.
     own: Queue,
+    /// In a replica set, the queue for clients' commands about this node.
+    local: Option<Queue>,
     cores: Mutex<HashMap<u16, Arc<Queue>>>,
     dedicated: Dedicated,
 }
@@ -114,9 +117,14 @@ impl Queue {
 impl Pool {
     /// Starts the pool. Must be called inside the Tokio runtime.
     pub fn connect(config: &Config) -> Pool {
-        let target = Target { config: Arc::new(config.clone()), route: Route::Any };
-        let own = Queue::start(Target { route: Route::Local, ..target.clone() }, 1);
-        let shared = Arc::new(Shared { own, cores: Mutex::default(), dedicated: Dedicated::new() });
+        Pool::start(config, false)
+    }
+
+    pub(crate) fn start(config: &Config, follows_leader: bool) -> Pool {
+        let target = Target { config: Arc::new(config.clone()), route: Route::Any, follows_leader };
+        let this_node = |connections| Queue::start(Target { route: Route::Local, follows_leader: false, ..target.clone() }, connections);
+        let (own, local) = (this_node(1), follows_leader.then(|| this_node(CORE_CONNECTIONS)));
+        let shared = Arc::new(Shared { own, local, cores: Mutex::default(), dedicated: Dedicated::new() });
         Pool { queue: Arc::new(Queue::start(target, CONNECTIONS)), shared }
     }
 
@@ -141,7 +149,9 @@ impl Pool {
     /// If authentication or the connection fails.
     pub async fn ask_all<W: AsRef<[u8]>, R: AsRef<[W]>>(&self, caller: &Caller, requests: &[R]) -> Result<Vec<Value>, PoolError> {
         let (bytes, preamble) = self.encode(caller, requests);
-        skip_preamble(send(&self.queue.calls, bytes, preamble + requests.len(), caller.until).await?, preamble)
+        let (queue, replies) = (self.queue_for(requests), preamble + requests.len());
+        let attempt = |bytes| async move { skip_preamble(send(&queue.calls, bytes, replies, caller.until).await?, preamble) };
+        if queue.target.follows_leader { forward::on_leader(caller.until, || attempt(bytes.clone())).await } else { attempt(bytes).await }
     }
 
     /// Runs a blocking command on a dedicated connection. Dropping the future or reaching the caller's deadline cancels it.
@@ -150,8 +160,16 @@ impl Pool {
     /// If too many calls are blocked, there is no reply, or it is an error.
     pub async fn ask_blocking<W: AsRef<[u8]>>(&self, caller: &Caller, args: &[W]) -> Result<Value, PoolError> {
         let (bytes, preamble) = self.encode(caller, &[args]);
-        let call = self.shared.dedicated.call(&self.queue.target, &bytes, preamble + 1);
-        only(skip_preamble(timeout_at(caller.until, call).await.map_err(|_| PoolError::Late)??, preamble)?)
+        let target = &self.queue_for(&[args]).target;
+        let attempt = || async {
+            let call = self.shared.dedicated.call(target, &bytes, preamble + 1);
+            skip_preamble(timeout_at(caller.until, call).await.map_err(|_| PoolError::Late)??, preamble)
+        };
+        only(if target.follows_leader { forward::on_leader(caller.until, attempt).await } else { attempt().await }?)
+    }
+
+    fn queue_for<W: AsRef<[u8]>, R: AsRef<[W]>>(&self, requests: &[R]) -> &Queue {
+        self.shared.local.as_ref().filter(|_| requests.iter().all(|args| forward::is_local(args.as_ref()))).unwrap_or(&self.queue)
     }
 
     /// Encodes `requests` after a preamble that identifies the caller. Also returns the number of commands in the preamble.

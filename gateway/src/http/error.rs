@@ -72,7 +72,8 @@ fn status_of(code: &str) -> StatusCode {
         "WRONGTYPE" | "READONLY" => StatusCode::CONFLICT,
         "OOM" | "MISCONF" => StatusCode::INSUFFICIENT_STORAGE,
         "LIMIT" => StatusCode::TOO_MANY_REQUESTS,
-        "LOADING" | "BUSY" | "MASTERDOWN" | "NOREPLICAS" | "TRYAGAIN" => StatusCode::SERVICE_UNAVAILABLE,
+        "LOADING" | "BUSY" | "MASTERDOWN" | "NOREPLICAS" | "TRYAGAIN" | "CLUSTERDOWN" => StatusCode::SERVICE_UNAVAILABLE,
+        "UNKNOWN" => StatusCode::BAD_GATEWAY,
         _ => StatusCode::BAD_REQUEST,
     }
 }

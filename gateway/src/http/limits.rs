@@ -113,7 +113,7 @@ fn is_cross_origin(headers: &HeaderMap) -> bool {
 /// public health and metrics routes.
 fn may_be_dns_rebinding(request: &Request) -> bool {
     let is_near = request.extensions().get::<ConnectInfo<SocketAddr>>().is_some_and(|peer| peer.0.ip().to_canonical().is_loopback());
-    let is_open = ["/livez", "/readyz", "/metrics"].contains(&request.uri().path());
+    let is_open = ["/livez", "/readyz", "/leaderz", "/metrics"].contains(&request.uri().path());
     let is_tls = request.extensions().get::<TlsInfo>().is_some_and(|shown| shown.is_tls);
     if !is_near || is_open || is_tls || request.headers().contains_key(AUTHORIZATION) {
         return false;

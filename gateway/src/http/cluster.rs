@@ -1,0 +1,131 @@
+//! `/leaderz` and `/v1/cluster`: the replica set's status and administration.
+
+use super::error::ApiError;
+use super::input::JsonBody;
+use crate::answer;
+use crate::caller::Caller;
+use crate::pool::Pool;
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::time::Duration;
+use utoipa::ToSchema;
+
+/// Verification reads all data, so these requests get most of the time that an HTTP request may take.
+const ADMIN_TIMEOUT: Duration = Duration::from_secs(55);
+
+/// A member of the replica set.
+#[derive(Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Member {
+    /// Its ID. A request may give its peer or client address instead.
+    member: String,
+}
+
+/// The target of a leadership transfer.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Transfer {
+    /// The ID or address of a voter. By default, the most suitable one.
+    member: Option<String>,
+}
+
+/// A forced recovery.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Recovery {
+    /// This node's ID. Without it, nothing changes and the response lists what may be lost.
+    confirm: Option<String>,
+}
+
+/// Leader probe for load balancers. Returns 503 unless this node leads its replica set.
+#[utoipa::path(get, path = "/leaderz", tag = "health", responses((status = 200, description = "This node is the leader.", body = String)))]
+pub(super) async fn leader(State(pool): State<Pool>) -> Result<&'static str, ApiError> {
+    let Some(status) = answer::bytes(pool.ask_as_gateway(&["GATEWAY", "REPLICASET"]).await?)? else {
+        return Err(ApiError::not_found("replica set"));
+    };
+    if parse(&status)?["role"] == "leader" {
+        Ok("ok\n")
+    } else {
+        Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "not_leader", "this node is not the leader"))
+    }
+}
+
+/// Get this node's view of the replica set.
+#[utoipa::path(
+    get, path = "/v1/cluster", tag = "operators",
+    responses((status = 200, description = "This node's `id`, `role` and `term`, the `leader` and the `members`.", body = Object))
+)]
+pub(super) async fn read(State(pool): State<Pool>, caller: Caller) -> Result<Json<Value>, ApiError> {
+    parse(run(&pool, &caller, "STATUS", None).await?.as_bytes())
+}
+
+/// List the recent terms and their leaders.
+#[utoipa::path(
+    get, path = "/v1/cluster/history", tag = "operators",
+    responses((status = 200, description = "Each `term` with its `leader` and `time_ms`, oldest first.", body = Vec<Object>))
+)]
+pub(super) async fn history(State(pool): State<Pool>, caller: Caller) -> Result<Json<Value>, ApiError> {
+    parse(run(&pool, &caller, "HISTORY", None).await?.as_bytes())
+}
+
+/// Transfer leadership.
+#[utoipa::path(
+    post, path = "/v1/cluster/transfer-leader", tag = "operators", request_body = Transfer,
+    responses((status = 200, description = "The new leader.", body = Member))
+)]
+pub(super) async fn transfer(
+    State(pool): State<Pool>,
+    caller: Caller,
+    JsonBody(body): JsonBody<Transfer>,
+) -> Result<Json<Member>, ApiError> {
+    Ok(Json(Member { member: run(&pool, &caller, "TRANSFER-LEADER", body.member).await? }))
+}
+
+/// Make a learner a voter.
+#[utoipa::path(
+    post, path = "/v1/cluster/promote", tag = "operators", request_body = Member,
+    responses((status = 200, description = "The new voter.", body = Member))
+)]
+pub(super) async fn promote(State(pool): State<Pool>, caller: Caller, JsonBody(body): JsonBody<Member>) -> Result<Json<Member>, ApiError> {
+    Ok(Json(Member { member: run(&pool, &caller, "PROMOTE", Some(body.member)).await? }))
+}
+
+/// Remove a member.
+#[utoipa::path(
+    post, path = "/v1/cluster/remove", tag = "operators", request_body = Member,
+    responses((status = 200, description = "The removed member.", body = Member))
+)]
+pub(super) async fn remove(State(pool): State<Pool>, caller: Caller, JsonBody(body): JsonBody<Member>) -> Result<Json<Member>, ApiError> {
+    Ok(Json(Member { member: run(&pool, &caller, "REMOVE", Some(body.member)).await? }))
+}
+
+/// Compare the members' data. Writes pause while the leader computes its digest.
+#[utoipa::path(
+    post, path = "/v1/cluster/verify", tag = "operators",
+    responses((status = 200, description = "The digests of the `members`, and whether they are `consistent`.", body = Object))
+)]
+pub(super) async fn verify(State(pool): State<Pool>, caller: Caller) -> Result<Json<Value>, ApiError> {
+    parse(run(&pool, &caller, "VERIFY", None).await?.as_bytes())
+}
+
+/// Restart this node as the only member, after a majority was permanently lost.
+#[utoipa::path(
+    post, path = "/v1/cluster/force-recover", tag = "operators", request_body = Recovery,
+    responses((status = 200, description = "This node's `id`, the `warnings`, and whether recovery has `started`.", body = Object))
+)]
+pub(super) async fn recover(State(pool): State<Pool>, caller: Caller, JsonBody(body): JsonBody<Recovery>) -> Result<Json<Value>, ApiError> {
+    parse(run(&pool, &caller, "FORCE-RECOVER", body.confirm).await?.as_bytes())
+}
+
+async fn run(pool: &Pool, caller: &Caller, subcommand: &str, argument: Option<String>) -> Result<String, ApiError> {
+    let args: Vec<&str> = ["REPLICASET", subcommand].into_iter().chain(argument.as_deref()).collect();
+    let reply = pool.ask_blocking(&caller.renewed(ADMIN_TIMEOUT), &args).await.and_then(answer::text);
+    reply.map_err(|error| ApiError::from(error).or(StatusCode::BAD_REQUEST, StatusCode::CONFLICT))
+}
+
+fn parse(json: &[u8]) -> Result<Json<Value>, ApiError> {
+    serde_json::from_slice(json).map(Json).map_err(|_| ApiError::internal())
+}
