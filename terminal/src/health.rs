@@ -10,6 +10,8 @@ const FULL: f64 = 0.9;
 const SATURATED: f64 = 0.95;
 /// A replica that has not been heard for so long is behind.
 const REPLICA_LAG_S_MAX: f64 = 10.0;
+/// A member of a replica set that lacks more log entries than this is behind.
+const MEMBER_LAG_ENTRIES_MAX: f64 = 10_000.0;
 
 /// Something that keeps a server from being as it should.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -42,7 +44,11 @@ pub(crate) fn problems(info: &Info) -> Vec<Problem> {
         found.push(problem);
     }
     connections(info, &mut found);
-    replication(info, &mut found);
+    if info.get("replica_set_role").is_some() {
+        replica_set(info, &mut found);
+    } else {
+        replication(info, &mut found);
+    }
     found
 }
 
@@ -96,6 +102,33 @@ fn replication(info: &Info, found: &mut Vec<Problem>) {
     }
 }
 
+fn replica_set(info: &Info, found: &mut Vec<Problem>) {
+    let mut report = |what: String, fix: &str| found.push(Problem { what, fix: fix.to_owned() });
+    let field = |name: &str| info.get(&format!("replica_set_{name}")).unwrap_or_default();
+    if field("role") == "removed" {
+        return report("this node was removed from its replica set".to_owned(), "stop it; to rejoin, start it with an empty directory");
+    }
+    if !field("problem").is_empty() {
+        report(format!("replication is blocked: {}", field("problem")), "check the server log");
+    } else if field("leader").is_empty() {
+        report(
+            format!("there is no leader: {} of {} voters are reachable", field("voters_alive"), field("voters")),
+            "restore a majority; if it is permanently lost, see `corewheel cluster force-recover`",
+        );
+    }
+    if field("voters") == "2" {
+        report("with two voters, the failure of either stops the replica set".to_owned(), "add a third node with --join");
+    }
+    for (_, member) in info.numbered("replica_set_member") {
+        let (peer, lag) = (member.get("peer").unwrap_or("?"), member.number("lag_entries").unwrap_or(0.0));
+        if let Some(health) = member.get("health").filter(|health| *health != "alive") {
+            report(format!("the member at {peer} is {health}"), "restart it, or replace it and run `corewheel cluster remove`");
+        } else if lag > MEMBER_LAG_ENTRIES_MAX {
+            report(format!("the member at {peer} is {lag} log entries behind"), "check its disk and its network");
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -105,6 +138,19 @@ mod tests {
         let found = problems(&Info::parse(&fields.replace(' ', "\n")));
         let found: Vec<&str> = found.iter().map(|problem| problem.what.as_str()).collect();
         assert_eq!(found, expected, "{fields}");
+    }
+
+    #[test]
+    fn replica_set_problems() {
+        let healthy = "replica_set_role:follower replica_set_leader:1";
+        check(&format!("{healthy} replica_set_voters:3 replica_set_member0:peer=a:1,health=alive,lag_entries=9"), &[]);
+        check(&format!("{healthy} replica_set_voters:2"), &["with two voters, the failure of either stops the replica set"]);
+        check(&format!("{healthy} replica_set_member0:peer=a:1,health=dead"), &["the member at a:1 is dead"]);
+        check(&format!("{healthy} replica_set_member0:peer=a:1,lag_entries=10001"), &["the member at a:1 is 10001 log entries behind"]);
+        check(
+            "replica_set_role:follower replica_set_voters:3 replica_set_voters_alive:1 master_link_status:down",
+            &["there is no leader: 1 of 3 voters are reachable"],
+        );
     }
 
     #[test]

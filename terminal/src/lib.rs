@@ -1,7 +1,7 @@
 //! Command-line tools: [`cli`] runs commands, [`status`] and [`top`] monitor a server, [`doctor`] diagnoses it and its host, and
-//! [`tune`] adjusts kernel settings.
+//! [`tune`] adjusts kernel settings. [`cluster`] administers a replica set.
 //!
-//! All but `tune` are ordinary clients and also work with Redis and Valkey. Results go to standard output and diagnostics to
+//! All but `tune` and `cluster` are ordinary clients and also work with Redis and Valkey. Results go to standard output and diagnostics to
 //! standard error.
 
 #![forbid(unsafe_code)]
@@ -11,6 +11,7 @@
 extern crate client;
 
 pub mod cli;
+pub mod cluster;
 pub mod doctor;
 mod format;
 mod health;

@@ -1,0 +1,195 @@
+//! `corewheel cluster`: inspects and changes a replica set through the `REPLICASET` commands.
+
+use crate::format::span;
+use crate::link::{Link, WaitPolicy};
+use crate::target::TargetOptions;
+use crate::{EXIT_WRONG, Output, ToolError, ended, reply};
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+use std::process::ExitCode;
+use std::time::{Duration, UNIX_EPOCH};
+
+/// Verification reads all data, so changes may take much longer than queries.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(600);
+
+const EXAMPLES: &str = "Examples:
+  corewheel cluster status -p 6380
+  corewheel cluster transfer-leader 10.0.0.2:7379
+  corewheel cluster verify -o json
+
+Connect to any node. MEMBER is a node's ID, peer address or client address.
+Exit status: 0 success, 1 refused, degraded or inconsistent, 2 usage error, 6 connection failed.";
+
+/// Inspect and change a replica set.
+#[derive(Args)]
+#[command(after_help = EXAMPLES)]
+pub struct ClusterOptions {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand)]
+enum Action {
+    /// Show the leader, and each member's role, health and lag
+    Status(Common),
+    /// List the recent terms and their leaders
+    History(Common),
+    /// Move leadership to another voter
+    TransferLeader {
+        /// The new leader [default: the most suitable voter]
+        member: Option<String>,
+        #[command(flatten)]
+        common: Common,
+    },
+    /// Make a learner a voter
+    Promote(OnMember),
+    /// Remove a member
+    Remove(OnMember),
+    /// Compare the members' data; writes pause while the leader computes its digest
+    Verify(Common),
+    /// Restart one node as the only member, after a majority was permanently lost
+    ForceRecover {
+        /// The node's ID. Without it, nothing changes and the command lists what may be lost
+        #[arg(long, value_name = "ID")]
+        confirm: Option<String>,
+        #[command(flatten)]
+        common: Common,
+    },
+}
+
+#[derive(Args)]
+struct OnMember {
+    /// The node's ID, peer address or client address
+    member: String,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Args)]
+#[command(disable_help_flag = true)]
+struct Common {
+    /// Output format
+    #[arg(long, short, value_enum, default_value_t = Output::Text)]
+    output: Output,
+    #[command(flatten)]
+    target: TargetOptions,
+}
+
+/// Formats a reply, and says whether it means success.
+type Render = fn(&Value) -> (String, bool);
+
+/// Runs the command and returns its exit status.
+pub fn run(options: ClusterOptions) -> ExitCode {
+    ended(match options.action {
+        Action::Status(common) => common.run("STATUS", None, status),
+        Action::History(common) => common.run("HISTORY", None, history),
+        Action::TransferLeader { member, common } => common.run("TRANSFER-LEADER", member, |reply| changed(reply, "is now the leader")),
+        Action::Promote(OnMember { member, common }) => common.run("PROMOTE", Some(member), |reply| changed(reply, "is now a voter")),
+        Action::Remove(OnMember { member, common }) => common.run("REMOVE", Some(member), |reply| changed(reply, "was removed")),
+        Action::Verify(common) => common.run("VERIFY", None, digests),
+        Action::ForceRecover { confirm, common } => common.run("FORCE-RECOVER", confirm, recovery),
+    })
+}
+
+impl Common {
+    fn run(&self, subcommand: &str, argument: Option<String>, render: Render) -> Result<u8, ToolError> {
+        let (endpoint, login) = self.target.resolve()?;
+        let wait_policy = match subcommand {
+            "STATUS" | "HISTORY" => WaitPolicy::short(),
+            _ => WaitPolicy { timeout: Some(CHANGE_TIMEOUT), ..WaitPolicy::default() },
+        };
+        let args: Vec<&str> = ["REPLICASET", subcommand].into_iter().chain(argument.as_deref()).collect();
+        let reply = match Link::connect(&endpoint, &login, "corewheel-cluster", wait_policy)?.call(&args)? {
+            shards::wire::Value::Error(error) => return Err(ToolError::Refused(error)),
+            reply => reply::text(&reply).unwrap_or_default(),
+        };
+        let report = match subcommand {
+            "TRANSFER-LEADER" | "PROMOTE" | "REMOVE" => json!({ "member": reply }),
+            _ => serde_json::from_str(&reply).map_err(|error| ToolError::Refused(format!("invalid reply from {endpoint}: {error}")))?,
+        };
+        let (text, is_success) = render(&report);
+        match self.output {
+            Output::Text => print!("{}", reply::harmless(&text)),
+            Output::Json => println!("{report:#}"),
+        }
+        Ok(if is_success { 0 } else { EXIT_WRONG })
+    }
+}
+
+fn status(report: &Value) -> (String, bool) {
+    let members = items(&report["members"]);
+    let [name, id, role, term, index] = ["cluster_name", "id", "role", "term", "commit_index"].map(|field| cell(&report[field]));
+    let mut text = format!("Replica set {name}: term {term}, commit index {index}. This node is {id} ({role}).\n\n");
+    let row = |member: &Value| {
+        ["id", "role", "health", "peer_address", "client_address", "lag_entries", "priority", "tags"].map(|field| cell(&member[field]))
+    };
+    text += &table(["ID", "ROLE", "HEALTH", "PEER", "CLIENT", "LAG", "PRIORITY", "TAGS"], members.iter().map(row));
+    let mut problems = Vec::from_iter(report["problem"].as_str().map(str::to_owned));
+    problems.extend(report["leader"].is_null().then(|| "this node knows no leader".to_owned()));
+    for member in members.iter().filter(|member| member["health"] != "alive") {
+        let cause = member["error"].as_str().unwrap_or("no answer");
+        problems.push(format!("{} is {}: {cause}", cell(&member["peer_address"]), cell(&member["health"])));
+    }
+    text.extend(problems.iter().map(|problem| format!("Problem: {problem}\n")));
+    (text, problems.is_empty())
+}
+
+fn history(report: &Value) -> (String, bool) {
+    let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let row = |term: &Value| {
+        let age = span(now_s.saturating_sub(term["time_ms"].as_u64().unwrap_or(0) / 1000));
+        let cause = if term["transferred"] == true { "transfer" } else { "election" };
+        [cell(&term["term"]), cell(&term["leader"]), cell(&term["peer_address"]), cause.to_owned(), format!("{age} ago")]
+    };
+    (table(["TERM", "LEADER", "PEER", "CAUSE", "STARTED"], items(report).iter().map(row)), true)
+}
+
+fn changed(report: &Value, outcome: &str) -> (String, bool) {
+    (format!("{} {outcome}.\n", cell(&report["member"])), true)
+}
+
+fn digests(report: &Value) -> (String, bool) {
+    let (members, is_consistent) = (items(&report["members"]), report["consistent"] == true);
+    let answers: Vec<&str> = members.iter().filter_map(|member| member["digest"].as_str()).collect();
+    let verdict = if is_consistent {
+        "All members have the same data"
+    } else if answers.len() < members.len() && answers.iter().all(|digest| *digest == answers[0]) {
+        "Some members did not report a digest"
+    } else {
+        "The data DIFFERS"
+    };
+    let rows = members.iter().map(|member| ["id", "peer_address", "keys", "digest"].map(|field| cell(&member[field])));
+    (format!("{}\n{verdict} at log index {}.\n", table(["ID", "PEER", "KEYS", "DIGEST"], rows), report["index"]), is_consistent)
+}
+
+fn recovery(report: &Value) -> (String, bool) {
+    let (id, is_started) = (cell(&report["id"]), report["started"] == true);
+    let mut text = format!("Forced recovery makes {id} the only member of a new replica set.\n\n");
+    text.extend(items(&report["warnings"]).iter().map(|warning| format!("  - {}\n", cell(warning))));
+    if is_started {
+        text += "\nThe node is restarting.\n";
+    } else {
+        text += &format!("\nNothing was changed. To proceed, add --confirm {id}\n");
+    }
+    (text, is_started)
+}
+
+fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+fn cell(value: &Value) -> String {
+    match value {
+        Value::Null => "-".to_owned(),
+        Value::String(text) => text.clone(),
+        Value::Object(tags) => tags.iter().map(|(name, value)| format!("{name}={}", cell(value))).collect::<Vec<_>>().join(","),
+        other => other.to_string(),
+    }
+}
+
+fn table<const N: usize>(headings: [&str; N], rows: impl Iterator<Item = [String; N]>) -> String {
+    let rows: Vec<[String; N]> = std::iter::once(headings.map(str::to_owned)).chain(rows).collect();
+    let widths: [usize; N] = std::array::from_fn(|column| rows.iter().map(|row| row[column].len()).max().unwrap_or(0).min(255));
+    let line = |row: &[String; N]| row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect::<Vec<_>>().join("  ");
+    rows.iter().map(|row| line(row).trim_end().to_owned() + "\n").collect()
+}
