@@ -1,5 +1,8 @@
 """Starts a replica set of real processes: `with ReplicaSet(binary) as cluster: cluster.call("SET", "k", "v")`."""
 
+import base64
+import contextlib
+import http.client
 import json
 import os
 import random
@@ -146,6 +149,16 @@ class Node:
         if isinstance(reply, resp.Error):
             raise Refused(reply)
         return reply
+
+    def http(self, method: str, path: str, body: object = None, login: str | None = None) -> tuple[int, Any]:
+        """Returns the status and the body. JSON is encoded and decoded; `login` is USER:PASSWORD."""
+        headers = {"Content-Type": "application/json"}
+        if login := login or (self.password and f"default:{self.password}"):
+            headers["Authorization"] = "Basic " + base64.b64encode(login.encode()).decode()
+        with contextlib.closing(http.client.HTTPConnection(self.host, self.http_port, timeout=TIMEOUT_S)) as connection:
+            connection.request(method, path, body if body is None or isinstance(body, bytes) else json.dumps(body), headers)
+            response = connection.getresponse()
+            return response.status, json.load(response) if "json" in response.getheader("Content-Type", "") else response.read()
 
     def status(self) -> Any:
         return json.loads(self.call("REPLICASET", "STATUS"))
