@@ -19,8 +19,8 @@ pub const LEVELS_VARIABLE: &str = "COREWHEEL_LOG";
 /// The environment variable that selects JSON output with the value `json`.
 pub const FORMAT_VARIABLE: &str = "COREWHEEL_LOG_FORMAT";
 
-/// Hides the object store client's retries. The final failure is still reported.
-const ALWAYS: &str = "object_store=error,";
+/// Hides the retries of the object store client and the Raft library. Their callers report the failures that matter.
+const ALWAYS: &str = "object_store=error,openraft=off,";
 
 static SWITCH: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 static IS_JSON: AtomicBool = AtomicBool::new(false);
