@@ -19,6 +19,7 @@ pub mod net;
 pub mod persistence;
 pub mod psync;
 pub mod pubsub;
+pub mod replica_set;
 pub mod runtime;
 pub mod scripting;
 pub mod shared_state;

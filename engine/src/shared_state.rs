@@ -18,6 +18,7 @@ use crate::persistence::snapshot::{AfterSave, FinalSave, SaveOutcome, Snapshots}
 use crate::persistence::wal::barrier::BarrierProgress;
 use crate::psync::replica::ReplicaControl;
 use crate::pubsub::Interest;
+use crate::replica_set::ReplicaSet;
 use crate::scripting::host::ScriptCache;
 use crate::system::SystemRecords;
 use crate::telemetry::capacity_forecast::CapacityForecast;
@@ -74,6 +75,8 @@ pub struct SharedState {
     pub migrations: Idle,
     /// The link to this server's primary.
     pub following: ReplicaControl,
+    /// Membership in a replica set.
+    pub replica_set: ReplicaSet,
     /// Per-core usage of namespace quotas.
     pub uses: Arc<Uses>,
     /// The next slow log ID.
@@ -174,6 +177,7 @@ impl SharedState {
             waiting_sockets: Sockets::new(placement),
             migrations: Idle::default(),
             following: ReplicaControl::default(),
+            replica_set: ReplicaSet::new(placement.core_count()),
             uses: Arc::default(),
             slow_ids: Arc::default(),
             succession: HotRestart::default(),

@@ -39,6 +39,12 @@ impl Now {
     }
 }
 
+/// Nanoseconds since boot. Unlike the monotonic clock, it keeps running while the machine is suspended.
+pub fn boottime_ns() -> u64 {
+    let (seconds, ns) = read(libc::CLOCK_BOOTTIME);
+    seconds * 1_000_000_000 + ns
+}
+
 /// Seconds and nanoseconds of one clock.
 fn read(clock: libc::clockid_t) -> (u64, u64) {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };

@@ -42,7 +42,7 @@ pub mod uring;
 pub use compat::*;
 
 pub use choice::{Backend, Choice, Refused, choose};
-pub use clock::{MonotonicNs, Now, WallMs};
+pub use clock::{MonotonicNs, Now, WallMs, boottime_ns};
 pub use epoll::Epoll;
 pub use facts::{Facts, Feature};
 pub use fd_passing::FdChannel;

@@ -46,6 +46,11 @@ impl Shard {
         self.keeps_expired
     }
 
+    /// Keeps read commands from changing any value, as a follower requires. Implies [`Shard::keep_expired`].
+    pub fn set_passive(&mut self, on: bool) {
+        (self.is_passive, self.keeps_expired) = (on, on);
+    }
+
     /// Whether a key that is given this deadline is gone at once.
     pub(crate) fn ends_at_once(&self, deadline: Deadline, now: u64) -> bool {
         deadline.0 <= now && !self.keeps_expired

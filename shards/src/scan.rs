@@ -92,6 +92,9 @@ impl Shard {
             if !record.is_over(now) {
                 return Some(record.key().to_vec());
             }
+            if self.keeps_expired {
+                continue;
+            }
             let (place, handle) = table.find(entry.hash, |handle| handle == entry.handle).expect("just picked");
             self.expire_at(db, partition, place, handle);
         }

@@ -202,6 +202,8 @@ pub struct Shard {
     no_touch: bool,
     /// See [`Shard::keep_expired`].
     pub(crate) keeps_expired: bool,
+    /// See [`Shard::set_passive`].
+    pub(crate) is_passive: bool,
     /// Bytes that may be used, if there is a limit.
     pub(crate) budget_bytes: Option<usize>,
     /// Set if the limit is shared. `budget_bytes` is then the usage at which to consult the ledger again.
@@ -252,6 +254,7 @@ impl Shard {
             lfu: Lfu::default(),
             no_touch: false,
             keeps_expired: false,
+            is_passive: false,
             budget_bytes: None,
             membership: None,
             defrag: Defrag::default(),

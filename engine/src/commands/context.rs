@@ -192,6 +192,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         fn caller(&mut self) -> Option<Arc<Caller>>;
         fn set_gather_timeout(&mut self, until: MonotonicNs, reply: Vec<u8>);
         fn wait_for_timeout(&mut self, until: MonotonicNs, reply: Vec<u8>);
+        fn wait_for_members(&mut self, target: crate::replica_set::WaitTarget, until: MonotonicNs);
         fn gather_of(&self) -> Option<ReplyHandle>;
         fn migrate(&mut self, plan: Plan, keys: Vec<DbKey>, reply: &mut Reply<'_>);
         fn enter_namespace(&mut self, db: Db) -> bool;

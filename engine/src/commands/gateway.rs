@@ -177,7 +177,7 @@ pub(super) fn state<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
     if ctx.shared().is_leaving() {
         return reply.status("the server is stopping");
     }
-    if !ctx.shared().loading.is_over() {
+    if !ctx.shared().loading.is_over() || ctx.shared().replica_set.is_loading() {
         let (done, total) = ctx.shared().loading.progress();
         let percent = done.min(total) * 100 / total.max(1);
         return reply.status(&format!("loading the data set, {percent} % done"));

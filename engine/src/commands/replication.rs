@@ -10,6 +10,7 @@ use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Stalls;
 use crate::psync::primary::{Handshake, PrimaryStatus, ReplicaStatus, Stage, SyncRequest};
 use crate::psync::replica::ReplicaControl;
+use crate::replica_set::WaitTarget;
 use crate::txn::locks::Request;
 use netio::Kernel;
 use shards::command::errors;
@@ -242,6 +243,9 @@ pub(super) fn wait<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
             "ERR WAIT cannot be used with replica instances. Please also note that since Redis 4.0 if a replica is configured to be \
              writable (which is not the default) writes to replicas are just local and are not propagated.",
         );
+    }
+    if ctx.shared().replica_set.is_member() {
+        return ctx.wait_for_members(WaitTarget { local: None, replicas: replicas.max(0) as usize }, timeout_of(ctx, timeout));
     }
     let mut none = Vec::new();
     Reply::new(&mut none, request.proto).integer(0);

@@ -6,6 +6,7 @@ use crate::mesh::message::ReplyHandle;
 use crate::mesh::scatter_gather::ShardQuery;
 use crate::net::connection::Stalls;
 use crate::persistence::snapshot::{AfterSave, FinalSave};
+use crate::replica_set::WaitTarget;
 use crate::txn::locks::Request;
 use netio::{Kernel, MonotonicNs, Now};
 use shards::command::errors;
@@ -58,6 +59,9 @@ pub(super) fn waitaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
         return reply.error("ERR the WAL is not durable until its base snapshot completes; see log_base_pending in INFO persistence");
     }
     let (until, proto) = (timeout_of(ctx, timeout), request.proto);
+    if ctx.shared().replica_set.is_member() {
+        return ctx.wait_for_members(WaitTarget { local: Some(local > 0), replicas: replicas.max(0) as usize }, until);
+    }
     match (local, replicas) {
         // A script cannot block, and its writes are not logged before it ends.
         _ if ctx.connection().is_none() => tell_synced(false, &mut reply),

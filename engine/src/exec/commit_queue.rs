@@ -71,6 +71,12 @@ impl CommitQueue {
         self.waiting.is_empty()
     }
 
+    /// Drops the waiters that `keep` rejects.
+    pub(crate) fn retain(&mut self, keep: impl Fn(&CommitWaiter) -> bool) {
+        self.waiting.retain(|(_, waiter)| keep(waiter));
+        self.answer_bytes = self.waiting.iter().map(|(_, waiter)| waiter.answer_bytes()).sum();
+    }
+
     /// The number of waiters.
     pub(crate) fn len(&self) -> usize {
         self.waiting.len()

@@ -236,7 +236,7 @@ impl<K: Kernel> Core<K> {
         if !self.connection(id).is_some_and(|conn| conn.modes.has(Modes::SOURCE))
             && let Some(why) = self.replica_error(id, request)
         {
-            return reply.error(why);
+            return reply.error(&why);
         }
         if self.is_loading() && !command.flags.has(Flags::LOADING) {
             return reply.error("LOADING Corewheel is loading the dataset in memory");

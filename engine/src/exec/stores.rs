@@ -43,7 +43,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn may_write_stores(&self) -> bool {
         let journal = &self.executor.journal;
         let wal_is_blocked = journal.refuses_all() || journal.is_full() || self.wal.is_closing();
-        !(wal_is_blocked || self.is_read_only() || self.is_draining() || self.clients.pause().is_some())
+        self.is_leading() && !(wal_is_blocked || self.is_read_only() || self.is_draining() || self.clients.pause().is_some())
     }
 
     /// Removes a namespace's stores from this shard. The response waits for the commit.

@@ -78,7 +78,11 @@ impl<K: Kernel> Core<K> {
 
     /// Whether background work may change the shard, and evictions can be logged.
     fn may_reclaim_memory(&self) -> bool {
-        self.transfer.is_at_hand() && !self.is_loading() && !self.wal.is_closing() && self.clients.pause().is_none()
+        self.transfer.is_at_hand()
+            && !self.is_loading()
+            && !self.wal.is_closing()
+            && self.clients.pause().is_none()
+            && self.member.is_steady()
     }
 
     /// A client has gone that held so much.
@@ -95,7 +99,7 @@ impl<K: Kernel> Core<K> {
         }
         let (now, overhead_bytes) = (self.now_ms(), self.memory.overhead_bytes);
         // A replica keeps what its primary keeps, and never evicts.
-        let max = if self.executor.settings.origin.is_none() { self.executor.settings.memory_bytes_max } else { 0 };
+        let max = if self.is_replica() { 0 } else { self.executor.settings.memory_bytes_max };
         let shard = &mut self.executor.shard;
         let total = self.shared.publish_memory(self.id, (shard.used_bytes() + overhead_bytes) as u64);
         shard.share_limit(&self.shared.ledger, usize::from(self.id.0), (max > 0).then_some(max as usize), overhead_bytes, now);

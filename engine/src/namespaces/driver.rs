@@ -19,7 +19,7 @@ impl<K: Kernel> Core<K> {
     /// Takes the limits of namespaces as they are set now.
     pub(crate) fn limit_namespaces(&mut self) {
         let settings = self.executor.settings.clone();
-        let follows = settings.origin.is_some();
+        let follows = self.is_replica();
         let clients = |db: Db| self.clients.iter().filter(|conn| conn.db == db && conn.is_tenant()).count() as u64;
         let free = self.executor.quotas.configure(&settings.namespaces.quotas(follows), clients);
         self.executor.quotas.set_rules(!follows && settings.namespaces.iter().any(|namespace| namespace.rules_writes()));

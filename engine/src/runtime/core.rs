@@ -27,6 +27,7 @@ use crate::psync::primary::Replication;
 use crate::psync::replica::state::Promotions;
 use crate::pubsub::Pubsub;
 use crate::pubsub::tracking::TrackingTable;
+use crate::replica_set::Member;
 pub use crate::runtime::fatal::FatalError;
 use crate::scripting::functions::FunctionRegistry;
 use crate::scripting::host::LocalScripts;
@@ -92,6 +93,7 @@ pub struct Core<K: Kernel> {
     pub(super) recovery: Option<Recovery>,
     /// Present after recovery, if there is a data directory.
     pub(super) snapshotter: Option<Box<Snapshotter>>,
+    pub(crate) member: Member,
     pub(crate) replication: Replication,
     pub(crate) promotions: Promotions,
     pub(crate) migrations: Migrations,
@@ -156,6 +158,7 @@ impl<K: Kernel> Core<K> {
         let pubsub = Pubsub::new(id, &shared.interest);
         let stream_id = shared.run_id.clone();
         let users = shared.access.users(&settings);
+        let member = Member::new(shared.replica_set.is_member(), &settings);
         let mut core = Core {
             id,
             placement,
@@ -189,6 +192,7 @@ impl<K: Kernel> Core<K> {
             commit_queue: CommitQueue::default(),
             recovery: None,
             snapshotter: None,
+            member,
             replication: Replication::new(id, placement.core_count(), stream_id, now.monotonic, &settings),
             promotions: Promotions::default(),
             migrations: Migrations::default(),
@@ -280,6 +284,9 @@ impl<K: Kernel> Core<K> {
 
     /// Stops accepting clients and starts draining.
     pub(crate) fn begin_stop(&mut self) {
+        if !self.resign() {
+            return;
+        }
         self.listeners.stop(&mut self.kernel);
         self.stop = Stop::Draining(MonotonicNs(self.now.monotonic.0 + DRAIN_NS_MAX));
         self.leave_all_waits(UnblockReason::Gone);

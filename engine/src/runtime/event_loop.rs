@@ -51,6 +51,9 @@ impl<K: Kernel> Core<K> {
     /// Runs one iteration. Each stage drains its queues and fills those of later stages; only the first may block.
     pub fn turn(&mut self, wait: Wait) -> Result<(), FatalError> {
         let worked = self.poll_io(wait)?;
+        if self.member.is_member() {
+            self.poll_replica_set();
+        }
         self.poll_recovery();
         if let Some(why) = self.wal.take_failure() {
             return Err(FatalError::Log(why));
@@ -235,6 +238,7 @@ impl<K: Kernel> Core<K> {
             && !self.executor.effects.awaits_listener()
             && self.transfer.is_at_hand()
             && self.recovery.is_none()
+            && self.is_leading()
             && !self.wal.is_closing()
     }
 

@@ -9,6 +9,7 @@ mod event_loop;
 pub(crate) mod fatal;
 mod persistence;
 mod queries;
+mod replication_shard;
 pub mod server;
 mod shutdown;
 mod telemetry;

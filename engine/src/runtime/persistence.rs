@@ -27,7 +27,7 @@ impl<K: Kernel> Core<K> {
 
     /// Whether recovery is in progress.
     pub fn is_loading(&self) -> bool {
-        self.recovery.is_some()
+        self.recovery.is_some() || self.member.is_loading()
     }
 
     /// Whether this worker can authenticate clients. During recovery, that requires the stored users.
@@ -46,9 +46,10 @@ impl<K: Kernel> Core<K> {
         if let Some(recovery) = self.recovery.as_ref().filter(|recovery| !recovery.knows_users()) {
             return self.waits_for_users(id, COMMANDS_BY_NUMBER[usize::from(request.command)], recovery.delays_requests());
         }
-        self.recovery.as_ref().is_some_and(Recovery::delays_requests)
+        let is_delayed = self.recovery.as_ref().is_some_and(Recovery::delays_requests)
             && !COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::LOADING)
-            && self.connection(id).is_some_and(|conn| conn.authenticated && !conn.modes.has(Modes::SOURCE))
+            && self.connection(id).is_some_and(|conn| conn.authenticated && !conn.modes.has(Modes::SOURCE));
+        is_delayed || self.waits_for_leadership(id, request)
     }
 
     /// Advances recovery. This core starts serving once every core has finished.
@@ -70,7 +71,7 @@ impl<K: Kernel> Core<K> {
             RecoveryStep::Pending => {}
         }
         let delayed = recovery.delays_requests();
-        let is_over = recovery.poll_ready(&mut context!(self), self.wal.is_open());
+        let is_over = recovery.poll_ready(&mut context!(self), self.wal.is_open() && !self.member.is_loading());
         let releases = delayed && !recovery.delays_requests();
         self.recovery = Some(recovery).filter(|_| !is_over);
         if is_over {
@@ -84,10 +85,15 @@ impl<K: Kernel> Core<K> {
     /// Opens the WAL and raises the clock to the highest value in the recovered data.
     fn begin_log(&mut self, node: NodeId, generation: Generation, clock_floor_ms: u64) {
         let clock_floor_ms = if planted(Bug::ClockFloorForgotten) { 0 } else { clock_floor_ms };
-        self.entry_clock.raise(clock_floor_ms, self.kernel.now());
-        self.now = self.entry_clock.advance(self.kernel.now());
+        self.raise_clock(clock_floor_ms);
         self.wal.open(&mut context!(self), node, generation, clock_floor_ms);
         self.flush_wal();
+    }
+
+    /// Keeps the entry clock at or above a timestamp from the log.
+    pub(crate) fn raise_clock(&mut self, floor_ms: u64) {
+        self.entry_clock.raise(floor_ms, self.kernel.now());
+        self.now = self.entry_clock.advance(self.kernel.now());
     }
 
     /// Applies the durability settings.
@@ -102,17 +108,22 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn flush_wal(&mut self) {
         self.poll_barriers();
         self.wal.flush(&mut context!(self));
+        if self.member.is_member() {
+            self.request_confirmation();
+        }
         if planted(Bug::AckedBeforeSync) {
             self.release_committed();
         }
     }
 
-    /// When the next WAL write or durability barrier is due.
+    /// When the next WAL write, durability barrier or replica set step is due.
     pub(crate) fn log_due(&self) -> Option<MonotonicNs> {
         if !self.wal.exists() {
             return None;
         }
-        self.wal.due(&self.executor.journal).into_iter().chain(self.barrier_due()).min()
+        let member = self.member.is_member().then(|| self.member.wait_ns(self.transfer.is_at_hand()));
+        let member_due = member.map(|ns| MonotonicNs(self.now.monotonic.0.saturating_add(ns)));
+        self.wal.due(&self.executor.journal).into_iter().chain(self.barrier_due()).chain(member_due).min()
     }
 
     /// Closes the WAL once no core will append to it any more. Returns whether it is closed.
@@ -130,7 +141,11 @@ impl<K: Kernel> Core<K> {
             return false;
         }
         let is_idle = self.executor.holds.is_empty() && self.commit_queue.is_empty();
-        is_idle && !self.mesh.has_work() && self.wal.close()
+        let is_closed = is_idle && !self.mesh.has_work() && self.wal.close(&self.executor.journal);
+        if is_closed {
+            self.shared.replica_set.leave(self.id);
+        }
+        is_closed
     }
 
     /// Routes the completion of a file request to the subsystem that made it.
@@ -147,6 +162,7 @@ impl<K: Kernel> Core<K> {
                     self.release_committed();
                 }
             }
+            FileOwner::Load if self.member.is_member() && self.wal.exists() => self.member.take_file(number, outcome),
             // A request that recovery abandoned may complete after recovery has ended.
             FileOwner::Load => {
                 if let Some(recovery) = &mut self.recovery {
@@ -159,6 +175,11 @@ impl<K: Kernel> Core<K> {
     /// Advances the snapshot in progress and answers finished `SAVE` commands.
     pub(crate) fn poll_snapshot(&mut self) {
         let Some(snapshotter) = &mut self.snapshotter else { return };
+        if self.member.cancels_snapshots() {
+            self.shared.snapshots.cancel("the data is being reloaded");
+        } else if !self.member.is_steady() {
+            return;
+        }
         let may_run = self.stop == Stop::Running && self.transfer.is_at_hand();
         let replies = if may_run { snapshotter.poll(&mut context!(self), &mut self.wal) } else { snapshotter.abandon_waiters() };
         for (handle, reply) in replies {
@@ -179,8 +200,9 @@ impl<K: Kernel> Core<K> {
     /// Publishes this core's unsaved work, and on core 0 starts a snapshot if one is due.
     pub(crate) fn snapshot_tick(&mut self) {
         self.flush_system_records();
+        self.replica_set_tick();
         self.shared.publish_log(self.id, self.wal.written_bytes(), self.changes_unsaved());
-        if let Some(snapshotter) = &mut self.snapshotter {
+        if let Some(snapshotter) = self.snapshotter.as_mut().filter(|_| self.member.is_steady()) {
             snapshotter.tick(&mut context!(self));
         }
     }

@@ -6,8 +6,10 @@ use crate::memory::prefault;
 use crate::mesh::channels::Mesh;
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::persistence::recovery::RecoveryError;
+use crate::persistence::snapshot::AfterSave;
 use crate::psync::replica::{self, StateFile};
 use crate::runtime::core::{Core, FatalError};
+use crate::runtime::replication_shard::{MemberSetup, ShardThread, refused};
 use crate::shared_state::SharedState;
 use netio::{Facts, Kernel, Listen};
 use shards::Prefaulter;
@@ -16,6 +18,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::mpsc;
 use std::thread;
+use std::time::Duration;
 
 /// A running server.
 pub struct Server {
@@ -26,6 +29,15 @@ pub struct Server {
     /// The settings it was started with, ports filled in.
     pub settings: Arc<Settings>,
     threads: Vec<thread::JoinHandle<Result<(), FatalError>>>,
+    replication_shard: Option<ShardThread>,
+}
+
+/// What a server is started as.
+enum Mode {
+    Standalone,
+    Member(Box<MemberSetup>),
+    /// Standalone and without listeners.
+    Offline,
 }
 
 /// Why the server failed to start or stopped unexpectedly.
@@ -77,7 +89,7 @@ impl std::error::Error for ServerError {}
 
 /// A startup command to a worker. Closing the channel aborts startup.
 enum WorkerCommand<W> {
-    Listen(Vec<W>),
+    Start { wakers: Vec<W>, listens: bool },
     Serve,
 }
 
@@ -95,7 +107,6 @@ impl Server {
         K: Kernel + 'static,
         F: Fn(CoreId) -> Result<K, String> + Clone + Send + 'static,
     {
-        let placement = SlotMap::new(settings.cpus.len() as u16);
         let mut settings = settings;
         let remembered = match settings.dir.as_deref().map(StateFile::load).transpose() {
             Ok(remembered) => remembered.flatten(),
@@ -107,14 +118,30 @@ impl Server {
         if settings.memory_bytes_max == 0 {
             settings.memory_bytes_max = memory::default_bytes_max();
         }
+        let is_half = remembered.is_some_and(|note| note.is_half);
         let settings = Arc::new(settings);
+        let save_standalone = || Server::launch(&settings, &open, Mode::Offline, false)?.save_and_stop();
+        let mode = MemberSetup::new(&settings, save_standalone)?.map_or(Mode::Standalone, |setup| Mode::Member(Box::new(setup)));
+        let server = Server::launch(&settings, &open, mode, is_half)?;
+        replica::start(&server.shared, server.settings.port, settings.dir.clone()).map_err(ServerError::Thread)?;
+        Ok(server)
+    }
+
+    /// `is_half` means that a full sync from a primary was interrupted.
+    fn launch<K, F>(settings: &Arc<Settings>, open: &F, mode: Mode, is_half: bool) -> Result<Server, ServerError>
+    where
+        K: Kernel + 'static,
+        F: Fn(CoreId) -> Result<K, String> + Clone + Send + 'static,
+    {
+        let placement = SlotMap::new(settings.cpus.len() as u16);
         let now = crate::clock::boot::now();
         let shared = Arc::new(SharedState::new(placement, now.wall, now.monotonic, crate::clock::boot::entropy));
         if settings.stands_aside {
             shared.succession.stand_aside();
         }
-        let is_half = remembered.is_some_and(|note| note.is_half);
         shared.following.remember(is_half);
+        let listens = !matches!(mode, Mode::Offline);
+        let idle_shard = if let Mode::Member(setup) = mode { Some(setup.attach(&shared)?) } else { None };
         let (words, heard) = mpsc::channel();
         let mut gates = Vec::new();
         let mut threads = Vec::new();
@@ -149,7 +176,7 @@ impl Server {
         let mut grounds = Vec::new();
         // Bind sequentially, so that the first core detects another process on the port.
         for gate in &gates {
-            let _ = gate.send(WorkerCommand::Listen(wakers.clone()));
+            let _ = gate.send(WorkerCommand::Start { wakers: wakers.clone(), listens });
             match heard.recv() {
                 Ok(WorkerEvent::Listening(core, bound, ground)) => {
                     grounds.push(ground);
@@ -161,15 +188,31 @@ impl Server {
                 Ok(WorkerEvent::Open(..)) | Err(_) => return Err(ServerError::Lost(CoreId(0))),
             }
         }
-        prefault::start(grounds, settings.cpus.clone()).map_err(ServerError::Thread)?;
-        memory::allocator::start(&shared).map_err(ServerError::Thread)?;
+        if listens {
+            prefault::start(grounds, settings.cpus.clone()).map_err(ServerError::Thread)?;
+            memory::allocator::start(&shared).map_err(ServerError::Thread)?;
+        }
         // Serve only after every core is listening.
         for gate in &gates {
             let _ = gate.send(WorkerCommand::Serve);
         }
-        let settings = Arc::new(Settings { port, ..(*settings).clone() });
-        replica::start(&shared, port, settings.dir.clone()).map_err(ServerError::Thread)?;
-        Ok(Server { shared, facts: facts.expect("core 0 opened"), settings, threads })
+        let settings = Arc::new(Settings { port, ..Settings::clone(settings) });
+        let mut server = Server { shared, facts: facts.expect("core 0 opened"), settings, threads, replication_shard: None };
+        if let Some(shard) = idle_shard {
+            server.replication_shard = Some(shard.spawn(&server.facts, wakers).inspect_err(|_| server.shared.fail())?);
+        }
+        Ok(server)
+    }
+
+    /// Takes a snapshot as soon as recovery has finished, then stops.
+    fn save_and_stop(self) -> Result<(), ServerError> {
+        while !self.shared.loading.is_over() && !self.threads.iter().any(thread::JoinHandle::is_finished) {
+            thread::sleep(Duration::from_millis(10));
+        }
+        let outcome = self.shared.loading.is_over().then(|| self.shared.final_save.request(AfterSave::ForceStop));
+        self.join()?;
+        let saved = outcome.and_then(|outcome| outcome.get().cloned()).unwrap_or_else(|| Err("the server stopped".to_owned()));
+        saved.map_err(|why| refused(format!("cannot save the standalone data: {why}")))
     }
 
     /// Waits for all workers to stop. Returns the first error.
@@ -186,6 +229,14 @@ impl Server {
                     self.shared.fail();
                     failure.get_or_insert(ServerError::Lost(core));
                 }
+            }
+        }
+        if let Some((thread, handle)) = self.replication_shard.zip(self.shared.replica_set.handle()) {
+            handle.stop();
+            match thread.join() {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => failure = Some(refused(error)),
+                Err(_) => failure = Some(refused("the replication thread ended unexpectedly")),
             }
         }
         let refused = self.shared.loading.refusal().map(ServerError::Refused);
@@ -216,11 +267,11 @@ fn run_core<K: Kernel>(
         }
     };
     let _ = words.send(WorkerEvent::Open(id, kernel.waker(), kernel.facts().clone()));
-    let Ok(WorkerCommand::Listen(wakers)) = orders.recv() else { return Ok(()) };
+    let Ok(WorkerCommand::Start { wakers, listens }) = orders.recv() else { return Ok(()) };
     peers.set_wakers(&wakers);
     let own_port = settings.cluster_port_first.map(|first| first + id.0);
     let mut core = Core::new(id, placement, kernel, settings, shared, peers);
-    match core.listen() {
+    match if listens { core.listen() } else { Ok(()) } {
         Ok(()) => {
             let _ = words.send(WorkerEvent::Listening(id, core.listeners.main_port(&core.kernel), core.ground()));
         }

@@ -28,11 +28,15 @@ impl<K: Kernel> Core<K> {
     ///
     /// That is not so during recovery, nor after logging was switched on and before its base snapshot is complete.
     fn log_system_records(&mut self) -> bool {
+        if self.member.is_following() && !self.member.is_demoting() {
+            // Commands that change definitions are refused here.
+            return true;
+        }
         let (current, now) = (self.shared.definitions(&self.executor.settings), self.now_ms());
         let mut state = self.shared.system.lock();
         let is_unchanged = state.seen.as_ref().is_none_or(|seen| seen.is_same(&current));
         // Recovery relies on no worker writing an entry before every worker has created its first segment.
-        let can_log = self.shared.loading.is_over() && self.wal.exists() && !self.wal.is_closing();
+        let can_log = self.shared.loading.is_over() && self.wal.exists() && !self.wal.is_closing() && !self.member.is_demoting();
         if !can_log || !self.transfer.is_at_hand() {
             return is_unchanged && !state.is_after_gap;
         }

@@ -10,6 +10,7 @@
 //! | `user/NAME`, `role/NAME` | ACL rules, with hashed passwords and tokens |
 //! | `revoked/HASH` | Sequence number of the token's revocation |
 //! | `namespace/NUMBER` | The definition, as in the `namespaces` setting |
+//! | `setting/NAME` | In a replica set, a setting that affects replay |
 //! | `configured/...` | The baseline: what the configuration declared when it was last read or written |
 //!
 //! The baseline lets startup tell a configuration edit from a run-time change; see `merge`.
@@ -17,6 +18,7 @@
 mod configuration;
 mod driver;
 mod merge;
+mod replicated;
 
 use crate::auth::{Protection, Users};
 use crate::config::args::ServerArgs;
@@ -34,6 +36,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 const FORMAT_VERSION: u8 = 1;
 const NAMESPACE: &[u8] = b"namespace/";
+const SETTING: &[u8] = b"setting/";
 const CONFIGURED: &[u8] = b"configured/";
 
 /// Why stored system records cannot be used. The server then refuses to start, rather than run with weaker protection.
@@ -81,6 +84,7 @@ struct Definitions {
     users: Arc<Users>,
     settings: Arc<Settings>,
     baseline: Arc<Baseline>,
+    is_replicated: bool,
 }
 
 impl Definitions {
@@ -88,12 +92,16 @@ impl Definitions {
         Arc::ptr_eq(&self.users, &other.users)
             && Arc::ptr_eq(&self.baseline, &other.baseline)
             && self.settings.namespaces == other.settings.namespaces
+            && (!self.is_replicated || self.settings.pack_limits == other.settings.pack_limits)
     }
 
     /// Encodes the definitions. Parts shared with `except` are skipped, so that changing one user does not encode all users.
     fn encode(&self, except: Option<&Definitions>) -> Records {
         let mut records = self.users.records(except.map(|other| &*other.users));
         records.extend(namespace_records(&self.settings.namespaces));
+        if self.is_replicated {
+            records.extend(replicated::setting_records(&self.settings));
+        }
         if !except.is_some_and(|other| Arc::ptr_eq(&self.baseline, &other.baseline)) {
             records.extend(self.baseline.iter().map(|(name, value)| ([CONFIGURED, name].concat(), value.clone())));
         }
@@ -119,6 +127,7 @@ fn decode(stored: &Records) -> Result<(Records, Baseline), SystemRecordError> {
         let [FORMAT_VERSION, value @ ..] = value.as_slice() else { return Err(SystemRecordError::Version(name.clone())) };
         match name.strip_prefix(CONFIGURED) {
             Some(name) => baseline.insert(name.to_vec(), value.to_vec()),
+            None if name.starts_with(SETTING) => None,
             None => definitions.insert(name.clone(), value.to_vec()),
         };
     }
@@ -168,7 +177,12 @@ impl SharedState {
     fn definitions(&self, known: &Arc<Settings>) -> Definitions {
         // Read first, so that it is never newer than the definitions it is logged with.
         let baseline = self.system.lock().baseline.clone();
-        Definitions { users: self.access.users(known), settings: self.settings.get(known), baseline }
+        Definitions {
+            users: self.access.users(known),
+            settings: self.settings.get(known),
+            baseline,
+            is_replicated: self.replica_set.is_member(),
+        }
     }
 
     /// Merges `stored` with the startup configuration and publishes the result. Workers adopt it when they next apply settings.

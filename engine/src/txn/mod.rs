@@ -90,6 +90,11 @@ impl Transactions {
         killed
     }
 
+    /// Kills the suspended scripts, even those that have written. The caller must discard their writes.
+    pub(crate) fn abort_scripts(&mut self) {
+        self.suspended.iter_mut().for_each(|suspended| suspended.progress.footing.is_killed = true);
+    }
+
     /// What takes long here: the command that began it, and for how many milliseconds it has run.
     pub(crate) fn running_script(&self, now_ms: u64) -> Option<(Request, u64)> {
         let progress = self.suspended.iter().map(|suspended| &suspended.progress).find(|progress| progress.running().is_some())?;

@@ -69,8 +69,10 @@ fn count_one(shard: &mut Shard, call: &mut Call<'_, '_>) {
         return call.reply.integer(count as i64);
     }
     let (count, bytes) = (sketches::count(&sketch), value.len());
-    sketches::remember_count(shard.resize(call.db, &call.key, bytes, call.now), Some(count));
-    shard.retell(&[&[b"PFCOUNT", call.key.bytes]]);
+    if !shard.is_passive {
+        sketches::remember_count(shard.resize(call.db, &call.key, bytes, call.now), Some(count));
+        shard.retell(&[&[b"PFCOUNT", call.key.bytes]]);
+    }
     call.reply.integer(count as i64);
 }
 

@@ -73,6 +73,12 @@ impl Users {
         for (name, value) in records {
             users.add_record(name, value).map_err(|why| (name.clone(), why))?;
         }
+        // Connections stay logged in as the users that still exist.
+        for user in users.by_name.values_mut() {
+            if let Some(previous) = self.get(&user.name) {
+                Arc::make_mut(user).birth = previous.birth;
+            }
+        }
         users.drop_revoked_tokens();
         users.index_tokens();
         Ok(users)

@@ -117,6 +117,9 @@ fn prepare(shared: &SharedState, settings: &Settings, channel: &FdChannel) -> Re
 /// Checks the preconditions of a hot restart.
 fn check_preconditions(shared: &SharedState, settings: &Settings) -> Result<(), String> {
     let is_any_port = |at: &Listen| matches!(at, Listen::Tcp(addr) if addr.port() == 0);
+    if shared.replica_set.is_member() {
+        return Err("the server belongs to a replica set; restart its nodes one at a time instead".to_owned());
+    }
     if std::process::id() == 1 {
         return Err("the server is PID 1, so its container would exit; start a new container instead".to_owned());
     }

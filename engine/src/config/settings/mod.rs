@@ -635,7 +635,7 @@ impl Settings {
                 ladder.set(namespace.db, level);
             }
         }
-        ladder
+        if self.is_replica_set() { ladder.replicated() } else { ladder }
     }
 
     /// Resolves a database number or name. ACL checks and commands share this function so that they cannot disagree.

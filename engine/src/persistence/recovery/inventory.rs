@@ -305,10 +305,14 @@ async fn read_manifest(
             None => return Err(RecoveryError::damaged(directory.root(), file, 0, "the file is missing")),
         }
     }
-    let mut partitions: Vec<u16> = manifest.sections.iter().map(|section| section.partition).collect();
-    partitions.sort_unstable();
-    if !partitions.into_iter().eq(0..PARTITION_COUNT) {
+    if !has_every_partition(&manifest) {
         return Err(RecoveryError::damaged(directory.root(), path, 0, "it does not list every partition exactly once"));
     }
     Ok(manifest)
+}
+
+pub(super) fn has_every_partition(manifest: &Manifest) -> bool {
+    let mut partitions: Vec<u16> = manifest.sections.iter().map(|section| section.partition).collect();
+    partitions.sort_unstable();
+    partitions.into_iter().eq(0..PARTITION_COUNT)
 }

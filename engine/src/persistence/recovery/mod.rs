@@ -15,6 +15,7 @@ mod dry_run;
 mod error;
 mod inventory;
 mod log_scan;
+mod member;
 mod plan;
 mod replay;
 mod report;
@@ -29,6 +30,7 @@ pub(crate) use chunks::Chunks;
 pub use error::{Damage, Loss, RecoveryError};
 pub(crate) use inventory::delete_snapshot;
 pub use log_scan::cut_text;
+pub(crate) use member::{delete_superseded, load_snapshot};
 pub use plan::{History, Missing, RequiredStream, generation_of};
 
 use crate::config::args::human_bytes;
@@ -169,9 +171,15 @@ impl Start {
         let loading = &self.board.loading;
         if self.is_first() {
             let home = Inventory::find(&self.desk, &self.directory, self.chance, self.now_ms).await?;
+            if !self.board.replica_set.is_member() {
+                self.refuse_member_directory(&home).await?;
+            }
             loading.tell_home(home);
         }
         let home = self.desk.until(|| loading.home()).await?;
+        if self.board.replica_set.is_member() {
+            return self.prepare_member(&home).await;
+        }
         let reader = Reader { desk: self.desk.clone(), directory: self.directory.clone(), node: home.node, keys: self.keys.clone() };
         let mut attempt = 0;
         let mut spoiled = None;

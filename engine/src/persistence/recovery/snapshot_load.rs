@@ -9,9 +9,10 @@ use crate::exec::executor::Executor;
 use crate::persistence::codec::{DecodeError, Decoder};
 use netio::Aligned;
 use shards::snapshot::{Extent, SnapshotItem, Tally};
-use shards::wal::{Blocks, FrameHeader, LogError, Manifest, SEGMENT_HEADER_BYTES, Section, SegmentHeader, SegmentKind};
+use shards::wal::{Blocks, FrameHeader, LogError, Manifest, SEGMENT_HEADER_BYTES, Section, SegmentHeader, SegmentKind, snapshot_file_name};
 use shards::{Db, Key, PartitionId};
 use std::ops::Range;
+use std::path::Path;
 
 /// Bytes loaded before yielding to the event loop.
 const SLICE_BYTES: usize = 128 * 1024;
@@ -43,6 +44,17 @@ struct SnapshotLoader {
 impl ReplayScope {
     /// Puts this core's partitions of a snapshot into its shard, which is empty.
     pub(crate) async fn place(&self, reader: &Reader, base: &Manifest, loading: &RecoveryState) -> Result<(), RecoveryError> {
+        self.place_from(reader, &reader.directory.snapshot(base.id), base, loading).await
+    }
+
+    /// Like [`ReplayScope::place`], for a snapshot whose files are in `folder`.
+    pub(super) async fn place_from(
+        &self,
+        reader: &Reader,
+        folder: &Path,
+        base: &Manifest,
+        loading: &RecoveryState,
+    ) -> Result<(), RecoveryError> {
         for (core, _) in &base.files {
             let sections: Vec<Section> = base
                 .sections
@@ -51,7 +63,7 @@ impl ReplayScope {
                 .cloned()
                 .collect();
             if !sections.is_empty() {
-                self.place_file(reader, base.id, *core, sections, loading).await?;
+                self.place_file(reader, folder, base.id, *core, sections, loading).await?;
             }
         }
         Ok(())
@@ -60,12 +72,13 @@ impl ReplayScope {
     async fn place_file(
         &self,
         reader: &Reader,
+        folder: &Path,
         id: u64,
         core: u16,
         sections: Vec<Section>,
         loading: &RecoveryState,
     ) -> Result<(), RecoveryError> {
-        let path = reader.directory.snapshot_file(id, core);
+        let path = folder.join(snapshot_file_name(core));
         let refused = |error: &LogError| RecoveryError::damaged(reader.directory.root(), path.clone(), error.place, error.why.clone());
         // Read once, so the page cache would only cost a copy: a fifth of a restart.
         let mut chunks = Chunks::open(&reader.desk, &path, 0, true).await?;

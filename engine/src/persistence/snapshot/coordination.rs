@@ -24,6 +24,8 @@ pub struct Snapshots {
     /// The base snapshot needed after logging was enabled on existing data: its number, `u64::MAX` until it is requested, or 0 if
     /// none is needed.
     base: AtomicU64,
+    /// The replication shard has asked for a snapshot.
+    compaction: AtomicBool,
     meeting: Mutex<Coordination>,
 }
 
@@ -54,6 +56,8 @@ struct InProgress {
     floor: Option<Arc<RetainedSnapshot>>,
     /// Cores that have removed their obsolete WAL segments.
     compacted: u16,
+    /// The Raft log refers to the snapshot.
+    is_recorded: bool,
 }
 
 /// The output of all cores.
@@ -174,6 +178,42 @@ impl Snapshots {
     /// How many have ended.
     pub(crate) fn ended(&self) -> u64 {
         self.ended.load(Ordering::Acquire)
+    }
+
+    /// Fails the snapshot in progress, unless all its files are complete.
+    pub(crate) fn cancel(&self, why: &str) {
+        if let Some(making) = &mut self.meeting().making {
+            making.failure.get_or_insert_with(|| why.to_owned());
+            self.cancelled.store(true, Ordering::Release);
+        }
+    }
+
+    /// Asks for a snapshot so that the Raft log can be purged.
+    pub(crate) fn request_compaction(&self) {
+        self.compaction.store(!self.is_making(), Ordering::Release);
+    }
+
+    pub(super) fn take_compaction_request(&self) -> bool {
+        self.compaction.swap(false, Ordering::AcqRel)
+    }
+
+    /// Notes that the Raft log refers to the snapshot in progress.
+    pub(crate) fn set_recorded(&self) {
+        if let Some(making) = &mut self.meeting().making {
+            making.is_recorded = true;
+        }
+    }
+
+    pub(super) fn is_recorded(&self) -> bool {
+        self.meeting().making.as_ref().is_some_and(|making| making.is_recorded)
+    }
+
+    /// Notes that a member has loaded the snapshot at a log index. IDs continue after the index, so that backups do not see one
+    /// reused after an installed snapshot has replaced all local ones.
+    pub(crate) fn note_loaded(&self, index: u64, created_ms: u64) {
+        let mut meeting = self.meeting();
+        meeting.id_next = meeting.id_next.max(index + 1);
+        meeting.progress.saved_ms = created_ms;
     }
 
     /// Whether the one under way is to come to nothing.

@@ -7,7 +7,7 @@ use crate::persistence::recovery::delete_snapshot;
 use crate::persistence::task::TaskContext;
 use crate::shared_state::SharedState;
 use netio::FileFailure;
-use shards::wal::{Generation, MANIFEST_NAME, Manifest, NodeId, opening_generation, segment_of, snapshot_id};
+use shards::wal::{Generation, MANIFEST_NAME, Manifest, NodeId, opening_generation, segment_of, snapshot_id, snapshot_name};
 use std::sync::Arc;
 
 /// The inputs of one snapshot's coordinator task.
@@ -77,6 +77,10 @@ impl Coordinator {
         let Together { mut files, mut log_start } = together;
         files.sort_by_key(|file| file.core);
         log_start.sort_unstable();
+        let raft = self.board.replica_set.handle();
+        if raft.is_some() {
+            log_start.clear();
+        }
         let mut sections: Vec<_> = files.iter().flat_map(|file| file.sections.iter().cloned()).collect();
         sections.sort_by_key(|section| section.partition);
         let manifest = Manifest {
@@ -90,11 +94,25 @@ impl Coordinator {
         };
         self.desk.write_file(&self.directory.manifest(self.id), &manifest.to_bytes()).await?;
         self.desk.sync_directory(&self.directory.snapshots()).await?;
+        if let Some(raft) = raft {
+            let snapshot = replication::Snapshot {
+                dir: format!("snap/{}", snapshot_name(self.id)),
+                start_index: files.iter().map(|file| file.indexes.0).min().unwrap_or(0),
+                end_index: files.iter().map(|file| file.indexes.1).max().unwrap_or(0),
+            };
+            raft.retain_for_archive(self.board.archive.is_on());
+            raft.send(0, replication::Request::SnapshotFinished(snapshot));
+            self.desk.until(|| self.board.snapshots.is_recorded().then_some(())).await;
+        }
         Ok(manifest)
     }
 
     /// Deletes snapshots older than the oldest kept one, and what generations before that one's have left.
     async fn compact(&self, floor: &RetainedSnapshot) -> Result<(), FileFailure> {
+        if self.board.replica_set.is_member() {
+            // The replication shard does this, because it may still be sending an older snapshot.
+            return Ok(());
+        }
         let listed = self.desk.list(&self.directory.snapshots()).await?;
         for old in listed.iter().filter_map(|entry| snapshot_id(&entry.name)).filter(|id| *id < floor.id) {
             let folder = self.directory.snapshot(old);

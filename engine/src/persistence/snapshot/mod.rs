@@ -81,6 +81,8 @@ struct Part {
     stage: Stage,
     changes: u64,
     data_changes: u64,
+    /// In a replica set, the last log index that the shard had at the start.
+    start_index: u64,
 }
 
 enum Stage {
@@ -174,7 +176,9 @@ impl Snapshotter {
             self.seen = snapshots.begun();
             let stage = Stage::Preparing(Lsn(cx.executor.journal.last().0 + 1));
             let shard = &cx.executor.shard;
-            self.part = snapshots.is_making().then(|| Part { stage, changes: shard.changes(), data_changes: shard.data_changes() });
+            let start_index = wal.replicated().map_or(0, |log| log.index);
+            self.part =
+                snapshots.is_making().then(|| Part { stage, changes: shard.changes(), data_changes: shard.data_changes(), start_index });
         }
         if let Some(part) = self.part.take() {
             self.part = self.step_part(cx, wal, part);
@@ -281,6 +285,7 @@ impl Snapshotter {
                         keys,
                         compression,
                         nonce_prefix,
+                        positions: wal.replicated().map(|log| log.positions.clone()),
                     };
                     share.write()
                 }))
@@ -305,6 +310,7 @@ impl Snapshotter {
                 if is_safe {
                     // Other cores may have finished what it shows in turns that began after this one.
                     written.clock_ms = written.clock_ms.max(cx.kernel.precise_now().wall.0);
+                    written.indexes = (part.start_index, wal.replicated().map_or(0, |log| log.index));
                     snapshots.tell_written(written);
                     Stage::Told
                 } else {
@@ -358,7 +364,7 @@ impl Snapshotter {
         let elapsed_s = now.since(self.begun) / 1_000_000_000;
         let by_time = settings.snapshot_interval_s > 0 && elapsed_s >= u64::from(settings.snapshot_interval_s);
         let snapshots = &cx.shared.snapshots;
-        let is_urgent = snapshots.needs_base() || snapshots.blocks_writes(&settings);
+        let is_urgent = snapshots.take_compaction_request() || snapshots.needs_base() || snapshots.blocks_writes(&settings);
         if now >= self.retry_next && (((by_size || by_time) && cx.shared.changes_unsaved() > 0) || is_urgent) {
             snapshots.want(false);
         }

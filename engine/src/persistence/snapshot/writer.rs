@@ -8,6 +8,7 @@ use crate::persistence::keyring::Keyring;
 use crate::persistence::recovery::Chunks;
 use crate::persistence::scan_lock::Scanner;
 use crate::persistence::task::{Answer, Open, TaskContext};
+use crate::persistence::wal::replicated::{Position, Positions};
 use crate::shared_state::SharedState;
 use netio::{Aligned, FileDone, FileFailure, FileRequest};
 use shards::snapshot::{SnapshotItem, Step, Tally};
@@ -18,9 +19,11 @@ use shards::wal::{
     frame_header,
 };
 use shards::{LIBRARIES_AT, PartitionId};
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::Arc;
 
 /// The copy budget per event-loop iteration: about 25 microseconds.
@@ -53,6 +56,8 @@ pub(super) struct ShardSnapshot {
     pub(super) keys: Keyring,
     pub(super) compression: Compression,
     pub(super) nonce_prefix: u32,
+    /// In a replica set, sections record positions in the Raft log.
+    pub(super) positions: Option<Rc<RefCell<Positions>>>,
 }
 
 /// A file that is durable and was read back.
@@ -65,6 +70,8 @@ pub(crate) struct Written {
     pub(crate) end: Lsn,
     /// Once the file is reported as written, an upper bound on the timestamps of the entries it reflects, on any core.
     pub(crate) clock_ms: u64,
+    /// In a replica set, the file has every batch up to the first log index and none after the second.
+    pub(crate) indexes: (u64, u64),
 }
 
 /// Why a file was not finished.
@@ -109,7 +116,7 @@ impl ShardSnapshot {
         let end = self.desk.act(|executor| Lsn(executor.journal.last().0 + 1)).await;
         self.verify(&path, bytes).await?;
         let clock_ms = sections.iter().map(|section| section.clock_ms).max().unwrap_or(0);
-        Ok(Written { core: self.stream.core, bytes, sections, end, clock_ms })
+        Ok(Written { core: self.stream.core, bytes, sections, end, clock_ms, indexes: (0, 0) })
     }
 
     fn snapshots(&self) -> &Snapshots {
@@ -152,21 +159,25 @@ impl ShardSnapshot {
     async fn write_section(&self, partition: u16, output: &mut Output) -> Result<Section, Ended> {
         loop {
             let clock_ms = self.desk.now_ms();
-            let generation = self.stream.generation;
+            let (generation, positions) = (self.stream.generation, self.positions.clone());
             let begun = self
                 .desk
                 .act(move |executor| {
                     let may = executor.turnstile.enter(Scanner::Snapshot);
                     may.then(|| {
-                        executor.shard.snapshot_begin(PartitionId(partition), clock_ms);
+                        let position = match positions {
+                            Some(positions) => positions.borrow().begin_section(partition, &mut executor.journal, clock_ms),
+                            None => Position { next: (generation, Lsn(executor.journal.last().0 + 1)), clock_ms },
+                        };
+                        executor.shard.snapshot_begin(PartitionId(partition), position.clock_ms);
                         let libraries = (PartitionId(partition) == LIBRARIES_AT).then(|| executor.shard.libraries().clone());
                         let system = (PartitionId(partition) == SYSTEM_PARTITION).then(|| executor.shard.system_records().clone());
                         let stores = executor.shard.stores().snapshot(|id| partition_of(id).0 == partition);
-                        (Lsn(executor.journal.last().0 + 1), libraries.unwrap_or_default(), system.unwrap_or_default(), stores)
+                        (position, libraries.unwrap_or_default(), system.unwrap_or_default(), stores)
                     })
                 })
                 .await;
-            let Some((next, libraries, system, stores)) = begun else {
+            let Some((Position { next: as_of, clock_ms }, libraries, system, stores)) = begun else {
                 // A replica is being given another partition.
                 if self.snapshots().is_cancelled() {
                     self.desk.act(|executor| executor.turnstile.leave(Scanner::Snapshot)).await;
@@ -175,7 +186,7 @@ impl ShardSnapshot {
                 self.desk.turn().await;
                 continue;
             };
-            let (at, as_of) = (output.at, (generation, next));
+            let at = output.at;
             SnapshotItem::SectionStart { partition, as_of, clock_ms }.encode(&mut output.items);
             let system = system.iter().map(|(name, value)| SnapshotItem::System { name, value });
             for item in system.chain(libraries.iter().map(|(name, code)| SnapshotItem::Library { name, code })) {

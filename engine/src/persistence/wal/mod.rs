@@ -4,6 +4,7 @@ pub mod barrier;
 pub mod buffer;
 mod disk_space;
 pub mod policy;
+pub(crate) mod replicated;
 mod worker;
 mod writer;
 

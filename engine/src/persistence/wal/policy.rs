@@ -118,6 +118,13 @@ impl DurabilityPolicy {
         self.default
     }
 
+    /// The policy in a replica set, where every write must reach the log: `none` acts as `periodic:1000`.
+    pub(crate) fn replicated(mut self) -> DurabilityPolicy {
+        let levels = self.own.iter_mut().map(|(_, level)| level).chain([&mut self.default]);
+        levels.filter(|level| **level == Level::None).for_each(|level| *level = Level::Periodic { ms: 1000 });
+        self
+    }
+
     /// Every level that occurs.
     pub fn levels(&self) -> impl Iterator<Item = Level> + '_ {
         std::iter::once(self.default).chain(self.own.iter().map(|(_, level)| *level))

@@ -1,7 +1,8 @@
 //! One core's WAL as the event loop sees it.
 
 use super::disk_space::DiskSpace;
-use super::writer::{Identity, Writer};
+use super::replicated::ReplicatedLog;
+use super::writer::{Identity, LogCounts, Writer};
 use crate::config::settings::Settings;
 use crate::exec::context::WorkerContext;
 use crate::exec::executor::Executor;
@@ -17,6 +18,8 @@ use shards::wal::{Generation, Lsn, NodeId, StreamId};
 #[derive(Default)]
 pub(crate) struct Wal {
     writer: Option<Writer>,
+    /// Takes the place of the writer in a replica set.
+    replicated: Option<ReplicatedLog>,
     /// The shard's expiry count when the clock was last logged.
     expired_logged: u64,
     /// Why the WAL cannot continue.
@@ -26,7 +29,16 @@ pub(crate) struct Wal {
 impl Wal {
     /// Starts this core's WAL for a new generation. No entry gets a clock below `clock_floor_ms`.
     pub(crate) fn open<K: Kernel>(&mut self, cx: &mut WorkerContext<'_, K>, node: NodeId, generation: Generation, clock_floor_ms: u64) {
-        let settings = &cx.executor.settings;
+        let Executor { shard, journal, settings, .. } = &mut *cx.executor;
+        shard.note_victims(true);
+        shard.note_expired(true);
+        journal.open(clock_floor_ms);
+        if let Some(handle) = cx.shared.replica_set.handle() {
+            journal.set_barrier_framing(true);
+            journal.set_follower(true);
+            self.replicated = Some(ReplicatedLog::new(handle.clone(), cx.id.0, cx.placement.slots_of(cx.id)));
+            return;
+        }
         let identity = Identity {
             directory: DataDir::new(settings.dir.as_ref().expect("a WAL needs a directory")),
             node,
@@ -37,28 +49,44 @@ impl Wal {
         let mut writer = Writer::new(identity, settings.log_segment_bytes);
         writer.set_sealing(settings.log_compression, &settings.keys);
         self.writer = Some(writer);
-        cx.executor.shard.note_victims(true);
-        cx.executor.shard.note_expired(true);
-        cx.executor.journal.open(clock_floor_ms);
+    }
+
+    /// The Raft log, in a replica set.
+    pub(crate) fn replicated(&self) -> Option<&ReplicatedLog> {
+        self.replicated.as_ref()
+    }
+
+    /// The Raft log of a member whose WAL is open.
+    pub(crate) fn replicated_mut(&mut self) -> &mut ReplicatedLog {
+        self.replicated.as_mut().expect("only members use the Raft log")
+    }
+
+    /// Stops the worker before it executes another command.
+    pub(crate) fn fail(&mut self, why: String) {
+        self.failure.get_or_insert(why);
     }
 
     /// Whether [`Wal::open`] was called.
     pub(crate) fn exists(&self) -> bool {
-        self.writer.is_some()
+        self.writer.is_some() || self.replicated.is_some()
     }
 
     /// Whether the first segment is ready for writes.
     pub(crate) fn is_open(&self) -> bool {
-        self.writer.as_ref().is_some_and(Writer::is_open)
+        self.writer.as_ref().is_some_and(Writer::is_open) || self.replicated.is_some()
     }
 
     /// Whether [`Wal::close`] was called.
     pub(crate) fn is_closing(&self) -> bool {
-        self.writer.as_ref().is_some_and(Writer::is_ending)
+        self.writer.as_ref().is_some_and(Writer::is_ending) || self.replicated.as_ref().is_some_and(|log| log.is_closing)
     }
 
     /// Ends the WAL cleanly. Call again until it returns true; nothing may be appended meanwhile.
-    pub(crate) fn close(&mut self) -> bool {
+    pub(crate) fn close(&mut self, buffer: &WalBuffer) -> bool {
+        if let Some(log) = &mut self.replicated {
+            log.is_closing = true;
+            return buffer.committed() >= buffer.last();
+        }
         self.writer.as_mut().is_none_or(|writer| {
             writer.end();
             writer.is_closed()
@@ -70,6 +98,9 @@ impl Wal {
         if let Some(writer) = &mut self.writer {
             writer.set_segment_bytes(settings.log_segment_bytes);
             writer.set_sealing(settings.log_compression, &settings.keys);
+        }
+        if let Some(log) = &mut self.replicated {
+            log.set_hll_sparse_bytes(settings.pack_limits.hyperloglog, buffer);
         }
         let (before, policy) = (buffer.ladder(), settings.ladder());
         if policy == *before {
@@ -88,11 +119,16 @@ impl Wal {
         if let Some(writer) = &mut self.writer {
             let requested = cx.executor.journal.requested();
             writer.pump(cx.kernel, &mut cx.executor.journal, requested, cx.now);
+        } else if let Some(log) = &mut self.replicated {
+            log.flush(&mut cx.executor.journal, cx.now.monotonic);
         }
     }
 
     /// When the next write is due; `None` if there is none or it waits for I/O.
     pub(crate) fn due(&self, buffer: &WalBuffer) -> Option<MonotonicNs> {
+        if let Some(log) = &self.replicated {
+            return log.due(buffer);
+        }
         self.writer.as_ref()?.due(buffer, buffer.requested())
     }
 
@@ -140,25 +176,29 @@ impl Wal {
 
     /// Bytes written in this generation.
     pub(crate) fn written_bytes(&self) -> u64 {
-        self.writer.as_ref().map_or(0, |writer| writer.counts.bytes)
+        self.counts().map_or(0, |counts| counts.bytes)
+    }
+
+    fn counts(&self) -> Option<LogCounts> {
+        self.writer.as_ref().map(|writer| writer.counts).or(self.replicated.as_ref().map(|log| log.counts))
     }
 
     /// Memory held by the writer and `buffer`.
     pub(crate) fn memory_bytes(&self, buffer: &WalBuffer) -> usize {
-        self.writer.as_ref().map_or(0, |writer| writer.memory_bytes() + buffer.memory_bytes())
+        let own = self.writer.as_ref().map(Writer::memory_bytes).or(self.replicated.as_ref().map(ReplicatedLog::memory_bytes));
+        own.map_or(0, |bytes| bytes + buffer.memory_bytes())
     }
 
     /// Statistics for `INFO`, given the number of commit waiters.
     pub(crate) fn stats(&self, buffer: &WalBuffer, waiters: usize) -> Option<LogStats> {
-        let writer = self.writer.as_ref()?;
         Some(LogStats {
-            counts: writer.counts,
+            counts: self.counts()?,
             lsn: buffer.last().0,
             synced_lsn: buffer.committed().0,
             waiting_bytes: buffer.waiting_bytes() as u64,
             parked: waiters as u64,
-            is_low: writer.room() != DiskSpace::Enough,
-            refuses: buffer.refuses_all(),
+            is_low: self.writer.as_ref().is_some_and(|writer| writer.room() != DiskSpace::Enough),
+            refuses: self.writer.is_some() && buffer.refuses_all(),
         })
     }
 }

@@ -7,6 +7,7 @@ use super::{KEEPER, PsyncMessage, Replication, ShutdownPhase, SyncRequest};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
+use crate::persistence::commit::CommitLog;
 use crate::runtime::core::Core;
 use netio::{ConnId, Kernel};
 
@@ -15,9 +16,14 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn replicate(&mut self) {
         if !self.executor.effects.is_empty() && self.has_room_for_note(KEEPER) {
             let pieces = self.executor.effects.take();
-            self.send_psync(KEEPER, PsyncMessage::Effects(pieces));
+            self.send_psync_after_commit(KEEPER, PsyncMessage::Effects(pieces));
         }
         self.walk_share();
+        while self.has_committed_psync()
+            && let Some((_, to, message)) = self.replication.uncommitted.pop_front()
+        {
+            self.send_psync(to, message);
+        }
         if let Some(keeper) = &mut self.replication.keeper {
             keeper.turn(self.now.monotonic);
             self.empty_outbox();
@@ -30,7 +36,7 @@ impl<K: Kernel> Core<K> {
         if let Some(keeper) = &mut self.replication.keeper {
             keeper.round(self.now.monotonic);
             let following = keeper.following(self.now.monotonic, self.executor.settings.replicas_lag_max_s);
-            self.shared.publish_replicas(self.id, following);
+            self.shared.publish_replicas(self.id, following + self.responsive_members());
         }
         self.check_replicas();
         self.forget_waits();
@@ -47,6 +53,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn has_replica_work(&self) -> bool {
         let Replication { keeper, share, .. } = &self.replication;
         !self.executor.effects.is_empty()
+            || self.has_committed_psync()
             || share.as_ref().is_some_and(FullSync::has_work)
             || keeper.as_ref().is_some_and(|keeper| keeper.has_work())
     }
@@ -56,7 +63,7 @@ impl<K: Kernel> Core<K> {
         if !self.executor.effects.is_heard() {
             return false;
         }
-        let all_said = self.executor.effects.is_empty() && self.shared.publish_said(self.id);
+        let all_said = self.executor.effects.is_empty() && self.replication.uncommitted.is_empty() && self.shared.publish_said(self.id);
         self.replication.parting = match self.replication.parting {
             ShutdownPhase::Saying if all_said => ShutdownPhase::Said,
             ShutdownPhase::Said => match &self.replication.keeper {
@@ -77,6 +84,18 @@ impl<K: Kernel> Core<K> {
     /// Tells a core something, which may be this one.
     pub(crate) fn send_psync(&mut self, to: CoreId, note: PsyncMessage) {
         self.send_message(to, Channel::Ask, MeshMessage::Replica(Box::new(note)));
+    }
+
+    /// Queues a message that reveals this shard's data, until a client could see that data too.
+    pub(super) fn send_psync_after_commit(&mut self, to: CoreId, message: PsyncMessage) {
+        let journal = &mut self.executor.journal;
+        let until = journal.park_until(journal.ladder().strongest(), journal.last());
+        journal.request_commit(until);
+        self.replication.uncommitted.push_back((until, to, message));
+    }
+
+    fn has_committed_psync(&self) -> bool {
+        self.replication.uncommitted.front().is_some_and(|(until, ..)| *until <= self.executor.journal.committed())
     }
 
     fn has_room_for_note(&mut self, to: CoreId) -> bool {
@@ -145,7 +164,10 @@ impl<K: Kernel> Core<K> {
         let mut half = || self.kernel.entropy();
         let Some(keeper) = &mut self.replication.keeper else { unreachable!("only core 0 is told this: {note:?}") };
         match note {
-            PsyncMessage::Wish(wish) => keeper.take_wish(wish, format!("{:016x}{:016x}{:08x}", half(), half(), half() as u32)),
+            PsyncMessage::Wish(mut wish) => {
+                wish.known.take_if(|(_, offset)| *offset < self.replication.resume_offset_min);
+                keeper.take_wish(wish, format!("{:016x}{:016x}{:08x}", half(), half(), half() as u32));
+            }
             PsyncMessage::Acked(id, offset) => keeper.take_ack(id, offset),
             PsyncMessage::Gone(id) => keeper.take_gone(id),
             PsyncMessage::Effects(pieces) => keeper.take_pieces(from, pieces),

@@ -20,7 +20,8 @@ pub(crate) use connection::{Handshake, Replica};
 use coordinator::{Coordinator, Limits};
 use full_sync::FullSync;
 use netio::{ConnId, MonotonicNs};
-use std::collections::HashMap;
+use shards::wal::Lsn;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
 /// A replica's connection, and the core it is on.
@@ -155,6 +156,10 @@ pub(crate) struct Replication {
     waiting: Vec<ReplyHandle>,
     /// This core has seen that every core has said its last, or that the keeper has passed all of it on.
     parting: ShutdownPhase,
+    /// Messages with data, each with the LSN that must commit before it is sent. WAL backpressure bounds them.
+    uncommitted: VecDeque<(Lsn, CoreId, PsyncMessage)>,
+    /// A replica may resume only from this offset on.
+    resume_offset_min: u64,
 }
 
 /// Progress of flushing the replication stream at shutdown.
@@ -187,7 +192,14 @@ impl Replication {
             replicas: Vec::new(),
             waiting: Vec::new(),
             parting: ShutdownPhase::default(),
+            uncommitted: VecDeque::new(),
+            resume_offset_min: 0,
         }
+    }
+
+    /// Forces earlier replicas into a full sync, because the stream lacks the writes of other leaders.
+    pub(crate) fn invalidate_backlog(&mut self) {
+        self.resume_offset_min = self.standing().map_or(0, |status| status.offset + 1);
     }
 
     /// How replication stands, if this core knows.

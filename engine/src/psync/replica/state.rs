@@ -16,12 +16,14 @@ pub(crate) enum ReadRestriction {
     Half,
     /// Nobody knows how old they are, and the operator wants none then.
     Stale,
+    /// None is rejected outright, but a replica set member checks each against its role.
+    Gated,
 }
 
 impl ReadRestriction {
     pub(crate) fn text(self) -> &'static str {
         match self {
-            ReadRestriction::Half => "LOADING Corewheel is loading the dataset in memory",
+            ReadRestriction::Half | ReadRestriction::Gated => "LOADING Corewheel is loading the dataset in memory",
             ReadRestriction::Stale => "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.",
         }
     }
@@ -31,6 +33,7 @@ impl ReadRestriction {
         match self {
             ReadRestriction::Half => !command.flags.has(Flags::LOADING) && !matches!(command.name, "replicaof" | "slaveof"),
             ReadRestriction::Stale => !command.flags.has(Flags::STALE),
+            ReadRestriction::Gated => false,
         }
     }
 }

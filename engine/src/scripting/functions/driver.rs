@@ -101,11 +101,12 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Recovery is over: puts the libraries that were recovered on the shelf.
+    /// Publishes the shard's libraries in place of the previous ones, after recovery or replay.
     pub(crate) fn open_libraries(&mut self) {
-        if self.executor.shard.libraries().iter().next().is_none() {
+        if self.executor.shard.libraries().iter().next().is_none() && self.functions.runtime.is_none() {
             return;
         }
+        self.functions.left_out.clear();
         let mut runtime = self.new_runtime();
         for (name, code) in self.executor.shard.libraries().iter() {
             if let Err(why) = runtime.library_load(code, false, &mut Listener) {
@@ -114,7 +115,8 @@ impl<K: Kernel> Core<K> {
             }
         }
         self.functions.edition += 1;
-        let sources = runtime.libraries().map(|(name, library)| (name.into(), Some(library.code().into()))).collect();
+        let previous = self.functions.runtime.iter().flat_map(Runtime::libraries).map(|(name, _)| (name.into(), None));
+        let sources = previous.chain(runtime.libraries().map(|(name, library)| (name.into(), Some(library.code().into())))).collect();
         self.shared.scripts.put_libraries(self.functions.edition, sources);
         self.functions.runtime = Some(runtime);
     }

@@ -11,7 +11,7 @@ use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
 use crate::namespaces::rules::adds_to;
 use crate::net::connection::{Modes, Stalls};
-use crate::persistence::wal::buffer::{DISK_FULL, TOO_LARGE, other_db};
+use crate::persistence::wal::buffer::{TOO_LARGE, other_db};
 use crate::pubsub::keyspace_events::KeyspaceEvent;
 use crate::pubsub::tracking::{KeysRead, TrackingClient};
 use crate::runtime::core::Core;
@@ -157,7 +157,7 @@ impl<K: Kernel> Core<K> {
             }
             LockOutcome::Changed => op.outcome = Some(Outcome::Changed),
             LockOutcome::NoRoom(error) => op.outcome = Some(Outcome::Refused(error)),
-            LockOutcome::NoDisk => op.outcome = Some(Outcome::Refused(DISK_FULL)),
+            LockOutcome::NoDisk => op.outcome = Some(Outcome::Refused(self.executor.journal.write_error())),
             LockOutcome::TooLong => op.outcome = Some(Outcome::Refused(TOO_LARGE)),
             LockOutcome::InScript | LockOutcome::Busy => op.outcome = Some(Outcome::Refused(BUSY)),
         }

@@ -17,7 +17,6 @@ pub(crate) use undo::{Undo, counters};
 use crate::auth::Caller;
 use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY};
 use crate::mesh::slot_map::{CoreId, SlotMap};
-use crate::persistence::wal::buffer::DISK_FULL;
 use crate::scripting::reads::ScriptReads;
 use crate::txn::locks::Request;
 use crate::txn::scratch_shard::first_key_hashed;
@@ -242,7 +241,7 @@ impl Executor {
     /// Why a transaction cannot run, because there is no room for what it writes.
     pub(crate) fn refusal_of_all(&mut self, transaction: &Transaction, now: u64) -> Option<&'static [u8]> {
         if self.journal.is_on() && self.journal.refuses_all() && transaction.writes() {
-            return Some(DISK_FULL);
+            return Some(self.journal.write_error());
         }
         if !transaction.writes() {
             return None;

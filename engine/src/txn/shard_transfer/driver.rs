@@ -5,7 +5,7 @@ use crate::commands::keyspace::{core_of_cursor, join_everywhere, pass_cursor_on}
 use crate::exec::executor::OUT_OF_MEMORY;
 use crate::mesh::scatter_gather::ShardResponse;
 use crate::mesh::slot_map::CoreId;
-use crate::persistence::wal::buffer::{DISK_FULL, WalBuffer};
+use crate::persistence::wal::buffer::WalBuffer;
 use crate::runtime::core::Core;
 use crate::txn::dependent::{Decision, Excerpts, keys_by_core};
 use crate::txn::locks::{DbKey, Request, TxnId, Work};
@@ -177,7 +177,7 @@ impl<K: Kernel> Core<K> {
         keys_by_core(keys.to_vec(), slots).into_keys().find_map(|core| {
             lent_by(loans, core).with(&mut self.executor, |executor| {
                 if flags.has(Flags::WRITE) && executor.logs(request.db) && executor.journal.refuses_all() {
-                    Some(DISK_FULL)
+                    Some(executor.journal.write_error())
                 } else if flags.has(Flags::DENYOOM) && !executor.has_room(now) {
                     Some(OUT_OF_MEMORY)
                 } else {

@@ -79,8 +79,13 @@ impl WalBuffer {
     fn log_observed_expiry(&mut self) {
         // Reads stay available when the disk is full.
         if self.parks_reads && !self.refuses {
-            self.log_clock(self.expiry.latest_ms);
+            self.log_expiry_clock();
         }
+    }
+
+    /// Makes the WAL's clock cover every key that has been found expired.
+    pub(crate) fn log_expiry_clock(&mut self) {
+        self.log_clock(self.expiry.latest_ms);
     }
 
     /// Appends a `Tick` unless the WAL's clock has reached `now`. It belongs to no cross-shard command and is not a write.

@@ -55,6 +55,7 @@ impl WalBuffer {
         let mut transcript = WalBuffer { refuses: self.refuses, group: Some(Group::default()), ..WalBuffer::default() };
         transcript.ladder = self.ladder.clone();
         transcript.mixed = self.mixed;
+        transcript.is_replicated = self.is_replicated;
         transcript.open = self.open;
         // Nothing that is done elsewhere is earlier than what is logged already, or it would not be the same when it is repeated.
         transcript.clock_ms = self.clock_ms;

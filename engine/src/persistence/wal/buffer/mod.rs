@@ -88,6 +88,8 @@ pub struct WalBuffer {
     mixed: bool,
     parks_reads: bool,
     refuses: bool,
+    /// This node belongs to a replica set, where only its role makes it refuse writes.
+    is_replicated: bool,
     /// Closed frames, oldest first, and the one that is being filled.
     closed: VecDeque<Payload>,
     filling: Payload,
@@ -131,6 +133,7 @@ impl Default for WalBuffer {
             mixed: false,
             parks_reads: false,
             refuses: false,
+            is_replicated: false,
             closed: VecDeque::new(),
             filling: Payload::default(),
             spare: Vec::new(),
@@ -261,6 +264,16 @@ impl WalBuffer {
         self.refuses
     }
 
+    /// Refuses writes while this node does not lead its replica set.
+    pub(crate) fn set_follower(&mut self, is_follower: bool) {
+        (self.refuses, self.is_replicated) = (is_follower, true);
+    }
+
+    /// The error reply while [`WalBuffer::refuses_all`].
+    pub(crate) fn write_error(&self) -> &'static [u8] {
+        if self.is_replicated { b"-READONLY You can't write against a read only replica.\r\n" } else { DISK_FULL }
+    }
+
     /// Bytes that a command makes the log say of values that are there already: those it puts elsewhere as they are, into another
     /// partition or namespace. O(keys).
     pub(crate) fn carried_bytes(&self, shard: &Shard, job: &Job<'_>, command: &Command) -> usize {
@@ -287,7 +300,7 @@ impl WalBuffer {
         }
         let logs = self.ladder.level(db) != Level::None;
         if self.refuses && self.part.is_none() && (logs || (self.mixed && other_db(command, args).is_some())) {
-            return Some(DISK_FULL);
+            return Some(self.write_error());
         }
         if self.mixed && command.name == "swapdb" {
             return Some(SWAP_BETWEEN_LEVELS);

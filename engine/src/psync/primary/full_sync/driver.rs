@@ -95,7 +95,7 @@ impl<K: Kernel> Core<K> {
         let is_open = share.leaf.is_open() || !share.leaf.is_empty();
         share.in_flight_bytes += bytes.len();
         let note = PsyncMessage::Leaf { conn: share.to.conn, number: share.number, bytes, is_open, is_last };
-        self.send_psync(share.to.home, note);
+        self.send_psync_after_commit(share.to.home, note);
     }
 
     /// Whether there is no key at all: what comes now is said, and so need not be shown.

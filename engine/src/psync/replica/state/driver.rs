@@ -9,6 +9,7 @@ use crate::runtime::core::Core;
 use crate::txn::locks::Request;
 use netio::{ConnId, Kernel};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
+use std::borrow::Cow;
 use std::convert::Infallible;
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ impl<K: Kernel> Core<K> {
     #[inline]
     pub(crate) fn is_read_only(&self) -> bool {
         let settings = &self.executor.settings;
-        settings.origin.is_some() && settings.replica_read_only
+        (settings.origin.is_some() && settings.replica_read_only) || self.member.is_following()
     }
 
     /// Why clients are not shown the keys that there are, if they are not.
@@ -25,7 +26,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn read_restriction(&self) -> Option<ReadRestriction> {
         let (settings, following) = (&self.executor.settings, &self.shared.following);
         if settings.origin.is_none() {
-            None
+            self.member.is_gated().then_some(ReadRestriction::Gated)
         } else if following.is_half() {
             Some(ReadRestriction::Half)
         } else {
@@ -34,15 +35,18 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Why a client's request is not run because this server follows another.
-    pub(crate) fn replica_error(&mut self, id: ConnId, request: &Request) -> Option<&'static str> {
+    pub(crate) fn replica_error(&mut self, id: ConnId, request: &Request) -> Option<Cow<'static, str>> {
+        if self.member.is_member() {
+            return self.member_error(id, request);
+        }
         self.executor.settings.origin.as_ref()?;
         let writes = |request: &Request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::WRITE);
         if self.is_read_only() && (writes(request) || self.queued_by(id, request).iter().any(writes)) {
-            return Some(READ_ONLY);
+            return Some(READ_ONLY.into());
         }
         let veil = self.read_restriction()?;
         let hides = |request: &Request| veil.hides(COMMANDS_BY_NUMBER[usize::from(request.command)]);
-        (hides(request) || self.queued_by(id, request).iter().any(hides)).then(|| veil.text())
+        (hides(request) || self.queued_by(id, request).iter().any(hides)).then(|| veil.text().into())
     }
 
     /// Takes whom to follow, before the settings that say so hold.
@@ -50,6 +54,7 @@ impl<K: Kernel> Core<K> {
         let begins = settings.origin.is_some() && self.executor.settings.origin.is_none();
         // What only the other server writes, only it removes. Where clients write too, nobody else knows of their keys.
         self.executor.shard.keep_expired(settings.origin.is_some() && settings.replica_read_only);
+        self.configure_member(settings);
         if begins {
             self.leave_all_waits(UnblockReason::Follows);
         }

@@ -1,0 +1,94 @@
+//! Recovery on a member of a replica set. It only prepares the directory; the replication shard then names the snapshot to load and
+//! supplies the log after it.
+
+use super::chunks::read_whole;
+use super::inventory::{Inventory, delete_snapshot, has_every_partition};
+use super::log_scan::Reader;
+use super::replay::ReplayScope;
+use super::{Failed, NodeIdentity, Recovered, RecoveryError, RecoveryState, Start, clear_shard};
+use crate::exec::executor::Executor;
+use crate::persistence::data_dir::DataDir;
+use crate::persistence::task::TaskContext;
+use netio::FileFailure;
+use shards::wal::{Generation, MANIFEST_NAME, Manifest, opening_generation, segment_of, snapshot_id};
+use std::ops::Range;
+use std::path::Path;
+
+/// Records freed before yielding to the event loop.
+const FREE_BUDGET: usize = 8192;
+
+impl Start {
+    pub(super) async fn prepare_member(&self, inventory: &Inventory) -> Result<Recovered, Failed> {
+        if self.is_first() {
+            inventory.upgrade_format(&self.desk, &self.directory).await?;
+            self.board.snapshots.open(&[], inventory.snapshot_next);
+            self.board.replica_set.start();
+        }
+        Ok(Recovered { birth: NodeIdentity { node: inventory.node, generation: Generation(0), clock_ms: 0 }, changes_placed: 0 })
+    }
+
+    /// Fails if the directory has a Raft log. A standalone server would ignore the writes in it.
+    pub(super) async fn refuse_member_directory(&self, inventory: &Inventory) -> Result<(), RecoveryError> {
+        let root = self.directory.root();
+        if !self.desk.list(root).await?.iter().any(|entry| entry.name == replication::LOG_DIR) {
+            return Ok(());
+        }
+        let advice = if inventory.history.streams.is_empty() {
+            "for a standalone copy of its data, back it up and restore the backup".to_owned()
+        } else {
+            format!("if the replica set was never formed, delete {} to run standalone again", root.join(replication::LOG_DIR).display())
+        };
+        Err(RecoveryError::Machine(format!("{} belongs to a replica set, so the server needs --peer-listen; {advice}", root.display())))
+    }
+}
+
+/// Replaces the shard's contents with its `partitions` of the snapshot in `folder`, which any node may have written.
+pub(crate) async fn load_snapshot(
+    task: &TaskContext,
+    directory: &DataDir,
+    folder: Option<&Path>,
+    partitions: Range<u16>,
+    progress: &RecoveryState,
+) -> Result<Option<Manifest>, RecoveryError> {
+    task.act(clear_shard).await;
+    // Free the old data first, so that a reload needs no extra memory.
+    while task.act(free_some).await {}
+    let Some(folder) = folder else { return Ok(None) };
+    let path = folder.join(MANIFEST_NAME);
+    let damaged = |at, why: &str| RecoveryError::damaged(directory.root(), path.clone(), at, why);
+    let manifest = Manifest::read(&read_whole(task, &path).await?).map_err(|error| damaged(error.place, &error.why))?;
+    if !has_every_partition(&manifest) {
+        return Err(damaged(0, "it does not list every partition exactly once"));
+    }
+    if partitions.start == 0 {
+        progress.begin_progress(manifest.files.iter().map(|(_, bytes)| bytes).sum(), 0);
+    }
+    let keys = task.act(|executor| executor.settings.keys.clone()).await;
+    let reader = Reader { desk: task.clone(), directory: directory.clone(), node: manifest.node, keys };
+    ReplayScope::new(partitions, None).place_from(&reader, folder, &manifest, progress).await?;
+    Ok(Some(manifest))
+}
+
+/// Returns whether there is more to free.
+fn free_some(Executor { shard, .. }: &mut Executor) -> bool {
+    let before = shard.backlog();
+    shard.tick(0, FREE_BUDGET);
+    shard.backlog() < before
+}
+
+/// Deletes what the snapshot in `current` supersedes: other local snapshots, and the WAL of a formerly standalone directory.
+pub(crate) async fn delete_superseded(task: &TaskContext, directory: &DataDir, current: &Path) -> Result<(), FileFailure> {
+    for file in task.list(&directory.log()).await? {
+        if segment_of(&file.name).is_some() || opening_generation(&file.name).is_some() {
+            task.unlink(&directory.log().join(file.name)).await?;
+        }
+    }
+    let listed = task.list(&directory.snapshots()).await?;
+    for id in listed.iter().filter_map(|entry| snapshot_id(&entry.name)).filter(|id| directory.snapshot(*id) != current) {
+        if task.list(&directory.snapshot(id)).await?.iter().any(|file| file.name == MANIFEST_NAME) {
+            task.unlink(&directory.manifest(id)).await?;
+        }
+        delete_snapshot(task, directory, id).await?;
+    }
+    task.sync_directory(&directory.log()).await
+}

@@ -1,0 +1,49 @@
+//! Which commands a member may run in which role.
+
+use crate::txn::locks::Request;
+use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler};
+
+/// Settings that are stored in system records.
+const REPLICATED_SETTINGS: [&str; 3] = ["requirepass", "namespaces", "hll-sparse-max-bytes"];
+
+/// What a command needs from the node, from least to most.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Access {
+    /// It concerns only this node or connection.
+    Local,
+    /// It reads replicated data.
+    Read,
+    /// It reads, and on a leader it may also write.
+    MayWrite,
+    /// It needs the leader.
+    Write,
+}
+
+impl Access {
+    pub(super) fn of(request: &Request) -> Access {
+        let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
+        let is_any = |arg: &[u8], words: &[&str]| words.iter().any(|word| arg.eq_ignore_ascii_case(word.as_bytes()));
+        let sets_replicated = |first| args.iter_from(first).step_by(2).any(|name| is_any(name, &REPLICATED_SETTINGS));
+        let writes = match command.full_name {
+            "config|set" => sets_replicated(2),
+            "gateway|config" => args.len() > 3 && is_any(args.get(2), &["set"]) && sets_replicated(3),
+            "debug" => args.len() > 1 && is_any(args.get(1), &["populate", "reload"]),
+            _ => return Access::at_most(command),
+        };
+        if writes { Access::Write } else { Access::Local }
+    }
+
+    /// The most that a command needs with any arguments.
+    pub(super) fn at_most(command: &Command) -> Access {
+        match command.full_name {
+            _ if command.flags.has(Flags::WRITE) => Access::Write,
+            "acl|addtoken" | "acl|delrole" | "acl|deltoken" | "acl|deluser" | "acl|load" | "acl|setrole" | "acl|setuser"
+            | "namespace|config" | "namespace|create" | "namespace|drop" | "namespace|erase" | "config|set" | "gateway|config"
+            | "debug" | "exec" | "psync" | "sync" | "wait" | "waitaof" => Access::Write,
+            "eval" | "evalsha" | "fcall" | "pfcount" => Access::MayWrite,
+            "eval_ro" | "evalsha_ro" | "fcall_ro" | "function|dump" | "function|list" | "watch" => Access::Read,
+            _ if matches!(command.handler, Handler::Shard(_)) || command.flags.has(Flags::READONLY) => Access::Read,
+            _ => Access::Local,
+        }
+    }
+}

@@ -1,0 +1,185 @@
+//! A follower's work: loading a snapshot, applying batches and freeing expired keys.
+//!
+//! Between these steps the shard is passive: reads hide what has expired by the local clock, but change nothing.
+
+use crate::mesh::slot_map::CoreId;
+use crate::persistence::data_dir::DataDir;
+use crate::persistence::recovery::{RecoveryError, delete_superseded, load_snapshot};
+use crate::persistence::task::Task;
+use crate::persistence::wal::FileOwner;
+use crate::persistence::wal::replicated::Position;
+use crate::replica_set::apply::{Changed, apply};
+use crate::replica_set::member::{Role, Transition};
+use crate::runtime::core::Core;
+use netio::Kernel;
+use replication::{Event, Request, Snapshot};
+use shards::wal::Manifest;
+use std::sync::atomic::Ordering::SeqCst;
+
+/// Batches are applied until they add up to this size, then the event loop continues.
+const APPLY_BYTES: usize = 256 << 10;
+/// Keys freed per iteration. Enough to keep up with [`APPLY_BYTES`] of short-lived keys.
+const EXPIRY_BUDGET: usize = 8192;
+/// If catching up stalls for this long, the users replayed so far take effect, so that an operator can log in.
+const STALLED_NS: u64 = 2_000_000_000;
+const REPLACE_ADVICE: &str = "to replace this node, empty its data directory and start it again";
+
+impl<K: Kernel> Core<K> {
+    pub(super) fn begin_load(&mut self, snapshot: Option<Snapshot>) -> Transition {
+        self.cancel_share();
+        self.raft_log().index = snapshot.as_ref().map_or(0, |snapshot| snapshot.start_index);
+        let directory = DataDir::new(self.executor.settings.dir.clone().expect("a member has a data directory"));
+        let folder = snapshot.map(|snapshot| directory.root().join(snapshot.dir));
+        let (partitions, shared) = (self.placement.partitions_of(self.id), self.shared.clone());
+        // Later on, the replication shard may be sending an older snapshot, and deletes it itself.
+        let cleans_up = folder.is_some() && !std::mem::replace(&mut self.member.has_loaded, true) && self.id == CoreId(0);
+        let task = Task::new(FileOwner::Load, |task| async move {
+            let manifest = load_snapshot(&task, &directory, folder.as_deref(), partitions, &shared.loading).await?;
+            if let Some(folder) = folder.filter(|_| cleans_up && shared.snapshots.begun() == 0)
+                && let Err(error) = delete_superseded(&task, &directory, &folder).await
+            {
+                tracing::warn!("cannot delete superseded files: {error}");
+            }
+            Ok(manifest)
+        });
+        Transition::Load(task.numbered_from((self.member.transitions % (1 << 23) + 1) << 32))
+    }
+
+    /// Loads the next slice. Returns whether the task has ended.
+    pub(super) fn step_load(&mut self, task: &mut Task<Result<Option<Manifest>, RecoveryError>>) -> bool {
+        match self.change_shard(|core| task.step(&mut core.kernel, &mut core.executor, core.now.wall.0)) {
+            None => return false,
+            Some(Ok(manifest)) => {
+                let log = self.wal.replicated_mut();
+                log.positions.borrow_mut().applied = Position::all_after(manifest.as_ref());
+                self.shared.snapshots.note_loaded(log.index, manifest.map_or(0, |manifest| manifest.created_ms));
+                self.member.changed = Changed { system_records: true, libraries: true, databases: true };
+                self.member.progress_at = self.now.monotonic;
+                self.set_role(Role::CatchingUp);
+                self.send_to_raft(Request::Loaded);
+            }
+            Some(Err(RecoveryError::Damaged(damage))) => {
+                self.wal.fail(format!("{} is damaged at byte {}: {}; {REPLACE_ADVICE}", damage.file.display(), damage.at, damage.why));
+            }
+            Some(Err(error)) => self.wal.fail(error.to_string()),
+        }
+        true
+    }
+
+    /// Applies the batches at the front of the queue. Returns whether it applied all of them.
+    pub(super) fn apply_batches(&mut self) -> bool {
+        if !self.transfer.is_at_hand() {
+            return false;
+        }
+        let (partitions, slots) = (self.placement.partitions_of(self.id), self.placement.slots_of(self.id));
+        let mut bytes = 0;
+        while let Some(Event::Apply(batch)) = self.member.events.front().filter(|_| bytes < APPLY_BYTES).cloned() {
+            let applied = self.change_shard(|core| {
+                let positions = &mut core.wal.replicated_mut().positions.borrow_mut().applied;
+                let (shard, limits) = (&mut core.executor.shard, core.executor.settings.pack_limits);
+                apply(&batch, shard, limits, &partitions, positions, &mut core.member.changed)
+            });
+            if let Err(error) = applied {
+                self.wal.fail(format!("{error}; {REPLACE_ADVICE}"));
+                return false;
+            }
+            self.member.events.pop_front();
+            let log = self.raft_log();
+            log.index = batch.index;
+            batch.payloads.iter().filter(|payload| slots.contains(&payload.slots.start)).for_each(|payload| log.count(payload));
+            bytes += batch.payloads.iter().map(|payload| payload.bytes.len()).sum::<usize>();
+        }
+        if self.member.role == Role::Unloaded {
+            self.set_role(Role::CatchingUp);
+        }
+        (self.member.progress_at, self.member.has_expiry_work) = (self.now.monotonic, true);
+        let index = self.raft_log().index;
+        self.send_to_raft(Request::Applied(index));
+        bytes < APPLY_BYTES
+    }
+
+    pub(super) fn poll_follower(&mut self) {
+        if self.wal.replicated_mut().discard(&mut self.executor.journal) {
+            return self.wal.fail("a follower executed a write; restart it to reload the replicated data".to_owned());
+        }
+        self.release_committed();
+        if self.member.role == Role::Unloaded || !self.transfer.is_at_hand() {
+            self.member.has_expiry_work &= self.member.role != Role::Unloaded;
+            return;
+        }
+        if self.raft_log().index >= self.member.ready_index {
+            self.publish_changes();
+            self.publish_index();
+            if self.member.role == Role::CatchingUp && !self.shared.replica_set.is_loading() {
+                self.set_role(Role::Follower);
+            }
+        } else if self.now.monotonic.since(self.member.progress_at) >= STALLED_NS {
+            self.publish_changes();
+        }
+        if self.member.has_expiry_work {
+            self.free_expired();
+        }
+    }
+
+    /// Frees what has expired by the leader's logged clock, and flushed databases.
+    fn free_expired(&mut self) {
+        let (clock_ms, _) = self.replayed_clocks();
+        let expired = |core: &Core<K>| core.executor.shard.counts().expired + core.executor.shard.counts().expired_fields;
+        let before = (expired(self), self.executor.shard.backlog());
+        self.change_shard(|core| core.executor.shard.tick(clock_ms, EXPIRY_BUDGET));
+        let shard = &self.executor.shard;
+        self.member.has_expiry_work = (expired(self), shard.backlog()) != before || shard.next_deadline().is_some();
+    }
+
+    /// The earliest and latest logged clock of this core's partitions.
+    pub(super) fn replayed_clocks(&mut self) -> (u64, u64) {
+        let partitions = self.placement.partitions_of(self.id);
+        let positions = self.raft_log().positions.borrow();
+        let clocks = partitions.map(|partition| positions.applied[usize::from(partition)].clock_ms);
+        clocks.fold((u64::MAX, 0), |(earliest, latest), clock_ms| (earliest.min(clock_ms), latest.max(clock_ms)))
+    }
+
+    /// Runs `change` with the shard behaving as the leader's did, then notifies the observers of changed keys.
+    fn change_shard<R>(&mut self, change: impl FnOnce(&mut Core<K>) -> R) -> R {
+        self.executor.shard.set_passive(false);
+        self.executor.shard.heed_retold(false);
+        let result = change(self);
+        let shard = &mut self.executor.shard;
+        shard.set_passive(true);
+        shard.drain_expired(&mut |_, _| {});
+        shard.drain_expired_fields(&mut |_| {});
+        self.run_key_hooks();
+        result
+    }
+
+    /// Puts replayed users, namespaces, settings and functions in force.
+    pub(super) fn publish_changes(&mut self) {
+        let changed = std::mem::take(&mut self.member.changed);
+        if changed.databases {
+            self.invalidate_all();
+        }
+        if changed.libraries {
+            self.open_libraries();
+        }
+        if changed.system_records && self.owns_system_records() {
+            let configured = self.member.startup_settings.as_ref().expect("a member keeps them");
+            if let Err(error) = self.shared.follow_system_records(self.executor.shard.system_records(), configured) {
+                self.wal.fail(error.to_string());
+            }
+            self.shared.replica_set.definitions_version.fetch_add(1, SeqCst);
+        }
+    }
+
+    /// Adopts the users, namespaces and settings that core 0 has published.
+    pub(super) fn adopt_definitions(&mut self) {
+        let version = self.shared.replica_set.definitions_version.load(SeqCst);
+        if version != self.member.definitions_version && self.transfer.is_at_hand() && self.knows_users() {
+            self.member.definitions_version = version;
+            self.reapply_settings();
+        }
+    }
+
+    pub(super) fn reapply_settings(&mut self) {
+        self.apply_settings(self.shared.settings.get(&self.executor.settings));
+    }
+}

@@ -1,0 +1,197 @@
+//! One core's state as a member of a replica set.
+
+use super::apply::Changed;
+use super::digest::Digest;
+use crate::config::settings::Settings;
+use crate::mesh::message::ReplyHandle;
+use crate::persistence::recovery::RecoveryError;
+use crate::persistence::task::{Outcome, Rest, Task};
+use netio::MonotonicNs;
+use replication::{Event, Snapshot, Synced};
+use shards::wal::Manifest;
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// The polling interval while waiting for other cores, the lease or followers.
+const POLL_NS: u64 = 500_000;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Role {
+    #[default]
+    Standalone,
+    /// The shard is empty, partly loaded, or has uncommitted changes.
+    Unloaded,
+    /// Replaying the log that makes the snapshot consistent.
+    CatchingUp,
+    Follower,
+    /// The term has begun on this core, but perhaps not on the others.
+    Promoting,
+    Leader,
+    /// A leader that admits no commands, for a transfer or a digest.
+    Draining,
+    /// The term is over, and commands in progress are finishing.
+    Demoting,
+}
+
+/// An event whose handling takes several event-loop iterations. Later events wait for it.
+pub(super) enum Transition {
+    Promote,
+    Drain,
+    Demote,
+    /// Ending all use of the shard, before loading this snapshot.
+    Unload(Option<Snapshot>),
+    Load(Task<Result<Option<Manifest>, RecoveryError>>),
+    Digest(u64, Digest),
+}
+
+/// What happens to commands on replicated data during this iteration.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Gate {
+    #[default]
+    Open,
+    /// They run, and their replies wait until a quorum confirms this leader.
+    Confirm,
+    /// Reads run and the others wait.
+    HoldWrites,
+    Hold,
+    /// They fail, except for reads of clients that accept stale data.
+    Follower,
+}
+
+/// The copies that `WAIT` or `WAITAOF` asks for.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WaitTarget {
+    /// Whether this node must have synced. `None` for `WAIT`.
+    pub(crate) local: Option<bool>,
+    pub(crate) replicas: usize,
+}
+
+impl WaitTarget {
+    pub(super) fn is_met(self, synced: Synced) -> bool {
+        synced.replicas >= self.replicas && (synced.local || self.local != Some(true))
+    }
+
+    pub(super) fn reply(self, Synced { local, replicas }: Synced) -> Vec<u8> {
+        match self.local {
+            Some(_) => format!("*2\r\n:{}\r\n:{replicas}\r\n", u8::from(local)).into_bytes(),
+            None => format!(":{replicas}\r\n").into_bytes(),
+        }
+    }
+}
+
+/// Leadership confirmations by a quorum (ReadIndex).
+#[derive(Default)]
+pub(super) struct Confirmations {
+    pub(super) sent: u64,
+    pub(super) received: u64,
+    pub(super) received_at: Option<MonotonicNs>,
+    /// Empty replies that hold back a connection's later ones until the confirmation with this ID.
+    pub(super) placeholders: VecDeque<(u64, ReplyHandle)>,
+}
+
+/// One core's replica set state.
+#[derive(Default)]
+pub(crate) struct Member {
+    pub(super) role: Role,
+    pub(super) gate: Gate,
+    /// The term of the last promotion.
+    pub(super) term: u64,
+    /// Events that must be handled in order. The replication shard bounds the batches among them.
+    pub(super) events: VecDeque<Event>,
+    pub(super) transition: Option<Transition>,
+    /// Counts transitions. All cores get the same events, so they agree on it.
+    pub(super) transitions: u64,
+    /// How many rendezvous of the transition this core has reached.
+    pub(super) round: u8,
+    /// The log index at which the loaded data is consistent.
+    pub(super) ready_index: u64,
+    /// When a snapshot was last loaded or a batch applied.
+    pub(super) progress_at: MonotonicNs,
+    /// Until then, a former leader holds commands while it knows no successor.
+    pub(super) handover_until: MonotonicNs,
+    pub(super) changed: Changed,
+    pub(super) definitions_version: u64,
+    /// The shard's count of expired keys and fields at the last periodic tick.
+    pub(super) expired: u64,
+    pub(super) has_expiry_work: bool,
+    pub(super) has_held_clients: bool,
+    pub(super) has_loaded: bool,
+    pub(super) confirmations: Confirmations,
+    /// Waiting clients, with the log index that covers their writes.
+    pub(super) waits: Vec<(ReplyHandle, u64, WaitTarget)>,
+    pub(super) resigning_since: Option<MonotonicNs>,
+    pub(super) startup_settings: Option<Arc<Settings>>,
+    pub(super) follower_reads: bool,
+    pub(super) uses_read_index: bool,
+}
+
+impl Member {
+    pub(crate) fn new(is_member: bool, settings: &Arc<Settings>) -> Member {
+        if !is_member {
+            return Member::default();
+        }
+        Member {
+            role: Role::Unloaded,
+            gate: Gate::Follower,
+            startup_settings: Some(settings.clone()),
+            follower_reads: settings.follower_reads(),
+            uses_read_index: settings.uses_read_index(),
+            ..Member::default()
+        }
+    }
+
+    #[inline]
+    pub(crate) fn is_member(&self) -> bool {
+        self.role != Role::Standalone
+    }
+
+    /// Whether only the log may change the shard.
+    #[inline]
+    pub(crate) fn is_following(&self) -> bool {
+        matches!(self.role, Role::Unloaded | Role::CatchingUp | Role::Follower | Role::Demoting)
+    }
+
+    #[inline]
+    pub(crate) fn is_loading(&self) -> bool {
+        matches!(self.role, Role::Unloaded | Role::CatchingUp)
+    }
+
+    pub(crate) fn is_demoting(&self) -> bool {
+        self.role == Role::Demoting
+    }
+
+    /// Whether requests must take the general path, which checks each against the role.
+    #[inline]
+    pub(crate) fn is_gated(&self) -> bool {
+        self.gate != Gate::Open
+    }
+
+    /// Whether background work such as a snapshot may run. In the other states, it could capture uncommitted data or log after a drain.
+    pub(crate) fn is_steady(&self) -> bool {
+        matches!(self.role, Role::Standalone | Role::Follower | Role::Leader)
+    }
+
+    /// Whether a reload waits for the snapshot in progress to be cancelled.
+    pub(crate) fn cancels_snapshots(&self) -> bool {
+        matches!(self.transition, Some(Transition::Unload(_)))
+    }
+
+    /// Takes the completion of a file request of the snapshot loader.
+    pub(crate) fn take_file(&mut self, number: u64, outcome: Outcome) {
+        if let Some(Transition::Load(task)) = &mut self.transition {
+            task.take(number, outcome);
+        }
+    }
+
+    /// How long the event loop may sleep.
+    pub(crate) fn wait_ns(&self, has_shard: bool) -> u64 {
+        match &self.transition {
+            Some(Transition::Load(task)) if task.rest() == Rest::Turn => 0,
+            Some(Transition::Digest(..)) if has_shard => 0,
+            Some(_) => POLL_NS,
+            None if has_shard && (!self.events.is_empty() || self.has_expiry_work) => 0,
+            None if self.has_held_clients || !self.waits.is_empty() || self.role == Role::CatchingUp => POLL_NS,
+            None => u64::MAX,
+        }
+    }
+}

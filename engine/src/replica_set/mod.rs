@@ -1,0 +1,135 @@
+//! The data path of a replica set member. The `replication` crate runs Raft; this module follows its events on every core.
+//!
+//! A leader executes commands as a standalone server does, and its replies wait for a quorum instead of an fsync. A follower replays
+//! committed batches. See `docs/internals/replica-data-path.md`.
+
+mod access;
+mod apply;
+mod codec;
+mod digest;
+mod driver;
+mod member;
+
+pub use apply::ApplyError;
+pub(crate) use apply::{Changed, apply};
+pub use codec::LogCodec;
+pub(crate) use member::{Member, WaitTarget};
+
+use crate::mesh::slot_map::CoreId;
+use replication::Handle;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, OnceLock};
+
+/// Reads the clock of the leader lease, in nanoseconds.
+pub type LeaseClock = fn() -> u64;
+
+/// The replica set state that all cores share. It is unused on a standalone server.
+pub struct ReplicaSet {
+    link: OnceLock<(Handle, Option<LeaseClock>)>,
+    codec: Arc<LogCodec>,
+    initial_snapshot: OnceLock<String>,
+    cores: Box<[CoreProgress]>,
+    /// The latest timestamp in the log, collected at promotion.
+    clock_floor_ms: AtomicU64,
+    /// When a key last expired on any core of this leader.
+    expired_ms: AtomicU64,
+    /// The number of the last transition in which a core had uncommitted changes.
+    dirty_transition: AtomicU64,
+    /// Incremented when core 0 has published replicated users, namespaces or settings.
+    definitions_version: AtomicU64,
+    /// Disconnected once the leadership transfer before shutdown has ended.
+    resignation: OnceLock<flume::Receiver<()>>,
+}
+
+/// What one core publishes for the others.
+#[derive(Default)]
+#[repr(align(128))]
+struct CoreProgress {
+    /// The last rendezvous that it reached.
+    rendezvous: AtomicU64,
+    /// The first log index that its shard lacks, or 0 while the shard is not usable.
+    next_index: AtomicU64,
+    is_leading: AtomicBool,
+}
+
+impl ReplicaSet {
+    pub(crate) fn new(core_count: u16) -> ReplicaSet {
+        ReplicaSet {
+            link: OnceLock::new(),
+            codec: Arc::default(),
+            initial_snapshot: OnceLock::new(),
+            cores: (0..core_count).map(|_| CoreProgress::default()).collect(),
+            clock_floor_ms: AtomicU64::new(0),
+            expired_ms: AtomicU64::new(0),
+            dirty_transition: AtomicU64::new(0),
+            definitions_version: AtomicU64::new(0),
+            resignation: OnceLock::new(),
+        }
+    }
+
+    /// Makes this server a member. Call it before the cores are created. Without `lease_clock`, the replication shard must run on
+    /// the kernel's monotonic clock.
+    ///
+    /// # Panics
+    /// If it is called twice.
+    pub fn attach(&self, handle: Handle, lease_clock: Option<LeaseClock>) {
+        assert!(self.link.set((handle, lease_clock)).is_ok(), "a server has one replication shard");
+    }
+
+    /// The replication shard, or `None` on a standalone server.
+    pub fn handle(&self) -> Option<&Handle> {
+        self.link.get().map(|(handle, _)| handle)
+    }
+
+    /// Whether this server is configured as a member of a replica set.
+    pub fn is_member(&self) -> bool {
+        self.link.get().is_some()
+    }
+
+    /// The codec for the Raft log. It follows the server's keys and compression setting.
+    pub fn codec(&self) -> Arc<LogCodec> {
+        self.codec.clone()
+    }
+
+    /// Founds the replica set on this snapshot of standalone data. `dir` is relative to the data directory.
+    pub fn set_initial_snapshot(&self, dir: String) {
+        self.initial_snapshot.get_or_init(|| dir);
+    }
+
+    /// Lets the replication shard open its log, once the data directory is locked.
+    pub(crate) fn start(&self) {
+        if let Some(handle) = self.handle() {
+            handle.start(self.initial_snapshot.get().cloned());
+        }
+    }
+
+    /// Whether every core serves as the leader.
+    pub fn is_leading(&self) -> bool {
+        self.cores.iter().all(|core| core.is_leading.load(SeqCst))
+    }
+
+    /// Whether this member is loading a snapshot, or replaying the log that makes it consistent.
+    pub fn is_loading(&self) -> bool {
+        self.is_member() && self.cores.iter().any(|core| core.next_index.load(SeqCst) == 0)
+    }
+
+    fn progress(&self, core: CoreId) -> &CoreProgress {
+        &self.cores[usize::from(core.0)]
+    }
+
+    /// Whether every core has reached this rendezvous or a later one.
+    fn all_reached(&self, rendezvous: u64) -> bool {
+        self.cores.iter().all(|core| core.rendezvous.load(SeqCst) >= rendezvous)
+    }
+
+    /// The highest log index that any core knows to be committed.
+    fn commit_index(&self) -> u64 {
+        self.cores.iter().map(|core| core.next_index.load(SeqCst)).max().unwrap_or(0).saturating_sub(1)
+    }
+
+    /// Excuses a core that has stopped from all further rendezvous.
+    pub(crate) fn leave(&self, core: CoreId) {
+        self.progress(core).rendezvous.store(u64::MAX, SeqCst);
+    }
+}

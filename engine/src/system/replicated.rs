@@ -1,0 +1,61 @@
+//! System records in a replica set. The first leader logs its configured definitions. From then on the records win over every
+//! node's configuration, so that a failover never changes who may do what.
+
+use super::merge::{self, Baseline};
+use super::{NAMESPACE, SETTING, SystemRecordError, decode};
+use crate::config::settings::Settings;
+use crate::shared_state::SharedState;
+use shards::number::parse_u64;
+use shards::system::Records;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+const DATABASES: &[u8] = b"databases";
+const HLL_SPARSE_BYTES: &[u8] = b"hll-sparse-max-bytes";
+
+/// The records of the settings that affect replay.
+pub(super) fn setting_records(settings: &Settings) -> Records {
+    let values = [(DATABASES, usize::from(settings.db_count)), (HLL_SPARSE_BYTES, settings.pack_limits.hyperloglog)];
+    values.into_iter().map(|(name, value)| ([SETTING, name].concat(), value.to_string().into_bytes())).collect()
+}
+
+fn stored_setting(stored: &Records, name: &[u8]) -> Option<u64> {
+    parse_u64(stored.get(&[SETTING, name].concat())?.get(1..)?)
+}
+
+impl SharedState {
+    /// Publishes the replicated definitions. `configured` holds the startup settings.
+    pub(crate) fn follow_system_records(&self, stored: &Records, configured: &Arc<Settings>) -> Result<(), SystemRecordError> {
+        self.system.lock().is_logged = false;
+        if stored.is_empty() {
+            return if self.system.is_restored() { Ok(()) } else { self.restore_system_records(stored, configured) };
+        }
+        let (definitions, baseline) = decode(stored)?;
+        if let Some(count) = stored_setting(stored, DATABASES).filter(|count| *count != u64::from(configured.db_count)) {
+            let why = format!("the replica set has {count} databases and this node {}; set `databases` to {count}", configured.db_count);
+            return Err(SystemRecordError::Invalid([SETTING, DATABASES].concat(), why));
+        }
+        let (namespaces, acl) = definitions.into_iter().partition(|(name, _)| name.starts_with(NAMESPACE));
+        let (current, unedited) = (self.access.users(configured), Baseline::default());
+        let users = merge::users(acl, &unedited, &unedited, &current, configured)?;
+        let namespaces = merge::namespaces(namespaces, &unedited, &unedited, configured)?;
+        self.settings.change(configured, |now| {
+            let mut next = Settings::clone(now);
+            next.set_namespaces(namespaces).map_err(|why| SystemRecordError::Invalid(NAMESPACE.to_vec(), why))?;
+            if let Some(bytes) = stored_setting(stored, HLL_SPARSE_BYTES) {
+                next.pack_limits.hyperloglog = bytes as usize;
+            }
+            Ok(Arc::new(next))
+        })?;
+        let has_definitions = configured.users.is_some() || configured.password.is_some() || configured.namespaces.iter().next().is_some();
+        if has_definitions && !self.system.is_restored() {
+            tracing::warn!("the replica set's users, password and namespaces override the configured ones; change them on the leader");
+        }
+        self.access.replace(configured, users);
+        self.system.lock().baseline = Arc::new(baseline);
+        let seen = self.definitions(configured);
+        self.system.lock().seen = Some(seen);
+        self.system.is_restored.store(true, Ordering::Release);
+        Ok(())
+    }
+}
