@@ -9,11 +9,13 @@ mod codec;
 mod digest;
 mod driver;
 mod member;
+mod standalone_wal;
 
 pub use apply::ApplyError;
 pub(crate) use apply::{Changed, apply};
 pub use codec::LogCodec;
 pub(crate) use member::{Member, WaitTarget};
+pub use standalone_wal::StandaloneWal;
 
 use crate::mesh::slot_map::CoreId;
 use replication::Handle;

@@ -22,7 +22,7 @@ const SLICE_BYTES: u64 = 256 << 20;
 const SLICES_PER_SHARD_MAX: u64 = 8;
 
 /// The server's `databases` setting is not stored in the directory, so this is its maximum.
-const DB_COUNT: u16 = 1024;
+pub(crate) const DB_COUNT: u16 = 1024;
 
 /// A task that recovers `directory` on one core, without locking it. It replaces the shard that it is stepped with.
 pub(crate) fn dry_run_task(board: Arc<SharedState>, directory: DataDir, keys: Keyring) -> Task<Result<ReplayReport, RecoveryError>> {

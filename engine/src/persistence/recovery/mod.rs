@@ -23,7 +23,7 @@ mod snapshot_load;
 mod system_records;
 
 pub use coordination::RecoveryState;
-pub(crate) use dry_run::dry_run_task;
+pub(crate) use dry_run::{DB_COUNT, dry_run_task};
 pub use report::ReplayReport;
 
 pub(crate) use chunks::Chunks;

@@ -100,7 +100,6 @@ impl Coordinator {
                 start_index: files.iter().map(|file| file.indexes.0).min().unwrap_or(0),
                 end_index: files.iter().map(|file| file.indexes.1).max().unwrap_or(0),
             };
-            raft.retain_for_archive(self.board.archive.is_on());
             raft.send(0, replication::Request::SnapshotFinished(snapshot));
             self.desk.until(|| self.board.snapshots.is_recorded().then_some(())).await;
         }

@@ -17,7 +17,7 @@ use super::{held, put_as, remove};
 use crate::tools::progress::Progress;
 use crate::tools::{ToolError, now_ms};
 use engine::persistence::archive::{Archive, ArchiveConfig};
-use engine::persistence::data_dir::{DataDir, KEPT};
+use engine::persistence::data_dir::KEPT;
 use engine::shared_state::SharedState;
 use shards::wal::{SEGMENT_HEADER_BYTES, StreamId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,6 +45,9 @@ impl Archiver {
     pub(crate) fn begin(config: ArchiveConfig, board: Arc<SharedState>) -> Result<Archiver, String> {
         check(&config.store)?;
         board.archive.begin();
+        if let Some(raft) = board.replica_set.handle() {
+            raft.retain_for_archive(true);
+        }
         let (over, ended) = sync_channel(1);
         let keeper = ArchiveWorker { config, board, chapter: None, told: None };
         let thread = thread::Builder::new().name("archive".into()).spawn(move || keeper.run(&ended));
@@ -130,7 +133,10 @@ impl ArchiveWorker {
         if let Some(mut chapter) = self.chapter.take() {
             let gathered = Gathered::of(&self.config.dir, &chapter.scope())?;
             let is_over = gathered.snapshot != chapter.snapshot;
-            chapter.go_on(&store, &lock, &gathered)?;
+            // The log after an installed snapshot does not continue the one before it.
+            if !gathered.files.iter().any(|file| What::of(&file.name) == Some(What::InstalledSnapshot)) {
+                chapter.go_on(&store, &lock, &gathered)?;
+            }
             self.let_go(&chapter)?;
             if !is_over {
                 let clock_ms = chapter.catalog.clock_ms;
@@ -157,9 +163,10 @@ impl ArchiveWorker {
 
     /// What waits: the names the files had, and where they are.
     fn waiting(&self) -> Result<Vec<(String, PathBuf)>, ToolError> {
-        let log = DataDir::new(&self.config.dir).log();
+        let folder = if self.board.replica_set.is_member() { replication::LOG_DIR } else { "log" };
+        let log = self.config.dir.join(folder);
         let all = names(&log)?.into_iter();
-        Ok(all.filter_map(|name| Some((format!("log/{}", name.strip_suffix(KEPT)?), log.join(&name)))).collect())
+        Ok(all.filter_map(|name| Some((format!("{folder}/{}", name.strip_suffix(KEPT)?), log.join(&name)))).collect())
     }
 
     /// Counts what waits. If it is too much, all of it goes, and the archive begins anew with the next snapshot that it finds.
@@ -267,8 +274,11 @@ fn finished(files: &[Kept]) -> BTreeSet<String> {
         }
     }
     let newest = open.keys().map(|stream| stream.generation).max();
+    let raft_segment = |file: &Kept| if let Some(What::RaftSegment(number)) = file.what() { Some(number) } else { None };
+    let last_raft_segment = files.iter().filter_map(raft_segment).max();
     let is_open = |file: &&Kept| match file.what() {
         Some(What::Segment(stream, seq)) => Some(stream.generation) == newest && seq >= open[&stream],
+        Some(What::RaftSegment(number)) => Some(number) == last_raft_segment,
         _ => false,
     };
     files.iter().filter(|file| !is_open(file)).map(|file| file.name.clone()).collect()
@@ -288,6 +298,9 @@ mod tests {
     fn keeper(dir: &Path, store: &str, kept_bytes_max: u64) -> ArchiveWorker {
         let board = Arc::new(SharedState::new(SlotMap::new(2), WallMs(0), MonotonicNs(0), || 1));
         board.archive.begin();
+        if let Some(raft) = board.replica_set.handle() {
+            raft.retain_for_archive(true);
+        }
         let config = ArchiveConfig { dir: dir.to_owned(), store: store.to_owned(), every: Duration::from_secs(1), kept_bytes_max };
         ArchiveWorker { config, board, chapter: None, told: None }
     }

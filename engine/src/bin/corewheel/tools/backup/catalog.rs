@@ -56,21 +56,36 @@ pub(crate) enum What {
     Opening(Generation),
     /// A file of the snapshot with this number.
     Snapshot(u64),
+    /// A segment of the Raft log.
+    RaftSegment(u64),
+    /// A file of a snapshot that another member sent.
+    InstalledSnapshot,
 }
 
 impl Kept {
     /// What it is; `None` if this version does not know.
     pub(crate) fn what(&self) -> Option<What> {
-        match self.name.split_once('/') {
-            None => (self.name == "node").then_some(What::Node),
+        What::of(&self.name)
+    }
+}
+
+impl What {
+    /// The type of the file with this path in a data directory.
+    pub(crate) fn of(path: &str) -> Option<What> {
+        let is_snapshot_file = |file| file == shards::wal::MANIFEST_NAME || shards::wal::snapshot_file_core(file).is_some();
+        match path.split_once('/') {
+            None => (path == "node").then_some(What::Node),
             Some(("log", name)) => {
                 segment_of(name).map(|(stream, seq)| What::Segment(stream, seq)).or_else(|| opening_generation(name).map(What::Opening))
             }
             Some(("snap", name)) => {
                 let (id, file) = name.split_once('/')?;
-                let is_known = file == shards::wal::MANIFEST_NAME || shards::wal::snapshot_file_core(file).is_some();
-                shards::wal::snapshot_id(id).filter(|_| is_known).map(What::Snapshot)
+                shards::wal::snapshot_id(id).filter(|_| is_snapshot_file(file)).map(What::Snapshot)
             }
+            Some((replication::LOG_DIR, name)) => match name.split_once('/') {
+                Some((folder, file)) => (folder.starts_with("snap-") && is_snapshot_file(file)).then_some(What::InstalledSnapshot),
+                None => name.strip_suffix(".log")?.parse().ok().map(What::RaftSegment),
+            },
             Some(_) => None,
         }
     }
@@ -94,6 +109,11 @@ impl Catalog {
     /// Bytes of the directory it shows, and bytes of objects it needs.
     pub(crate) fn bytes(&self) -> (u64, u64) {
         self.files.iter().fold((0, 0), |(raw, stored), file| (raw + file.bytes, stored + file.stored_bytes))
+    }
+
+    /// Whether it is of a replica set member.
+    pub(crate) fn is_of_member(&self) -> bool {
+        self.files.iter().any(|file| matches!(file.what(), Some(What::RaftSegment(_))))
     }
 
     /// The newest generation in it.

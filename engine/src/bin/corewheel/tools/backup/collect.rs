@@ -5,6 +5,8 @@
 //!
 //! The archiver calls this repeatedly, with a [`Scope`] that excludes the files it already has.
 
+mod member;
+
 use super::wal_reader::{Question, names, read_full, streams};
 use crate::tools::ToolError;
 use crate::tools::now_ms;
@@ -89,6 +91,12 @@ impl Gathered {
             Gathered { node, clock_ms: 0, files: Vec::new(), snapshot: None, snapshot_ms: None, unlogged, links, _lock: lock };
         for _ in 0..TRIES {
             gathered.clear()?;
+            if replication::offline::is_member(root) {
+                if gathered.link_member(&directory, scope)? {
+                    return Ok(gathered);
+                }
+                continue;
+            }
             let settled_ms = latest_clock(&directory, node, wal_off_ms.unwrap_or_else(now_ms))?;
             gathered.clock_ms = settled_ms;
             thread::sleep(SETTLE);

@@ -52,8 +52,9 @@ pub(crate) fn files(base: &Catalog, catalogs: &[Catalog]) -> BTreeMap<String, Ke
     let mut files: BTreeMap<String, Kept> = base.files.iter().map(|file| (file.name.clone(), file.clone())).collect();
     for earlier in catalogs.iter().filter(|catalog| is_before(catalog, base)) {
         for file in &earlier.files {
-            let is_longer =
-                files.get(&file.name).is_none_or(|known| matches!(file.what(), Some(What::Segment(..))) && file.bytes > known.bytes);
+            let is_longer = files
+                .get(&file.name)
+                .is_none_or(|known| matches!(file.what(), Some(What::Segment(..) | What::RaftSegment(_))) && file.bytes > known.bytes);
             if is_longer {
                 files.insert(file.name.clone(), file.clone());
             }
@@ -65,7 +66,10 @@ pub(crate) fn files(base: &Catalog, catalogs: &[Catalog]) -> BTreeMap<String, Ke
 /// Whether a backup's directory became that of `base`. A directory that was restored goes on under the same name, and so may the one
 /// it was made from; which generations they opened, and how, tells them apart.
 fn is_before(catalog: &Catalog, base: &Catalog) -> bool {
-    if catalog.node != base.node || catalog.id >= base.id || catalog.generation() > base.generation() {
+    if (&catalog.node, catalog.is_of_member()) != (&base.node, base.is_of_member())
+        || catalog.id >= base.id
+        || catalog.generation() > base.generation()
+    {
         return false;
     }
     let openings = |catalog: &Catalog| -> BTreeMap<Generation, u32> {

@@ -2,6 +2,8 @@
 //!
 //! Files are copied unchanged. A new generation manifest then ends each WAL at the restore point, so normal recovery ignores later entries.
 
+mod member;
+
 use super::catalog::{Catalog, Kept, What};
 use super::dir_store::{LOST_AND_FOUND, sync_folder};
 use super::history::{catalogs, choose, files, streams};
@@ -81,6 +83,18 @@ fn restore(options: &RestoreOptions) -> Result<(), ToolError> {
     let catalogs = catalogs(&store)?;
     let base = choose(&catalogs, options.node.as_deref(), options.backup.as_deref(), wanted)?;
     let target = Target { store: &store, keys, base, files: files(base, &catalogs), directory: DataDir::new(&options.dir) };
+    if base.is_of_member() {
+        let until_ms = match wanted {
+            Wanted::Everything => u64::MAX,
+            Wanted::Time(clock_ms) => clock_ms,
+            Wanted::Entry(_) => return Err(ToolError::usage("--to-lsn does not apply to the backup of a replica set; use --to-time")),
+        };
+        target.prepare()?;
+        let index = target.restore_member(until_ms).map_err(|(TrialError::Backup(why) | TrialError::Environment(why))| why)?;
+        println!("{}", options.dir.display());
+        eprintln!("restored backup {} up to log index {index} as a standalone directory; it can start a new replica set", base.id);
+        return Ok(());
+    }
     target.prepare()?;
     let point = target.point(wanted)?;
     let picked = target.pick(point)?;
@@ -109,14 +123,14 @@ pub(super) enum TrialError {
 /// Restores all of `base`, whose checksums have been verified, into `directory`.
 pub(super) fn trial(store: &Store, base: &Catalog, catalogs: &[Catalog], keys: &Keyring, directory: &DataDir) -> Result<(), TrialError> {
     let target = Target { store, keys: keys.clone(), base, files: files(base, catalogs), directory: directory.clone() };
+    if base.is_of_member() {
+        target.prepare().map_err(TrialError::Environment)?;
+        return target.restore_member(u64::MAX).map(drop);
+    }
     let point = Point { clock_ms: base.clock_ms, last: None };
     let picked = target.pick(point).map_err(TrialError::Backup)?;
     target.prepare().and_then(|()| target.copy(&picked)).map_err(TrialError::Environment)?;
-    let header = |file: &&Kept| SegmentHeader::read(&read_front(&directory.root().join(&file.name)).ok()?).ok();
-    if let Some((header, _)) = picked.files.iter().filter_map(header).find(|(header, _)| Decoder::of(header, keys).is_none()) {
-        let why = format!("it is encrypted with key {}; use --encryption-key-file", header.key_number);
-        return Err(TrialError::Environment(ToolError::new(why)));
-    }
+    target.check_keys(&picked.files).map_err(TrialError::Environment)?;
     let (opening, _) = target.open(&picked, point).map_err(TrialError::Backup)?;
     target.finish(&opening).map_err(TrialError::Environment)
 }
@@ -150,7 +164,7 @@ impl Target<'_> {
         create_private_dir(root).map_err(ToolError::step(format!("cannot create {}", root.display())))?;
         let there = names(root)?;
         if there.iter().any(|name| name == UNFINISHED) && !there.iter().any(|name| name == "node") {
-            for folder in [self.directory.log(), self.directory.snapshots()] {
+            for folder in [self.directory.log(), self.directory.snapshots(), root.join(replication::LOG_DIR)] {
                 if folder.exists() {
                     fs::remove_dir_all(&folder).map_err(ToolError::step(format!("cannot delete {}", folder.display())))?;
                 }
@@ -242,7 +256,7 @@ impl Target<'_> {
             Some(What::Segment(stream, seq)) => streams.get(&stream).is_some_and(|(_, segments)| segments.contains(&seq)),
             Some(What::Opening(other)) => other <= generation,
             Some(What::Snapshot(id)) => snapshot.as_ref().is_some_and(|snapshot| snapshot.id == id),
-            Some(What::Node) | None => false,
+            Some(What::Node | What::RaftSegment(_) | What::InstalledSnapshot) | None => false,
         };
         let files = self.files.values().filter(is_needed).collect();
         Ok(Picked { node: self.node()?, generation, openings, snapshot, streams, files })
@@ -316,6 +330,15 @@ impl Target<'_> {
         Ok(())
     }
 
+    /// Fails if one of these fetched files is encrypted with a key that was not given.
+    fn check_keys(&self, files: &[&Kept]) -> Result<(), ToolError> {
+        let header = |file: &&Kept| SegmentHeader::read(&read_front(&self.directory.root().join(&file.name)).ok()?).ok();
+        match files.iter().filter_map(header).find(|(header, _)| Decoder::of(header, &self.keys).is_none()) {
+            Some((header, _)) => Err(ToolError::new(format!("it is encrypted with key {}; use --encryption-key-file", header.key_number))),
+            None => Ok(()),
+        }
+    }
+
     /// Copies a file into the directory.
     fn fetch(&self, kept: &Kept, bar: &mut Progress) -> Result<(), ToolError> {
         let path = self.directory.root().join(&kept.name);
@@ -380,6 +403,10 @@ impl Target<'_> {
 
     /// Writes the decision, and last the file without which a server refuses the directory.
     fn finish(&self, opening: &GenerationManifest) -> Result<(), ToolError> {
+        self.finish_as(opening, &self.small("node")?)
+    }
+
+    fn finish_as(&self, opening: &GenerationManifest, node_file: &[u8]) -> Result<(), ToolError> {
         let root = self.directory.root();
         let path = self.directory.opening(opening.generation);
         write(&path, &opening.to_bytes())?;
@@ -389,7 +416,7 @@ impl Target<'_> {
         for folder in &folders {
             sync_folder(folder).map_err(ToolError::step(format!("cannot sync {}", folder.display())))?;
         }
-        write(&self.directory.node(), &self.small("node")?)?;
+        write(&self.directory.node(), node_file)?;
         let mark = root.join(UNFINISHED);
         sync_folder(root).map_err(ToolError::step(format!("cannot sync {}", root.display())))?;
         fs::remove_file(&mark).map_err(ToolError::step(format!("cannot delete {}", mark.display())))?;

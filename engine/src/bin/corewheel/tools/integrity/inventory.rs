@@ -172,7 +172,7 @@ impl Inventory {
 }
 
 /// As a server does it. Without the file there was never one.
-fn lock(directory: &DataDir) -> Result<Option<File>, IntegrityError> {
+pub(super) fn lock(directory: &DataDir) -> Result<Option<File>, IntegrityError> {
     let file = match File::open(directory.lock()) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -186,7 +186,7 @@ fn lock(directory: &DataDir) -> Result<Option<File>, IntegrityError> {
 }
 
 /// Names in a folder, in order; none if there is no such folder.
-fn list(folder: &Path) -> Result<Vec<String>, IntegrityError> {
+pub(super) fn list(folder: &Path) -> Result<Vec<String>, IntegrityError> {
     let refused = |error: io::Error| IntegrityError(format!("cannot list {}: {error}", folder.display()));
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,

@@ -6,6 +6,7 @@
 mod check;
 mod inventory;
 mod log_scan;
+mod member;
 mod repair;
 
 #[cfg(test)]
@@ -15,9 +16,11 @@ use crate::{EXIT_USAGE, complain};
 use check::Verdict;
 use clap::Args;
 use engine::config::args::read_given_keys;
+use engine::persistence::data_dir::DataDir;
 use inventory::Inventory;
 pub(super) use inventory::read_front;
 use repair::Way;
+use replication::offline::is_member;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -60,25 +63,28 @@ pub(crate) struct IntegrityError(String);
 /// was promised, 3 if something is damaged, 2 if that cannot be told.
 pub(crate) fn check(options: CheckOptions) -> ExitCode {
     let keys = read_given_keys(options.encryption_key_file.as_deref()).map_err(|why| IntegrityError(why.to_string()));
-    match keys.and_then(|keys| Inventory::read(&options.directory, keys)) {
-        Ok(home) => {
-            let examined = match check::examine(&home).replayed() {
-                Ok(examined) => examined,
-                Err(IntegrityError(why)) => return complain(EXIT_USAGE, &why),
-            };
-            print!("{}", examined.report());
-            ExitCode::from(match examined.verdict() {
-                Verdict::Clean => 0,
-                Verdict::Torn => 1,
-                Verdict::Damaged => 3,
-            })
+    let verdict = keys.and_then(|keys| {
+        if is_member(&options.directory) {
+            return member::check(&DataDir::new(&options.directory), &keys);
         }
+        let inventory = Inventory::read(&options.directory, keys)?;
+        let examined = check::examine(&inventory).replayed()?;
+        print!("{}", examined.report());
+        Ok(examined.verdict())
+    });
+    match verdict {
+        Ok(Verdict::Clean) => ExitCode::SUCCESS,
+        Ok(Verdict::Torn) => ExitCode::from(1),
+        Ok(Verdict::Damaged) => ExitCode::from(3),
         Err(IntegrityError(why)) => complain(EXIT_USAGE, &why),
     }
 }
 
 /// `corewheel repair`: exits with 0 if a server starts now, 2 if nothing was changed.
 pub(crate) fn repair(options: RepairOptions) -> ExitCode {
+    if is_member(&options.directory) {
+        return complain(EXIT_USAGE, &format!("a replica set member cannot be repaired in place; if it is damaged, {}", member::ADVICE));
+    }
     let way = if options.skip { Way::Skip } else { Way::Truncate };
     let keys = read_given_keys(options.encryption_key_file.as_deref()).map_err(|why| IntegrityError(why.to_string()));
     match keys.and_then(|keys| Inventory::read(&options.directory, keys)).and_then(|home| repair::repair(home, way)) {
