@@ -44,6 +44,19 @@ impl Shard {
         self.replay_with(entry, partitions, |shard, command| command.run(shard, entry.clock_ms).map(drop).map_err(refused))
     }
 
+    /// Like [`Shard::replay`], but the inner error is that of a valid command which failed.
+    ///
+    /// # Errors
+    /// If the entry is malformed, or names an unknown command or database.
+    pub fn try_replay(&mut self, entry: &Entry<'_>, partitions: &dyn Fn(u16) -> bool) -> Result<Result<(), String>, LogError> {
+        let mut outcome = Ok(());
+        self.replay_with(entry, partitions, |shard, command| {
+            outcome = command.run(shard, entry.clock_ms).map(drop);
+            Ok(())
+        })?;
+        Ok(outcome)
+    }
+
     /// Validates and applies an entry, leaving commands on keys to `run`.
     fn replay_with(
         &mut self,

@@ -163,6 +163,12 @@ impl SegmentHeader {
         let [first, second] = COPIES.map(|at| read_copy(bytes.get(at..).unwrap_or_default()));
         first.or_else(|why| second.map_err(|_| why))
     }
+
+    /// Whether the file that starts with `bytes` is in format 1.
+    pub fn is_version_1(bytes: &[u8]) -> bool {
+        let valid = COPIES.into_iter().filter_map(|at| bytes.get(at..)).find(|copy| read_copy(copy).is_ok());
+        valid.is_some_and(|copy| copy[MAGIC.len()..].starts_with(&VERSION_1.to_le_bytes()))
+    }
 }
 
 fn read_copy(bytes: &[u8]) -> Result<(SegmentHeader, u32), LogError> {

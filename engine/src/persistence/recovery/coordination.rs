@@ -6,7 +6,7 @@ use super::NodeIdentity;
 use super::error::RecoveryError;
 use super::inventory::Inventory;
 use super::log_scan::ScanResult;
-use super::report::{ReplayReport, correction_marker};
+use super::report::{ReplayReport, correction_marker, repair_marker};
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use shards::Db;
 use shards::replay::Divergence;
@@ -72,6 +72,11 @@ impl Decision {
     pub(crate) fn corrects(&self, stream: StreamId) -> bool {
         self.dropped.contains(&correction_marker(stream))
             || !self.ends.iter().any(|(later, end)| later.generation > stream.generation && *end > Lsn(1))
+    }
+
+    /// Whether `repair` has run since this WAL was written.
+    pub(crate) fn is_repaired(&self, stream: StreamId) -> bool {
+        self.dropped.iter().any(|marker| marker.0.generation > stream.generation && *marker == repair_marker(marker.0.generation))
     }
 
     /// Whether an entry does not count: its command is not whole, or its namespace goes on from what is gone. What empties a

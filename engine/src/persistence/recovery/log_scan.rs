@@ -71,6 +71,8 @@ pub(crate) struct Reading {
     pub(crate) rest: Option<(Aligned, usize)>,
     pub(crate) header: SegmentHeader,
     pub(crate) seed: u32,
+    /// The segment is in format 1, whose timestamps may be inaccurate.
+    pub(crate) is_version_1: bool,
     /// The segment's decoder, until it is taken.
     pub(crate) unseal: Option<Decoder>,
 }
@@ -89,12 +91,13 @@ impl Reader {
                 refused(10, "the header does not match the file name")
             }
             Ok((header, seed)) => {
+                let is_version_1 = SegmentHeader::is_version_1(bytes);
                 let rest = first.filter(|bytes| bytes.len() > SEGMENT_HEADER_BYTES).map(|bytes| (bytes, SEGMENT_HEADER_BYTES));
                 let Some(unseal) = Decoder::of(&header, &self.keys) else {
                     let why = format!("it is encrypted with key {}, and {}", header.key_number, self.keys.said());
                     return Err(RecoveryError::Key { file: path, why });
                 };
-                Ok(Reading { chunks, rest, header, seed, unseal: Some(unseal) })
+                Ok(Reading { chunks, rest, header, seed, is_version_1, unseal: Some(unseal) })
             }
             Err(error) => refused(error.place, &error.why),
         }

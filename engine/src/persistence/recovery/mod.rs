@@ -24,7 +24,7 @@ mod system_records;
 
 pub use coordination::RecoveryState;
 pub(crate) use dry_run::{DB_COUNT, dry_run_task};
-pub use report::ReplayReport;
+pub use report::{FAILED_ENTRY_ADVICE, ReplayReport, repair_marker};
 
 pub(crate) use chunks::Chunks;
 pub use error::{Damage, Loss, RecoveryError};

@@ -2,10 +2,12 @@
 
 use super::coordination::{Decision, RecoveryState};
 use super::error::{Loss, RecoveryError};
-use super::log_scan::{Reader, ScanResult};
+use super::log_scan::{Reader, Reading, ScanResult};
+use super::report::FAILED_ENTRY_ADVICE;
 use crate::exec::executor::Executor;
 use crate::fault_injection::{Bug, planted};
 use crate::persistence::codec::{DecodeError, Decoder};
+use crate::telemetry::logging::UserData;
 use netio::Aligned;
 use shards::key::PARTITION_COUNT;
 use shards::replay::{Divergence, StreamReplay};
@@ -44,7 +46,8 @@ struct Replayer {
     /// The current segment's decoder.
     unseal: Decoder,
     error: Option<DecodeError>,
-    replay: StreamReplay,
+    /// Present if entries may legitimately fail on replay. Otherwise a failure stops recovery.
+    replay: Option<StreamReplay>,
     diverged: Vec<(Lsn, Divergence)>,
 }
 
@@ -79,7 +82,7 @@ impl ReplayScope {
             let mut reading = reader.open(stream.id, *segment).await?;
             let unseal = reading.unseal.take().expect("nobody took it before");
             let begun = match applying.take() {
-                None => self.begin(decision, stream, &reading.header, reading.seed, unseal),
+                None => self.begin(decision, stream, &reading, unseal),
                 Some(applying) => {
                     let (header, seed) = (reading.header.clone(), reading.seed);
                     reader.desk.act(move |executor| applying.go_on(&header, seed, unseal, executor)).await
@@ -123,7 +126,9 @@ impl ReplayScope {
         Ok(applying.clock_ms)
     }
 
-    fn begin(&self, decision: &Arc<Decision>, stream: &ScanResult, header: &SegmentHeader, seed: u32, unseal: Decoder) -> Replayer {
+    fn begin(&self, decision: &Arc<Decision>, stream: &ScanResult, first: &Reading, unseal: Decoder) -> Replayer {
+        // The injected bug writes WALs as format 1 did.
+        let is_lenient = first.is_version_1 || decision.is_repaired(stream.id) || planted(Bug::ClocksNotMerged);
         Replayer {
             id: stream.id,
             end: decision.ends[&stream.id],
@@ -131,13 +136,13 @@ impl ReplayScope {
             partitions: self.partitions.start.max(stream.partitions.start)..self.partitions.end.min(stream.partitions.end),
             as_of: self.as_of.clone(),
             decision: decision.clone(),
-            scan: Some(Scan::begin(header, seed, stream.from)),
+            scan: Some(Scan::begin(&first.header, first.seed, stream.from)),
             clock_ms: 0,
             applied: 0,
             bytes: 0,
             unseal,
             error: None,
-            replay: StreamReplay::new(decision.corrects(stream.id)),
+            replay: is_lenient.then(|| StreamReplay::new(decision.corrects(stream.id))),
             diverged: Vec::new(),
         }
     }
@@ -217,7 +222,7 @@ struct Frame<'a> {
     bytes: &'a mut u64,
     unseal: &'a mut Decoder,
     error: &'a mut Option<DecodeError>,
-    replay: &'a mut StreamReplay,
+    replay: &'a mut Option<StreamReplay>,
     diverged: &'a mut Vec<(Lsn, Divergence)>,
 }
 
@@ -247,7 +252,9 @@ impl Frame<'_> {
                 *self.clock_ms = (*self.clock_ms).max(entry.clock_ms);
                 let is_mine = entry.partition == PARTITION_ALL || self.partitions.contains(&entry.partition);
                 if !is_mine || self.decision.leaves_out(self.id, lsn, &entry) {
-                    self.replay.skip(&entry);
+                    if let Some(replay) = self.replay {
+                        replay.skip(&entry);
+                    }
                     return Ok(());
                 }
                 *self.applied += 1;
@@ -256,7 +263,15 @@ impl Frame<'_> {
                 if planted(Bug::EntryReplayedTwice) && lsn.0 + 1 == header.first_lsn.0 + u64::from(header.entry_count) {
                     self.executor.shard.replay(&entry, &is_wanted)?;
                 }
-                let divergence = self.replay.apply(&mut self.executor.shard, &entry, &is_wanted)?;
+                let Some(replay) = self.replay else {
+                    return match self.executor.shard.try_replay(&entry, &is_wanted)? {
+                        Ok(()) => Ok(()),
+                        Err(why) => {
+                            Err(LogError { place: 0, why: format!("entry {}: {}; {FAILED_ENTRY_ADVICE}", lsn.0, UserData(why)).into() })
+                        }
+                    };
+                };
+                let divergence = replay.apply(&mut self.executor.shard, &entry, &is_wanted)?;
                 self.diverged.extend(divergence.map(|divergence| (lsn, divergence)));
                 Ok(())
             });

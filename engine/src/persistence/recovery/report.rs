@@ -2,7 +2,7 @@
 
 use crate::telemetry::logging::UserData;
 use shards::replay::{Divergence, Resolution};
-use shards::wal::{Lsn, StreamId};
+use shards::wal::{Generation, Lsn, StreamId};
 use std::collections::BTreeSet;
 
 /// The most entries listed individually. The rest are only counted.
@@ -61,6 +61,15 @@ impl ReplayReport {
     pub(super) fn markers(&self) -> impl Iterator<Item = (StreamId, u16, u64)> {
         self.corrected.iter().copied().map(correction_marker)
     }
+}
+
+/// Ends the error for a logged command that fails on replay.
+pub const FAILED_ENTRY_ADVICE: &str = "`corewheel repair --skip` lets the server start without such entries";
+
+/// Marks the WALs before `generation` as repaired, so that entries which depend on lost ones are skipped. It is stored like a
+/// correction marker.
+pub fn repair_marker(generation: Generation) -> (StreamId, u16, u64) {
+    (StreamId { generation, core: 0 }, u16::MAX, 1)
 }
 
 /// Marks a WAL as corrected. It is stored among a manifest's dropped commands, under a core number that no command has.

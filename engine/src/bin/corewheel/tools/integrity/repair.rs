@@ -8,6 +8,7 @@ use super::inventory::{Fault, Inventory};
 use super::log_scan::{LogScan, State, read_header};
 use engine::persistence::codec::Decoder;
 use engine::persistence::data_dir::{create_private, unfinished};
+use engine::persistence::recovery::{FAILED_ENTRY_ADVICE, repair_marker};
 use shards::command::{COMMANDS_BY_NUMBER, Resolved, keys_of, resolve};
 use shards::key::PARTITION_COUNT;
 use shards::wal::{
@@ -43,8 +44,12 @@ const ALIGN_BYTES: u32 = 4096;
 /// asked: then the error says how far it came, and the same may be tried again.
 pub(super) fn repair(home: Inventory, way: Way) -> Result<String, IntegrityError> {
     let examined = examine(&home).replayed()?;
-    if let Some(fault) = &examined.replay_fault {
-        return Err(IntegrityError(format!("{fault}\nThis error cannot be repaired automatically")));
+    match &examined.replay_fault {
+        Some(fault) if !fault.why.ends_with(FAILED_ENTRY_ADVICE) => {
+            return Err(IntegrityError(format!("{fault}\nThis error cannot be repaired automatically")));
+        }
+        Some(fault) if way == Way::Truncate => return Err(IntegrityError(fault.to_string())),
+        _ => {}
     }
     if examined.refusals().is_empty() {
         let verdict = "nothing to repair: the server can start on this directory".to_owned();
@@ -289,8 +294,9 @@ fn clear_behind(home: &Inventory, node: NodeId, survey: &LogScan, report: &mut S
 }
 
 /// Writes down what was decided.
-fn write_opening(home: &Inventory, node: NodeId, view: &View, plan: Plan, report: &mut String) -> Result<(), Fault> {
+fn write_opening(home: &Inventory, node: NodeId, view: &View, mut plan: Plan, report: &mut String) -> Result<(), Fault> {
     let generation: Generation = home.generation_next();
+    plan.dropped.push(repair_marker(generation));
     let clocks = view.surveys.iter().map(|survey| survey.clock_ms);
     let clocks = clocks.chain(home.history.openings.values().map(|opening| opening.clock_ms));
     let clock_ms = clocks.chain(home.snapshots.iter().map(|snapshot| snapshot.clock_ms)).max().unwrap_or(0);
