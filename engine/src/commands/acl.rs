@@ -168,7 +168,7 @@ impl<K: Kernel> CommandContext<'_, K> {
             Ok::<_, Vec<u8>>(made)
         };
         match self.shared().access.change(self.settings(), checked) {
-            Ok(made) => self.scatter(ShardQuery::Users, Box::new(move |_, _, reply| answer(made, reply))),
+            Ok(made) => self.scatter(ShardQuery::Users, self.after_users_apply(Box::new(move |_, _, reply| answer(made, reply)))),
             Err(why) => Reply::new(out, request.proto).error_bytes(&[b"ERR ", why.as_slice()].concat()),
         }
     }

@@ -68,8 +68,20 @@ impl<K: Kernel> CommandContext<'_, K> {
         };
         if changes.iter().any(|(name, value)| name.eq_ignore_ascii_case("requirepass") && value != HIDDEN) {
             self.set_default_password(&next);
+            return self.spread(next, self.after_users_apply(Box::new(|_, _, reply| reply.ok())));
         }
         self.spread(next, Box::new(|_, _, reply| reply.ok()));
+    }
+
+    /// The callback for a query that commits changed users. It makes every core adopt them before `then` replies.
+    pub(super) fn after_users_apply(&self, then: GatherCallback<K>) -> GatherCallback<K> {
+        if self.settings().dir.is_some() && self.slot_map().core_count() > 1 {
+            return Box::new(|ctx, _, _| ctx.scatter(ShardQuery::Users, then));
+        }
+        Box::new(|ctx, responses, reply| {
+            ctx.refresh_users();
+            then(ctx, responses, reply);
+        })
     }
 
     /// Lets settings hold on every core; `then` answers.

@@ -227,6 +227,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         fn begin_stop(&mut self);
         fn save_and_stop(&mut self, handle: ReplyHandle, after: AfterSave);
         fn is_loading(&self) -> bool;
+        fn refresh_users(&mut self);
         fn knows_users(&self) -> bool;
         fn wait_for_snapshot(&mut self, handle: ReplyHandle, number: u64);
         fn flush_monitor_feed(&mut self);

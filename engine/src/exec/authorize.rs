@@ -226,7 +226,7 @@ impl<K: Kernel> Core<K> {
     /// Loads the current users. New permissions apply from the next request. Closes connections whose user was deleted or that
     /// subscribe to a channel they may no longer read.
     pub(crate) fn refresh_users(&mut self) {
-        let users = self.shared.access.users(&self.executor.settings);
+        let users = self.shared.committed_users(&self.executor.settings);
         if Arc::ptr_eq(&users, self.auth.users()) {
             return;
         }

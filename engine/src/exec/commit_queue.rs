@@ -31,6 +31,8 @@ pub(crate) enum CommitWaiter {
     Finding(CoreId, ReplyHandle, Box<ShardResponse>),
     /// A pub/sub message that reveals a write. With a handle, the publisher awaits the receiver count.
     Publication(Option<ReplyHandle>, Publication),
+    /// Changed users, which take effect then.
+    Users(std::sync::Arc<crate::auth::Users>),
     /// Function libraries and their version.
     Libraries(u64, Sources),
     /// This core's output for the one-hop transaction in a slot of the given core.

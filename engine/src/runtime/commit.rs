@@ -66,6 +66,7 @@ impl<K: Kernel> Core<K> {
                 CommitWaiter::Publication(ticket, publication) => {
                     self.publish(publication, ticket);
                 }
+                CommitWaiter::Users(users) => self.shared.system.commit_users(users),
                 CommitWaiter::Libraries(edition, sources) => self.shared.scripts.put_libraries(edition, sources),
                 CommitWaiter::Part(home, slot, output) => self.send_part_reply(home, slot, &output),
                 CommitWaiter::Settled(joint, reply) => {

@@ -200,6 +200,10 @@ impl<K: Kernel> Core<K> {
     /// Publishes this core's unsaved work, and on core 0 starts a snapshot if one is due.
     pub(crate) fn snapshot_tick(&mut self) {
         self.flush_system_records();
+        if self.knows_users() {
+            // The client that changed them may have disconnected before the commit.
+            self.refresh_users();
+        }
         self.replica_set_tick();
         self.shared.publish_log(self.id, self.wal.written_bytes(), self.changes_unsaved());
         if let Some(snapshotter) = self.snapshotter.as_mut().filter(|_| self.member.is_steady()) {

@@ -1,6 +1,7 @@
 //! The workers' side of system records: logging changes, and holding clients back until recovery has restored the users.
 
 use super::difference;
+use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::Executor;
 use crate::mesh::message::ReplyHandle;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
@@ -58,6 +59,13 @@ impl<K: Kernel> Core<K> {
             journal.end_group();
             state.lsn = journal.last();
             journal.request_commit(state.lsn);
+        }
+        if !is_unchanged {
+            if state.lsn > journal.committed() {
+                self.commit_queue.park(journal, state.lsn, CommitWaiter::Users(current.users.clone()));
+            } else {
+                state.committed_users = Some(current.users.clone());
+            }
         }
         (state.seen, state.is_logged) = (Some(current), true);
         !state.is_after_gap

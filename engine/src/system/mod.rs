@@ -1,7 +1,8 @@
 //! Persistence of users, roles, tokens and namespace definitions as system records.
 //!
 //! Commands change the in-memory definitions, which all workers share. Worker 0 then appends the difference to its WAL as one
-//! atomic group, at every durability level, and the reply waits for the fsync. Snapshots carry the records with partition 0.
+//! atomic group, at every durability level, and the reply waits for the commit.
+//! Changed users take effect only then. Snapshots carry the records with partition 0.
 //!
 //! Each value starts with a format version byte. In version 1 the rest is text:
 //!
@@ -69,6 +70,8 @@ struct State {
     baseline: Arc<Baseline>,
     /// The definitions as last restored or logged.
     seen: Option<Definitions>,
+    /// The users in force: the newest whose records are committed. `None` without a data directory.
+    committed_users: Option<Arc<Users>>,
     /// Whether the shard holds `seen`. False until the result of the startup merge is logged.
     is_logged: bool,
     /// The newest system record in worker 0's WAL.
@@ -168,12 +171,23 @@ impl SystemRecords {
         Arc::make_mut(&mut self.lock().baseline).acl = definitions;
     }
 
+    /// Puts users in force whose records are committed.
+    pub(crate) fn commit_users(&self, users: Arc<Users>) {
+        self.lock().committed_users = Some(users);
+    }
+
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl SharedState {
+    /// The users to authorize with. A change takes effect only once no crash or failover can undo it.
+    pub(crate) fn committed_users(&self, settings: &Settings) -> Arc<Users> {
+        let committed = self.system.lock().committed_users.clone();
+        committed.unwrap_or_else(|| self.access.users(settings))
+    }
+
     fn definitions(&self, known: &Arc<Settings>) -> Definitions {
         // Read first, so that it is never newer than the definitions it is logged with.
         let baseline = self.system.lock().baseline.clone();
@@ -204,6 +218,7 @@ impl SharedState {
         self.access.replace(settings, users);
         self.system.lock().baseline = Arc::new(baseline);
         let restored = self.definitions(settings);
+        self.system.lock().committed_users = settings.dir.is_some().then(|| restored.users.clone());
         self.system.lock().seen = Some(restored);
         self.system.is_restored.store(true, Ordering::Release);
         Ok(())

@@ -54,6 +54,7 @@ impl SharedState {
         self.access.replace(configured, users);
         self.system.lock().baseline = Arc::new(baseline);
         let seen = self.definitions(configured);
+        self.system.commit_users(seen.users.clone());
         self.system.lock().seen = Some(seen);
         self.system.is_restored.store(true, Ordering::Release);
         Ok(())
