@@ -18,7 +18,7 @@ RPUSH list 1 2 3; LMOVE list list2 LEFT LEFT; SADD set 1 2 3 x; SPOP set; HSET h
 HEXPIRE hash 9000 FIELDS 1 g; ZADD zset 1 a 2 b; ZUNIONSTORE union 2 zset set; XADD stream * f v; XGROUP CREATE stream group 0
 XREADGROUP GROUP group reader STREAMS stream >; SETBIT bits 99 1; GEOADD geo 13 52 place; RENAME list2 renamed; PFADD sparse a
 CONFIG SET hll-sparse-max-bytes 1; PFADD hll a b c; MULTI; INCR a; INCR b; INCR c; EXEC; ACL SETUSER alice on >secret ~* +@all
-NAMESPACE CREATE tenant"""
+NAMESPACE CREATE tenant; KV.PUT versioned 1"""
 
 
 def write_every_type(leader: Node) -> None:

@@ -10,6 +10,8 @@ mod digest;
 mod driver;
 mod member;
 mod standalone_wal;
+#[cfg(test)]
+mod tests;
 
 pub use apply::ApplyError;
 pub(crate) use apply::{Changed, apply};

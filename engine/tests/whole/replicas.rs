@@ -866,3 +866,23 @@ fn a_replica_stays_when_a_long_script_empties_everything() {
         assert_same(&mut world, &replica);
     }
 }
+
+#[test]
+fn the_stream_shows_no_write_that_a_crash_loses() {
+    use crate::durable::{DISK, SLOW, disk, world};
+    for (seed, write) in (1..).zip(["SET a shown", "MSET a shown b shown c shown"]) {
+        let world = &mut world(seed, 3, "batch");
+        let (mut link, mut writer) = (world.client(), world.client());
+        let mut replica = Replica::follow(world, &mut link, |_| {});
+        disk(world).set_options(SLOW);
+        writer.send(write);
+        while !replica.bytes.windows(5).any(|bytes| bytes == b"shown") {
+            writer.pump();
+            replica.receive(world, &mut link);
+        }
+        disk(world).set_options(DISK);
+        world.power_cycle(3);
+        let mut reader = world.client();
+        assert_eq!(world.ask(&mut reader, "GET a").to_string(), "\"shown\"");
+    }
+}

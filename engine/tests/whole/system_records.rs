@@ -221,3 +221,18 @@ fn acl_files_may_have_comments_and_a_byte_order_mark() {
     let settings = world.settings_mut();
     assert!(Users::new(settings).read(&file.0, settings).unwrap_err().ends_with(b"UTF-16; save it as UTF-8"));
 }
+
+#[test]
+fn a_user_takes_effect_only_after_its_commit() {
+    for cores in [1, 3] {
+        let world = &mut world(1, cores, "batch");
+        let mut admin = run(world, "PING => +PONG");
+        disk(world).set_options(netio::sim::DiskOptions { latency_ns: 500_000_000..=500_000_000, ..DISK });
+        admin.send("ACL SETUSER app on nopass +@all");
+        admin.pump();
+        world.pass(Duration::from_millis(250));
+        run(world, "AUTH app x => -WRONGPASS");
+        assert_eq!(world.reply(&mut admin).to_string(), "+OK");
+        (0..2 * cores).for_each(|_| drop(run(world, "AUTH app x")));
+    }
+}

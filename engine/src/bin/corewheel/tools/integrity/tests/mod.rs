@@ -7,6 +7,7 @@ use super::inventory::Inventory;
 use super::log_scan::State;
 use super::repair::{Way, repair};
 use engine::persistence::keyring::Keyring;
+use engine::persistence::recovery::repair_marker;
 use shards::key::PartitionId;
 use shards::system::{SYSTEM_DB, SYSTEM_PARTITION};
 use shards::wal::{
@@ -21,6 +22,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 const NODE: NodeId = NodeId(*b"a node of a test");
 const CLOCK_MS: u64 = 1_800_000_000_000;
+/// The entry for this key fails on replay.
+const FAILING: &str = "failing";
 const ALIGN_BYTES: usize = 512;
 
 fn read(root: &Path) -> Result<Inventory, super::IntegrityError> {
@@ -88,8 +91,9 @@ fn write_stream(root: &Path, id: StreamId, mode: PartMode, writes: &[Option<Writ
         };
         let mut payload = Vec::new();
         for (key, part) in *write {
-            let bytes = format!("SET{key}{}", "v".repeat(200));
-            let (name, len) = (3, key.len() as u32);
+            let command = if *key == FAILING { "INCRBY" } else { "SET" };
+            let bytes = format!("{command}{key}{}", "v".repeat(200));
+            let (name, len) = (command.len() as u32, key.len() as u32);
             let spans = [Span { start: 0, len: name }, Span { start: name, len }, Span { start: name + len, len: 200 }];
             let (mut words, mut cores) = (Vec::new(), Vec::new());
             let part =
@@ -313,7 +317,7 @@ fn truncating_ends_a_stream_and_tells_what_goes() {
     }
     assert_eq!(look(scratch.path()), (Verdict::Clean, vec![3, 4]));
     let home = read(scratch.path()).unwrap();
-    assert_eq!(home.history.openings[&Generation(2)].plan.dropped, [(stream(1, 1), 0, 7)]);
+    assert_eq!(home.history.openings[&Generation(2)].plan.dropped, [(stream(1, 1), 0, 7), repair_marker(Generation(2))]);
 }
 
 #[test]
@@ -424,4 +428,15 @@ fn rejected_by_every_tool(partition: u16, db: Db, body: Body<'_>) -> String {
     assert!(crate::tools::backup::verify(store, None, None, false).is_ok());
     assert!(crate::tools::backup::verify(store, None, Some(&keys), false).is_err());
     refusals[0].to_string()
+}
+
+#[test]
+fn a_failing_entry_prevents_startup_until_repair_skips_it() {
+    let scratch = Scratch::new();
+    write_directory(scratch.path());
+    write_stream(scratch.path(), stream(1, 1), &[Some(&[(FAILING, None), ("h", Some((7, &[0, 1])))]), Some(&[])]);
+    let refusal = repair(read(scratch.path()).unwrap(), Way::Truncate).unwrap_err().0;
+    assert!(refusal.contains("entry 1: incrby failed") && refusal.contains("repair --skip"), "{refusal}");
+    let report = repair(read(scratch.path()).unwrap(), Way::Skip).unwrap();
+    assert!(report.contains("1 skipped") && report.contains("The server can now start"), "{report}");
 }
