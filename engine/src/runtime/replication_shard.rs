@@ -46,7 +46,7 @@ impl MemberSetup {
             Ok(ids.filter(|id| directory.manifest(*id).exists()).max())
         };
         let has_wal = names(&directory.log())?.iter().any(|name| segment_of(name).is_some());
-        let is_standalone = !config.dir.join(replication::LOG_DIR).exists() && (has_wal || newest_snapshot()?.is_some());
+        let is_standalone = !replication::offline::is_member(&config.dir) && (has_wal || newest_snapshot()?.is_some());
         if is_standalone && config.discovery.join_only {
             let advice = "join with an empty directory, or make this the first node by starting it without --join";
             return Err(refused(format!("{} has data that joining would discard; {advice}", config.dir.display())));

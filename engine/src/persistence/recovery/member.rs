@@ -28,16 +28,13 @@ impl Start {
     }
 
     /// Fails if the directory has a Raft log. A standalone server would ignore the writes in it.
-    pub(super) async fn refuse_member_directory(&self, inventory: &Inventory) -> Result<(), RecoveryError> {
+    pub(super) async fn refuse_member_directory(&self) -> Result<(), RecoveryError> {
         let root = self.directory.root();
-        if !self.desk.list(root).await?.iter().any(|entry| entry.name == replication::LOG_DIR) {
+        let has_folder = self.desk.list(root).await?.iter().any(|entry| entry.name == replication::LOG_DIR);
+        if !has_folder || !self.desk.list(&root.join(replication::LOG_DIR)).await?.iter().any(|file| file.name.ends_with(".log")) {
             return Ok(());
         }
-        let advice = if inventory.history.streams.is_empty() {
-            "for a standalone copy of its data, back it up and restore the backup".to_owned()
-        } else {
-            format!("if the replica set was never formed, delete {} to run standalone again", root.join(replication::LOG_DIR).display())
-        };
+        let advice = "for a standalone copy of its data, back it up and restore the backup";
         Err(RecoveryError::Machine(format!("{} belongs to a replica set, so the server needs --peer-listen; {advice}", root.display())))
     }
 }

@@ -172,7 +172,7 @@ impl Start {
         if self.is_first() {
             let home = Inventory::find(&self.desk, &self.directory, self.chance, self.now_ms).await?;
             if !self.board.replica_set.is_member() {
-                self.refuse_member_directory(&home).await?;
+                self.refuse_member_directory().await?;
             }
             loading.tell_home(home);
         }
