@@ -1,5 +1,9 @@
 //! A connection's input buffer. Consuming from the front does not move the remaining bytes.
 
+/// A request gets its whole buffer once one part in this many has arrived, if at most `EARLY_GROWTH_BYTES_MAX` are missing.
+const EARLY_GROWTH_FACTOR: usize = 16;
+const EARLY_GROWTH_BYTES_MAX: usize = 1 << 20;
+
 /// A contiguous byte queue.
 #[derive(Debug, Default)]
 pub struct ReadBuffer {
@@ -68,11 +72,12 @@ impl ReadBuffer {
         self.bytes.extend_from_slice(more);
     }
 
-    /// Call before appending `more` bytes of a request of at least `wanted` bytes. Makes the final growth exact instead of
-    /// doubling.
+    /// Call before appending `more` bytes of a request of at least `wanted` bytes. Makes the final growth early and exact, because
+    /// each doubling copies the buffer.
     pub fn grow_towards(&mut self, wanted: usize, more: usize) {
         let needed = self.bytes.len() + more;
-        if self.from == 0 && (self.bytes.capacity() + 1..=wanted).contains(&needed) && wanted < 2 * needed {
+        let allowed = (EARLY_GROWTH_FACTOR * needed).min(needed + EARLY_GROWTH_BYTES_MAX).max(2 * needed);
+        if self.from == 0 && (self.bytes.capacity() + 1..=wanted).contains(&needed) && wanted < allowed {
             self.bytes.reserve_exact(wanted - self.bytes.len());
         } else if self.from == 0 {
             self.bytes.reserve(more);
@@ -142,6 +147,15 @@ mod tests {
             input.extend(&vec![1; more]);
         }
         assert_eq!(input.capacity(), WANTED);
+    }
+
+    #[test]
+    fn a_declared_length_is_reserved_only_after_part_of_it_arrives() {
+        for (received, wanted, is_reserved) in [(40_000, 500_000, true), (1000, 500_000, false), (500_000, 4_000_000, false)] {
+            let mut input = ReadBuffer::default();
+            input.grow_towards(wanted, received);
+            assert_eq!(input.capacity(), if is_reserved { wanted } else { received });
+        }
     }
 
     #[test]
