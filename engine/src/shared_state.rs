@@ -5,6 +5,7 @@
 
 use crate::auth::Access;
 use crate::auth::audit::Audit;
+use crate::cluster::ClusterState;
 use crate::config::settings::{LatestSettings, Settings};
 use crate::exec::blocking::Sockets;
 use crate::memory::DefragSignals;
@@ -81,6 +82,8 @@ pub struct SharedState {
     pub uses: Arc<Uses>,
     /// The next slow log ID.
     pub(crate) slow_ids: Arc<AtomicU64>,
+    /// What clients have been told about the replica set.
+    pub cluster: ClusterState,
     /// Hot restart state.
     pub succession: HotRestart,
     failed: AtomicBool,
@@ -180,6 +183,7 @@ impl SharedState {
             replica_set: ReplicaSet::new(placement.core_count()),
             uses: Arc::default(),
             slow_ids: Arc::default(),
+            cluster: ClusterState::default(),
             succession: HotRestart::default(),
             failed: AtomicBool::new(false),
             passed_on: AtomicBool::new(false),

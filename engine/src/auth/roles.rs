@@ -15,7 +15,8 @@ const BUILT_IN: &[(&str, &str)] = &[
         "operator",
         "+@connection +info +role +time +lastsave +dbsize +memory +latency +slowlog|len +slowlog|reset +config +cluster +bgsave +save \
          +bgrewriteaof +shutdown +failover +function|kill +script|kill +pubsub +acl|log +acl|users +acl|roles +acl|cat \
-         +acl|whoami +namespace|config +namespace|create +namespace|info +namespace|list -memory|usage -cluster|getkeysinslot",
+         +acl|whoami +namespace|config +namespace|create +namespace|info +namespace|list -memory|usage -cluster|getkeysinslot \
+         +replicaset -replicaset|force-recover",
     ),
     (
         "read-only",

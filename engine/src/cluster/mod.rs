@@ -1,3 +1,62 @@
-//! What clients and operators see of a replica set.
+//! What clients and operators see of a replica set: its topology, failover notifications, reports and gateway forwarding.
+//!
+//! Everything here derives from the replication shard's [`Status`]. The data path is in [`crate::replica_set`].
 
+mod driver;
+pub mod forward;
+pub(crate) mod report;
 pub mod topology;
+
+use crate::mesh::message::ReplyHandle;
+use crate::mesh::slot_map::CoreId;
+use crate::shared_state::SharedState;
+use replication::{Member, Role, Status};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// State shared by the cores and the replication shard's callbacks.
+#[derive(Default)]
+pub struct ClusterState {
+    cores: Mutex<BTreeMap<CoreId, PerCore>>,
+    recovery_requested: AtomicBool,
+}
+
+#[derive(Default)]
+struct PerCore {
+    /// The last leader that this core has seen.
+    leader: Option<Member>,
+    /// Replies to administrative commands, which the core has yet to send.
+    replies: Vec<(ReplyHandle, Vec<u8>)>,
+}
+
+impl ClusterState {
+    /// Whether the server stopped in order to restart as the only member.
+    pub fn is_recovery_requested(&self) -> bool {
+        self.recovery_requested.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn request_recovery(&self) {
+        self.recovery_requested.store(true, Ordering::Release);
+    }
+
+    /// Queues a reply from any thread. The core sends it by its next periodic tick.
+    pub(crate) fn complete(&self, core: CoreId, handle: ReplyHandle, reply: Vec<u8>) {
+        self.with_core(core, |state| state.replies.push((handle, reply)));
+    }
+
+    fn with_core<T>(&self, core: CoreId, change: impl FnOnce(&mut PerCore) -> T) -> T {
+        change(self.cores.lock().unwrap_or_else(PoisonError::into_inner).entry(core).or_default())
+    }
+}
+
+impl SharedState {
+    /// This node's view of its replica set, or `None` if it is standalone. The role is `Leader` only once all cores serve.
+    pub(crate) fn cluster_status(&self) -> Option<Arc<Status>> {
+        let mut status = self.replica_set.handle()?.status();
+        if status.role == Role::Leader && !self.replica_set.is_leading() {
+            Arc::make_mut(&mut status).role = Role::Candidate;
+        }
+        Some(status)
+    }
+}

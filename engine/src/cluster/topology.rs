@@ -3,7 +3,7 @@
 //! A member advertises its core count and additional ports in its metadata.
 
 use crate::mesh::slot_map::{CORE_COUNT_MAX, CoreId, SlotMap};
-use replication::{Member, Status};
+use replication::{Health, Member, MemberId, Role, Status};
 use shards::Slot;
 use std::fmt;
 use std::net::SocketAddr;
@@ -71,4 +71,36 @@ pub(crate) fn slot_map(member: &Member) -> SlotMap {
 
 fn port(member: &Member, name: &str) -> Option<u16> {
     member.info.metadata.get(&format!("{PORT_KEY}{name}"))?.parse().ok()
+}
+
+/// The leader, or during an election the previous one. Sentinel and Cluster clients expect a failed primary to stay listed.
+pub(crate) fn last_leader(status: &Status) -> Option<&Member> {
+    let id = status.leader.or(status.history.last().map(|election| election.leader))?;
+    status.members.iter().find(|member| member.id == id)
+}
+
+/// The leader, if it is another node.
+pub(crate) fn followed(status: &Status) -> Option<&Member> {
+    status.leader().filter(|leader| leader.id != status.id)
+}
+
+/// If this node leads, the members that replicate from it.
+pub(crate) fn connected_followers(status: &Status) -> impl Iterator<Item = &Member> {
+    status.members.iter().filter(|member| status.role == Role::Leader && member.id != status.id && member.health == Health::Alive)
+}
+
+/// The number of voters that are alive, and of all voters.
+pub(crate) fn voters(status: &Status) -> (usize, usize) {
+    let voters = || status.members.iter().filter(|member| member.role != Role::Learner);
+    (voters().filter(|member| member.health == Health::Alive).count(), voters().count())
+}
+
+/// Redis's default replica priority, or 0 for a member that cannot become leader.
+pub(crate) fn sentinel_priority(member: &Member) -> u32 {
+    if member.role == Role::Learner { 0 } else { 100 }
+}
+
+/// The 40-digit ID under which Redis clients know one core of a member.
+pub(crate) fn node_id(member: MemberId, core: CoreId) -> String {
+    format!("{member}{:024x}", core.0)
 }

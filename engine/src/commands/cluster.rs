@@ -4,44 +4,41 @@
 //! cannot handle that. Slot assignment is fixed for the life of the process.
 //!
 //! Only per-core ports report a cluster. Some clients auto-detect clusters, and on the main port would then needlessly disable
-//! databases and cross-slot commands.
+//! databases and cross-slot commands. In a replica set the main port answers too, because that is how such clients find the leader.
+
+mod layout;
 
 use crate::commands::CommandContext;
-use crate::commands::NO_CLUSTER;
+use crate::commands::{NO_CLUSTER, replica_set};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
 use crate::txn::locks::Request;
+use layout::Layout;
 use netio::Kernel;
 use shards::Slot;
 use shards::number;
 use shards::slot::SLOT_COUNT;
 use shards::wire::Reply;
-use std::fmt::Write;
 
 /// `CLUSTER` and its subcommands.
 pub(super) fn cluster<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
     let name = args.get(1).to_ascii_lowercase();
-    if !ctx.sees_cluster() {
+    let member = ctx.shared().cluster_status().map(|status| status.id);
+    if !ctx.sees_cluster() && member.is_none() {
         return reply.error(NO_CLUSTER);
     }
     match name.as_slice() {
-        b"slots" => ctx.tell_slots(&mut reply),
-        b"shards" => ctx.tell_shards(&mut reply),
+        b"slots" => Layout::new(ctx).write_slots(&mut reply),
+        b"shards" => Layout::new(ctx).write_shards(&mut reply),
         b"nodes" => {
-            let text = ctx.node_lines();
-            reply.verbatim(text.as_bytes());
+            let layout = Layout::new(ctx);
+            reply.verbatim(layout.nodes().map(|node| layout.line(node) + "\n").collect::<String>().as_bytes());
         }
-        b"info" => {
-            let text = ctx.cluster_info();
-            reply.verbatim(text.as_bytes());
-        }
-        b"myid" | b"myshardid" => {
-            let own = ctx.shared().node_ids[usize::from(ctx.core_id().0)].clone();
-            reply.bulk(own.as_bytes());
-        }
+        b"info" => reply.verbatim(Layout::new(ctx).info().as_bytes()),
+        b"myid" | b"myshardid" => reply.bulk(Layout::new(ctx).myself.as_bytes()),
         b"keyslot" => reply.integer(i64::from(Slot::of(args.get(2)).0)),
         b"countkeysinslot" => match slot_at(args.get(2)) {
             Ok(slot) => {
@@ -63,8 +60,19 @@ pub(super) fn cluster<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Requ
             }),
         },
         b"links" => reply.array(0),
-        b"count-failure-reports" => ctx.with_node(args.get(2), &mut reply, |reply| reply.integer(0)),
-        b"replicas" | b"slaves" => ctx.with_node(args.get(2), &mut reply, |reply| reply.array(0)),
+        b"count-failure-reports" | b"replicas" | b"slaves" => {
+            let layout = Layout::new(ctx);
+            match layout.nodes().find(|node| node.id.as_bytes() == args.get(2)).map(|node| layout.replicas_of(node)) {
+                None => reply.error_bytes(&[b"ERR Unknown node ", args.get(2)].concat()),
+                Some(_) if name == b"count-failure-reports" => reply.integer(0),
+                Some(replicas) => {
+                    reply.array(replicas.len());
+                    replicas.iter().for_each(|replica| reply.bulk(layout.line(replica).as_bytes()));
+                }
+            }
+        }
+        b"failover" if member.is_some() && args.len() == 2 => replica_set::failover(ctx, member.map(|id| id.to_string()), &mut reply),
+        _ if member.is_some() => reply.error("ERR use the REPLICASET commands to change a replica set"),
         _ => reply.error("ERR the cluster topology cannot be changed: its nodes are the cores of one server"),
     }
 }
@@ -75,83 +83,6 @@ fn slot_at(text: &[u8]) -> Result<Slot, &'static str> {
 }
 
 impl<K: Kernel> CommandContext<'_, K> {
-    fn tell_slots(&mut self, reply: &mut Reply<'_>) {
-        reply.array(usize::from(self.slot_map().core_count()));
-        for core in self.slot_map().cores() {
-            let slots = self.slot_map().slots_of(core);
-            let (host, port) = self.node_address(core);
-            reply.array(3);
-            reply.integer(i64::from(slots.start));
-            reply.integer(i64::from(slots.end - 1));
-            reply.array(4);
-            reply.bulk(host.as_bytes());
-            reply.integer(i64::from(port));
-            reply.bulk(self.shared().node_ids[usize::from(core.0)].as_bytes());
-            reply.map(0);
-        }
-    }
-
-    fn tell_shards(&mut self, reply: &mut Reply<'_>) {
-        reply.array(usize::from(self.slot_map().core_count()));
-        for core in self.slot_map().cores() {
-            let slots = self.slot_map().slots_of(core);
-            let (host, port) = self.node_address(core);
-            reply.map(2);
-            reply.bulk(b"slots");
-            reply.array(2);
-            reply.integer(i64::from(slots.start));
-            reply.integer(i64::from(slots.end - 1));
-            reply.bulk(b"nodes");
-            reply.array(1);
-            reply.map(7);
-            reply.bulk(b"id");
-            reply.bulk(self.shared().node_ids[usize::from(core.0)].as_bytes());
-            reply.bulk(b"port");
-            reply.integer(i64::from(port));
-            for field in [&b"ip"[..], b"endpoint"] {
-                reply.bulk(field);
-                reply.bulk(host.as_bytes());
-            }
-            reply.bulk(b"role");
-            reply.bulk(b"master");
-            reply.bulk(b"replication-offset");
-            reply.integer(0);
-            reply.bulk(b"health");
-            reply.bulk(b"online");
-        }
-    }
-
-    /// The nodes in the words of Redis' cluster file. There is no cluster bus: its port is 0.
-    fn node_lines(&mut self) -> String {
-        let myself = self.core_id();
-        let mut text = String::new();
-        for core in self.slot_map().cores() {
-            let slots = self.slot_map().slots_of(core);
-            let (host, port) = self.node_address(core);
-            let flags = if core == myself { "myself,master" } else { "master" };
-            let _ = writeln!(
-                text,
-                "{} {host}:{port}@0 {flags} - 0 0 {} connected {}-{}",
-                self.shared().node_ids[usize::from(core.0)],
-                core.0 + 1,
-                slots.start,
-                slots.end - 1
-            );
-        }
-        text
-    }
-
-    fn cluster_info(&self) -> String {
-        let cores = self.slot_map().core_count();
-        format!(
-            "cluster_state:ok\r\ncluster_slots_assigned:{SLOT_COUNT}\r\ncluster_slots_ok:{SLOT_COUNT}\r\ncluster_slots_pfail:0\r\n\
-             cluster_slots_fail:0\r\ncluster_known_nodes:{cores}\r\ncluster_size:{cores}\r\ncluster_current_epoch:{cores}\r\n\
-             cluster_my_epoch:{}\r\ncluster_stats_messages_sent:0\r\ncluster_stats_messages_received:0\r\n\
-             total_cluster_links_buffer_limit_exceeded:0\r\n",
-            self.core_id().0 + 1
-        )
-    }
-
     fn ask_slot(&mut self, slot: Slot, count_max: usize, then: fn(Vec<Vec<u8>>, &mut Reply<'_>)) {
         let owner = self.slot_map().core_of(slot);
         self.scatter_to(
@@ -162,14 +93,6 @@ impl<K: Kernel> CommandContext<'_, K> {
                 _ => unreachable!("the question is for keys"),
             }),
         );
-    }
-
-    fn with_node(&self, name: &[u8], reply: &mut Reply<'_>, then: fn(&mut Reply<'_>)) {
-        if self.shared().node_ids.iter().any(|id| id.as_bytes() == name) {
-            then(reply);
-        } else {
-            reply.error_bytes(&[b"ERR Unknown node ", name].concat());
-        }
     }
 
     /// Whether a connection came through a core's own port, and so sees a cluster.

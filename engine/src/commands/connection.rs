@@ -96,7 +96,8 @@ pub(super) fn hello<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
         }
     }
     let server = ctx.settings().hello_server.clone();
-    let role: &[u8] = if ctx.settings().origin.is_some() { b"replica" } else { b"master" };
+    let is_follower = ctx.shared().replica_set.is_member() && !ctx.shared().replica_set.is_leading();
+    let role: &[u8] = if is_follower || ctx.settings().origin.is_some() { b"replica" } else { b"master" };
     let Some(conn) = ctx.connection() else { return };
     if !conn.authenticated {
         return reply.error(

@@ -2,6 +2,7 @@
 
 use crate::auth::session::PROTECTED;
 use crate::auth::session::WRONG_PASS;
+use crate::cluster::report;
 use crate::commands::{CommandContext, config, metrics, stats_of};
 use crate::config::settings::SETTINGS;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
@@ -182,7 +183,19 @@ pub(super) fn state<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
         let percent = done.min(total) * 100 / total.max(1);
         return reply.status(&format!("loading the data set, {percent} % done"));
     }
-    reply.ok();
+    reply.status(ctx.shared().cluster_status().and_then(|status| report::not_ready(&status)).unwrap_or("OK"));
+}
+
+/// `GATEWAY REPLICASET`: as `REPLICASET STATUS`, but null on a standalone server.
+pub(super) fn replica_set<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    let mut reply = Reply::new(out, request.proto);
+    if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
+        return reply.error(NOT_THE_GATEWAY);
+    }
+    match ctx.shared().cluster_status() {
+        Some(status) => reply.bulk(report::status(&status).to_string().as_bytes()),
+        None => reply.null(),
+    }
 }
 
 /// `GATEWAY TLS reading`: by which settings certificates were last read, and the number of that reading; nothing if it is the one that is known.

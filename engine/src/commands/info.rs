@@ -2,6 +2,8 @@
 //!
 //! Fields for features that do not exist here, such as forks and modules, have the value that Redis reports when they are unused.
 
+use crate::cluster::report as cluster_report;
+use crate::cluster::topology::connected_followers;
 use crate::commands::CommandContext;
 use crate::commands::memory::Usage;
 use crate::commands::{REDIS_VERSION, merged_dbs, stats_of};
@@ -412,11 +414,16 @@ impl View {
     fn tell_replication<K: Kernel>(&self, ctx: &CommandContext<'_, K>, text: &mut Vec<u8>) {
         let Some(standing) = self.standing() else { return };
         let report = ctx.settings().origin.as_ref().map(|origin| tell_origin(ctx, origin, text));
-        if report.is_none() {
-            fields!(text, "role": "master");
+        let status = ctx.shared().cluster_status();
+        match &status {
+            Some(status) => cluster_report::info(status, ctx.shared().replica_set.is_loading(), text),
+            None if report.is_none() => fields!(text, "role": "master"),
+            None => {}
         }
-        fields!(text, "connected_slaves": standing.followers.len());
-        for (index, follower) in standing.followers.iter().enumerate() {
+        let members = status.as_deref().map_or(0, |status| connected_followers(status).count());
+        let offset = status.map_or(standing.offset, |status| status.commit_index);
+        fields!(text, "connected_slaves": members + standing.followers.len());
+        for (index, follower) in (members..).zip(&standing.followers) {
             let state = match follower.stage {
                 FollowerStage::Waiting => "wait_bgsave",
                 FollowerStage::Sending => "send_bulk",
@@ -431,7 +438,7 @@ impl View {
             "master_failover_state": "no-failover",
             "master_replid": report.as_ref().map_or(&standing.id, |report| &report.id),
             "master_replid2": "0000000000000000000000000000000000000000",
-            "master_repl_offset": report.as_ref().map_or(standing.offset, |report| report.offset),
+            "master_repl_offset": report.as_ref().map_or(offset, |report| report.offset),
             "second_repl_offset": -1,
             "repl_backlog_active": u8::from(standing.is_kept),
             "repl_backlog_size": ctx.settings().backlog_bytes,

@@ -34,6 +34,9 @@ pub(super) fn exposition<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreSt
     collect_keyspace(ctx, cores, &mut out);
     collect_durability(ctx, cores, &mut out);
     collect_replication(ctx, cores, &mut out);
+    if let Some(status) = ctx.shared().cluster_status() {
+        crate::cluster::report::metrics(&status, &mut out);
+    }
     out.into_text(format)
 }
 

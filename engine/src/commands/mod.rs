@@ -25,6 +25,7 @@ pub(crate) mod multi;
 mod namespace;
 mod persistence;
 mod pubsub;
+mod replica_set;
 mod replication;
 pub(crate) mod scripting;
 mod sentinel;
@@ -130,6 +131,7 @@ fn serve_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         "gateway|config" => gateway::configure,
         "gateway|metrics" => gateway::tell_metrics,
         "gateway|open" => gateway::open,
+        "gateway|replicaset" => gateway::replica_set,
         "gateway|state" => gateway::state,
         "gateway|tls" => gateway::tell_tls,
         "gateway|trace" => gateway::trace,
@@ -196,6 +198,7 @@ fn serve_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         "waitaof" => server::waitaof,
         "watch" => multi::watch,
         _ if name.ends_with("|help") => command::help,
+        _ if name.starts_with("replicaset|") => replica_set::replicaset,
         _ if name.starts_with("sentinel|") => sentinel::sentinel,
         _ if name.starts_with("cluster|") => cluster::cluster,
         _ => return None,

@@ -1,8 +1,9 @@
 //! Replication commands: `REPLCONF`, `PSYNC`, `SYNC`, `WAIT`, `ROLE`, `REPLICAOF` and `FAILOVER`. See [`crate::psync`].
 
 use crate::clock::NEVER;
-use crate::commands::CommandContext;
+use crate::cluster::topology::Address;
 use crate::commands::server::timeout_of;
+use crate::commands::{CommandContext, replica_set};
 use crate::config::settings::Origin;
 use crate::mesh::message::ReplyHandle;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
@@ -151,8 +152,8 @@ pub(super) fn replicaof<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Re
     ctx.lead_by(Some(origin));
 }
 
-/// `FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]`: what is wrong with it is told as Redis tells it. What is right is refused
-/// too: who hands over has to follow from then on, and this server follows nobody.
+/// `FAILOVER [TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]`: transfers the leadership of a replica set. A standalone
+/// server validates the arguments as Redis does, and then refuses.
 pub(super) fn failover<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     if ctx.settings().origin.is_some() {
         return Reply::new(out, request.proto).error("ERR FAILOVER is not valid when server is a replica.");
@@ -161,6 +162,13 @@ pub(super) fn failover<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
         Ok(takeover) => takeover,
         Err(why) => return Reply::new(out, request.proto).error(why),
     };
+    if ctx.shared().replica_set.is_member() {
+        let mut reply = Reply::new(out, request.proto);
+        if takeover.forces || takeover.has_timeout {
+            return reply.error("ERR FORCE and TIMEOUT are not supported in a replica set");
+        }
+        return replica_set::failover(ctx, takeover.target.map(|(host, port)| Address { host, port }.to_string()), &mut reply);
+    }
     ctx.scatter_to(
         &[CoreId(0)],
         ShardQuery::Standing,
@@ -259,6 +267,9 @@ pub(super) fn wait<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
 
 /// `ROLE`: a leader, and who follows; or whom this server follows, and how far.
 pub(super) fn role<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    if let Some(status) = ctx.shared().cluster_status() {
+        return replica_set::role(ctx, &status, &mut Reply::new(out, request.proto));
+    }
     if let Some(origin) = &ctx.settings().origin {
         let (report, mut reply) = (ctx.shared().following.report(), Reply::new(out, request.proto));
         reply.array(5);

@@ -1,6 +1,8 @@
 //! `SENTINEL` discovery, for clients that locate the primary through a Sentinel.
 //!
-//! The server reports itself at the address that the client connected to. It does no monitoring, voting or failover.
+//! A standalone server reports itself at the address that the client connected to. It does no monitoring, voting or failover.
+
+mod replica_set;
 
 use crate::commands::CommandContext;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
@@ -20,10 +22,14 @@ type Facts = Vec<(&'static str, String)>;
 pub(super) fn sentinel<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
+    let is_tls = ctx.is_tls();
     let settings = ctx.settings();
     if settings.sentinel_master_name.is_empty() {
         // Some clients take whoever answers this for a Sentinel, and nothing else: StackExchange.Redis asks every server.
         return Resolved::UnknownCommand.refuse(args, &mut reply);
+    }
+    if let Some(status) = ctx.shared().cluster_status() {
+        return replica_set::View { status: &status, name: &settings.sentinel_master_name, is_tls }.answer(args, &mut reply);
     }
     let is_ours = args.len() > 2 && args.get(2) == settings.sentinel_master_name.as_bytes();
     match args.get(1).to_ascii_lowercase().as_slice() {

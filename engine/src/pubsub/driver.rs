@@ -22,6 +22,22 @@ impl<K: Kernel> Core<K> {
     ///
     /// This is the one way to publish, whoever does it: a client, a transaction, a script, or the server about its keys.
     pub(crate) fn publish(&mut self, publication: Publication, ticket: Option<ReplyHandle>) -> u64 {
+        if let Some(peers) = self.shared.replica_set.handle() {
+            peers.broadcast(publication.encode());
+        }
+        self.publish_on_node(publication, ticket)
+    }
+
+    /// Delivers a message that was published on another node of the replica set.
+    pub(crate) fn on_peer_publication(&mut self, message: &[u8]) {
+        match Publication::decode(message) {
+            Some(publication) => _ = self.publish_on_node(publication, None),
+            None => self.pubsub.dropped += 1,
+        }
+    }
+
+    /// [`Core::publish`] for this node's subscribers only.
+    pub(crate) fn publish_on_node(&mut self, publication: Publication, ticket: Option<ReplyHandle>) -> u64 {
         let key = self.executor.shard.key(publication.channel());
         let bucket = subscriptions::bucket_of(publication.space(), &key);
         let heard = self.deliver_locally(&publication);
@@ -58,7 +74,7 @@ impl<K: Kernel> Core<K> {
 
     /// Whether anybody may hear what is said on this ordinary channel.
     pub(crate) fn has_subscribers(&self, channel: &[u8]) -> bool {
-        self.pubsub.audience.read().hears(channel) || self.has_remote_subscribers(false, channel)
+        self.pubsub.audience.read().hears(channel) || self.has_remote_subscribers(false, channel) || self.shared.replica_set.is_member()
     }
 
     /// Whether other cores may have to be asked how many have heard a message to this channel.

@@ -85,6 +85,17 @@ impl Publication {
         Publication { is_shard, channel_bytes: channel.len(), bytes: [channel, message].concat().into() }
     }
 
+    /// The format between nodes: 1 for a shard channel or else 0, the channel's length as a little-endian `u32`, channel, message.
+    fn encode(&self) -> Vec<u8> {
+        [&[u8::from(self.is_shard)][..], &(self.channel_bytes as u32).to_le_bytes(), &self.bytes].concat()
+    }
+
+    fn decode(encoded: &[u8]) -> Option<Publication> {
+        let ([kind @ 0..=1, length @ ..], rest) = encoded.split_first_chunk::<5>()? else { return None };
+        let (channel, message) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        Some(Publication::new(*kind == 1, channel, message))
+    }
+
     fn channel(&self) -> &[u8] {
         &self.bytes[..self.channel_bytes]
     }
@@ -193,5 +204,23 @@ impl Pubsub {
             self.listeners.push_back(conn.id);
         }
         bytes_max == 0 || waiting <= bytes_max
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn damaged_peer_messages_are_rejected_or_round_trip() {
+        let encoded = Publication::new(true, b"channel", b"message").encode();
+        assert_eq!(Publication::decode(&encoded).unwrap().message(), b"message");
+        for (position, byte) in (0..encoded.len()).flat_map(|position| (0..=255).map(move |byte| (position, byte))) {
+            let mut damaged = encoded.clone();
+            damaged[position] = byte;
+            for input in [&damaged[..], &damaged[..position]] {
+                assert!(Publication::decode(input).is_none_or(|decoded| decoded.encode() == input));
+            }
+        }
     }
 }

@@ -75,6 +75,9 @@ pub fn banner(machine: &Server, http: &[SocketAddr], grpc: &[SocketAddr]) -> Str
         let last = first + settings.cpus.len() as u16 - 1;
         line("cluster", format!("one port per core, {first} to {last}"));
     }
+    if settings.is_replica_set() {
+        line("peers", format!("{}; `corewheel cluster status` shows the replica set", settings.fixed["peer-listen"]));
+    }
     if let Some(first) = http.first() {
         let scheme = if settings.fixed.get("http-plain").is_some_and(|value| value == "off") { "https" } else { "http" };
         line("http", format!("{scheme}://{first}"));

@@ -273,6 +273,7 @@ impl<K: Kernel> Core<K> {
         self.clients.sweep(&mut context!(self)).into_iter().for_each(|id| self.close(id));
         self.blocked.note_time();
         self.wal.tick(&mut context!(self));
+        self.poll_cluster();
         self.expire_gathers();
         self.look_at_loan();
         if self.transfer.is_at_hand() {

@@ -13,6 +13,7 @@ mod keys;
 mod lists;
 mod namespaces;
 mod pubsub;
+mod replica_set;
 mod scripting;
 mod sentinel;
 mod server;
@@ -39,6 +40,7 @@ const GROUPS: &[&[Command]] = &[
     lists::COMMANDS,
     namespaces::COMMANDS,
     pubsub::COMMANDS,
+    replica_set::COMMANDS,
     scripting::COMMANDS,
     sentinel::COMMANDS,
     server::COMMANDS,

@@ -1,5 +1,7 @@
 //! `corewheel demo`: an in-memory server on free ports, with sample data and a light background load.
 
+mod replica_set;
+
 use crate::gateway_process::{GatewayProcess, banner};
 use crate::{EXIT_FAILED, EXIT_USAGE, complain, heed_signals, start};
 use clap::Args;
@@ -24,6 +26,10 @@ pub(crate) struct DemoOptions {
     #[arg(long, default_value_t = 0, value_name = "PORT")]
     port: u16,
 
+    /// Run a replica set of this many nodes, in a temporary directory.
+    #[arg(long, default_value_t = 1, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=9))]
+    nodes: u16,
+
     /// Number of sample keys.
     #[arg(long, default_value_t = 10_000, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     keys: u64,
@@ -39,6 +45,9 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
         Ok(signals) => signals,
         Err(error) => return complain(EXIT_FAILED, &format!("cannot block signals: {error}")),
     };
+    if options.nodes > 1 {
+        return replica_set::run(&options, signals).map_or_else(|error| complain(EXIT_FAILED, &error), |()| ExitCode::SUCCESS);
+    }
     let server = ServerOptions {
         port: Some(options.port),
         http_port: Some(GatewayPort::At(0)),

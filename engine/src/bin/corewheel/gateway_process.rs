@@ -3,6 +3,7 @@
 //! The gateway is this same binary. It reads its configuration, and later any logging changes, from a pipe, and exits when the pipe closes.
 
 use crate::{EXIT_FAILED, complain};
+use engine::config::replica_set::ReplicaSetConfig;
 use engine::config::settings::{Settings, addresses};
 use engine::net::gateway_socket::{GatewayConfig, GatewaySocket};
 use engine::net::tls::common_name;
@@ -11,6 +12,7 @@ use engine::telemetry::logging::{self, FORMAT_VARIABLE, LEVELS_VARIABLE, LogConf
 use gateway::backups::Source;
 use gateway::{Bound, Collector, Config, Protocol, Setup, Tls};
 use netio::Listen;
+use ring::hmac;
 use std::io::{BufRead, BufReader, PipeWriter, Write};
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
@@ -52,6 +54,13 @@ impl GatewayProcess {
         let mut plan = Setup::from(Config { door, secret, http, grpc, only_tls, collector, backups, takes_over });
         let number = |name: &str| settings.fixed.get(name).and_then(|value| value.parse::<u16>().ok());
         plan.threads = number("gateway-threads").map_or(settings.cpus.len().div_ceil(4), usize::from);
+        if let Some(replica_set) = ReplicaSetConfig::from_settings(settings).map_err(std::io::Error::other)? {
+            plan.is_replica_set = true;
+            if let Some(secret) = replica_set.raft.secret {
+                let derived = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &secret), b"corewheel gateway tokens");
+                plan.token_secret = derived.as_ref().escape_ascii().to_string();
+            }
+        }
         for protocol in Protocol::ALL {
             if let Some(port) = number(&format!("{}-port", protocol.name())) {
                 plan.optional.insert(*protocol, addresses(&settings.bind).into_iter().map(|ip| SocketAddr::new(ip, port)).collect());

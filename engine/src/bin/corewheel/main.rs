@@ -8,6 +8,7 @@ mod admin_client;
 mod config;
 mod daemon;
 mod demo;
+mod force_recover;
 mod gateway_process;
 mod healthcheck;
 mod hot_restart;
@@ -58,6 +59,7 @@ const EXAMPLES: &str = "Examples:
   corewheel demo                         Try it with sample data
   corewheel cli SET greeting hello       Run a command; omit it for a prompt
   corewheel status                       Show the server's status
+  corewheel cluster status               Show the members of a replica set
   corewheel doctor                       Diagnose problems
   corewheel tune                         Preview kernel tuning
   corewheel bench --rate 50k --duration 10s
@@ -76,15 +78,20 @@ enum Command {
         /// Marks the background process started by `daemonize yes`.
         #[arg(long, hide = true)]
         daemon_child: bool,
+        /// Marks a node of `demo --nodes`, which must not outlive the demo.
+        #[arg(long, hide = true)]
+        exit_with_parent: bool,
     },
     /// Check, show and compare settings.
     Config(config::ConfigOptions),
-    /// Run an in-memory demo server with sample data and a light load.
+    /// Run a demo server or replica set with sample data and a light load.
     Demo(demo::DemoOptions),
     /// Send commands to a server, interactively or from arguments or standard input.
     Cli(Box<terminal::cli::CliOptions>),
     /// Show a summary of a server's status.
     Status(Box<terminal::status::StatusOptions>),
+    /// Inspect and change a replica set.
+    Cluster(Box<terminal::cluster::ClusterOptions>),
     /// Monitor cores, commands, slow requests, clients and memory.
     Top(Box<terminal::top::TopOptions>),
     /// Diagnose a server and its host, and suggest fixes.
@@ -158,7 +165,13 @@ fn main() -> ExitCode {
         logging::begin();
     }
     match program.what {
-        Command::Server { args, daemon_child } => run_server(*args, daemon_child),
+        Command::Server { args, daemon_child, exit_with_parent } => {
+            if exit_with_parent && let Err(error) = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL)) {
+                return complain(EXIT_FAILED, &format!("cannot watch the parent process: {error}"));
+            }
+            run_server(*args, daemon_child)
+        }
+        Command::Cluster(options) => terminal::cluster::run(*options),
         Command::Config(options) => config::run(options),
         Command::Demo(options) => demo::run(options),
         Command::Cli(options) => terminal::cli::run(*options),
@@ -257,6 +270,11 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
         }
     };
     daemon.started();
+    if let (Some(_), Some(shard), Some(socket)) = (&gateway, shared.replica_set.handle(), &machine.settings.door)
+        && let Err(error) = engine::cluster::forward::start(shard.clone(), socket.clone())
+    {
+        tracing::warn!(%error, "cannot route to the leader; HTTP and gRPC requests for data will fail");
+    }
     let begin = |(config, door)| GatewayProcess::begin(config, door, &machine.settings, predecessor.is_some());
     let gateway_process = gateway.as_ref().zip(machine.settings.door.as_ref()).map(begin).transpose();
     let (gateway_process, listening) = match gateway_process {
@@ -273,6 +291,7 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
     print!("{}", gateway_process::banner(&machine, &listening));
     sd_notify::notify_when_ready(machine.shared.clone());
     heed_signals(&machine, signals, Some(reloader));
+    let settings = machine.settings.clone();
     let ended = machine.join();
     shared.audit.end();
     if let Some(archiver) = archiver {
@@ -285,6 +304,10 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
         gateway_process.end();
     }
     match ended {
+        Ok(()) if shared.cluster.is_recovery_requested() => {
+            let Err(error) = force_recover::restart_alone(&shared, &settings);
+            complain(EXIT_FAILED, &format!("forced recovery failed: {error}"))
+        }
         Ok(()) => {
             // Scripts search for this Redis log message.
             tracing::info!("the server is now ready to exit, bye bye");
@@ -314,7 +337,7 @@ pub(crate) fn start(config: ServerConfig) -> Result<Server, ServerError> {
     }
 }
 
-/// Disables the per-core ports if one is in use, as happens when two servers have adjacent main ports.
+/// Disables or moves the per-core ports if one is in use, as happens when two servers have adjacent main ports.
 fn fit_ports(settings: &mut Settings) {
     let Some(first) = settings.cluster_port_first else { return };
     let last = first + settings.cpus.len() as u16 - 1;
@@ -330,7 +353,12 @@ fn fit_ports(settings: &mut Settings) {
         !wanted().any(is_taken)
     };
     if !(0..=20).any(is_free) {
-        settings.cluster_port_first = None;
+        // Cluster clients need these ports to fail over, and learn their numbers from the main port.
+        let is_usable = |port| addresses.iter().all(|ip| !is_taken(SocketAddr::new(*ip, port)));
+        let mut alternatives = (first.saturating_add(300)..u16::MAX - (last - first)).take(if settings.is_replica_set() { 500 } else { 0 });
+        settings.cluster_port_first = alternatives.find(|start| (*start..=start + (last - first)).all(is_usable));
+    }
+    if settings.cluster_port_first.is_none() {
         tracing::warn!("per-core ports are disabled because one of {first} to {last} is in use; choose others with --cluster-port-first");
     }
 }

@@ -5,6 +5,7 @@ mod tls;
 
 use super::settings::{Secret, Settings};
 use super::{ConfigError, SettingError, text_file};
+use crate::cluster::forward::accept_tunnel;
 use crate::cluster::topology::{Address, CORES_KEY, PORT_KEY};
 use options::OPTIONS;
 use replication::{Discovery, NodeInfo, PeerSource, Timeouts};
@@ -59,7 +60,10 @@ impl ReplicaSetConfig {
             dead: ms("peer-dead-ms"),
         };
         raft.limits.catch_up_bytes = settings.peer_number("peer-catch-up-bytes");
-        raft.limits.segment_bytes = settings.log_segment_bytes;
+        raft.limits.segment_bytes = raft.limits.segment_bytes.min(settings.log_segment_bytes);
+        if let Some(gateway) = settings.door.clone() {
+            raft.accept_tunnel = Some(Arc::new(move || accept_tunnel(&gateway)));
+        }
         load_credentials(settings, &mut raft)?;
         if !listen.ip().is_loopback() && raft.secret.is_none() && raft.tls.is_none() {
             return Err(conflict("peers on a non-loopback address must authenticate: set --peer-secret-file or --peer-tls-cert-file"));

@@ -54,7 +54,8 @@ impl<K: Kernel> Core<K> {
                 Event::ReadConfirmed(id) => self.on_read_confirmed(id),
                 Event::SnapshotWanted => self.shared.snapshots.request_compaction(),
                 Event::SnapshotRecorded(_) => self.shared.snapshots.set_recorded(),
-                Event::Broadcast(_) | Event::StatusChanged => {}
+                Event::Broadcast(message) => self.on_peer_publication(&message),
+                Event::StatusChanged => self.poll_cluster(),
                 Event::Failed(why) => self.wal.fail(why),
                 ordered => self.member.events.push_back(ordered),
             }

@@ -60,7 +60,7 @@ const CLUSTER: &[Command] = &[
     Command::new("cluster|failover", -2, Engine)
         .about("cluster", "3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])
-        .says("[FORCE | TAKEOVER]", "Not supported: the topology is fixed."),
+        .says("[FORCE | TAKEOVER]", "Makes this node the leader of its replica set. The options are not supported."),
     Command::new("cluster|flushslots", 2, Engine)
         .about("cluster", "3.0.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::STALE, Flags::NO_ASYNC_LOADING])

@@ -100,6 +100,11 @@ const GATEWAY: &[Command] = &[
         .flags(FOR_GATEWAY)
         .categories(&[Category::Connection])
         .says("secret", "Authenticates the connection as this server's gateway."),
+    Command::new("gateway|replicaset", 2, Engine)
+        .about("connection", "7.4.0", "O(n) in the members")
+        .flags(FOR_GATEWAY)
+        .categories(&[Category::Connection])
+        .says("", "Returns the status of the replica set, if there is one."),
     Command::new("gateway|state", 2, Engine)
         .about("connection", "7.4.0", "O(1)")
         .flags(FOR_GATEWAY)

@@ -17,20 +17,20 @@ const CLOSED: &[Flags] = &[Flags::NOSCRIPT, Flags::LOADING, Flags::STALE];
 
 const SENTINEL: &[Command] = &[
     subcommand("sentinel|ckquorum", 3, OPEN, "master-name", "Checks whether a failover quorum is reachable."),
-    subcommand("sentinel|get-master-addr-by-name", 3, OPEN, "master-name", "Returns this server's address as the primary."),
+    subcommand("sentinel|get-master-addr-by-name", 3, OPEN, "master-name", "Returns the address of the primary."),
     subcommand("sentinel|help", 2, OPEN, "", "Lists the subcommands."),
     subcommand(
         "sentinel|is-master-down-by-addr",
         6,
         OPEN,
         "ip port current-epoch runid",
-        "Always reports the primary as up, and casts no vote.",
+        "Reports whether a replica set lacks a leader. Casts no vote.",
     ),
     subcommand("sentinel|master", 3, OPEN, "master-name", "Describes the primary."),
     subcommand("sentinel|masters", 2, OPEN, "", "Lists the primaries; there is exactly one."),
     subcommand("sentinel|myid", 2, OPEN, "", "Returns this server's run ID."),
     subcommand("sentinel|replicas", 3, CLOSED, "master-name", "Describes the replicas that are connected."),
-    subcommand("sentinel|sentinels", 3, OPEN, "master-name", "Lists other Sentinels: there are none."),
+    subcommand("sentinel|sentinels", 3, OPEN, "master-name", "Lists the other nodes of the replica set."),
     subcommand("sentinel|slaves", 3, CLOSED, "master-name", "Legacy alias of SENTINEL REPLICAS."),
 ];
 

@@ -48,7 +48,7 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::new("failover", -1, Engine)
         .about("server", "6.2.0", "O(1)")
         .flags(&[Flags::ADMIN, Flags::NOSCRIPT, Flags::STALE])
-        .says("[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]", "Not supported: promote a replica with REPLICAOF NO ONE."),
+        .says("[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds]", "Transfers the leadership of a replica set."),
     Command::new("flushall", -1, Shard(keys::flushall))
         .about("server", "1.0.0", "O(1), memory is freed later")
         .flags(&[Flags::WRITE])

@@ -1,0 +1,20 @@
+//! Completes `REPLICASET FORCE-RECOVER` after the server has stopped.
+
+use engine::config::settings::Settings;
+use engine::persistence::data_dir::DataDir;
+use engine::shared_state::SharedState;
+use std::convert::Infallible;
+use std::error::Error;
+use std::fs::File;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+
+/// Makes this node the only member, and restarts the server in the same process.
+pub(crate) fn restart_alone(shared: &SharedState, settings: &Settings) -> Result<Infallible, Box<dyn Error>> {
+    let dir = settings.dir.as_deref().ok_or("there is no data directory")?;
+    let lock = File::open(DataDir::new(dir).lock())?;
+    lock.lock()?;
+    let log = replication::offline::force_recover(dir, shared.replica_set.codec())?;
+    tracing::warn!(last_index = log.last_index, "forced recovery: restarting as the only member of a new replica set");
+    Err(Command::new(std::env::current_exe()?).args(std::env::args_os().skip(1)).exec().into())
+}

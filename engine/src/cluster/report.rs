@@ -1,0 +1,178 @@
+//! Formats the replica set's status as JSON, `INFO` fields and metrics.
+
+use super::topology::{self, Address, CORES_KEY, PORT_KEY};
+use crate::telemetry::prometheus::{Sample, Scrape, catalog};
+use replication::{Digest, Health, Member, MemberId, Role, Status};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::io::Write;
+
+/// A follower that is further behind is not ready, so a rolling restart waits for it.
+const READY_LAG_ENTRIES_MAX: u64 = 10_000;
+
+/// Why the readiness probe should fail.
+pub(crate) fn not_ready(status: &Status) -> Option<&'static str> {
+    match status.leader() {
+        _ if matches!(status.role, Role::Joining | Role::Removed) => Some("this node is not a member of the replica set"),
+        None => Some("the replica set has no reachable leader"),
+        Some(leader) if leader.applied_index > status.applied_index + READY_LAG_ENTRIES_MAX => Some("catching up with the leader"),
+        Some(_) => None,
+    }
+}
+
+/// The reply to `REPLICASET STATUS`.
+pub(crate) fn status(status: &Status) -> Value {
+    let mut report = json!(status);
+    report["members"] = status.members.iter().map(member).collect();
+    if let Some(fields) = report.as_object_mut() {
+        fields.remove("history");
+    }
+    report
+}
+
+/// Replaces the metadata with typed fields.
+fn member(member: &Member) -> Value {
+    let (mut report, metadata) = (json!(member), &member.info.metadata);
+    let ports = metadata.iter().filter_map(|(name, port)| Some((name.strip_prefix(PORT_KEY)?, port.parse::<u16>().ok()?)));
+    report["ports"] = json!(BTreeMap::from_iter(ports));
+    report["cores"] = json!(metadata.get(CORES_KEY).and_then(|cores| cores.parse::<u16>().ok()));
+    if let Some(fields) = report.as_object_mut() {
+        fields.remove("metadata");
+    }
+    report
+}
+
+/// The reply to `REPLICASET VERIFY`. A member that did not answer makes the result inconsistent.
+pub(crate) fn digests(status: &Status, index: u64, members: &[(MemberId, Option<Digest>)]) -> Value {
+    let row = |(id, digest): &(MemberId, Option<Digest>)| {
+        json!({
+            "id": id,
+            "peer_address": status.members.iter().find(|member| member.id == *id).map(|member| &member.info.peer_address),
+            "digest": digest.map(|digest| format!("{:016x}", digest.digest)),
+            "keys": digest.map(|digest| digest.keys),
+        })
+    };
+    let consistent = members.iter().all(|(_, digest)| digest.is_some() && *digest == members[0].1);
+    json!({ "index": index, "consistent": consistent, "members": members.iter().map(row).collect::<Value>() })
+}
+
+/// The reply to `REPLICASET FORCE-RECOVER`: what this node has, and what may be lost.
+pub(crate) fn recovery(status: &Status, started: bool) -> Value {
+    let Status { id, last_index, commit_index, .. } = status;
+    let others = || status.members.iter().filter(|member| member.id != *id);
+    let mut warnings = vec![format!("Writes after log index {last_index} are lost, even if other nodes acknowledged them.")];
+    if last_index > commit_index {
+        warnings.push(format!("Log entries {} to {last_index} take effect, although they may not have committed.", commit_index + 1));
+    }
+    for Member { info, synced_index, .. } in others().filter(|member| member.synced_index > *last_index) {
+        warnings.push(format!("{} has reached log index {synced_index}; recovering that node would lose less.", info.peer_address));
+    }
+    warnings.push("If a majority still runs behind a partition, two replica sets will accept writes. Stop the other nodes first.".into());
+    warnings.push("The other members are removed. They can only rejoin with empty data directories.".into());
+    let removed: Vec<_> = others().map(|member| &member.info.peer_address).collect();
+    json!({ "id": id, "started": started, "last_index": last_index, "commit_index": commit_index, "removed": removed, "warnings": warnings })
+}
+
+/// A member's part of `INFO replication`. Offsets are log indexes.
+pub(crate) fn info(status: &Status, is_loading: bool, text: &mut Vec<u8>) {
+    if status.role == Role::Leader {
+        text.extend(b"role:master\r\n");
+    } else {
+        follower_info(status, is_loading, text);
+    }
+    raft_info(status, text);
+    for (index, follower) in topology::connected_followers(status).enumerate() {
+        let Address { host, port } = Address::of_member(follower, false);
+        let state = if follower.synced_index == 0 { "send_bulk" } else { "online" };
+        let (offset, lag) = (follower.synced_index.min(status.commit_index), follower.silent_ms / 1000);
+        let _ = write!(text, "slave{index}:ip={host},port={port},state={state},offset={offset},lag={lag}\r\n");
+    }
+}
+
+fn follower_info(status: &Status, is_loading: bool, text: &mut Vec<u8>) {
+    let leader = topology::followed(status);
+    let Address { host, port } = topology::last_leader(status).map(|leader| Address::of_member(leader, false)).unwrap_or_default();
+    let _ = write!(
+        text,
+        "role:slave\r\nmaster_host:{host}\r\nmaster_port:{port}\r\nmaster_link_status:{}\r\nmaster_last_io_seconds_ago:{}\r\n\
+         master_sync_in_progress:{}\r\nslave_read_repl_offset:{}\r\nslave_repl_offset:{}\r\nslave_priority:{}\r\nslave_read_only:1\r\n\
+         replica_announced:1\r\n",
+        if leader.is_some() { "up" } else { "down" },
+        leader.map_or(-1, |leader| (leader.silent_ms / 1000) as i64),
+        u8::from(is_loading),
+        status.last_index,
+        status.applied_index,
+        status.members.iter().find(|member| member.id == status.id).map_or(0, topology::sentinel_priority),
+    );
+}
+
+fn raft_info(status: &Status, text: &mut Vec<u8>) {
+    let (alive, voters) = topology::voters(status);
+    let fields = [
+        ("id", status.cluster_id.clone()),
+        ("node_id", status.id.to_string()),
+        ("role", name(status.role)),
+        ("term", status.term.to_string()),
+        ("leader", status.leader.map(|id| id.to_string()).unwrap_or_default()),
+        ("commit_index", status.commit_index.to_string()),
+        ("applied_index", status.applied_index.to_string()),
+        ("voters", voters.to_string()),
+        ("voters_alive", alive.to_string()),
+        ("problem", status.problem.as_deref().unwrap_or_default().replace(char::is_control, " ")),
+    ];
+    for (field, value) in fields {
+        let _ = write!(text, "replica_set_{field}:{value}\r\n");
+    }
+    for (index, Member { id, info, role, health, lag_entries, .. }) in status.members.iter().enumerate() {
+        let (peer, role, health) = (&info.peer_address, name(role), name(health));
+        let _ = write!(text, "replica_set_member{index}:id={id},peer={peer},role={role},health={health},lag_entries={lag_entries}\r\n");
+    }
+}
+
+/// The name that an enum variant has in JSON.
+fn name(variant: impl serde::Serialize) -> String {
+    json!(variant).as_str().unwrap_or_default().to_owned()
+}
+
+pub(crate) fn metrics(status: &Status, out: &mut Scrape) {
+    let ((alive, voters), counters) = (topology::voters(status), status.counters);
+    let values = [
+        (catalog::RAFT_IS_LEADER, u64::from(status.role == Role::Leader)),
+        (catalog::RAFT_HAS_LEADER, u64::from(status.leader.is_some())),
+        (catalog::RAFT_TERM, status.term),
+        (catalog::RAFT_VOTERS, voters as u64),
+        (catalog::RAFT_VOTERS_ALIVE, alive as u64),
+        (catalog::RAFT_COMMIT_INDEX, status.commit_index),
+        (catalog::RAFT_APPLIED_INDEX, status.applied_index),
+        (catalog::RAFT_LOG_BYTES, status.log_bytes),
+        (catalog::RAFT_LOG_SYNCS_TOTAL, counters.log_syncs),
+        (catalog::RAFT_ELECTIONS_TOTAL, counters.elections),
+        (catalog::RAFT_LEADER_CHANGES_TOTAL, counters.leader_changes),
+        (catalog::RAFT_RELOADS_TOTAL, counters.reloads),
+        (catalog::RAFT_SNAPSHOTS_SENT_TOTAL, counters.snapshots_sent),
+        (catalog::RAFT_SNAPSHOTS_RECEIVED_TOTAL, counters.snapshots_received),
+        (catalog::RAFT_PEERS_REFUSED_TOTAL, counters.refused_connections),
+        (catalog::RAFT_MESSAGES_DROPPED_TOTAL, counters.dropped_broadcasts),
+    ];
+    values.into_iter().for_each(|(metric, value)| out.add(metric, value));
+    let mut each = |metric, sample: fn(&Member) -> Sample| {
+        let series = |member: &Member| (vec![member.id.to_string(), member.info.peer_address.clone()], sample(member));
+        out.add_series(metric, status.members.iter().map(series).collect());
+    };
+    each(catalog::RAFT_MEMBER_UP, |member| (member.health == Health::Alive).into());
+    each(catalog::RAFT_MEMBER_LAG_ENTRIES, |member| member.lag_entries.into());
+    each(catalog::RAFT_MEMBER_SILENT_SECONDS, |member| Sample::Float(member.silent_ms as f64 / 1000.0));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_different_or_missing_digest_is_inconsistent() {
+        let of = |digest| Some(Digest { digest, keys: 1 });
+        for (first, second, expected) in [(of(7), of(7), true), (of(7), of(8), false), (of(7), None, false), (None, None, false)] {
+            assert_eq!(digests(&Status::default(), 1, &[(MemberId(1), first), (MemberId(2), second)])["consistent"], expected);
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! `REPLICASET`, and the replica set versions of `ROLE` and `FAILOVER`.
+
+use crate::clock::NEVER;
+use crate::cluster::report;
+use crate::cluster::topology::{self, Address};
+use crate::commands::CommandContext;
+use crate::txn::locks::Request;
+use netio::Kernel;
+use replication::{AdminError, AdminReply, AdminRequest, MemberId, Role, Status};
+use serde_json::json;
+use shards::command::errors;
+use shards::wire::{Proto, Reply};
+
+/// The limit on a member's ID or address.
+const MEMBER_BYTES_MAX: usize = 300;
+
+/// `REPLICASET` and its subcommands.
+pub(super) fn replicaset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    let args = request.args();
+    let mut reply = Reply::new(out, request.proto);
+    let Some(status) = ctx.shared().cluster_status() else {
+        return reply.error("ERR this server is not part of a replica set; start it with --peer-listen");
+    };
+    let member = args.iter_from(2).next();
+    if member.is_some_and(|member| member.len() > MEMBER_BYTES_MAX || !member.iter().all(u8::is_ascii_graphic)) {
+        return reply.error("ERR expected a member's ID or address");
+    }
+    let request = match (args.get(1).to_ascii_lowercase().as_slice(), member.map(|member| String::from_utf8_lossy(member).into_owned())) {
+        _ if args.len() > 3 => return reply.error(errors::SYNTAX),
+        (b"status", _) => return reply.bulk(report::status(&status).to_string().as_bytes()),
+        (b"history", _) => return reply.bulk(json!(status.history).to_string().as_bytes()),
+        (b"force-recover", confirmation) => return force_recover(ctx, &status, confirmation, &mut reply),
+        (b"promote", Some(member)) => AdminRequest::Promote(member),
+        (b"remove", Some(member)) => AdminRequest::Remove(member),
+        (b"transfer-leader", member) => AdminRequest::TransferLeader(member),
+        (b"verify", _) => AdminRequest::Verify,
+        _ => return reply.error(errors::SYNTAX),
+    };
+    submit(ctx, request, |member, reply| reply.bulk(member.to_string().as_bytes()));
+}
+
+/// `FAILOVER` and `CLUSTER FAILOVER`. Unlike in Redis, the reply follows the transfer.
+pub(super) fn failover<K: Kernel>(ctx: &mut CommandContext<'_, K>, target: Option<String>, reply: &mut Reply<'_>) {
+    // A transfer waits for running transactions and scripts, so they cannot wait for it.
+    if ctx.connection().is_none() {
+        return reply.error("ERR leadership cannot be transferred from a script");
+    }
+    submit(ctx, AdminRequest::TransferLeader(target), |_, reply| reply.ok());
+}
+
+/// Stalls the connection until the replication shard, which enforces the timeouts, has answered.
+fn submit<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: AdminRequest, on_done: fn(MemberId, &mut Reply<'_>)) {
+    ctx.wait_for_timeout(NEVER, b"-UNKNOWN the outcome is unknown: the server is stopping\r\n".to_vec());
+    let (shared, core) = (ctx.shared().clone(), ctx.core_id());
+    let Some((shard, handle)) = ctx.shared().replica_set.handle().zip(ctx.gather_of()) else { return };
+    let status = shard.status();
+    shard.admin(request, move |result| {
+        let mut out = Vec::new();
+        let mut reply = Reply::new(&mut out, Proto::Resp2);
+        match result {
+            Ok(AdminReply::Done(member)) => on_done(member, &mut reply),
+            Ok(AdminReply::Digests { index, members }) => reply.bulk(report::digests(&status, index, &members).to_string().as_bytes()),
+            Err(error) => {
+                let prefix = match error {
+                    AdminError::NoLeader => "CLUSTERDOWN",
+                    AdminError::Busy => "TRYAGAIN",
+                    AdminError::Unknown(_) => "UNKNOWN",
+                    AdminError::UnknownMember(_) | AdminError::Refused(_) => "ERR",
+                };
+                reply.error(&format!("{prefix} {error}").replace(char::is_control, " "));
+            }
+        }
+        shared.cluster.complete(core, handle, out);
+    });
+}
+
+/// The confirmation is the node's ID, so that a load balancer cannot send it to another node than the preview.
+fn force_recover<K: Kernel>(ctx: &CommandContext<'_, K>, status: &Status, confirmation: Option<String>, reply: &mut Reply<'_>) {
+    let (alive, voters) = topology::voters(status);
+    if status.role == Role::Joining {
+        return reply.error("ERR this node has not joined a replica set, so it has no data to recover");
+    }
+    if status.leader.is_some() || alive > voters / 2 {
+        return reply.error("ERR a majority is still reachable; remove failed members instead");
+    }
+    if let Some(id) = &confirmation {
+        if *id != status.id.to_string() {
+            return reply.error(&format!("ERR the confirmation is not this node's ID, {}", status.id));
+        }
+        ctx.shared().cluster.request_recovery();
+        ctx.shared().stop();
+    }
+    reply.bulk(report::recovery(status, confirmation.is_some()).to_string().as_bytes());
+}
+
+/// `ROLE`. Offsets are log indexes.
+pub(super) fn role<K: Kernel>(ctx: &mut CommandContext<'_, K>, status: &Status, reply: &mut Reply<'_>) {
+    let is_tls = ctx.is_tls();
+    if status.role == Role::Leader {
+        reply.array(3);
+        reply.bulk(b"master");
+        reply.integer(status.commit_index as i64);
+        reply.array(topology::connected_followers(status).count());
+        for follower in topology::connected_followers(status) {
+            let Address { host, port } = Address::of_member(follower, is_tls);
+            reply.array(3);
+            reply.bulk(host.as_bytes());
+            reply.bulk_integer(port.into());
+            reply.bulk_integer(follower.synced_index.min(status.commit_index) as i64);
+        }
+        return;
+    }
+    let Address { host, port } = topology::last_leader(status).map(|leader| Address::of_member(leader, is_tls)).unwrap_or_default();
+    reply.array(5);
+    reply.bulk(b"slave");
+    reply.bulk(host.as_bytes());
+    reply.integer(port.into());
+    reply.bulk(match topology::followed(status) {
+        None => b"connect",
+        Some(_) if ctx.shared().replica_set.is_loading() => b"sync",
+        Some(_) => b"connected",
+    });
+    reply.integer(status.applied_index as i64);
+}
+
+impl<K: Kernel> CommandContext<'_, K> {
+    pub(super) fn is_tls(&mut self) -> bool {
+        self.connection().is_some_and(|conn| conn.tls.is_some())
+    }
+}

@@ -1,0 +1,100 @@
+//! `SENTINEL` in a replica set. Every member acts as a Sentinel and reports the Raft leader as the primary.
+
+use super::{Facts, UNKNOWN, common_facts, leader_facts, replica_facts, write_facts};
+use crate::cluster::topology::{self, Address};
+use crate::mesh::slot_map::CoreId;
+use replication::{Health, Member, Status};
+use shards::wire::{Args, Reply};
+
+/// One client's view.
+pub(super) struct View<'a> {
+    pub(super) status: &'a Status,
+    pub(super) name: &'a str,
+    pub(super) is_tls: bool,
+}
+
+impl View<'_> {
+    pub(super) fn answer(&self, args: Args<'_>, reply: &mut Reply<'_>) {
+        let status = self.status;
+        let is_named = args.len() > 2 && args.get(2) == self.name.as_bytes();
+        let all_but = |id| status.members.iter().filter(move |member| member.id != id);
+        match (args.get(1).to_ascii_lowercase().as_slice(), topology::last_leader(status)) {
+            (b"myid", _) => reply.bulk(topology::node_id(status.id, CoreId(0)).as_bytes()),
+            (b"get-master-addr-by-name", Some(leader)) if is_named && status.leader.is_some() => {
+                let (host, port) = self.address(leader);
+                reply.array(2);
+                reply.bulk(host.as_bytes());
+                reply.bulk_integer(port.into());
+            }
+            (b"get-master-addr-by-name", _) => reply.null_array(),
+            (b"is-master-down-by-addr", _) => {
+                reply.array(3);
+                reply.integer(status.leader.is_none().into());
+                reply.bulk(b"*");
+                reply.integer(0);
+            }
+            (b"masters", leader) => write_list(leader.map(|leader| self.primary(leader)), reply),
+            _ if !is_named => reply.error(UNKNOWN),
+            (b"ckquorum", _) => match topology::voters(status) {
+                (alive, voters) if alive > voters / 2 => {
+                    reply.status(&format!("OK {alive} usable Sentinels. Quorum and failover authorization can be reached"));
+                }
+                (alive, voters) => reply.error(&format!("NOQUORUM {alive} usable Sentinels, which is not a majority of {voters}")),
+            },
+            (b"sentinels", _) => write_list(all_but(status.id).map(|member| self.sentinel(member)), reply),
+            (_, None) => reply.error("CLUSTERDOWN the replica set has no leader"),
+            (b"master", Some(leader)) => write_facts(&self.primary(leader), reply),
+            (_, Some(leader)) => write_list(all_but(leader.id).map(|member| self.replica(member, leader)), reply),
+        }
+    }
+
+    fn primary(&self, leader: &Member) -> Facts {
+        let others = self.status.members.len() - 1;
+        let mut facts = leader_facts(self.name, &self.address(leader), &topology::node_id(leader.id, CoreId(0)), others);
+        set(&mut facts, "config-epoch", self.status.term);
+        set(&mut facts, "num-other-sentinels", others);
+        set(&mut facts, "quorum", topology::voters(self.status).1 / 2 + 1);
+        if self.status.leader.is_none() {
+            set(&mut facts, "flags", "s_down,o_down,master,disconnected");
+        }
+        facts
+    }
+
+    fn replica(&self, member: &Member, leader: &Member) -> Facts {
+        let (host, port) = self.address(member);
+        let mut facts = replica_facts((&host, port), member.applied_index, &self.address(leader));
+        set(&mut facts, "runid", topology::node_id(member.id, CoreId(0)));
+        set(&mut facts, "slave-priority", topology::sentinel_priority(member));
+        if member.health != Health::Alive {
+            set(&mut facts, "flags", "s_down,slave,disconnected");
+        }
+        if member.health != Health::Alive || self.status.leader.is_none() {
+            set(&mut facts, "master-link-status", "err");
+        }
+        facts
+    }
+
+    fn sentinel(&self, member: &Member) -> Facts {
+        let ((host, port), id) = (self.address(member), topology::node_id(member.id, CoreId(0)));
+        let mut facts = common_facts(id.clone(), (&host, port), &id, "sentinel");
+        if member.health != Health::Alive {
+            set(&mut facts, "flags", "s_down,sentinel,disconnected");
+        }
+        facts
+    }
+
+    fn address(&self, member: &Member) -> (String, u16) {
+        let Address { host, port } = Address::of_member(member, self.is_tls);
+        (host, port)
+    }
+}
+
+fn set(facts: &mut Facts, name: &str, value: impl ToString) {
+    facts.iter_mut().find(|fact| fact.0 == name).expect("the field exists").1 = value.to_string();
+}
+
+fn write_list(servers: impl IntoIterator<Item = Facts>, reply: &mut Reply<'_>) {
+    let servers = Vec::from_iter(servers);
+    reply.array(servers.len());
+    servers.iter().for_each(|facts| write_facts(facts, reply));
+}

@@ -1,0 +1,38 @@
+//! Replica set administration.
+
+use crate::command::spec::Handler::{Container, Engine};
+use crate::command::spec::{Command, Flags};
+
+pub(super) const COMMANDS: &[Command] = &[Command::new("replicaset", -2, Container)
+    .about("server", "7.4.0", "Depends on the subcommand")
+    .subcommands(SUBCOMMANDS)
+    .says("", "Inspects and changes the replica set. Any node accepts these commands.")];
+
+const INSPECT: &[Flags] = &[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE];
+const CHANGE: &[Flags] = &[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags::STALE, Flags::NO_MULTI];
+
+/// In alphabetical order.
+const SUBCOMMANDS: &[Command] = &[
+    subcommand(
+        "replicaset|force-recover",
+        -2,
+        CHANGE,
+        "[node-id]",
+        "Reports what a forced recovery may lose. Given this node's ID, restarts it as the only member.",
+    ),
+    subcommand("replicaset|help", 2, &[Flags::LOADING, Flags::STALE], "", "Lists the subcommands."),
+    subcommand("replicaset|history", 2, INSPECT, "", "Returns the recent terms and their leaders, as JSON."),
+    subcommand("replicaset|promote", 3, CHANGE, "member", "Makes a learner a voter."),
+    subcommand("replicaset|remove", 3, CHANGE, "member", "Removes a member."),
+    subcommand("replicaset|status", 2, INSPECT, "", "Returns this node's view of the replica set, as JSON."),
+    subcommand("replicaset|transfer-leader", -2, CHANGE, "[member]", "Transfers leadership to this voter, or to the most suitable one."),
+    subcommand("replicaset|verify", 2, CHANGE, "", "Compares the members' data digests, and returns them as JSON.").about(
+        "server",
+        "7.4.0",
+        "O(n) in the data",
+    ),
+];
+
+const fn subcommand(name: &'static str, arity: i16, flags: &[Flags], syntax: &'static str, summary: &'static str) -> Command {
+    Command::new(name, arity, Engine).about("server", "7.4.0", "O(n) in the members").flags(flags).says(syntax, summary)
+}
