@@ -13,6 +13,8 @@ pub struct Setup {
     pub config: Config,
     /// Listen addresses of the optional protocols.
     pub optional: BTreeMap<Protocol, Vec<SocketAddr>>,
+    /// The core that owns the versioned stores.
+    pub store_core: u16,
     /// Number of threads that serve clients.
     pub threads: usize,
     /// Secret that encrypts etcd authentication tokens. Nodes with the same secret accept each other's tokens. Never logged.
@@ -23,7 +25,7 @@ pub struct Setup {
 
 impl From<Config> for Setup {
     fn from(config: Config) -> Setup {
-        Setup { optional: BTreeMap::new(), threads: 1, token_secret: config.secret.clone(), is_replica_set: false, config }
+        Setup { optional: BTreeMap::new(), store_core: 0, threads: 1, token_secret: config.secret.clone(), is_replica_set: false, config }
     }
 }
 

@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout};
 use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 use tonic::{Code, Request, Status};
-use tonic_health::pb::health_server::HealthServer;
+use tonic_health::pb::health_server::{Health, HealthServer};
 
 /// Size limit for a request message.
 const MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -41,12 +41,17 @@ pub(crate) fn router(pool: Pool) -> Router {
     };
     let store = wire::kv_store_server::KvStoreServer::new(Store(pool.clone())).max_decoding_message_size(MESSAGE_BYTES_MAX);
     Routes::new(store)
-        .add_service(HealthServer::new(HealthService(pool)))
+        .add_service(health_service(pool))
         .add_service(describe().build_v1().expect("the built-in descriptors are valid"))
         // Most tools still use v1alpha.
         .add_service(describe().build_v1alpha().expect("the built-in descriptors are valid"))
         .into_axum_router()
         .layer(from_fn_with_state(Arc::new(Semaphore::new(REQUESTS_MAX)), enforce_limits))
+}
+
+/// The `grpc.health.v1` service.
+pub(crate) fn health_service(pool: Pool) -> HealthServer<impl Health> {
+    HealthServer::new(HealthService(pool))
 }
 
 /// Middleware that enforces the concurrency limit and timeouts.

@@ -5,6 +5,7 @@ mod batch;
 mod clients;
 mod cluster;
 mod config;
+mod coordination;
 mod counters;
 mod datum;
 mod error;
@@ -21,8 +22,11 @@ mod status;
 mod strict;
 mod users;
 
+pub(crate) use limits::{is_cross_origin, may_be_dns_rebinding};
+
 use crate::backups::Backups;
 use crate::pool::Pool;
+use crate::store::Stores;
 use axum::extract::DefaultBodyLimit;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode};
@@ -40,7 +44,7 @@ use utoipa_axum::routes;
 const ADMIN_BODY_BYTES_MAX: usize = 1024 * 1024;
 
 /// Builds the HTTP router with its middleware.
-pub(crate) fn router(pool: Pool, backups: Arc<Backups>) -> Router {
+pub(crate) fn router(pool: Pool, stores: Arc<Stores>, backups: Arc<Backups>) -> Router {
     let (router, described) = described_routes().split_for_parts();
     let description = openapi::finish(described).to_json().expect("the OpenAPI document serializes to JSON");
     router
@@ -49,6 +53,7 @@ pub(crate) fn router(pool: Pool, backups: Arc<Backups>) -> Router {
         .fallback(unknown)
         .method_not_allowed_fallback(method_not_allowed)
         .layer(Extension(backups))
+        .layer(Extension(stores))
         .layer(DefaultBodyLimit::max(ADMIN_BODY_BYTES_MAX))
         .layer(from_fn_with_state(Limiter::new(pool.clone()), limits::enforce_limits))
         .with_state(pool)
@@ -88,7 +93,11 @@ fn described_routes() -> OpenApiRouter<Pool> {
         routes!(cluster::verify),
         routes!(cluster::recover),
     ];
-    routes.into_iter().map(strict::enforce).fold(OpenApiRouter::with_openapi(openapi::opening()), OpenApiRouter::routes)
+    routes
+        .into_iter()
+        .chain(coordination::routes())
+        .map(strict::enforce)
+        .fold(OpenApiRouter::with_openapi(openapi::opening()), OpenApiRouter::routes)
 }
 
 async fn unknown() -> ApiError {

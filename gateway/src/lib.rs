@@ -14,12 +14,15 @@ mod compat;
 pub mod config;
 mod connection;
 mod dedicated;
+mod etcd;
 mod forward;
 mod grpc;
 mod http;
 mod listener;
 pub mod pool;
 mod scan;
+mod store;
+mod streaming;
 mod traces;
 
 #[doc(hidden)]
@@ -106,12 +109,16 @@ pub fn serve(
             listen(addresses, config.takes_over, &Arc::new(endpoint))
         };
         let mut bound = Bound::default();
-        let rest = http::router(pool.clone(), Backups::new(config.backups.clone()));
+        let stores = store::Stores::new(pool.on_core(setup.store_core));
+        let rest = http::router(pool.clone(), stores.clone(), Backups::new(config.backups.clone()));
         bound.standard.http = start(&config.http, listener::http(rest, STREAMS_MAX), CONNECTIONS_MAX)?;
         bound.standard.grpc = start(&config.grpc, listener::http(grpc::router(pool.clone()), STREAMS_MAX), CONNECTIONS_MAX)?;
         for (protocol, addresses) in &setup.optional {
             let addresses = match protocol {
-                Protocol::Etcd => start(addresses, listener::http(grpc::router(pool.clone()), STREAMS_MAX), CONNECTIONS_MAX)?,
+                Protocol::Etcd => {
+                    let router = etcd::router(&pool, stores.clone(), &setup.token_secret);
+                    start(addresses, listener::http(router, etcd::STREAMS_MAX), etcd::CONNECTIONS_MAX)?
+                }
             };
             bound.optional.insert(*protocol, addresses);
         }

@@ -92,6 +92,11 @@ impl fmt::Display for PoolError {
 impl std::error::Error for PoolError {}
 
 impl PoolError {
+    /// The first word of an error reply, such as `NOPERM`; empty for other errors.
+    pub fn code(&self) -> &str {
+        if let PoolError::Refused(why) = self { why.split(' ').next().unwrap_or_default() } else { "" }
+    }
+
     /// Whether the cause is temporary, so that an idempotent call is worth repeating.
     pub fn is_transient(&self) -> bool {
         match self {

@@ -102,7 +102,7 @@ pub(super) async fn enforce_limits(State(limiter): State<Limiter>, request: Requ
 }
 
 /// Detects cross-origin requests. Otherwise any web page could write to a local server that has no password.
-fn is_cross_origin(headers: &HeaderMap) -> bool {
+pub(crate) fn is_cross_origin(headers: &HeaderMap) -> bool {
     let Some(origin) = headers.get(ORIGIN) else { return false };
     let host = headers.get(HOST).and_then(|host| host.to_str().ok());
     let authority = origin.to_str().ok().and_then(|origin| origin.split_once("://")).map(|(_, authority)| authority);
@@ -111,7 +111,7 @@ fn is_cross_origin(headers: &HeaderMap) -> bool {
 
 /// Detects possible DNS rebinding: a loopback client that uses a foreign host name. Requests with credentials or TLS are exempt, as are the
 /// public health and metrics routes.
-fn may_be_dns_rebinding(request: &Request) -> bool {
+pub(crate) fn may_be_dns_rebinding(request: &Request) -> bool {
     let is_near = request.extensions().get::<ConnectInfo<SocketAddr>>().is_some_and(|peer| peer.0.ip().to_canonical().is_loopback());
     let is_open = ["/livez", "/readyz", "/leaderz", "/metrics"].contains(&request.uri().path());
     let is_tls = request.extensions().get::<TlsInfo>().is_some_and(|shown| shown.is_tls);

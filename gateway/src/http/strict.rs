@@ -84,7 +84,10 @@ mod tests {
             .header("content-type", "application/json")
             .header("content-length", body.len())
             .extension(ConnectInfo(SocketAddr::from(([127, 0, 0, 1], 1))));
-        let response = router(pool, Backups::new(None)).call(request.body(Body::from(body.to_owned())).unwrap()).await.unwrap();
+        let response = router(pool.clone(), crate::store::Stores::new(pool), Backups::new(None))
+            .call(request.body(Body::from(body.to_owned())).unwrap())
+            .await
+            .unwrap();
         (response.status().as_u16(), String::from_utf8(to_bytes(response.into_body(), usize::MAX).await.unwrap().into()).unwrap())
     }
 
@@ -109,8 +112,8 @@ mod tests {
                 }
             }
         }
-        // A raw value, and two maps of settings whose names the server validates.
-        assert_eq!(free_form, ["patch /v1/config", "put /v1/keys/key", "patch /v1/namespaces/namespace"]);
+        // Two raw values, and two maps of settings whose names the server validates.
+        assert_eq!(free_form, ["patch /v1/config", "put /v1/keys/key", "put /v1/kv/key", "patch /v1/namespaces/namespace"]);
     }
 
     #[tokio::test]

@@ -5,6 +5,7 @@
 use crate::{EXIT_FAILED, complain};
 use engine::config::replica_set::ReplicaSetConfig;
 use engine::config::settings::{Settings, addresses};
+use engine::mesh::slot_map::SlotMap;
 use engine::net::gateway_socket::{GatewayConfig, GatewaySocket};
 use engine::net::tls::common_name;
 use engine::runtime::server::Server;
@@ -14,7 +15,6 @@ use gateway::{Bound, Collector, Config, Protocol, Setup, Tls};
 use netio::Listen;
 use ring::hmac;
 use std::io::{BufRead, BufReader, PipeWriter, Write};
-use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, ChildStdin, Command, ExitCode, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -61,9 +61,10 @@ impl GatewayProcess {
                 plan.token_secret = derived.as_ref().escape_ascii().to_string();
             }
         }
+        plan.store_core = SlotMap::new(settings.cpus.len() as u16).core_of(shards::Slot::of(b"kv")).0;
         for protocol in Protocol::ALL {
             if let Some(port) = number(&format!("{}-port", protocol.name())) {
-                plan.optional.insert(*protocol, addresses(&settings.bind).into_iter().map(|ip| SocketAddr::new(ip, port)).collect());
+                plan.optional.insert(*protocol, addresses(&settings.bind).into_iter().map(|ip| (ip, port).into()).collect());
             }
         }
         let log = crate::daemon::logfile(settings).map(|_| relay_log()).transpose()?;

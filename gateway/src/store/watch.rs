@@ -1,0 +1,191 @@
+//! Watchers, and the feeds that they share.
+//!
+//! A feed long-polls `KV.WATCH` for one range with one client's credentials, and serves every watcher with the same credentials inside
+//! that range. The server therefore checks permissions on every poll. A feed's only state is a revision, so it resumes on a new leader.
+
+use super::fanout::{Buffered, Fanout};
+use super::pb::Event;
+use super::{Command, KeyRange, RETRY_DELAY, Store};
+use crate::caller::Caller;
+use crate::pool::PoolError;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::AbortHandle;
+use tokio::time::sleep;
+
+/// Maximum watchers in this process.
+const WATCHERS_MAX: usize = 100_000;
+
+/// With this many feeds, a user who may read every key gets one feed of all changes for further watchers.
+const NARROW_FEEDS_MAX: usize = 8;
+
+/// Length of one poll, which is how long a revoked credential can keep a watch open.
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The reply to `KV.WATCH`: the store's revision, the revision to continue from, and the events.
+type Changes = (i64, i64, Vec<Event>);
+
+/// The running feeds.
+pub(super) struct Feeds {
+    running: Mutex<Vec<Weak<Feed>>>,
+    watchers: Arc<Semaphore>,
+}
+
+/// A polling task, which stops with its last watcher.
+struct Feed {
+    caller: Caller,
+    range: KeyRange,
+    fanout: Arc<Mutex<Fanout>>,
+    task: AbortHandle,
+}
+
+/// A position in the changes of a key range.
+pub(crate) struct Watcher {
+    feed: Arc<Feed>,
+    handle: u64,
+    range: KeyRange,
+    _permit: OwnedSemaphorePermit,
+}
+
+impl Store {
+    /// Reads about `limit` changes from revision `from`, or from the oldest retained one if that is zero.
+    pub(crate) async fn history(&self, range: &KeyRange, from: i64, limit: i64) -> Result<Changes, PoolError> {
+        let mut start = from.max(1);
+        loop {
+            match self.call_idempotent(changes(range, start).positive("LIMIT", limit)).await {
+                Err(error) if from == 0 => start = compacted_revision(&error).ok_or(error)?,
+                result => return result,
+            }
+        }
+    }
+
+    /// Watches `range` from revision `from`, or from now if that is zero. Also returns the current revision. `id` is sent to `ready`
+    /// whenever the watcher should be read.
+    pub(crate) async fn watch(
+        &self,
+        range: KeyRange,
+        from: i64,
+        id: i64,
+        ready: UnboundedSender<i64>,
+    ) -> Result<(Watcher, i64), PoolError> {
+        let feeds = &self.stores.feeds;
+        let too_many = |_| PoolError::Refused(format!("LIMIT at most {WATCHERS_MAX} watchers are allowed"));
+        let permit = feeds.watchers.clone().try_acquire_owned().map_err(too_many)?;
+        // Checks the permissions, and that `from` is not compacted.
+        let (revision,): (i64,) = self.call_idempotent(changes(&range, from).positive("LIMIT", 1)).await?;
+        let feed = match feeds.join(self, &range, revision + 1, NARROW_FEEDS_MAX) {
+            Some(feed) => feed,
+            None => {
+                let all = KeyRange::prefix("");
+                let may_read_all = self.call_idempotent::<Changes>(changes(&all, 0)).await.is_ok();
+                feeds.join(self, if may_read_all { &all } else { &range }, revision + 1, usize::MAX).ok_or(PoolError::Busy)?
+            }
+        };
+        let handle = lock(&feed.fanout).subscribe(range.clone(), if from > 0 { from } else { revision + 1 }, id, ready);
+        Ok((Watcher { feed, handle, range, _permit: permit }, revision))
+    }
+}
+
+impl Feeds {
+    pub(super) fn new() -> Feeds {
+        Feeds { running: Mutex::default(), watchers: Arc::new(Semaphore::new(WATCHERS_MAX)) }
+    }
+
+    /// Finds a feed that covers `range`, or starts one unless these credentials already have `feeds_max`.
+    fn join(&self, store: &Store, range: &KeyRange, from: i64, feeds_max: usize) -> Option<Arc<Feed>> {
+        let mut running = lock(&self.running);
+        running.retain(|feed| feed.strong_count() > 0);
+        let mut count = 0;
+        for feed in running.iter().filter_map(Weak::upgrade) {
+            if feed.caller.namespace == store.caller.namespace && feed.caller.proof == store.caller.proof {
+                if feed.range.covers(range) && !lock(&feed.fanout).has_failed() {
+                    return Some(feed);
+                }
+                count += 1;
+            }
+        }
+        (count < feeds_max).then(|| {
+            let caller = Caller { trace: None, ..store.caller.clone() };
+            let fanout = Arc::new(Mutex::new(Fanout::new(from)));
+            let task = tokio::spawn(poll(store.stores.open(caller.clone()), range.clone(), from, fanout.clone())).abort_handle();
+            let feed = Arc::new(Feed { caller, range: range.clone(), fanout, task });
+            running.push(Arc::downgrade(&feed));
+            feed
+        })
+    }
+}
+
+async fn poll(store: Store, range: KeyRange, mut from: i64, fanout: Arc<Mutex<Fanout>>) {
+    loop {
+        match store.block::<Changes>(changes(&range, from), POLL_TIMEOUT).await {
+            Ok((_, next, events)) => {
+                from = next;
+                lock(&fanout).publish(events, next);
+            }
+            Err(error) if error.code() == "LIMIT" => sleep(RETRY_DELAY).await,
+            Err(error) => {
+                let Some(compacted) = compacted_revision(&error) else { return lock(&fanout).fail(error) };
+                from = compacted;
+                lock(&fanout).skip_to(from);
+            }
+        }
+    }
+}
+
+impl Watcher {
+    /// Every event up to this revision has been read.
+    pub(crate) fn revision(&self) -> i64 {
+        lock(&self.feed.fanout).position(self.handle) - 1
+    }
+
+    /// Reads some whole revisions, possibly none, without waiting for new ones. With `through`, it reads nothing later, and repeated
+    /// calls reach that revision even while the feed is blocked at an earlier one.
+    pub(crate) async fn read(&self, store: &Store, through: Option<i64>) -> Result<Vec<Event>, PoolError> {
+        let (from, buffered) = lock(&self.feed.fanout).read(self.handle)?;
+        let (mut events, end) = match buffered {
+            Buffered::Events { events, end } => (events, end),
+            Buffered::Nothing if through.is_none() => (Vec::new(), from),
+            Buffered::Nothing | Buffered::Evicted => match store.renewed().call_idempotent::<Changes>(changes(&self.range, from)).await {
+                Ok((_, next, events)) => (events, next),
+                // Compaction does not harm a watcher that is up to date: the feed's pending poll accounts for those revisions.
+                Err(error) if error.code() == "LIMIT" || (error.code() == "COMPACTED" && matches!(buffered, Buffered::Nothing)) => {
+                    sleep(RETRY_DELAY).await;
+                    (Vec::new(), from)
+                }
+                Err(error) => return Err(error),
+            },
+        };
+        let end = through.map_or(end, |through| end.min(through + 1));
+        events.retain(|event| event.revision() < end);
+        lock(&self.feed.fanout).advance(self.handle, end);
+        Ok(events)
+    }
+}
+
+impl Drop for Watcher {
+    fn drop(&mut self) {
+        lock(&self.feed.fanout).unsubscribe(self.handle);
+    }
+}
+
+impl Drop for Feed {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// The oldest retained revision, if `error` reports a compaction.
+pub(crate) fn compacted_revision(error: &PoolError) -> Option<i64> {
+    let PoolError::Refused(text) = error else { return None };
+    text.strip_prefix("COMPACTED ")?.split(' ').next()?.parse().ok()
+}
+
+fn changes(range: &KeyRange, from: i64) -> Command {
+    Command::new("KV.WATCH").keys(&range.key, &range.end).positive("FROM", from).arg("PREV")
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,46 @@
+//! Response bodies that a task produces.
+
+use axum::body::{Body, HttpBody};
+use bytes::Bytes;
+use hyper::body::Frame;
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use tokio::sync::mpsc;
+use tokio::task::AbortHandle;
+
+/// The producer's end of a body. It buffers one frame, so a slow client applies backpressure.
+pub(crate) struct BodySender(mpsc::Sender<Frame<Bytes>>);
+
+impl BodySender {
+    pub(crate) async fn send(&self, frame: Frame<Bytes>) {
+        // If the body is gone, this task is about to be aborted.
+        let _ = self.0.send(frame).await;
+    }
+}
+
+/// Runs `produce` until it returns or the client goes away.
+pub(crate) fn spawn<F: Future<Output = ()> + Send + 'static>(produce: impl FnOnce(BodySender) -> F) -> Body {
+    let (sender, frames) = mpsc::channel(1);
+    Body::new(TaskBody { frames, task: tokio::spawn(produce(BodySender(sender))).abort_handle() })
+}
+
+struct TaskBody {
+    frames: mpsc::Receiver<Frame<Bytes>>,
+    task: AbortHandle,
+}
+
+impl HttpBody for TaskBody {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        self.frames.poll_recv(context).map(|frame| frame.map(Ok))
+    }
+}
+
+impl Drop for TaskBody {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
