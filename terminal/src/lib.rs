@@ -1,8 +1,8 @@
 //! Command-line tools: [`cli`] runs commands, [`status`] and [`top`] monitor a server, [`doctor`] diagnoses it and its host, and
 //! [`tune`] adjusts kernel settings. [`cluster`] administers a replica set.
 //!
-//! All but `tune` and `cluster` are ordinary clients and also work with Redis and Valkey. Results go to standard output and diagnostics to
-//! standard error.
+//! All but `tune`, `cluster` and the [`coordination`] tools also work with Redis and Valkey. Results go to standard output and
+//! diagnostics to standard error.
 
 #![forbid(unsafe_code)]
 
@@ -12,6 +12,7 @@ extern crate client;
 
 pub mod cli;
 pub mod cluster;
+pub mod coordination;
 pub mod doctor;
 mod format;
 mod health;

@@ -96,6 +96,10 @@ enum Command {
     Top(Box<terminal::top::TopOptions>),
     /// Diagnose a server and its host, and suggest fixes.
     Doctor(Box<terminal::doctor::DoctorOptions>),
+    /// Print the versioned keys under a prefix, then every change.
+    Watch(Box<terminal::coordination::watch::WatchOptions>),
+    /// Run a command while holding a distributed lock.
+    Lock(Box<terminal::coordination::lock::LockOptions>),
     /// Preview, apply or revert kernel tuning.
     Tune(terminal::tune::TuneOptions),
     /// Benchmark Corewheel, Redis, Valkey or memcached.
@@ -178,6 +182,8 @@ fn main() -> ExitCode {
         Command::Status(options) => terminal::status::run(*options),
         Command::Top(options) => terminal::top::run(*options),
         Command::Doctor(options) => terminal::doctor::run(*options),
+        Command::Watch(options) => terminal::coordination::watch::run(&options),
+        Command::Lock(options) => terminal::coordination::lock::run(&options),
         Command::Tune(options) => terminal::tune::run(options),
         Command::Bench(options) => loadgen::run(*options),
         Command::Import(options) => tools::import::run(*options),

@@ -1,0 +1,87 @@
+//! A connection that outlasts restarts and follows the leader of a replica set, for idempotent commands.
+
+use crate::link::{Link, WaitPolicy};
+use crate::target::Login;
+use crate::{ToolError, reply};
+use client::Endpoint;
+use shards::wire::Value;
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+const CLIENT_NAME: &str = "corewheel-coordination";
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+
+/// How long a command is retried after its first failure.
+const OUTAGE_MAX: Duration = Duration::from_secs(30);
+
+/// Errors of a node that cannot serve now, although another may.
+const UNAVAILABLE: [&str; 6] = ["READONLY", "MOVED", "CLUSTERDOWN", "LOADING", "TRYAGAIN", "UNBLOCKED"];
+
+/// Tries the known nodes in turn until one serves the command.
+pub(super) struct FailoverLink {
+    /// The current node comes first.
+    endpoints: VecDeque<Endpoint>,
+    login: Login,
+    wait_policy: WaitPolicy,
+    link: Option<Link>,
+}
+
+impl FailoverLink {
+    /// Fails at once if `endpoint` is unreachable.
+    pub(super) fn open(endpoint: Endpoint, login: Login, wait_policy: WaitPolicy) -> Result<FailoverLink, ToolError> {
+        let mut this = FailoverLink { endpoints: [endpoint].into(), login, wait_policy, link: None };
+        this.link = Some(this.connect()?);
+        Ok(this)
+    }
+
+    /// Another connection to the same nodes.
+    pub(super) fn fork(&self, wait_policy: WaitPolicy) -> FailoverLink {
+        FailoverLink { endpoints: self.endpoints.clone(), login: self.login.clone(), wait_policy, link: None }
+    }
+
+    pub(super) fn call(&mut self, args: &[&[u8]]) -> Result<Value, ToolError> {
+        self.call_within(args, OUTAGE_MAX)
+    }
+
+    /// Runs a command, retrying through an outage of up to `outage_max`. An error reply becomes [`ToolError::Refused`].
+    pub(super) fn call_within(&mut self, args: &[&[u8]], outage_max: Duration) -> Result<Value, ToolError> {
+        let mut failed_at = None;
+        loop {
+            let error = match self.attempt(args) {
+                Ok(Value::Error(text)) => ToolError::Refused(text),
+                Ok(reply) => return Ok(reply),
+                Err(error) => error,
+            };
+            let is_unavailable = matches!(&error, ToolError::Refused(text) if UNAVAILABLE.iter().any(|code| text.starts_with(code)));
+            if failed_at.get_or_insert_with(Instant::now).elapsed() >= outage_max
+                || !(is_unavailable || matches!(error, ToolError::Unreachable(_)))
+            {
+                return Err(error);
+            }
+            self.link = None;
+            self.endpoints.rotate_left(1);
+            self.wait_policy.wait(RETRY_DELAY)?;
+        }
+    }
+
+    fn attempt(&mut self, args: &[&[u8]]) -> Result<Value, ToolError> {
+        let mut link = self.link.take().map_or_else(|| self.connect(), Ok)?;
+        let reply = link.call(args)?;
+        self.link = Some(link);
+        Ok(reply)
+    }
+
+    /// Connects to the current node, and learns the other members from its Sentinel interface.
+    fn connect(&mut self) -> Result<Link, ToolError> {
+        let mut link = Link::connect(&self.endpoints[0], &self.login, CLIENT_NAME, self.wait_policy.clone())?;
+        let primaries = link.call(&["SENTINEL", "MASTERS"])?;
+        let field = |node: &Value, name| reply::field(node, name).and_then(reply::text);
+        let Some(name) = reply::parts(&primaries).first().and_then(|primary| field(primary, "name")) else { return Ok(link) };
+        for node in reply::parts(&link.call(&["SENTINEL", "SENTINELS", &name])?) {
+            let address = field(node, "ip").zip(field(node, "port").and_then(|port| port.parse().ok()));
+            let endpoint = address.map(|(host, port)| Endpoint::Tcp { host, port }).filter(|endpoint| !self.endpoints.contains(endpoint));
+            self.endpoints.extend(endpoint);
+        }
+        Ok(link)
+    }
+}
