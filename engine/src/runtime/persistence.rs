@@ -134,7 +134,8 @@ impl<K: Kernel> Core<K> {
             return true;
         }
         if self.shared.barrier.is_abandoned() {
-            return self.wal.close(&self.executor.journal);
+            // Entries behind the barrier will never commit, so a member does not wait for them.
+            return self.wal.close(&self.executor.journal) || self.member.is_member();
         }
         // Parts logged for other cores end with the operations that those cores coordinate.
         if self.txn.is_coordinating() || !self.barriers_are_settled() || !self.shared.publish_quiet(self.id) {
