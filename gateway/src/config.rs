@@ -17,15 +17,15 @@ pub struct Setup {
     pub store_core: u16,
     /// Number of threads that serve clients.
     pub threads: usize,
-    /// Secret that encrypts etcd authentication tokens. Nodes with the same secret accept each other's tokens. Never logged.
-    pub token_secret: String,
+    /// Secret for etcd authentication tokens, if all nodes share one. Otherwise the leader supplies it. Never logged.
+    pub token_secret: Option<Vec<u8>>,
     /// Whether calls go to the leader of a replica set.
     pub is_replica_set: bool,
 }
 
 impl From<Config> for Setup {
     fn from(config: Config) -> Setup {
-        Setup { optional: BTreeMap::new(), store_core: 0, threads: 1, token_secret: config.secret.clone(), is_replica_set: false, config }
+        Setup { optional: BTreeMap::new(), store_core: 0, threads: 1, token_secret: None, is_replica_set: false, config }
     }
 }
 

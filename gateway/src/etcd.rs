@@ -6,6 +6,7 @@ mod error;
 mod json;
 mod lease;
 mod members;
+mod token;
 mod transport;
 mod watch;
 
@@ -38,7 +39,7 @@ struct Api {
 }
 
 /// Builds the router of the etcd port.
-pub(crate) fn router(pool: &Pool, stores: Arc<Stores>, token_secret: &str) -> Router {
+pub(crate) fn router(pool: &Pool, stores: Arc<Stores>, token_secret: Option<&[u8]>) -> Router {
     let api = Api {
         stores,
         auth: auth::Authenticator::new(pool.clone(), token_secret),
@@ -77,7 +78,7 @@ async fn dispatch(api: &Arc<Api>, format: Format, request: Request) -> Result<Re
     let unimplemented = || Status::unimplemented(format!("{} is not implemented by Corewheel", parts.uri.path()));
     let method = api.schema.method(parts.uri.path()).ok_or_else(unimplemented)?;
     let mut call = Call::new(api.clone(), method.clone(), format, &parts, body)?;
-    let store = || api.auth.caller(&parts).map(|caller| api.stores.open(caller));
+    let store = || async { api.auth.caller(&parts).await.map(|caller| api.stores.open(caller)) };
 
     macro_rules! unary {
         ($request:pat => $handler:expr) => {{
@@ -89,26 +90,26 @@ async fn dispatch(api: &Arc<Api>, format: Format, request: Request) -> Result<Re
         }};
     }
     match method.name() {
-        "Range" => unary!(request => store()?.range(request)),
-        "Put" => unary!(request => store()?.put(request)),
-        "DeleteRange" => unary!(request => store()?.delete(request)),
-        "Txn" => unary!(request => store()?.txn(request)),
-        "Compact" => unary!(request => store()?.compact(request)),
-        "Watch" => Ok(call.stream(store()?, |store, input, output| Box::pin(watch::serve(store, input, output)))),
-        "LeaseGrant" => unary!(request => lease::grant(store()?, request)),
-        "LeaseRevoke" => unary!(request => lease::revoke(store()?, request)),
-        "LeaseKeepAlive" => Ok(call.stream(store()?, |store, input, output| Box::pin(lease::keep_alive(store, input, output)))),
-        "LeaseTimeToLive" => unary!(request => lease::time_to_live(store()?, request)),
-        "LeaseLeases" => unary!(pb::LeaseLeasesRequest {} => lease::list(store()?)),
-        "Lock" => unary!(request => concurrency::lock(store()?, request)),
-        "Unlock" => unary!(request => concurrency::unlock(store()?, request)),
-        "Campaign" => unary!(request => concurrency::campaign(store()?, request)),
-        "Proclaim" => unary!(request => concurrency::proclaim(store()?, request)),
-        "Leader" => unary!(request => concurrency::leader(store()?, request)),
-        "Observe" => Ok(call.stream(store()?, |store, input, output| Box::pin(concurrency::observe(store, input, output)))),
-        "Resign" => unary!(request => concurrency::resign(store()?, request)),
+        "Range" => unary!(request => store().await?.range(request)),
+        "Put" => unary!(request => store().await?.put(request)),
+        "DeleteRange" => unary!(request => store().await?.delete(request)),
+        "Txn" => unary!(request => store().await?.txn(request)),
+        "Compact" => unary!(request => store().await?.compact(request)),
+        "Watch" => Ok(call.stream(store().await?, |store, input, output| Box::pin(watch::serve(store, input, output)))),
+        "LeaseGrant" => unary!(request => lease::grant(store().await?, request)),
+        "LeaseRevoke" => unary!(request => lease::revoke(store().await?, request)),
+        "LeaseKeepAlive" => Ok(call.stream(store().await?, |store, input, output| Box::pin(lease::keep_alive(store, input, output)))),
+        "LeaseTimeToLive" => unary!(request => lease::time_to_live(store().await?, request)),
+        "LeaseLeases" => unary!(pb::LeaseLeasesRequest {} => lease::list(store().await?)),
+        "Lock" => unary!(request => concurrency::lock(store().await?, request)),
+        "Unlock" => unary!(request => concurrency::unlock(store().await?, request)),
+        "Campaign" => unary!(request => concurrency::campaign(store().await?, request)),
+        "Proclaim" => unary!(request => concurrency::proclaim(store().await?, request)),
+        "Leader" => unary!(request => concurrency::leader(store().await?, request)),
+        "Observe" => Ok(call.stream(store().await?, |store, input, output| Box::pin(concurrency::observe(store, input, output)))),
+        "Resign" => unary!(request => concurrency::resign(store().await?, request)),
         "MemberList" => unary!(pb::MemberListRequest {} => api.members.list(&parts)),
-        "Status" => unary!(pb::StatusRequest {} => api.members.status(store()?)),
+        "Status" => unary!(pb::StatusRequest {} => api.members.status(store().await?)),
         "Alarm" => unary!(request => members::alarms(request)),
         "Authenticate" => unary!(request => api.auth.authenticate(&parts, request)),
         _ => Err(unimplemented()),

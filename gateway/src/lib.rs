@@ -116,7 +116,7 @@ pub fn serve(
         for (protocol, addresses) in &setup.optional {
             let addresses = match protocol {
                 Protocol::Etcd => {
-                    let router = etcd::router(&pool, stores.clone(), &setup.token_secret);
+                    let router = etcd::router(&pool, stores.clone(), setup.token_secret.as_deref());
                     start(addresses, listener::http(router, etcd::STREAMS_MAX), etcd::CONNECTIONS_MAX)?
                 }
             };

@@ -209,6 +209,14 @@ impl Pool {
         answer::parts(ran)
     }
 
+    /// Runs a command as the gateway on the current leader. It needs a new connection, because a pooled one may reach a former leader.
+    pub(crate) async fn ask_leader_as_gateway(&self, args: &[&[u8]]) -> Result<Value, PoolError> {
+        let (mut bytes, until) = (Vec::new(), Instant::now() + TIMEOUT);
+        put_request(&mut bytes, args);
+        let attempt = || async { Dedicated::new().call(&self.queue.target, &bytes, 1).await };
+        only(timeout_at(until, forward::on_leader(until, attempt)).await.map_err(|_| PoolError::Late)??)
+    }
+
     /// Runs a command as the gateway itself.
     ///
     /// # Errors

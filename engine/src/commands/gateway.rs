@@ -11,6 +11,7 @@ use crate::telemetry::prometheus::Format;
 use crate::telemetry::request_trace::Trace;
 use crate::txn::locks::Request;
 use netio::Kernel;
+use ring::hmac;
 use shards::command::{COMMANDS_BY_NUMBER, errors, find};
 use shards::wire::Reply;
 
@@ -82,6 +83,14 @@ pub(super) fn act_as<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
         _ => return reply.error(errors::SYNTAX),
     };
     if is_in { reply.ok() } else { reply.error(WRONG_PASS) }
+}
+
+/// `GATEWAY TOKENKEY`: the key for etcd tokens when the nodes share no secret. It lasts as long as this process.
+pub(super) fn token_key<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    let mut reply = Reply::new(out, request.proto);
+    let is_gateway = ctx.connection().is_some_and(|conn| conn.is_gateway());
+    let Some(socket) = ctx.settings().door.as_ref().filter(|_| is_gateway) else { return reply.error(NOT_THE_GATEWAY) };
+    reply.bulk(hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, socket.secret().as_bytes()), b"corewheel gateway tokens").as_ref());
 }
 
 /// `GATEWAY TRACE parent`: what follows is traced, as a part of the span that W3C's `traceparent` names, until the gateway asks for somebody else.

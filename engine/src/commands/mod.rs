@@ -134,6 +134,7 @@ fn serve_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         "gateway|replicaset" => gateway::replica_set,
         "gateway|state" => gateway::state,
         "gateway|tls" => gateway::tell_tls,
+        "gateway|tokenkey" => gateway::token_key,
         "gateway|trace" => gateway::trace,
         "gateway|traces" => gateway::tell_traces,
         "function|delete" | "function|flush" | "function|load" | "function|restore" => functions::change,

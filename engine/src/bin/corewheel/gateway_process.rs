@@ -58,7 +58,7 @@ impl GatewayProcess {
             plan.is_replica_set = true;
             if let Some(secret) = replica_set.raft.secret {
                 let derived = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &secret), b"corewheel gateway tokens");
-                plan.token_secret = derived.as_ref().escape_ascii().to_string();
+                plan.token_secret = Some(derived.as_ref().to_vec());
             }
         }
         plan.store_core = SlotMap::new(settings.cpus.len() as u16).core_of(shards::Slot::of(b"kv")).0;

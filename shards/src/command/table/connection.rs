@@ -115,6 +115,11 @@ const GATEWAY: &[Command] = &[
         .flags(FOR_GATEWAY)
         .categories(&[Category::Connection])
         .says("reading", "Returns the TLS settings if certificates were reloaded since the given version."),
+    Command::new("gateway|tokenkey", 2, Engine)
+        .about("connection", "7.4.0", "O(1)")
+        .flags(FOR_GATEWAY)
+        .categories(&[Category::Connection])
+        .says("", "Returns this process's key for etcd authentication tokens."),
     Command::new("gateway|trace", 3, Engine)
         .about("connection", "7.4.0", "O(1)")
         .flags(FOR_GATEWAY)
