@@ -1,6 +1,7 @@
 """Everything that a leader stores reaches followers with other core counts, and survives failover, demotion and restart."""
 
 import os
+import signal
 import sys
 import time
 from pathlib import Path
@@ -62,6 +63,8 @@ def is_closed(client: resp.Client) -> bool:
 
 def a_transfer_needs_no_reload(cluster: ReplicaSet) -> None:
     leader = cluster.leader()
+    os.kill(leader.pid, signal.SIGUSR2)
+    wait_for("hot restart to be refused", lambda: "one at a time" in leader.log())
     reloads = leader.status()["counters"]["reloads"]
     with leader.client() as blocked:
         blocked.send(resp.encode(["BLPOP", "nothing", "nor this", 0]))

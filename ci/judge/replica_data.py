@@ -35,7 +35,7 @@ def write_every_type(leader: Node) -> None:
 def stale(node: Node, *arguments: object) -> Any:
     """The reply to a command from a client that accepts stale reads."""
     with node.client() as client:
-        client.call("READONLY")
+        assert client.call("READONLY") == b"OK"
         return client.call(*arguments)
 
 

@@ -193,7 +193,7 @@ pub(super) fn reset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
 /// `ASKING`, `READONLY`, `READWRITE`
 pub(super) fn cluster_word<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
-    if !ctx.sees_cluster() {
+    if !ctx.sees_cluster() && !ctx.shared().replica_set.is_member() {
         return reply.error(NO_CLUSTER);
     }
     let word = request.args().get(0).to_ascii_lowercase();

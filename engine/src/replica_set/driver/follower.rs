@@ -84,9 +84,13 @@ impl<K: Kernel> Core<K> {
                 return false;
             }
             self.member.events.pop_front();
-            let log = self.raft_log();
-            log.index = batch.index;
-            batch.payloads.iter().filter(|payload| slots.contains(&payload.slots.start)).for_each(|payload| log.count(payload));
+            self.raft_log().index = batch.index;
+            for payload in batch.payloads.iter().filter(|payload| slots.contains(&payload.slots.start)) {
+                self.raft_log().count(payload);
+                if self.member.is_loading() {
+                    self.shared.loading.note_progress(payload.bytes.len() as u64, payload.last_lsn.0 + 1 - payload.first_lsn.0);
+                }
+            }
             bytes += batch.payloads.iter().map(|payload| payload.bytes.len()).sum::<usize>();
         }
         if self.member.role == Role::Unloaded {
