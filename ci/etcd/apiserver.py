@@ -1,0 +1,94 @@
+"""kube-apiserver creates, lists and watches objects on a Corewheel replica set whose leader is killed."""
+
+import contextlib
+import http.client
+import json
+import os
+import re
+import ssl
+import subprocess
+import sys
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from judge.etcd import Etcd, process, replicated
+from judge.replica_set import LOOPBACK, ReplicaSet, reserve_ports, wait_for
+
+CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
+NAMES = [f"map-{index:03}" for index in range(200)]
+
+
+class Kubernetes:
+    def __init__(self, port: int, certificate: Path) -> None:
+        self.port, self.tls = port, ssl.create_default_context(cafile=certificate)
+
+    def open(self, method: str, path: str, body: object = None) -> http.client.HTTPResponse:
+        connection = http.client.HTTPSConnection(LOOPBACK, self.port, context=self.tls, timeout=120)
+        headers = {"Authorization": "Bearer test", "Content-Type": "application/json", "Connection": "close"}
+        connection.request(method, path, None if body is None else json.dumps(body), headers)
+        return connection.getresponse()
+
+    def call(self, method: str, path: str, body: object = None, status: int = 200) -> Any:
+        with self.open(method, path, body) as response:
+            assert response.status == status, response.read()
+            return json.load(response)
+
+    def create(self, name: str) -> None:
+        # A write that was in flight during the failover has an unknown outcome, so its retry may find the object.
+        wait_for(name, lambda: self.open("POST", CONFIG_MAPS, {"metadata": {"name": name}}).status in (201, 409))
+
+
+@contextlib.contextmanager
+def apiserver(cluster: ReplicaSet) -> Iterator[Kubernetes]:
+    port = reserve_ports()
+    request = f"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=test -addext subjectAltName=IP:{LOOPBACK} -keyout key -out cert"
+    subprocess.run(request.split(), cwd=cluster.root, check=True, capture_output=True)
+    (cluster.root / "tokens").write_text("test,admin,1,system:masters\n")
+    command = f"""kube-apiserver --etcd-servers {",".join(Etcd(node.spare_port).url for node in cluster.nodes)}
+        --bind-address {LOOPBACK} --advertise-address {LOOPBACK} --endpoint-reconciler-type none --secure-port {port}
+        --cert-dir . --tls-cert-file cert --tls-private-key-file key --token-auth-file tokens --authorization-mode RBAC
+        --service-account-key-file key --service-account-signing-key-file key --service-account-issuer https://{LOOPBACK}:{port}
+        --service-cluster-ip-range 10.0.0.0/24 --etcd-compaction-interval 20s"""
+    with process(command.split(), cwd=cluster.root):
+        kube = Kubernetes(port, cluster.root / "cert")
+        wait_for("kube-apiserver", lambda: kube.open("GET", "/readyz").status == 200, 300)
+        yield kube
+
+
+def main() -> None:
+    with replicated(os.environ["COREWHEEL"]) as cluster, apiserver(cluster) as kube, ThreadPoolExecutor(4) as writers:
+        start = kube.call("GET", CONFIG_MAPS)["metadata"]["resourceVersion"]
+        watch = kube.open("GET", f"{CONFIG_MAPS}?watch=1&resourceVersion={start}")
+        leader = cluster.leader()
+        creations = writers.map(kube.create, NAMES)
+        events = [json.loads(watch.readline()) for _ in NAMES[:50]]
+        leader.kill()
+        events += [json.loads(watch.readline()) for _ in NAMES[50:]]
+        list(creations)
+        assert sorted((event["type"], event["object"]["metadata"]["name"]) for event in events) == [("ADDED", name) for name in NAMES]
+        versions = [int(event["object"]["metadata"]["resourceVersion"]) for event in events]
+        assert versions == sorted(set(versions))
+
+        # After a write to another resource, a consistent list from the watch cache needs a progress request.
+        kube.call("POST", "/api/v1/namespaces", {"metadata": {"name": "other"}}, 201)
+        first = kube.call("GET", f"{CONFIG_MAPS}?limit=150")
+        kube.call("DELETE", f"{CONFIG_MAPS}/{NAMES[-1]}")
+        rest = kube.call("GET", f"{CONFIG_MAPS}?limit=150&continue={first['metadata']['continue']}")
+        assert [item["metadata"]["name"] for item in first["items"] + rest["items"]] == NAMES
+        metrics = kube.open("GET", "/metrics").read().decode()
+        assert re.search(r'watch_cache_consistent_read_total.fallback="false".*"configmaps",success="true"', metrics)
+        for value, status in (("new", 200), ("stale", 409)):
+            kube.call("PUT", f"{CONFIG_MAPS}/{NAMES[0]}", first["items"][0] | {"data": {"key": value}}, status)
+        assert [json.loads(watch.readline())["type"] for _ in range(2)] == ["DELETED", "MODIFIED"]
+
+        wait_for("kube-apiserver to compact", lambda: cluster.leader().http("GET", "/v1/store")[1]["compacted"] > 1, 120)
+        assert len(kube.call("GET", CONFIG_MAPS)["items"]) == len(NAMES) - 1
+    print(f"kube-apiserver: one watch saw {len(events)} objects created across a failover")
+
+
+if __name__ == "__main__":
+    main()
