@@ -189,7 +189,8 @@ impl Server {
             }
         }
         if listens {
-            prefault::start(grounds, settings.cpus.clone()).map_err(ServerError::Thread)?;
+            let pinned_cpus = if settings.pins_workers { settings.cpus.clone() } else { Vec::new() };
+            prefault::start(grounds, pinned_cpus).map_err(ServerError::Thread)?;
             memory::allocator::start(&shared).map_err(ServerError::Thread)?;
         }
         // Serve only after every core is listening.
