@@ -82,6 +82,7 @@ impl<K: Kernel> Core<K> {
             && !self.is_loading()
             && !self.wal.is_closing()
             && self.clients.pause().is_none()
+            && !self.shared.pending_pauses.is_held()
             && self.member.is_steady()
     }
 
