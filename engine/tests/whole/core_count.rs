@@ -243,6 +243,31 @@ fn messages_per_request_do_not_grow_with_the_core_count() {
 }
 
 #[test]
+fn pipelined_scripts_share_one_round_trip() {
+    for (owner, tag) in [(0, "b"), (1, "a")] {
+        let Session { mut world, mut clients, .. } = Session::new(1, 2);
+        (0..8).for_each(|key| clients[0].send(&format!(r#"EVAL "return redis.call('INCR', KEYS[1])" 1 {{{tag}}}{key}"#)));
+        for core in [1 - owner, owner] {
+            for _ in 0..100 {
+                world.net.advance(Duration::from_millis(10));
+                world.cores[core].turn(netio::Wait::Poll).expect("no fault is injected");
+            }
+        }
+        assert!(world.cores[owner].shard().len(shards::Db(0)) > 1, "each script waited for the previous reply");
+    }
+}
+
+#[test]
+fn a_script_waits_for_unrelated_locks_on_its_own_shard() {
+    let mut session = Session::new(2, 8);
+    session.run(0, "SET {a}x 1");
+    (0..50).for_each(|_| session.clients[1].send("COPY {a}x b REPLACE"));
+    (0..50).for_each(|_| session.run(0, ZADD));
+    session.run(1, "");
+    assert_eq!((session.counter("joints"), session.counter("script_restarts")), (50, 0), "only the copies span shards");
+}
+
+#[test]
 fn polling_is_fair_and_has_a_budget() {
     let net = SimNet::new(1, SimOptions::default());
     let mut kernel = net.kernel(Options::default());
