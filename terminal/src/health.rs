@@ -110,7 +110,8 @@ fn replica_set(info: &Info, found: &mut Vec<Problem>) {
     }
     if !field("problem").is_empty() {
         report(format!("replication is blocked: {}", field("problem")), "check the server log");
-    } else if field("leader").is_empty() {
+    }
+    if field("leader").is_empty() {
         report(
             format!("there is no leader: {} of {} voters are reachable", field("voters_alive"), field("voters")),
             "restore a majority; if it is permanently lost, see `corewheel cluster force-recover`",

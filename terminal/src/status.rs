@@ -54,6 +54,9 @@ struct Status {
     clients: ClientStatus,
     durability: Durability,
     replicas: Vec<Replica>,
+    /// A summary of this node's place in its replica set.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    replica_set: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -180,6 +183,10 @@ impl Status {
                 blocked: counted("blocked_clients"),
             },
             durability: Durability::read(info),
+            replica_set: info.get("replica_set_role").map(|role| {
+                let (term, alive, voters) = (get("replica_set_term"), get("replica_set_voters_alive"), get("replica_set_voters"));
+                format!("{role} in term {term}; {alive} of {voters} voters alive")
+            }),
             replicas: info
                 .numbered("slave")
                 .map(|(_, row)| Replica {
@@ -199,7 +206,7 @@ impl Status {
         let mut line = |name: &str, value: String| {
             let _ = writeln!(text, "  {} {value}", paint("2", &format!("{name:<11}")));
         };
-        line("role", self.role_text());
+        line("role", self.replica_set.clone().unwrap_or_else(|| self.role_text()));
         line("up", format!("{}, {} on {}", span(self.uptime_s), self.io_backend, self.system));
         if !self.cores.is_empty() {
             let mean = self.cores.iter().map(|core| core.utilisation).sum::<f64>() / self.cores.len() as f64;

@@ -49,11 +49,9 @@ impl<K: Kernel> Core<K> {
     }
 }
 
-/// False for connections that are new, work on a follower, or follow redirects. A busy one is closed after its first
-/// `READONLY` error instead, so that it learns what did not execute.
+/// False for connections that are new, work on a follower, or follow redirects.
 fn expects_leader(conn: &Connection) -> bool {
     let is_exempt = [Modes::READONLY, Modes::LISTENS, Modes::DOOR, Modes::CLUSTER_PORT].into_iter().any(|mode| conn.modes.has(mode));
     let last_command = conn.last_command.and_then(|command| COMMANDS_BY_NUMBER[usize::from(command)].full_name.split('|').next());
-    let is_idle = conn.input.is_empty() && conn.pending.is_empty() && !conn.queued;
-    is_idle && !is_exempt && !matches!(last_command, None | Some("sentinel" | "replicaset" | "failover"))
+    !is_exempt && !matches!(last_command, None | Some("sentinel" | "replicaset" | "failover"))
 }

@@ -41,7 +41,7 @@ pub(super) fn replicaset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &R
 
 /// `FAILOVER` and `CLUSTER FAILOVER`. Unlike in Redis, the reply follows the transfer.
 pub(super) fn failover<K: Kernel>(ctx: &mut CommandContext<'_, K>, target: Option<String>, reply: &mut Reply<'_>) {
-    // A transfer waits for running transactions and scripts, so they cannot wait for it.
+    // A transfer waits for running scripts, so they cannot wait for it.
     if ctx.connection().is_none() {
         return reply.error("ERR leadership cannot be transferred from a script");
     }

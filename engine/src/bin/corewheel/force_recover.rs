@@ -16,5 +16,7 @@ pub(crate) fn restart_alone(shared: &SharedState, settings: &Settings) -> Result
     lock.lock()?;
     let log = replication::offline::force_recover(dir, shared.replica_set.codec())?;
     tracing::warn!(last_index = log.last_index, "forced recovery: restarting as the only member of a new replica set");
-    Err(Command::new(std::env::current_exe()?).args(std::env::args_os().skip(1)).exec().into())
+    // A daemon detaches again.
+    let args = std::env::args_os().skip(1).filter(|arg| arg != "--daemon-child");
+    Err(Command::new(std::env::current_exe()?).args(args).exec().into())
 }

@@ -8,7 +8,7 @@ use std::fs;
 use std::path::PathBuf;
 
 pub(super) fn collect(settings: &Settings, sources: &ConfigSources) -> Vec<String> {
-    let mut warnings = Vec::new();
+    let mut warnings = crate::config::replica_set::warnings(settings);
     let ignored: BTreeSet<&str> = without_effect().filter(|name| sources.get(name).is_some()).collect();
     if !ignored.is_empty() {
         warnings.push(format!("these Redis directives have no effect: {}", Vec::from_iter(ignored).join(", ")));

@@ -3,7 +3,7 @@
 pub(super) mod options;
 mod tls;
 
-use super::settings::{Secret, Settings};
+use super::settings::{Secret, Settings, addresses};
 use super::{ConfigError, SettingError, text_file};
 use crate::cluster::forward::accept_tunnel;
 use crate::cluster::topology::{Address, CORES_KEY, PORT_KEY};
@@ -100,6 +100,19 @@ impl Settings {
     fn peer_list(&self, name: &str) -> impl Iterator<Item = &str> {
         self.peer_option(name).split(',').map(str::trim).filter(|item| !item.is_empty())
     }
+}
+
+/// Valid combinations that are probably mistakes.
+pub(super) fn warnings(settings: &Settings) -> Vec<String> {
+    let Ok(Some(ReplicaSetConfig { listen, raft })) = ReplicaSetConfig::from_settings(settings) else { return Vec::new() };
+    let mut warnings = Vec::new();
+    if raft.secret.is_none() && raft.tls.is_none() && (settings.password.is_some() || settings.users.is_some()) {
+        warnings.push("any local user can join this replica set without a password; set --peer-secret-file".to_owned());
+    }
+    if !listen.ip().is_loopback() && addresses(&settings.bind).iter().all(IpAddr::is_loopback) {
+        warnings.push(format!("clients are directed to {}, but --bind has only loopback addresses", raft.node.client_address));
+    }
+    warnings
 }
 
 /// The default distance from the main port to the first per-core port. Nodes with consecutive main ports get disjoint ranges.
