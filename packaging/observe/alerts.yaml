@@ -71,3 +71,30 @@ groups:
         annotations:
           summary: "More than one failed login per second on {{ $labels.instance }}"
           description: "ACL LOG shows the client addresses and usernames."
+      - alert: CorewheelNoLeader
+        expr: corewheel_raft_has_leader == 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach a leader"
+          description: "If every node reports this, the replica set is unavailable. `corewheel cluster status` shows which members are missing."
+      - alert: CorewheelMemberDown
+        expr: corewheel_raft_member_up == 0 and on (job, instance) corewheel_raft_is_leader == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The leader {{ $labels.instance }} cannot reach {{ $labels.peer }}"
+          description: "Restart the node, or replace it and run `corewheel cluster remove`."
+      - alert: CorewheelMemberLagging
+        expr: corewheel_raft_member_lag_entries > 10000 and on (job, instance) corewheel_raft_is_leader == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.peer }} is {{ $value }} log entries behind the leader"
+          description: "Check its disk and its network."
+      - alert: CorewheelFrequentElections
+        expr: increase(corewheel_raft_leader_changes_total[15m]) > 5
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} saw more than five leader changes in 15 minutes"
+          description: "See `corewheel cluster history`. Look for CPU starvation, slow disks and packet loss, or raise peer-election-ms."

@@ -1,4 +1,4 @@
-# The chart runs a single server, because additional pods would not share its data. Values are validated by values.schema.json.
+# The chart runs a single server, or a replica set with automatic failover. Values are validated by values.schema.json.
 
 image:
   repository: corewheel
@@ -11,6 +11,21 @@ auth:
   # A Secret with the password under `key`. If empty, the chart generates a password and keeps it across upgrades.
   existingSecret: ""
   key: password
+
+replicaSet:
+  # Choose at install time: Kubernetes cannot change a StatefulSet's pod management policy.
+  enabled: false
+  # Before lowering this, remove the last pods with `corewheel cluster remove`.
+  nodes: 3
+  # A Secret whose key `peer-secret` authenticates the nodes to each other. Generated if empty.
+  existingSecret: ""
+  clusterDomain: cluster.local
+  # HAProxy routes the main Service to the leader.
+  proxy:
+    image: haproxy:3.2-alpine
+    replicas: 2
+    resources:
+      requests: {cpu: 100m, memory: 128Mi}
 
 # Server settings, named as in CONFIG GET. Example: maxmemory-policy: allkeys-lfu
 settings: {}

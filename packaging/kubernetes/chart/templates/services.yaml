@@ -8,7 +8,7 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.service.type }}
-  selector: {{- include "corewheel.selector" . | nindent 4 }}
+  selector: {{- include (ternary "corewheel.proxySelector" "corewheel.selector" .Values.replicaSet.enabled) . | nindent 4 }}
   ports:
     - {name: resp, port: 6379, targetPort: resp}
     {{- if .Values.tls.secret }}

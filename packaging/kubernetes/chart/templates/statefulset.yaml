@@ -5,7 +5,13 @@ metadata:
   labels: {{- include "corewheel.labels" . | nindent 4 }}
 spec:
   serviceName: {{ include "corewheel.name" . }}-nodes
+  {{- if .Values.replicaSet.enabled }}
+  replicas: {{ .Values.replicaSet.nodes }}
+  # No pod is ready until a majority runs.
+  podManagementPolicy: Parallel
+  {{- else }}
   replicas: 1
+  {{- end }}
   selector:
     matchLabels: {{- include "corewheel.selector" . | nindent 6 }}
   template:
@@ -50,6 +56,13 @@ spec:
             - {name: COREWHEEL_TLS_CERT_FILE, value: /run/secrets/tls/tls.crt}
             - {name: COREWHEEL_TLS_KEY_FILE, value: /run/secrets/tls/tls.key}
             {{- end }}
+            {{- if .Values.replicaSet.enabled }}
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: COREWHEEL_PEER_LISTEN, value: "0.0.0.0:7379"}
+            - {name: COREWHEEL_PEER_ADVERTISE, value: "$(POD_NAME).{{ include "corewheel.domain" . }}:7379"}
+            - {name: COREWHEEL_PEERS, value: {{ include "corewheel.peers" . | quote }}}
+            - {name: COREWHEEL_PEER_SECRET_FILE, value: /run/secrets/peers/peer-secret}
+            {{- end }}
             {{- range $name, $value := .Values.settings }}
             - {name: COREWHEEL_{{ $name | upper | replace "-" "_" }}, value: {{ include "corewheel.setting" $value | quote }}}
             {{- end }}
@@ -59,6 +72,9 @@ spec:
             - {name: resp-tls, containerPort: 6380}
             {{- end }}
             - {name: http, containerPort: 8379}
+            {{- if .Values.replicaSet.enabled }}
+            - {name: peer, containerPort: 7379}
+            {{- end }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           startupProbe:
             httpGet: {path: /readyz, port: http}
@@ -82,6 +98,10 @@ spec:
             {{- if .Values.tls.secret }}
             - {name: tls, mountPath: /run/secrets/tls, readOnly: true}
             {{- end }}
+            {{- if .Values.replicaSet.enabled }}
+            - {name: peers, mountPath: /run/secrets/peers, readOnly: true}
+      topologySpreadConstraints: {{- include "corewheel.spread" (include "corewheel.selector" .) | nindent 8 }}
+            {{- end }}
       {{- with .Values.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
       {{- end }}
@@ -100,6 +120,10 @@ spec:
         {{- if .Values.tls.secret }}
         - name: tls
           secret: {secretName: {{ .Values.tls.secret }}, defaultMode: 0440}
+        {{- end }}
+        {{- if .Values.replicaSet.enabled }}
+        - name: peers
+          secret: {secretName: {{ include "corewheel.peerSecret" . }}, defaultMode: 0440}
         {{- end }}
         {{- if not .Values.persistence.enabled }}
         - name: data

@@ -1,0 +1,62 @@
+"""Validates the three-node Helm and Compose set-ups: Kubernetes schemas, the nodes' settings and the HAProxy configurations.
+
+    python3 ci/package/replica_set_manifests.py target/release/corewheel
+"""
+
+import importlib
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+from typing import Any
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from package import chart
+
+
+def check_node(binary: str, variables: dict[str, str], proxy_config: str) -> None:
+    """The server accepts the settings, and its peers and the proxy know it by its advertised name."""
+    address = variables["COREWHEEL_PEER_ADVERTISE"]
+    assert address in variables["COREWHEEL_PEERS"].split(","), variables
+    assert f" {address.replace(':7379', ':6379')}\n" in proxy_config, proxy_config
+    with tempfile.TemporaryDirectory() as folder:
+        secret, config = Path(folder, "secret"), Path(folder, "haproxy.cfg")
+        secret.write_text("a sufficiently long secret\n")
+        config.write_text(proxy_config)
+        # chart.py covers the client certificates.
+        environment = {name: str(secret) if name.endswith("_FILE") else value for name, value in variables.items() if "_TLS_" not in name}
+        subprocess.run([binary, "config", "check", "--dir", folder], env=environment, check=True, stdout=subprocess.DEVNULL)
+        subprocess.run(["haproxy", "-c", "-q", "-f", config], check=True)
+
+
+def check_chart(binary: str, values: dict[str, Any]) -> None:
+    rendered = importlib.import_module("helm_python").Chart.load(chart.CHART).render(values=values, name="corewheel", namespace="default")
+    found = {(document["kind"], document["metadata"]["name"]): document for document in chart.documents(rendered)}
+    for (kind, _), document in found.items():
+        if kind != "ServiceMonitor":
+            importlib.import_module("kubernetes_validate").validate(document, chart.VERSIONS[0], strict=True)
+    nodes, proxy = found["StatefulSet", "corewheel"]["spec"], found["Deployment", "corewheel-proxy"]["spec"]
+    assert found["Service", "corewheel"]["spec"]["selector"] == proxy["template"]["metadata"]["labels"]
+    assert nodes["replicas"] == values["replicaSet"].get("nodes", 3)
+    entries = nodes["template"]["spec"]["containers"][0]["env"]
+    for index in range(nodes["replicas"]):
+        variables = {entry["name"]: entry["value"].replace("$(POD_NAME)", f"corewheel-{index}") for entry in entries if "value" in entry}
+        check_node(binary, variables, found["ConfigMap", "corewheel-proxy"]["data"]["haproxy.cfg"])
+
+
+def check_compose(binary: str) -> None:
+    folder = Path(chart.ROOT, "packaging/docker")
+    services = importlib.import_module("yaml").safe_load((folder / "compose.replica-set.yaml").read_text())["services"]
+    for name in ("node1", "node2", "node3"):
+        assert services[name]["command"] == f"server --peer-advertise {name}:7379"
+        variables = services[name]["environment"] | {"COREWHEEL_PEER_ADVERTISE": f"{name}:7379"}
+        check_node(binary, variables, (folder / "haproxy.cfg").read_text())
+
+
+if __name__ == "__main__":
+    chart.provide()
+    check_chart(sys.argv[1], {"replicaSet": {"enabled": True}})
+    check_chart(sys.argv[1], chart.ALL | {"replicaSet": {"enabled": True, "nodes": 5, "existingSecret": "peers"}})
+    check_compose(sys.argv[1])
+    print("replica set: the Helm chart and the Compose file are valid")

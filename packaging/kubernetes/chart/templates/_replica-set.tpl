@@ -1,0 +1,51 @@
+{{/* The DNS suffix of the pods. */}}
+{{- define "corewheel.domain" -}}
+{{ include "corewheel.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.replicaSet.clusterDomain }}
+{{- end -}}
+
+{{- define "corewheel.peers" -}}
+{{- range $index := until (int .Values.replicaSet.nodes) -}}
+{{ if $index }},{{ end }}{{ include "corewheel.name" $ }}-{{ $index }}.{{ include "corewheel.domain" $ }}:7379
+{{- end -}}
+{{- end -}}
+
+{{- define "corewheel.peerSecret" -}}
+{{- .Values.replicaSet.existingSecret | default (printf "%s-peers" (include "corewheel.name" .)) -}}
+{{- end -}}
+
+{{- define "corewheel.proxySelector" -}}
+app.kubernetes.io/name: {{ .Chart.Name }}-proxy
+app.kubernetes.io/instance: {{ .Release.Name }}
+{{- end -}}
+
+{{/* Prefers different machines for the pods that have these labels. */}}
+{{- define "corewheel.spread" -}}
+- maxSkew: 1
+  topologyKey: kubernetes.io/hostname
+  whenUnsatisfiable: ScheduleAnyway
+  labelSelector:
+    matchLabels: {{- . | nindent 6 }}
+{{- end -}}
+
+{{- define "corewheel.haproxy" -}}
+global
+    maxconn 8000
+resolvers dns
+    parse-resolv-conf
+    hold valid 1s
+{{- range $port := ternary (list 6379) (list 6379 6380) (empty .Values.tls.secret) }}
+listen leader-{{ $port }}
+    bind :{{ $port }}
+    mode tcp
+    timeout connect 2s
+    timeout client 24h
+    timeout server 24h
+    timeout check 2s
+    option tcpka
+    option httpchk GET /leaderz
+    default-server check port 8379 inter 250ms rise 1 fall 2 on-marked-down shutdown-sessions resolvers dns init-addr none
+    {{- range $index := until (int $.Values.replicaSet.nodes) }}
+    server node{{ $index }} {{ include "corewheel.name" $ }}-{{ $index }}.{{ include "corewheel.domain" $ }}:{{ $port }}
+    {{- end }}
+{{- end }}
+{{- end -}}
