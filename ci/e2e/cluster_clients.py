@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -175,9 +176,11 @@ def transfer_under_load(cluster: ReplicaSet) -> None:
 
 
 def foreign_certificate(cluster: ReplicaSet) -> None:
-    stranger = cluster.add(*tls_flags(cluster.root / "foreign"))
+    stranger = cluster.add("--learner", *tls_flags(cluster.root / "foreign"))
     wait_for("the refusal", lambda: "certificate" in (stranger.status()["problem"] or ""))
     assert len(cluster.leader().status()["members"]) == 3
+    shutil.copytree(cluster.root / "tls", cluster.root / "foreign", dirs_exist_ok=True)
+    wait_for("the replaced certificates to be used", lambda: stranger.status()["role"] == "learner")
     stranger.kill()
 
 
