@@ -78,7 +78,12 @@ impl<'a> Context<'a> {
 
     /// The revision that this transaction's versioned writes get.
     pub fn next_revision(&self) -> Revision {
-        self.transaction.base.revision + 1
+        self.transaction.next_revision()
+    }
+
+    /// Gives later versioned writes a new revision. All revisions of a transaction commit or roll back together.
+    pub fn end_revision(&mut self) {
+        self.apply_if(self.revision() == self.next_revision(), Op::EndRevision);
     }
 
     /// The number of keys in a range at a retained revision, if it can be had without scanning the range.
@@ -87,7 +92,7 @@ impl<'a> Context<'a> {
             return Some(self.count(range));
         }
         // This transaction's own changes are not in the history yet.
-        if self.revision() == self.next_revision() { None } else { self.count_by_changes(range, revision) }
+        if self.revision() > self.transaction.base.revision { None } else { self.count_by_changes(range, revision) }
     }
 
     /// Writes a versioned key.

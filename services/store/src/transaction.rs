@@ -26,6 +26,8 @@ pub(crate) enum Op<'a> {
     Purge(u64),
     SetRetention(Retention),
     Destroy,
+    /// Later versioned writes of the transaction get the next revision.
+    EndRevision,
 }
 
 impl<'a> Op<'a> {
@@ -46,6 +48,7 @@ impl<'a> Op<'a> {
             Op::Purge(bytes) => put(8, &[], &[bytes]),
             Op::SetRetention(retention) => put(9, &[], &[retention.revisions, retention.age_ms]),
             Op::Destroy => put(10, &[], &[]),
+            Op::EndRevision => put(11, &[], &[]),
         }
     }
 
@@ -64,6 +67,7 @@ impl<'a> Op<'a> {
             8 => Op::Purge(take_number(input)?),
             9 => Op::SetRetention(Retention { revisions: take_number(input)?, age_ms: take_number(input)? }),
             10 => Op::Destroy,
+            11 => Op::EndRevision,
             _ => return None,
         })
     }
@@ -93,6 +97,8 @@ pub(crate) struct Transaction<'a> {
     undo: Vec<(Table, Vec<u8>, Option<Vec<u8>>)>,
     /// Several writes to one versioned key make one change.
     written: BTreeMap<Vec<u8>, Written>,
+    /// The writes of the transaction's earlier revisions.
+    ended: Vec<BTreeMap<Vec<u8>, Written>>,
 }
 
 struct Written {
@@ -106,7 +112,11 @@ const PURGE_COST_BYTES: usize = 1024;
 
 impl<'a> Transaction<'a> {
     pub(crate) fn begin(store: &'a mut Store) -> Transaction<'a> {
-        Transaction { base: store.header, store, undo: Vec::new(), written: BTreeMap::new() }
+        Transaction { base: store.header, store, undo: Vec::new(), written: BTreeMap::new(), ended: Vec::new() }
+    }
+
+    pub(crate) fn next_revision(&self) -> Revision {
+        self.base.revision + 1 + self.ended.len() as u64
     }
 
     pub(crate) fn apply(&mut self, op: Op<'_>) {
@@ -120,19 +130,20 @@ impl<'a> Transaction<'a> {
             Op::Compact(revision) => self.store.header.compacted = revision.min(self.base.revision).max(self.store.compacted()),
             Op::Purge(bytes) => self.purge(bytes as usize),
             Op::SetRetention(retention) => self.store.header.retention = retention,
-            Op::Destroy => {}
+            Op::EndRevision if !self.written.is_empty() => self.ended.push(std::mem::take(&mut self.written)),
+            Op::EndRevision | Op::Destroy => {}
         }
     }
 
     fn put(&mut self, key: &[u8], value: &[u8], tag: i64) {
-        let revision = self.base.revision + 1;
-        let before = if self.written.contains_key(key) { self.store.old_version(key, self.base.revision) } else { self.store.get(key) };
+        let revision = self.next_revision();
+        let before = if self.written.contains_key(key) { self.store.old_version(key, revision - 1) } else { self.store.get(key) };
         let (create_revision, version) = before.map_or((revision, 1), |before| (before.create_revision, before.version + 1));
         self.write_version(key, Some(&Entry { key, value, create_revision, mod_revision: revision, version, tag }.encode()));
     }
 
     fn write_version(&mut self, key: &[u8], version: Option<&[u8]>) {
-        let revision = self.base.revision + 1;
+        let revision = self.next_revision();
         self.store.header.revision = revision;
         let old = self.store.tables[Table::Current as usize].set(key, version);
         if let Some(written) = self.written.get_mut(key) {
@@ -176,7 +187,8 @@ impl<'a> Transaction<'a> {
 
     /// A purge budget that frees more than this transaction adds to the history. A change takes two purge steps.
     pub(crate) fn purge_share(&self, written_bytes: usize) -> u64 {
-        (3 * PURGE_COST_BYTES * self.written.len() + written_bytes) as u64
+        let changes: usize = self.ended.iter().chain([&self.written]).map(BTreeMap::len).sum();
+        (3 * PURGE_COST_BYTES * changes + written_bytes) as u64
     }
 
     /// Writes a row and returns its previous value.
@@ -187,8 +199,10 @@ impl<'a> Transaction<'a> {
     }
 
     pub(crate) fn commit(self, now: u64) {
-        let (revision, time_ms) = (self.store.revision(), self.base.time_ms.max(now));
-        for (key, Written { sequence, existed, exists }) in self.written {
+        let time_ms = self.base.time_ms.max(now);
+        let revisions = (self.base.revision + 1..).zip(self.ended.into_iter().chain([self.written]));
+        let writes = revisions.flat_map(|(revision, written)| std::iter::repeat(revision).zip(written));
+        for (revision, (key, Written { sequence, existed, exists })) in writes {
             let kind = match (existed, exists) {
                 (false, false) => continue,
                 (false, true) => ChangeKind::Create,
@@ -202,12 +216,15 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    pub(crate) fn roll_back(self) {
+    pub(crate) fn roll_back(mut self) {
+        self.ended.push(self.written);
         let tables = &mut self.store.tables;
         // The history is the undo log of versioned keys.
-        for key in self.written.keys() {
-            let old = tables[Table::History as usize].set(&history_key(key, self.base.revision + 1), None);
-            tables[Table::Current as usize].set(key, old.as_deref());
+        for (index, written) in self.ended.iter().enumerate().rev() {
+            for key in written.keys() {
+                let old = tables[Table::History as usize].set(&history_key(key, self.base.revision + 1 + index as u64), None);
+                tables[Table::Current as usize].set(key, old.as_deref());
+            }
         }
         for (table, key, old) in self.undo.into_iter().rev() {
             tables[table as usize].set(&key, old.as_deref());
