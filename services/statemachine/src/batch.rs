@@ -1,0 +1,65 @@
+//! `SM.BATCH`: several operations in one transaction. Each change still gets its own offset.
+
+use crate::commands::COMMANDS;
+use crate::json::{Object, Page};
+use crate::limits::{BATCH_OPS_MAX, BATCH_REPLY_BYTES_MAX};
+use crate::request::bad_request;
+use crate::{instances, machines, queries};
+use store::{Accesses, Args, Context, Error, Result};
+
+type Handler = fn(&mut Context<'_>, &mut Args<'_>) -> Result<Object>;
+
+const OPERATIONS: &[(&str, Handler)] = &[
+    ("apply", instances::apply),
+    ("create", instances::create),
+    ("delete", instances::delete),
+    ("migrate", instances::migrate),
+    ("get", queries::get),
+    ("list", queries::list),
+    ("define", machines::define),
+    ("machine", machines::get),
+    ("machines", machines::list),
+];
+
+struct Operation<'a> {
+    name: &'static str,
+    handler: Handler,
+    args: Vec<&'a [u8]>,
+}
+
+fn parse<'a>(args: &mut Args<'a>) -> Result<Vec<Operation<'a>>> {
+    let mut operations = Vec::new();
+    while !args.is_empty() {
+        if operations.len() == BATCH_OPS_MAX {
+            return Err(bad_request(format!("a batch has at most {BATCH_OPS_MAX} operations")));
+        }
+        let count = args.unsigned("argument count")?;
+        let Some(&(name, handler)) = OPERATIONS.iter().find(|(name, _)| args.keyword(name)) else {
+            return Err(bad_request(format!("'{}' is not allowed in an atomic batch", args.text("operation")?)));
+        };
+        operations.push(Operation { name, handler, args: (1..count).map(|_| args.bytes("argument")).collect::<Result<_>>()? });
+    }
+    Ok(operations)
+}
+
+pub(crate) fn find_keys(args: &mut Args<'_>, accesses: &mut Accesses) -> Result<()> {
+    for Operation { name, args, .. } in parse(args)? {
+        let command = COMMANDS.iter().find(|command| command.name.strip_prefix("sm.") == Some(name)).expect("operations are commands");
+        accesses.extend(command.accesses(&args));
+    }
+    Ok(())
+}
+
+pub(crate) fn run(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object> {
+    let mut results = Page::new(BATCH_OPS_MAX);
+    for (index, operation) in parse(args).map_err(|error| bad_request(error.message))?.iter().enumerate() {
+        let result = (operation.handler)(ctx, &mut Args::new(&operation.args))
+            .map_err(|error| Error::new(error.code, format!("atomic batch failed at ops[{index}]: {}", error.message)))?;
+        results.push(Object::new().with("status", "ok").raw("result", &result.0).with("error", ()));
+        if results.bytes() > BATCH_REPLY_BYTES_MAX {
+            return Err(bad_request(format!("atomic batch failed: its results exceed {BATCH_REPLY_BYTES_MAX} bytes")));
+        }
+        ctx.end_revision();
+    }
+    Ok(results.named("results"))
+}

@@ -1,0 +1,46 @@
+//! The state machine service. Each namespace has one store, whose layout is described in `layout.rs`.
+//!
+//! Every change is one revision, which clients know as its offset. Replies are JSON objects in the shapes of rstmdb's protocol,
+//! so front ends forward them without parsing.
+
+mod admin;
+mod batch;
+mod commands;
+mod definition;
+mod graph;
+mod guard;
+mod history;
+mod idempotency;
+mod instances;
+mod json;
+mod layout;
+mod limits;
+mod machines;
+mod problem;
+mod queries;
+mod request;
+#[cfg(test)]
+mod tests;
+mod validate;
+
+pub use definition::Definition;
+pub use problem::{Problem, Severity};
+pub use validate::{Report, validate};
+
+use store::{Context, Result, Retention, Service};
+
+/// The service.
+pub const SERVICE: Service =
+    Service::new("sm", commands::COMMANDS).retention(Retention { revisions: 1_000_000, age_ms: 0 }).on_deadline(on_deadline);
+
+/// A deadline's ID is the key of an instance or of an idempotency row.
+fn on_deadline(ctx: &mut Context<'_>, key: &[u8]) -> Result<()> {
+    if let Some(id) = key.strip_prefix(layout::INSTANCES) {
+        return instances::on_deadline(ctx, layout::text(id)?);
+    }
+    ctx.delete_row(key);
+    Ok(())
+}
+
+/// An order workflow that uses every feature of a definition.
+pub const EXAMPLE: &str = include_str!("../order.yaml");
