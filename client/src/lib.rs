@@ -11,6 +11,7 @@ mod connection;
 mod error;
 #[doc(hidden)]
 pub mod output;
+pub mod rcp;
 mod stream;
 mod tls;
 mod url;

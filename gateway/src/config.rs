@@ -15,6 +15,8 @@ pub struct Setup {
     pub optional: BTreeMap<Protocol, Vec<SocketAddr>>,
     /// The core that owns the versioned stores.
     pub store_core: u16,
+    /// Settings of the RCP listener.
+    pub rcp: RcpConfig,
     /// Number of threads that serve clients.
     pub threads: usize,
     /// Secret for etcd authentication tokens, if all nodes share one. Otherwise the leader supplies it. Never logged.
@@ -25,7 +27,34 @@ pub struct Setup {
 
 impl From<Config> for Setup {
     fn from(config: Config) -> Setup {
-        Setup { optional: BTreeMap::new(), store_core: 0, threads: 1, token_secret: None, is_replica_set: false, config }
+        Setup {
+            optional: BTreeMap::new(),
+            store_core: 0,
+            rcp: RcpConfig::default(),
+            threads: 1,
+            token_secret: None,
+            is_replica_set: false,
+            config,
+        }
+    }
+}
+
+/// Settings of the RCP listener.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct RcpConfig {
+    /// The core that owns the state machines.
+    pub core: u16,
+    /// The namespace of a client that names none.
+    pub namespace: String,
+    /// Further connections wait in the accept queue.
+    pub connections_max: u16,
+    /// Zero disables the timeout.
+    pub idle_timeout_s: u16,
+}
+
+impl Default for RcpConfig {
+    fn default() -> RcpConfig {
+        RcpConfig { core: 0, namespace: "0".to_owned(), connections_max: 1000, idle_timeout_s: 0 }
     }
 }
 
@@ -35,16 +64,19 @@ impl From<Config> for Setup {
 pub enum Protocol {
     /// The etcd v3 API.
     Etcd,
+    /// The protocol of rstmdb.
+    Rcp,
 }
 
 impl Protocol {
     /// Every optional protocol.
-    pub const ALL: &[Protocol] = &[Protocol::Etcd];
+    pub const ALL: &[Protocol] = &[Protocol::Etcd, Protocol::Rcp];
 
     /// The name in the startup banner and in the `NAME-port` setting.
     pub fn name(self) -> &'static str {
         match self {
             Protocol::Etcd => "etcd",
+            Protocol::Rcp => "rcp",
         }
     }
 }

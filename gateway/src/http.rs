@@ -14,6 +14,7 @@ mod hotkeys;
 mod input;
 mod keys;
 mod limits;
+mod machines;
 mod namespaces;
 mod openapi;
 mod slowlog;
@@ -96,6 +97,7 @@ fn described_routes() -> OpenApiRouter<Pool> {
     routes
         .into_iter()
         .chain(coordination::routes())
+        .chain(machines::routes())
         .map(strict::enforce)
         .fold(OpenApiRouter::with_openapi(openapi::opening()), OpenApiRouter::routes)
 }

@@ -1,4 +1,4 @@
-//! The gateway for HTTP, gRPC and the etcd API.
+//! The gateway for HTTP, gRPC, RCP and the etcd API.
 //!
 //! It runs as a separate process, so overload or a crash here does not affect the workers; the server restarts it. The gateway is a RESP
 //! client on an authenticated internal socket. It identifies the caller before each request, and the server makes all access decisions.
@@ -19,7 +19,9 @@ mod forward;
 mod grpc;
 mod http;
 mod listener;
+mod machines;
 pub mod pool;
+mod rcp;
 mod scan;
 mod store;
 mod streaming;
@@ -30,7 +32,7 @@ pub use compat::*;
 
 pub use caller::{Caller, Proof};
 pub use certificates::{Certify, Tls};
-pub use config::{Bound, Collector, Config, Listening, Protocol, Setup};
+pub use config::{Bound, Collector, Config, Listening, Protocol, RcpConfig, Setup};
 pub use pool::{Pool, PoolError};
 
 use backups::Backups;
@@ -115,6 +117,7 @@ pub fn serve(
         bound.standard.grpc = start(&config.grpc, listener::http(grpc::router(pool.clone()), STREAMS_MAX), CONNECTIONS_MAX)?;
         for (protocol, addresses) in &setup.optional {
             let addresses = match protocol {
+                Protocol::Rcp => start(addresses, rcp::handler(&pool, &setup.rcp), setup.rcp.connections_max.into())?,
                 Protocol::Etcd => {
                     let router = etcd::router(&pool, stores.clone(), setup.token_secret.as_deref());
                     start(addresses, listener::http(router, etcd::STREAMS_MAX), etcd::CONNECTIONS_MAX)?

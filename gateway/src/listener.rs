@@ -71,7 +71,8 @@ pub(crate) async fn serve(listener: TcpListener, endpoint: Arc<Endpoint>) {
             }
         };
         let socket = socket2::SockRef::from(&stream);
-        // Both options are best effort.
+        // The options are best effort. Keepalive frees the slot of an idle client whose host has gone.
+        let _ = socket.set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(STUCK_MAX));
         let _ = stream.set_nodelay(true).and_then(|()| socket.set_tcp_user_timeout(Some(STUCK_MAX)));
         let endpoint = endpoint.clone();
         tokio::spawn(async move {

@@ -46,6 +46,7 @@ mod request;
 mod session;
 mod slo;
 mod source;
+mod state_machines;
 mod table;
 mod tally;
 mod target;

@@ -33,6 +33,8 @@ pub(crate) enum Other {
     /// Compare two results written by `--json`
     #[command(after_help = COMPARE_EXAMPLES)]
     Compare(Compare),
+    /// Benchmark state machines over RCP, on Corewheel or rstmdb
+    Machines(Box<crate::state_machines::Machines>),
 }
 
 /// `bench compare`.

@@ -45,6 +45,9 @@ const KNEE_GROWTH: f64 = 10.0;
 
 /// Does what `options` ask for. Everything that goes wrong is told on standard error; the exit status says how it went.
 pub fn run(options: Options) -> ExitCode {
+    if let Some(Other::Machines(options)) = &options.other {
+        return options.run().map_or_else(|error| failed(EXIT_FAILED, &error.to_string()), |()| ExitCode::SUCCESS);
+    }
     if let Some(Other::Compare(options)) = &options.other {
         return match compare::run(options) {
             Ok(comparison) => {

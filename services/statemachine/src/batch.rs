@@ -14,11 +14,13 @@ const OPERATIONS: &[(&str, Handler)] = &[
     ("create", instances::create),
     ("delete", instances::delete),
     ("migrate", instances::migrate),
+    ("import", instances::import),
     ("get", queries::get),
     ("list", queries::list),
     ("define", machines::define),
     ("machine", machines::get),
     ("machines", machines::list),
+    ("ping", |_, _| Ok(Object::new().with("pong", true))),
 ];
 
 struct Operation<'a> {
@@ -44,8 +46,8 @@ fn parse<'a>(args: &mut Args<'a>) -> Result<Vec<Operation<'a>>> {
 
 pub(crate) fn find_keys(args: &mut Args<'_>, accesses: &mut Accesses) -> Result<()> {
     for Operation { name, args, .. } in parse(args)? {
-        let command = COMMANDS.iter().find(|command| command.name.strip_prefix("sm.") == Some(name)).expect("operations are commands");
-        accesses.extend(command.accesses(&args));
+        let command = COMMANDS.iter().find(|command| command.name.strip_prefix("sm.") == Some(name));
+        accesses.extend(command.into_iter().flat_map(|command| command.accesses(&args)));
     }
     Ok(())
 }

@@ -60,7 +60,11 @@ impl TryFrom<Json> for Millis {
 
     fn try_from(value: Json) -> Result<Millis, String> {
         let with_unit = || humantime::parse_duration(value.as_str()?).ok()?.as_millis().try_into().ok();
-        value.as_u64().or_else(with_unit).map(Millis).ok_or_else(|| format!("expected milliseconds or a duration like \"15m\", not {value}"))
+        value
+            .as_u64()
+            .or_else(with_unit)
+            .map(Millis)
+            .ok_or_else(|| format!("expected milliseconds or a duration like \"15m\", not {value}"))
     }
 }
 
@@ -81,6 +85,7 @@ impl Definition {
         if text.trim_start().starts_with('{') {
             serde_json::from_str(text).map_err(|error| Problem::syntax(&error, Some((error.line() as u64, error.column() as u64))))
         } else {
+            reject_tags(text)?;
             parse_yaml(text)
         }
     }
@@ -95,12 +100,18 @@ impl Definition {
     }
 }
 
+/// YAML reads the `!` of an unquoted guard as a tag, which would silently remove or invert the guard.
+fn reject_tags(text: &str) -> Result<(), Problem> {
+    let mut events = serde_saphyr::granit_parser::Parser::new_from_str(text).map_while(Result::ok);
+    let Some((_, span)) = events.find(|(event, _)| event.tag().is_some()) else { return Ok(()) };
+    let at = span.tag_start().unwrap_or(span.start);
+    Err(Problem::syntax(&"'!' starts a YAML tag; put the value in quotes", Some((at.line() as u64, at.col() as u64 + 1))))
+}
+
 pub(crate) fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<T, Problem> {
     let options = serde_saphyr::options! {
         // States may be called `on` and `off`.
         strict_booleans: true,
-        // Otherwise an unquoted `guard: !ctx.held` would be an empty value with a tag, and the guard would vanish.
-        reject_unsupported_tags: true,
         with_snippet: false,
         budget: serde_saphyr::budget! {
             max_depth: YAML_DEPTH_MAX,

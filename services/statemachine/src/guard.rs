@@ -156,7 +156,9 @@ impl Parser<'_> {
         };
         let at_operator = Parser { ..*self };
         let right = self.operand()?;
-        if operator.starts_with(['<', '>']) && [&left, &right].iter().any(|side| matches!(side, Operand::Literal(value) if !value.is_number())) {
+        if operator.starts_with(['<', '>'])
+            && [&left, &right].iter().any(|side| matches!(side, Operand::Literal(value) if !value.is_number()))
+        {
             return Err(at_operator.error(format!("'{operator}' needs numbers")));
         }
         Ok(Guard::Compare(left, compare, right))

@@ -86,7 +86,9 @@ fn describe(id: &str, instance: &Instance<'_>) -> Object {
     let body = |kind| identify(Object::new().with("type", kind), id, instance).non_empty("idempotency_key", instance.idempotency_key);
     match instance.cause {
         Cause::Create => body("create_instance").with("initial_state", instance.state).raw("initial_ctx", context),
-        Cause::Event | Cause::Timeout => transition(body("apply_event"), instance).raw("ctx", context).non_empty("event_id", instance.event_id),
+        Cause::Event | Cause::Timeout => {
+            transition(body("apply_event"), instance).raw("ctx", context).non_empty("event_id", instance.event_id)
+        }
         Cause::Migrate => transition(body("migrate_instance"), instance).raw("ctx", context).with("from_version", instance.from_version),
         Cause::Delete => body("delete_instance"),
     }
@@ -130,7 +132,8 @@ fn event(request: &Request<'_>, entry: Entry<'_>) -> Result<Option<Object>> {
     let Some(id) = entry.key.strip_prefix(INSTANCES) else { return Ok(None) };
     let instance = Instance::read(entry.value)?;
     let mut filters = FILTERS.into_iter().zip([instance.machine, instance.event, instance.from_state, instance.state]);
-    if instance.event.is_empty() || filters.any(|(filter, actual)| request.has(filter) && request.all(filter).all(|value| value != actual)) {
+    if instance.event.is_empty() || filters.any(|(filter, actual)| request.has(filter) && request.all(filter).all(|value| value != actual))
+    {
         return Ok(None);
     }
     let event = identify(Object::new(), text(id)?, &instance).with("wal_offset", entry.mod_revision).with("time", instance.updated_at);

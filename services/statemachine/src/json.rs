@@ -48,7 +48,11 @@ pub(crate) fn merge(context: &str, payload: &str) -> Result<String> {
     let mut merged = members(context)?;
     merged.extend(members(payload)?);
     let merged = serde_json::to_string(&merged).map_err(bad_request)?;
-    if merged.len() > CONTEXT_BYTES_MAX { Err(bad_request(format!("the context would exceed {CONTEXT_BYTES_MAX} bytes"))) } else { Ok(merged) }
+    if merged.len() > CONTEXT_BYTES_MAX {
+        Err(bad_request(format!("the context would exceed {CONTEXT_BYTES_MAX} bytes")))
+    } else {
+        Ok(merged)
+    }
 }
 
 /// A reply under construction. The text is a complete object after every step.

@@ -11,7 +11,7 @@
 //! | `k` operation, ID `0` idempotency key | The request's fingerprint, then the reply |
 //! | `c` setting | A big-endian number |
 
-use rkyv::with::InlineAsBox;
+use rkyv::with::AsString;
 use rkyv::{Archive, Serialize};
 use store::{Error, Result, Revision, Store, record};
 
@@ -35,12 +35,12 @@ pub(crate) enum Cause {
 /// An instance, and the change that led to it. An empty string means "none".
 #[derive(Archive, Serialize, Clone, Copy, Default)]
 pub(crate) struct Instance<'a> {
-    #[rkyv(with = InlineAsBox)]
+    #[rkyv(with = AsString)]
     pub(crate) machine: &'a str,
     pub(crate) version: u32,
-    #[rkyv(with = InlineAsBox)]
+    #[rkyv(with = AsString)]
     pub(crate) state: &'a str,
-    #[rkyv(with = InlineAsBox)]
+    #[rkyv(with = AsString)]
     pub(crate) context: &'a str,
     pub(crate) created_at: u64,
     pub(crate) updated_at: u64,
@@ -48,15 +48,15 @@ pub(crate) struct Instance<'a> {
     pub(crate) entered_at: u64,
     pub(crate) cause: Cause,
     pub(crate) from_version: u32,
-    #[rkyv(with = InlineAsBox)]
+    #[rkyv(with = AsString)]
     pub(crate) from_state: &'a str,
-    #[rkyv(with = InlineAsBox)]
+    #[rkyv(with = AsString)]
     pub(crate) event: &'a str,
-    #[rkyv(with = InlineAsBox)]
+    #[rkyv(with = AsString)]
     pub(crate) event_id: &'a str,
-    #[rkyv(with = InlineAsBox)]
+    #[rkyv(with = AsString)]
     pub(crate) payload: &'a str,
-    #[rkyv(with = InlineAsBox)]
+    #[rkyv(with = AsString)]
     pub(crate) idempotency_key: &'a str,
 }
 

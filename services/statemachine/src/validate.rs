@@ -44,7 +44,8 @@ pub fn validate(text: &str, unknown_fields: Severity) -> Report {
 }
 
 fn parse_within_limits(text: &str) -> Result<Definition, Problem> {
-    let limit = |size, max, unit| if size > max { Err(Problem::syntax(&format!("the definition exceeds {max} {unit}"), None)) } else { Ok(()) };
+    let limit =
+        |size, max, unit| if size > max { Err(Problem::syntax(&format!("the definition exceeds {max} {unit}"), None)) } else { Ok(()) };
     limit(text.len(), DEFINITION_BYTES_MAX, "bytes")?;
     let definition = Definition::parse(text)?;
     limit(definition.canonical().len(), DEFINITION_BYTES_MAX, "bytes as JSON")?;

@@ -18,7 +18,7 @@ const OUTAGE_MAX: Duration = Duration::from_secs(30);
 const UNAVAILABLE: [&str; 6] = ["READONLY", "MOVED", "CLUSTERDOWN", "LOADING", "TRYAGAIN", "UNBLOCKED"];
 
 /// Tries the known nodes in turn until one serves the command.
-pub(super) struct FailoverLink {
+pub(crate) struct FailoverLink {
     /// The current node comes first.
     endpoints: VecDeque<Endpoint>,
     login: Login,
@@ -28,7 +28,7 @@ pub(super) struct FailoverLink {
 
 impl FailoverLink {
     /// Fails at once if `endpoint` is unreachable.
-    pub(super) fn open(endpoint: Endpoint, login: Login, wait_policy: WaitPolicy) -> Result<FailoverLink, ToolError> {
+    pub(crate) fn open(endpoint: Endpoint, login: Login, wait_policy: WaitPolicy) -> Result<FailoverLink, ToolError> {
         let mut this = FailoverLink { endpoints: [endpoint].into(), login, wait_policy, link: None };
         this.link = Some(this.connect()?);
         Ok(this)
@@ -39,12 +39,12 @@ impl FailoverLink {
         FailoverLink { endpoints: self.endpoints.clone(), login: self.login.clone(), wait_policy, link: None }
     }
 
-    pub(super) fn call(&mut self, args: &[&[u8]]) -> Result<Value, ToolError> {
+    pub(crate) fn call(&mut self, args: &[&[u8]]) -> Result<Value, ToolError> {
         self.call_within(args, OUTAGE_MAX)
     }
 
     /// Runs a command, retrying through an outage of up to `outage_max`. An error reply becomes [`ToolError::Refused`].
-    pub(super) fn call_within(&mut self, args: &[&[u8]], outage_max: Duration) -> Result<Value, ToolError> {
+    pub(crate) fn call_within(&mut self, args: &[&[u8]], outage_max: Duration) -> Result<Value, ToolError> {
         let mut failed_at = None;
         loop {
             let error = match self.attempt(args) {

@@ -1,6 +1,6 @@
 //! `corewheel watch` and `corewheel lock`, the tools for versioned keys.
 
-mod failover;
+pub(crate) mod failover;
 pub mod lock;
 pub mod watch;
 

@@ -1,5 +1,6 @@
 //! `corewheel demo`: an in-memory server on free ports, with sample data and a light background load.
 
+mod orders;
 mod replica_set;
 
 use crate::gateway_process::{GatewayProcess, banner};
@@ -53,6 +54,7 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
         http_port: Some(GatewayPort::At(0)),
         grpc_port: Some(GatewayPort::Off),
         etcd_port: Some(GatewayPort::At(0)),
+        rcp_port: Some(GatewayPort::At(0)),
         ..ServerOptions::default()
     };
     let config = match server.into_config() {
@@ -109,6 +111,7 @@ Loaded {keys} sample keys. Try these in another terminal:
   corewheel cli -p {port} GET user:0:name
   corewheel cli -p {port} --scan --pattern 'counter:*'
   corewheel cli -p {port} KV.RANGE /config/ PREFIX
+  corewheel machine history -p {port} order-1
   corewheel status -p {port}
   corewheel top -p {port}
   corewheel bench -p {port} --rate 10k --duration 5s
@@ -167,6 +170,7 @@ impl Client {
         let mut batch = Vec::new();
         COORDINATION.iter().for_each(|line| request(&mut batch, &line.split(' ').collect::<Vec<_>>()));
         self.exchange(&batch, COORDINATION.len())?;
+        self.place_orders()?;
         Ok(())
     }
 

@@ -61,7 +61,11 @@ impl GatewayProcess {
                 plan.token_secret = Some(derived.as_ref().to_vec());
             }
         }
-        plan.store_core = SlotMap::new(settings.cpus.len() as u16).core_of(shards::Slot::of(b"kv")).0;
+        let slots = SlotMap::new(settings.cpus.len() as u16);
+        [plan.store_core, plan.rcp.core] = [b"kv", b"sm"].map(|store| slots.core_of(shards::Slot::of(store)).0);
+        plan.rcp.namespace = settings.fixed.get("rcp-namespace").filter(|name| !name.is_empty()).unwrap_or(&plan.rcp.namespace).clone();
+        plan.rcp.connections_max = number("rcp-max-connections").unwrap_or(plan.rcp.connections_max);
+        plan.rcp.idle_timeout_s = number("rcp-idle-timeout").unwrap_or(plan.rcp.idle_timeout_s);
         for protocol in Protocol::ALL {
             if let Some(port) = number(&format!("{}-port", protocol.name())) {
                 plan.optional.insert(*protocol, addresses(&settings.bind).into_iter().map(|ip| (ip, port).into()).collect());

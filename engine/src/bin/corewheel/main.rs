@@ -100,6 +100,8 @@ enum Command {
     Watch(Box<terminal::coordination::watch::WatchOptions>),
     /// Run a command while holding a distributed lock.
     Lock(Box<terminal::coordination::lock::LockOptions>),
+    /// Define, run and inspect state machines.
+    Machine(Box<terminal::machine::MachineOptions>),
     /// Preview, apply or revert kernel tuning.
     Tune(terminal::tune::TuneOptions),
     /// Benchmark Corewheel, Redis, Valkey or memcached.
@@ -184,6 +186,7 @@ fn main() -> ExitCode {
         Command::Doctor(options) => terminal::doctor::run(*options),
         Command::Watch(options) => terminal::coordination::watch::run(&options),
         Command::Lock(options) => terminal::coordination::lock::run(&options),
+        Command::Machine(options) => terminal::machine::run(*options),
         Command::Tune(options) => terminal::tune::run(options),
         Command::Bench(options) => loadgen::run(*options),
         Command::Import(options) => tools::import::run(*options),

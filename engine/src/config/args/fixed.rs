@@ -46,6 +46,10 @@ pub static FIXED: &[Fixed] = &[
             o.otlp_endpoint.as_ref().map_or_else(String::new, shown)
         },
     },
+    Fixed { name: "rcp-idle-timeout", kind: Kind::Count(0, 65_535, "seconds"), said: |o| text(o.rcp_idle_timeout.as_ref()) },
+    Fixed { name: "rcp-max-connections", kind: Kind::Count(1, 65_535, ""), said: |o| text(o.rcp_max_connections.as_ref()) },
+    Fixed { name: "rcp-namespace", kind: Kind::Text("a name or number"), said: |o| text(o.rcp_namespace.as_ref()) },
+    Fixed { name: "rcp-port", kind: PORT_OR_OFF, said: |o| text(o.rcp_port.as_ref()) },
     Fixed { name: "requirepass-file", kind: Kind::Text("a path"), said: |o| path(o.requirepass_file.as_ref()) },
 ];
 

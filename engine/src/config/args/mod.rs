@@ -155,11 +155,27 @@ pub struct ServerOptions {
     #[arg(long, value_name = "PORT")]
     pub etcd_port: Option<GatewayPort>,
 
-    /// Threads that serve HTTP, gRPC and the etcd API. Default: one per four cores.
+    /// Port of RCP, the state machine protocol of rstmdb, usually 7401. Default: off.
+    #[arg(long, value_name = "PORT")]
+    pub rcp_port: Option<GatewayPort>,
+
+    /// Namespace of RCP clients, by name or number. Default: 0.
+    #[arg(long, value_name = "NAME")]
+    pub rcp_namespace: Option<String>,
+
+    /// RCP connections per listen address; further clients wait. Default: 1000.
+    #[arg(long, value_name = "COUNT")]
+    pub rcp_max_connections: Option<std::num::NonZeroU16>,
+
+    /// Close RCP connections that have no subscription and are idle for this long. Default: 0 (never).
+    #[arg(long, value_name = "SECONDS")]
+    pub rcp_idle_timeout: Option<u16>,
+
+    /// Threads that serve HTTP, gRPC, RCP and the etcd API. Default: one per four cores.
     #[arg(long, value_name = "COUNT")]
     pub gateway_threads: Option<std::num::NonZeroU8>,
 
-    /// Allow HTTP, gRPC and the etcd API without TLS. Default: on, unless the RESP port is TLS-only.
+    /// Allow HTTP, gRPC, RCP and the etcd API without TLS. Default: on, unless the RESP port is TLS-only.
     #[arg(long, value_enum, value_name = "on|off")]
     pub http_plain: Option<Switch>,
 
@@ -514,7 +530,7 @@ impl ServerOptions {
         }
         let backup_to = self.backup_to.clone();
         let (http, grpc) = (at(self.http_port, HTTP_PORT_ABOVE), at(self.grpc_port, GRPC_PORT_ABOVE));
-        let has_optional = [self.etcd_port].iter().any(|port| matches!(port, Some(GatewayPort::At(_))));
+        let has_optional = [self.etcd_port, self.rcp_port].iter().any(|port| matches!(port, Some(GatewayPort::At(_))));
         let is_wanted = has_optional || !http.is_empty() || !grpc.is_empty() || otlp_endpoint.is_some();
         Ok(is_wanted.then_some(GatewayConfig { http, grpc, only_tls, otlp_endpoint, backup_to }))
     }

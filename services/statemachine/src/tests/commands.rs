@@ -214,10 +214,24 @@ fn indexes_match_the_instances_after_random_batches() {
         server.0.run(&format!("SM.BATCH {}", batch.join(" ")));
         server.0.advance(rng.pick(&[0, 0, 0, TIMEOUT_MS]));
         let state = rng.pick(&["created", "paid", "cancelled"]);
-        let matching: Vec<_> = ids.into_iter().filter(|id| server.0.run(&format!("SM.GET {id}")).contains(&format!("\"{state}\""))).collect();
+        let matching: Vec<_> =
+            ids.into_iter().filter(|id| server.0.run(&format!("SM.GET {id}")).contains(&format!("\"{state}\""))).collect();
         assert_eq!(server.column(&format!("LIST STATE {state}"), "instances", "/id"), json!(matching));
         assert_eq!(server.ok("COUNTS order")["states"][state].as_u64().unwrap_or(0), matching.len() as u64);
         let page = server.ok(&format!("LIST MACHINE order STATE {state} SKIP 1 LIMIT 1"));
         assert_eq!(json!([page["instances"][0]["id"], page["has_more"]]), json!([matching.get(1), matching.len() > 2]));
     }
+}
+
+/// A change to these bytes needs a new disk format version.
+#[test]
+fn stored_keys_and_records_are_stable() {
+    let mut server = Server::new();
+    server.ok(&format!("APPLY a {PAY} EVENTID e KEY k"));
+    server.ok("CONFIG KEYTTL 1000");
+    let (_, store) = server.0.stores().iter().next().unwrap();
+    let instance = store.get(b"ia").unwrap();
+    let pairs = store.rows(&KeyRange::ALL).chain([(instance.key, instance.value)]);
+    let bytes: Vec<u8> = pairs.flat_map(|(key, value)| [key, value].concat()).collect();
+    assert_eq!(crate::machines::checksum(&bytes), "dd2815ca", "{}", bytes.escape_ascii());
 }

@@ -47,7 +47,8 @@ fn guard_errors_have_positions() {
 
 #[test]
 fn fuzzed_guards_fail_cleanly_or_obey_negation() {
-    let tokens = ["ctx.a", "ctx.é", "payload.a", " ", "!", "(", ")", "&&", "||", "==", "<", "1", "-", ".", "\"", "\"€\"", "\\", "null", "\u{a0}"];
+    let tokens =
+        ["ctx.a", "ctx.é", "payload.a", " ", "!", "(", ")", "&&", "||", "==", "<", "1", "-", ".", "\"", "\"€\"", "\\", "null", "\u{a0}"];
     let (mut rng, mut accepted, input) = (Rng::new(1), 0, json!({"a": 1}));
     for _ in 0..30_000 {
         let text: String = (0..rng.below(8)).map(|_| rng.pick(&tokens)).collect();
@@ -71,6 +72,7 @@ fn problems_have_positions() {
         ("final: [", "final: [paid, ", "final state 'paid'"),
         ("paid, guard", "paid, gaurd", "7:50 Error transitions[1].gaurd: unknown field"),
         ("to: shipped", "to: shipped, guard: !ctx.held ", "tag"),
+        ("to: shipped", "to: shipped, guard: ! ctx.held", "9:51 Error '!' starts a YAML tag"),
         ("event: SHIP", "event: CANCEL", "never taken"),
         ("15m, event: CANCEL", "15m, event: PAY", "without a guard"),
         ("15m", "soon", "13:"),

@@ -1,0 +1,104 @@
+//! Sends `SM.*` commands to the leader, and prints their paged replies.
+
+use crate::coordination::failover::FailoverLink;
+use crate::link::WaitPolicy;
+use crate::target::TargetOptions;
+use crate::{ToolError, reply};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::value::RawValue;
+use std::io::{self, Write};
+use std::time::Duration;
+
+/// Shorter than the reply timeout, so that an unresponsive node is noticed.
+const BLOCK_MS: u64 = 2000;
+
+#[derive(Clone)]
+pub(super) struct Request(pub(super) Vec<String>);
+
+impl Request {
+    pub(super) fn new(args: &[&str]) -> Request {
+        Request(args.iter().copied().map(String::from).collect())
+    }
+
+    pub(super) fn option(mut self, keyword: &str, value: Option<impl ToString>) -> Request {
+        self.0.extend(value.into_iter().flat_map(|value| [keyword.to_owned(), value.to_string()]));
+        self
+    }
+
+    fn args(&self) -> Vec<&[u8]> {
+        self.0.iter().map(String::as_bytes).collect()
+    }
+}
+
+#[derive(Deserialize)]
+struct Page {
+    #[serde(alias = "instances", alias = "records", alias = "events")]
+    items: Vec<Box<RawValue>>,
+    has_more: Option<bool>,
+    next_offset: Option<u64>,
+}
+
+pub(super) struct Server(FailoverLink);
+
+impl Server {
+    pub(super) fn connect(target: &TargetOptions) -> Result<Server, ToolError> {
+        let (endpoint, login) = target.resolve()?;
+        FailoverLink::open(endpoint, login, WaitPolicy::short()).map(Server)
+    }
+
+    /// Runs a command that is safe to repeat.
+    pub(super) fn call(&mut self, request: &Request) -> Result<String, ToolError> {
+        Ok(reply::text(&self.0.call(&request.args())?).unwrap_or_default())
+    }
+
+    /// Runs a write without retrying it.
+    pub(super) fn call_once(&mut self, request: &Request) -> Result<String, ToolError> {
+        // An empty batch is a write without effect, so it finds the leader. The write itself reports any other error.
+        _ = self.0.call(&[b"SM.BATCH"]);
+        Ok(reply::text(&self.0.call_within(&request.args(), Duration::ZERO)?).unwrap_or_default())
+    }
+
+    fn print_page(&mut self, request: &Request) -> Result<Page, ToolError> {
+        let page: Page = parse(&self.call(request)?)?;
+        page.items.iter().try_for_each(|item| print_json(item.get()))?;
+        Ok(page)
+    }
+
+    /// Prints a list that is ordered by its items' member `key`.
+    pub(super) fn print_list(&mut self, request: &Request, key: &str) -> Result<(), ToolError> {
+        let mut last = serde_json::Value::Null;
+        loop {
+            let page = self.print_page(&request.clone().option("AFTER", last[key].as_str()))?;
+            let Some(item) = page.items.last().filter(|_| page.has_more == Some(true)) else { return Ok(()) };
+            last = parse(item.get())?;
+        }
+    }
+
+    /// Prints a list that is ordered by offset.
+    pub(super) fn print_log(&mut self, request: &Request, from: u64) -> Result<(), ToolError> {
+        let mut from = Some(from);
+        while from.is_some() {
+            let page = self.print_page(&request.clone().option("FROM", from))?;
+            from = page.next_offset.filter(|_| page.has_more != Some(false));
+        }
+        Ok(())
+    }
+
+    pub(super) fn watch(&mut self, request: Request, from: Option<u64>) -> Result<(), ToolError> {
+        // The first call does not block, so that the offset is known before a failover can interrupt.
+        let next = self.print_page(&request.clone().option("FROM", from))?.next_offset;
+        self.print_log(&request.option("BLOCK", Some(BLOCK_MS)), next.unwrap_or_default())
+    }
+}
+
+pub(super) fn parse<T: DeserializeOwned>(json: &str) -> Result<T, ToolError> {
+    serde_json::from_str(json).map_err(|error| ToolError::Refused(format!("unexpected reply from the server: {error}")))
+}
+
+/// Escapes the control characters that JSON allows in strings but a terminal would obey.
+pub(super) fn print_json(json: &str) -> Result<(), ToolError> {
+    let mut line = String::with_capacity(json.len());
+    json.chars().for_each(|c| if c.is_control() { line += &format!("\\u{:04x}", u32::from(c)) } else { line.push(c) });
+    writeln!(io::stdout(), "{line}").map_err(ToolError::step("cannot write the output"))
+}
