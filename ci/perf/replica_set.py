@@ -38,7 +38,9 @@ def report(what: str, result: str, target: str) -> None:
 
 def bench(options: argparse.Namespace, port: int, flags: str) -> Any:
     command = f"bench --port {port} --closed --duration {options.seconds}s --quiet --json - {flags}"
-    result = json.loads(subprocess.run([options.server, *command.split()], stdout=subprocess.PIPE, check=True).stdout)
+    done = subprocess.run([options.server, *command.split()], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr
+    result = json.loads(done.stdout)
     assert result["total"]["errors"] == 0, result["errors"]
     return result
 
@@ -83,9 +85,10 @@ def etcd_writes_per_s(options: argparse.Namespace) -> float:
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
         for port in ports:
             client, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{port + 1}"
-            flags = f"--name n{port} --initial-cluster {peers} --log-level fatal --listen-client-urls {client}"
+            flags = f"--name n{port} --initial-cluster {peers} --listen-client-urls {client}"
             flags += f" --advertise-client-urls {client} --listen-peer-urls {peer} --initial-advertise-peer-urls {peer}"
-            stack.callback(stack.enter_context(subprocess.Popen([options.etcd, "--data-dir", f"{folder}/{port}", *flags.split()])).kill)
+            etcd = subprocess.Popen([options.etcd, "--data-dir", f"{folder}/{port}", *flags.split()], stderr=subprocess.DEVNULL)
+            stack.callback(stack.enter_context(etcd).kill)
 
         def leads(port: int) -> bool:
             return "leader" in (status := etcd_status(port)) and status["leader"] == status["header"]["member_id"]
