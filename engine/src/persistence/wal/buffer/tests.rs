@@ -15,6 +15,7 @@ use shards::wal::PartMode;
 use shards::wal::{FrameFlags, FrameHeader, entries};
 use shards::wire::{Proto, split_words};
 use shards::{KeySeed, ShardConfig, Slot};
+use std::sync::Arc;
 
 const CLOCK: u64 = 1_700_000_000_000;
 
@@ -94,6 +95,7 @@ fn told(journal: &mut WalBuffer) -> Vec<String> {
                     format!("{} {}", if record.is_some() { "store" } else { "remove" }, String::from_utf8_lossy(key))
                 }
                 Body::Evict { key } => format!("evict {}", String::from_utf8_lossy(key)),
+                Body::StoreChange { .. } => "store change".to_owned(),
                 Body::Tick => "tick".to_owned(),
             };
             let part = entry.part.map_or(String::new(), |part| format!(" part {}", part.number));
