@@ -1,5 +1,6 @@
 """Everything that a leader stores reaches followers with other core counts, and survives failover, demotion and restart."""
 
+import json
 import os
 import signal
 import sys
@@ -16,6 +17,8 @@ from judge.replica_set import ReplicaSet, wait_for
 def everything_replicates(cluster: ReplicaSet) -> None:
     leader = cluster.leader()
     write_every_type(leader)
+    leader.call("CONFIG", "SET", "hll-sparse-max-bytes", 1)
+    leader.call("PFADD", "hll", "a", "b", "c")
     assert leader.call("WAIT", 2, 0) == 2
     assert leader.call("WAITAOF", 1, 2, 0) == [1, 2]
     assert leader.call("WAIT", 3, 1000) == 2
@@ -120,7 +123,7 @@ def acknowledged_writes_survive_the_leader(cluster: ReplicaSet) -> None:
     cluster.wait_healthy()
     cluster.verify()
     assert cluster.leader().stop() == 0
-    assert cluster.leader().status()["history"][-1]["transferred"]
+    wait_for("the transfer in the history", lambda: json.loads(cluster.call("REPLICASET", "HISTORY"))[-1]["transferred"])
     assert cluster.call("INCR", "counter") == count + 2
 
 

@@ -17,12 +17,12 @@ _WRITES = """MSET a 0 b 0 c 0 d 0; SWAPDB 0 5; MSET a 1 b 1; FLUSHDB; SET string
 RPUSH list 1 2 3; LMOVE list list2 LEFT LEFT; SADD set 1 2 3 x; SPOP set; HSET hash f 1 g 2; HINCRBYFLOAT hash f 0.1
 HEXPIRE hash 9000 FIELDS 1 g; ZADD zset 1 a 2 b; ZUNIONSTORE union 2 zset set; XADD stream * f v; XGROUP CREATE stream group 0
 XREADGROUP GROUP group reader STREAMS stream >; SETBIT bits 99 1; GEOADD geo 13 52 place; RENAME list2 renamed; PFADD sparse a
-CONFIG SET hll-sparse-max-bytes 1; PFADD hll a b c; MULTI; INCR a; INCR b; INCR c; EXEC; ACL SETUSER alice on >secret ~* +@all
+MULTI; INCR a; INCR b; INCR c; EXEC; ACL SETUSER alice on >secret ~* +@all
 NAMESPACE CREATE tenant; KV.PUT versioned 1"""
 
 
 def write_every_type(leader: Node) -> None:
-    """Writes every data type, a transaction, a script, a function, a user, a namespace and a replicated setting."""
+    """Writes every data type, a transaction, a script, a function, a user and a namespace."""
     commands = [command.split() for command in _WRITES.replace("\n", ";").split(";")]
     commands += [["EVAL", "redis.call('INCR', 'a') return redis.call('INCR', 'b')", "0"], ["FUNCTION", "LOAD", LIBRARY]]
     commands += [["SET", "large", os.urandom(800_000).hex()]]
