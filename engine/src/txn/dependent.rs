@@ -3,7 +3,6 @@
 //! Each shard provides [`Excerpt`]s of its keys, [`Core::decide`] turns them into work for the shards, and [`Core::apply_work`]
 //! executes it. The steps are the same under key locks and on transferred shards.
 
-use crate::exec::blocking::may_wait;
 use crate::exec::executor::Executor;
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::persistence::wal::buffer::{COMMAND_BYTES_MAX, TOO_LARGE};
@@ -126,9 +125,7 @@ impl<K: Kernel> Core<K> {
                 return Decision::run([owner(key)], request);
             }
         }
-        self.executor.may_wait = may_wait(command, args);
         let (reply, changed) = self.run_on_scratch(request, excerpts, now);
-        self.executor.may_wait = false;
         if changed.iter().flat_map(|change| &change.record).map(Vec::len).sum::<usize>() > COMMAND_BYTES_MAX {
             self.executor.notices.take();
             return Decision::reply(TOO_LARGE.to_vec());

@@ -192,7 +192,9 @@ impl<K: Kernel> Core<K> {
                 // A script that is suspended on this core may have unpublished events.
                 let suspended = self.executor.notices.take();
                 let is_retry = self.has_looked(handle);
+                self.executor.may_wait = may_block;
                 let decision = self.decide(&requests[0], &std::mem::take(&mut op.excerpts), op.now);
+                self.executor.may_wait = false;
                 op.events = self.executor.notices.replace(suspended);
                 self.txn.scratch.flush_counts((!is_retry).then_some(&mut self.executor.shard));
                 decision
