@@ -15,6 +15,8 @@ use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::mesh::spsc::{Receiver, Sender, lane};
 use crate::telemetry::request_trace::{Arrival, Departure};
 use netio::{Kernel, Wake};
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
 use std::sync::{Arc, mpsc};
 
@@ -56,8 +58,8 @@ pub struct Mesh<W: Wake> {
     sequencer: Arc<Sequencer>,
     /// The newest request batch to receive before the next publication.
     horizon: Option<u64>,
-    /// A request batch within the horizon was left in its queue.
-    has_backlog: bool,
+    /// The senders whose oldest request batch is within the horizon, by its number.
+    backlog: BinaryHeap<Reverse<(u64, CoreId)>>,
     /// The last publication of requests failed, because one of its queues was full.
     is_blocked: bool,
     asleep: bool,
@@ -139,7 +141,7 @@ impl<W: Wake> Mesh<W> {
             dirty: CoreSet::default(),
             sequencer: sequencer.clone(),
             horizon: None,
-            has_backlog: false,
+            backlog: BinaryHeap::new(),
             is_blocked: false,
             asleep: false,
             spare: Vec::new(),
@@ -263,41 +265,42 @@ impl<W: Wake> Mesh<W> {
             return None;
         }
         let batch = self.link(core).head.take()?;
+        self.backlog.pop();
+        self.load_head(core);
         self.polls[Channel::Ask as usize].charge(&batch);
         Some((core, batch))
     }
 
-    /// Finds the sender of the oldest request batch within the horizon, and updates [`Mesh::has_backlog`].
+    /// The sender of the oldest request batch within the horizon. The first call after a publication reads a new horizon.
     pub(crate) fn find_backlog(&mut self) -> Option<CoreId> {
-        let (ready, mut oldest) = (&mut self.polls[Channel::Ask as usize].ready, None);
-        let horizon = *self.horizon.get_or_insert_with(|| {
+        if self.horizon.is_none() {
             // In this order: a batch is announced before it is numbered.
-            let horizon = self.sequencer.horizon();
+            self.horizon = Some(self.sequencer.horizon());
+            let ready = &mut self.polls[Channel::Ask as usize].ready;
             self.inboxes[usize::from(self.me.0)].ready[Channel::Ask as usize].drain_into(ready);
-            horizon
-        });
-        for core in { *ready }.iter() {
-            let link = &mut self.links[usize::from(core.0)];
-            if link.head.is_none() {
-                link.head = link.queues[Channel::Ask as usize].receiver.receive();
-            }
-            match link.head.as_ref().and_then(|batch| batch.stamp.as_ref()).map(|stamp| self.sequencer.number(stamp)) {
-                Some(number) if number > horizon => {}
-                Some(number) if oldest.is_none_or(|(least, _)| number < least || planted(Bug::BatchesUnordered)) => {
-                    oldest = Some((number, core))
-                }
-                Some(_) => {}
-                None => ready.remove(core),
-            }
+            self.backlog.clear();
+            { *ready }.iter().for_each(|core| self.load_head(core));
         }
-        self.has_backlog = oldest.is_some();
-        oldest.map(|(_, core)| core)
+        self.backlog.peek().map(|Reverse((_, core))| *core)
+    }
+
+    /// Adds the oldest request batch of `core` to the backlog, if it is within the horizon.
+    fn load_head(&mut self, core: CoreId) {
+        let link = &mut self.links[usize::from(core.0)];
+        if link.head.is_none() {
+            link.head = link.queues[Channel::Ask as usize].receiver.receive();
+        }
+        match link.head.as_ref().and_then(|batch| batch.stamp.as_ref()).map(|stamp| self.sequencer.number(stamp)) {
+            Some(number) if Some(number) > self.horizon => {}
+            Some(number) => self.backlog.push(Reverse((if planted(Bug::BatchesUnordered) { 0 } else { number }, core))),
+            None => self.polls[Channel::Ask as usize].ready.remove(core),
+        }
     }
 
     /// Whether this core has yet to execute requests whose effects on other shards a client may already have seen.
     #[inline]
     pub(crate) fn has_backlog(&self) -> bool {
-        self.has_backlog
+        !self.backlog.is_empty()
     }
 
     /// Whether this core has unpublished requests for itself.
