@@ -1,9 +1,10 @@
 //! The cost of cross-shard commands, by counters: locks, shard transfers, bytes copied and bytes logged.
 
 use engine::mesh::slot_map::SlotMap;
-use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, Spread};
+use shards::{Db, Slot, number};
 use simulation::{Client, Recipe, World};
+use std::time::Duration;
 
 /// Elements of each large value. Copying any of them exceeds [`SMALL_BYTES`].
 const ELEMENTS: usize = 600;
@@ -27,7 +28,7 @@ const CHEAP: &str = "
     XREADGROUP GROUP g c STREAMS {a}stream {b}stream > $; XREADGROUP GROUP g c STREAMS {b}stream {a}stream 0 0
     MSET {a}s abc {b}s abd; MGET {a}s {b}set; EXISTS {a}set {b}set; TOUCH {a}set {b}set; DEL {a}old1 {b}none; UNLINK {a}old2 {b}none
     MSETNX {a}text 1 {b}set 2; MSETEX 2 {a}old3 1 {b}old3 2 XX KEEPTTL; LCS {a}s {b}s; LCS {a}set {b}s; BITOP AND {b}text {a}s {b}s
-    PFCOUNT {a}none {b}set; PFMERGE {a}hll {b}none
+    PFCOUNT {a}none {b}set; PFADD {b}hll x y; PFMERGE {a}hll {b}hll; PFCOUNT {a}hll {b}hll
     RENAMENX {a}set {b}set; RENAMENX {a}text {b}s; COPY {a}zset {b}zset; COPY {a}s {b}old4 REPLACE; RENAME {b}s {a}old4
     RENAME {a}list {b}list; RENAME {a}stream {b}stream; LRANGE {b}list 0 2; XINFO GROUPS {b}stream";
 
@@ -45,16 +46,16 @@ struct Server {
 }
 
 impl Server {
-    fn new(cores: u16) -> Server {
+    fn new(seed: u64, cores: u16) -> Server {
         let [a, b] = [b"a", b"b"].map(|tag| SlotMap::new(cores).core_of(Slot::of(tag)));
         assert!(cores == 1 || a != b);
-        let mut world = World::new(Recipe::new(1, cores).with_directory("/data").set("list-max-listpack-size", "64"));
+        let mut world = World::new(Recipe::new(seed, cores).with_directory("/data").set("list-max-listpack-size", "64"));
         world.recover();
         Server { client: world.client(), world }
     }
 
     fn filled(cores: u16) -> Server {
-        let mut server = Server::new(cores);
+        let mut server = Server::new(1, cores);
         let all = |element: fn(usize) -> String| (1..=ELEMENTS).map(element).collect::<Vec<_>>().join(" ");
         let (members, scored, text) = (all(|n| format!("m{n}")), all(|n| format!("{n} m{n}")), "x".repeat(20_000));
         for tag in ["{a}", "{b}"] {
@@ -118,7 +119,7 @@ fn every_multi_key_command_costs_the_same_on_several_shards() {
 
 #[test]
 fn pipelined_transactions_take_no_locks_and_share_syncs() {
-    let mut server = Server::new(3);
+    let mut server = Server::new(1, 3);
     let replies = server.pipeline(&"MSET {a}k 1 {b}k 1; MULTI; INCR {a}k; INCR {b}k; EXEC; MGET {a}k {b}k; DEL {a}k {b}k;".repeat(100));
     assert!(replies.chunks(7).all(|round| round[4..] == ["[:2 :2]", r#"["2" "2"]"#, ":2"]), "{replies:?}");
     let [locked, transfers, calls, syncs] = server.counters(["joints_ordered:", "shard_transfers:", "cmdstat_mset:calls=", "log_syncs:"]);
@@ -128,9 +129,46 @@ fn pipelined_transactions_take_no_locks_and_share_syncs() {
 
 #[test]
 fn watched_transactions_lock_keys_only_across_shards() {
-    let mut server = Server::new(3);
+    let mut server = Server::new(1, 3);
     for (watched, written, expected) in [("{a}k", "{a}n", [0, 0]), ("{b}k", "{b}n", [0, 0]), ("{a}k", "{b}m", [1, 0])] {
         assert_eq!(server.pipeline(&format!("WATCH {watched}; MULTI; INCR {written}; EXEC"))[3], "[:1]");
         assert_eq!(server.counters(["joints_ordered:", "shard_transfers:"]), expected);
     }
+}
+
+#[test]
+fn a_write_that_races_with_an_endless_script_stays_atomic() {
+    let mut interrupted = false;
+    for (seed, end) in (1..=12).zip(["SCRIPT KILL", "SHUTDOWN NOSAVE"].into_iter().cycle()) {
+        let mut server = Server::new(seed, 3);
+        server.pipeline("MSET a 0 b 0");
+        let Server { world, client: writer } = &mut server;
+        let [mut runner, mut operator] = [(); 2].map(|()| world.client());
+        for client in [&mut runner, &mut operator] {
+            world.ask(client, "PING");
+        }
+        // Both arrive before any core runs, so a write may be sent before the script is suspended.
+        runner.send("EVAL 'while true do end' 1 a");
+        (1..=200).for_each(|value| writer.send(&format!("MSET a {value} b {value}")));
+        let mut applied = None;
+        for step in 0..400 {
+            if step == 10 {
+                let shard = world.cores[usize::from(SlotMap::new(3).core_of(Slot::of(b"b")).0)].shard();
+                applied = shard.peek(Db(0), &shard.key(b"b"), 0).and_then(|found| number::parse_i64(found.value));
+                operator.send(end);
+            }
+            world.net.advance(Duration::from_millis(50));
+            world.turn_all();
+            writer.pump();
+        }
+        let replies: Vec<String> = std::iter::from_fn(|| writer.take_reply()).map(|reply| reply.to_string()).collect();
+        let acknowledged = replies.iter().filter(|reply| *reply == "+OK").count();
+        assert!(if end == "SCRIPT KILL" { acknowledged == 200 } else { world.cores.iter().all(|core| core.is_stopped()) }, "{end}");
+        world.power_cycle(3);
+        *writer = world.client();
+        let [a, b] = ["a", "b"].map(|key| world.ask(writer, &format!("INCRBY {key} 0")).integer());
+        interrupted |= applied > Some(b);
+        assert!(a == b && a >= acknowledged as i64, "{end}: {a} and {b} after {acknowledged} replies");
+    }
+    assert!(interrupted, "no seed leaves a part waiting for the script");
 }
