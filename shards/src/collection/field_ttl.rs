@@ -186,8 +186,8 @@ impl TimedMembers {
     }
 
     /// Of fields that are all different.
-    pub(crate) fn of_fields<'f>(fields: impl Iterator<Item = Field<'f>>, seed: &KeySeed, heap: &mut Heap) -> TimedMembers {
-        let mut members = TimedMembers::of(Members::new(seed));
+    pub(crate) fn of_fields<'f>(fields: impl Iterator<Item = Field<'f>> + Clone, seed: &KeySeed, heap: &mut Heap) -> TimedMembers {
+        let mut members = TimedMembers::of(Members::with_capacity(seed, fields.clone().count(), heap));
         for field in fields {
             members.set(heap, field.name, field.value, field.deadline);
         }

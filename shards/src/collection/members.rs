@@ -62,8 +62,8 @@ struct Leaving {
 
 impl Members {
     /// Of elements that are all different.
-    pub(crate) fn of<'e>(elements: impl Iterator<Item = (&'e [u8], &'e [u8])>, shard: &mut Shard) -> Members {
-        let mut members = Members::new(&shard.config.key_seed);
+    pub(crate) fn of<'e>(elements: impl Iterator<Item = (&'e [u8], &'e [u8])> + Clone, shard: &mut Shard) -> Members {
+        let mut members = Members::with_capacity(&shard.config.key_seed, elements.clone().count(), &mut shard.heap);
         for (member, value) in elements {
             members.set(&mut shard.heap, member, value);
         }
@@ -73,6 +73,14 @@ impl Members {
     /// None yet.
     pub(crate) fn new(seed: &KeySeed) -> Members {
         Members { table: Table::of_elements(), seed: *seed, record_bytes: 0, mark: 0, leaving: None, undo: UndoLog::default() }
+    }
+
+    /// An empty collection sized for `count` elements. Those of another collection come in hash order, and would all collide at the
+    /// front of a table that is still growing.
+    pub(crate) fn with_capacity(seed: &KeySeed, count: usize, heap: &mut Heap) -> Members {
+        let mut members = Members::new(seed);
+        members.grow(heap, |table, heap| table.reserve(heap, count));
+        members
     }
 
     /// What its elements are hashed with.
