@@ -22,8 +22,8 @@ use netio::{ConnId, Kernel};
 use shards::command::Flags;
 use shards::wal::Lsn;
 use shards::wire::{Proto, Reply};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// A slot keeps its buffers for reuse if the request and the reply together are no larger than this.
 const REUSED_BYTES_MAX: usize = 4096;
@@ -49,6 +49,8 @@ pub struct OneHopTxn {
     /// The participants that write, ascending.
     writers: Vec<CoreId>,
     tag: Option<PartTag>,
+    /// In the simulator, the last barrier before the parts. It must be the same on all shards.
+    barrier: OnceLock<u64>,
     now: u64,
 }
 
@@ -100,7 +102,17 @@ impl OneHop {
 
 impl OneHopTxn {
     fn empty(home: CoreId, handle: ReplyHandle, slot: usize) -> OneHopTxn {
-        OneHopTxn { plan: SplitPlan::default(), home, handle, slot, is_multi: false, writers: Vec::new(), tag: None, now: 0 }
+        OneHopTxn {
+            plan: SplitPlan::default(),
+            home,
+            handle,
+            slot,
+            is_multi: false,
+            writers: Vec::new(),
+            tag: None,
+            barrier: OnceLock::new(),
+            now: 0,
+        }
     }
 
     pub(super) fn footprint(&self, core: CoreId) -> Footprint<'_> {
@@ -130,7 +142,7 @@ impl<K: Kernel> Core<K> {
         txn.writers.extend(txn.plan.cores().iter().filter(|core| txn.plan.writes_on(**core)));
         let txn_id = TxnId { core: self.id, number: self.txn.next_number() };
         txn.tag = if self.may_log(requests) { self.part_tag(txn_id, &txn.writers) } else { None };
-        (txn.handle, txn.is_multi, txn.now) = (handle, is_multi, self.now_ms());
+        (txn.handle, txn.is_multi, txn.now, txn.barrier) = (handle, is_multi, self.now_ms(), OnceLock::new());
 
         let cores = shared.plan.cores();
         let conn = self.clients.get_mut(id).expect("checked above");
@@ -193,6 +205,10 @@ impl<K: Kernel> Core<K> {
             self.txn.one_hop.cannot_evict = !self.executor.has_room(now);
         }
         let is_tagged = tag.map(|tag| self.begin_part(tag, now)).is_some();
+        if cfg!(feature = "planted") && is_tagged {
+            let (barrier, _) = self.executor.journal.last_barrier();
+            assert_eq!(*txn.barrier.get_or_init(|| barrier), barrier, "a barrier splits a transaction");
+        }
         let mut output = self.txn.take_buffer();
         let Core { executor, kernel, txn: state, id, .. } = self;
         executor.granted = true;

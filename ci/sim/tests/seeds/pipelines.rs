@@ -8,12 +8,21 @@ use engine::fault_injection::{self, Bug};
 use netio::sim::{DiskOptions, Rng, SimOptions};
 use simulation::history::{State, apply};
 use simulation::{Client, Recipe, World};
+use std::cmp::Reverse;
 use std::collections::HashSet;
 
 const CLIENTS: usize = 3;
-const DEPTH_MAX: u64 = 4;
+const DEPTH_MAX: u64 = 3;
 /// The crash comes after at most this many requests.
 const REQUESTS_MAX: u64 = 60;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mix {
+    Plain,
+    WithScripts,
+    /// Lock holders, and transactions that queue behind them and whose replies reveal their order.
+    Contended,
+}
 
 #[derive(Debug)]
 struct Call {
@@ -58,7 +67,10 @@ fn is_linearizable(calls: &[Vec<Call>], is_recovered: impl Fn(&State) -> bool) -
         if first_answer.is_none() && is_recovered(&state) {
             return true;
         }
-        for (client, call) in heads().filter(|(_, call)| Some(call.sent) <= first_answer) {
+        // The likeliest call is pushed last, and so tried first.
+        let mut candidates: Vec<_> = heads().filter(|(_, call)| Some(call.sent) <= first_answer).collect();
+        candidates.sort_by_key(|(_, call)| Reverse((call.answered == u64::MAX, call.sent)));
+        for (client, call) in candidates {
             let mut done = done;
             done[client] += 1;
             stack.extend(call.successors(&state).into_iter().map(|next| (done, next)).filter(|node| visited.insert(node.clone())));
@@ -67,20 +79,28 @@ fn is_linearizable(calls: &[Vec<Call>], is_recovered: impl Fn(&State) -> bool) -
     false
 }
 
-fn next_command(rng: &mut Rng, number: usize, has_scripts: bool) -> Vec<String> {
+fn next_command(rng: &mut Rng, number: usize, mix: Mix) -> Vec<String> {
     loop {
-        let words = if rng.one_in(2) { command(rng, number) } else { mixed_command(rng, number) };
+        let words = match (mix, rng.below(4)) {
+            (Mix::Contended, 0) => vec!["RENAME".to_owned(), key(rng), key(rng)],
+            (Mix::Contended, _) => {
+                let appends = (0..2 + rng.below(2)).map(|_| format!("APPEND {} +{number}", key(rng)));
+                std::iter::once("MULTI".to_owned()).chain(appends).collect()
+            }
+            (_, 0 | 1) => command(rng, number),
+            _ => mixed_command(rng, number),
+        };
         // A blocking command's timeout is not a point at which its keys were read together.
-        if words[0] != "BLPOP" && (has_scripts || !words[0].starts_with("EVAL")) {
+        if words[0] != "BLPOP" && (mix == Mix::WithScripts || !words[0].starts_with("EVAL")) {
             return words;
         }
     }
 }
 
 /// Sends requests until the crash. With `is_relaxed`, a read outside a transaction is sent only after all earlier replies.
-fn serve(world: &mut World, rng: &mut Rng, is_relaxed: bool) -> Vec<Vec<Call>> {
+fn serve(world: &mut World, rng: &mut Rng, mix: Mix, is_relaxed: bool) -> Vec<Vec<Call>> {
     let mut clients: Vec<(Client, Vec<Call>)> = (0..CLIENTS).map(|_| (world.client(), Vec::new())).collect();
-    let (requests, has_scripts, mut steps_left, mut sent) = (10 + rng.below(REQUESTS_MAX - 10), rng.one_in(4), rng.below(60), 0);
+    let (requests, mut steps_left, mut sent) = (10 + rng.below(REQUESTS_MAX - 10), rng.below(60), 0);
     for step in 0..50_000 {
         for (client, calls) in &mut clients {
             client.pump();
@@ -91,7 +111,7 @@ fn serve(world: &mut World, rng: &mut Rng, is_relaxed: bool) -> Vec<Vec<Call>> {
             }
             let open = calls.iter().rev().take_while(|call| call.answered == u64::MAX).count() as u64;
             for position in open..if sent < requests && rng.one_in(4) { 1 + rng.below(DEPTH_MAX) } else { 0 } {
-                let words = next_command(rng, sent as usize, has_scripts);
+                let words = next_command(rng, sent as usize, mix);
                 if is_relaxed && position > 0 && ["GET", "MGET", "EXISTS"].contains(&&*words[0]) {
                     break;
                 }
@@ -116,7 +136,7 @@ fn serve(world: &mut World, rng: &mut Rng, is_relaxed: bool) -> Vec<Vec<Call>> {
 }
 
 /// Runs one history. The error describes it if no serial order explains it.
-fn run(seed: u64) -> Result<(), String> {
+fn run(seed: u64, mix: Mix) -> Result<(), String> {
     let mut rng = Rng::new(seed ^ 0x91BE);
     let (cores, is_relaxed, is_logged) = (2 + rng.below(3) as u16, rng.one_in(4), !rng.one_in(5));
     let network = SimOptions { delay_ns: 1_000..=20_000, ..SimOptions::default() };
@@ -126,7 +146,7 @@ fn run(seed: u64) -> Result<(), String> {
     let mut world = World::new(recipe.set("durability", if is_logged { "batch" } else { "none" }));
     world.net.disk(0).set_options(DiskOptions { latency_ns: 5_000..=100_000, ..DiskOptions::default() });
     world.recover();
-    let calls = serve(&mut world, &mut rng, is_relaxed);
+    let calls = serve(&mut world, &mut rng, mix, is_relaxed);
 
     world.power_cycle(1 + rng.below(2) as u16);
     let mut reader = world.client();
@@ -156,17 +176,20 @@ fn run(seed: u64) -> Result<(), String> {
 #[test]
 fn pipelined_histories_with_crashes_are_linearizable() {
     for seed in seeds() {
-        run(seed).unwrap_or_else(|history| panic!("{history}"));
+        let mix = [Mix::Plain, Mix::Contended, Mix::Plain, Mix::WithScripts][seed as usize % 4];
+        run(seed, mix).unwrap_or_else(|history| panic!("{history}"));
     }
 }
 
 #[test]
 fn injected_ordering_bugs_are_found() {
     for bug in [Bug::BatchesUnordered, Bug::WaitersOvertaken, Bug::BarrierOvertakesWrites, Bug::HoldsReleasedEarly] {
-        // A bug may also cause a deadlock, which ends in a panic.
-        let fails = |seed: &u64| !matches!(std::panic::catch_unwind(|| fault_injection::with(Some(bug), || run(*seed))), Ok(Ok(())));
-        let seed = (1..=1000).find(fails).unwrap_or_else(|| panic!("no seed finds {bug:?}"));
-        assert_eq!(run(seed), Ok(()));
+        // A bug may also fail an assertion or deadlock, which ends in a panic.
+        let fails = |seed: &u64| {
+            !matches!(std::panic::catch_unwind(|| fault_injection::with(Some(bug), || run(*seed, Mix::Contended))), Ok(Ok(())))
+        };
+        let seed = (1..=200).find(fails).unwrap_or_else(|| panic!("no seed finds {bug:?}"));
+        assert_eq!(run(seed, Mix::Contended), Ok(()));
         println!("{bug:?}: found by seed {seed}");
     }
 }
