@@ -15,6 +15,10 @@ const CLIENTS: usize = 3;
 const DEPTH_MAX: u64 = 3;
 /// The crash comes after at most this many requests.
 const REQUESTS_MAX: u64 = 60;
+/// Requests in flight at the crash. The search is exponential in their number.
+const UNANSWERED_MAX: usize = 6;
+/// Keeps the search within about 1 GB.
+const STATES_MAX: usize = 500_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mix {
@@ -62,6 +66,7 @@ impl Call {
 fn is_linearizable(calls: &[Vec<Call>], is_recovered: impl Fn(&State) -> bool) -> bool {
     let (mut stack, mut visited) = (vec![([0; CLIENTS], State::new())], HashSet::new());
     while let Some((done, state)) = stack.pop() {
+        assert!(visited.len() < STATES_MAX, "the history is too ambiguous to check: {calls:?}");
         let heads = || (0..CLIENTS).filter_map(|client| Some((client, calls[client].get(done[client])?)));
         let first_answer = heads().map(|(_, call)| call.answered).min();
         if first_answer.is_none() && is_recovered(&state) {
@@ -100,7 +105,7 @@ fn next_command(rng: &mut Rng, number: usize, mix: Mix) -> Vec<String> {
 /// Sends requests until the crash. With `is_relaxed`, a read outside a transaction is sent only after all earlier replies.
 fn serve(world: &mut World, rng: &mut Rng, mix: Mix, is_relaxed: bool) -> Vec<Vec<Call>> {
     let mut clients: Vec<(Client, Vec<Call>)> = (0..CLIENTS).map(|_| (world.client(), Vec::new())).collect();
-    let (requests, mut steps_left, mut sent) = (10 + rng.below(REQUESTS_MAX - 10), rng.below(60), 0);
+    let (requests, mut steps_left, mut sent) = (10 + rng.below(REQUESTS_MAX - 10), rng.below(30), 0);
     for step in 0..50_000 {
         for (client, calls) in &mut clients {
             client.pump();
@@ -120,10 +125,11 @@ fn serve(world: &mut World, rng: &mut Rng, mix: Mix, is_relaxed: bool) -> Vec<Ve
                 sent += 1;
             }
         }
-        if sent >= requests && steps_left == 0 {
+        let unanswered = || clients.iter().flat_map(|(_, calls)| calls).filter(|call| call.answered == u64::MAX).count();
+        if sent >= requests && steps_left == 0 && unanswered() <= UNANSWERED_MAX {
             return clients.into_iter().map(|(_, calls)| calls).collect();
         }
-        steps_left -= u64::from(sent >= requests);
+        steps_left -= u64::from(sent >= requests && steps_left > 0);
         for core in world.cores.iter_mut().filter(|_| rng.one_in(2)) {
             let wait = core.wait();
             core.turn(wait).expect("the disk does not fail");
