@@ -1,6 +1,4 @@
-//! The replication shard: one thread, one glommio executor, one bounded inbox.
-//!
-//! Everything glommio is behind this module, so that the choice stays reversible and the simulator can replace it.
+//! A glommio thread with a bounded inbox. It remains for compatibility with 0.1.0; the server uses [`Shard`](crate::Shard).
 
 use glommio::{LocalExecutorBuilder, Placement};
 use std::fmt;

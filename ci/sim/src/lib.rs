@@ -9,6 +9,7 @@ pub mod drift;
 pub mod history;
 pub mod model;
 pub mod plan;
+pub mod replica_set;
 mod streams;
 mod workload;
 

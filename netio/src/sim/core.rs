@@ -56,7 +56,7 @@ struct Rest {
 
 /// Wakes a simulated core.
 #[derive(Clone, Debug)]
-pub struct SimWaker(Arc<AtomicBool>);
+pub struct SimWaker(pub(super) Arc<AtomicBool>);
 
 impl Sim {
     pub(super) fn open(net: Rc<RefCell<Net>>, process: u32, options: Options) -> Sim {

@@ -135,6 +135,16 @@ impl SimNet {
         self.0.borrow_mut().advance_to_next_event()
     }
 
+    /// The monotonic time to which [`SimNet::advance_to_next_event`] would move.
+    pub fn next_event_ns(&self) -> Option<u64> {
+        self.0.borrow().next_event_ns()
+    }
+
+    /// Whether events are waiting for the kernel with this waker.
+    pub fn has_input(&self, kernel: &SimWaker) -> bool {
+        self.0.borrow().has_input(&kernel.0)
+    }
+
     /// Moves time on by `duration`; everything due meanwhile happens, in order.
     pub fn advance(&self, duration: Duration) {
         let until_ns = self.now().monotonic.0 + duration.as_nanos() as u64;

@@ -177,10 +177,18 @@ impl Net {
         }
     }
 
-    pub(super) fn advance_to_next_event(&mut self) -> bool {
+    pub(super) fn next_event_ns(&self) -> Option<u64> {
         let planned_ns = self.agenda.peek().map(|Reverse((at_ns, ..))| *at_ns);
         let wanted_ns = self.cores.iter().filter_map(|core| Some(core.wanted?.at_ns)).min();
-        let Some(next_ns) = planned_ns.into_iter().chain(wanted_ns).min() else { return false };
+        planned_ns.into_iter().chain(wanted_ns).min()
+    }
+
+    pub(super) fn has_input(&self, bell: &Arc<AtomicBool>) -> bool {
+        self.cores.iter().any(|core| Arc::ptr_eq(&core.bell, bell) && core.is_stirred())
+    }
+
+    pub(super) fn advance_to_next_event(&mut self) -> bool {
+        let Some(next_ns) = self.next_event_ns() else { return false };
         self.advance_until(next_ns.max(self.now_ns));
         true
     }

@@ -39,7 +39,7 @@ pub struct Config {
     pub timeouts: Timeouts,
     /// Memory and disk limits.
     pub limits: Limits,
-    /// A deliberate bug, for testing the simulator.
+    /// A deliberate bug, for testing the simulator. It is ignored without the `injected-bugs` feature.
     pub injected_bug: Option<InjectedBug>,
 }
 

@@ -77,7 +77,7 @@ impl Node {
     }
 
     fn has_bug(&self, bug: InjectedBug) -> bool {
-        self.config.injected_bug == Some(bug)
+        cfg!(feature = "injected-bugs") && self.config.injected_bug == Some(bug)
     }
 
     /// For a handshake or a small request.

@@ -1,0 +1,162 @@
+//! One run of a server: its cores and its replication shard, on a machine with its own clocks.
+
+use super::network::Network;
+use super::platform::{Clock, Files, SimPlatform};
+use engine::config::settings::Settings;
+use engine::mesh::channels::Mesh;
+use engine::mesh::slot_map::SlotMap;
+use engine::runtime::core::Core;
+use engine::shared_state::SharedState;
+use netio::sim::{Rng, Sim, SimDisk, SimNet, SimOptions, SimWaker};
+use netio::{Kernel, Options};
+use replication::{Config, Error, Handle, Shard};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
+
+/// Clocks run up to this much fast or slow, which is within the lease's margin.
+const DRIFT_PERCENT: u64 = 9;
+const WALL_SKEW_MS: u64 = 600;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pause {
+    Process,
+    Shard,
+    Cores,
+    Core(usize),
+}
+
+struct Woken(AtomicBool);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Relaxed);
+    }
+}
+
+pub(super) struct Process {
+    shard: Pin<Box<dyn Future<Output = Result<(), Error>>>>,
+    woken: Arc<Woken>,
+    files: (Files, SimWaker),
+    cores: Vec<(Core<Sim>, SimWaker)>,
+    clock: Clock,
+    pause: Option<Pause>,
+    /// When the machine or a core next has work, in true time.
+    next_ns: u64,
+    shared: Arc<SharedState>,
+    was_leading: bool,
+    pub(super) machine: SimNet,
+    pub(super) handle: Handle,
+}
+
+impl Process {
+    pub(super) fn start(
+        node: usize,
+        network: &Rc<Network>,
+        disk: &SimDisk,
+        mut settings: Settings,
+        mut config: Config,
+        rng: &mut Rng,
+    ) -> Process {
+        let rate_percent = 100 - DRIFT_PERCENT + rng.below(3) * DRIFT_PERCENT;
+        let wall_start_ms = SimOptions::default().wall_start_ms + network.now_ns() / 1_000_000 + rng.below(WALL_SKEW_MS);
+        let machine = SimNet::new(rng.bits(), SimOptions { wall_start_ms, short_one_in: 16, ..SimOptions::default() });
+        machine.insert_disk(0, disk.clone());
+        let (slots, now) = (SlotMap::new(config.cores), machine.now());
+        let clock = Clock { started_ns: network.now_ns(), offset_ns: now.monotonic.0, rate_percent };
+        settings.cpus = (0..usize::from(config.cores)).collect();
+        let (settings, shared) = (Arc::new(settings), Arc::new(SharedState::new(slots, now.wall, now.monotonic, || rng.bits())));
+        config.codec = shared.replica_set.codec();
+        let (handle, shard) = Shard::new(config).expect("a valid configuration");
+        shared.replica_set.attach(handle.clone(), None);
+
+        let kernel = || machine.kernel(Options { receive_buffers: 16, ..Options::default() });
+        let kernels: Vec<Sim> = slots.cores().map(|_| kernel()).collect();
+        let wakers: Vec<_> = kernels.iter().map(Kernel::waker).collect();
+        let cores = slots.cores().zip(kernels).zip(Mesh::all(slots)).map(|((id, kernel), mut mesh)| {
+            mesh.set_wakers(&wakers);
+            let mut core = Core::new(id, slots, kernel, settings.clone(), shared.clone(), mesh);
+            core.listen().expect("the port is free");
+            core
+        });
+        let cores = cores.zip(wakers.clone()).collect();
+        let file_kernel = kernel();
+        let (file_waker, files) = (file_kernel.waker(), Files::new(file_kernel));
+        let platform = SimPlatform { node, network: network.clone(), machine: machine.clone(), clock, files: files.clone() };
+        let shard = shard.run(Rc::new(platform), Box::new(move |core| netio::Wake::wake(&wakers[usize::from(core)])));
+        let woken = Arc::new(Woken(AtomicBool::new(true)));
+        Process {
+            shard,
+            woken,
+            files: (files, file_waker),
+            cores,
+            clock,
+            pause: None,
+            next_ns: 0,
+            shared,
+            was_leading: false,
+            machine,
+            handle,
+        }
+    }
+
+    pub(super) fn set_pause(&mut self, pause: Option<Pause>) {
+        (self.pause, self.next_ns) = (pause, 0);
+    }
+
+    fn runs_core(&self, core: usize) -> bool {
+        !matches!(self.pause, Some(Pause::Process | Pause::Cores))
+            && self.pause != Some(Pause::Core(core))
+            && !self.cores[core].0.is_stopped()
+    }
+
+    fn shard_is_runnable(&self) -> bool {
+        !matches!(self.pause, Some(Pause::Process | Pause::Shard)) && self.woken.0.load(Relaxed)
+    }
+
+    /// Whether it has begun to lead since the last call.
+    pub(super) fn was_promoted(&mut self) -> bool {
+        !std::mem::replace(&mut self.was_leading, self.shared.replica_set.is_leading()) && self.was_leading
+    }
+
+    pub(super) fn has_stopped(&self) -> bool {
+        self.cores.iter().all(|(core, _)| core.is_stopped())
+    }
+
+    pub(super) fn next_event_ns(&self) -> u64 {
+        if self.shard_is_runnable() { 0 } else { self.next_ns }
+    }
+
+    /// Runs whatever is due. An error ends the process.
+    pub(super) fn step(&mut self, now_ns: u64, cores_first: bool) -> Result<(), String> {
+        self.machine.advance(Duration::from_nanos(self.clock.local_ns(now_ns) - self.machine.now().monotonic.0));
+        if self.machine.has_input(&self.files.1) {
+            self.files.0.poll();
+        }
+        let cores_are_due = self.next_ns <= now_ns;
+        if self.shard_is_runnable() && !(cores_first && cores_are_due) {
+            self.woken.0.store(false, Relaxed);
+            if let Poll::Ready(result) = self.shard.as_mut().poll(&mut Context::from_waker(&Waker::from(self.woken.clone()))) {
+                return Err(result.map_or_else(|error| error.to_string(), |()| "the replication shard stopped".into()));
+            }
+        }
+        for index in 0..self.cores.len() {
+            if cores_are_due && self.runs_core(index) {
+                let core = &mut self.cores[index].0;
+                let wait = core.wait();
+                core.turn(wait).map_err(|error| error.to_string())?;
+                core.refusal().map_or(Ok(()), |error| Err(error.to_string()))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Call this after a step and after clients have acted.
+    pub(super) fn schedule(&mut self) {
+        let has_input = (0..self.cores.len()).any(|core| self.runs_core(core) && self.machine.has_input(&self.cores[core].1));
+        self.next_ns = if has_input { 0 } else { self.machine.next_event_ns().map_or(u64::MAX, |local_ns| self.clock.true_ns(local_ns)) };
+    }
+}
