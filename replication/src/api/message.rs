@@ -70,7 +70,7 @@ pub enum Request {
     Loaded,
     /// Answers every [`Event::Apply`] up to this index.
     Applied(u64),
-    /// Answers [`Event::Drain`], after the core's last payload.
+    /// Answers each [`Event::Drain`], after the core's last payload. Only a demotion makes the answer optional.
     Drained,
     /// Answers [`Event::Demote`]. The core executes no more writes.
     Demoted {

@@ -252,9 +252,9 @@ impl Leader<'_> {
         if !self.is_serving() {
             return Err(AdminError::NoLeader);
         }
-        node.cores.update_all(|core| core.draining = true);
+        node.cores.update_all(|core| core.drains += 1);
         node.cores.send_all(&Event::Drain);
-        let drained = node.changed.wait_until(|| !node.cores.any(|core| core.draining) && node.has_committed_everything());
+        let drained = node.changed.wait_until(|| !node.cores.any(|core| core.drains > 0) && node.has_committed_everything());
         let outcome = match self.while_serving(node.bulk_timeout(), "running writes to commit", drained).await {
             Ok(()) => action.await,
             Err(error) => Err(error),

@@ -11,7 +11,8 @@ const DIGESTS_MAX: usize = 4;
 #[derive(Clone, Copy, Default)]
 pub(super) struct CoreState {
     pub(super) loading: bool,
-    pub(super) draining: bool,
+    /// Unanswered drains. The late answer to one that timed out must not count for the next.
+    pub(super) drains: u32,
     pub(super) leading: bool,
     pub(super) dirty: bool,
     pub(super) applied: u64,

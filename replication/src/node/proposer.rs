@@ -174,7 +174,7 @@ impl Node {
             Proposer { term, queues, queued_bytes: 0, splitter: Splitter::default(), in_flight: VecDeque::new(), read_round: None };
         self.proposer.replace(Some(proposer));
         self.extend_lease();
-        self.cores.update_all(|core| core.leading = true);
+        self.cores.update_all(|core| (core.leading, core.drains) = (true, 0));
         self.cores.send_all(&Event::Promote { term });
         self.publish_status();
         self.changed.notify();

@@ -167,7 +167,7 @@ impl Node {
             Request::ReadIndex { term, id } => self.with_proposer(term, |proposer| proposer.request_read(core, id)),
             Request::Loaded => self.cores.update(core, |state| state.loading = false),
             Request::Applied(index) => self.cores.update(core, |state| state.applied = index),
-            Request::Drained => self.cores.update(core, |state| state.draining = false),
+            Request::Drained => self.cores.update(core, |state| state.drains = state.drains.saturating_sub(1)),
             Request::Demoted { dirty } => self.cores.update(core, |state| (state.leading, state.dirty) = (false, dirty)),
             Request::StepDown => self.step_down("the engine asked for it"),
             Request::SnapshotFinished(snapshot) => spawn(self.clone().record_snapshot(core, snapshot)),
