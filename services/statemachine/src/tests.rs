@@ -1,2 +1,4 @@
+//! Tests of the service, without the engine.
+
 mod commands;
 mod definitions;

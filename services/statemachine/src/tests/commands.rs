@@ -1,3 +1,5 @@
+//! The commands, on a simulated clock and with a follower that replays every effect.
+
 use crate::limits::DAY_MS;
 use crate::{EXAMPLE, SERVICE};
 use serde_json::{Value as Json, json};

@@ -1,3 +1,5 @@
+//! Parsing, validation and drawing of definitions and guards.
+
 use crate::guard::Guard;
 use crate::{EXAMPLE, Severity, validate};
 use serde_json::json;
