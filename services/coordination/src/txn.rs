@@ -111,7 +111,12 @@ impl<'a> Txn<'a> {
             Op::Delete(delete) => delete.run(ctx, budget),
             Op::Txn(txn) => txn.run(ctx, budget, path),
         });
-        let replies: Value = replies.collect::<Result<_>>()?;
+        // Like etcd, report an invalid write in preference to an unreadable revision that comes before it.
+        let replies = replies.map(|reply| match reply {
+            Err(error) if !matches!(error.code, "COMPACTED" | "FUTUREREV") => Err(error),
+            reply => Ok(reply),
+        });
+        let replies: Value = replies.collect::<Result<Vec<_>>>()?.into_iter().collect::<Result<_>>()?;
         Ok(array![ctx.revision(), succeeded, replies])
     }
 }
