@@ -165,8 +165,8 @@ struct Deletion {
 }
 
 /// Converts an optional unsigned parameter; absent is zero.
-fn signed(number: Option<u64>) -> i64 {
-    number.unwrap_or(0).try_into().unwrap_or(i64::MAX)
+fn signed(name: &str, number: Option<u64>) -> Result<i64, ApiError> {
+    number.unwrap_or(0).try_into().map_err(|_| ApiError::malformed(format!("{name}: expected at most {}", i64::MAX)))
 }
 
 fn page_size(limit: Option<u64>) -> Result<i64, ApiError> {

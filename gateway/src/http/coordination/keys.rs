@@ -54,7 +54,7 @@ pub(super) async fn list(
     QueryParams(at): QueryParams<At>,
     QueryParams(paging): QueryParams<Paging>,
 ) -> Result<Json<EntryPage>, ApiError> {
-    let request = resume(keys.or_all()?, signed(at.revision), paging.cursor)?;
+    let request = resume(keys.or_all()?, signed("revision", at.revision)?, paging.cursor)?;
     let page =
         store.page(&pb::RangeRequest { limit: page_size(paging.limit)?, keys_only: paging.keys_only == Some(true), ..request }).await?;
     let cursor = page.next.map(|key| encode_cursor(page.revision, &key));
@@ -78,7 +78,8 @@ pub(super) async fn remove_range(store: Store, keys: Selection) -> Result<Json<D
     responses((status = 200, description = "The value and its revisions.", body = VersionedEntry))
 )]
 pub(super) async fn read(store: Store, Name(key): Name, QueryParams(at): QueryParams<At>) -> Result<Json<VersionedEntry>, ApiError> {
-    let entry: Option<pb::KeyValue> = store.call_idempotent(Command::new("KV.GET").arg(key).positive("REV", signed(at.revision))).await?;
+    let entry: Option<pb::KeyValue> =
+        store.call_idempotent(Command::new("KV.GET").arg(key).positive("REV", signed("revision", at.revision)?)).await?;
     Ok(Json(entry.ok_or_else(|| ApiError::not_found("key"))?.into()))
 }
 
@@ -91,7 +92,8 @@ pub(super) struct Guard {
 
 impl Guard {
     async fn run(&self, store: &Store, key: Bytes, request: Request) -> Result<pb::TxnResponse, ApiError> {
-        let condition = self.if_revision.map(|_| pb::Compare::equals(key, TargetUnion::ModRevision(signed(self.if_revision))));
+        let expected = signed("if_revision", self.if_revision)?;
+        let condition = self.if_revision.map(|_| pb::Compare::equals(key, TargetUnion::ModRevision(expected)));
         let unmet = || ApiError::new(StatusCode::PRECONDITION_FAILED, "unmet", "the key is at another revision; nothing was changed");
         Some(store.txn(pb::TxnRequest::guarded(condition, request)).await?).filter(|response| response.succeeded).ok_or_else(unmet)
     }
@@ -167,7 +169,7 @@ pub(super) async fn add(
     QueryParams(step): QueryParams<Increment>,
 ) -> Result<Json<VersionedCount>, ApiError> {
     let command = Command::new("KV.INCR").arg(key).option("BY", step.by).option("MIN", step.min).option("MAX", step.max);
-    let (revision, value) = store.call(command.positive("TTL", signed(step.ttl_ms))).await?;
+    let (revision, value) = store.call(command.positive("TTL", signed("ttl_ms", step.ttl_ms)?)).await?;
     Ok(Json(VersionedCount { revision, value }))
 }
 

@@ -72,7 +72,7 @@ pub(super) struct KeyHistory {
     responses((status = 200, description = "A page of changes.", body = KeyHistory))
 )]
 pub(super) async fn list(store: Store, keys: Selection, QueryParams(span): QueryParams<Span>) -> Result<Json<KeyHistory>, ApiError> {
-    let (revision, next, events) = store.history(&keys.or_all()?, signed(span.from), page_size(span.limit)?).await?;
+    let (revision, next, events) = store.history(&keys.or_all()?, signed("from", span.from)?, page_size(span.limit)?).await?;
     Ok(Json(KeyHistory { revision, events: events.into_iter().map(Into::into).collect(), next: (next <= revision).then_some(next) }))
 }
 
@@ -93,7 +93,8 @@ pub(super) struct KeyVersions {
     responses((status = 200, description = "A page of versions.", body = KeyVersions))
 )]
 pub(super) async fn read(store: Store, Name(key): Name, QueryParams(span): QueryParams<Span>) -> Result<Json<KeyVersions>, ApiError> {
-    let command = Command::new("KV.HISTORY").arg(key).positive("FROM", signed(span.from)).positive("LIMIT", page_size(span.limit)?);
+    let command =
+        Command::new("KV.HISTORY").arg(key).positive("FROM", signed("from", span.from)?).positive("LIMIT", page_size(span.limit)?);
     let (revision, more, versions): (_, bool, Vec<pb::KeyValue>) = store.call_idempotent(command).await?;
     let next = versions.last().filter(|_| more).map(|last| last.mod_revision + 1);
     Ok(Json(KeyVersions { revision, entries: versions.into_iter().map(Into::into).collect(), next }))
@@ -123,7 +124,7 @@ pub(super) async fn stream(
         resumed.map(|from| from.ok_or_else(|| ApiError::malformed("Last-Event-ID: expected a revision"))).transpose()?.or(start.from);
     let range = keys.or_all()?;
     let (notifier, ready) = unbounded_channel();
-    let (watcher, revision) = store.watch(range.clone(), signed(from), 0, notifier).await?;
+    let (watcher, revision) = store.watch(range.clone(), signed("from", from)?, 0, notifier).await?;
     let body = streaming::spawn(move |out| async move {
         let streamed = async {
             if from.is_none() {
