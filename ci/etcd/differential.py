@@ -127,6 +127,9 @@ def run_sequence(seed: int, servers: list[Etcd], counts: collections.Counter[str
         if step % 25 == 0:
             request = rng.keys() | {"key": rng.choice(KEYS)}
             request |= rng.some(0.5, prev_kv=True, start_revision=rng.recent(), filters=[rng.randrange(2)])
+            # etcd 3.4 loses a deletion at exactly the compacted revision, so watches start at odd revisions and compactions at even ones.
+            if "start_revision" in request:
+                request["start_revision"] |= 1
             streams = [etcd.start("watch", create_request=request) for etcd in servers]
             ours, theirs = (normalize(stream.next()) for stream in streams)
             assert ours == theirs, f"sequence {seed}: watch {request}\nCorewheel: {ours}\netcd:      {theirs}"
@@ -143,7 +146,7 @@ def run_sequence(seed: int, servers: list[Etcd], counts: collections.Counter[str
         assert ours == theirs, f"sequence {seed}: watch {request}\nCorewheel: {ours}\netcd:      {theirs}"
         counts["events"] += len(ours)
     for _ in range(2):
-        check("kv/compaction", {"revision": rng.recent(), "physical": True})
+        check("kv/compaction", {"revision": (rng.recent() + 1) & ~1, "physical": True})
 
 
 def main() -> None:

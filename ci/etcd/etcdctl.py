@@ -70,6 +70,9 @@ def main() -> None:
             status = json.loads(etcdctl("endpoint status -w json"))[0]["Status"]
             assert status["leader"] == status["header"]["member_id"] and status["dbSize"] > 0, status
             assert "Unimplemented" in etcdctl("user list", fails=True)
+            del os.environ["ETCDCTL_CACERT"]
+            os.environ["ETCDCTL_ENDPOINTS"] = etcd.url
+            assert etcdctl("endpoint status --cluster").startswith(etcd.url)
     print("etcdctl: passed")
 
 

@@ -7,6 +7,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import unittest
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -97,9 +98,12 @@ def main() -> None:
                 fail_over(cluster, b"%d" % index, stack, options.peer_secret)
         cluster.verify()
         leader = cluster.leader()
+        watch = Etcd(leader.spare_port, hasleader="true").watch(key=b"k")
         for node in cluster.followers():
             node.kill()
         wait_for("a minority to report ill health", lambda: Etcd(leader.spare_port).get("/health")["health"] == "false")
+        with unittest.TestCase().assertRaisesRegex(EtcdError, "etcdserver: no leader"):
+            watch.next()
     print(f"failover: {options.rounds} leaders killed")
 
 

@@ -1,6 +1,7 @@
 //! The etcd v3 API: gRPC and etcd's JSON gateway on one port, translated to the commands of the versioned store.
 
 mod auth;
+mod authority;
 mod concurrency;
 mod error;
 mod json;
@@ -9,6 +10,8 @@ mod members;
 mod token;
 mod transport;
 mod watch;
+
+pub(crate) use authority::accept_url_authority;
 
 use crate::pool::Pool;
 use crate::store::{Stores, pb};

@@ -120,7 +120,7 @@ pub fn serve(
                 Protocol::Rcp => start(addresses, rcp::handler(&pool, &setup.rcp), setup.rcp.connections_max.into())?,
                 Protocol::Etcd => {
                     let router = etcd::router(&pool, stores.clone(), setup.token_secret.as_deref());
-                    start(addresses, listener::http(router, etcd::STREAMS_MAX), etcd::CONNECTIONS_MAX)?
+                    start(addresses, etcd::accept_url_authority(listener::http(router, etcd::STREAMS_MAX)), etcd::CONNECTIONS_MAX)?
                 }
             };
             bound.optional.insert(*protocol, addresses);

@@ -126,7 +126,9 @@ impl Store {
             match self.stores.pool.ask_blocking(&self.caller.renewed(remaining + TIMEOUT), &command.0).await {
                 Err(error) if error.is_transient() && error != PoolError::Busy => {
                     sleep(RETRY_DELAY).await;
-                    if self.renewed().status().await.is_err_and(|error| error.is_transient()) {
+                    if let Err(error) = self.renewed().status().await
+                        && error.is_transient()
+                    {
                         return Err(error);
                     }
                 }
