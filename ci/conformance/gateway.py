@@ -30,7 +30,7 @@ from judge import resp
 from judge.cases import run_cases
 from judge.gateway import Gateway, check, until
 from judge.server import Server
-from roles import EVERYBODY, METHODS, OUTSIDE, ROLES, ROUTES
+from roles import EVERYBODY, METHODS, OUTSIDE, QUERIES, ROLES, ROUTES
 from tls import certificates
 
 ROOT = os.path.abspath(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", ".."))
@@ -193,8 +193,10 @@ def case_roles(place):
         paths = check(at.ask("GET", "/openapi.json"), 200).json["paths"]
         described = {f"{method.upper()} {path}" for path, methods in paths.items() for method in methods if method != "parameters"}
         assert described - {"HEAD /v1/keys/{key}"} == set(ROUTES), described ^ set(ROUTES)
+        client.call("KV.COMPACT", client.call("KV.PUT", "a", "1")[0])
         for route, (allowed, body) in ROUTES.items():
             method, path = route.split(" ")
+            path += QUERIES.get(path, "")
             path = path.replace("{id}", "999999999").replace("{namespace}", "7").replace("{name}", "somebody").replace("{key}", "a")
             for who in users:
                 reply = at.ask(method, path, body, user=None if who == "a stranger" else f"{who}:pw")

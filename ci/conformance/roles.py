@@ -18,6 +18,31 @@ ROUTES = {
     "DELETE /v1/keys/{key}": (WHO_WRITES, None),
     "POST /v1/counters/{key}": (WHO_WRITES, None),
     "POST /v1/batch": (WHO_WRITES, {"operations": [{"op": "set", "key": "a", "value": "1"}, {"op": "delete", "key": "a"}]}),
+    "GET /v1/kv": (WHO_READS, None),
+    "GET /v1/kv/{key}": (WHO_READS, None),
+    "GET /v1/history": (WHO_READS, None),
+    "GET /v1/history/{key}": (WHO_READS, None),
+    "GET /v1/store": (WHO_READS, None),
+    "GET /v1/watch": (WHO_READS, None),
+    "GET /v1/leases": (WHO_READS, None),
+    "GET /v1/leases/{id}": (WHO_READS, None),
+    "GET /v1/locks": (WHO_READS, None),
+    "GET /v1/locks/{name}": (WHO_READS, None),
+    "GET /v1/elections/{name}": (WHO_READS, None),
+    "PUT /v1/kv/{key}": (WHO_WRITES, b"1"),
+    "DELETE /v1/kv/{key}": (WHO_WRITES, None),
+    "DELETE /v1/kv": (WHO_WRITES, None),
+    "POST /v1/increments/{key}": (WHO_WRITES, None),
+    "POST /v1/transactions": (WHO_WRITES, {"then": [{"op": "delete", "key": "a"}]}),
+    "POST /v1/compactions": (WHO_WRITES, {"revision": 2}),
+    "POST /v1/leases": (WHO_WRITES, {"ttl_ms": 1000}),
+    "PUT /v1/leases/{id}": (WHO_WRITES, None),
+    "DELETE /v1/leases/{id}": (WHO_WRITES, None),
+    "POST /v1/locks/{name}": (WHO_WRITES, None),
+    "DELETE /v1/locks/{name}": (WHO_WRITES, None),
+    "POST /v1/elections/{name}": (WHO_WRITES, {"value": "v"}),
+    "PUT /v1/elections/{name}": (WHO_WRITES, {"value": "v"}),
+    "DELETE /v1/elections/{name}": (WHO_WRITES, None),
     "GET /v1/status": ((*ROLES, OUTSIDE), None),
     "GET /v1/namespaces": (WHO_RUNS, None),
     "POST /v1/namespaces": (WHO_RUNS, {"name": "nobody"}),
@@ -52,6 +77,9 @@ ROUTES = {
     "POST /v1/backups": ((*WHO_RUNS, OUTSIDE), None),
     "POST /v1/backups/{id}/verify": ((*WHO_RUNS, OUTSIDE), None),
 }
+
+# Query strings that a path needs. The watch starts at a compacted revision, so that it ends at once.
+QUERIES = {"/v1/kv": "?prefix=a", "/v1/locks/{name}": "?lease=1", "/v1/elections/{name}": "?lease=1", "/v1/watch": "?from=1"}
 
 # The same for the methods of `kvstore.v1.KVStore`.
 METHODS = {
