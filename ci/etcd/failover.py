@@ -102,7 +102,7 @@ def main() -> None:
         for node in cluster.followers():
             node.kill()
         wait_for("a minority to report ill health", lambda: Etcd(leader.spare_port).get("/health")["health"] == "false")
-        with unittest.TestCase().assertRaisesRegex(EtcdError, "etcdserver: no leader"):
+        with contextlib.closing(watch), unittest.TestCase().assertRaisesRegex(EtcdError, "etcdserver: no leader"):
             watch.next()
     print(f"failover: {options.rounds} leaders killed")
 

@@ -164,8 +164,10 @@ impl Call {
         codec.format.response(streaming::spawn(move |sender| async move {
             let mut output = Output { codec, sender, buffer: Vec::new() };
             let result = match handler(&store, &mut input, &mut output).await.map_err(Error::into_status) {
-                // Go clients reconnect after any other `Unavailable`.
-                Err(status) if status.message() == NO_LEADER && !requires_leader => Err(Status::unavailable(TIMED_OUT)),
+                // Go clients give up on "no leader", and reconnect after any other `Unavailable`.
+                Err(status) if status.code() == tonic::Code::Unavailable => {
+                    Err(Status::unavailable(if requires_leader { NO_LEADER } else { TIMED_OUT }))
+                }
                 result => result,
             };
             output.finish(result).await;
