@@ -25,8 +25,7 @@ pub fn literal(pattern: &[u8]) -> Option<&[u8]> {
 /// ends with a `*`, which takes whatever follows. With a `[` or `\` in it that `*` may stand for itself, so such a pattern never counts; nor do
 /// several together of which none would do alone.
 pub fn covers(pattern: &[u8], prefix: &[u8]) -> bool {
-    // `*` needs its own case, because as in Redis it does not match an empty text.
-    pattern == b"*" || (pattern.ends_with(b"*") && !pattern.iter().any(|byte| matches!(byte, b'[' | b'\\')) && matches(pattern, prefix))
+    pattern.ends_with(b"*") && !pattern.iter().any(|byte| matches!(byte, b'[' | b'\\')) && matches(pattern, prefix)
 }
 
 fn search<const ANY_CASE: bool>(pattern: &[u8], text: &[u8]) -> bool {

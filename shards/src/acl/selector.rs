@@ -289,7 +289,8 @@ impl Selector {
         let grants = |known: &Access| (known.reads || access == stores::Access::Write) && (known.writes || access == stores::Access::Read);
         let covers =
             |pattern: &[u8]| range.as_key().map_or_else(|| glob::covers(pattern, range.common_prefix()), |key| glob::matches(pattern, key));
-        self.keys.as_ref().is_none_or(|keys| keys.iter().any(|(pattern, known)| grants(known) && covers(pattern)))
+        // `*` does not match an empty prefix, but no versioned key is empty.
+        self.keys.as_ref().is_none_or(|keys| keys.iter().any(|(pattern, known)| grants(known) && (**pattern == *b"*" || covers(pattern))))
     }
 
     pub(super) fn allows_store_key(&self, command: u16, db: Db, key: &[u8], access: stores::Access) -> bool {
