@@ -31,6 +31,11 @@ pub enum Wake {
     AnyChange,
     /// A change to a versioned key in one of these ranges.
     Keys(Vec<KeyRange>),
+    /// The absence of this unversioned row.
+    RowDeleted(Vec<u8>),
+    /// An unversioned row in this range. Each row wakes one waiter, oldest first, which must not wait again while a row is left.
+    /// All such waiters of a store must name the same range.
+    RowAvailable(KeyRange),
 }
 
 /// A handler's request to block its client.

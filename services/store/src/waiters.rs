@@ -7,6 +7,9 @@ use crate::limits::SCAN_KEYS_MAX;
 use crate::{KeyRange, Revision, Store, StoreId, Stores, Wait, Wake};
 use std::collections::BTreeMap;
 
+/// Differs from every version, so it forces another poll.
+const UNSEEN: u64 = u64::MAX;
+
 /// The blocked commands of one shard. The caller numbers them in arrival order.
 #[derive(Default)]
 pub struct Waiters {
@@ -24,21 +27,39 @@ struct Group {
     revision: Revision,
     /// Each waiter's condition, and the revision at which it blocked.
     waiters: BTreeMap<u64, (Wake, Revision)>,
+    /// The same for [`Wake::RowAvailable`]. They are kept apart so that a poll visits only those that it wakes.
+    consumers: BTreeMap<u64, (Wake, Revision)>,
+}
+
+impl Group {
+    fn is_empty(&self) -> bool {
+        self.waiters.is_empty() && self.consumers.is_empty()
+    }
+
+    fn available_rows(&self, store: Option<&Store>) -> usize {
+        match (self.consumers.values().next(), store) {
+            (Some((Wake::RowAvailable(range), _)), Some(store)) => store.rows(range).len(),
+            _ => 0,
+        }
+    }
 }
 
 impl Waiters {
     /// Adds a command that has just asked to wait.
     pub fn insert(&mut self, stores: &Stores, number: u64, id: StoreId, wait: Wait) {
         let (version, revision) = (stores.version_of(&id), stores.get(&id).map_or(1, Store::revision));
-        let group = self.groups.entry(id).or_insert_with(|| Group { version, revision, waiters: BTreeMap::new() });
-        group.waiters.insert(number, (wait.wake, revision));
+        let group =
+            self.groups.entry(id).or_insert_with(|| Group { version, revision, waiters: BTreeMap::new(), consumers: BTreeMap::new() });
+        let waiters = if matches!(wait.wake, Wake::RowAvailable(_)) { &mut group.consumers } else { &mut group.waiters };
+        waiters.insert(number, (wait.wake, revision));
     }
 
     /// Wakes a waiter without a change, such as at its timeout.
     pub fn wake(&mut self, number: u64, id: &StoreId) {
         let Some(group) = self.groups.get_mut(id) else { return };
-        self.ready.extend(group.waiters.remove(&number).map(|(_, since)| (number, since.max(group.revision))));
-        if group.waiters.is_empty() {
+        let waiter = group.waiters.remove(&number).or_else(|| group.consumers.remove(&number));
+        self.ready.extend(waiter.map(|(_, since)| (number, since.max(group.revision))));
+        if group.is_empty() {
             self.groups.remove(id);
         }
     }
@@ -57,14 +78,22 @@ impl Waiters {
             if std::mem::replace(&mut group.version, stores.version_of(id)) == group.version {
                 return true;
             }
-            let seen = std::mem::replace(&mut group.revision, stores.get(id).map_or(1, Store::revision));
-            let changed = stores.get(id).and_then(|store| changed_keys(store, seen));
+            let store = stores.get(id);
+            let seen = std::mem::replace(&mut group.revision, store.map_or(1, Store::revision));
+            let changed = store.and_then(|store| changed_keys(store, seen));
             let woken = group.waiters.extract_if(.., |_, (wake, _)| match (wake, &changed) {
                 (Wake::Keys(ranges), Some(keys)) => ranges.iter().any(|range| contains_any(range, keys)),
+                (Wake::RowDeleted(key), _) => store.is_none_or(|store| store.row(key).is_none()),
                 _ => true,
             });
             self.ready.extend(woken.map(|(number, (_, since))| (number, since.max(seen))));
-            !group.waiters.is_empty()
+            let available = group.available_rows(store);
+            for (number, (_, since)) in std::iter::from_fn(|| group.consumers.pop_first()).take(available) {
+                self.ready.insert(number, since);
+                // The consumer may have disconnected, and then leaves its row to the next one without changing the store.
+                (self.version, group.version) = (UNSEEN, UNSEEN);
+            }
+            !group.is_empty()
         });
     }
 
