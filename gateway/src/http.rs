@@ -12,6 +12,7 @@ mod error;
 mod health;
 mod hotkeys;
 mod input;
+mod jobs;
 mod keys;
 mod limits;
 mod machines;
@@ -98,6 +99,7 @@ fn described_routes() -> OpenApiRouter<Pool> {
         .into_iter()
         .chain(coordination::routes())
         .chain(machines::routes())
+        .chain(jobs::routes())
         .map(strict::enforce)
         .fold(OpenApiRouter::with_openapi(openapi::opening()), OpenApiRouter::routes)
 }

@@ -11,6 +11,7 @@ mod watch;
 
 pub(crate) use command::Command;
 pub(crate) use key_range::KeyRange;
+pub(crate) use reply::FromReply;
 pub(crate) use watch::{Watcher, compacted_revision};
 
 use crate::answer;
@@ -18,7 +19,7 @@ use crate::caller::Caller;
 use crate::pool::{Pool, PoolError, TIMEOUT};
 use bytes::Bytes;
 use prost::Message;
-use reply::{FromReply, RangePage};
+use reply::RangePage;
 use shards::wire::Value;
 use std::sync::Arc;
 use std::time::Duration;

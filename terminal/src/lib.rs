@@ -1,7 +1,7 @@
 //! Command-line tools: [`cli`] runs commands, [`status`] and [`top`] monitor a server, [`doctor`] diagnoses it and its host, and
 //! [`tune`] adjusts kernel settings. [`cluster`] administers a replica set.
 //!
-//! All but `tune`, `cluster`, [`machine`] and the [`coordination`] tools also work with Redis and Valkey. Results go to standard output and
+//! All but `tune`, `cluster`, [`machine`], [`job`] and the [`coordination`] tools also work with Redis and Valkey. Results go to standard output and
 //! diagnostics to standard error.
 
 #![forbid(unsafe_code)]
@@ -19,6 +19,7 @@ mod health;
 mod histogram;
 mod host;
 mod info;
+pub mod job;
 mod link;
 pub mod machine;
 mod reply;

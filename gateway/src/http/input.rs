@@ -5,7 +5,7 @@ use crate::caller::{Caller, Proof, TlsInfo};
 use crate::pool::TIMEOUT;
 use crate::traces::parent_of;
 use axum::body::Bytes;
-use axum::extract::{ConnectInfo, FromRequest, FromRequestParts, Query, Request};
+use axum::extract::{ConnectInfo, FromRequest, FromRequestParts, Path, Query, Request};
 use axum::http::StatusCode;
 use axum::http::header::{AUTHORIZATION, CONTENT_TYPE};
 use axum::http::request::Parts;
@@ -78,6 +78,18 @@ impl<S: Send + Sync> FromRequestParts<S> for Name {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Name, ApiError> {
         let name = parts.uri.path().splitn(4, '/').nth(3).ok_or_else(ApiError::internal)?;
         Ok(Name(percent_decode_str(name).collect()))
+    }
+}
+
+/// Extracts the path parameters.
+pub(super) struct Segments<T>(pub(super) T);
+
+impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Segments<T> {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Segments<T>, ApiError> {
+        let path = Path::from_request_parts(parts, state).await;
+        path.map(|Path(segments)| Segments(segments)).map_err(|rejection| ApiError::malformed(rejection.body_text()))
     }
 }
 

@@ -1,16 +1,14 @@
 //! REST routes of state machines. Each returns the JSON reply of its `SM.*` command unchanged.
 
 use super::error::ApiError;
-use super::input::{JsonBody, QueryParams, Scope};
+use super::input::{JsonBody, QueryParams, Scope, Segments};
 use crate::answer;
 use crate::caller::Caller;
 use crate::machines::{self, Dialect, MachineOperation, Params};
 use crate::pool::{Pool, TIMEOUT};
-use axum::extract::{DefaultBodyLimit, FromRequestParts, Path, State};
+use axum::extract::{DefaultBodyLimit, State};
 use axum::http::header::CONTENT_TYPE;
-use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::time::Duration;
@@ -41,18 +39,6 @@ pub(super) fn routes() -> Vec<UtoipaMethodRouter<Pool>> {
         routes!(batch).layer(large_bodies),
         routes!(status),
     ]
-}
-
-/// Extracts the path parameters.
-struct Segments<T>(T);
-
-impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for Segments<T> {
-    type Rejection = ApiError;
-
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Segments<T>, ApiError> {
-        let path = Path::from_request_parts(parts, state).await;
-        path.map(|Path(segments)| Segments(segments)).map_err(|rejection| ApiError::malformed(rejection.body_text()))
-    }
 }
 
 fn params_of(input: &impl Serialize) -> Result<Params, ApiError> {

@@ -30,10 +30,18 @@ impl Command {
     }
 
     pub(crate) fn option(self, name: &'static str, number: Option<i64>) -> Command {
-        match number {
-            Some(number) => self.arg(name).number(number),
+        self.named(name, number.map(|number| number.to_string()))
+    }
+
+    pub(crate) fn named(self, name: &'static str, value: Option<impl Into<Bytes>>) -> Command {
+        match value {
+            Some(value) => self.arg(name).arg(value),
             None => self,
         }
+    }
+
+    pub(crate) fn args(&self) -> &[Bytes] {
+        &self.0
     }
 
     /// Adds an option for which etcd treats zero and less as absent.

@@ -8,7 +8,7 @@ use serde::ser::{Serialize, SerializeMap, Serializer};
 use shards::wire::Value;
 
 /// One line. What `INFO` says becomes an object.
-pub(super) fn show(value: &Value) -> String {
+pub(crate) fn show(value: &Value) -> String {
     let info = reply::text(value).filter(|text| is_info(text));
     let json = match info {
         Some(text) => serde_json::to_string(&Info::parse(&text)),

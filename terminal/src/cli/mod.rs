@@ -8,7 +8,7 @@ mod catalog;
 mod completion;
 mod confirm;
 mod history;
-mod json;
+pub(crate) mod json;
 mod line;
 mod password;
 mod printer;

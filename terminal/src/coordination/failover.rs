@@ -1,4 +1,4 @@
-//! A connection that outlasts restarts and follows the leader of a replica set, for idempotent commands.
+//! A connection that outlasts restarts and follows the leader of a replica set.
 
 use crate::link::{Link, WaitPolicy};
 use crate::target::Login;
@@ -16,6 +16,9 @@ const OUTAGE_MAX: Duration = Duration::from_secs(30);
 
 /// Errors of a node that cannot serve now, although another may.
 const UNAVAILABLE: [&str; 6] = ["READONLY", "MOVED", "CLUSTERDOWN", "LOADING", "TRYAGAIN", "UNBLOCKED"];
+
+/// Those that guarantee that the command did not run.
+const REJECTED: [&str; 4] = ["READONLY", "MOVED", "CLUSTERDOWN", "LOADING"];
 
 /// Tries the known nodes in turn until one serves the command.
 pub(crate) struct FailoverLink {
@@ -43,18 +46,30 @@ impl FailoverLink {
         self.call_within(args, OUTAGE_MAX)
     }
 
-    /// Runs a command, retrying through an outage of up to `outage_max`. An error reply becomes [`ToolError::Refused`].
+    /// Runs an idempotent command, retrying through an outage of up to `outage_max`. An error reply becomes [`ToolError::Refused`].
     pub(crate) fn call_within(&mut self, args: &[&[u8]], outage_max: Duration) -> Result<Value, ToolError> {
+        self.retry(args, outage_max, true)
+    }
+
+    /// Runs a command that is not safe to repeat. It is sent again only after a node has rejected it.
+    pub(crate) fn call_once(&mut self, args: &[&[u8]]) -> Result<Value, ToolError> {
+        self.retry(args, OUTAGE_MAX, false)
+    }
+
+    fn retry(&mut self, args: &[&[u8]], outage_max: Duration, is_idempotent: bool) -> Result<Value, ToolError> {
+        let codes = if is_idempotent { &UNAVAILABLE[..] } else { &REJECTED };
         let mut failed_at = None;
         loop {
-            let error = match self.attempt(args) {
+            let link = self.link.take().map_or_else(|| self.connect(), Ok);
+            let may_resend = is_idempotent || link.is_err();
+            let error = match link.and_then(|link| self.attempt(link, args)) {
                 Ok(Value::Error(text)) => ToolError::Refused(text),
                 Ok(reply) => return Ok(reply),
                 Err(error) => error,
             };
-            let is_unavailable = matches!(&error, ToolError::Refused(text) if UNAVAILABLE.iter().any(|code| text.starts_with(code)));
+            let is_unavailable = matches!(&error, ToolError::Refused(text) if codes.iter().any(|code| text.starts_with(code)));
             if failed_at.get_or_insert_with(Instant::now).elapsed() >= outage_max
-                || !(is_unavailable || matches!(error, ToolError::Unreachable(_)))
+                || !(is_unavailable || (may_resend && matches!(error, ToolError::Unreachable(_))))
             {
                 return Err(error);
             }
@@ -64,8 +79,7 @@ impl FailoverLink {
         }
     }
 
-    fn attempt(&mut self, args: &[&[u8]]) -> Result<Value, ToolError> {
-        let mut link = self.link.take().map_or_else(|| self.connect(), Ok)?;
+    fn attempt(&mut self, mut link: Link, args: &[&[u8]]) -> Result<Value, ToolError> {
         let reply = link.call(args)?;
         self.link = Some(link);
         Ok(reply)

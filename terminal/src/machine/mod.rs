@@ -7,11 +7,12 @@ mod source;
 use crate::target::TargetOptions;
 use crate::{EXIT_WRONG, ToolError, ended};
 use clap::{Args, Subcommand, ValueEnum};
-use server::{Request, Server, print_json};
+use server::{Request, Server};
 use source::Source;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+pub(crate) use server::print_json;
 pub use statemachine::EXAMPLE;
 
 const EXAMPLES: &str = r#"Examples:
@@ -85,11 +86,11 @@ enum Format {
 
 #[derive(Args)]
 #[command(disable_help_flag = true)]
-struct Remote<T: Args> {
+pub(crate) struct Remote<T: Args> {
     #[command(flatten)]
-    args: T,
+    pub(crate) args: T,
     #[command(flatten)]
-    target: TargetOptions,
+    pub(crate) target: TargetOptions,
 }
 
 impl<T: Args> Remote<T> {

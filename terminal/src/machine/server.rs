@@ -97,7 +97,7 @@ pub(super) fn parse<T: DeserializeOwned>(json: &str) -> Result<T, ToolError> {
 }
 
 /// Escapes the control characters that JSON allows in strings but a terminal would obey.
-pub(super) fn print_json(json: &str) -> Result<(), ToolError> {
+pub(crate) fn print_json(json: &str) -> Result<(), ToolError> {
     let mut line = String::with_capacity(json.len());
     json.chars().for_each(|c| if c.is_control() { line += &format!("\\u{:04x}", u32::from(c)) } else { line.push(c) });
     writeln!(io::stdout(), "{line}").map_err(ToolError::step("cannot write the output"))

@@ -43,7 +43,12 @@ const MEMBERS: &[Member] = &[
     Member { name: "store", folder: "services/store/", may_name: &[] },
     Member { name: "coordination", folder: "services/coordination/", may_name: &[free("store")] },
     Member { name: "statemachine", folder: "services/statemachine/", may_name: &[free("store")] },
-    Member { name: "services", folder: "services/registry/", may_name: &[free("store"), free("coordination"), free("statemachine")] },
+    Member { name: "jobs", folder: "services/jobs/", may_name: &[free("store")] },
+    Member {
+        name: "services",
+        folder: "services/registry/",
+        may_name: &[free("store"), free("coordination"), free("statemachine"), free("jobs")],
+    },
     Member { name: "shards", folder: "shards/", may_name: &[free("store"), free("services")] },
     Member { name: "scripts", folder: "scripts/", may_name: &[] },
     Member { name: "replication", folder: "replication/", may_name: &[module("shards", "wal")] },

@@ -1,5 +1,6 @@
 //! `corewheel demo`: an in-memory server on free ports, with sample data and a light background load.
 
+mod jobs;
 mod orders;
 mod replica_set;
 
@@ -112,6 +113,7 @@ Loaded {keys} sample keys. Try these in another terminal:
   corewheel cli -p {port} --scan --pattern 'counter:*'
   corewheel cli -p {port} KV.RANGE /config/ PREFIX
   corewheel machine history -p {port} order-1
+  corewheel job queues -p {port}
   corewheel status -p {port}
   corewheel top -p {port}
   corewheel bench -p {port} --rate 10k --duration 5s
@@ -171,6 +173,7 @@ impl Client {
         COORDINATION.iter().for_each(|line| request(&mut batch, &line.split(' ').collect::<Vec<_>>()));
         self.exchange(&batch, COORDINATION.len())?;
         self.place_orders()?;
+        self.add_jobs()?;
         Ok(())
     }
 

@@ -102,6 +102,8 @@ enum Command {
     Lock(Box<terminal::coordination::lock::LockOptions>),
     /// Define, run and inspect state machines.
     Machine(Box<terminal::machine::MachineOptions>),
+    /// Add, schedule, inspect and run jobs.
+    Job(Box<terminal::job::JobOptions>),
     /// Preview, apply or revert kernel tuning.
     Tune(terminal::tune::TuneOptions),
     /// Benchmark Corewheel, Redis, Valkey or memcached.
@@ -187,6 +189,7 @@ fn main() -> ExitCode {
         Command::Watch(options) => terminal::coordination::watch::run(&options),
         Command::Lock(options) => terminal::coordination::lock::run(&options),
         Command::Machine(options) => terminal::machine::run(*options),
+        Command::Job(options) => terminal::job::run(*options),
         Command::Tune(options) => terminal::tune::run(options),
         Command::Bench(options) => loadgen::run(*options),
         Command::Import(options) => tools::import::run(*options),
