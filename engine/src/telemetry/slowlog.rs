@@ -82,14 +82,10 @@ impl Slowlog {
         if self.entries_max == 0 {
             return at;
         }
-        let kept = if args.len() > ARGS_MAX { ARGS_MAX - 1 } else { args.len() };
-        let mut words: Vec<Vec<u8>> = args.iter_from(0).take(kept).map(shorten).collect();
-        if kept < args.len() {
-            words.push(format!("... ({} more arguments)", args.len() - kept).into_bytes());
-        }
+        let args = shorten_all(args);
         self.requests.truncate(self.entries_max - 1);
         let times = Times { apply_ns: ns, ..Times::default() };
-        self.requests.push_front(SlowRequest { id, at_ms, ns, args: words, times, client_addr: String::new(), client_name: String::new() });
+        self.requests.push_front(SlowRequest { id, at_ms, ns, args, times, client_addr: String::new(), client_name: String::new() });
         at
     }
 
@@ -105,6 +101,20 @@ impl Slowlog {
         self.requests.front_mut()
     }
 
+    /// The ID of the newest entry.
+    pub(crate) fn newest_id(&self) -> Option<u64> {
+        self.requests.front().map(|entry| entry.id)
+    }
+
+    /// If a part of a command was logged after the entry `previous`, shows `whole()` in its place, or removes it if that is `None`.
+    pub(crate) fn replace_part<'a>(&mut self, previous: Option<u64>, whole: impl FnOnce() -> Option<Args<'a>>) {
+        let Some(entry) = self.requests.front_mut().filter(|entry| Some(entry.id) != previous) else { return };
+        match whole() {
+            Some(args) => entry.args = shorten_all(args),
+            None => _ = self.requests.pop_front(),
+        }
+    }
+
     /// What is kept, the newest first.
     pub fn requests(&self) -> impl ExactSizeIterator<Item = &SlowRequest> {
         self.requests.iter()
@@ -114,6 +124,15 @@ impl Slowlog {
     pub fn clear(&mut self) {
         self.requests.clear();
     }
+}
+
+fn shorten_all(args: Args<'_>) -> Vec<Vec<u8>> {
+    let count = if args.len() > ARGS_MAX { ARGS_MAX - 1 } else { args.len() };
+    let mut shown: Vec<Vec<u8>> = args.iter_from(0).take(count).map(shorten).collect();
+    if count < args.len() {
+        shown.push(format!("... ({} more arguments)", args.len() - count).into_bytes());
+    }
+    shown
 }
 
 fn shorten(arg: &[u8]) -> Vec<u8> {

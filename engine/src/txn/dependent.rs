@@ -156,9 +156,11 @@ impl<K: Kernel> Core<K> {
             Work::Edit(request) => {
                 // The scratch shard has already produced the reply, the statistics and the keyspace events.
                 let events = std::mem::take(&mut executor.notices);
+                let previous = executor.slowlog.newest_id();
                 executor.uncounted(request.command, &mut txn.discarded_counts, |executor| {
                     executor.run_request(request, now, &mut Vec::new(), clock(), clock)
                 });
+                executor.slowlog.replace_part(previous, || None);
                 executor.notices = events;
                 executor.take_depends()
             }

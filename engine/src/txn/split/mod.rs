@@ -20,6 +20,7 @@ use shards::{Db, Key, Shard, Slot};
 use std::collections::HashSet;
 use std::hash::Hash;
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Commands and their subcommands.
 #[derive(Debug, Default)]
@@ -41,7 +42,11 @@ struct PlannedCommand {
     proto: Proto,
     no_touch: bool,
     bytes: Range<usize>,
+    /// The arguments as the client sent them.
+    spans: Range<usize>,
     subcommands: Range<usize>,
+    /// Set by the first shard on which the command is slow, so that it is logged once.
+    is_in_slowlog: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -131,7 +136,22 @@ impl SplitPlan {
         let Request { command: number, db, proto, no_touch, .. } = *request;
         let bytes = self.bytes.len()..self.bytes.len() + request.bytes.len();
         self.bytes.extend_from_slice(&request.bytes);
-        self.commands.push(PlannedCommand { number, db, proto, no_touch, bytes, subcommands: subcommands_from..self.subcommands.len() });
+        let subcommands = subcommands_from..self.subcommands.len();
+        // A sole subcommand has just appended the same spans.
+        if subcommands.len() > 1 {
+            self.spans.extend_from_slice(&request.spans);
+        }
+        let spans = self.spans.len() - request.spans.len()..self.spans.len();
+        self.commands.push(PlannedCommand {
+            number,
+            db,
+            proto,
+            no_touch,
+            bytes,
+            spans,
+            subcommands,
+            is_in_slowlog: AtomicBool::new(false),
+        });
         true
     }
 
@@ -190,7 +210,12 @@ impl SplitPlan {
             let key = Key { bytes: self.key_bytes(command, first), hash: first.hash, slot: first.slot };
             let job = Job { command: number, args: self.args(sub), key, db, proto, now, no_touch };
             let mut run = |executor: &mut Executor| merge::framed(out, |out| executor.run(&job, out, stamp_ns, &clock));
+            let previous = executor.slowlog.newest_id();
             stamp_ns = if first.position == 0 { run(executor) } else { executor.uncounted(number, discarded, run) };
+            executor.slowlog.replace_part(previous, || {
+                let is_first = !command.is_in_slowlog.swap(true, Ordering::Relaxed);
+                is_first.then(|| Args::new(&self.bytes[command.bytes.clone()], &self.spans[command.spans.clone()]))
+            });
             until = until.max(executor.take_depends());
         }
         until
