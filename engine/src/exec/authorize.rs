@@ -254,6 +254,7 @@ impl<K: Kernel> Core<K> {
                 conn.modes.set(Modes::GUEST, conn.authenticated);
             }
         }
+        self.end_forbidden_waits();
         self.auth.set_users(users);
         for id in orphans {
             self.close_orphan(id);

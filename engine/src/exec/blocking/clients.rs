@@ -12,6 +12,8 @@ use netio::MonotonicNs;
 pub(crate) struct BlockedClient {
     ticket: ReplyHandle,
     place: WaitLocation,
+    /// A blocking service command, retained to check it again when permissions change.
+    service_call: Option<Request>,
 }
 
 enum WaitLocation {

@@ -12,6 +12,7 @@ use crate::txn::locks::Request;
 use netio::{ConnId, Kernel};
 use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, keys_of, streams};
+use shards::stores::ServiceCommand;
 use shards::wire::Reply;
 
 impl<K: Kernel> Core<K> {
@@ -29,14 +30,28 @@ impl<K: Kernel> Core<K> {
         match to {
             None => self.begin_search(ticket, request),
             Some(to) => {
+                let service = ServiceCommand::of(COMMANDS_BY_NUMBER[usize::from(request.command)]);
+                let service_call = service.is_some_and(|service| service.may_block(request.args())).then(|| request.clone());
                 let request = self.append_caller(id, request);
-                self.blocked.vigils.insert(id, BlockedClient { ticket, place: WaitLocation::Core(to) });
+                self.blocked.vigils.insert(id, BlockedClient { ticket, place: WaitLocation::Core(to), service_call });
                 if to == self.id { self.take_wait(ticket, request, hash, slot) } else { self.send_request(ticket, to, request, hash, slot) }
             }
         }
         if self.is_draining() || self.connection(id).is_some_and(|conn| conn.ended) {
             self.leave_wait(id, UnblockReason::Gone);
         }
+    }
+
+    /// Disconnects the clients that are blocked in a service command which they may no longer run.
+    pub(crate) fn end_forbidden_waits(&mut self) {
+        let settings = &self.executor.settings;
+        let forbidden = self.clients.iter().filter(|conn| {
+            self.blocked.vigils.get(&conn.id).and_then(|blocked| blocked.service_call.as_ref()).is_some_and(|call| {
+                !conn.authenticated || conn.check(call.command, call.args(), call.db, &|name| settings.db_meant(name)).is_err()
+            })
+        });
+        let forbidden: Vec<ConnId> = forbidden.map(|conn| conn.id).collect();
+        forbidden.into_iter().for_each(|id| self.leave_wait(id, UnblockReason::Gone));
     }
 
     /// Resolves relative stream IDs such as `$` on all cores, then starts the blocking request.
@@ -87,7 +102,7 @@ impl<K: Kernel> Core<K> {
             tries_again: false,
             ending: None,
         };
-        self.blocked.vigils.insert(ticket.conn, BlockedClient { ticket, place: WaitLocation::Here(Box::new(search)) });
+        self.blocked.vigils.insert(ticket.conn, BlockedClient { ticket, place: WaitLocation::Here(Box::new(search)), service_call: None });
         for (core, joining) in joining {
             self.send_message(core, Channel::Ask, MeshMessage::Wait(WaitStep::Join(Box::new(joining))));
         }
