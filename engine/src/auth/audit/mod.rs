@@ -51,6 +51,10 @@ const TOLD: &[&str] = &[
     "save",
     "shutdown",
     "slaveof",
+    "sm.compact",
+    "sm.config",
+    "sm.define",
+    "sm.flush",
     "swapdb",
     "sync",
 ];
