@@ -27,7 +27,7 @@ impl Access {
         let writes = match command.full_name {
             "config|set" => sets_replicated(2),
             "gateway|config" => args.len() > 3 && is_any(args.get(2), &["set"]) && sets_replicated(3),
-            "debug" => args.len() > 1 && is_any(args.get(1), &["populate", "reload"]),
+            "debug" => args.len() > 1 && is_any(args.get(1), &["loadaof", "populate", "reload"]),
             _ => return Access::at_most(command),
         };
         if writes { Access::Write } else { Access::Local }
