@@ -16,48 +16,25 @@ from judge.replica_set import ReplicaSet
 def split_commands_are_logged_once(_: Path) -> None:
     with server() as target, connect(target) as client:
         call(client, "CONFIG SET slowlog-log-slower-than 0")
-        for line in (
-            "MSET x 1 y 2 z 3 w 4",
-            "MGET x y z w",
-            "DEL x y z w",
-            "SADD a 1 2",
-            "SMOVE a b 1",
-        ):
+        for line in ("MSET x 1 y 2 z 3 w 4", "MGET x y z w", "DEL x y z w", "SADD a 1 2", "SMOVE a b 1"):
             call(client, "SLOWLOG RESET")
             call(client, line)
-            logged = [
-                b" ".join(entry[3]).decode() for entry in call(client, "SLOWLOG GET")
-            ]
+            logged = [b" ".join(entry[3]).decode() for entry in call(client, "SLOWLOG GET")]
             assert logged == [line, "SLOWLOG RESET"], logged
 
 
 def revoking_access_ends_a_wait(_: Path) -> None:
     with server() as target, connect(target) as admin:
-        for line in (
-            "ACL SETUSER app on nopass +@all ~*",
-            f"LEASE.GRANT {HOUR_MS} ID 1",
-            f"LEASE.GRANT {HOUR_MS} ID 2",
-        ):
+        for line in ("ACL SETUSER app on nopass +@all ~*", f"LEASE.GRANT {HOUR_MS} ID 1", f"LEASE.GRANT {HOUR_MS} ID 2"):
             call(admin, line)
         call(admin, "LOCK.ACQUIRE m 1")
         clients = []
-        for line in (
-            "KV.WATCH public FROM 2",
-            "LOCK.ACQUIRE m 2",
-            "SM.WATCH",
-            *["KV.WATCH secret FROM 2"] * 3,
-        ):
+        for line in ("KV.WATCH public FROM 2", "LOCK.ACQUIRE m 2", "SM.WATCH", *["KV.WATCH secret FROM 2"] * 3):
             clients.append(connect(target))
             call(clients[-1], "AUTH app x")
             clients[-1].send(resp.encode([*line.split(), "BLOCK", 0]))
-        wait_until(
-            lambda: int(resp.info(admin, "clients")["blocked_clients"]) == len(clients)
-        )
-        for line in (
-            "ACL SETUSER app resetkeys ~public",
-            "KV.PUT secret 1",
-            "KV.PUT public 1",
-        ):
+        wait_until(lambda: int(resp.info(admin, "clients")["blocked_clients"]) == len(clients))
+        for line in ("ACL SETUSER app resetkeys ~public", "KV.PUT secret 1", "KV.PUT public 1"):
             call(admin, line)
         assert clients[0].value()[2][0][1][0] == b"public"
         for client in reversed(clients[1:]):
@@ -69,7 +46,7 @@ def revoking_access_ends_a_wait(_: Path) -> None:
         assert call(admin, "KV.GET m/2") is None
 
 
-def state_machine_administration_is_audited(root: Path) -> None:
+def service_administration_is_audited(root: Path) -> None:
     log = root / "audit.log"
     with server("--audit-log", log) as target, connect(target) as client:
         commands = [
@@ -79,14 +56,14 @@ def state_machine_administration_is_audited(root: Path) -> None:
                 "SM.CONFIG ALLOWFLUSH 1",
                 "SM.COMPACT 0",
                 "SM.FLUSH",
+                "JOB.PURGE q dead",
+                "JOB.DROP q",
                 "FLUSHDB",
             )
         ]
         for command in commands:
             client.call(*command)
-        wait_until(
-            lambda: "FLUSHDB" in log.read_text() and log.read_text().endswith("\n")
-        )
+        wait_until(lambda: "FLUSHDB" in log.read_text() and log.read_text().endswith("\n"))
         logged = [json.loads(line)["what"] for line in log.read_text().splitlines()]
         assert logged[1:] == commands, logged
 
@@ -94,16 +71,14 @@ def state_machine_administration_is_audited(root: Path) -> None:
 def followers_refuse_to_reload(_: Path) -> None:
     with ReplicaSet(COREWHEEL, flags=["--enable-debug-command", "yes"]) as cluster:
         for name in ("RELOAD", "LOADAOF"):
-            assert error_of(cluster.followers()[0], "DEBUG", name).startswith(
-                ("READONLY", "CLUSTERDOWN")
-            ), name
+            assert error_of(cluster.followers()[0], "DEBUG", name).startswith(("READONLY", "CLUSTERDOWN")), name
 
 
 def main() -> None:
     for case in (
         split_commands_are_logged_once,
         revoking_access_ends_a_wait,
-        state_machine_administration_is_audited,
+        service_administration_is_audited,
         followers_refuse_to_reload,
     ):
         with tempfile.TemporaryDirectory() as root:

@@ -42,6 +42,8 @@ const TOLD: &[&str] = &[
     "failover",
     "flushall",
     "flushdb",
+    "job.drop",
+    "job.purge",
     "kv.compact",
     "kv.retention",
     "migrate",
