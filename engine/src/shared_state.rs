@@ -23,6 +23,7 @@ use crate::replica_set::ReplicaSet;
 use crate::scripting::host::ScriptCache;
 use crate::system::SystemRecords;
 use crate::telemetry::capacity_forecast::CapacityForecast;
+use crate::telemetry::history::MetricsHistory;
 use crate::txn::one_hop::WriteAdmission;
 use netio::{MonotonicNs, WallMs};
 use shards::MemoryLedger;
@@ -60,6 +61,8 @@ pub struct SharedState {
     pub accesses: Audit,
     /// When memory and the disk will be full.
     pub outlook: CapacityForecast,
+    /// The last hour of the main metrics.
+    pub(crate) history: MetricsHistory,
     /// Every shard's use of `maxmemory`.
     pub(crate) ledger: Arc<MemoryLedger>,
     /// Measured fragmentation and `MEMORY PURGE` requests.
@@ -172,6 +175,7 @@ impl SharedState {
             audit: Audit::default(),
             accesses: Audit::default(),
             outlook: CapacityForecast::default(),
+            history: MetricsHistory::default(),
             ledger: Arc::new(MemoryLedger::new(usize::from(placement.core_count()))),
             defrag: DefragSignals::default(),
             access: Access::default(),

@@ -2,6 +2,7 @@
 
 use crate::backups::Source;
 use serde::{Deserialize, Serialize};
+use shards::wire::Value;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
@@ -23,6 +24,31 @@ pub struct Setup {
     pub token_secret: Option<Vec<u8>>,
     /// Whether calls go to the leader of a replica set.
     pub is_replica_set: bool,
+    /// The settings at startup.
+    pub settings: Vec<SettingInfo>,
+    /// The checks behind `/v1/doctor`. The gateway process sets this itself.
+    #[serde(skip)]
+    pub diagnose: Option<Diagnose>,
+}
+
+/// Turns the replies to `INFO everything`, `CONFIG GET *` and `ACL LIST` into a JSON array of findings. May block.
+pub type Diagnose = fn(&Value, &Value, &Value) -> serde_json::Value;
+
+/// A setting with its documentation.
+#[derive(Clone, Debug, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct SettingInfo {
+    /// The name in `CONFIG GET`.
+    pub name: String,
+    /// The value; redacted if it is a secret.
+    pub value: String,
+    /// A flag, an environment variable, a file, `default`, `derived` (from the host or other settings) or `runtime` (changed since startup).
+    pub source: String,
+    /// What the setting does.
+    pub summary: String,
+    /// The accepted values.
+    pub accepts: String,
+    /// Whether it can change without a restart.
+    pub is_mutable: bool,
 }
 
 impl From<Config> for Setup {
@@ -34,6 +60,8 @@ impl From<Config> for Setup {
             threads: 1,
             token_secret: None,
             is_replica_set: false,
+            settings: Vec::new(),
+            diagnose: None,
             config,
         }
     }

@@ -30,7 +30,7 @@ impl Dedicated {
     }
 
     /// Sends encoded commands and waits for `count` replies.
-    pub(crate) async fn call(&self, target: &Target, commands: &[u8], count: usize) -> Result<Vec<Value>, PoolError> {
+    pub(crate) async fn call(&self, target: &Target, commands: &[u8], count: usize, is_reusable: bool) -> Result<Vec<Value>, PoolError> {
         let _permit = self.permits.try_acquire().map_err(|_| PoolError::Busy)?;
         let mut stream = match self.take_idle(target.route) {
             Some(stream) => stream,
@@ -44,7 +44,7 @@ impl Dedicated {
                 let mut idle = self.idle();
                 if target.is_stale(&replies) {
                     idle.clear();
-                } else {
+                } else if is_reusable {
                     idle.push_front((target.route, stream));
                     idle.truncate(IDLE_MAX);
                 }

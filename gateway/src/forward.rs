@@ -13,7 +13,23 @@ const LEADER_WAIT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Commands about the node that received the request.
-const LOCAL_COMMANDS: &[&str] = &["BGSAVE", "BIGKEYS", "CLIENT", "CONFIG", "GATEWAY", "HOTKEYS", "INFO", "REPLICASET", "ROLE", "SLOWLOG"];
+const LOCAL_COMMANDS: &[&str] = &[
+    "BGSAVE",
+    "BIGKEYS",
+    "CLIENT",
+    "COMMAND",
+    "CONFIG",
+    "GATEWAY",
+    "HOTKEYS",
+    "INFO",
+    "LASTSAVE",
+    "LATENCY",
+    "REPLICASET",
+    "ROLE",
+    "SAVE",
+    "SHUTDOWN",
+    "SLOWLOG",
+];
 
 type Replies = Result<Vec<Value>, PoolError>;
 

@@ -4,11 +4,14 @@ mod backups;
 mod batch;
 mod clients;
 mod cluster;
+mod commands;
 mod config;
+mod console;
 mod coordination;
 mod counters;
 mod datum;
 mod error;
+mod graph_layout;
 mod health;
 mod hotkeys;
 mod input;
@@ -16,6 +19,7 @@ mod jobs;
 mod keys;
 mod limits;
 mod machines;
+mod monitoring;
 mod namespaces;
 mod openapi;
 mod slowlog;
@@ -23,6 +27,7 @@ mod snapshots;
 mod status;
 mod strict;
 mod users;
+mod values;
 
 pub(crate) use limits::{is_cross_origin, may_be_dns_rebinding};
 
@@ -32,7 +37,7 @@ use crate::store::Stores;
 use axum::extract::DefaultBodyLimit;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, StatusCode};
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Extension, Router};
@@ -52,12 +57,14 @@ pub(crate) fn router(pool: Pool, stores: Arc<Stores>, backups: Arc<Backups>) -> 
     router
         .route("/openapi.json", get(move || async move { ([(CONTENT_TYPE, "application/json")], description) }))
         .route("/", get(openapi::page))
+        .merge(console::router())
         .fallback(unknown)
         .method_not_allowed_fallback(method_not_allowed)
         .layer(Extension(backups))
         .layer(Extension(stores))
         .layer(DefaultBodyLimit::max(ADMIN_BODY_BYTES_MAX))
         .layer(from_fn_with_state(Limiter::new(pool.clone()), limits::enforce_limits))
+        .layer(from_fn(console::suppress_login_dialog))
         .with_state(pool)
 }
 
@@ -71,7 +78,14 @@ fn described_routes() -> OpenApiRouter<Pool> {
         routes!(keys::read, keys::write, keys::remove).layer(DefaultBodyLimit::max(BODY_BYTES_MAX)),
         routes!(counters::add),
         routes!(batch::run).layer(DefaultBodyLimit::max(BODY_BYTES_MAX)),
+        routes!(values::list),
+        routes!(values::read),
+        routes!(commands::run),
         routes!(status::tell),
+        routes!(monitoring::read),
+        routes!(monitoring::run),
+        routes!(monitoring::list),
+        routes!(graph_layout::compute),
         routes!(namespaces::list, namespaces::create),
         routes!(namespaces::read, namespaces::change, namespaces::remove),
         routes!(namespaces::erase),

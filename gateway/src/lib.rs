@@ -113,6 +113,7 @@ pub fn serve(
         let mut bound = Bound::default();
         let stores = store::Stores::new(pool.on_core(setup.store_core));
         let rest = http::router(pool.clone(), stores.clone(), Backups::new(config.backups.clone()));
+        let rest = rest.layer(axum::Extension(Arc::new(setup.clone())));
         bound.standard.http = start(&config.http, listener::http(rest, STREAMS_MAX), CONNECTIONS_MAX)?;
         bound.standard.grpc = start(&config.grpc, listener::http(grpc::router(pool.clone()), STREAMS_MAX), CONNECTIONS_MAX)?;
         for (protocol, addresses) in &setup.optional {

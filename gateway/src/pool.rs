@@ -164,10 +164,19 @@ impl Pool {
     /// # Errors
     /// If too many calls are blocked, there is no reply, or it is an error.
     pub async fn ask_blocking<W: AsRef<[u8]>>(&self, caller: &Caller, args: &[W]) -> Result<Value, PoolError> {
+        self.ask_dedicated(caller, args, true).await
+    }
+
+    /// Like [`Pool::ask_blocking`], for an arbitrary command: the connection is closed afterwards, so no state reaches another caller.
+    pub(crate) async fn ask_isolated<W: AsRef<[u8]>>(&self, caller: &Caller, args: &[W]) -> Result<Value, PoolError> {
+        self.ask_dedicated(caller, args, false).await
+    }
+
+    async fn ask_dedicated<W: AsRef<[u8]>>(&self, caller: &Caller, args: &[W], is_reusable: bool) -> Result<Value, PoolError> {
         let (bytes, preamble) = self.encode(caller, &[args]);
         let target = &self.queue_for(&[args]).target;
         let attempt = || async {
-            let call = self.shared.dedicated.call(target, &bytes, preamble + 1);
+            let call = self.shared.dedicated.call(target, &bytes, preamble + 1, is_reusable);
             skip_preamble(timeout_at(caller.until, call).await.map_err(|_| PoolError::Late)??, preamble)
         };
         only(if target.follows_leader { forward::on_leader(caller.until, attempt).await } else { attempt().await }?)
@@ -213,7 +222,7 @@ impl Pool {
     pub(crate) async fn ask_leader_as_gateway(&self, args: &[&[u8]]) -> Result<Value, PoolError> {
         let (mut bytes, until) = (Vec::new(), Instant::now() + TIMEOUT);
         put_request(&mut bytes, args);
-        let attempt = || async { Dedicated::new().call(&self.queue.target, &bytes, 1).await };
+        let attempt = || async { Dedicated::new().call(&self.queue.target, &bytes, 1, false).await };
         only(timeout_at(until, forward::on_leader(until, attempt)).await.map_err(|_| PoolError::Late)??)
     }
 

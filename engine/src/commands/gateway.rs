@@ -228,6 +228,7 @@ pub(super) fn tell_tls<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
 }
 
 /// `GATEWAY METRICS [OPENMETRICS]`: all metrics, in Prometheus text format by default.
+/// `GATEWAY METRICS HISTORY after-ms`: a page of the metrics history, in JSON.
 pub(super) fn tell_metrics<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
         return Reply::new(out, request.proto).error(NOT_THE_GATEWAY);
@@ -235,6 +236,11 @@ pub(super) fn tell_metrics<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: 
     let format = match request.args().len() {
         2 => Format::Prometheus,
         3 if request.args().get(2).eq_ignore_ascii_case(b"openmetrics") => Format::OpenMetrics,
+        4 if request.args().get(2).eq_ignore_ascii_case(b"history") => {
+            let mut reply = Reply::new(out, request.proto);
+            let Ok(after_ms) = String::from_utf8_lossy(request.args().get(3)).parse() else { return reply.error(errors::SYNTAX) };
+            return reply.bulk(ctx.shared().history.page(after_ms, usize::from(ctx.slot_map().core_count())).to_string().as_bytes());
+        }
         _ => return Reply::new(out, request.proto).error("ERR syntax error"),
     };
     ctx.scatter(

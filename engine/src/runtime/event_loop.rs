@@ -7,6 +7,7 @@ use crate::persistence::recovery::Recovery;
 use crate::persistence::snapshot::Snapshotter;
 use crate::runtime::core::{Core, Stop, context};
 use crate::runtime::fatal::FatalError;
+use crate::telemetry::history::Reading;
 use crate::telemetry::latency::LatencyEventKind;
 use crate::telemetry::request_trace::Arrival;
 use netio::{Kernel, MonotonicNs, Wait};
@@ -27,13 +28,15 @@ pub(super) struct Timers {
     tick_last: MonotonicNs,
     /// When the hot-key counters decay next.
     decay_next: MonotonicNs,
+    /// The counters at the start of the current interval of the metrics history.
+    history_last: Box<Reading>,
     /// When there last was work. The loop spins for `spin-us` after that.
     worked_at: MonotonicNs,
 }
 
 impl Timers {
     pub(super) fn new(now: MonotonicNs) -> Timers {
-        Timers { tick_next: now, tick_last: now, decay_next: now, worked_at: now }
+        Timers { tick_next: now, tick_last: now, decay_next: now, history_last: Box::default(), worked_at: now }
     }
 }
 
@@ -280,6 +283,7 @@ impl<K: Kernel> Core<K> {
             self.share_memory();
             self.share_quotas(elapsed_ns);
             self.key_stats_tick();
+            self.history_tick();
             self.snapshot_tick();
             self.replica_tick();
         }
@@ -302,6 +306,17 @@ impl<K: Kernel> Core<K> {
             if self.shared.is_stopping() {
                 self.begin_stop();
             }
+        }
+    }
+
+    /// Adds this core's share to the metrics history, once per interval.
+    fn history_tick(&mut self) {
+        if self.timers.history_last.is_outdated(self.now_ms()) {
+            let Executor { metrics, shard, .. } = &self.executor;
+            let memory_bytes = shard.memory().used() as u64 + self.memory_usage().limited();
+            let reading = Reading::new(self.now_ms(), metrics, (shard.counts().hits, shard.counts().misses), memory_bytes);
+            self.shared.history.record(self.id.0, &self.timers.history_last, &reading);
+            *self.timers.history_last = reading;
         }
     }
 

@@ -1,6 +1,7 @@
 //! Metrics, logs, request traces and key statistics.
 
 pub mod capacity_forecast;
+pub(crate) mod history;
 pub mod hotkeys;
 pub mod latency;
 pub mod logging;

@@ -72,7 +72,11 @@ impl Limiter {
 }
 
 /// Middleware that enforces the limits.
-pub(super) async fn enforce_limits(State(limiter): State<Limiter>, request: Request, next: Next) -> Response {
+pub(super) async fn enforce_limits(State(limiter): State<Limiter>, mut request: Request, next: Next) -> Response {
+    // HTTP/2, which browsers use with TLS, sends the authority instead of a Host header.
+    if let Some(host) = request.uri().authority().and_then(|authority| authority.as_str().parse().ok()) {
+        request.headers_mut().entry(HOST).or_insert(host);
+    }
     if is_cross_origin(request.headers()) {
         let why = "cross-origin requests are not allowed";
         return ApiError::new(StatusCode::FORBIDDEN, "foreign_origin", why).into_response();

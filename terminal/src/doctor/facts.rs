@@ -60,25 +60,28 @@ pub(super) struct Disk {
 
 impl Facts {
     pub(super) fn gather(link: &mut Link, endpoint: &Endpoint, login: &Login) -> Result<Facts, ToolError> {
-        let info = Info::parse(&text(&link.ask("INFO everything")?).unwrap_or_default());
+        let info = link.ask("INFO everything")?;
         // A user may have no right to it, and a provider may have taken it away.
         let config = link.ask("CONFIG GET *").unwrap_or(Value::Null);
-        let config = pairs(&config).map(|(name, value)| {
+        let acl = link.ask("ACL LIST").unwrap_or(Value::Null);
+        Ok(Facts {
+            asks_for_password: asks_for_password(endpoint, login),
+            ..Facts::from_replies(&info, &config, &acl, endpoint.is_local())
+        })
+    }
+
+    /// Parses the server's replies, and inspects the host if the server is local.
+    pub(super) fn from_replies(info: &Value, config: &Value, acl: &Value, is_local: bool) -> Facts {
+        let info = Info::parse(&text(info).unwrap_or_default());
+        let config = pairs(config).map(|(name, value)| {
             let value = super::redaction::shown(&name, &text(value).unwrap_or_default());
             (name, value)
         });
         let config: BTreeMap<String, String> = config.collect();
-        let machine = endpoint.is_local().then(|| Machine::read(&info, config.get("dir").map(String::as_str)));
-        let acl = link.ask("ACL LIST").unwrap_or(Value::Null);
-        let open_users = parts(&acl).iter().filter_map(|line| open_user(&text(line)?)).collect();
-        Ok(Facts {
-            asks_for_password: asks_for_password(endpoint, login),
-            open_users,
-            is_local: endpoint.is_local(),
-            machine,
-            info,
-            config,
-        })
+        let machine = is_local.then(|| Machine::read(&info, config.get("dir").map(String::as_str)));
+        let open_users: Vec<String> = parts(acl).iter().filter_map(|line| open_user(&text(line)?)).collect();
+        let asks_for_password = (!parts(acl).is_empty()).then(|| open_users.iter().all(|name| name != "default"));
+        Facts { info, config, asks_for_password, open_users, is_local, machine }
     }
 }
 

@@ -14,6 +14,7 @@ use checks::{Finding, Verdict, examine};
 use clap::Args;
 use facts::Facts;
 use serde::Serialize;
+use shards::wire::Value;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -55,6 +56,13 @@ pub fn run(options: DoctorOptions) -> ExitCode {
     ended(tell(&options))
 }
 
+/// Checks a server on this host, given its replies to `INFO everything`, `CONFIG GET *` and `ACL LIST`. Returns the findings, worst first.
+pub fn diagnose(info: &Value, config: &Value, users: &Value) -> serde_json::Value {
+    let mut findings = examine(&Facts::from_replies(info, config, users, true));
+    findings.sort_by_key(|finding| std::cmp::Reverse(finding.verdict));
+    serde_json::json!(findings)
+}
+
 fn tell(options: &DoctorOptions) -> Result<u8, ToolError> {
     let (endpoint, login) = options.target.resolve()?;
     let mut link = Link::connect(&endpoint, &login, "corewheel-doctor", WaitPolicy::short())?;
@@ -78,7 +86,7 @@ fn tell(options: &DoctorOptions) -> Result<u8, ToolError> {
 fn files(link: &mut Link, facts: &Facts, report: &Report, json: &str) -> Result<Vec<(&'static str, String)>, ToolError> {
     // What this server does not know is said in its place.
     let mut ask = |line: &str| match link.ask(line) {
-        Err(ToolError::Refused(why)) => Ok(shards::wire::Value::Error(why)),
+        Err(ToolError::Refused(why)) => Ok(Value::Error(why)),
         answer => answer,
     };
     let latency = [ask("LATENCY LATEST")?, ask("LATENCY HISTOGRAM")?].map(|told| told.to_string()).join("\n");

@@ -8,6 +8,7 @@ use engine::config::args::{LoadedConfig, ServerArgs};
 use engine::config::catalog::{Description, descriptions};
 use engine::config::settings::{HIDDEN, Settings};
 use engine::namespaces::FIELDS;
+use gateway::config::SettingInfo;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 
@@ -108,6 +109,19 @@ fn show(args: &ServerArgs, LoadedConfig { config, sources, .. }: &LoadedConfig, 
         out += &format!("{:<44} # {who}\n", format!("{name} = {}", toml::Value::String(value)));
     }
     print_out(out.as_bytes(), ExitCode::SUCCESS)
+}
+
+/// The documented settings with their values and sources, for the HTTP API.
+pub(crate) fn annotated(settings: &Settings, source_of: impl Fn(&str) -> Option<String>) -> Vec<SettingInfo> {
+    let defaults: BTreeMap<&str, String> = Settings::default().pairs().collect();
+    let mut values: BTreeMap<&str, String> = settings.pairs().collect();
+    let annotate = |(name, Description { summary, kind, is_live, .. }): (&str, Description)| {
+        let value = values.remove(name)?;
+        let implicit = if defaults.get(name).map_or("", String::as_str) == value { "default" } else { "derived" };
+        let source = source_of(name).unwrap_or_else(|| implicit.to_owned());
+        Some(SettingInfo { name: name.to_owned(), value, source, summary, accepts: kind.to_string(), is_mutable: is_live })
+    };
+    descriptions().into_iter().filter_map(annotate).collect()
 }
 
 fn diff(settings: &Settings, address: &str, tls: &client::TlsOptions) -> ExitCode {

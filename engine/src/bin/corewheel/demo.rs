@@ -3,6 +3,7 @@
 mod jobs;
 mod orders;
 mod replica_set;
+mod samples;
 
 use crate::gateway_process::{GatewayProcess, banner};
 use crate::{EXIT_FAILED, EXIT_USAGE, complain, heed_signals, start};
@@ -67,6 +68,9 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
         Ok(machine) => machine,
         Err(failure) => return complain(EXIT_FAILED, &failure),
     };
+    if let Err(error) = engine::telemetry::capacity_forecast::watch(machine.shared.clone(), &machine.settings) {
+        tracing::warn!(%error, "cannot start the capacity forecast thread");
+    }
     let port = machine.settings.port;
     let mut client = match Client::connect(port).and_then(|mut client| client.fill(options.keys).map(|()| client)) {
         Ok(client) => client,
@@ -77,7 +81,7 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
         }
     };
     let gateway = gateway.as_ref().zip(machine.settings.door.as_ref()).and_then(|(config, socket)| {
-        GatewayProcess::begin(config, socket, &machine.settings, false)
+        GatewayProcess::begin(config, socket, &machine.settings, |_| None, false)
             .inspect_err(|error| tracing::warn!(%error, "cannot start the HTTP gateway"))
             .ok()
     });
@@ -102,12 +106,13 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
 }
 
 fn hints(port: u16, bound: &Bound, keys: u64) -> String {
+    let console = bound.standard.http.first().map(|http| format!("Console: http://{http}/console/\n\n")).unwrap_or_default();
     let (http, etcd) = (bound.standard.http.first(), bound.optional.get(&Protocol::Etcd).and_then(|addresses| addresses.first()));
     let etcdctl = etcd.map(|etcd| format!("  etcdctl --endpoints {etcd} put /config/mode fast\n")).unwrap_or_default();
     let curl = http.map(|http| format!("  curl http://{http}/v1/keys/user:0:name\n  curl http://{http}/metrics\n")).unwrap_or_default();
     format!(
         "
-Loaded {keys} sample keys. Try these in another terminal:
+{console}Loaded {keys} sample keys. Try these in another terminal:
 
   corewheel cli -p {port} GET user:0:name
   corewheel cli -p {port} --scan --pattern 'counter:*'
@@ -153,6 +158,7 @@ impl Client {
     fn fill(&mut self, keys: u64) -> Result<(), Error> {
         const NAMES: [&str; 8] = ["Ada", "Grace", "Edsger", "Barbara", "Tony", "Leslie", "Nancy", "Butler"];
         let number = |index: u64| index.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40;
+        samples::load(self)?;
         for first in (0..keys).step_by(500) {
             let mut batch = Vec::new();
             let last = (first + 500).min(keys);
@@ -187,6 +193,7 @@ impl Client {
             match self.beats % 4 {
                 0 => request(&mut batch, &["INCR", &format!("counter:{id}")]),
                 1 => request(&mut batch, &["SET", &format!("session:{id}"), "seen", "EX", "900"]),
+                2 if id < 500 => request(&mut batch, &["HGETALL", &format!("product:{}", 1001 + id / 220)]),
                 _ => request(&mut batch, &["GET", &format!("user:{id}:name")]),
             }
         }

@@ -44,6 +44,7 @@ impl GatewayProcess {
         config: &GatewayConfig,
         door: &GatewaySocket,
         settings: &Settings,
+        source_of: impl Fn(&str) -> Option<String>,
         takes_over: bool,
     ) -> std::io::Result<(GatewayProcess, Option<Bound>)> {
         let GatewayConfig { http, grpc, only_tls, otlp_endpoint, backup_to } = config.clone();
@@ -66,6 +67,7 @@ impl GatewayProcess {
         plan.rcp.namespace = settings.fixed.get("rcp-namespace").filter(|name| !name.is_empty()).unwrap_or(&plan.rcp.namespace).clone();
         plan.rcp.connections_max = number("rcp-max-connections").unwrap_or(plan.rcp.connections_max);
         plan.rcp.idle_timeout_s = number("rcp-idle-timeout").unwrap_or(plan.rcp.idle_timeout_s);
+        plan.settings = crate::config::annotated(settings, source_of);
         for protocol in Protocol::ALL {
             if let Some(port) = number(&format!("{}-port", protocol.name())) {
                 plan.optional.insert(*protocol, addresses(&settings.bind).into_iter().map(|ip| (ip, port).into()).collect());
@@ -205,7 +207,7 @@ pub(crate) fn serve() -> ExitCode {
     let read = parent.read_line(&mut word).map_err(|error| error.to_string());
     let plan = read.and_then(|_| serde_json::from_str::<Setup>(&word).map_err(|error| error.to_string()));
     let plan = match plan {
-        Ok(plan) => plan,
+        Ok(plan) => Setup { diagnose: Some(terminal::doctor::diagnose), ..plan },
         Err(_) => return complain(EXIT_FAILED, &"this is an internal command; use corewheel server --http-port"),
     };
     let notify = |listening: &Bound| println!("{}", serde_json::to_string(listening).expect("addresses can be written"));

@@ -287,7 +287,8 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
     {
         tracing::warn!(%error, "cannot route to the leader; HTTP and gRPC requests for data will fail");
     }
-    let begin = |(config, door)| GatewayProcess::begin(config, door, &machine.settings, predecessor.is_some());
+    let begin =
+        |(config, door)| GatewayProcess::begin(config, door, &machine.settings, |name| reloader.source_of(name), predecessor.is_some());
     let gateway_process = gateway.as_ref().zip(machine.settings.door.as_ref()).map(begin).transpose();
     let (gateway_process, listening) = match gateway_process {
         Ok(begun) => begun.unzip(),

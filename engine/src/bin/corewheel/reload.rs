@@ -32,6 +32,11 @@ impl Reloader {
         &self.args
     }
 
+    /// The flag, variable or file that set `name` at startup.
+    pub(crate) fn source_of(&self, name: &str) -> Option<String> {
+        self.args.source_of(name, &self.at_startup)
+    }
+
     /// Applies all changes or none. Returns one log message per change.
     pub(crate) fn reload(&mut self, shared: &SharedState, socket: &GatewaySocket) -> Result<Vec<String>, Box<dyn Error>> {
         let LoadedConfig { config, sources, .. } = self.args.load()?;

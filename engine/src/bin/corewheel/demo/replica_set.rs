@@ -86,6 +86,7 @@ impl Demo {
             }
             let mut command = Command::new(std::env::current_exe()?);
             command.args(flags.split(' ')).arg("--dir").arg(demo.dir.join(port.to_string()));
+            command.arg("--backup-to").arg(demo.dir.join("backups"));
             command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log.try_clone()?);
             demo.nodes.push(Node { port, http_port, listeners, command, process: None, last_running: Instant::now() });
         }
@@ -125,6 +126,8 @@ impl Demo {
         let Node { port, http_port, .. } = &self.nodes[0];
         println!(
             "
+Console: http://127.0.0.1:{http_port}/console/
+
 Loaded {keys} sample keys. Try these in another terminal:
 
   corewheel cluster status -p {port}

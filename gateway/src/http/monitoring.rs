@@ -1,0 +1,120 @@
+//! `/v1/timeseries`, `/v1/doctor` and `/v1/settings`: this node's recent metrics, diagnostic findings and annotated configuration.
+
+use super::error::ApiError;
+use super::input::QueryParams;
+use crate::answer::{self, Fields};
+use crate::caller::Caller;
+use crate::config::{SettingInfo, Setup};
+use crate::pool::Pool;
+use axum::extract::State;
+use axum::{Extension, Json};
+use serde::{Deserialize, Serialize};
+use shards::wire::Value;
+use std::sync::Arc;
+use std::time::Duration;
+use utoipa::{IntoParams, ToSchema};
+
+/// Users are read from the leader, and the other findings matter most when there is none.
+const USERS_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct Since {
+    /// Return only samples with a later `time_ms`.
+    after_ms: Option<u64>,
+}
+
+/// Five seconds of activity.
+#[derive(Deserialize, Serialize, ToSchema)]
+struct MetricsSample {
+    /// The end of the interval, in Unix milliseconds.
+    time_ms: u64,
+    commands_per_s: f64,
+    /// Fraction of reads that found their key; null without reads.
+    hit_rate: Option<f64>,
+    /// Memory that counts toward `maxmemory`.
+    memory_bytes: u64,
+    /// Median execution time. Percentiles are rounded up to a power of two, and null if no command was timed.
+    p50_ns: Option<u64>,
+    p99_ns: Option<u64>,
+    p999_ns: Option<u64>,
+    /// Fraction of time that each core was busy.
+    core_load: Vec<f64>,
+}
+
+/// Recent metrics and the memory forecast.
+#[derive(Serialize, ToSchema)]
+pub(super) struct TimeSeries {
+    /// Oldest first.
+    samples: Vec<MetricsSample>,
+    /// Seconds until `maxmemory` is reached at the current growth rate; null if there is no such trend.
+    memory_full_in_s: Option<u64>,
+}
+
+/// Get the last hour of the main metrics. Requires permission to run `INFO`.
+#[utoipa::path(
+    get, path = "/v1/timeseries", tag = "operators", params(Since),
+    responses((status = 200, description = "Up to 720 samples.", body = TimeSeries))
+)]
+pub(super) async fn read(
+    State(pool): State<Pool>,
+    caller: Caller,
+    QueryParams(since): QueryParams<Since>,
+) -> Result<Json<TimeSeries>, ApiError> {
+    let info = answer::text(pool.ask(&caller, &["INFO", "memory"]).await?)?;
+    let mut samples: Vec<MetricsSample> = Vec::new();
+    loop {
+        let after_ms = samples.last().map(|last| last.time_ms).or(since.after_ms).unwrap_or(0).to_string();
+        let page = answer::text(pool.ask_as_gateway(&["GATEWAY", "METRICS", "HISTORY", &after_ms]).await?)?;
+        let page: Vec<MetricsSample> = serde_json::from_str(&page).map_err(|_| ApiError::internal())?;
+        if page.is_empty() {
+            return Ok(Json(TimeSeries { samples, memory_full_in_s: Fields::of_info(&info).text("memory_full_in_s").parse().ok() }));
+        }
+        samples.extend(page);
+    }
+}
+
+/// The result of one check.
+#[derive(Deserialize, Serialize, ToSchema)]
+pub(super) struct DoctorFinding {
+    check: String,
+    /// `good`, `advice` or `bad`.
+    verdict: String,
+    measured: String,
+    /// Why it matters; empty if the verdict is good.
+    reason: String,
+    /// What to change; empty if the verdict is good.
+    fix: String,
+}
+
+/// Run the checks of `corewheel doctor`. Requires permission to run `INFO` and `CONFIG GET`.
+#[utoipa::path(get, path = "/v1/doctor", tag = "operators", responses((status = 200, description = "The findings, worst first.", body = Vec<DoctorFinding>)))]
+pub(super) async fn run(
+    State(pool): State<Pool>,
+    Extension(setup): Extension<Arc<Setup>>,
+    caller: Caller,
+) -> Result<Json<Vec<DoctorFinding>>, ApiError> {
+    let diagnose = setup.diagnose.ok_or_else(|| ApiError::not_found("route"))?;
+    let info = pool.ask(&caller, &["INFO", "everything"]).await?;
+    let config = pool.ask(&caller, &["CONFIG", "GET", "*"]).await?;
+    let users = pool.ask(&caller.renewed(USERS_TIMEOUT), &["ACL", "LIST"]).await.unwrap_or(Value::Null);
+    let findings = tokio::task::spawn_blocking(move || diagnose(&info, &config, &users)).await.map_err(|_| ApiError::internal())?;
+    serde_json::from_value(findings).map(Json).map_err(|_| ApiError::internal())
+}
+
+/// List settings with their descriptions and sources. Secrets are redacted.
+#[utoipa::path(get, path = "/v1/settings", tag = "operators", responses((status = 200, description = "The settings, by name.", body = Vec<SettingInfo>)))]
+pub(super) async fn list(
+    State(pool): State<Pool>,
+    Extension(setup): Extension<Arc<Setup>>,
+    caller: Caller,
+) -> Result<Json<Vec<SettingInfo>>, ApiError> {
+    let mut settings = setup.settings.clone();
+    for (name, value) in answer::pairs(pool.ask(&caller, &["CONFIG", "GET", "*"]).await?)? {
+        let value = answer::text(value)?;
+        if let Some(setting) = settings.iter_mut().find(|setting| setting.name == name && setting.value != value) {
+            (setting.value, setting.source) = (value, "runtime".to_owned());
+        }
+    }
+    Ok(Json(settings))
+}
