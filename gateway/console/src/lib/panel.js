@@ -1,0 +1,91 @@
+// A region that loads its content, with loading and error states and optional polling.
+
+import { ApiError } from "./api.js";
+import { fill, h } from "./dom.js";
+import { button, errorMessage } from "./widgets.js";
+
+/** @import { Child } from "./dom.js" */
+
+const FOCUSABLE = "a, button, summary, [tabindex]";
+
+/** @type {WeakMap<Element, {update: (isNew?: boolean) => Promise<void>, follows: string[]}>} */
+const registry = new WeakMap();
+
+const mounted = () => [...document.querySelectorAll(".panel")].flatMap((element) => registry.get(element) ?? []);
+
+/**
+ * Polling pauses while the tab is hidden or text in the panel is selected, and ends when the panel leaves the document.
+ * @template T
+ * @param {() => Promise<T>} load @param {(data: T) => Child} render
+ * @param {{everyMs?: number, follows?: string[]}} options A change to a followed URL parameter reloads only this panel.
+ */
+export function panel(load, render, { everyMs, follows = [] } = {}) {
+  const element = h("div", { class: "panel", tabindex: -1 });
+  let [generation, timer, rendered] = [0, 0, ""];
+
+  /** @param {Child} content */
+  function show(content) {
+    const focused = [...element.querySelectorAll(FOCUSABLE)].findIndex((each) => each === document.activeElement);
+    const scrolled = [...element.querySelectorAll(".scroll")].map((each) => ({ left: each.scrollLeft, top: each.scrollTop }));
+    fill(element, content);
+    element.querySelectorAll(".scroll").forEach((each, index) => each.scrollTo(scrolled[index]));
+    if (focused >= 0) /** @type {HTMLElement} */ (element.querySelectorAll(FOCUSABLE)[focused] ?? element).focus({ preventScroll: true });
+  }
+
+  async function update(isNew = false) {
+    const current = ++generation;
+    clearTimeout(timer);
+    if (isNew) {
+      rendered = "";
+      show(h("p", { class: "loading", role: "status" }, "Loading…"));
+    }
+    try {
+      const data = await load();
+      if (current !== generation) return;
+      const json = JSON.stringify([data]);
+      if (json !== rendered) show(render(data));
+      rendered = json;
+    } catch (error) {
+      const status = error instanceof ApiError ? error.status : undefined;
+      if (current !== generation) return;
+      // While disconnected, the last data stays visible under the shell's banner.
+      if (status !== 0 || !rendered) {
+        rendered = "";
+        show(
+          errorMessage(
+            error,
+            button("Retry", () => update(true), "small"),
+          ),
+        );
+      }
+      // Repeating a denied request would fill the ACL log.
+      if (status === 403) return;
+    }
+    schedule();
+  }
+
+  function schedule() {
+    if (!everyMs) return;
+    timer = window.setTimeout(() => {
+      const isSelected = getSelection()?.isCollapsed === false && getSelection()?.containsNode(element, true);
+      if (element.isConnected) (document.hidden || isSelected ? schedule : update)();
+    }, everyMs);
+  }
+
+  registry.set(element, { update, follows });
+  update(true);
+  return element;
+}
+
+/** Reloads every panel. */
+export function refresh() {
+  mounted().forEach(({ update }) => update());
+}
+
+/** Reloads the panels that follow these parameters. Returns false, and does nothing, if one has no follower. @param {string[]} changed */
+export function followParams(changed) {
+  const affected = mounted().filter(({ follows }) => follows.some((name) => changed.includes(name)));
+  const isCovered = changed.every((name) => affected.some(({ follows }) => follows.includes(name)));
+  if (isCovered) affected.forEach(({ update }) => update(true));
+  return isCovered;
+}

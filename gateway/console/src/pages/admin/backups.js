@@ -1,0 +1,77 @@
+// Backups in the store that `--backup-to` names.
+
+import { ApiError, get, segment, send } from "../../lib/api.js";
+import { h } from "../../lib/dom.js";
+import { bytes, dateTime, plural } from "../../lib/format.js";
+import { notify, prompt } from "../../lib/forms.js";
+import { panel, refresh } from "../../lib/panel.js";
+import { badge, button, card, code, empty, errorMessage, table } from "../../lib/widgets.js";
+
+/** @typedef {{id: string, is_full: boolean, until_ms: number, bytes: number, stored_bytes: number}} Backup */
+
+export function backups() {
+  const load = () =>
+    get("/v1/backups").catch((error) => (error instanceof ApiError && error.code === "no_store" ? null : Promise.reject(error)));
+  return panel(load, (store) =>
+    store
+      ? list(store)
+      : card(
+          "Backups",
+          empty(
+            "No backup store is configured",
+            "Start the server with ",
+            code("--dir"),
+            " and ",
+            code("--backup-to"),
+            ", which takes a directory or an S3 URL.",
+          ),
+        ),
+  );
+}
+
+/** @param {{backups: Backup[], is_under_way: boolean, failure?: string, unreadable?: string}} store */
+function list({ backups, is_under_way, failure, unreadable }) {
+  return card(
+    "Backups",
+    [
+      [failure, unreadable].map((problem) => problem && errorMessage(problem)),
+      table(
+        backups.toSorted((a, b) => b.until_ms - a.until_ms),
+        {
+          ID: ({ id }) => code(id),
+          Kind: ({ is_full }) => badge(is_full ? "full" : "incremental"),
+          "Contains writes until": ({ until_ms }) => dateTime(until_ms),
+          "#Size": (backup) => bytes(backup.bytes),
+          "#Stored": (backup) => bytes(backup.stored_bytes),
+          Actions: ({ id }) => button("Verify", () => verify(id), "small"),
+        },
+        empty("No backups yet"),
+      ),
+      h("p", { class: "note" }, "Restoring is an offline operation; see ", code("corewheel backup --help"), "."),
+    ],
+    is_under_way && badge("In progress", "warn"),
+    button("Refresh", refresh, "small"),
+    button("Back up now", create, "small primary"),
+  );
+}
+
+function create() {
+  prompt("Back up now?", {
+    intro: "The backup contains every write acknowledged so far. The server keeps serving.",
+    action: "Back up",
+    submit: async () => notify((await send("POST", "/v1/backups")) ? "Backup created" : "The backup continues in the background"),
+  });
+}
+
+/** @param {string} id */
+function verify(id) {
+  prompt("Verify this backup?", {
+    intro: ["Every file of ", code(id), " is read and compared with its checksum."],
+    action: "Verify",
+    async submit() {
+      const result = await send("POST", `/v1/backups/${segment(id)}/verify`);
+      if (result?.files_damaged) throw new Error(`The backup has ${plural(result.files_damaged, "corrupt file")}.`);
+      notify(result ? "The backup is intact" : "Verification continues in the background");
+    },
+  });
+}

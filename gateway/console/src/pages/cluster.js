@@ -1,0 +1,129 @@
+// The members of the replica set and its election history.
+
+import { ApiError, get, send } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { bytes, count, dateTime, duration } from "../lib/format.js";
+import { prompt } from "../lib/forms.js";
+import { panel } from "../lib/panel.js";
+import { badge, button, card, code, empty, errorMessage, facts, muted, table } from "../lib/widgets.js";
+
+/**
+ * @typedef {Record<"id" | "role" | "health" | "client_address" | "peer_address", string>
+ *   & {applied_index: number, lag_entries: number, silent_ms: number, error: string | null}} Member
+ * @typedef {{id: string, cluster_name: string, leader: string | null, term: number, commit_index: number, log_bytes: number,
+ *   members: Member[], problem: string | null}} Cluster
+ * @typedef {{term: number, leader: string, peer_address: string, time_ms: number, transferred: boolean}} Election
+ */
+
+/** @type {import("../lib/router.js").Page} */
+export const page = {
+  id: "cluster",
+  title: "Cluster",
+  icon: "M9 3h6v6H9zM3 15h6v6H3zM15 15h6v6h-6zM12 9v3M6 15v-3h12v3",
+  tabs: [{ id: "members", title: "Cluster", render: () => panel(isReplicaSet, content) }],
+};
+
+function isReplicaSet() {
+  return get("/leaderz").then(
+    () => true,
+    (error) => !(error instanceof ApiError && error.status === 404),
+  );
+}
+
+/** @param {boolean} isReplicated */
+function content(isReplicated) {
+  if (!isReplicated) return panel(() => get("/v1/status"), standalone);
+  return panel(() => Promise.all([get("/v1/cluster"), get("/v1/cluster/history")]), replicaSet, { everyMs: 2000 });
+}
+
+/** @param {{cores: unknown[], keys: number, replicas: number}} status */
+function standalone({ cores, keys, replicas }) {
+  return card("This node", [
+    facts({
+      Address: location.host,
+      Mode: badge("standalone", "info"),
+      Cores: cores.length,
+      Keys: count(keys),
+      "Redis replicas": replicas,
+    }),
+    empty(
+      "This server is not part of a replica set",
+      "For automatic failover, start three nodes with ",
+      code("--peers"),
+      ". To try it, run ",
+      code("corewheel demo --nodes 3"),
+      ".",
+    ),
+  ]);
+}
+
+/** @param {[Cluster, Election[]]} data */
+function replicaSet([cluster, elections]) {
+  const { members } = cluster;
+  const alive = members.filter(({ health }) => health === "alive").length;
+  /** @param {string | null} id */
+  const address = (id) => members.find((member) => member.id === id)?.client_address;
+  return [
+    cluster.problem && errorMessage(cluster.problem),
+    h(
+      "div",
+      { class: "card" },
+      facts({
+        Status: !cluster.leader ? badge("No leader", "bad") : alive < members.length ? badge("Degraded", "warn") : badge("Healthy", "good"),
+        Name: cluster.cluster_name,
+        Leader: address(cluster.leader) ?? "–",
+        Reachable: `${alive} of ${members.length}`,
+        Term: count(cluster.term),
+        "Commit index": count(cluster.commit_index),
+        "Log size": bytes(cluster.log_bytes),
+      }),
+    ),
+    card(
+      "Nodes",
+      table(
+        members,
+        {
+          Node: (member) => [
+            code(member.client_address),
+            member.id === cluster.id && muted(" (this node)"),
+            h("p", {}, muted(code(member.id))),
+          ],
+          Role: ({ role }) => badge(role, role === "leader" ? "info" : ""),
+          Health: ({ health, silent_ms, error }) =>
+            health === "alive"
+              ? badge(health, "good")
+              : [badge(health, "bad"), muted(` silent for ${duration(silent_ms)}`), h("p", {}, muted(error))],
+          "Peer address": (member) => code(member.peer_address),
+          "#Applied index": (member) => count(member.applied_index),
+          "#Lag (entries)": (member) => count(member.lag_entries),
+          Actions: (member) =>
+            member.role === "follower" && member.health === "alive" && button("Make leader", () => transfer(member), "small"),
+        },
+        empty("This node has not joined yet"),
+      ),
+    ),
+    card(
+      "Election history",
+      table(
+        elections.toReversed(),
+        {
+          Term: ({ term }) => term,
+          Leader: ({ leader, peer_address }) => code(address(leader) ?? peer_address),
+          Cause: ({ transferred }) => (transferred ? "Transfer" : "Election"),
+          Time: ({ time_ms }) => dateTime(time_ms),
+        },
+        empty("No elections yet"),
+      ),
+    ),
+  ];
+}
+
+/** @param {Member} member */
+function transfer(member) {
+  prompt("Transfer leadership?", {
+    intro: [code(member.client_address), " becomes the leader. Writes pause briefly, and clients of the current leader must reconnect."],
+    action: "Transfer",
+    done: "Leadership transferred",
+    submit: () => send("POST", "/v1/cluster/transfer-leader", { json: { member: member.id } }),
+  });
+}
