@@ -43,6 +43,13 @@ ROUTES = {
     "POST /v1/elections/{name}": (WHO_WRITES, {"value": "v"}),
     "PUT /v1/elections/{name}": (WHO_WRITES, {"value": "v"}),
     "DELETE /v1/elections/{name}": (WHO_WRITES, None),
+    "GET /v1/key-summaries": (WHO_READS, None),
+    "GET /v1/values": (WHO_READS, None),
+    "POST /v1/commands": (WHO_WRITES, {"command": ["SET", "a", "1"]}),
+    "POST /v1/graph-layouts": ((*ROLES, OUTSIDE, "nobody"), {"nodes": ["a"], "edges": []}),
+    "GET /v1/timeseries": ((*ROLES, OUTSIDE), None),
+    "GET /v1/doctor": ((*WHO_RUNS, OUTSIDE), None),
+    "GET /v1/settings": ((*WHO_RUNS, OUTSIDE), None),
     "GET /v1/status": ((*ROLES, OUTSIDE), None),
     "GET /v1/namespaces": (WHO_RUNS, None),
     "POST /v1/namespaces": (WHO_RUNS, {"name": "nobody"}),
@@ -80,6 +87,7 @@ ROUTES = {
 
 # Query strings that a path needs. The watch starts at a compacted revision, so that it ends at once.
 QUERIES = {"/v1/kv": "?prefix=a", "/v1/locks/{name}": "?lease=1", "/v1/elections/{name}": "?lease=1", "/v1/watch": "?from=1"}
+QUERIES["/v1/values"] = "?key=a"
 
 # The same for the methods of `kvstore.v1.KVStore`.
 METHODS = {

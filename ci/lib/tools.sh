@@ -33,6 +33,12 @@ pip_install() {
     "$TOOLS/$1/bin/pip" install --quiet "${@:2}"
 }
 
+# npm_run DIRECTORY SCRIPT: installs a package's development tools and runs one of its scripts.
+npm_run() {
+    command -v npm >/dev/null || apt_install nodejs npm
+    (cd "$1" && npm install --no-audit --no-fund --no-package-lock && npm run "$2")
+}
+
 # Redis 7.0 from Debian is the reference server. Redis 8 and Valkey stay off PATH because both provide a `redis-server`.
 install_peers() {
     apt_install redis-server redis-tools
