@@ -1,9 +1,12 @@
 """The console's files and the HTTP routes behind it. The browser tests are in gateway/console/tests."""
 
+import json
 import os
 import random
 import sys
 import unittest
+import urllib.error
+import urllib.request
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -11,6 +14,7 @@ from urllib.parse import urlencode
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.gateway import Gateway, check, until
+from judge.replica_set import ReplicaSet
 
 ADMIN = "default:sesame"
 
@@ -105,8 +109,21 @@ class Console(unittest.TestCase):
         self.assertNotIn(last, self.get("/v1/timeseries", after_ms=last["time_ms"])["samples"])
 
 
+class Replicated(unittest.TestCase):
+    def test_a_script_error_is_not_mistaken_for_a_redirect(self) -> None:
+        with ReplicaSet(os.environ["COREWHEEL"], 1) as cluster:
+            url = f"http://127.0.0.1:{cluster.leader().http_port}"
+            until("the gateway reaches the leader", lambda: urllib.request.urlopen(f"{url}/v1/keys", timeout=30).read())
+            command = ["EVAL", "redis.call('INCR', KEYS[1]) return {err='READONLY from the script'}", "1", "runs"]
+            request = urllib.request.Request(f"{url}/v1/commands", json.dumps({"command": command}).encode())
+            request.add_header("Content-Type", "application/json")
+            with self.assertRaises(urllib.error.HTTPError):
+                urllib.request.urlopen(request, timeout=30)
+            self.assertEqual(cluster.call("GET", "runs"), b"1")
+
+
 def node_at(boxes: list[list[float]], x: float, y: float) -> int:
-    return next(index for index, (left, top, width, height) in enumerate(boxes) if -1 <= x - left <= width + 1 and -1 <= y - top <= height + 1)
+    return next(i for i, (left, top, width, height) in enumerate(boxes) if -1 <= x - left <= width + 1 and -1 <= y - top <= height + 1)
 
 
 if __name__ == "__main__":

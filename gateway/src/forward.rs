@@ -38,6 +38,11 @@ pub(crate) fn is_local<W: AsRef<[u8]>>(args: &[W]) -> bool {
     args.first().is_some_and(|name| LOCAL_COMMANDS.iter().any(|local| local.as_bytes().eq_ignore_ascii_case(name.as_ref())))
 }
 
+/// A script can write and then return any error, so no reply proves that it did not run.
+pub(crate) fn is_script<W: AsRef<[u8]>>(args: &[W]) -> bool {
+    args.first().is_some_and(|name| ["EVAL", "EVALSHA", "FCALL"].iter().any(|each| each.as_bytes().eq_ignore_ascii_case(name.as_ref())))
+}
+
 /// Repeats `attempt` until a leader takes it. Its replies must exclude the preamble.
 pub(crate) async fn on_leader<F: Future<Output = Replies>>(deadline: Instant, attempt: impl Fn() -> F) -> Replies {
     let deadline = deadline.min(Instant::now() + LEADER_WAIT);

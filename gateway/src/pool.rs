@@ -179,7 +179,8 @@ impl Pool {
             let call = self.shared.dedicated.call(target, &bytes, preamble + 1, is_reusable);
             skip_preamble(timeout_at(caller.until, call).await.map_err(|_| PoolError::Late)??, preamble)
         };
-        only(if target.follows_leader { forward::on_leader(caller.until, attempt).await } else { attempt().await }?)
+        let may_repeat = target.follows_leader && !forward::is_script(args);
+        only(if may_repeat { forward::on_leader(caller.until, attempt).await } else { attempt().await }?)
     }
 
     fn queue_for<W: AsRef<[u8]>, R: AsRef<[W]>>(&self, requests: &[R]) -> &Queue {
