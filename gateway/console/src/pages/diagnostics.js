@@ -102,7 +102,7 @@ function clients() {
       table(
         matches.slice(start, start + PAGE_ROWS),
         {
-          Address: (client) => code(client.address),
+          Address: (client) => client.address === "?:0" ? muted("Unix socket") : code(client.address),
           Name: (client) => [client.name || muted("–"), " ", muted(client.library)],
           User: (client) => client.user,
           "Last command": (client) => code(client.command),
@@ -110,7 +110,7 @@ function clients() {
           "#Idle": (client) => duration(client.idle_s * 1000),
           "#Memory": (client) => bytes(client.memory),
           Actions: ({ id, address }) =>
-            dangerButton("Disconnect", `The connection from ${address} will be closed.`, () => send("DELETE", `/v1/clients/${id}`)),
+            dangerButton("Disconnect", `The connection from ${address} will be closed.`, () => disconnect(id)),
         },
         empty("No matching clients"),
       ),
@@ -126,4 +126,11 @@ function clients() {
     ],
     button("Refresh", refresh, "small"),
   );
+}
+
+/** @param {number} id */
+function disconnect(id) {
+  return send("DELETE", `/v1/clients/${id}`).catch((error) => {
+    throw error.status === 404 ? new Error("This connection is already closed, or it belongs to the HTTP gateway and cannot be closed.") : error;
+  });
 }

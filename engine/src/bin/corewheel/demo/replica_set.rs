@@ -124,9 +124,12 @@ impl Demo {
             println!("  port {port}  http://127.0.0.1:{http_port}{listeners}  pid {}", process.as_ref().map_or(0, Child::id));
         }
         let Node { port, http_port, .. } = &self.nodes[0];
+        // The sample load runs on the leader, so its console has the most to show.
+        let leader = self.leader().and_then(|(port, _)| self.nodes.iter().find(|node| node.port == port));
+        let console_port = leader.map_or(*http_port, |node| node.http_port);
         println!(
             "
-Console: http://127.0.0.1:{http_port}/console/
+Console: http://127.0.0.1:{console_port}/console/
 
 Loaded {keys} sample keys. Try these in another terminal:
 
