@@ -158,7 +158,6 @@ impl Client {
     fn fill(&mut self, keys: u64) -> Result<(), Error> {
         const NAMES: [&str; 8] = ["Ada", "Grace", "Edsger", "Barbara", "Tony", "Leslie", "Nancy", "Butler"];
         let number = |index: u64| index.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40;
-        samples::load(self)?;
         for first in (0..keys).step_by(500) {
             let mut batch = Vec::new();
             let last = (first + 500).min(keys);
@@ -175,6 +174,7 @@ impl Client {
             }
             self.exchange(&batch, (last - first) as usize)?;
         }
+        samples::load(self)?;
         let mut batch = Vec::new();
         COORDINATION.iter().for_each(|line| request(&mut batch, &line.split(' ').collect::<Vec<_>>()));
         self.exchange(&batch, COORDINATION.len())?;
@@ -191,6 +191,7 @@ impl Client {
             self.beats += 1;
             let id = (self.beats.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 33) % 1000;
             match self.beats % 4 {
+                0 if self.beats.is_multiple_of(400) => request(&mut batch, &["KV.INCR", "/stats/batches"]),
                 0 => request(&mut batch, &["INCR", &format!("counter:{id}")]),
                 1 => request(&mut batch, &["SET", &format!("session:{id}"), "seen", "EX", "900"]),
                 2 if id < 500 => request(&mut batch, &["HGETALL", &format!("product:{}", 1001 + id / 220)]),

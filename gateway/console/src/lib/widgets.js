@@ -125,7 +125,7 @@ export function search(name, label, ...extras) {
     "data-param": name,
     spellcheck: "false",
   });
-  const form = h("form", { class: "toolbar" }, input, extras, h("button", {}, "Filter"));
+  const form = h("form", { class: "toolbar" }, input, extras, h("button", {}, "Search"));
   form.onsubmit = (event) => {
     event.preventDefault();
     navigate({ [name]: input.value || null, cursor: null });

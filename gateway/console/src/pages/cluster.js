@@ -95,7 +95,7 @@ function replicaSet([cluster, elections]) {
               : [badge(health, "bad"), muted(` silent for ${duration(silent_ms)}`), h("p", {}, muted(error))],
           "Peer address": (member) => code(member.peer_address),
           "#Applied index": (member) => count(member.applied_index),
-          "#Lag (entries)": (member) => member.role === "leader" ? muted("–") : count(member.lag_entries),
+          "#Lag (entries)": (member) => (member.role === "leader" ? muted("–") : count(member.lag_entries)),
           Actions: (member) =>
             member.role === "follower" && member.health === "alive" && button("Make leader", () => transfer(member), "small"),
         },

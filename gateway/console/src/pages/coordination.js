@@ -161,7 +161,14 @@ function watch() {
   /** @type {{received: number, revision: number, type: string, key: Datum, value: Node}[]} */
   let changes = [];
   let [from, isDirty, isPaused] = [0, true, false];
-  const pause = button("Pause", () => { isPaused = !isPaused; fill(pause, isPaused ? "Resume" : "Pause"); }, "small");
+  const pause = button(
+    "Pause",
+    () => {
+      isPaused = !isPaused;
+      fill(pause, isPaused ? "Resume" : "Pause");
+    },
+    "small",
+  );
 
   const timer = setInterval(() => {
     if (!list.isConnected) return stop.abort();

@@ -102,15 +102,14 @@ function clients() {
       table(
         matches.slice(start, start + PAGE_ROWS),
         {
-          Address: (client) => client.address === "?:0" ? muted("Unix socket") : code(client.address),
+          Address: (client) => (client.address === "?:0" ? muted("Unix socket") : code(client.address)),
           Name: (client) => [client.name || muted("–"), " ", muted(client.library)],
           User: (client) => client.user,
           "Last command": (client) => code(client.command),
           "#Age": (client) => duration(client.age_s * 1000),
           "#Idle": (client) => duration(client.idle_s * 1000),
           "#Memory": (client) => bytes(client.memory),
-          Actions: ({ id, address }) =>
-            dangerButton("Disconnect", `The connection from ${address} will be closed.`, () => disconnect(id)),
+          Actions: ({ id, address }) => dangerButton("Disconnect", `The connection from ${address} will be closed.`, () => disconnect(id)),
         },
         empty("No matching clients"),
       ),
@@ -131,6 +130,8 @@ function clients() {
 /** @param {number} id */
 function disconnect(id) {
   return send("DELETE", `/v1/clients/${id}`).catch((error) => {
-    throw error.status === 404 ? new Error("This connection is already closed, or it belongs to the HTTP gateway and cannot be closed.") : error;
+    throw error.status === 404
+      ? new Error("This connection is already closed, or it belongs to the HTTP gateway and cannot be closed.")
+      : error;
   });
 }

@@ -65,7 +65,7 @@ function workspace({ name, version, text }) {
           name: "definition",
           label: "Definition (JSON or YAML)",
           value: text,
-          rows: 24,
+          rows: 14,
           hint: "Existing instances stay on their version.",
         },
       ],
@@ -85,7 +85,7 @@ function workspace({ name, version, text }) {
     timer = window.setTimeout(() => validate(target.value), DEBOUNCE_MS);
   };
   validate(text);
-  return h("div", { class: "columns" }, card("Definition", element), card("Validation", preview));
+  return [card("Definition", element), card("Validation", preview)];
 }
 
 /** @param {{valid: boolean, problems: Problem[], definition?: Definition}} result */
