@@ -181,7 +181,7 @@ test("coordination", async () => {
 test("state machines", async () => {
   await open("/machines");
   await follow("order");
-  await page.locator("tbody a", { hasText: "order-" }).last().click();
+  await page.locator("tbody a", { hasText: "order-" }).first().click();
   await see("Timeline");
   await audit("machine");
   await click("Edit definition");

@@ -59,7 +59,7 @@ function draw({ states, initial, final = [] }, layout, counts) {
       counts && svg("text", { x: x + width / 2, y: y + height / 2 + 10, class: "count" }, instances(state)),
     ];
     if (!counts) return svg("g", attributes, shapes);
-    return svg("a", { ...attributes, href: here({ state, cursor: null }), "aria-label": `${state} ${instances(state)}` }, shapes);
+    return svg("a", { ...attributes, href: here({ state, cursor: null }) }, shapes);
   });
   const points = [
     ...layout.nodes.flatMap(([x, y, width, height]) => [
