@@ -6,6 +6,7 @@ const modules = await Promise.all([
   import("./pages/data.js"),
   import("./pages/coordination.js"),
   import("./pages/machines.js"),
+  import("./pages/jobs.js"),
   import("./pages/diagnostics.js"),
   import("./pages/admin.js"),
 ]);

@@ -222,6 +222,37 @@ test("diagnostics", async () => {
   await audit("clients");
 });
 
+test("jobs", async () => {
+  await open("/jobs");
+  await see("reports");
+  await audit("queues");
+  await follow("1 dead");
+  await follow("#3");
+  await see("550 mailbox unavailable");
+  await audit("jobs");
+  await act("Run now");
+  await see("No dead jobs");
+  await act("Cancel job");
+  await follow("2 cancelled");
+  await act("Purge");
+  await see("No cancelled jobs");
+
+  const queue = "a/b?<i>";
+  await act("New job", { Queue: queue, Payload: "<b>hello</b>" });
+  await see("<b>hello</b>");
+  const [id, token] = await demo.call("JOB.CLAIM", queue, "LEASE", "600000");
+  await demo.call("JOB.ACK", queue, String(id), String(token), "RESULT", "all done");
+  await see("all done");
+  await act("Delete job");
+  await click("New schedule");
+  await submit({ Name: "annual", "Cron expression": "@yearly", "Time zone": "Mars/Olympus" }, /unknown time zone "Mars/);
+  await submit({ "Time zone": "Asia/Tokyo" });
+  await act("Delete", {}, row("Asia/Tokyo"));
+  await see("No schedules");
+  await act("Delete queue");
+  assert.equal(await demo.call("JOB.DROP", queue), 0);
+});
+
 test("overview", async () => {
   await open("/");
   await page.locator(".legend", { hasText: /^[1-9].*commands\/s/ }).waitFor();

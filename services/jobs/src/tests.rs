@@ -1,3 +1,5 @@
+//! Tests of the commands on a simulated clock, with restarts and a follower.
+
 use crate::SERVICE;
 use jiff::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
