@@ -121,7 +121,7 @@ function jobList({ jobs, cursor }) {
       jobs,
       {
         ID: ({ id }) => selector("job", String(id), `#${id}`),
-        Payload: ({ payload }) => code(escape(payload), 24),
+        Payload: ({ payload }) => code(escape(payload), 18),
         "#Due": ({ run_at }) => muted(dateTime(run_at)),
       },
       empty(`No ${selectedState()} jobs`),
@@ -156,7 +156,7 @@ function jobDetails(queue, job) {
         "Deduplication key": job.key ? code(escape(job.key)) : undefined,
         Schedule: job.schedule ? code(escape(job.schedule)) : undefined,
       }),
-      texts.map(([title, text]) => text !== null && [h("h3", {}, title), block(display(text))]),
+      texts.map(([title, text]) => text !== null && [h("div", { class: "card-head" }, muted(title)), block(display(text))]),
     ],
     ["delayed", "dead", "cancelled"].includes(state) && button("Run now", retry, "small"),
     ["delayed", "ready", "active"].includes(state) && dangerButton("Cancel job", `Cancel job ${id}?`, post("cancel")),
