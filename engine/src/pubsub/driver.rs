@@ -65,6 +65,10 @@ impl<K: Kernel> Core<K> {
 
     /// [`Core::publish`] for who does not wait for it, when the log is durable up to `until`.
     pub(crate) fn publish_after(&mut self, until: Lsn, publication: Publication) {
+        if self.member.is_demoting() {
+            // Discarded writes count as committed now, and the message may reveal one.
+            return;
+        }
         if until > self.executor.journal.committed() {
             self.after_commit(until, CommitWaiter::Publication(None, publication));
         } else {

@@ -3,7 +3,6 @@
 //! The cores go through a transition in rounds. A core starts a round once all have finished the previous one.
 
 use crate::exec::commit_queue::CommitWaiter;
-use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Modes, Pending, Stalls};
 use crate::persistence::commit::CommitLog;
 use crate::replica_set::access::Access;
@@ -119,10 +118,11 @@ impl<K: Kernel> Core<K> {
 
     /// Lets the commands in progress finish and commit, so that a demotion closes no connection and needs no reload.
     fn drain_writes(&mut self, round: u8) -> Round {
-        let journal = &mut self.executor.journal;
         if self.transfer.is_at_hand() {
-            journal.log_expiry_clock();
+            self.executor.tell_removed(self.now.wall.0);
+            self.executor.journal.log_expiry_clock();
         }
+        let journal = &mut self.executor.journal;
         journal.request_commit(journal.last());
         let is_cancelled = matches!(self.member.events.front(), Some(Event::Resume));
         if !is_cancelled && (journal.committed() < journal.last() || !self.is_idle()) {
@@ -150,6 +150,7 @@ impl<K: Kernel> Core<K> {
         }
         let dirty_transition = &self.shared.replica_set.dirty_transition;
         if round == IDLE_ROUNDS + 1 {
+            self.executor.tell_removed(self.now.wall.0);
             if self.wal.replicated_mut().end_term(&mut self.executor.journal) {
                 dirty_transition.store(self.member.transitions, SeqCst);
             }
@@ -157,9 +158,6 @@ impl<K: Kernel> Core<K> {
             return Round::Finished;
         }
         let dirty = dirty_transition.load(SeqCst) == self.member.transitions;
-        if dirty && self.id == CoreId(0) {
-            tracing::warn!("demoted with uncommitted changes; reloading from the snapshot and the log");
-        }
         self.set_role(if dirty { Role::Unloaded } else { Role::Follower });
         // A change of users may have been made in memory and never logged.
         self.member.changed.system_records = true;

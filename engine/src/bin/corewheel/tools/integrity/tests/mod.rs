@@ -434,7 +434,7 @@ fn rejected_by_every_tool(partition: u16, db: Db, body: Body<'_>) -> String {
 fn a_failing_entry_prevents_startup_until_repair_skips_it() {
     let scratch = Scratch::new();
     write_directory(scratch.path());
-    write_stream(scratch.path(), stream(1, 1), &[Some(&[(FAILING, None), ("h", Some((7, &[0, 1])))]), Some(&[])]);
+    write_stream(scratch.path(), stream(1, 1), PartMode::Held, &[Some(&[(FAILING, None), ("h", Some((7, &[0, 1])))]), Some(&[])]);
     let refusal = repair(read(scratch.path()).unwrap(), Way::Truncate).unwrap_err().0;
     assert!(refusal.contains("entry 1: incrby failed") && refusal.contains("repair --skip"), "{refusal}");
     let report = repair(read(scratch.path()).unwrap(), Way::Skip).unwrap();
