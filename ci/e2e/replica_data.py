@@ -38,6 +38,20 @@ def everything_replicates(cluster: ReplicaSet) -> None:
     cluster.verify()
 
 
+def follower_reads_are_atomic(cluster: ReplicaSet) -> None:
+    keys = [f"atomic:{number}" for number in range(8)]
+    with cluster.leader().client() as writer, cluster.followers()[-1].client() as reader:
+        reader.call("READONLY")
+        for value in (str(number).encode() for number in range(30)):
+            writer.send(resp.encode(["MSET", *(word for key in keys for word in (key, value))]))
+            seen: set[bytes] = set()
+            while seen != {value}:
+                for reply in reader.pipeline_raw([["MGET", *keys]] * 8):
+                    seen = set(resp.decode(reply)[0])
+                    assert len(seen) == 1, reply
+            assert writer.value() == b"OK"
+
+
 def deletions_reach_followers(cluster: ReplicaSet) -> None:
     leader, follower = cluster.leader(), cluster.followers()[0]
     with follower.client() as alice:
@@ -132,6 +146,7 @@ def main() -> None:
     cluster.nodes[1].flags += ["--io", "epoll"]
     with cluster:
         everything_replicates(cluster)
+        follower_reads_are_atomic(cluster)
         deletions_reach_followers(cluster)
         a_transfer_needs_no_reload(cluster)
         demotion_discards_a_running_script(cluster)

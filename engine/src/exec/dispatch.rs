@@ -456,6 +456,7 @@ impl<K: Kernel> Core<K> {
             MeshMessage::Outcome(ticket, outcome) => self.on_outcome(ticket, *outcome),
             MeshMessage::Unwatch(watched) => self.leave_watched(&watched),
             MeshMessage::Line(step) => self.on_barrier_step(step),
+            MeshMessage::Replay(total) => self.schedule(Waiter::Replay(total)),
             MeshMessage::Wait(step) => self.on_wait_step(from, step),
             MeshMessage::Question(ticket, query) if matches!(*query, ShardQuery::Run(..)) => {
                 self.schedule(Waiter::Query(from, ticket, query))

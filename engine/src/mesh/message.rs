@@ -123,6 +123,8 @@ pub enum MeshMessage {
     Relieve,
     /// A replication message. No response.
     Replica(Box<PsyncMessage>),
+    /// On a follower: the point in the request order by which this many batches are replayed.
+    Replay(u64),
 }
 
 /// A request forwarded to another core.

@@ -103,6 +103,9 @@ pub(crate) struct Member {
     pub(super) transitions: u64,
     /// How many rendezvous of the transition this core has reached.
     pub(super) round: u8,
+    /// How many batches this core has replayed since it started, and how many it has reported as ready.
+    pub(super) batches_applied: u64,
+    pub(super) batches_offered: u64,
     /// The log index at which the loaded data is consistent.
     pub(super) ready_index: u64,
     /// When a snapshot was last loaded or a batch applied.
@@ -189,7 +192,8 @@ impl Member {
             Some(Transition::Load(task)) if task.rest() == Rest::Turn => 0,
             Some(Transition::Digest(..)) if has_shard => 0,
             Some(_) => POLL_NS,
-            None if has_shard && (!self.events.is_empty() || self.has_expiry_work) => 0,
+            None if !self.events.is_empty() && self.batches_offered == self.batches_applied => 0,
+            None if has_shard && self.has_expiry_work => 0,
             None if self.has_held_clients || !self.waits.is_empty() || self.role == Role::CatchingUp => POLL_NS,
             None => u64::MAX,
         }

@@ -42,6 +42,8 @@ pub struct ReplicaSet {
     dirty_transition: AtomicU64,
     /// Incremented when core 0 has published replicated users, namespaces or settings.
     definitions_version: AtomicU64,
+    /// How many batches have a place in the request order.
+    batches_ordered: AtomicU64,
     /// Disconnected once the leadership transfer before shutdown has ended.
     resignation: OnceLock<flume::Receiver<()>>,
 }
@@ -54,6 +56,8 @@ struct CoreProgress {
     rendezvous: AtomicU64,
     /// The first log index that its shard lacks, or 0 while the shard is not usable.
     next_index: AtomicU64,
+    /// How many batches it has replayed or is ready to replay.
+    batches_offered: AtomicU64,
     is_leading: AtomicBool,
 }
 
@@ -68,6 +72,7 @@ impl ReplicaSet {
             expired_ms: AtomicU64::new(0),
             dirty_transition: AtomicU64::new(0),
             definitions_version: AtomicU64::new(0),
+            batches_ordered: AtomicU64::new(0),
             resignation: OnceLock::new(),
         }
     }

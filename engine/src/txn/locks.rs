@@ -248,6 +248,8 @@ pub enum Waiter {
     Query(CoreId, ReplyHandle, Box<ShardQuery>),
     /// A durability barrier.
     Barrier,
+    /// On a follower, replays this many batches in total.
+    Replay(u64),
 }
 
 /// The conflict that prevents a lock.

@@ -56,6 +56,7 @@ impl Waiter {
             Waiter::Transaction(from, handle, transaction) => Footprint { client: Some((*from, handle.conn)), ..transaction.footprint() },
             Waiter::Query(..) => Footprint { reach: Reach::ReadsAll, ..none },
             Waiter::Barrier => Footprint { reach: Reach::Barrier, ..none },
+            Waiter::Replay(_) => Footprint { reach: Reach::WritesAll, ..none },
         }
     }
 }
@@ -80,7 +81,7 @@ impl<K: Kernel> Core<K> {
     fn fails_as_busy(&self, work: &Waiter) -> bool {
         self.transfer.is_busy()
             && match work {
-                Waiter::Barrier => false,
+                Waiter::Barrier | Waiter::Replay(_) => false,
                 _ if !self.transfer.is_out() => true,
                 Waiter::Hold(lock) => !lock.patient || self.is_draining(),
                 Waiter::Part(core, txn) => txn.may_fail_on(*core),
@@ -103,6 +104,7 @@ impl<K: Kernel> Core<K> {
             Waiter::Transaction(from, handle, transaction) => self.on_transaction(from, handle, &transaction),
             Waiter::Query(from, handle, query) => self.on_query(from, handle, &query),
             Waiter::Barrier => self.place_barrier(),
+            Waiter::Replay(total) => self.apply_batches(total),
         }
     }
 

@@ -2,6 +2,8 @@
 //!
 //! Between these steps the shard is passive: reads hide what has expired by the local clock, but change nothing.
 
+use crate::mesh::channels::Channel;
+use crate::mesh::message::MeshMessage;
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::data_dir::DataDir;
 use crate::persistence::recovery::{RecoveryError, delete_superseded, load_snapshot};
@@ -66,24 +68,44 @@ impl<K: Kernel> Core<K> {
         true
     }
 
-    /// Applies the batches at the front of the queue. Returns whether it applied all of them.
-    pub(super) fn apply_batches(&mut self) -> bool {
-        if !self.transfer.is_at_hand() {
-            return false;
+    /// Reports the batches at the front of the queue as ready. The last core to do so gives them a place in the global request
+    /// order, so that a read of several shards sees each batch on all of them or on none.
+    pub(super) fn offer_batches(&mut self) {
+        let (mut offered, mut bytes) = (self.member.batches_applied, 0);
+        let mut events = self.member.events.iter();
+        while let Some(Event::Apply(batch)) = events.next().filter(|_| bytes < APPLY_BYTES) {
+            bytes += batch.payloads.iter().map(|payload| payload.bytes.len()).sum::<usize>();
+            offered += 1;
+        }
+        if std::mem::replace(&mut self.member.batches_offered, offered) == offered || self.is_draining() {
+            return;
+        }
+        let set = &self.shared.replica_set;
+        set.progress(self.id).batches_offered.store(offered, SeqCst);
+        let total = set.cores.iter().map(|core| core.batches_offered.load(SeqCst)).min().unwrap_or(0);
+        if set.batches_ordered.fetch_max(total, SeqCst) < total {
+            self.placement.cores().for_each(|core| self.mesh.put(core, Channel::Ask, MeshMessage::Replay(total)));
+        }
+    }
+
+    /// Applies offered batches until `total` have been applied.
+    pub(crate) fn apply_batches(&mut self, total: u64) {
+        if total <= self.member.batches_applied || !self.transfer.is_at_hand() {
+            return;
         }
         let (partitions, slots) = (self.placement.partitions_of(self.id), self.placement.slots_of(self.id));
-        let mut bytes = 0;
-        while let Some(Event::Apply(batch)) = self.member.events.front().filter(|_| bytes < APPLY_BYTES).cloned() {
+        while let Some(Event::Apply(batch)) = self.member.events.front().filter(|_| self.member.batches_applied < total).cloned() {
             let applied = self.change_shard(|core| {
                 let positions = &mut core.wal.replicated_mut().positions.borrow_mut().applied;
                 let (shard, limits) = (&mut core.executor.shard, core.executor.settings.pack_limits);
                 apply(&batch, shard, limits, &partitions, positions, &mut core.member.changed)
             });
             if let Err(error) = applied {
-                self.wal.fail(format!("{error}; {REPLACE_ADVICE}"));
-                return false;
+                self.set_role(Role::Unloaded);
+                return self.wal.fail(format!("{error}; {REPLACE_ADVICE}"));
             }
             self.member.events.pop_front();
+            self.member.batches_applied += 1;
             self.raft_log().index = batch.index;
             for payload in batch.payloads.iter().filter(|payload| slots.contains(&payload.slots.start)) {
                 self.raft_log().count(payload);
@@ -91,7 +113,6 @@ impl<K: Kernel> Core<K> {
                     self.shared.loading.note_progress(payload.bytes.len() as u64, payload.last_lsn.0 + 1 - payload.first_lsn.0);
                 }
             }
-            bytes += batch.payloads.iter().map(|payload| payload.bytes.len()).sum::<usize>();
         }
         if self.member.role == Role::Unloaded {
             self.set_role(Role::CatchingUp);
@@ -99,7 +120,6 @@ impl<K: Kernel> Core<K> {
         (self.member.progress_at, self.member.has_expiry_work) = (self.now.monotonic, true);
         let index = self.raft_log().index;
         self.send_to_raft(Request::Applied(index));
-        bytes < APPLY_BYTES
     }
 
     pub(super) fn poll_follower(&mut self) {
@@ -170,7 +190,9 @@ impl<K: Kernel> Core<K> {
             if let Err(error) = self.shared.follow_system_records(self.executor.shard.system_records(), configured) {
                 self.wal.fail(error.to_string());
             }
-            self.shared.replica_set.definitions_version.fetch_add(1, SeqCst);
+            if !self.executor.shard.system_records().is_empty() {
+                self.shared.replica_set.definitions_version.fetch_add(1, SeqCst);
+            }
         }
     }
 

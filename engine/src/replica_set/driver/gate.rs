@@ -128,7 +128,8 @@ impl<K: Kernel> Core<K> {
         let accepts_stale = conn.modes.has(Modes::READONLY) || (self.member.follower_reads && !conn.is_gateway() && !is_cluster_client);
         // A cluster client sends only read-only scripts to replicas on purpose.
         if accepts_stale && access <= if is_cluster_client { Access::Read } else { Access::MayWrite } {
-            return (self.member.is_loading() || self.raft_log().index == 0).then_some(LOADING.into());
+            // A new member shows nothing before it has the replica set's users.
+            return (self.member.is_loading() || self.member.definitions_version == 0).then_some(LOADING.into());
         }
         if !self.knows_other_leader() {
             return Some(if self.member.is_loading() { LOADING } else { NO_LEADER }.into());

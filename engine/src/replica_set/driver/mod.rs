@@ -69,7 +69,8 @@ impl<K: Kernel> Core<K> {
     /// Starts to handle the next ordered event. Returns whether another may follow in this iteration.
     fn begin_next_event(&mut self) -> bool {
         if matches!(self.member.events.front(), Some(Event::Apply(_))) {
-            return self.apply_batches();
+            self.offer_batches();
+            return false;
         }
         let Some(event) = self.member.events.pop_front() else { return false };
         self.member.transitions += 1;
