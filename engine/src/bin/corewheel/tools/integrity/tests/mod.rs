@@ -153,7 +153,7 @@ fn write_opening(root: &Path, generation: u64, ends: &[(StreamId, Lsn)]) {
 fn look(root: &Path) -> (Verdict, Vec<u64>) {
     let home = read(root).unwrap();
     let examined = examine(&home);
-    let plan = examined.view.plan();
+    let plan = examined.view.plan(|part| home.history.has_dropped(part));
     assert!(!examined.report().is_empty());
     (examined.verdict(), plan.ends.iter().map(|(_, end)| end.0).collect())
 }
