@@ -10,8 +10,6 @@ import { badge, button, card, code, empty, errorMessage, table } from "../../lib
 /** @typedef {{id: string, is_full: boolean, until_ms: number, bytes: number, stored_bytes: number}} Backup */
 
 export function backups() {
-  const load = () =>
-    get("/v1/backups").catch((error) => (error instanceof ApiError && error.code === "no_store" ? null : Promise.reject(error)));
   return panel(load, (store) =>
     store
       ? list(store)
@@ -29,8 +27,19 @@ export function backups() {
   );
 }
 
-/** @param {{backups: Backup[], is_under_way: boolean, failure?: string, unreadable?: string}} store */
-function list({ backups, is_under_way, failure, unreadable }) {
+async function load() {
+  try {
+    return await get("/v1/backups");
+  } catch (error) {
+    if (error instanceof ApiError && error.code === "no_store") return null;
+    // Listing also fails until the first backup creates the store, so that action must stay available.
+    if (error instanceof ApiError && error.code === "backup_failed") return { backups: [], listError: error.message };
+    throw error;
+  }
+}
+
+/** @param {{backups: Backup[], is_under_way: boolean, failure?: string, unreadable?: string, listError?: string}} store */
+function list({ backups, is_under_way, failure, unreadable, listError }) {
   return card(
     "Backups",
     [
@@ -45,9 +54,11 @@ function list({ backups, is_under_way, failure, unreadable }) {
           "#Stored": (backup) => bytes(backup.stored_bytes),
           Actions: ({ id }) => button("Verify", () => verify(id), "small"),
         },
-        empty("No backups yet"),
+        listError
+          ? empty("The store cannot be listed", listError, ". A new store is created by its first backup.")
+          : empty("No backups yet"),
       ),
-      h("p", { class: "note" }, "Restoring is an offline operation; see ", code("corewheel backup --help"), "."),
+      h("p", { class: "note" }, "Restoring is an offline operation; see ", code("corewheel restore --help"), "."),
     ],
     is_under_way && badge("In progress", "warn"),
     button("Refresh", refresh, "small"),
