@@ -1,3 +1,5 @@
+//! Tests of the job commands on the in-memory store harness.
+
 //! Tests of the commands on a simulated clock, with restarts and a follower.
 
 use crate::SERVICE;

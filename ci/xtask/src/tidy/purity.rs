@@ -56,6 +56,8 @@ const PURE: &[Pure] = &[
             "engine/src/config/settings/mod.rs",
             "engine/src/config/text_file.rs",
             "engine/src/clock/boot.rs",
+            "engine/src/replica_set/standalone_wal.rs",
+            "engine/src/runtime/replication_shard.rs",
             // Small files that are read at startup or by an administrative command.
             "engine/src/auth/jwt",
             "engine/src/auth/users.rs",
