@@ -196,8 +196,8 @@ def case_roles(place):
         client.call("KV.COMPACT", client.call("KV.PUT", "a", "1")[0])
         for route, (allowed, body) in ROUTES.items():
             method, path = route.split(" ")
-            path += QUERIES.get(path, "")
-            path = path.replace("{id}", "999999999").replace("{namespace}", "7").replace("{name}", "somebody").replace("{key}", "a")
+            path += QUERIES.get(route, QUERIES.get(path, ""))
+            path = path.format(id=999999999, namespace=7, name="somebody", key="a", machine="m", version=1, queue="q")
             for who in users:
                 reply = at.ask(method, path, body, user=None if who == "a stranger" else f"{who}:pw")
                 # Of several things each has an answer of its own.

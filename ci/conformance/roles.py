@@ -7,6 +7,8 @@ WHO_WRITES, WHO_READS, WHO_RUNS = ("admin", "read-write"), ("admin", "read-write
 # May do everything, in another namespace than the one that is asked about: allowed is what reaches no namespace.
 OUTSIDE = "outside"
 
+MACHINE = {"definition": {"states": ["a", "b"], "initial": "a", "transitions": [{"from": "a", "event": "GO", "to": "b"}]}}
+
 # Who may use which route, and what is sent to find out. A route that is in the description and not here fails.
 ROUTES = {
     "GET /livez": (EVERYBODY, None),
@@ -43,6 +45,40 @@ ROUTES = {
     "POST /v1/elections/{name}": (WHO_WRITES, {"value": "v"}),
     "PUT /v1/elections/{name}": (WHO_WRITES, {"value": "v"}),
     "DELETE /v1/elections/{name}": (WHO_WRITES, None),
+    "GET /v1/machines": (WHO_READS, None),
+    "GET /v1/machines/{machine}": (WHO_READS, None),
+    "GET /v1/machines/{machine}/counts": (WHO_READS, None),
+    "GET /v1/machines/{machine}/graph": (WHO_READS, None),
+    "GET /v1/instances": (WHO_READS, None),
+    "GET /v1/instances/{id}": (WHO_READS, None),
+    "GET /v1/instances/{id}/history": (WHO_READS, None),
+    "GET /v1/machine-events": (WHO_READS, None),
+    "GET /v1/machine-log": (WHO_READS, None),
+    "GET /v1/machine-status": (WHO_READS, None),
+    "POST /v1/machine-validations": (WHO_READS, MACHINE),
+    "PUT /v1/machines/{machine}/versions/{version}": (WHO_WRITES, MACHINE),
+    "POST /v1/instances": (WHO_WRITES, {"machine": "m"}),
+    "DELETE /v1/instances/{id}": (WHO_WRITES, None),
+    "POST /v1/instances/{id}/events": (WHO_WRITES, {"event": "GO"}),
+    "POST /v1/instances/{id}/migrations": (WHO_WRITES, {"version": 1}),
+    "POST /v1/machine-batches": (WHO_WRITES, {"ops": [{"op": "CREATE_INSTANCE", "params": {"machine": "m", "version": 1}}]}),
+    "GET /v1/queues": (WHO_READS, None),
+    "GET /v1/queues/{queue}": (WHO_READS, None),
+    "GET /v1/queues/{queue}/jobs": (WHO_READS, None),
+    "GET /v1/queues/{queue}/jobs/{id}": (WHO_READS, None),
+    "GET /v1/queues/{queue}/schedules": (WHO_READS, None),
+    "POST /v1/queues/{queue}/jobs": (WHO_WRITES, {"payload": "x"}),
+    "POST /v1/queues/{queue}/claims": (WHO_WRITES, {"lease_ms": 1000}),
+    "POST /v1/queues/{queue}/jobs/{id}/heartbeat": (WHO_WRITES, {"token": 1}),
+    "POST /v1/queues/{queue}/jobs/{id}/ack": (WHO_WRITES, {"token": 1}),
+    "POST /v1/queues/{queue}/jobs/{id}/fail": (WHO_WRITES, {"token": 1}),
+    "POST /v1/queues/{queue}/jobs/{id}/cancel": (WHO_WRITES, None),
+    "POST /v1/queues/{queue}/jobs/{id}/retry": (WHO_WRITES, None),
+    "PUT /v1/queues/{queue}/schedules/{name}": (WHO_WRITES, {"cron": "@daily", "payload": "x"}),
+    "DELETE /v1/queues/{queue}/schedules/{name}": (WHO_WRITES, None),
+    "DELETE /v1/queues/{queue}/jobs/{id}": (WHO_WRITES, None),
+    "DELETE /v1/queues/{queue}/jobs": (WHO_WRITES, None),
+    "DELETE /v1/queues/{queue}": (WHO_WRITES, None),
     "GET /v1/key-summaries": (WHO_READS, None),
     "GET /v1/values": (WHO_READS, None),
     "POST /v1/commands": (WHO_WRITES, {"command": ["SET", "a", "1"]}),
@@ -85,9 +121,10 @@ ROUTES = {
     "POST /v1/backups/{id}/verify": ((*WHO_RUNS, OUTSIDE), None),
 }
 
-# Query strings that a path needs. The watch starts at a compacted revision, so that it ends at once.
+# Query strings that a path or a single route needs. The watch starts at a compacted revision, so that it ends at once.
 QUERIES = {"/v1/kv": "?prefix=a", "/v1/locks/{name}": "?lease=1", "/v1/elections/{name}": "?lease=1", "/v1/watch": "?from=1"}
 QUERIES["/v1/values"] = "?key=a"
+QUERIES["GET /v1/queues/{queue}/jobs"] = QUERIES["DELETE /v1/queues/{queue}/jobs"] = "?state=dead"
 
 # The same for the methods of `kvstore.v1.KVStore`.
 METHODS = {
