@@ -370,17 +370,17 @@ struct EventPage {
     /// Only events of this instance.
     instance_id: Option<String>,
     /// Only events of this machine.
-    #[serde(skip_serializing)]
+    #[serde(skip_serializing_if = "Option::is_none")]
     machine: Option<String>,
     /// Only events with this name.
-    #[serde(skip_serializing)]
+    #[serde(skip_serializing_if = "Option::is_none")]
     event: Option<String>,
     /// The first offset, or 0 for the oldest retained. Default: the next one.
     from_offset: Option<u64>,
     /// Maximum number of items.
     limit: Option<u64>,
     /// How long to wait for an event, up to 30,000 ms.
-    #[serde(skip_serializing)]
+    #[serde(skip_serializing_if = "Option::is_none")]
     wait_ms: Option<u64>,
 }
 
@@ -390,9 +390,11 @@ struct EventPage {
     params(EventPage, Scope),
     responses((status = 200, description = "`events` and `next_offset`.", body = Object))
 )]
-async fn poll(State(pool): State<Pool>, caller: Caller, QueryParams(input): QueryParams<EventPage>) -> Reply {
-    let params = params_of(&input)?.with("machines", input.machine.as_slice()).with("events", input.event.as_slice());
-    let wait_ms = input.wait_ms.unwrap_or(0).min(WAIT_MS_MAX);
+async fn poll(State(pool): State<Pool>, caller: Caller, QueryParams(mut input): QueryParams<EventPage>) -> Reply {
+    // These are not operation parameters, but `skip_serializing` would also hide them from the OpenAPI description.
+    let (machine, event) = (input.machine.take(), input.event.take());
+    let wait_ms = input.wait_ms.take().unwrap_or(0).min(WAIT_MS_MAX);
+    let params = params_of(&input)?.with("machines", machine.as_slice()).with("events", event.as_slice());
     if wait_ms == 0 {
         return run(&pool, &caller, "READ_EVENTS", params).await;
     }
