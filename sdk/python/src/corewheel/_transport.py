@@ -1,0 +1,219 @@
+"""Connections to the leader, and the retry policy. Each request has a connection to itself, so any request may block."""
+
+import contextlib
+import logging
+import math
+import random
+import re
+import threading
+import time
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any, NamedTuple, Self
+from urllib.parse import urlsplit
+
+import redis
+from redis import exceptions
+
+Argument = str | bytes | int
+log = logging.getLogger("corewheel")
+# Long polls last this long, which bounds the time to notice a stop request.
+POLL_MS = 1000
+IDLE_CONNECTIONS_MAX = 64
+NOT_EXECUTED = {"READONLY", "CLUSTERDOWN", "LOADING", "MASTERDOWN"}
+INTERRUPTED = {"DISCONNECTED", "TRYAGAIN", "UNBLOCKED"}
+# redis-py removes the codes that it knows from the message. Subclasses come first.
+ERROR_CODES: dict[type[Exception], str] = {
+    exceptions.ReadOnlyError: "READONLY",
+    exceptions.ClusterDownError: "CLUSTERDOWN",
+    exceptions.BusyLoadingError: "LOADING",
+    exceptions.TryAgainError: "TRYAGAIN",
+    exceptions.AuthenticationError: "NOAUTH",
+    exceptions.NoPermissionError: "NOPERM",
+    exceptions.OutOfMemoryError: "OOM",
+    exceptions.ConnectionError: "DISCONNECTED",
+    exceptions.TimeoutError: "DISCONNECTED",
+}
+
+
+class CorewheelError(Exception):
+    """`code` is the server's error code, UNAVAILABLE (not executed), or UNKNOWN (possibly executed)."""
+
+    def __init__(self, code: str, detail: str) -> None:
+        super().__init__(code, detail)
+        self.code, self.detail = code, detail
+
+    def __str__(self) -> str:
+        return f"{self.code} {self.detail}"
+
+    @property
+    def is_outage(self) -> bool:
+        return self.code in ("UNAVAILABLE", "UNKNOWN")
+
+
+class Closing:
+    """Calls `close` at the end of a `with` block."""
+
+    def close(self) -> None:
+        raise NotImplementedError
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+
+class Link(NamedTuple):
+    connection: redis.Connection
+    generation: int
+
+
+class Transport:
+    def __init__(self, urls: Sequence[str], timeout_ms: int, retry_ms: int, settings: dict[str, Any]) -> None:
+        self._timeout_s, self._retry_s = timeout_ms / 1000, retry_ms / 1000
+        fixed = {"protocol": 2, "decode_responses": False, "encoding_errors": "surrogateescape"}
+        timeouts = {"socket_timeout": self._timeout_s + POLL_MS / 1000, "socket_connect_timeout": self._timeout_s}
+        self._nodes = [{**timeouts, **redis.connection.parse_url(url.strip()), **settings, **fixed} for url in urls]
+        if len({node.get("db", 0) for node in self._nodes}) != 1:
+            raise ValueError("expected at least one URL, and the same namespace in all")
+        if not all(re.fullmatch(r"/?\d*\s*", urlsplit(url).path) or url.startswith("unix:") for url in urls):
+            raise ValueError("the path of a URL must be a namespace number")
+        self.namespace: int = self._nodes[0].get("db", 0)
+        self._mutex = threading.Lock()
+        self._idle: list[Link] = []
+        # Selects the node. Concurrent failures on one node advance it only once.
+        self._generation = 0
+        self._closed = False
+
+    def call(self, *command: Argument, idempotent: bool = False, stop: threading.Event | None = None) -> Any:
+        link, reply = self._request(command, idempotent, stop)
+        self._release(link)
+        return reply
+
+    def poll(self, *command: Argument, stop: threading.Event) -> Any:
+        """Repeats a request through an outage of any length. Returns None if `stop` is set first."""
+        while not stop.is_set():
+            try:
+                return self.call(*command, idempotent=True, stop=stop)
+            except CorewheelError as error:
+                if stop.is_set():
+                    break
+                if not error.is_outage:
+                    raise
+                log.warning("retrying: %s", error)
+        return None
+
+    def subscribe(self, channels: Sequence[str], deliver: Callable[[bytes], object], stop: threading.Event) -> Callable[[], None]:
+        """Subscribes, and returns the receive loop. The loop changes node whenever requests do."""
+        command = ("SUBSCRIBE", *channels)
+        link, _ = self._request(command, True, stop)
+
+        def receive() -> None:
+            nonlocal link
+            while not stop.is_set():
+                with contextlib.suppress(exceptions.ConnectionError, exceptions.TimeoutError):
+                    while not stop.is_set() and link.generation == self._generation:
+                        if link.connection.can_read(POLL_MS / 1000) and (push := link.connection.read_response())[0] == b"message":
+                            deliver(push[2])
+                link.connection.disconnect()
+                if not stop.is_set():
+                    link, _ = self._request(command, True, stop)
+            link.connection.disconnect()
+
+        return receive
+
+    def close(self) -> None:
+        self._closed = True
+        self._advance(self._generation)
+
+    def _request(self, command: Sequence[Argument], idempotent: bool, stop: threading.Event | None) -> tuple[Link, Any]:
+        deadline, backoff_s, uncertain = time.monotonic() + self._retry_s, 0.005, False
+        while not self._closed:
+            generation, link = self._generation, None
+            try:
+                link = self._reuse() or self._connect(generation)
+                link.connection.send_command(*command)
+                return link, link.connection.read_response()
+            except redis.RedisError as cause:
+                error = translate(cause)
+            if error.code not in NOT_EXECUTED | INTERRUPTED:
+                if link:
+                    self._release(link)
+                raise error
+            if link:
+                link.connection.disconnect()
+                uncertain |= error.code in INTERRUPTED
+            self._advance(generation)
+            time.sleep(random.uniform(backoff_s / 2, backoff_s))
+            backoff_s = min(backoff_s * 2, 0.4)
+            if (uncertain and not idempotent) or time.monotonic() >= deadline or (stop and stop.is_set()):
+                raise CorewheelError("UNKNOWN" if uncertain else "UNAVAILABLE", f"{command[0]!s}: {error}")
+        raise CorewheelError("CLOSED", "the client is closed")
+
+    def _reuse(self) -> Link | None:
+        with self._mutex:
+            while self._idle:
+                link = self._idle.pop()
+                with contextlib.suppress(redis.RedisError):
+                    if not link.connection.can_read():
+                        return link
+                link.connection.disconnect()
+        return None
+
+    def _connect(self, generation: int) -> Link:
+        settings = dict(self._nodes[generation % len(self._nodes)])
+        connection = settings.pop("connection_class", redis.Connection)(**settings)
+        try:
+            # A follower may be configured to serve stale reads. Unlike ROLE, HELLO needs no permission.
+            connection.send_command("HELLO", 2)
+            if fields(connection.read_response())["role"] != b"master":
+                raise exceptions.ReadOnlyError("the node is not the leader")
+        except BaseException:
+            connection.disconnect()
+            raise
+        return Link(connection, generation)
+
+    def _release(self, link: Link) -> None:
+        with self._mutex:
+            if link.generation == self._generation and len(self._idle) < IDLE_CONNECTIONS_MAX:
+                self._idle.append(link)
+            else:
+                link.connection.disconnect()
+
+    def _advance(self, failed_generation: int) -> None:
+        with self._mutex:
+            if failed_generation == self._generation:
+                self._generation += 1
+                while self._idle:
+                    self._idle.pop().connection.disconnect()
+
+
+def translate(error: redis.RedisError) -> CorewheelError:
+    for kind, code in ERROR_CODES.items():
+        if isinstance(error, kind):
+            return CorewheelError(code, str(error))
+    code, _, detail = str(error).partition(" ")
+    return CorewheelError(code, detail) if re.fullmatch("[A-Z_]+", code) else CorewheelError("ERR", str(error))
+
+
+def options(**values: Argument | None) -> list[Argument]:
+    """Command options. True stands for a flag; None and False are left out."""
+    arguments: list[Argument] = []
+    for name, value in values.items():
+        if value is not None and value is not False:
+            arguments += [name] if value is True else [name, value]
+    return arguments
+
+
+def fields(reply: list[Any]) -> dict[str, Any]:
+    return {name.decode(): value for name, value in zip(reply[::2], reply[1::2], strict=True)}
+
+
+def poll_intervals(wait_ms: int | None) -> Iterator[int]:
+    """Splits a wait (None: unlimited) into BLOCK arguments, at least one. None of them is 0, which would block forever."""
+    remaining = math.inf if wait_ms is None else wait_ms
+    deadline = time.monotonic() * 1000 + remaining
+    while True:
+        yield int(max(1, min(remaining, POLL_MS)))
+        if (remaining := deadline - time.monotonic() * 1000) <= 0:
+            return
