@@ -1,0 +1,92 @@
+// These tests need the servers that ci/sdk/run starts.
+package corewheel_test
+
+import (
+	"context"
+	"net/http"
+	"os"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	corewheel "github.com/corewheel/corewheel/sdk/go"
+)
+
+var ctx = context.Background()
+var client, lossy = connect("SDK_HTTP_URLS"), connect("SDK_LOSSY_HTTP_URL")
+
+func connect(variable string) *corewheel.Client {
+	return &corewheel.Client{URLs: strings.Split(os.Getenv(variable), ","), Namespace: "3", Token: os.Getenv("SDK_TOKEN")}
+}
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func code[T any](_ T, err error) string { return corewheel.Code(err) }
+
+func equal[T any](t *testing.T, got, want T) {
+	t.Helper()
+	if !reflect.DeepEqual(got, want) {
+		t.Fatalf("got %v, want %v", got, want)
+	}
+}
+
+func TestKeys(t *testing.T) {
+	key := "a b+/../é?#%"
+	revision := must(client.PutIf(ctx, key, []byte{0xff, 0}, 0))
+	equal(t, code(client.PutIf(ctx, key, nil, 0)), "unmet")
+	entry := corewheel.Entry{Key: []byte(key), Value: []byte{0xff, 0}, CreateRevision: revision, ModRevision: revision, Version: 1}
+	equal(t, must(client.List(ctx, "a b+")), []corewheel.Entry{entry})
+	equal(t, client.Delete(ctx, key), nil)
+	equal(t, code(client.Get(ctx, key)), "not_found")
+	equal(t, len(must(client.List(ctx, "many/"))), 1100)
+}
+
+func TestLostReplies(t *testing.T) {
+	equal(t, code(lossy.Put(ctx, "once", []byte("lose_go_put"))), "unknown")
+	equal(t, must(client.Get(ctx, "once")).Version, 1)
+	equal(t, client.DefineMachine(ctx, "door", 1, "states: [a, b]\ninitial: a\ntransitions: [{from: a, event: GO, to: b}]"), nil)
+	id := must(client.CreateInstance(ctx, corewheel.NewInstance{Machine: "door", Ctx: map[string]int{"n": 1}}))
+	transition := must(lossy.Apply(ctx, id, corewheel.Event{Name: "GO", Key: "lose_go_apply"}))
+	equal(t, transition, corewheel.Transition{From: "a", To: "b", Ctx: []byte(`{"n":1}`), Replayed: true})
+	equal(t, must(client.Instance(ctx, id)).State, "b")
+	equal(t, code(client.Apply(ctx, id, corewheel.Event{Name: "GO"})), "invalid_transition")
+}
+
+func TestLockRenewsAndReportsLoss(t *testing.T) {
+	lock := must(client.Lock(ctx, "short", 4*time.Second, 0))
+	equal(t, code(client.Lock(ctx, "short", time.Minute, 5*time.Second)), "held")
+	equal(t, client.Delete(ctx, lock.Key), nil)
+	<-lock.Lost()
+	equal(t, lock.Unlock(ctx), nil)
+	equal(t, lock.Unlock(ctx), nil)
+}
+
+func TestJobs(t *testing.T) {
+	id := must(lossy.AddJob(ctx, "q", corewheel.NewJob{Payload: []byte{0xff}, Key: "lose_go_add", BackoffMs: 1}))
+	first := must(client.Claim(ctx, "q", time.Minute, 0))
+	equal(t, must(client.Claim(ctx, "q", time.Minute, 0)), nil)
+	equal(t, client.Fail(ctx, first, "broken"), nil)
+	second := must(client.Claim(ctx, "q", time.Minute, 30*time.Second))
+	equal(t, second.Payload, []byte{0xff})
+	equal(t, corewheel.Code(client.Ack(ctx, first, nil)), "stale")
+	equal(t, client.Heartbeat(ctx, second), nil)
+	equal(t, client.Ack(ctx, second, []byte("done")), nil)
+	equal(t, string(must(client.Job(ctx, "q", id)).Result), "done")
+	id = must(client.AddJob(ctx, "q", corewheel.NewJob{}))
+	equal(t, client.CancelJob(ctx, "q", id), nil)
+	equal(t, must(client.Job(ctx, "q", id)).State, "cancelled")
+}
+
+func TestLockSurvivesFailover(t *testing.T) {
+	lock := must(client.Lock(ctx, "long", time.Minute, 0))
+	equal(t, must(http.Post(os.Getenv("SDK_CONTROL_URL")+"/kill", "", nil)).StatusCode, 204)
+	equal(t, code(client.Lock(ctx, "long", time.Minute, 0)), "held")
+	equal(t, lock.Unlock(ctx), nil)
+	equal(t, must(client.Lock(ctx, "long", time.Minute, 0)).Token > lock.Token, true)
+}

@@ -1,0 +1,3 @@
+module github.com/corewheel/corewheel/sdk/go
+
+go 1.22
