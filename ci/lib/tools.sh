@@ -3,6 +3,7 @@
 
 export DEBIAN_FRONTEND=noninteractive PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_ROOT_USER_ACTION=ignore CARGO_TERM_COLOR=never
 TOOLS=$PWD/target/tools
+export REDIS_PY=${REDIS_PY:-redis==8.2.1}
 
 die() {
     echo "error: $*" >&2
@@ -37,6 +38,13 @@ pip_install() {
 npm_run() {
     command -v npm >/dev/null || apt_install nodejs npm
     (cd "$1" && npm install --no-audit --no-fund --no-package-lock && npm run "$2")
+}
+
+# Go compiles its standard library on first use, which is quicker without optimization.
+install_go_and_java() {
+    command -v javac >/dev/null || apt_install default-jdk-headless
+    conda_install go-nocgo 1.24.13
+    export PATH=$TOOLS/go-nocgo/bin:$PATH CGO_ENABLED=0 GOTOOLCHAIN=local GOFLAGS=-gcflags=all=-N
 }
 
 # Redis 7.0 from Debian is the reference server. Redis 8 and Valkey stay off PATH because both provide a `redis-server`.

@@ -1,0 +1,199 @@
+"""Runs the SDKs' tests and examples against a replica set. ci/sdk/run starts it in the directory where the packages are installed."""
+
+import contextlib
+import functools
+import http.server
+import os
+import re
+import select
+import signal
+import socket
+import socketserver
+import subprocess
+import sys
+import threading
+import unittest
+from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from judge.etcd import process
+from judge.replica_set import LOOPBACK, Node, ReplicaSet, wait_for
+from judge.resp import encode
+
+PYTHON = "venv/bin/python"
+EXAMPLES = {
+    f"{PYTHON} python/examples/rate_limiter.py": "allowed 5 of 20\n",
+    f"{PYTHON} python/examples/order_saga.py": "order of 40: confirmed, stock reserved\norder of 900: cancelled, stock released\n",
+    f"{PYTHON} python/examples/federated_averaging.py": "y = 3.0x with 2 of 3 workers left\n",
+    "node typescript/examples/feature-flags.js": "checkout old, banner off\ncheckout new, banner on\n",
+    "node typescript/examples/model-router.js": "small: HELLO\nlarge: AGAIN\n",
+}
+
+
+def lossy_proxy(port: Callable[[], int]) -> type[socketserver.BaseRequestHandler]:
+    """Closes the connection instead of replying to the first request that contains each `lose_NAME`."""
+    seen: set[bytes] = set()
+
+    class Proxy(socketserver.BaseRequestHandler):
+        def handle(self) -> None:
+            with contextlib.suppress(ConnectionError), socket.create_connection((LOOPBACK, port())) as server:
+                markers: set[bytes] = set()
+                while data := (source := select.select([self.request, server], [], [])[0][0]).recv(65536):
+                    if source is not server:
+                        markers |= set(re.findall(rb"lose_\w+", data)) - seen
+                        server.sendall(data)
+                    elif markers:
+                        return seen.update(markers)
+                    else:
+                        self.request.sendall(data)
+
+    return Proxy
+
+
+class Sdks(unittest.TestCase):
+    def setUp(self) -> None:
+        # Follower reads would expose a client that settles for a follower.
+        flags = "--follower-reads --peer-election-ms 2000 --tls-cert-file tls.crt --tls-key-file tls.key".split()
+        self.cluster = ReplicaSet(os.environ["COREWHEEL"], flags=flags, password="admin-password")
+        for node in self.cluster.nodes:
+            node.flags += ["--tls-port", str(node.spare_port)]
+        self.enterContext(self.cluster)
+        self.cluster.call("ACL", "SETUSER", "app", "on", ">secret", "role=read-write")
+        self.namespace = 0
+
+    def test_python(self) -> None:
+        self.namespace = 1
+        self.run_client(f"{PYTHON} python/tests/test_client.py -v")
+
+    def test_typescript(self) -> None:
+        self.namespace = 2
+        self.run_client("node --test-reporter=spec typescript/tests/client.test.js")
+
+    def test_go(self) -> None:
+        self.namespace = 3
+        self.add_two_pages_of_keys()
+        self.run_client("go/client.test -test.v")
+
+    def test_java(self) -> None:
+        self.namespace = 4
+        self.add_two_pages_of_keys()
+        self.run_client("java -XX:TieredStopAtLevel=1 -cp packages/*:java io.corewheel.ClientTest")
+
+    def test_examples(self) -> None:
+        urls = self.environment()["SDK_URLS"]
+        for command, expected in EXAMPLES.items():
+            with self.subTest(command):
+                self.assertEqual(subprocess.check_output([*command.split(), urls], text=True, timeout=120), expected)
+
+    def test_100_workers(self) -> None:
+        """Four processes of 25 workers. Each round kills two of them and the leader, and pauses a third until its jobs are redone."""
+        environment, log = self.environment(), Path("workers.log")
+        log.write_bytes(b"")
+        output = self.enterContext(log.open("ab"))
+        commands = [[PYTHON, "python/tests/worker.py"], ["node", "typescript/tests/worker.js"]]
+
+        def start(index: int) -> "subprocess.Popen[bytes]":
+            return self.enterContext(process(commands[index % 2], env=environment, stdout=output))
+
+        def logged(kind: str) -> list[tuple[int, int]]:
+            return [(int(id), int(token)) for id, token in re.findall(rf"{kind} (\d+) (\d+)\n", log.read_text())]
+
+        def count(state: str) -> int:
+            return fields(self.cluster.call("JOB.STATS", "load"))[state]
+
+        def has_completed(expected: int) -> bool:
+            return count("completed") == expected
+
+        workers, total = [start(index) for index in range(4)], 0
+        for killed, paused in (((0, 1), 2), ((1, 2), 3)):
+            total += 500
+            self.call_all([("JOB.ADD", "load", 1000 + id % 500, "ATTEMPTS", 100, "BACKOFF", 10) for id in range(500)])
+            wait_for("100 busy workers", lambda: count("active") >= 100)
+            workers[paused].send_signal(signal.SIGSTOP)
+            self.control("kill")
+            for index in killed:
+                workers[index].kill()
+                workers[index] = start(index)
+            wait_for("all jobs to finish", functools.partial(has_completed, total), 180)
+            workers[paused].send_signal(signal.SIGCONT)
+            self.control("heal")
+
+        jobs = {id: fields(job) for id, job in enumerate(self.call_all([("JOB.GET", "load", id + 1) for id in range(total)]), 1)}
+        self.assertEqual(Counter(job["state"] for job in jobs.values()), {b"completed": total})
+        self.assertEqual([worker.poll() for worker in workers], [None] * 4)
+        winners, acks = {(id, int(job["result"])) for id, job in jobs.items()}, logged("ack")
+        self.assertEqual((len(acks), set(acks) - winners), (len(set(acks)), set()))
+        # Each of the 100 killed workers may have died between an acknowledgement and its log line.
+        self.assertGreaterEqual(len(acks), total - 100)
+        abandoned = set(logged("start")) - winners
+        late_acks = self.call_all([("JOB.ACK", "load", id, token) for id, token in abandoned])
+        self.assertTrue(abandoned and all("STALE" in str(reply) for reply in late_acks), late_acks)
+        self.cluster.verify()
+        print(f"{total} jobs completed, {len(acks)} acknowledgements logged, {len(abandoned)} abandoned attempts refused")
+
+    def run_client(self, command: str) -> None:
+        subprocess.run(command.split(), env=self.environment(), check=True, timeout=240)
+
+    def environment(self) -> dict[str, str]:
+        cluster, control = self.cluster, self.control
+
+        class Control(http.server.BaseHTTPRequestHandler):
+            def do_POST(self) -> None:
+                control(self.path[1:])
+                self.send_response_only(204)
+                self.end_headers()
+
+        def url(port: int, scheme: str = "redis") -> str:
+            return f"{scheme}://app:secret@{LOOPBACK}:{port}/{self.namespace}"
+
+        # RESP clients start at a follower. HTTP clients start at the leader, so that killing it makes them change node.
+        nodes: list[Node] = [*cluster.followers(), cluster.leader()]
+        return os.environ | {
+            "SDK_URLS": ",".join(url(node.port) for node in nodes),
+            "SDK_TLS_URLS": ",".join(url(node.spare_port, "rediss") for node in nodes),
+            "SDK_CA_FILE": "tls.crt",
+            "SDK_HTTP_URLS": ",".join(f"http://{LOOPBACK}:{node.http_port}" for node in reversed(nodes)),
+            "SDK_TOKEN": cluster.call("ACL", "ADDTOKEN", "app", "test").decode(),
+            "SDK_LOSSY_URL": url(self.serve(lossy_proxy(lambda: cluster.leader().port))),
+            "SDK_LOSSY_HTTP_URL": f"http://{LOOPBACK}:{self.serve(lossy_proxy(lambda: cluster.leader().http_port))}",
+            "SDK_CONTROL_URL": f"http://{LOOPBACK}:{self.serve(Control)}",
+        }
+
+    def serve(self, handler: type[socketserver.BaseRequestHandler]) -> int:
+        server = self.enterContext(http.server.ThreadingHTTPServer((LOOPBACK, 0), handler))
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        self.addCleanup(server.shutdown)
+        return server.server_port
+
+    def control(self, action: str) -> None:
+        if action == "compact":
+            [(revision, _)] = self.call_all([("KV.PUT", "compacted", "")])
+            self.call_all([("KV.COMPACT", revision)])
+        elif action == "heal":
+            self.cluster.leader()
+            for node in self.cluster.nodes:
+                (node.resume if node.running else node.start)()
+            self.cluster.wait_healthy()
+        else:
+            {"kill": Node.kill, "freeze": Node.pause}[action](self.cluster.leader())
+
+    def add_two_pages_of_keys(self) -> None:
+        self.call_all([("KV.PUT", f"many/{index}", "") for index in range(1100)])
+
+    def call_all(self, commands: list[tuple[object, ...]]) -> list[Any]:
+        with self.cluster.leader().client() as client:
+            client.call("SELECT", self.namespace)
+            client.send(b"".join(map(encode, commands)))
+            return [client.value() for _ in commands]
+
+
+def fields(reply: list[Any]) -> dict[str, Any]:
+    return {name.decode(): value for name, value in zip(reply[::2], reply[1::2], strict=True)}
+
+
+if __name__ == "__main__":
+    unittest.main()
