@@ -1,7 +1,6 @@
 """Runs the SDKs' tests and examples against a replica set. ci/sdk/run starts it in the directory where the packages are installed."""
 
 import contextlib
-import functools
 import http.server
 import os
 import re
@@ -14,7 +13,7 @@ import sys
 import threading
 import unittest
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -105,26 +104,30 @@ class Sdks(unittest.TestCase):
         def count(state: str) -> int:
             return fields(self.cluster.call("JOB.STATS", "load"))[state]
 
-        def has_completed(expected: int) -> bool:
-            return count("completed") == expected
-
-        workers, total = [start(index) for index in range(4)], 0
-        for killed, paused in (((0, 1), 2), ((1, 2), 3)):
-            total += 500
-            self.call_all([("JOB.ADD", "load", 1000 + id % 500, "ATTEMPTS", 100, "BACKOFF", 10) for id in range(500)])
+        @contextlib.contextmanager
+        def busy() -> Iterator[None]:
+            expected = count("completed") + 500
+            self.call_all([("JOB.ADD", "load", 1000 + index, "ATTEMPTS", 100, "BACKOFF", 10) for index in range(500)])
             wait_for("100 busy workers", lambda: count("active") >= 100)
-            workers[paused].send_signal(signal.SIGSTOP)
-            self.control("kill")
-            for index in killed:
-                workers[index].kill()
-                workers[index] = start(index)
-            wait_for("all jobs to finish", functools.partial(has_completed, total), 180)
+            yield
+            wait_for("all jobs to complete", lambda: count("completed") == expected, 180)
+
+        workers, total = [start(index) for index in range(4)], 1500
+        for killed, paused in (((0, 1), 2), ((1, 2), 3)):
+            with busy():
+                workers[paused].send_signal(signal.SIGSTOP)
+                self.control("kill")
+                for index in killed:
+                    workers[index].kill()
+                    workers[index] = start(index)
             workers[paused].send_signal(signal.SIGCONT)
             self.control("heal")
+        # Once all are busy again, the resumed workers have reported their stale attempts.
+        with busy():
+            self.assertEqual([worker.poll() for worker in workers], [None] * 4)
 
         jobs = {id: fields(job) for id, job in enumerate(self.call_all([("JOB.GET", "load", id + 1) for id in range(total)]), 1)}
         self.assertEqual(Counter(job["state"] for job in jobs.values()), {b"completed": total})
-        self.assertEqual([worker.poll() for worker in workers], [None] * 4)
         winners, acks = {(id, int(job["result"])) for id, job in jobs.items()}, logged("ack")
         self.assertEqual((len(acks), set(acks) - winners), (len(set(acks)), set()))
         # Each of the 100 killed workers may have died between an acknowledgement and its log line.

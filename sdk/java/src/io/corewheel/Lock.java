@@ -63,7 +63,8 @@ public final class Lock implements AutoCloseable {
     private void acquire(String name, long remainingMs) {
         long waitMs = Math.max(0, Math.min(remainingMs, POLL_MS_MAX));
         try {
-            claim = transport.call("POST", route("locks/%s?lease=%s&wait_ms=%s", name, lease, waitMs), null, true, Duration.ofMillis(waitMs));
+            String route = route("locks/%s?lease=%s&wait_ms=%s", name, lease, waitMs);
+            claim = transport.call("POST", route, null, true, Duration.ofMillis(waitMs));
         } catch (CorewheelException error) {
             if (!error.code().equals("held") || waitMs < POLL_MS_MAX) throw error;
         }

@@ -43,7 +43,8 @@ final class Transport {
 
     /** Percent-encodes the arguments into the template. */
     static String route(String template, Object... arguments) {
-        return template.formatted(Arrays.stream(arguments).map(each -> URLEncoder.encode(each.toString(), UTF_8).replace("+", "%20")).toArray());
+        var encoded = Arrays.stream(arguments).map(each -> URLEncoder.encode(each.toString(), UTF_8).replace("+", "%20"));
+        return template.formatted(encoded.toArray());
     }
 
     Map<?, ?> get(String route) {
