@@ -136,6 +136,8 @@ class Queue:
             # The handler may have stopped early, although a failover kept its token valid.
             if attempt.lost.is_set():
                 raise CorewheelError("STALE", "the worker lost its lease")
+            # A heartbeat that followed the acknowledgement would be refused and logged as a loss.
+            attempt.lost.set()
             return self._report("JOB.ACK", attempt, options(RESULT=result))
         except Exception as error:
             self._report("JOB.FAIL", attempt, ["ERROR", f"{type(error).__name__}: {error}"])
