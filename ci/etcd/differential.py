@@ -125,7 +125,7 @@ def run_sequence(seed: int, servers: list[Etcd], counts: collections.Counter[str
     watches = []
     for step in range(100):
         if step % 25 == 0:
-            request = rng.keys() | {"key": rng.choice(KEYS)}
+            request: dict[str, Any] = rng.keys() | {"key": rng.choice(KEYS)}
             request |= rng.some(0.5, prev_kv=True, start_revision=rng.recent(), filters=[rng.randrange(2)])
             # etcd 3.4 loses a deletion at exactly the compacted revision, so watches start at odd revisions and compactions at even ones.
             if "start_revision" in request:
