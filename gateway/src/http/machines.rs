@@ -74,6 +74,7 @@ async fn list(State(pool): State<Pool>, caller: Caller, QueryParams(input): Quer
 #[into_params(parameter_in = Query)]
 struct Version {
     /// The machine's version. Default: the highest.
+    #[param(format = "uint32")]
     version: Option<u32>,
 }
 
@@ -104,7 +105,11 @@ struct MachineSource {
 /// Store an immutable version of a machine.
 #[utoipa::path(
     put, path = "/v1/machines/{machine}/versions/{version}", tag = "machines", request_body = MachineSource,
-    params(("machine" = String, Path, description = "The machine's name."), ("version" = u32, Path, description = "The version."), Scope),
+    params(
+        ("machine" = String, Path, description = "The machine's name."),
+        ("version" = u32, Path, description = "The version.", format = "uint32"),
+        Scope
+    ),
     responses((status = 200, description = "`created`, `stored_checksum` and any `warnings`.", body = Object))
 )]
 async fn define(
@@ -140,6 +145,7 @@ async fn count(State(pool): State<Pool>, caller: Caller, Segments(machine): Segm
 #[into_params(parameter_in = Query)]
 struct Drawing {
     /// The machine's version. Default: the highest.
+    #[param(format = "uint32")]
     version: Option<u32>,
     /// `mermaid` (the default) or `dot`.
     format: Option<String>,
@@ -170,8 +176,10 @@ struct InstancePage {
     /// Start after this ID.
     after: Option<String>,
     /// Number of instances to skip.
+    #[param(format = "uint64")]
     offset: Option<u64>,
     /// Maximum number of items.
+    #[param(format = "uint64")]
     limit: Option<u64>,
 }
 
@@ -192,6 +200,7 @@ struct NewInstance {
     /// The machine's name.
     machine: String,
     /// The machine's version. Default: the highest.
+    #[schema(format = "uint32")]
     version: Option<u32>,
     /// Default: a generated UUID.
     instance_id: Option<String>,
@@ -216,8 +225,10 @@ async fn create(State(pool): State<Pool>, caller: Caller, JsonBody(input): JsonB
 #[into_params(parameter_in = Query)]
 struct PointInTime {
     /// Read at this offset.
+    #[param(format = "uint64")]
     at_offset: Option<u64>,
     /// Read at this Unix time in milliseconds.
+    #[param(format = "uint64")]
     at_time: Option<u64>,
 }
 
@@ -242,6 +253,7 @@ struct Deletion {
     /// Fail with 409 unless the instance is in this state.
     expected_state: Option<String>,
     /// Fail with 409 unless this is the offset of the instance's last change.
+    #[param(format = "uint64")]
     expected_wal_offset: Option<u64>,
     /// A repeat of the request with this key returns the first result.
     idempotency_key: Option<String>,
@@ -276,6 +288,7 @@ struct InstanceEvent {
     /// Fail with 409 unless the instance is in this state.
     expected_state: Option<String>,
     /// Fail with 409 unless this is the offset of the instance's last change.
+    #[schema(format = "uint64")]
     expected_wal_offset: Option<u64>,
     /// A repeat of the request with this key returns the first result.
     idempotency_key: Option<String>,
@@ -301,6 +314,7 @@ async fn apply(
 #[serde(deny_unknown_fields)]
 struct InstanceMigration {
     /// The new version.
+    #[schema(format = "uint32")]
     version: u32,
     /// The new state. Default: the current one.
     state: Option<String>,
@@ -310,6 +324,7 @@ struct InstanceMigration {
     /// Fail with 409 unless the instance is in this state.
     expected_state: Option<String>,
     /// Fail with 409 unless this is the offset of the instance's last change.
+    #[schema(format = "uint64")]
     expected_wal_offset: Option<u64>,
     /// A repeat of the request with this key returns the first result.
     idempotency_key: Option<String>,
@@ -334,8 +349,10 @@ async fn migrate(
 #[into_params(parameter_in = Query)]
 struct RecordPage {
     /// The first offset. Default: the oldest retained.
+    #[param(format = "uint64")]
     from_offset: Option<u64>,
     /// Maximum number of items.
+    #[param(format = "uint64")]
     limit: Option<u64>,
 }
 
@@ -376,11 +393,14 @@ struct EventPage {
     #[serde(skip_serializing_if = "Option::is_none")]
     event: Option<String>,
     /// The first offset, or 0 for the oldest retained. Default: the next one.
+    #[param(format = "uint64")]
     from_offset: Option<u64>,
     /// Maximum number of items.
+    #[param(format = "uint64")]
     limit: Option<u64>,
     /// How long to wait for an event, up to 30,000 ms.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[param(format = "uint64")]
     wait_ms: Option<u64>,
 }
 

@@ -21,6 +21,7 @@ const USERS_TIMEOUT: Duration = Duration::from_secs(1);
 #[into_params(parameter_in = Query)]
 pub(super) struct Since {
     /// Return only samples with a later `time_ms`.
+    #[param(format = "uint64")]
     after_ms: Option<u64>,
 }
 

@@ -71,6 +71,7 @@ pub(super) struct JobClaim {
     /// The attempt fails after this long without a heartbeat.
     pub(super) lease_ms: i64,
     /// How long to wait for a job, up to 30000. Default: 0.
+    #[schema(format = "uint64")]
     pub(super) wait_ms: Option<u64>,
 }
 
@@ -174,5 +175,6 @@ impl Paging {
 #[into_params(parameter_in = Query)]
 pub(super) struct Waiting {
     /// How long to wait for the job to finish, up to 30000.
+    #[param(format = "uint64")]
     pub(super) wait_ms: Option<u64>,
 }
