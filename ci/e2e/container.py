@@ -14,6 +14,7 @@ sys.path.insert(0, str(CI))
 
 from conformance.forbidding import PROFILE, ready
 from judge.cases import run_cases
+from judge.replica_set import ReplicaSet
 from judge.server import Server
 
 COREWHEEL = os.environ["COREWHEEL"]
@@ -75,6 +76,16 @@ def case_administration_under_seccomp(scratch: Path) -> None:
         assert server.stop() == 0, server.log()
 
 
+def case_replica_set_under_seccomp(_: Path) -> None:
+    """One member has our profile, and the other has no io_uring, as under Docker's default. A commit needs both."""
+    cluster = ReplicaSet(COREWHEEL, size=2)
+    cluster.nodes[0].command = [*CONFINED, COREWHEEL]
+    cluster.nodes[1].command = [sys.executable, str(CI / "judge/confined.py"), COREWHEEL]
+    with cluster:
+        assert cluster.call("SET", "key", "value") == b"OK"
+        cluster.verify()
+
+
 def case_s3_without_certificates(scratch: Path) -> None:
     def list_backups(**variables: str) -> subprocess.CompletedProcess[str]:
         env = without_certificates(scratch) | {"AWS_ACCESS_KEY_ID": "dummy", "AWS_SECRET_ACCESS_KEY": "dummy"} | variables
@@ -98,7 +109,7 @@ def case_traces_without_certificates(scratch: Path) -> None:
 
 
 CASES = [case_runtime_can_drop_privileges, case_hot_restart_can_signal_a_process, case_administration_under_seccomp,
-         case_s3_without_certificates, case_traces_without_certificates]
+         case_replica_set_under_seccomp, case_s3_without_certificates, case_traces_without_certificates]
 
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as directory:
