@@ -141,7 +141,8 @@ mod tests {
     fn one_hour_is_retained_and_a_clock_step_discards_the_future() {
         let history = MetricsHistory::default();
         (0..1000).for_each(|step| history.record(0, &reading(step), &reading(step + 1)));
-        assert_eq!((history.lock().len(), history.page(0, 1).as_array().unwrap().len()), (720, PAGE_SAMPLES_MAX));
+        assert_eq!(history.lock().len(), 720);
+        assert_eq!(history.page(0, 1).as_array().unwrap().len(), PAGE_SAMPLES_MAX);
         history.record(0, &reading(1000), &reading(900));
         assert_eq!(history.lock().len(), 620);
     }
