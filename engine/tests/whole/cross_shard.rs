@@ -139,7 +139,7 @@ fn watched_transactions_lock_keys_only_across_shards() {
 #[test]
 fn a_write_that_races_with_an_endless_script_stays_atomic() {
     let mut interrupted = false;
-    for (seed, end) in (1..=12).zip(["SCRIPT KILL", "SHUTDOWN NOSAVE"].into_iter().cycle()) {
+    for (seed, end) in (1..=20).zip(["SCRIPT KILL", "SHUTDOWN NOSAVE"].into_iter().cycle()) {
         let mut server = Server::new(seed, 3);
         server.pipeline("MSET a 0 b 0");
         let Server { world, client: writer } = &mut server;
@@ -147,9 +147,19 @@ fn a_write_that_races_with_an_endless_script_stays_atomic() {
         for client in [&mut runner, &mut operator] {
             world.ask(client, "PING");
         }
-        // Both arrive before any core runs, so a write may be sent before the script is suspended.
+        // The script's core is stalled, so writes are queued behind the script before it is suspended.
+        let stalled = usize::from(SlotMap::new(3).core_of(Slot::of(b"a")).0);
+        let mut run_other_cores = || {
+            for core in (0..3).cycle().take(60).filter(|core| *core != stalled) {
+                world.net.advance(Duration::from_millis(1));
+                let wait = world.cores[core].wait();
+                world.cores[core].turn(wait).unwrap();
+            }
+        };
         runner.send("EVAL 'while true do end' 1 a");
+        run_other_cores();
         (1..=200).for_each(|value| writer.send(&format!("MSET a {value} b {value}")));
+        run_other_cores();
         let mut applied = None;
         for step in 0..400 {
             if step == 10 {
