@@ -26,12 +26,11 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 const MS: u64 = 1_000_000;
-/// The least time between steps. Coarse steps handle several events at once, which makes most seeds cheaper.
-const FINE_STEP_NS: u64 = 50_000;
-const COARSE_STEP_NS: u64 = 600_000;
+/// The least time between steps.
+const STEP_NS: u64 = 50_000;
 const DELAY_NS_MAX: u64 = MS / 2;
 const BURST_INTERVAL_NS: u64 = 40 * MS;
-const FAULTS_PER_SEED: usize = 6;
+const FAULTS_PER_SEED: usize = 9;
 /// How long the replica set may take to recover once the faults have ended.
 const RECOVERY_NS_MAX: u64 = 20_000 * MS;
 
@@ -85,7 +84,6 @@ struct World {
     network: Rc<Network>,
     settings: Settings,
     is_strict: bool,
-    step_ns: u64,
     nodes: Vec<Node>,
     has_lost_member: bool,
     history: History,
@@ -154,7 +152,6 @@ impl World {
             rng,
             settings,
             is_strict,
-            step_ns: FINE_STEP_NS,
             has_lost_member: false,
             history: History::default(),
             verifications: mpsc::channel(),
@@ -164,12 +161,10 @@ impl World {
     }
 
     fn run_random_faults(&mut self) -> Result<(), String> {
-        self.step_ns = if self.rng.one_in(8) { FINE_STEP_NS } else { COARSE_STEP_NS };
         for _ in 0..FAULTS_PER_SEED {
             let delay_ns = if self.rng.one_in(4) { 0 } else { self.rng.below(700 * MS) };
             let at_ns = self.network.now_ns() + delay_ns;
-            let at_ns =
-                if delay_ns == 0 { at_ns } else { at_ns.next_multiple_of(BURST_INTERVAL_NS) } + self.rng.below(2 * MS + 12 * self.step_ns);
+            let at_ns = if delay_ns == 0 { at_ns } else { at_ns.next_multiple_of(BURST_INTERVAL_NS) } + self.rng.below(3 * MS);
             self.run_until(at_ns)?;
             if delay_ns > 0 && !self.rng.one_in(3) {
                 self.note("faults end".into());
@@ -240,7 +235,7 @@ impl World {
     fn run_until(&mut self, until_ns: u64) -> Result<(), String> {
         while self.network.now_ns() < until_ns {
             let next_ns = self.nodes.iter().map(Node::next_event_ns).fold(self.network.next_event_ns().min(until_ns), u64::min);
-            let now_ns = next_ns.max(self.network.now_ns() + self.step_ns);
+            let now_ns = next_ns.max(self.network.now_ns() + STEP_NS);
             self.network.advance_to(now_ns);
             for node in 0..self.nodes.len() {
                 if self.nodes[node].next_event_ns() <= now_ns || now_ns >= until_ns && self.nodes[node].process.is_some() {
