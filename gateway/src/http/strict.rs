@@ -101,7 +101,7 @@ mod tests {
         let api = serde_json::to_value(described_routes().to_openapi()).unwrap();
         let mut free_form = Vec::new();
         for (path, operations) in api["paths"].as_object().unwrap() {
-            let uri = path.replace(['{', '*', '}'], "");
+            let uri = path.replace("{version}", "1").replace(['{', '*', '}'], "");
             for (method, operation) in operations.as_object().unwrap().iter().filter(|(method, _)| *method != "get") {
                 assert_rejects(method, &format!("{uri}?db=3"), "", "db").await;
                 let body = &operation["requestBody"];
