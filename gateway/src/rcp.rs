@@ -104,7 +104,9 @@ impl Connection {
             tokio::select! {
                 read = self.stream.read_buf(buffer) => if read? == 0 { return Ok(()) },
                 events = self.session.subscriptions.next() => self.send(events?).await?,
-                Some(()) = async { sleep_until(deadline?).await.into() } => return Err(bad_request("timed out waiting for a request").into()),
+                Some(()) = async { sleep_until(deadline?).await; Some(()) } => {
+                    return Err(bad_request("timed out waiting for a request").into());
+                }
             }
         }
     }

@@ -55,6 +55,7 @@ pub(super) struct Client {
 }
 
 impl Client {
+    #[allow(clippy::result_large_err, reason = "openraft defines the error type")]
     fn send(&self, append: Append) -> LocalBoxFuture<'static, Answer> {
         let (previous, last) = (log_id(append.previous), log_id(append.last()));
         // openraft postpones a purge while a stream needs the entries. Failing the stream makes it send the snapshot instead.

@@ -11,6 +11,7 @@ const SCAN: &str = "O(M log N) for M keys examined";
 const QUEUE: &str = "O(M) for M contenders";
 const TXN: &str = "[IF comparison...] [THEN operation...] [ELSE operation...]";
 
+#[allow(clippy::redundant_closure, reason = "the closures make the handlers generic over the lifetime of their arguments")]
 pub(crate) const COMMANDS: &[Command] = &[
     Command::read("kv.get", -2, |ctx, args| Get::handle(ctx, args)).keys(first_key_read).docs(
         "key:string [REV revision:integer]",
