@@ -53,3 +53,8 @@ pub fn descriptions() -> BTreeMap<&'static str, Description> {
     });
     settings.chain(startup_only).chain(replica_set).collect()
 }
+
+/// Default values by name, as `CONFIG GET` shows them. A setting that is missing here defaults to the empty string.
+pub fn default_values() -> BTreeMap<&'static str, String> {
+    Settings::default().pairs().chain(OPTIONS.iter().map(|option| (option.name, option.default.to_owned()))).collect()
+}

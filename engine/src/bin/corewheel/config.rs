@@ -5,7 +5,7 @@ use crate::{EXIT_FAILED, EXIT_USAGE, complain, print_out};
 use clap::{Args, Subcommand};
 use engine::auth::Protection;
 use engine::config::args::{LoadedConfig, ServerArgs};
-use engine::config::catalog::{Description, descriptions};
+use engine::config::catalog::{Description, default_values, descriptions};
 use engine::config::settings::{HIDDEN, Settings};
 use engine::namespaces::FIELDS;
 use gateway::config::SettingInfo;
@@ -92,7 +92,7 @@ fn describe(names: &[String]) -> ExitCode {
 
 fn show(args: &ServerArgs, LoadedConfig { config, sources, .. }: &LoadedConfig, changed: bool) -> ExitCode {
     let settings = &config.settings;
-    let defaults: BTreeMap<&str, String> = Settings::default().pairs().collect();
+    let defaults = default_values();
     let mut out = String::new();
     for (name, value) in settings.pairs() {
         // These two only reflect `cores` and `cluster-ports`, whose defaults depend on the machine.
@@ -113,7 +113,7 @@ fn show(args: &ServerArgs, LoadedConfig { config, sources, .. }: &LoadedConfig, 
 
 /// The documented settings with their values and sources, for the HTTP API.
 pub(crate) fn annotated(settings: &Settings, source_of: impl Fn(&str) -> Option<String>) -> Vec<SettingInfo> {
-    let defaults: BTreeMap<&str, String> = Settings::default().pairs().collect();
+    let defaults = default_values();
     let mut values: BTreeMap<&str, String> = settings.pairs().collect();
     let annotate = |(name, Description { summary, kind, is_live, .. }): (&str, Description)| {
         let value = values.remove(name)?;
