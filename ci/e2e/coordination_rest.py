@@ -4,6 +4,7 @@ import contextlib
 import http.client
 import json
 import os
+import signal
 import subprocess
 import sys
 import unittest
@@ -114,6 +115,21 @@ class Coordination(unittest.TestCase):
         self.call("DELETE kv?prefix=w/0/")
         event_id, change = next_event(self.open("GET watch?prefix=w/", **{"Last-Event-ID": "13"}), "change")
         self.assertEqual((event_id, len(change["events"])), ("14", 100))
+
+    def test_watch_ends_if_the_store_is_dropped_between_polls(self) -> None:
+        client = self.enterContext(self.server.client())
+        self.call("PUT kv/k")
+        stream = self.open("GET watch?from=0")
+        next_event(stream, "progress")
+        (gateway,) = (int(pid) for path in Path(f"/proc/{self.server.pid}/task").glob("*/children") for pid in path.read_text().split())
+        wait_for("the poll to block", lambda: b"flags=b" in client.call("CLIENT", "LIST"))
+        os.kill(gateway, signal.SIGSTOP)
+        try:
+            client.call("KV.PUT", "k", "ends the poll")
+            self.assertEqual(client.call("NAMESPACE", "DROP", 0), b"OK")
+        finally:
+            os.kill(gateway, signal.SIGCONT)
+        wait_for("the watch to fail", lambda: b'"code":"futurerev"' in stream.readline(), 20)
 
     def test_watch_tool_resumes_after_a_restart(self) -> None:
         self.etcd.put(b"c/a", b"1\n")

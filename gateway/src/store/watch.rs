@@ -120,6 +120,10 @@ impl Feeds {
 async fn poll(store: Store, range: KeyRange, mut from: i64, fanout: Arc<Mutex<Fanout>>) {
     loop {
         match store.block::<Changes>(changes(&range, from), POLL_TIMEOUT).await {
+            // The server only reports a reset during a poll. After one between polls, it takes `from` for a future revision.
+            Ok((revision, ..)) if from > revision + 1 => {
+                return lock(&fanout).fail(PoolError::Refused("FUTUREREV the store was reset during the watch".to_owned()));
+            }
             Ok((_, next, events)) => {
                 from = next;
                 lock(&fanout).publish(events, next);
