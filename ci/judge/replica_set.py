@@ -248,6 +248,14 @@ class ReplicaSet:
         wait_for("a healthy replica set", is_healthy)
 
     def verify(self) -> None:
-        """Asserts that all members have the same data."""
-        result = json.loads(wait_for("digests", lambda: self.call("REPLICASET", "VERIFY")))
+        """Asserts that all members have the same data. After a partition, a member may be unreachable at first."""
+
+        def compare() -> Any:
+            result = json.loads(self.call("REPLICASET", "VERIFY"))
+            digests = {member["digest"] for member in result["members"]}
+            if None in digests and len(digests) <= 2:
+                raise Refused(result)
+            return result
+
+        result = wait_for("a digest from every member", compare)
         assert result["consistent"], result
