@@ -20,6 +20,7 @@ from judge.replica_set import LOOPBACK
 
 STATES, EVENTS = ["a", "b", "c"], ["X", "Y", "Z"]
 VALUES: list[object] = [None, True, False, 0, 1, 1.0, -2.5, 7, "", "x", "1", "é", [], [0], {}, {"p": 1}]
+DELETABLE = 3
 OFFSETS = {"offset", "wal_offset", "last_wal_offset", "current_wal_offset"}
 INCOMPARABLE = {"message", "created_at", "updated_at", "subscription_id", "next_offset"}
 Operation = tuple[str, dict[str, Any]]
@@ -50,20 +51,23 @@ class Generator(random.Random):
         return {name: value for name, value in params.items() if self.random() < 0.2}
 
     def operation(self, machine: str) -> Operation:
-        instance, version = {"instance_id": f"{machine}-{self.randrange(4)}"}, {"machine": machine, "version": self.randrange(3)}
+        number = self.randrange(5)
+        instance, version = {"instance_id": f"{machine}-{number}"}, {"machine": machine, "version": self.randrange(3)}
         match self.randrange(20):
             case 0:
                 return "PUT_MACHINE", {**version, "definition": self.definition()}
             case 1:
                 return self.choice(["GET_MACHINE", "LIST_MACHINES"]), version
             case 2 | 3 | 4:
+                # A failed create makes rstmdb forget a deletion, so deletable instances use the version that always exists.
+                version |= {"version": 1} if number < DELETABLE else {}
                 return "CREATE_INSTANCE", {**instance, **version, "initial_ctx": self.document()}
             case 5:
-                return "DELETE_INSTANCE", instance
+                return "DELETE_INSTANCE", {"instance_id": f"{machine}-{number % DELETABLE}"}
             case 6 | 7:
                 return "GET_INSTANCE", instance
             case 8:
-                return "LIST_INSTANCES", {"machine": machine, **self.sometimes(state=self.choice(STATES), limit=0, offset=4)}
+                return "LIST_INSTANCES", {"machine": machine, **self.sometimes(state=self.choice(STATES), limit=0, offset=5)}
             case 9:
                 operations = [self.operation(machine) for _ in range(self.randrange(4))]
                 return "BATCH", {"mode": "best_effort", "ops": [{"op": op, "params": params} for op, params in operations]}
