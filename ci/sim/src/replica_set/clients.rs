@@ -10,7 +10,8 @@ const EXPIRY_DB: u16 = 2;
 const OPAQUE_DB: u16 = 3;
 const READ_ALL: &str = "MGET a b c d";
 const READ_GROUP: &str = "MGET p q r s";
-const REFUSALS: [&str; 3] = ["READONLY", "CLUSTERDOWN", "LOADING"];
+/// Errors that promise that nothing ran. `BUSY` follows when a core is paused for long in the middle of a script.
+const REFUSALS: [&str; 4] = ["READONLY", "CLUSTERDOWN", "LOADING", "BUSY"];
 
 /// What a client sends.
 #[derive(Clone, Copy, PartialEq, Eq)]
