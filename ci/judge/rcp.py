@@ -131,7 +131,8 @@ def reference(**settings: str) -> Iterator[tuple[int, int]]:
     """Yields rstmdb's port and process ID. `settings` are its environment variables, without their prefix."""
     port = reserve_ports()
     with tempfile.TemporaryDirectory() as directory:
-        settings = {"BIND": f"{LOOPBACK}:{port}", "DATA": directory, "FSYNC_POLICY": "never", **settings}
+        # One large segment, because rstmdb can fail when concurrent writes start a new one.
+        settings = {"BIND": f"{LOOPBACK}:{port}", "DATA": directory, "FSYNC_POLICY": "never", "WAL_SEGMENT_SIZE_MB": "4096", **settings}
         environment = {"PATH": os.environ["PATH"], "RUST_LOG": "warn"} | {f"RSTMDB_{name}": value for name, value in settings.items()}
         with process(["rstmdb"], env=environment) as server:
             wait_ready(port)
