@@ -1,0 +1,1 @@
+//! General SQL queries and system catalogs.

@@ -1,0 +1,1 @@
+//! SQL sessions, DDL, DML and index lookups.

@@ -1,0 +1,1 @@
+//! SQL name resolution and type checking.

@@ -1,0 +1,3 @@
+//! The PostgreSQL-compatible front end of Corewheel.
+
+fn main() {}

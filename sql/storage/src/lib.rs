@@ -1,0 +1,1 @@
+//! SQL transactions on the versioned store.

@@ -1,0 +1,1 @@
+//! SQL values, casts, functions and encodings.
