@@ -198,12 +198,12 @@ impl Wheel {
     /// Begins to bring up every id once, so that the owner can drop those it has cancelled.
     pub fn start_sweep(&mut self) {
         if self.sweep.is_none() {
-            self.sweep = Some(SLOTS[0]);
+            self.sweep = Some(0);
         }
     }
 
     /// Takes ids that a sweep brought up; the owner files each again under its time, or drops it. `false` when the sweep
-    /// is over. Level 0 is left out: it comes up by itself within half a second.
+    /// is over. Level 0 is included, because eviction retries until the cancelled entries have been freed.
     pub fn take_sweep(&mut self, batch: &mut Batch, most: usize) -> bool {
         batch.len = 0;
         while self.sweeping.is_empty() {
@@ -212,8 +212,11 @@ impl Wheel {
                 self.sweep = None;
                 return false;
             }
-            self.empty_slot(slot, |wheel| &mut wheel.sweeping);
-            self.sweep = Some(slot + 1);
+            let occupied = self.occupied[slot / 64] >> (slot % 64);
+            if occupied & 1 == 1 {
+                self.empty_slot(slot, |wheel| &mut wheel.sweeping);
+            }
+            self.sweep = Some(slot + (occupied.trailing_zeros() as usize).clamp(1, 64 - slot % 64));
         }
         let mut list = self.sweeping;
         self.take(&mut list, batch, most);
@@ -446,15 +449,15 @@ mod tests {
     }
 
     #[test]
-    fn a_sweep_brings_up_all_but_what_is_due_at_once() {
+    fn a_sweep_visits_every_level_once() {
         let mut wheel = Wheel::new();
-        (0..10_000).for_each(|id| wheel.insert(id, 1000 + u64::from(id) * 100));
+        (0..10_000).for_each(|id| wheel.insert(id, 10 + u64::from(id) * 100));
         wheel.start_sweep();
         let (mut batch, mut seen) = (Batch::EMPTY, 0);
         while wheel.take_sweep(&mut batch, BATCH) {
             seen += batch.ids().len();
             // Those that stay are filed again behind the sweep and not seen twice.
-            batch.ids().iter().filter(|id| **id % 2 == 0).for_each(|id| wheel.insert(*id, 1000 + u64::from(*id) * 100));
+            batch.ids().iter().filter(|id| **id % 2 == 0).for_each(|id| wheel.insert(*id, 10 + u64::from(*id) * 100));
         }
         assert_eq!((seen, wheel.len()), (10_000, 5000));
         assert!(!wheel.is_sweeping());
