@@ -68,7 +68,7 @@ def learners_and_priority() -> None:
         first.call("SAVE")
         learner = cluster.add("--learner", "--follower-reads", "--node-tags", "zone=remote", "--advertise", "localhost")
         wait_for("the learner to catch up", lambda: learner.call("DBSIZE") == 20)
-        assert learner.status()["counters"]["snapshots_received"] > 0
+        wait_for("the snapshot to be counted", lambda: learner.status()["counters"]["snapshots_received"] > 0)
         preferred = cluster.create("--leader-priority", "200")
         preferred.discovery = ["--join", f"dns:localhost:{first.peer_port}"]
         preferred.start()
