@@ -88,3 +88,14 @@ build_release() {
         cargo run --release --locked -- --version
     fi
 }
+
+# Runs cargo on the SQL workspace. Clippy compiles our crates, because `cargo clippy` would process DataFusion a second time.
+sql_cargo() {
+    RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=-Dwarnings cargo "$@" --locked --workspace --manifest-path sql/Cargo.toml
+}
+
+# Sets COREWHEEL_SQL to an unoptimized build of the SQL server, unless it already names a binary.
+build_sql() {
+    [ -n "${COREWHEEL_SQL:-}" ] || sql_cargo build --all-targets
+    export COREWHEEL_SQL=${COREWHEEL_SQL:-$PWD/sql/target/debug/corewheel-sql}
+}
