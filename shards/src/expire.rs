@@ -302,8 +302,11 @@ impl Shard {
             let (place, _) = keyspace.table(partition)?.find(hash, |other| other == handle)?;
             Some((Db(db as u16), place))
         });
-        // Else it belongs to a cleared database, whose end frees it.
-        let Some((db, place)) = found else { return 0 };
+        // Else it belongs to a cleared database, whose end frees it, or to a partition that is arriving.
+        let Some((db, place)) = found else {
+            self.postpone_hidden_timer(partition, handle, now);
+            return 0;
+        };
         if !self.record(handle).is_over(now) {
             return self.expire_fields(db, partition, (place, handle), budget, now);
         }

@@ -105,6 +105,23 @@ impl Keyspace {
         std::mem::swap(&mut self.lens[index], &mut other.lens[index]);
     }
 
+    /// Takes a partition that is empty here from a keyspace that has no other, and is about to be freed. O(1).
+    pub(crate) fn take_partition(&mut self, other: &mut Keyspace, heap: &mut Heap, partition: PartitionId) {
+        if other.len == 0 {
+            return;
+        }
+        self.make_tables(heap);
+        let index = usize::from(partition.0);
+        assert_eq!((self.lens[index], other.lens[index] as usize), (0, other.len));
+        std::mem::swap(&mut self.tables[index], &mut other.tables[index]);
+        std::mem::swap(&mut self.lens[index], &mut other.lens[index]);
+        self.len += std::mem::take(&mut other.len);
+        self.timed += other.timed;
+        self.hashes_timed += other.hashes_timed;
+        self.deadline_sum += other.deadline_sum;
+        self.record_bytes += other.record_bytes;
+    }
+
     /// How many entries of a table have a deadline, the sum of those, the memory of all records, and how many hashes have fields with
     /// deadlines.
     fn sums_of(&self, heap: &Heap, index: usize) -> (usize, u128, usize, usize) {

@@ -20,6 +20,7 @@ mod libraries;
 pub mod long_double;
 pub mod modified_keys;
 pub mod number;
+pub mod partitions;
 pub mod propagation;
 mod quota;
 pub mod rdb;

@@ -67,6 +67,9 @@ impl Shard {
         if entry.db == SYSTEM_DB {
             return self.replay_system_record(entry, partitions);
         }
+        if entry.db == crate::partitions::PARTITIONS_DB {
+            return self.replay_partition_change(entry, partitions);
+        }
         if entry.db == LIBRARIES {
             return self.replay_library(entry, partitions);
         }
@@ -175,7 +178,7 @@ impl Shard {
     }
 
     /// The large collections of a keyspace are in this database now, or in none.
-    fn settle_larges(&mut self, keyspace: &Keyspace, db: Option<Db>) {
+    pub(crate) fn settle_larges(&mut self, keyspace: &Keyspace, db: Option<Db>) {
         if self.larges.is_empty() {
             return;
         }

@@ -180,6 +180,7 @@ pub struct Shard {
     /// The node's, if it is this shard that keeps them.
     pub(crate) libraries: Libraries,
     pub(crate) system_records: crate::system::Records,
+    pub(crate) partitions: crate::partitions::Partitions,
     pub(crate) store_host: crate::stores::StoreHost,
     /// The partition that is walked for a snapshot: what every change compares its own with.
     pub(crate) walked: u16,
@@ -237,6 +238,7 @@ impl Shard {
             system_changes: 0,
             libraries: Libraries::default(),
             system_records: Default::default(),
+            partitions: Default::default(),
             store_host: Default::default(),
             walked: NOT_WALKING,
             walk: None,

@@ -18,7 +18,7 @@ pub use store::{Access, Accesses, Attempt, Authorizer, KeyRange, Revision, Snaps
 
 /// The stores, and what the engine exchanges with a handler beside the request and its reply.
 pub(crate) struct StoreHost {
-    stores: Stores,
+    pub(crate) stores: Stores,
     attempt: Attempt,
     wait: Option<(StoreId, Wait)>,
 }

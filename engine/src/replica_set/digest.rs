@@ -43,6 +43,7 @@ impl Digest {
         shard.libraries().iter().for_each(|(name, code)| self.add(LIBRARIES, name, code));
         shard.system_records().iter().for_each(|(name, value)| self.add(SYSTEM_DB, name, value));
         self.sum = (0..PARTITION_COUNT).map(|partition| shard.stores_digest(PartitionId(partition))).fold(self.sum, u64::wrapping_add);
+        self.sum = self.sum.wrapping_add(shard.partitions().digest());
         true
     }
 

@@ -190,7 +190,21 @@ impl Stores {
 
     /// Removes every store without logging it.
     pub fn clear(&mut self) {
-        self.ids(|_| true).iter().for_each(|id| self.reindex(id, true));
+        self.remove(|_| true);
+    }
+
+    /// Removes the selected stores without logging it.
+    pub fn remove(&mut self, select: impl Fn(&StoreId) -> bool) {
+        self.ids(select).iter().for_each(|id| self.reindex(id, true));
+    }
+
+    /// Takes over the stores of `other`, none of which may exist here, and its garbage.
+    pub fn merge(&mut self, other: Stores) {
+        self.garbage.extend(other.garbage);
+        for (id, slot) in other.slots {
+            self.slots.insert(id.clone(), Box::new(Slot { due: None, bytes: 0, ..*slot }));
+            self.reindex(&id, false);
+        }
     }
 
     /// Schedules the resume hook of every store. Replay and loading do so for the stores that they change.

@@ -42,7 +42,12 @@ impl Shard {
                 assert_eq!(hashes_timed, keyspace.hashes_timed());
             }
         }
-        let directories: usize = self.dbs.iter().chain(&self.doomed).map(Keyspace::directory_bytes).sum();
+        let mut directories: usize = self.dbs.iter().chain(&self.doomed).map(Keyspace::directory_bytes).sum();
+        directories += self.partitions.hidden_store_bytes();
+        for hidden in self.partitions.hidden_keyspaces() {
+            directories += hidden.directory_bytes();
+            hidden.visit(&mut |_, entry| armed += usize::from(self.record(entry.handle).is_armed()));
+        }
         assert_eq!(directories + self.larges.directory_bytes() + self.stores().bytes(), self.heap.bytes_directories());
         self.larges.check(&self.heap);
         assert_eq!(self.wheel.len(), armed + self.dead.count, "one entry for each armed or dead handle");

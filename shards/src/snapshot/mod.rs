@@ -12,6 +12,7 @@ pub(crate) use walk::{NOT_WALKING, Walk};
 pub use crate::collection::stream::StreamRest;
 
 use crate::key::{Db, Key, PartitionId};
+use crate::partitions::Ownership;
 use crate::scan::{RecordDigest, digest_of};
 use crate::shard::{Found, Shard};
 use crate::storage::record::{Deadline, Kind, MalformedRecord, Record, Tag};
@@ -98,6 +99,8 @@ pub enum SnapshotItem<'a> {
         /// See [`crate::stores::Snapshot`].
         chunk: &'a [u8],
     },
+    /// The ownership of the section's partition, if it has ever moved.
+    Ownership(Ownership),
     /// All records of a partition have come.
     SectionEnd {
         /// Whose.
@@ -130,6 +133,7 @@ const STREAM_PART: u8 = 8;
 const LIBRARY: u8 = 9;
 const SYSTEM: u8 = 10;
 const STORE: u8 = 11;
+const OWNERSHIP: u8 = 12;
 
 impl<'a> SnapshotItem<'a> {
     /// Appends it.
@@ -169,6 +173,10 @@ impl<'a> SnapshotItem<'a> {
             SnapshotItem::Store { db, name, chunk } => {
                 put_named(STORE, name, chunk, out);
                 varint::put(u64::from(db.0), out);
+            }
+            SnapshotItem::Ownership(ownership) => {
+                out.push(OWNERSHIP);
+                out.extend(ownership.to_bytes());
             }
             SnapshotItem::SectionEnd { partition, count, digest } => {
                 out.push(SECTION_END);
@@ -252,6 +260,7 @@ fn take<'a>(bytes: &mut &'a [u8]) -> Option<SnapshotItem<'a>> {
         LIBRARY => SnapshotItem::Library { name: run(bytes)?, code: run(bytes)? },
         SYSTEM => SnapshotItem::System { name: run(bytes)?, value: run(bytes)? },
         STORE => SnapshotItem::Store { name: run(bytes)?, chunk: run(bytes)?, db: db(bytes)? },
+        OWNERSHIP => SnapshotItem::Ownership(Ownership::from_bytes(fixed(bytes)?)?),
         SECTION_END => SnapshotItem::SectionEnd {
             partition: u16::from_le_bytes(fixed(bytes)?),
             count: u64::from_le_bytes(fixed(bytes)?),
@@ -424,7 +433,9 @@ impl Tally {
                 *self = Tally::default();
                 return if is_right { Ok(None) } else { Err(LogError::new(0, "section record count or digest mismatch")) };
             }
-            SnapshotItem::Library { .. } | SnapshotItem::System { .. } | SnapshotItem::Store { .. } => return Ok(None),
+            SnapshotItem::Library { .. } | SnapshotItem::System { .. } | SnapshotItem::Store { .. } | SnapshotItem::Ownership(_) => {
+                return Ok(None);
+            }
             _ => {
                 *self = Tally::default();
                 return Ok(None);

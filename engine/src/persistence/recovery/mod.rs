@@ -300,6 +300,7 @@ fn clear_shard(Executor { shard, .. }: &mut Executor) {
     (0..shard.db_count()).for_each(|db| shard.clear(Db(db)));
     shard.forget_libraries();
     shard.clear_system_records();
+    shard.clear_ownership();
     shard.clear_stores();
 }
 

@@ -206,6 +206,10 @@ impl SnapshotLoader {
         match *item {
             SnapshotItem::Slice { .. } => Ok(()),
             SnapshotItem::Store { db, name, chunk } => executor.shard.load_store(db, name, chunk),
+            SnapshotItem::Ownership(ownership) => {
+                executor.shard.set_ownership(PartitionId(section.partition), ownership);
+                Ok(())
+            }
             SnapshotItem::System { name, value } => {
                 executor.shard.store_system_record(name, Some(value));
                 Ok(())

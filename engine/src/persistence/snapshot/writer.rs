@@ -163,6 +163,13 @@ impl ShardSnapshot {
             let begun = self
                 .desk
                 .act(move |executor| {
+                    if positions.is_none() {
+                        // Restored from a backup that was taken during a move.
+                        executor.shard.discard_import(PartitionId(partition));
+                    } else if executor.shard.partitions().importing().any(|importing| importing.0 == partition) {
+                        executor.turnstile.leave(Scanner::Snapshot);
+                        return None;
+                    }
                     let may = executor.turnstile.enter(Scanner::Snapshot);
                     may.then(|| {
                         let position = match positions {
@@ -173,21 +180,28 @@ impl ShardSnapshot {
                         let libraries = (PartitionId(partition) == LIBRARIES_AT).then(|| executor.shard.libraries().clone());
                         let system = (PartitionId(partition) == SYSTEM_PARTITION).then(|| executor.shard.system_records().clone());
                         let stores = executor.shard.stores().snapshot(|id| partition_of(id).0 == partition);
-                        (position, libraries.unwrap_or_default(), system.unwrap_or_default(), stores)
+                        let ownership = executor.shard.partitions().ownership(PartitionId(partition));
+                        (position, libraries.unwrap_or_default(), system.unwrap_or_default(), stores, ownership)
                     })
                 })
                 .await;
-            let Some((Position { next: as_of, clock_ms }, libraries, system, stores)) = begun else {
-                // A replica is being given another partition.
+            let Some((Position { next: as_of, clock_ms }, libraries, system, stores, ownership)) = begun else {
+                // Another scan is in progress, or the partition is arriving from another group.
                 if self.snapshots().is_cancelled() {
                     self.desk.act(|executor| executor.turnstile.leave(Scanner::Snapshot)).await;
                     return Err(Ended::Cancelled);
                 }
+                // A rate-limited move can take minutes, so a member sleeps between attempts.
+                let mut has_slept = self.positions.is_none();
+                self.desk.until(|| std::mem::replace(&mut has_slept, true).then_some(())).await;
                 self.desk.turn().await;
                 continue;
             };
             let at = output.at;
             SnapshotItem::SectionStart { partition, as_of, clock_ms }.encode(&mut output.items);
+            if let Some(ownership) = ownership {
+                SnapshotItem::Ownership(ownership).encode(&mut output.items);
+            }
             let system = system.iter().map(|(name, value)| SnapshotItem::System { name, value });
             for item in system.chain(libraries.iter().map(|(name, code)| SnapshotItem::Library { name, code })) {
                 item.encode(&mut output.items);
