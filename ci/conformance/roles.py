@@ -82,6 +82,7 @@ ROUTES = {
     "GET /v1/key-summaries": (WHO_READS, None),
     "GET /v1/values": (WHO_READS, None),
     "POST /v1/commands": (WHO_WRITES, {"command": ["SET", "a", "1"]}),
+    "POST /v1/sql": (WHO_READS, {"query": "SELECT 1"}),
     "POST /v1/graph-layouts": ((*ROLES, OUTSIDE, "nobody"), {"nodes": ["a"], "edges": []}),
     "GET /v1/timeseries": ((*ROLES, OUTSIDE), None),
     "GET /v1/doctor": ((*WHO_RUNS, OUTSIDE), None),

@@ -24,6 +24,7 @@ use crate::scripting::host::ScriptCache;
 use crate::system::SystemRecords;
 use crate::telemetry::capacity_forecast::CapacityForecast;
 use crate::telemetry::history::MetricsHistory;
+use crate::telemetry::sql::SqlMetrics;
 use crate::txn::one_hop::WriteAdmission;
 use netio::{MonotonicNs, WallMs};
 use shards::MemoryLedger;
@@ -63,6 +64,7 @@ pub struct SharedState {
     pub outlook: CapacityForecast,
     /// The last hour of the main metrics.
     pub(crate) history: MetricsHistory,
+    pub(crate) sql: SqlMetrics,
     /// Every shard's use of `maxmemory`.
     pub(crate) ledger: Arc<MemoryLedger>,
     /// Measured fragmentation and `MEMORY PURGE` requests.
@@ -176,6 +178,7 @@ impl SharedState {
             accesses: Audit::default(),
             outlook: CapacityForecast::default(),
             history: MetricsHistory::default(),
+            sql: SqlMetrics::default(),
             ledger: Arc::new(MemoryLedger::new(usize::from(placement.core_count()))),
             defrag: DefragSignals::default(),
             access: Access::default(),

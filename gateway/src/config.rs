@@ -114,6 +114,8 @@ impl Protocol {
 pub struct Bound {
     /// HTTP and gRPC.
     pub standard: Listening,
+    /// Those of the SQL process, which the server adds.
+    pub sql: Vec<SocketAddr>,
     /// The optional protocols that are enabled.
     pub optional: BTreeMap<Protocol, Vec<SocketAddr>>,
 }

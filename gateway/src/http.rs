@@ -24,6 +24,7 @@ mod namespaces;
 mod openapi;
 mod slowlog;
 mod snapshots;
+mod sql;
 mod status;
 mod strict;
 mod users;
@@ -81,6 +82,7 @@ fn described_routes() -> OpenApiRouter<Pool> {
         routes!(values::list),
         routes!(values::read),
         routes!(commands::run),
+        routes!(sql::query),
         routes!(status::tell),
         routes!(monitoring::read),
         routes!(monitoring::run),

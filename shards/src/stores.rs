@@ -66,6 +66,11 @@ impl ServiceCommand {
         self.command.blocks && args.iter_from(1).any(|arg| arg.eq_ignore_ascii_case(b"block"))
     }
 
+    /// Whether restricted users may not send it themselves. Their ACL then says what a front end may do for them.
+    pub fn is_internal(self) -> bool {
+        self.command.is_internal
+    }
+
     /// Whether the handler checks further keys through [`Attempt::authorizer`].
     pub fn needs_authorizer(self) -> bool {
         self.command.needs_authorizer

@@ -8,7 +8,8 @@ use crate::pubsub::ChannelKind;
 use crate::txn::locks::Request;
 use shards::Db;
 use shards::acl::{Denial, Find, by_number};
-use shards::command::{Resolved, resolve};
+use shards::command::{COMMANDS_BY_NUMBER, Resolved, resolve};
+use shards::stores::ServiceCommand;
 use shards::wire::Args;
 use std::sync::Arc;
 
@@ -124,6 +125,9 @@ impl Connection {
     pub(crate) fn check(&self, command: u16, args: Args<'_>, db: Db, find: Find<'_>) -> Result<(), Denial> {
         if !self.modes.has(Modes::CHECKED) {
             return Ok(());
+        }
+        if ServiceCommand::of(COMMANDS_BY_NUMBER[usize::from(command)]).is_some_and(ServiceCommand::is_internal) {
+            return Err(Denial::Command);
         }
         self.user.as_ref().map_or(Err(Denial::Command), |user| user.rights.check(command, args, db, find))
     }

@@ -15,7 +15,7 @@ use ring::hmac;
 use shards::command::{COMMANDS_BY_NUMBER, errors, find};
 use shards::wire::Reply;
 
-const NOT_THE_GATEWAY: &str = "ERR this command is reserved for the server's gateway";
+pub(super) const NOT_THE_GATEWAY: &str = "ERR this command is reserved for the server's gateway";
 
 /// `GATEWAY OPEN secret`
 pub(super) fn open<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {

@@ -37,6 +37,7 @@ pub(super) fn exposition<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreSt
     if let Some(status) = ctx.shared().cluster_status() {
         crate::cluster::report::metrics(&status, &mut out);
     }
+    ctx.shared().sql.collect(&mut out);
     out.into_text(format)
 }
 

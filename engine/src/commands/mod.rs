@@ -31,6 +31,7 @@ pub(crate) mod scripting;
 mod sentinel;
 mod server;
 mod slowlog;
+mod sql;
 mod tracking;
 
 pub(crate) use context::CommandContext;
@@ -132,6 +133,7 @@ fn serve_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         "gateway|metrics" => gateway::tell_metrics,
         "gateway|open" => gateway::open,
         "gateway|replicaset" => gateway::replica_set,
+        "gateway|sql" => sql::serve,
         "gateway|state" => gateway::state,
         "gateway|tls" => gateway::tell_tls,
         "gateway|tokenkey" => gateway::token_key,

@@ -10,3 +10,4 @@ pub(crate) mod monitor;
 pub mod prometheus;
 pub mod request_trace;
 pub mod slowlog;
+pub(crate) mod sql;

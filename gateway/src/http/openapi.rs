@@ -24,6 +24,7 @@ pub(super) fn opening() -> OpenApi {
             (name = "keys", description = "Read and write keys"),
             (name = "coordination", description = "Versioned keys, watches, leases, locks and elections"),
             (name = "machines", description = "State machines and their instances"),
+            (name = "sql", description = "SQL queries"),
             (name = "jobs", description = "Job queues and cron schedules"),
             (name = "operators", description = "Server administration"),
             (name = "health", description = "Health probes and metrics"),

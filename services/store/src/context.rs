@@ -60,6 +60,8 @@ pub struct Context<'a> {
     pub(crate) ops: Vec<u8>,
     pub(crate) wait: Option<Wait>,
     pub(crate) destroys: bool,
+    pub(crate) wakes_waiters: bool,
+    pub(crate) skips_wal_wait: bool,
 }
 
 impl Deref for Context<'_> {
@@ -157,6 +159,16 @@ impl<'a> Context<'a> {
     /// Blocks the client instead of sending the handler's reply, if [`Context::can_wait`]. The transaction still commits.
     pub fn wait(&mut self, timeout_ms: u64, wake: Wake) {
         self.wait = self.can_wait().then_some(Wait { timeout_ms, wake });
+    }
+
+    /// Reruns the commands that wait for [`Wake::AnyChange`], after a change to the [`Context::cache`] alone.
+    pub fn wake_waiters(&mut self) {
+        self.wakes_waiters = true;
+    }
+
+    /// Lets the reply leave before the WAL is durable. The handler must know that it acknowledges and reveals nothing that may be lost.
+    pub fn skip_wal_wait(&mut self) {
+        self.skips_wal_wait = true;
     }
 
     /// In a rerun, a revision up to which no awaited key has changed since the previous run.

@@ -4,6 +4,7 @@ use crate::codec::{put_numbers, take_number};
 use crate::limits::SCAN_KEYS_MAX;
 use crate::tree::{Row, Rows, Tree, hash_numbers};
 use crate::{Error, KeyRange, Result};
+use std::cmp::Ordering;
 
 /// The number of a transaction that changed versioned keys. An empty store is at revision 1.
 pub type Revision = u64;
@@ -265,18 +266,43 @@ impl Store {
             let (found, _) = self.table(Table::History).iter_from(&history_key(key, from)).next()?;
             Some(unescape(found)).filter(|key| range.contains(key))
         };
-        let mut current = self.range(range).peekable();
-        let mut old_key = if revision < self.revision() { seek_history(&range.start, 0) } else { None };
+        let next_old = |after: Option<&[u8]>| after.map_or_else(|| seek_history(&range.start, 0), |key| seek_history(key, Revision::MAX));
+        self.merge_history(self.range(range), next_old, Ordering::Greater, revision, visit);
+        Ok(())
+    }
+
+    /// Like [`Store::scan_at`], in descending order.
+    pub fn scan_back_at(&self, range: &KeyRange, revision: Revision, visit: impl FnMut(&[u8], Option<Entry<'_>>) -> bool) -> Result<()> {
+        self.check_revision(revision)?;
+        let next_old = |before: Option<&[u8]>| {
+            let below = KeyRange { start: Vec::new(), end: before.or(range.end.as_deref()).map(|key| history_key(key, 0)) };
+            Some(unescape(self.table(Table::History).range(&below).next_back()?.0)).filter(|key| range.contains(key))
+        };
+        self.merge_history(self.range(range).rev(), next_old, Ordering::Less, revision, visit);
+        Ok(())
+    }
+
+    /// Merges current keys with those in the history, which `next_old` steps through. `later` is the direction of both.
+    fn merge_history<'a>(
+        &self,
+        current: impl Iterator<Item = Entry<'a>>,
+        next_old: impl Fn(Option<&[u8]>) -> Option<Vec<u8>>,
+        later: Ordering,
+        revision: Revision,
+        mut visit: impl FnMut(&[u8], Option<Entry<'_>>) -> bool,
+    ) {
+        let mut current = current.peekable();
+        let mut old_key = if revision < self.revision() { next_old(None) } else { None };
         loop {
-            let entry = current.next_if(|entry| old_key.as_deref().is_none_or(|old| entry.key <= old));
-            let Some(key) = entry.map(|entry| entry.key).or(old_key.as_deref()) else { return Ok(()) };
+            let entry = current.next_if(|entry| old_key.as_deref().is_none_or(|old| entry.key.cmp(old) != later));
+            let Some(key) = entry.map(|entry| entry.key).or(old_key.as_deref()) else { return };
             let has_history = old_key.as_deref() == Some(key);
             let entry = entry.filter(|entry| entry.mod_revision <= revision);
             if !visit(key, if entry.is_none() && has_history { self.old_version(key, revision) } else { entry }) {
-                return Ok(());
+                return;
             }
             if has_history {
-                old_key = seek_history(key, Revision::MAX);
+                old_key = next_old(Some(key));
             }
         }
     }

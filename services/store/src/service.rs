@@ -92,6 +92,8 @@ pub struct Command {
     pub allows_oom: bool,
     /// See [`Command::checks_keys`].
     pub needs_authorizer: bool,
+    /// See [`Command::internal`].
+    pub is_internal: bool,
     /// The arguments, in the grammar of the command table.
     pub syntax: &'static str,
     /// One sentence.
@@ -114,6 +116,7 @@ impl Command {
             blocks: false,
             allows_oom: false,
             needs_authorizer: false,
+            is_internal: false,
             syntax: "",
             summary: "",
             complexity: "",
@@ -157,6 +160,11 @@ impl Command {
     /// Lets it call [`Context::authorize`]. Later requests of the connection wait for its reply.
     pub const fn checks_keys(self) -> Command {
         Command { needs_authorizer: true, ..self }
+    }
+
+    /// Reserves it for a front end that does its own access control, and for unrestricted users. `MONITOR` and the slow log omit it.
+    pub const fn internal(self) -> Command {
+        Command { is_internal: true, ..self }
     }
 
     /// Sets the text for `COMMAND DOCS`.

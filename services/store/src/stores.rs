@@ -66,6 +66,7 @@ pub struct Stores {
     bytes_by_db: BTreeMap<u16, usize>,
     version: u64,
     effects: Vec<(StoreId, Vec<u8>)>,
+    skips_wal_wait: bool,
     /// Tables of removed stores, which are freed in slices.
     garbage: Vec<Leaves>,
 }
@@ -74,7 +75,17 @@ impl Stores {
     /// No stores yet.
     pub fn new(services: &'static [Service]) -> Stores {
         let (slots, schedule, bytes_by_db) = Default::default();
-        Stores { services, slots, schedule, bytes: 0, bytes_by_db, version: 0, effects: Vec::new(), garbage: Vec::new() }
+        Stores {
+            services,
+            slots,
+            schedule,
+            bytes: 0,
+            bytes_by_db,
+            version: 0,
+            effects: Vec::new(),
+            skips_wal_wait: false,
+            garbage: Vec::new(),
+        }
     }
 
     /// Runs a command. `args` exclude its name. The caller must then log [`Stores::effects`], even after an error.
@@ -88,6 +99,7 @@ impl Stores {
         attempt: &Attempt,
     ) -> Result<Outcome> {
         self.effects.clear();
+        self.skips_wal_wait = false;
         let handler = if attempt.is_cancelled { command.on_cancel } else { command.handler };
         let run = |ctx: &mut Context<'_>| Ok((handler(ctx, &mut Args::new(args))?, ctx.wait.take()));
         if command.scope == Scope::Each {
@@ -171,6 +183,11 @@ impl Stores {
     /// The transactions of the last command, maintenance call or namespace removal, encoded for [`Stores::replay`].
     pub fn effects(&self) -> &[(StoreId, Vec<u8>)] {
         &self.effects
+    }
+
+    /// Whether the last command called [`Context::skip_wal_wait`].
+    pub fn skips_wal_wait(&self) -> bool {
+        self.skips_wal_wait
     }
 
     /// Applies one logged transaction. On error, nothing has changed.
@@ -301,9 +318,25 @@ impl Stores {
         });
         let (base, name) = (slot.store.revision(), id.split().1);
         let (transaction, cache) = (Transaction::begin(&mut slot.store), &mut slot.cache);
-        let mut ctx = Context { transaction, name, now, is_writable, attempt, cache, ops: Vec::new(), wait: None, destroys: false };
+        let mut ctx = Context {
+            transaction,
+            name,
+            now,
+            is_writable,
+            attempt,
+            cache,
+            ops: Vec::new(),
+            wait: None,
+            destroys: false,
+            wakes_waiters: false,
+            skips_wal_wait: false,
+        };
         let result = body(&mut ctx);
+        self.skips_wal_wait = ctx.skips_wal_wait;
         if ctx.ops.is_empty() {
+            if ctx.wakes_waiters {
+                self.reindex(id, false);
+            }
             return result;
         }
         if result.is_err() {

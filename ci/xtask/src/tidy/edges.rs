@@ -43,11 +43,12 @@ const MEMBERS: &[Member] = &[
     Member { name: "store", folder: "services/store/", may_name: &[] },
     Member { name: "coordination", folder: "services/coordination/", may_name: &[free("store")] },
     Member { name: "statemachine", folder: "services/statemachine/", may_name: &[free("store")] },
+    Member { name: "sqlstore", folder: "services/sql/", may_name: &[free("store")] },
     Member { name: "jobs", folder: "services/jobs/", may_name: &[free("store")] },
     Member {
         name: "services",
         folder: "services/registry/",
-        may_name: &[free("store"), free("coordination"), free("statemachine"), free("jobs")],
+        may_name: &[free("store"), free("coordination"), free("statemachine"), free("jobs"), free("sqlstore")],
     },
     Member { name: "shards", folder: "shards/", may_name: &[free("store"), free("services")] },
     Member { name: "scripts", folder: "scripts/", may_name: &[] },

@@ -57,6 +57,7 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
         grpc_port: Some(GatewayPort::Off),
         etcd_port: Some(GatewayPort::At(0)),
         rcp_port: Some(GatewayPort::At(0)),
+        sql_port: crate::sql_process::path().is_file().then_some(GatewayPort::At(0)),
         ..ServerOptions::default()
     };
     let config = match server.into_config() {
@@ -109,6 +110,7 @@ fn hints(port: u16, bound: &Bound, keys: u64) -> String {
     let console = bound.standard.http.first().map(|http| format!("Console: http://{http}/console/\n\n")).unwrap_or_default();
     let (http, etcd) = (bound.standard.http.first(), bound.optional.get(&Protocol::Etcd).and_then(|addresses| addresses.first()));
     let etcdctl = etcd.map(|etcd| format!("  etcdctl --endpoints {etcd} put /config/mode fast\n")).unwrap_or_default();
+    let psql = bound.sql.first().map(|sql| format!("  psql postgresql://default@{sql}/postgres\n")).unwrap_or_default();
     let curl = http.map(|http| format!("  curl http://{http}/v1/keys/user:0:name\n  curl http://{http}/metrics\n")).unwrap_or_default();
     format!(
         "
@@ -123,7 +125,7 @@ fn hints(port: u16, bound: &Bound, keys: u64) -> String {
   corewheel top -p {port}
   corewheel bench -p {port} --rate 10k --duration 5s
   redis-cli -p {port} MONITOR
-{curl}{etcdctl}
+{curl}{etcdctl}{psql}
 Press Ctrl-C to stop. No data is saved."
     )
 }

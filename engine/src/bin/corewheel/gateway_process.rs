@@ -1,7 +1,8 @@
-//! Supervises the gateway process: starts it, restarts it if it exits, and stops it with the server.
+//! Supervises the gateway and SQL processes: starts them, restarts them if they exit, and stops them with the server.
 //!
-//! The gateway is this same binary. It reads its configuration, and later any logging changes, from a pipe, and exits when the pipe closes.
+//! The gateway is this same binary. Each reads its configuration, and later any logging changes, from a pipe, and exits when the pipe closes.
 
+use crate::sql_process::SqlProgram;
 use crate::{EXIT_FAILED, complain};
 use engine::config::replica_set::ReplicaSetConfig;
 use engine::config::settings::{Settings, addresses};
@@ -31,10 +32,48 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Grace period before the process is killed.
 const END_WITHIN: Duration = Duration::from_secs(1);
 
-/// Handle to the supervisor thread.
+/// A supervised front end.
+pub(crate) trait Program: Send + 'static {
+    /// For log messages.
+    const NAME: &str;
+    const OUTAGE: &str;
+
+    fn command(&self) -> Command;
+
+    /// The first line of its input.
+    fn setup(&self) -> serde_json::Result<String>;
+
+    /// Parses the first line of its output, and keeps the ports for a restart. `None` if the line is an error message.
+    fn started(&mut self, report: &str) -> Option<Bound>;
+}
+
+impl Program for Setup {
+    const NAME: &str = "gateway";
+    const OUTAGE: &str = "HTTP and gRPC are unavailable";
+
+    fn command(&self) -> Command {
+        let mut command = Command::new("/proc/self/exe");
+        command.arg0("corewheel").arg("gateway");
+        command
+    }
+
+    fn setup(&self) -> serde_json::Result<String> {
+        serde_json::to_string(self)
+    }
+
+    fn started(&mut self, report: &str) -> Option<Bound> {
+        let bound: Bound = serde_json::from_str(report).ok()?;
+        self.config.http.clone_from(&bound.standard.http);
+        self.config.grpc.clone_from(&bound.standard.grpc);
+        self.optional.clone_from(&bound.optional);
+        self.config.takes_over = false;
+        Some(bound)
+    }
+}
+
+/// The supervisor threads, each with the channel whose closing stops it.
 pub(crate) struct GatewayProcess {
-    stop: Sender<()>,
-    supervisor: JoinHandle<()>,
+    supervisors: Vec<(Sender<()>, JoinHandle<()>)>,
 }
 
 impl GatewayProcess {
@@ -73,25 +112,36 @@ impl GatewayProcess {
                 plan.optional.insert(*protocol, addresses(&settings.bind).into_iter().map(|ip| (ip, port).into()).collect());
             }
         }
-        let log = crate::daemon::logfile(settings).map(|_| relay_log()).transpose()?;
-        let (stop, stopped) = channel();
-        let (notify, told) = channel();
-        let supervisor =
-            std::thread::Builder::new().name("gateway".to_owned()).spawn(move || keep(plan, log.as_ref(), &stopped, &notify))?;
-        let listening = told.recv_timeout(STARTUP_TIMEOUT).ok();
-        Ok((GatewayProcess { stop, supervisor }, listening))
+        let mut processes = GatewayProcess { supervisors: Vec::new() };
+        let sql = SqlProgram::new(settings, &plan).map(|program| processes.supervise(program, settings)).transpose()?;
+        let mut bound = processes.supervise(plan, settings)?.recv_timeout(STARTUP_TIMEOUT).ok();
+        if let Some(report) = sql.and_then(|reports| reports.recv_timeout(STARTUP_TIMEOUT).ok()) {
+            bound.get_or_insert_default().sql = report.sql;
+        }
+        Ok((processes, bound))
     }
 
-    /// Stops the gateway and waits for it.
+    fn supervise<P: Program>(&mut self, program: P, settings: &Settings) -> std::io::Result<Receiver<Bound>> {
+        let log = crate::daemon::logfile(settings).map(|_| relay_log()).transpose()?;
+        let ((stop, stopped), (notify, reports)) = (channel(), channel());
+        let thread = std::thread::Builder::new().name(P::NAME.to_owned()).spawn(move || keep(program, log.as_ref(), &stopped, &notify))?;
+        self.supervisors.push((stop, thread));
+        Ok(reports)
+    }
+
+    /// Stops the processes and waits for them.
     pub(crate) fn end(self) {
-        drop(self.stop);
-        let _ = self.supervisor.join();
+        for (stop, thread) in self.supervisors {
+            drop(stop);
+            let _ = thread.join();
+        }
     }
 }
 
 /// The startup banner with the gateway's addresses.
 pub(crate) fn banner(server: &Server, bound: &Bound) -> String {
-    let optional = bound.optional.iter().filter_map(|(protocol, at)| Some(format!("  {:<11} {}\n", protocol.name(), at.first()?)));
+    let optional = bound.optional.iter().map(|(protocol, at)| (protocol.name(), at)).chain([("sql", &bound.sql)]);
+    let optional = optional.filter_map(|(name, at)| Some(format!("  {name:<11} {}\n", at.first()?)));
     let mut text = engine::runtime::banner::banner(server, &bound.standard.http, &bound.standard.grpc);
     // The list of listeners ends before the memory line.
     text.insert_str(text.find("  memory ").unwrap_or(text.len()), &optional.collect::<String>());
@@ -111,33 +161,28 @@ fn relay_log() -> std::io::Result<PipeWriter> {
     Ok(writer)
 }
 
-/// Restarts the gateway until the server stops.
-fn keep(mut plan: Setup, log: Option<&PipeWriter>, stopped: &Receiver<()>, notify: &Sender<Bound>) {
-    let mut pause = PAUSE;
+/// Restarts the program until the server stops.
+fn keep<P: Program>(mut program: P, log: Option<&PipeWriter>, stopped: &Receiver<()>, notify: &Sender<Bound>) {
+    let (mut pause, name, outage) = (PAUSE, P::NAME, P::OUTAGE);
     loop {
         // The gateway shares standard error, so it must use the same log format.
         let log_config = LogConfig::now();
-        match start(&plan, log, &log_config) {
+        match start(&mut program, log, &log_config) {
             Ok((mut child, mut pipe, Ok(listening))) => {
-                // Reuse the same ports after a restart.
-                plan.config.http.clone_from(&listening.standard.http);
-                plan.config.grpc.clone_from(&listening.standard.grpc);
-                plan.optional.clone_from(&listening.optional);
-                plan.config.takes_over = false;
                 let _ = notify.send(listening);
                 pause = PAUSE;
                 if is_ended_by_stop(&mut child, &mut pipe, log_config, stopped) {
                     drop(pipe);
                     return end(child);
                 }
-                tracing::warn!("the gateway exited unexpectedly; restarting it");
+                tracing::warn!("the {name} exited unexpectedly; restarting it");
             }
             Ok((child, pipe, Err(why))) => {
                 drop(pipe);
                 end(child);
-                tracing::warn!("HTTP and gRPC are unavailable: the gateway {why}; retrying in {} s", pause.as_secs_f32());
+                tracing::warn!("{outage}: the {name} {why}; retrying in {} s", pause.as_secs_f32());
             }
-            Err(error) => tracing::warn!(%error, "HTTP and gRPC are unavailable: cannot start the gateway process"),
+            Err(error) => tracing::warn!(%error, "{outage}: cannot start the {name} process"),
         }
         if stopped.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
             return;
@@ -148,20 +193,20 @@ fn keep(mut plan: Setup, log: Option<&PipeWriter>, stopped: &Receiver<()>, notif
 
 type Started = (Child, ChildStdin, Result<Bound, String>);
 
-fn start(plan: &Setup, log: Option<&PipeWriter>, log_config: &LogConfig) -> std::io::Result<Started> {
+fn start(program: &mut impl Program, log: Option<&PipeWriter>, log_config: &LogConfig) -> std::io::Result<Started> {
     // A separate process group keeps Ctrl-C from stopping the gateway before the server.
-    let mut command = Command::new("/proc/self/exe");
+    let mut command = program.command();
     command.env(LEVELS_VARIABLE, log_config.levels.to_string()).env(FORMAT_VARIABLE, if log_config.is_json { "json" } else { "text" });
     if let Some(log) = log {
         command.stderr(log.try_clone()?);
     }
-    let mut child = command.arg0("corewheel").arg("gateway").process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+    let mut child = command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let mut pipe = child.stdin.take().expect("stdin is piped");
-    writeln!(pipe, "{}", serde_json::to_string(plan)?)?;
+    writeln!(pipe, "{}", program.setup()?)?;
     let mut word = String::new();
     BufReader::new(child.stdout.take().expect("stdout is piped")).read_line(&mut word)?;
-    let listening = serde_json::from_str(&word)
-        .map_err(|_| if word.is_empty() { "exited during startup".to_owned() } else { word.trim_end().to_owned() });
+    let listening =
+        program.started(&word).ok_or_else(|| if word.is_empty() { "exited during startup".to_owned() } else { word.trim_end().to_owned() });
     Ok((child, pipe, listening))
 }
 

@@ -14,6 +14,7 @@ mod healthcheck;
 mod hot_restart;
 mod reload;
 mod sd_notify;
+mod sql_process;
 mod tools;
 
 use clap::{CommandFactory, Parser, Subcommand};

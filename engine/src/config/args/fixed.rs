@@ -51,6 +51,10 @@ pub static FIXED: &[Fixed] = &[
     Fixed { name: "rcp-namespace", kind: Kind::Text("a name or number"), said: |o| text(o.rcp_namespace.as_ref()) },
     Fixed { name: "rcp-port", kind: PORT_OR_OFF, said: |o| text(o.rcp_port.as_ref()) },
     Fixed { name: "requirepass-file", kind: Kind::Text("a path"), said: |o| path(o.requirepass_file.as_ref()) },
+    Fixed { name: "sql-max-connections", kind: Kind::Count(1, 65_535, ""), said: |o| text(o.sql_max_connections.as_ref()) },
+    Fixed { name: "sql-port", kind: PORT_OR_OFF, said: |o| text(o.sql_port.as_ref()) },
+    Fixed { name: "sql-query-memory-mb", kind: Kind::Count(1, 65_535, "MiB"), said: |o| text(o.sql_query_memory_mb.as_ref()) },
+    Fixed { name: "sql-statement-timeout", kind: Kind::Count(0, 65_535, "seconds"), said: |o| text(o.sql_statement_timeout.as_ref()) },
 ];
 
 impl ServerOptions {

@@ -155,6 +155,22 @@ pub struct ServerOptions {
     #[arg(long, value_name = "PORT")]
     pub etcd_port: Option<GatewayPort>,
 
+    /// Port of the PostgreSQL protocol, usually 5433. Needs corewheel-sql beside this program. Default: off.
+    #[arg(long, value_name = "PORT")]
+    pub sql_port: Option<GatewayPort>,
+
+    /// SQL sessions; further clients are rejected. Default: 1000.
+    #[arg(long, value_name = "COUNT")]
+    pub sql_max_connections: Option<std::num::NonZeroU16>,
+
+    /// Working memory of one SQL query. Default: 1024.
+    #[arg(long, value_name = "MIB")]
+    pub sql_query_memory_mb: Option<std::num::NonZeroU16>,
+
+    /// Initial statement timeout of SQL sessions; 0 disables it. Default: 600.
+    #[arg(long, value_name = "SECONDS")]
+    pub sql_statement_timeout: Option<u16>,
+
     /// Port of RCP, the state machine protocol of rstmdb, usually 7401. Default: off.
     #[arg(long, value_name = "PORT")]
     pub rcp_port: Option<GatewayPort>,
@@ -530,7 +546,7 @@ impl ServerOptions {
         }
         let backup_to = self.backup_to.clone();
         let (http, grpc) = (at(self.http_port, HTTP_PORT_ABOVE), at(self.grpc_port, GRPC_PORT_ABOVE));
-        let has_optional = [self.etcd_port, self.rcp_port].iter().any(|port| matches!(port, Some(GatewayPort::At(_))));
+        let has_optional = [self.etcd_port, self.rcp_port, self.sql_port].iter().any(|port| matches!(port, Some(GatewayPort::At(_))));
         let is_wanted = has_optional || !http.is_empty() || !grpc.is_empty() || otlp_endpoint.is_some();
         Ok(is_wanted.then_some(GatewayConfig { http, grpc, only_tls, otlp_endpoint, backup_to }))
     }

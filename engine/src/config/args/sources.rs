@@ -13,8 +13,19 @@ use std::path::{Path, PathBuf};
 const PREFIX: &str = "COREWHEEL_";
 
 /// Variables with that prefix that are not settings.
-const NO_SETTINGS: &[&str] =
-    &["CONFIG", "ENCRYPTION_KEY", "FROM_PASSWORD", "FUZZ_SECONDS", "FUZZ_SEED", "LOG", "PASSWORD", "SIM_SEED", "SIM_SEEDS", "TO_PASSWORD"];
+const NO_SETTINGS: &[&str] = &[
+    "CONFIG",
+    "ENCRYPTION_KEY",
+    "FROM_PASSWORD",
+    "FUZZ_SECONDS",
+    "FUZZ_SEED",
+    "LOG",
+    "PASSWORD",
+    "SIM_SEED",
+    "SIM_SEEDS",
+    "SQL",
+    "TO_PASSWORD",
+];
 
 /// The configured settings by canonical name, each with its origin.
 #[derive(Clone, Debug, Default)]

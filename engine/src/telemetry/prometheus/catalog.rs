@@ -110,6 +110,12 @@ metrics! {
     RAFT_MEMBER_UP: Gauge "corewheel_raft_member_up" [member, peer] "1 if a member is alive, 0 if it is suspect or dead.";
     RAFT_MEMBER_LAG_ENTRIES: Gauge "corewheel_raft_member_lag_entries" [member, peer] "Committed entries that a member lacks.";
     RAFT_MEMBER_SILENT_SECONDS: Gauge "corewheel_raft_member_silent_seconds" [member, peer] "Time since a member last answered.";
+    SQL_CONNECTIONS: Gauge "corewheel_sql_connections" [] "Open SQL sessions.";
+    SQL_STATEMENTS_TOTAL: Counter "corewheel_sql_statements_total" [] "SQL statements executed.";
+    SQL_STATEMENT_SECONDS_TOTAL: Counter "corewheel_sql_statement_seconds_total" [] "Time spent on SQL statements, including lock waits.";
+    SQL_ERRORS_TOTAL: Counter "corewheel_sql_errors_total" [] "Errors sent to SQL clients.";
+    SQL_SERIALIZATION_FAILURES_TOTAL: Counter "corewheel_sql_serialization_failures_total" [] "SQL errors with SQLSTATE 40001.";
+    SQL_DEADLOCKS_TOTAL: Counter "corewheel_sql_deadlocks_total" [] "SQL errors with SQLSTATE 40P01.";
     REPLICAS: Gauge "corewheel_replicas" [] "Connected replicas.";
     REPLICATION_OFFSET_BYTES_TOTAL: Counter "corewheel_replication_offset_bytes_total" [] "Replication stream offset.";
     REPLICA_LAG_SECONDS: Gauge "corewheel_replica_lag_seconds" [replica] "Time since a replica's last acknowledgment.";

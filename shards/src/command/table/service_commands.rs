@@ -36,8 +36,9 @@ const fn row(group: &'static str, command: &store::Command) -> Command {
         (false, _) => Flags::READONLY,
     };
     let blocking = if command.blocks { Flags::BLOCKING } else { Flags(0) };
+    let hidden = if command.is_internal { Flags::SKIP_MONITOR.and(Flags::SKIP_SLOWLOG) } else { Flags(0) };
     Command::new(command.name, command.arity, Handler::Shard(crate::stores::execute))
-        .flags(&[Flags::SERVICE, Flags::NOSCRIPT, Flags::NO_MULTI, access, blocking])
+        .flags(&[Flags::SERVICE, Flags::NOSCRIPT, Flags::NO_MULTI, access, blocking, hidden])
         .spread(if matches!(command.scope, Scope::Each) { Spread::Everywhere } else { Spread::Single })
         .about(group, "7.4.0", command.complexity)
         .says(command.syntax, command.summary)

@@ -79,7 +79,8 @@ impl Demo {
             let mut flags = format!("server --exit-with-parent --bind 127.0.0.1 --cores {cpu} --port {port} --http-port {http_port}");
             flags += &format!(" --cluster-port-first {} --peer-listen {peer} --peers {}", reserve(0)?, peers.join(","));
             let mut listeners = String::new();
-            for name in ["grpc"].into_iter().chain(Protocol::ALL.iter().map(|protocol| protocol.name())) {
+            let sql = crate::sql_process::path().is_file().then_some("sql");
+            for name in ["grpc"].into_iter().chain(sql).chain(Protocol::ALL.iter().map(|protocol| protocol.name())) {
                 let port = reserve(0)?;
                 flags += &format!(" --{name}-port {port}");
                 listeners += &format!("  {name} {port}");

@@ -582,6 +582,7 @@ impl WalBuffer {
         }
         let told = match command.keys {
             _ if !self.parks_reads => self.last,
+            Keys::None if command.flags.has(Flags::SERVICE) && shard.stores().skips_wal_wait() => Lsn(0),
             Keys::None => self.last,
             _ if command.spread == Spread::Single => self.fresh_of(&job.key),
             _ => keys_of(command, job.args).map(|index| self.fresh_of(&shard.key(job.args.get(index)))).max().unwrap_or_default(),

@@ -1,0 +1,76 @@
+//! `GATEWAY SQL`: what the SQL process needs from the server beside storage.
+
+use super::CommandContext;
+use super::gateway::NOT_THE_GATEWAY;
+use crate::auth::User;
+use crate::auth::audit::cut;
+use crate::net::connection::Modes;
+use crate::txn::locks::Request;
+use netio::Kernel;
+use shards::acl::by_number;
+use shards::command::{errors, find};
+use shards::wire::{Args, Reply};
+use shards::{Db, Slot};
+
+/// - `ATTACH store` gives the connection full access, and returns the core that owns the store.
+/// - `LOGIN` follows `GATEWAY AS`. It returns the caller, and when its token expires or 0.
+/// - `USERS` lists those who may use SQL.
+/// - `AUDIT user origin result database statement` adds to the audit log.
+/// - `METRICS value...` stores the process's counters.
+pub(super) fn serve<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    let (args, mut reply) = (request.args(), Reply::new(out, request.proto));
+    let Some(conn) = ctx.connection().filter(|conn| conn.is_gateway()) else { return reply.error(NOT_THE_GATEWAY) };
+    match (args.get(2), args.len()) {
+        (b"ATTACH", 4) => {
+            (conn.authenticated, conn.user) = (true, None);
+            conn.modes.set(Modes::CHECKED, false);
+            conn.modes.set(Modes::GUEST, false);
+            reply.integer(ctx.slot_map().core_of(Slot::of(args.get(3))).0.into());
+        }
+        (b"LOGIN", 3) => {
+            let Some(user) = conn.user.clone().filter(|_| conn.authenticated) else {
+                return reply.error("NOAUTH Authentication required.");
+            };
+            let expiry_s = conn.names.as_ref().and_then(|names| names.until_s).unwrap_or(0);
+            let denial = (!may_run(&user, b"sql.get", args)).then_some("-NOPERM this user may not use SQL\r\n");
+            ctx.audit_event(vec!["login".to_owned(), cut(&user.name), "sql".to_owned()], denial.unwrap_or("+OK").as_bytes());
+            if let Some(denial) = denial {
+                return reply.raw(denial.as_bytes());
+            }
+            reply.array(2);
+            describe(&user, args, &mut reply);
+            reply.integer(expiry_s.try_into().unwrap_or(0));
+        }
+        (b"USERS", 3) => {
+            if !ctx.knows_users() {
+                return reply.error("LOADING Corewheel is loading the dataset in memory");
+            }
+            let users: Vec<_> = ctx.users().iter().filter(|user| user.is_on && may_run(user, b"sql.get", args)).collect();
+            reply.array(users.len());
+            users.into_iter().for_each(|user| describe(user, args, &mut reply));
+        }
+        (b"AUDIT", 8) => {
+            let what = vec!["sql".to_owned(), cut(args.get(6)), cut(args.get(7))];
+            ctx.shared().audit.tell(ctx.now_ms(), args.get(3), cut(args.get(4)), None, what, cut(args.get(5)));
+            reply.ok();
+        }
+        (b"METRICS", _) => {
+            ctx.shared().sql.set(args.iter_from(3).map_while(|value| str::from_utf8(value).ok()?.parse().ok()));
+            reply.ok();
+        }
+        _ => reply.error(errors::SYNTAX),
+    }
+}
+
+/// Writes `[name, is superuser, may write]`.
+fn describe(user: &User, args: Args<'_>, reply: &mut Reply<'_>) {
+    reply.array(3);
+    reply.bulk(&user.name);
+    reply.integer(user.rights.is_all().into());
+    reply.integer(may_run(user, b"sql.commit", args).into());
+}
+
+/// The SQL commands name no keys, so any arguments will do.
+fn may_run(user: &User, command: &[u8], args: Args<'_>) -> bool {
+    find(command).is_some_and(|(number, _)| user.rights.check(number, args, Db(0), &by_number).is_ok())
+}

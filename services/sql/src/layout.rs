@@ -1,0 +1,65 @@
+//! What a database's store holds beside the front end's versioned keys. This is part of the disk format.
+//!
+//! | Unversioned row | Value |
+//! | --- | --- |
+//! | `a` | The large commit being applied: the revision before it, and its transaction ID |
+//! | `d` start | The end of a dropped range |
+//! | `f` | The format version |
+//! | `q` ID | A sequence's last value, and whether it was handed out |
+//! | `s` transaction ID, index | Staged operations, as packed arguments |
+//!
+//! Numbers are big-endian.
+
+use store::{Revision, Store};
+
+/// The versioned key whose revision is the catalog version.
+pub(crate) const CATALOG: &[u8] = b"";
+
+pub(crate) const APPLYING: &[u8] = b"a";
+pub(crate) const DROPPED: &[u8] = b"d";
+pub(crate) const FORMAT: &[u8] = b"f";
+pub(crate) const SEQUENCES: &[u8] = b"q";
+pub(crate) const STAGED: &[u8] = b"s";
+
+/// Identifies a transaction among those of all front ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct TransactionId {
+    /// The front-end process. The upper 32 bits identify its node.
+    pub(crate) client: u64,
+    pub(crate) number: u64,
+}
+
+impl TransactionId {
+    pub(crate) fn after(self, prefix: &[u8]) -> Vec<u8> {
+        [prefix, &self.client.to_be_bytes(), &self.number.to_be_bytes()].concat()
+    }
+
+    pub(crate) fn decode(bytes: &[u8]) -> Option<TransactionId> {
+        let (client, rest) = bytes.split_first_chunk()?;
+        Some(TransactionId { client: u64::from_be_bytes(*client), number: u64::from_be_bytes(*rest.first_chunk()?) })
+    }
+}
+
+/// The large commit that is being applied, and the revision before it.
+pub(crate) fn applying(store: &Store) -> Option<(TransactionId, Revision)> {
+    let (base, id) = store.row(APPLYING)?.split_first_chunk()?;
+    Some((TransactionId::decode(id)?, u64::from_be_bytes(*base)))
+}
+
+/// The newest revision that contains only whole transactions.
+pub(crate) fn visible_revision(store: &Store) -> Revision {
+    applying(store).map_or(store.revision(), |(_, base)| base)
+}
+
+/// Appends a string with its 32-bit length.
+pub(crate) fn pack(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.extend_from_slice(&(bytes.len() as u32).to_be_bytes());
+    out.extend_from_slice(bytes);
+}
+
+pub(crate) fn unpack(mut packed: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let len = u32::from_be_bytes(*packed.split_off(..4)?.first_chunk()?);
+        packed.split_off(..len as usize)
+    })
+}

@@ -1,0 +1,82 @@
+//! The engine's half of SQL transactions: snapshot reads, row locks, commits and sequences on one store per database.
+//!
+//! Keys and values are opaque here. `corewheel-sql` encodes them and enforces privileges, so the commands are internal.
+//! See `docs/internals/sql.md`.
+
+mod commit;
+mod layout;
+mod lock_table;
+mod locks;
+mod maintenance;
+mod reads;
+mod request;
+mod sequences;
+mod state;
+#[cfg(test)]
+mod tests;
+
+use store::{Command, Scope, Service};
+
+/// The SQL storage service.
+pub const SERVICE: Service = Service::new("sql", COMMANDS).on_deadline(maintenance::run);
+
+/// The most keys in one read, lock request or slice of background work.
+const BATCH_KEYS_MAX: usize = 512;
+/// The size at which a reply ends early.
+const REPLY_BYTES: usize = 256 * 1024;
+
+/// Declares a command whose arguments start with a [`request::Request`].
+macro_rules! command {
+    ($command:expr, $syntax:literal, $summary:literal, $complexity:literal) => {
+        $command.scope(Scope::Named).internal().docs(
+            concat!("database client transaction epoch snapshot durable", $syntax),
+            concat!($summary, " Internal to corewheel-sql."),
+            $complexity,
+        )
+    };
+}
+
+const COMMANDS: &[Command] = &[
+    command!(
+        Command::write("sql.commit", -11, commit::commit).blocking(),
+        " BLOCK ms registered staged [operation...]",
+        "Validates and commits a transaction.",
+        "O(log N) per operation"
+    ),
+    command!(Command::read("sql.count", 9, reads::count), " start end", "Counts the keys in a range.", "O(log N)"),
+    command!(Command::write("sql.destroy", 7, maintenance::destroy).allow_oom(), "", "Deletes a database.", "O(1)"),
+    command!(
+        Command::write("sql.forcecommit", -11, commit::commit).blocking().allow_oom(),
+        " BLOCK ms registered staged [operation...]",
+        "Commits a transaction even when memory is exhausted.",
+        "O(log N) per operation"
+    ),
+    command!(Command::read("sql.get", -8, reads::get), " latest [row...]", "Reads keys at a snapshot.", "O(log N) per key"),
+    command!(
+        Command::write("sql.lock", -11, locks::lock).blocking().allow_oom().on_cancel(locks::cancel),
+        " BLOCK ms registered savepoint [(mode policy row)...]",
+        "Locks and reads keys.",
+        "O(log N) per key"
+    ),
+    command!(Command::read("sql.release", 8, locks::release), " savepoint", "Releases a transaction's locks.", "O(log N) per lock"),
+    command!(
+        Command::read("sql.renew", -8, locks::renew),
+        " oldest-snapshot [open...]",
+        "Renews the lease on a client's locks and snapshots.",
+        "O(N) in open transactions"
+    ),
+    command!(Command::read("sql.scan", 12, reads::scan), " latest start end reverse limit", "Reads a page of a range.", "O(log N + limit)"),
+    command!(
+        Command::write("sql.sequence", -9, sequences::run).allow_oom(),
+        " id action [argument...]",
+        "Reads, sets or advances a sequence.",
+        "O(log N)"
+    ),
+    command!(
+        Command::write("sql.stage", -10, commit::stage),
+        " registered index operation...",
+        "Stores part of a large transaction.",
+        "O(N) in the operations"
+    ),
+    command!(Command::read("sql.sync", 9, commit::sync).blocking(), " BLOCK ms", "Waits until commits are durable and visible.", "O(1)"),
+];

@@ -1,0 +1,50 @@
+//! Point and range reads, at the transaction's snapshot or at the newest revision.
+
+use crate::layout::pack;
+use crate::request::{Request, flag, key_range, list};
+use crate::{BATCH_KEYS_MAX, REPLY_BYTES};
+use store::{Args, Context, Entry, Result, Value, array};
+
+/// Returns the values of as many leading keys as fit in a reply.
+pub(crate) fn get(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
+    let mut request = Request::parse(ctx, args)?;
+    let revision = if flag(args, "latest")? { request.visible } else { request.snapshot };
+    let (mut values, mut bytes) = (Vec::new(), 0);
+    for key in list(args, BATCH_KEYS_MAX, |args| args.bytes("key"))? {
+        let value = request.read(ctx, key, revision)?.map(|entry| entry.value);
+        values.push(Value::from(value));
+        bytes += value.map_or(0, <[u8]>::len);
+        if bytes >= REPLY_BYTES {
+            break;
+        }
+    }
+    request.reply(ctx, values)
+}
+
+/// Returns the packed keys and values, and the last key examined unless the range is exhausted.
+pub(crate) fn scan(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
+    let mut request = Request::parse(ctx, args)?;
+    let revision = if flag(args, "latest")? { request.visible } else { request.snapshot };
+    let (range, reverse, limit) = (key_range(args)?, flag(args, "reverse")?, args.unsigned("limit")?);
+    let (mut page, mut last, mut found, mut examined) = (Vec::new(), None, 0, 0);
+    let visit = |key: &[u8], entry: Option<Entry<'_>>| {
+        if let Some(entry) = entry {
+            pack(&mut page, key);
+            pack(&mut page, entry.value);
+            found += 1;
+        }
+        examined += 1;
+        last = (found >= limit || examined >= BATCH_KEYS_MAX || page.len() >= REPLY_BYTES).then(|| key.to_vec());
+        last.is_none()
+    };
+    if reverse { ctx.scan_back_at(&range, revision, visit) } else { ctx.scan_at(&range, revision, visit) }?;
+    request.observe(ctx, &range, revision);
+    request.reply(ctx, array![page, last])
+}
+
+/// An estimate for the planner: it includes commits that are not yet visible or durable.
+pub(crate) fn count(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
+    let request = Request::parse(ctx, args)?;
+    let count = ctx.count(&key_range(args)?);
+    request.reply(ctx, count)
+}

@@ -1,0 +1,221 @@
+//! The commands, through the store's test harness.
+
+use crate::SERVICE;
+use crate::layout::unpack;
+use crate::state::LEASE_MS;
+use store::testing::{Harness, Rng};
+use store::{Attempt, Outcome, Stats, Stores, Value};
+
+/// A request of transaction 1 of the front end on `node`.
+fn line(node: u64, snapshot: u64, request: &str) -> String {
+    let (name, rest) = request.split_once(' ').unwrap();
+    format!("sql.{name} db {} 1 0 {snapshot} 0 {rest}", node << 32)
+}
+
+/// The result within a reply, or the error code.
+fn result(reply: &str) -> String {
+    reply.strip_suffix(']').map_or_else(|| reply.split(' ').next(), |fields| fields.splitn(5, ' ').last()).unwrap().to_owned()
+}
+
+struct Database(Harness);
+
+impl Database {
+    fn new() -> Database {
+        let mut db = Database(Harness::new(&SERVICE));
+        db.write("PUT a 1 PUT b 1");
+        db
+    }
+
+    fn run(&mut self, node: u64, snapshot: u64, request: &str) -> String {
+        result(&self.0.run(&line(node, snapshot, request)))
+    }
+
+    fn write(&mut self, operations: &str) {
+        assert_eq!(self.run(9, 0, &format!("commit BLOCK 0 0 0 {operations}")), "0");
+    }
+
+    fn lock(&mut self, node: u64, locks: &str) -> String {
+        self.run(node, 0, &format!("lock BLOCK 0 0 0 {locks}"))
+    }
+
+    fn wait_for(&mut self, node: u64, locks: &str) -> u64 {
+        let waiter = self.0.start(&line(node, 2, &format!("lock BLOCK 0 0 0 {locks}")));
+        assert_eq!(self.0.reply(waiter), None);
+        waiter
+    }
+
+    fn stats(&self) -> Stats {
+        self.0.stores().iter().next().unwrap().1.stats()
+    }
+}
+
+#[test]
+fn lock_modes_conflict_as_in_postgresql() {
+    let modes = ["KEYSHARE", "SHARE", "NOKEYUPDATE", "UPDATE"];
+    for (held, expected) in modes.into_iter().zip(["...x", "..xx", ".xxx", "xxxx"]) {
+        let conflicts = modes.map(|wanted| {
+            let mut db = Database::new();
+            db.lock(1, &format!("{held} WAIT a"));
+            if db.lock(2, &format!("{wanted} NOWAIT a")) == "NOWAIT" { "x" } else { "." }
+        });
+        assert_eq!(conflicts.concat(), expected);
+    }
+}
+
+#[test]
+fn waiters_are_served_in_order_and_locks_are_not_logged() {
+    let mut db = Database::new();
+    let digest = db.0.stores().digest(|_| true);
+    db.lock(1, "SHARE WAIT a");
+    let [cancelled, writer, reader] =
+        [(4, "UPDATE WAIT a"), (2, "UPDATE WAIT a"), (3, "SHARE WAIT a")].map(|(node, lock)| db.wait_for(node, lock));
+    db.0.cancel(cancelled);
+    db.run(1, 0, "release 0");
+    assert_eq!((result(&db.0.reply(writer).unwrap()).as_str(), db.0.reply(reader)), ("[[1 0]]", None));
+    assert_eq!(db.0.stores().digest(|_| true), digest);
+    db.run(2, 0, "commit BLOCK 0 1 0 PUT a 2");
+    assert_eq!(result(&db.0.reply(reader).unwrap()), "[[2 1]]");
+}
+
+#[test]
+fn only_a_cycle_of_holders_is_a_deadlock() {
+    let mut db = Database::new();
+    db.lock(1, "SHARE WAIT a");
+    db.lock(3, "UPDATE WAIT b");
+    db.wait_for(2, "UPDATE WAIT a");
+    db.wait_for(1, "UPDATE WAIT b");
+    assert_eq!(db.lock(3, "SHARE WAIT a"), "[[1 0]]");
+    assert_eq!(db.lock(3, "UPDATE WAIT a"), "DEADLOCK");
+}
+
+#[test]
+fn a_savepoint_releases_later_locks_and_upgrades() {
+    let mut db = Database::new();
+    db.lock(1, "SHARE WAIT a");
+    db.run(1, 0, "lock BLOCK 0 1 1 UPDATE WAIT a UPDATE WAIT b");
+    db.run(1, 0, "release 1");
+    assert_eq!(db.lock(2, "UPDATE SKIP a SHARE SKIP a UPDATE SKIP b"), "[nil [1 0] [1 0]]");
+}
+
+#[test]
+fn a_transaction_that_lost_its_locks_cannot_commit() {
+    let losses: [fn(&mut Harness); 4] = [
+        |harness| harness.advance(LEASE_MS),
+        Harness::restart,
+        |harness| _ = harness.run(&format!("sql.renew db {} 2 0 0 0 0", 1u64 << 32)),
+        |harness| _ = harness.run(&format!("sql.renew db {} 1 0 0 0 0", (1u64 << 32) + 1)),
+    ];
+    for lose in losses {
+        let mut db = Database::new();
+        db.lock(1, "UPDATE WAIT a");
+        lose(&mut db.0);
+        assert_eq!(db.lock(2, "UPDATE NOWAIT a"), "[[1 0]]");
+        assert_eq!(db.run(1, 0, "commit BLOCK 0 1 0 PUT a 2"), "ABORTED");
+    }
+}
+
+#[test]
+fn validation_finds_phantoms_in_slices() {
+    let mut db = Database::new();
+    let many: String = (0..5000).map(|key| format!("PUT x{key} 1 ")).collect();
+    [&many, &many, "PUT c 1"].iter().for_each(|operations| db.write(operations));
+    assert_eq!(db.run(1, 2, "commit BLOCK 0 0 0 READ a d PUT a 2"), "4");
+    assert_eq!(db.run(1, 4, "commit BLOCK 0 0 0 READ a d PUT a 2"), "CONFLICT");
+    assert_eq!(db.run(1, 4, "commit BLOCK 0 0 0 READ a c READ d e PUT a 2"), "0");
+}
+
+#[test]
+fn a_pinned_snapshot_outlives_a_drop_and_garbage_is_freed() {
+    let mut db = Database::new();
+    db.write("DROP a z");
+    db.run(2, 0, "stage 0 0 PUT abandoned 1");
+    for _ in 0..6 {
+        db.run(1, 0, "renew 2");
+        db.0.advance(LEASE_MS / 2);
+    }
+    assert_eq!(db.run(1, 2, "get 0 a b"), "[1 1]");
+    db.0.advance(LEASE_MS);
+    assert_eq!(db.run(1, 2, "get 0 a"), "COMPACTED");
+    assert_eq!((db.stats().keys, db.stats().rows, db.0.stores().due()), (0, 1, None));
+}
+
+/// Runs a request without the background work that the harness would finish.
+fn step(stores: &mut Stores, line: &str) -> String {
+    let args: Vec<_> = line.split_ascii_whitespace().map(str::as_bytes).collect();
+    let command = SERVICE.commands.iter().find(|command| command.name.as_bytes() == args[0]).unwrap();
+    let Outcome::Reply(reply) = stores.execute(&SERVICE, command, 0, &args[1..], 1, &Attempt::default()).unwrap() else { unreachable!() };
+    result(&reply.to_string())
+}
+
+#[test]
+fn a_large_commit_is_atomic_across_restarts() {
+    let mut stores = Stores::new(&[SERVICE]);
+    for index in 0..5 {
+        step(&mut stores, &line(1, 0, &format!("stage 0 {index} PUT k{index} 1 PUT padding {}", "x".repeat(100_000))));
+    }
+    assert_eq!(step(&mut stores, &line(1, 0, "commit BLOCK 0 1 5")), "0");
+    let mut slices = 0;
+    while step(&mut stores, &line(1, 0, "get 1 k0 k4")) == "[nil nil]" {
+        let snapshot = stores.snapshot(|_| true);
+        stores.clear();
+        snapshot.for_each(|(id, chunk)| stores.load(&id, &chunk).unwrap());
+        assert_eq!(step(&mut stores, &line(2, 0, "lock BLOCK 0 0 0 UPDATE WAIT k4")), "nil");
+        assert_eq!(step(&mut stores, &line(2, 0, "commit BLOCK 0 0 0 PUT k4 2")), "nil");
+        stores.maintain(1);
+        slices += 1;
+    }
+    assert_eq!((step(&mut stores, &line(1, 0, "get 1 k0 k4")).as_str(), slices), ("[1 1]", 6));
+}
+
+#[test]
+fn only_replies_that_show_new_changes_wait_for_the_wal() {
+    let mut db = Database::new();
+    db.write("DEL b PUT c 1");
+    let cases = [("get", "a z", true), ("get", "b", false), ("get", "c", false), ("scan", "a b 0 9", true), ("scan", "a c 0 9", false)];
+    for (command, rest, skips) in cases {
+        db.0.run(&format!("sql.{command} db 1 1 0 0 2 0 {rest}"));
+        assert_eq!(db.0.stores().skips_wal_wait(), skips, "{command} {rest}");
+    }
+}
+
+#[test]
+fn a_reverse_scan_mirrors_a_forward_scan_at_every_revision() {
+    let (mut db, mut rng) = (Database::new(), Rng::new(1));
+    let keys = ["a", "a\0", "a\0b", "b", "c", "cc", "d", "e"];
+    for value in 0..100 {
+        db.write(&format!("PUT {} {value} DEL {}", rng.pick(&keys), rng.pick(&keys)));
+    }
+    for snapshot in (2..100).cycle().take(500) {
+        let (start, end) = (rng.pick(&keys), rng.pick(&keys));
+        let [forward, backward] = [0, 1].map(|reverse| db.run(1, snapshot, &format!("scan 0 {start} {end} {reverse} 99")));
+        let [forward, backward] = [&forward, &backward].map(|page| unpack(&page.as_bytes()[1..]).collect::<Vec<_>>());
+        assert!(forward.chunks(2).eq(backward.rchunks(2)), "{start:?}..{end:?} at {snapshot}");
+    }
+}
+
+#[test]
+fn sequences_stop_or_cycle_at_their_bounds() {
+    let mut db = Database::new();
+    assert_eq!(db.run(1, 0, "sequence s NEXT 2 3 1 9 0 5"), "[2 3]");
+    assert_eq!(db.run(1, 0, "sequence s NEXT 2 3 1 9 0 1"), "nil");
+    assert_eq!(db.run(1, 0, "sequence s NEXT 2 3 1 9 1 1"), "[1 1]");
+    db.run(1, 0, &format!("sequence s SET {} 1", i64::MIN));
+    db.0.restart();
+    assert_eq!(db.run(1, 0, &format!("sequence s NEXT -1 -1 {} -1 0 1", i64::MIN)), "nil");
+    db.write("DROPSEQUENCE s");
+    assert_eq!(db.run(1, 0, "sequence s GET"), Value::Null.to_string());
+}
+
+#[test]
+fn random_requests_keep_the_follower_in_step() {
+    let (mut db, mut rng) = (Database::new(), Rng::new(2));
+    let starts = ["commit BLOCK 0 0", "lock BLOCK 0 0", "stage 0", "scan 0", "get", "count", "renew", "release", "sequence s NEXT 1"];
+    let parts = ["0", "1", "-1", "9223372036854775807", "\"\"", "PUT a", "DEL", "DROP b", "READ a", "CATALOG", "UPDATE WAIT", "SHARE SKIP"];
+    for _ in 0..20_000 {
+        let rest: Vec<_> = (0..rng.below(5)).map(|_| rng.pick(&parts)).collect();
+        db.run(rng.below(3) as u64, rng.pick(&[0, 0, 0, 2]), &format!("{} {} {}", rng.pick(&starts), rng.below(2), rest.join(" ")));
+        db.0.advance(rng.below(20) as u64);
+    }
+    db.0.advance(3 * LEASE_MS);
+    assert_eq!(db.0.stores().due(), None);
+}
