@@ -1,1 +1,32 @@
 //! SQL values, casts, functions and encodings.
+//!
+//! Every scalar in the SQL server is typed and evaluated here, whichever engine runs the query. Values, result types and
+//! SQLSTATEs are those of PostgreSQL 15 with UTF-8 encoding and the C locale; `ci/sql/scalars.py` compares them.
+
+mod binary;
+mod cast;
+mod datetime;
+mod datum;
+pub mod encoding;
+mod env;
+mod error;
+mod functions;
+mod json;
+mod limits;
+mod numeric;
+mod quote;
+pub mod sqlstate;
+mod text;
+mod types;
+
+pub use cast::{CastContext, can_cast, cast, cast_is_noop, cast_volatility, common_type};
+pub use datetime::{Interval, TimeZone, now};
+pub use datum::{Datum, Field};
+pub use env::{DefaultEnv, Env};
+pub use error::{Error, ErrorFields, Result};
+pub use functions::{Accumulator, Function, FunctionKind, Rows, Volatility, function_kind, resolve_function, resolve_operator};
+pub use json::Json;
+pub use numeric::Numeric;
+pub use quote::{parse_qualified_name, quote_ident, quote_literal};
+pub use text::{number_literal, utf8};
+pub use types::{NO_TYPMOD, Type};

@@ -1,0 +1,115 @@
+//! Errors as clients see them.
+
+use std::fmt::Display;
+use std::ops::{Deref, DerefMut};
+
+use crate::sqlstate;
+
+/// The result of a SQL operation.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// An error with a SQLSTATE. It is boxed to keep `Result` small.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}", .0.message)]
+pub struct Error(Box<ErrorFields>);
+
+/// The fields of an `ErrorResponse` message.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ErrorFields {
+    /// One of the codes in [`sqlstate`].
+    pub code: &'static str,
+    /// The primary message.
+    pub message: String,
+    /// Position in the statement, in characters from 1.
+    pub position: Option<usize>,
+    /// More about the cause.
+    pub detail: Option<String>,
+    /// What the user can do about it.
+    pub hint: Option<String>,
+    /// What was running, such as a line of COPY input.
+    pub context: Option<String>,
+    /// The schema concerned.
+    pub schema: Option<String>,
+    /// The table concerned.
+    pub table: Option<String>,
+    /// The column concerned.
+    pub column: Option<String>,
+    /// The violated constraint.
+    pub constraint: Option<String>,
+}
+
+macro_rules! setters {
+    ($($method:ident $field:ident),*) => {$(
+        #[doc = concat!("Sets [`ErrorFields::", stringify!($field), "`].")]
+        pub fn $method(mut self, value: impl Into<String>) -> Self {
+            self.$field = Some(value.into());
+            self
+        }
+    )*};
+}
+
+impl Error {
+    /// Creates an error with a code from [`sqlstate`].
+    pub fn new(code: &'static str, message: impl Into<String>) -> Self {
+        Self(Box::new(ErrorFields { code, message: message.into(), ..ErrorFields::default() }))
+    }
+
+    /// Reports a PostgreSQL feature that this server lacks.
+    pub fn unsupported(feature: impl Display) -> Self {
+        Self::new(sqlstate::FEATURE_NOT_SUPPORTED, format!("{feature} is not supported"))
+    }
+
+    /// Reports a bug in the server.
+    pub fn internal(message: impl Display) -> Self {
+        Self::new(sqlstate::INTERNAL_ERROR, message.to_string())
+    }
+
+    /// Reports a malformed statement.
+    pub fn syntax(message: impl Display) -> Self {
+        Self::new(sqlstate::SYNTAX_ERROR, message.to_string())
+    }
+
+    pub(crate) fn division_by_zero() -> Self {
+        Self::new(sqlstate::DIVISION_BY_ZERO, "division by zero")
+    }
+
+    /// Sets [`ErrorFields::position`].
+    pub fn with_position(mut self, position: usize) -> Self {
+        self.position = Some(position);
+        self
+    }
+
+    setters!(with_detail detail, with_hint hint, with_context context);
+    setters!(with_schema schema, with_table table, with_column column, with_constraint constraint);
+}
+
+impl Deref for Error {
+    type Target = ErrorFields;
+
+    fn deref(&self) -> &ErrorFields {
+        &self.0
+    }
+}
+
+impl DerefMut for Error {
+    fn deref_mut(&mut self) -> &mut ErrorFields {
+        &mut self.0
+    }
+}
+
+/// Builds an [`Error`] from a condition name and a format string.
+macro_rules! error {
+    ($code:ident, $($message:tt)+) => { $crate::Error::new($crate::sqlstate::$code, format!($($message)+)) };
+}
+
+/// Returns an [`Error`] unless the condition holds.
+macro_rules! ensure {
+    ($condition:expr, $($error:tt)+) => {
+        let holds: bool = $condition;
+        if !holds {
+            return Err($crate::error::error!($($error)+));
+        }
+    };
+}
+
+pub(crate) use {ensure, error};

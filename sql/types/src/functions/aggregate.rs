@@ -1,0 +1,255 @@
+//! Aggregate functions, and the signatures of window functions.
+
+use super::math::float_result;
+use super::registry::{Body, Registry, Scalar};
+use super::string::join;
+use super::{Call, Function, json_build};
+use crate::cast::fit_float;
+use crate::limits::check_size;
+use crate::{Datum, DefaultEnv, Env, Numeric, Result, Type, cast};
+
+/// `map` turns the arguments of each row into a partial result.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Aggregate {
+    Count,
+    /// `combine` merges two partial results. `finish` gets the last one and the row count.
+    Reduce {
+        map: Scalar,
+        combine: Scalar,
+        finish: Scalar,
+    },
+    /// `finish` gets all partial results, in order.
+    Collect {
+        map: Scalar,
+        finish: Scalar,
+    },
+}
+
+/// The state of an aggregate function for one group.
+#[derive(Clone, Debug)]
+pub struct Accumulator {
+    function: Function,
+    count: i64,
+    partials: Vec<Datum>,
+    bytes: usize,
+}
+
+impl Function {
+    /// Starts a group of an aggregate function.
+    pub fn accumulator(&self) -> Accumulator {
+        Accumulator { function: self.clone(), count: 0, partials: Vec::new(), bytes: 0 }
+    }
+}
+
+impl Accumulator {
+    fn aggregate(&self) -> Result<Aggregate> {
+        if let Body::Aggregate(aggregate) = self.function.overload.body { Ok(aggregate) } else { Err(self.function.misused()) }
+    }
+
+    fn run(&self, step: Scalar, args: &[Datum], env: &dyn Env) -> Result<Datum> {
+        step(&Call { function: &self.function, args, env })
+    }
+
+    /// Adds a row. Most aggregates ignore one whose first argument is NULL.
+    pub fn update(&mut self, args: &[Datum], env: &dyn Env) -> Result<()> {
+        if self.function.strict && args.first().is_some_and(Datum::is_null) {
+            return Ok(());
+        }
+        self.count += 1;
+        match self.aggregate()? {
+            Aggregate::Count => Ok(()),
+            Aggregate::Reduce { map, .. } | Aggregate::Collect { map, .. } => self.push(self.run(map, args, env)?),
+        }
+    }
+
+    fn push(&mut self, mut partial: Datum) -> Result<()> {
+        if let Aggregate::Reduce { combine, .. } = self.aggregate()?
+            && let Some(previous) = self.partials.pop()
+        {
+            partial = self.run(combine, &[previous, partial], &DefaultEnv)?;
+            self.bytes = 0;
+        }
+        self.bytes += partial.memory_size();
+        self.partials.push(partial);
+        check_size(self.bytes)
+    }
+
+    /// The result for the rows so far.
+    pub fn finish(&self, env: &dyn Env) -> Result<Datum> {
+        match (self.aggregate()?, self.partials.first()) {
+            (Aggregate::Count, _) => Ok(self.count.into()),
+            (_, None) => Ok(Datum::Null),
+            (Aggregate::Reduce { finish, .. }, Some(partial)) => self.run(finish, &[partial.clone(), self.count.into()], env),
+            (Aggregate::Collect { finish, .. }, _) => self.run(finish, &self.partials, env),
+        }
+    }
+
+    /// Exports the state for [`Accumulator::merge`].
+    pub fn state(&self) -> Datum {
+        [&[self.count.into()], &self.partials[..]].concat().into()
+    }
+
+    /// Adds the rows of another accumulator of the same function.
+    pub fn merge(&mut self, state: &Datum) -> Result<()> {
+        let Some([Datum::Int(count), partials @ ..]) = state.as_array() else { return Err(self.function.misused()) };
+        self.count += count;
+        partials.iter().try_for_each(|partial| self.push(partial.clone()))
+    }
+
+    /// Approximate bytes of memory.
+    pub fn memory_size(&self) -> usize {
+        size_of::<Self>() + self.bytes
+    }
+}
+
+fn first(c: &Call) -> Result<Datum> {
+    Ok(c.args[0].clone())
+}
+
+fn all(c: &Call) -> Result<Datum> {
+    Ok(c.args.to_vec().into())
+}
+
+fn reduce(combine: Scalar, finish: Scalar) -> Body {
+    Body::Aggregate(Aggregate::Reduce { map: first, combine, finish })
+}
+
+fn collect(map: Scalar, finish: Scalar) -> Body {
+    Body::Aggregate(Aggregate::Collect { map, finish })
+}
+
+pub(super) fn register(r: &mut Registry) {
+    r.add("count(any?) int8", Body::Aggregate(Aggregate::Count));
+    r.add("sum(T) T for float4 float8 numeric interval", reduce(add, first));
+    r.add("sum(T) int8 for int2 int4; sum(int8) numeric", reduce(add, |c| cast(exact(c, 0)?.into(), Type::Numeric, c.ret(), c.env)));
+    r.add("avg(T) numeric for int2 int4 int8 numeric; avg(T) float8 for float4 float8; avg(interval) interval", reduce(add, average));
+    for signature in [
+        "(T) T for int2 int4 int8 float4 float8 numeric text bpchar date time timestamp timestamptz interval oid",
+        "(anyarray) anyarray ordered",
+    ] {
+        // Of equal values, such as 1.0 and 1.00, the last is returned.
+        r.add_named("min", signature, reduce(|c| Ok(c.args.iter().rev().min().cloned().into()), first));
+        r.add_named("max", signature, reduce(|c| Ok(c.args.iter().max().cloned().into()), first));
+    }
+    r.add("bool_and every(bool) bool", reduce(|c| Ok((c.bool(0)? && c.bool(1)?).into()), first));
+    r.add("bool_or(bool) bool", reduce(|c| Ok((c.bool(0)? || c.bool(1)?).into()), first));
+    r.add("bit_and(T) T for int2 int4 int8", reduce(|c| Ok((c.int(0)? & c.int(1)?).into()), first));
+    r.add("bit_or(T) T for int2 int4 int8", reduce(|c| Ok((c.int(0)? | c.int(1)?).into()), first));
+    r.add("bit_xor(T) T for int2 int4 int8", reduce(|c| Ok((c.int(0)? ^ c.int(1)?).into()), first));
+    r.add(
+        "variance var_samp var_pop stddev stddev_samp stddev_pop(T) numeric for int2 int4 int8 numeric",
+        Body::Aggregate(Aggregate::Reduce { map: exact_moments, combine: add_exact_moments, finish: exact_variance }),
+    );
+    r.add(
+        "variance var_samp var_pop stddev stddev_samp stddev_pop(T) float8 for float4 float8",
+        Body::Aggregate(Aggregate::Reduce { map: float_moments, combine: add_float_moments, finish: float_variance }),
+    );
+
+    r.add("array_agg(anyelement) anyarray nullable", collect(first, all));
+    r.add("string_agg(text, text) text", collect(all, string_agg));
+    r.add("string_agg(bytea, bytea) bytea", Body::Unsupported);
+    r.add(
+        "json_agg(anyelement) json nullable stable; jsonb_agg(anyelement) jsonb nullable stable",
+        collect(|c| Ok(json_build::value(c, 0).into()), json_agg),
+    );
+    r.add(
+        "json_object_agg(any, any) json nullable stable; jsonb_object_agg(any, any) jsonb nullable stable",
+        collect(|c| json_build::member(c, 0), json_object_agg),
+    );
+
+    r.add("row_number rank dense_rank() int8; percent_rank cume_dist() float8; ntile(int4) int4", Body::Window);
+    r.add("lag lead(anyelement, int4?) anyelement; lag lead(anycompatible, int4, anycompatible) anycompatible", Body::Window);
+    r.add("first_value last_value(anyelement) anyelement; nth_value(anyelement, int4) anyelement", Body::Window);
+}
+
+fn exact(c: &Call, index: usize) -> Result<Numeric> {
+    c.optional_int(index).map_or_else(|| c.numeric(index).cloned(), |number| Ok(number.into()))
+}
+
+/// A sum of integers continues as a numeric when it overflows.
+fn add(c: &Call) -> Result<Datum> {
+    match c.args {
+        [Datum::Int(a), Datum::Int(b)] if a.checked_add(*b).is_some() => Ok((a + b).into()),
+        [Datum::Float(a), Datum::Float(b)] => float_result(c, a + b, true),
+        [Datum::Interval(a), Datum::Interval(b)] => Ok(a.add(*b)?.into()),
+        _ => Ok(exact(c, 0)?.add(&exact(c, 1)?)?.into()),
+    }
+}
+
+fn average(c: &Call) -> Result<Datum> {
+    let count = c.int(1)?;
+    Ok(match c.args[0] {
+        // Adding zero turns a negative zero positive.
+        Datum::Float(sum) => ((sum + 0.0) / count as f64).into(),
+        Datum::Interval(sum) => sum.scale(|part| part / count as f64)?.into(),
+        _ => exact(c, 0)?.div(&count.into())?.into(),
+    })
+}
+
+/// Gives typed access to the elements of a partial result.
+fn unpack<'a>(c: &Call<'a>, index: usize) -> Result<Call<'a>> {
+    Ok(Call { args: c.array(index)?, ..*c })
+}
+
+fn degrees_of_freedom(c: &Call) -> Result<Option<i64>> {
+    Ok(Some(c.int(1)? - i64::from(!c.function.name.ends_with("_pop"))).filter(|&degrees| degrees > 0))
+}
+
+/// The sum and the sum of squares.
+fn exact_moments(c: &Call) -> Result<Datum> {
+    let value = exact(c, 0)?;
+    Datum::collect([Ok(value.clone().into()), value.mul(&value).map(Datum::from)])
+}
+
+fn add_exact_moments(c: &Call) -> Result<Datum> {
+    let (a, b) = (unpack(c, 0)?, unpack(c, 1)?);
+    Datum::collect((0..2).map(|index| Ok(a.numeric(index)?.add(b.numeric(index)?)?.into())))
+}
+
+fn exact_variance(c: &Call) -> Result<Datum> {
+    let Some(degrees) = degrees_of_freedom(c)? else { return Ok(Datum::Null) };
+    let (moments, count) = (unpack(c, 0)?, exact(c, 1)?);
+    let (sum, squares) = (moments.numeric(0)?, moments.numeric(1)?);
+    let spread = count.mul(squares)?.sub(&sum.mul(sum)?)?;
+    let variance = if spread <= 0.into() { 0.into() } else { spread.div(&count.mul(&degrees.into())?)? };
+    Ok(if c.function.name.starts_with("stddev") { variance.sqrt_to_scale(variance.scale())? } else { variance }.into())
+}
+
+/// The count, the sum and the sum of squared deviations, for the Youngs-Cramer algorithm.
+fn float_moments(c: &Call) -> Result<Datum> {
+    let value = c.float(0)?;
+    Ok([1.0, value, if value.is_finite() { 0.0 } else { f64::NAN }].map(Datum::Float).to_vec().into())
+}
+
+fn add_float_moments(c: &Call) -> Result<Datum> {
+    let (a, b) = (unpack(c, 0)?, unpack(c, 1)?);
+    let (count, sum) = (a.float(0)? + b.float(0)?, a.float(1)? + b.float(1)?);
+    let shift = b.float(1)? * count - sum * b.float(0)?;
+    let deviations = a.float(2)? + b.float(2)? + shift * shift / (count * a.float(0)? * b.float(0)?);
+    let has_infinite_input = a.float(1)?.is_infinite() || b.float(1)?.is_infinite();
+    Datum::collect([count, sum, deviations].map(|moment| fit_float(moment, Type::Float8, has_infinite_input, true)))
+}
+
+fn float_variance(c: &Call) -> Result<Datum> {
+    let Some(degrees) = degrees_of_freedom(c)? else { return Ok(Datum::Null) };
+    let variance = unpack(c, 0)?.float(2)? / degrees as f64;
+    Ok(if c.function.name.starts_with("stddev") { variance.sqrt() } else { variance }.into())
+}
+
+/// Each row's delimiter precedes its value, except in the first row.
+fn string_agg(c: &Call) -> Result<Datum> {
+    let pieces = c.args.iter().filter_map(Datum::as_array).flat_map(|row| row.iter().rev()).skip(1);
+    Ok(join(pieces.filter_map(Datum::as_str), "")?.into())
+}
+
+/// Rows and arrays start on a new line.
+fn json_agg(c: &Call) -> Result<Datum> {
+    let is_structured = c.ty(0) == Type::Record || c.ty(0).element().is_some();
+    let items = c.args.iter().filter_map(Datum::as_str).enumerate();
+    let items = items.map(|(index, item)| [if is_structured && index > 0 && item != "null" { "\n " } else { "" }, item].concat());
+    json_build::document(c, &format!("[{}]", join(items, ", ")?))
+}
+
+fn json_object_agg(c: &Call) -> Result<Datum> {
+    json_build::document(c, &format!("{{ {} }}", join(c.args.iter().filter_map(Datum::as_str), ", ")?))
+}

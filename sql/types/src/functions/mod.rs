@@ -1,0 +1,183 @@
+//! Built-in functions and operators.
+//!
+//! Each submodule registers the overloads of one area in the [`registry`]. [`resolve`] picks an overload for the argument types
+//! when a statement is bound, so a call only follows a function pointer.
+
+mod aggregate;
+mod array;
+mod compare;
+mod datetime;
+mod extract;
+mod json_build;
+mod json_query;
+mod math;
+mod pattern;
+mod regex;
+mod registry;
+mod resolve;
+mod string;
+mod system;
+
+use std::sync::Arc;
+
+pub use aggregate::Accumulator;
+use registry::{Body, Overload};
+pub use resolve::{function_kind, resolve_function, resolve_operator};
+
+use crate::limits::check_size;
+use crate::{Datum, Env, Error, Interval, Json, Numeric, Result, Type};
+
+/// The rows of a set-returning function, produced on demand.
+pub type Rows = Box<dyn Iterator<Item = Result<Vec<Datum>>> + Send>;
+
+/// How a function is evaluated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum FunctionKind {
+    /// With [`Function::call`].
+    Scalar,
+    /// With [`Function::accumulator`].
+    Aggregate,
+    /// By the query engine. This crate only provides the types.
+    Window,
+    /// With [`Function::rows`].
+    Set,
+}
+
+/// For how long equal arguments give equal results.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Volatility {
+    /// Always.
+    Immutable,
+    /// Within one statement.
+    Stable,
+    /// Every call may differ.
+    Volatile,
+}
+
+/// A function or operator, resolved for particular argument types.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct Function {
+    /// The name or operator symbol.
+    pub name: &'static str,
+    /// The types to which the caller must cast the arguments.
+    pub args: Vec<Type>,
+    /// The result type.
+    pub ret: Type,
+    /// How it is evaluated.
+    pub kind: FunctionKind,
+    /// Whether a NULL argument makes the result NULL.
+    pub strict: bool,
+    /// Whether results can be reused.
+    pub volatility: Volatility,
+    overload: &'static Overload,
+}
+
+impl Function {
+    fn skips(&self, args: &[Datum]) -> bool {
+        self.strict && args.iter().any(Datum::is_null)
+    }
+
+    fn misused(&self) -> Error {
+        Error::internal(format_args!("{} was not called as it is declared", self.name))
+    }
+
+    /// Evaluates a scalar function.
+    pub fn call(&self, args: &[Datum], env: &dyn Env) -> Result<Datum> {
+        match (self.overload.body, args) {
+            _ if self.skips(args) => Ok(Datum::Null),
+            (Body::Comparison(test), [left, right]) => Ok(test(left.cmp(right)).into()),
+            (Body::Scalar(body), _) => {
+                let result = body(&Call { function: self, args, env })?;
+                check_size(result.memory_size()).map(|()| result)
+            }
+            _ => Err(self.misused()),
+        }
+    }
+
+    /// Whether this is a comparison operator that agrees with the order of [`Datum`], and so with indexes.
+    pub fn is_plain_comparison(&self) -> bool {
+        matches!(self.overload.body, Body::Comparison(_))
+    }
+
+    /// Evaluates a set-returning function.
+    pub fn rows(&self, args: &[Datum], env: &dyn Env) -> Result<Rows> {
+        match self.overload.body {
+            _ if self.skips(args) => Ok(single_column([])),
+            Body::Set(body) => body(&Call { function: self, args, env }),
+            _ => Err(self.misused()),
+        }
+    }
+
+    /// The names and types of the columns of [`Function::rows`].
+    pub fn columns(&self) -> Vec<(&'static str, Type)> {
+        if self.overload.columns.is_empty() { vec![(self.name, self.ret)] } else { self.overload.columns.clone() }
+    }
+}
+
+fn single_column(values: impl IntoIterator<Item = Result<Datum>, IntoIter: Send + 'static>) -> Rows {
+    Box::new(values.into_iter().map(|value| Ok(vec![value?])))
+}
+
+/// The arguments and context of one call.
+struct Call<'a> {
+    function: &'a Function,
+    args: &'a [Datum],
+    env: &'a dyn Env,
+}
+
+macro_rules! accessors {
+    ($($name:ident -> $result:ty: $pattern:pat => $value:expr;)*) => {$(
+        fn $name(&self, index: usize) -> Result<$result> {
+            match self.args.get(index) {
+                Some($pattern) => Ok($value),
+                _ => Err(self.function.misused()),
+            }
+        }
+    )*};
+}
+
+impl<'a> Call<'a> {
+    accessors! {
+        bool -> bool: Datum::Bool(flag) => *flag;
+        int -> i64: Datum::Int(number) => *number;
+        float -> f64: Datum::Float(number) => *number;
+        numeric -> &'a Numeric: Datum::Numeric(number) => number;
+        text -> &'a str: Datum::Text(text) | Datum::Bpchar(text) => text;
+        bytes -> &'a [u8]: Datum::Bytea(bytes) => bytes;
+        date -> i32: Datum::Date(days) => *days;
+        micros -> i64: Datum::Time(micros) | Datum::Timestamp(micros) => *micros;
+        interval -> Interval: Datum::Interval(interval) => *interval;
+        jsonb -> &'a Json: Datum::Jsonb(json) => json;
+        array -> &'a Arc<[Datum]>: Datum::Array(items) => items;
+    }
+
+    /// An argument that may be omitted or NULL.
+    fn optional_text(&self, index: usize) -> Option<&'a str> {
+        self.args.get(index)?.as_str()
+    }
+
+    fn optional_int(&self, index: usize) -> Option<i64> {
+        self.args.get(index)?.as_int()
+    }
+
+    fn optional_bool(&self, index: usize) -> Option<bool> {
+        self.args.get(index)?.as_bool()
+    }
+
+    fn ty(&self, index: usize) -> Type {
+        self.function.args[index]
+    }
+
+    fn ret(&self) -> Type {
+        self.function.ret
+    }
+
+    /// The text format of an argument, unless it is NULL.
+    fn output(&self, index: usize) -> Option<String> {
+        (!self.args[index].is_null()).then(|| self.args[index].to_text(self.ty(index), self.env))
+    }
+
+    fn cast(&self, index: usize, to: Type) -> Result<Datum> {
+        crate::cast(self.args[index].clone(), self.ty(index), to, self.env)
+    }
+}

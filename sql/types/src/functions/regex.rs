@@ -1,0 +1,240 @@
+//! PostgreSQL's regular expressions, translated for `regex-automata`, which searches in linear time.
+//!
+//! PostgreSQL picks the longest match, while the library picks the first alternative that matches. Where the extent of a match
+//! matters it is checked against the longest one, and a disagreement is an error instead of a different answer.
+
+use std::cell::{OnceCell, RefCell};
+use std::collections::VecDeque;
+use std::fmt::Display;
+use std::rc::Rc;
+use std::str::Chars;
+
+use regex_automata::util::captures::Captures;
+use regex_automata::{Anchored, Input, MatchKind, meta};
+
+use crate::error::{ensure, error};
+use crate::{Error, Result};
+
+const CACHED_PER_THREAD: usize = 16;
+const MAX_PATTERN_BYTES: usize = 32 << 10;
+const MAX_AUTOMATON_BYTES: usize = 2 << 20;
+const MAX_GROUPS: usize = 100;
+
+thread_local! {
+    static CACHE: RefCell<VecDeque<Rc<Regex>>> = RefCell::default();
+}
+
+pub(super) struct Regex {
+    pattern: String,
+    flags: String,
+    translation: Translation,
+    first: meta::Regex,
+    longest: OnceCell<Result<meta::Regex>>,
+}
+
+fn invalid(reason: impl Display) -> Error {
+    error!(INVALID_REGULAR_EXPRESSION, "invalid regular expression: {reason}")
+}
+
+fn unsupported(feature: impl Display) -> Error {
+    Error::unsupported(format_args!("{feature} in a regular expression"))
+}
+
+impl Regex {
+    pub(super) fn cached(pattern: &str, flags: &str) -> Result<Rc<Regex>> {
+        CACHE.with_borrow_mut(|cache| {
+            if let Some(regex) = cache.iter().find(|regex| regex.pattern == pattern && regex.flags == flags) {
+                return Ok(regex.clone());
+            }
+            let translation = Translation::new(pattern, flags)?;
+            let first = translation.compile(MatchKind::LeftmostFirst)?;
+            ensure!(first.captures_len() <= MAX_GROUPS + 1, PROGRAM_LIMIT_EXCEEDED, "regular expression has more than {MAX_GROUPS} groups");
+            cache.truncate(CACHED_PER_THREAD - 1);
+            cache.push_front(Rc::new(Regex { pattern: pattern.into(), flags: flags.into(), translation, first, longest: OnceCell::new() }));
+            Ok(cache[0].clone())
+        })
+    }
+
+    pub(super) fn is_match(&self, text: &str) -> bool {
+        self.first.is_match(text)
+    }
+
+    /// The first match, or all of them with the `g` flag.
+    pub(super) fn matches(&self, text: &str) -> impl Iterator<Item = Result<Captures>> {
+        let mut next = Some(0);
+        std::iter::from_fn(move || {
+            let mut found = self.first.create_captures();
+            self.first.search_captures(&Input::new(text).range(next?..), &mut found);
+            let span = found.get_group(0)?;
+            let skip = if span.is_empty() { text[span.end..].chars().next().map(char::len_utf8) } else { Some(0) };
+            next = skip.map(|skip| span.end + skip).filter(|_| self.flags.contains('g'));
+            Some(self.check_end(Input::new(text).range(span.start..).anchored(Anchored::Yes), span.end).map(|()| found))
+        })
+    }
+
+    fn check_end(&self, input: Input, end: usize) -> Result<()> {
+        let longest = self.longest.get_or_init(|| self.translation.compile(MatchKind::All)).as_ref().map_err(Error::clone)?;
+        let agrees = if self.translation.prefers_shortest == Some(true) {
+            end == input.start() || !longest.is_match(input.clone().range(input.start()..end - 1))
+        } else {
+            longest.search_half(&input).is_some_and(|found| found.offset() == end)
+        };
+        if agrees {
+            Ok(())
+        } else {
+            Err(unsupported("a choice between matches of different lengths").with_hint("Put the longer alternative first."))
+        }
+    }
+}
+
+#[derive(Default)]
+struct Translation {
+    text: String,
+    ignore_case: bool,
+    multiline: bool,
+    /// The first quantifier decides whether the whole match is the shortest or the longest one.
+    prefers_shortest: Option<bool>,
+}
+
+impl Translation {
+    fn new(pattern: &str, flags: &str) -> Result<Self> {
+        ensure!(pattern.len() <= MAX_PATTERN_BYTES, PROGRAM_LIMIT_EXCEEDED, "regular expression is longer than {MAX_PATTERN_BYTES} bytes");
+        let embedded = pattern.strip_prefix("(?").and_then(|rest| rest.split_once(')'));
+        let (embedded, pattern) =
+            embedded.filter(|(flags, _)| flags.bytes().all(|byte| byte.is_ascii_lowercase())).unwrap_or(("", pattern));
+        let mut this = Self::default();
+        for flag in flags.chars().chain(embedded.chars()) {
+            match flag {
+                'g' => {}
+                'i' | 'c' => this.ignore_case = flag == 'i',
+                'n' | 'm' | 's' => this.multiline = flag != 's',
+                'b' | 'e' | 'p' | 'q' | 't' | 'w' | 'x' => return Err(unsupported(format_args!("option {flag}"))),
+                _ => return Err(error!(INVALID_PARAMETER_VALUE, "invalid regular expression option: \"{flag}\"")),
+            }
+        }
+        this.text.push_str(if this.multiline { "(?m)" } else { "(?s)" });
+        let mut chars = pattern.chars();
+        while let Some(next) = chars.next() {
+            let piece = this.piece(next, &mut chars)?;
+            this.text.push_str(&piece);
+        }
+        Ok(this)
+    }
+
+    fn compile(&self, kind: MatchKind) -> Result<meta::Regex> {
+        let config = meta::Config::new().match_kind(kind).nfa_size_limit(Some(MAX_AUTOMATON_BYTES));
+        meta::Builder::new().configure(config).build(&self.text).map_err(|cause| match cause.syntax_error() {
+            // The earlier lines quote the translation, which the user did not write.
+            Some(syntax) => invalid(syntax.to_string().lines().last().unwrap_or("").trim_start_matches("error: ")),
+            None => invalid("regular expression is too complex"),
+        })
+    }
+
+    fn piece(&mut self, next: char, chars: &mut Chars) -> Result<String> {
+        Ok(match next {
+            '\\' => self.escape(chars)?,
+            '[' => self.bracket(chars)?,
+            '(' if eat(chars, "?:") => "(?:".into(),
+            '(' if eat(chars, "?") => return Err(unsupported("lookaround")),
+            '*' | '+' | '?' => self.quantifier(next.into(), chars)?,
+            '{' if chars.as_str().starts_with(|c: char| c.is_ascii_digit()) => {
+                let (bounds, rest) = chars.as_str().split_once('}').ok_or_else(|| invalid("braces {} not balanced"))?;
+                *chars = rest.chars();
+                self.quantifier(format!("{{{bounds}}}"), chars)?
+            }
+            '|' => {
+                self.prefers_shortest = Some(false);
+                next.into()
+            }
+            '(' | ')' | '.' | '^' | '$' => next.into(),
+            _ => self.range(next, next),
+        })
+    }
+
+    fn quantifier(&mut self, text: String, chars: &mut Chars) -> Result<String> {
+        if self.text.ends_with(['*', '+', '?', '}', '^', '$']) {
+            return Err(invalid("quantifier operand invalid"));
+        }
+        let is_lazy = eat(chars, "?");
+        if !text.starts_with('{') || text.contains(',') {
+            self.prefers_shortest.get_or_insert(is_lazy);
+        }
+        Ok(text + if is_lazy { "?" } else { "" })
+    }
+
+    /// A class of characters. Case is folded here, because the library would fold non-ASCII letters too.
+    fn range(&self, first: char, last: char) -> String {
+        let letters = (first..=last.min('z')).filter(|letter| self.ignore_case && letter.is_ascii_alphabetic());
+        let other_case: String = letters.flat_map(|letter| [letter.to_ascii_lowercase(), letter.to_ascii_uppercase()]).collect();
+        format!("[{}-{}{other_case}]", first.escape_unicode(), last.escape_unicode())
+    }
+
+    fn escape(&self, chars: &mut Chars) -> Result<String> {
+        const CONSTRAINTS: [(&str, &str); 6] = [("A", r"\A"), ("Z", r"\z"), ("y", r"\b"), ("Y", r"\B"), ("m", r"\<"), ("M", r"\>")];
+        if let Some((_, constraint)) = CONSTRAINTS.iter().find(|(letter, _)| eat(chars, letter)) {
+            return Ok(format!("(?-u:{constraint})"));
+        }
+        class_escape(chars).map_or_else(|| character_escape(chars).map(|literal| self.range(literal, literal)), Ok)
+    }
+
+    fn bracket(&self, chars: &mut Chars) -> Result<String> {
+        let negation = match (eat(chars, "^"), self.multiline) {
+            (false, _) => "",
+            (true, false) => "^",
+            (true, true) => "^\n",
+        };
+        let mut items = self.bracket_item(chars)?;
+        while !eat(chars, "]") {
+            items += &self.bracket_item(chars)?;
+        }
+        Ok(format!("[{negation}{items}]"))
+    }
+
+    fn bracket_item(&self, chars: &mut Chars) -> Result<String> {
+        const CLASSES: &str = "alnum alpha ascii blank cntrl digit graph lower print punct space upper word xdigit";
+        let plain = |chars: &mut Chars| chars.next().ok_or_else(|| invalid("brackets [] not balanced"));
+        if eat(chars, "[:") {
+            let name =
+                CLASSES.split(' ').find(|name| eat(chars, &format!("{name}:]"))).ok_or_else(|| invalid("invalid character class"))?;
+            return Ok(format!("[:{}:]", if self.ignore_case && matches!(name, "lower" | "upper") { "alpha" } else { name }));
+        } else if eat(chars, "[.") || eat(chars, "[=") {
+            return Err(unsupported("a collating element"));
+        }
+        let is_escaped = eat(chars, "\\");
+        if is_escaped && let Some(class) = class_escape(chars) {
+            return Ok(class);
+        }
+        let first = if is_escaped { character_escape(chars)? } else { plain(chars)? };
+        if chars.as_str().starts_with("-]") || !eat(chars, "-") {
+            return Ok(self.range(first, first));
+        }
+        Ok(self.range(first, if eat(chars, "\\") { character_escape(chars)? } else { plain(chars)? }))
+    }
+}
+
+fn eat(chars: &mut Chars, prefix: &str) -> bool {
+    chars.as_str().strip_prefix(prefix).inspect(|rest| *chars = rest.chars()).is_some()
+}
+
+fn class_escape(chars: &mut Chars) -> Option<String> {
+    let classes = [("d", "digit"), ("s", "space"), ("w", "word"), ("D", "^digit"), ("S", "^space"), ("W", "^word")];
+    classes.iter().find(|(letter, _)| eat(chars, letter)).map(|(_, name)| format!("[[:{name}:]]"))
+}
+
+fn character_escape(chars: &mut Chars) -> Result<char> {
+    let character = match chars.next() {
+        Some('b') => Some('\x08'),
+        Some('f') => Some('\x0c'),
+        Some('n') => Some('\n'),
+        Some('r') => Some('\r'),
+        Some('t') => Some('\t'),
+        Some('v') => Some('\x0b'),
+        Some(kind @ ('x' | 'u')) => {
+            let count = if kind == 'u' { 4 } else { chars.clone().take_while(char::is_ascii_hexdigit).count() };
+            u32::from_str_radix(&chars.take(count).collect::<String>(), 16).ok().and_then(char::from_u32)
+        }
+        Some(other @ ('0'..='9' | 'a' | 'B' | 'c' | 'e' | 'U')) => return Err(unsupported(format_args!("\\{other}"))),
+        other => other.filter(|literal| !literal.is_ascii_alphabetic()),
+    };
+    character.ok_or_else(|| invalid("invalid escape \\ sequence"))
+}

@@ -1,0 +1,150 @@
+//! Overload resolution, by PostgreSQL's type conversion rules.
+
+use super::registry::{Body, Overload, Parameter, REGISTRY};
+use super::{Function, FunctionKind, system};
+use crate::error::{ensure, error};
+use crate::types::Category;
+use crate::{CastContext, Error, Result, Type, can_cast, common_type};
+
+/// How the function of this name is evaluated, if it exists.
+pub fn function_kind(name: &str) -> Option<FunctionKind> {
+    REGISTRY.overloads(name).first().map(Overload::kind)
+}
+
+/// Picks the overload of a function. Untyped literals and parameters are passed as [`Type::Unknown`].
+pub fn resolve_function(name: &str, args: &[Type]) -> Result<Function> {
+    if function_kind(name).is_none() && system::is_unsupported(name) {
+        return Err(Error::unsupported(format_args!("function {name}")));
+    }
+    let call = || format!("function {name}({})", args.iter().map(Type::to_string).collect::<Vec<_>>().join(", "));
+    match candidates(name, args, args)[..] {
+        [Overload { body: Body::Unsupported, .. }] => Err(Error::unsupported(call())),
+        [overload] => instantiate(overload, args),
+        [] => Err(error!(UNDEFINED_FUNCTION, "{} does not exist", call()).with_hint(CAST_HINT)),
+        _ => Err(error!(AMBIGUOUS_FUNCTION, "{} is not unique", call()).with_hint(CAST_HINT)),
+    }
+}
+
+/// Picks the overload of a prefix or infix operator.
+pub fn resolve_operator(symbol: &str, args: &[Type]) -> Result<Function> {
+    let exact = match *args {
+        [Type::Unknown, known] | [known, Type::Unknown] => &[known, known],
+        _ => args,
+    };
+    let call = || match args {
+        [left, right] => format!("{left} {symbol} {right}"),
+        _ => args.iter().fold(symbol.to_owned(), |text, ty| format!("{text} {ty}")),
+    };
+    match candidates(symbol, args, exact)[..] {
+        [Overload { body: Body::Unsupported, .. }] => Err(Error::unsupported(format_args!("operator {}", call()))),
+        [overload] => instantiate(overload, args),
+        [] => Err(error!(UNDEFINED_FUNCTION, "operator does not exist: {}", call()).with_hint(CAST_HINT)),
+        _ => Err(error!(AMBIGUOUS_FUNCTION, "operator is not unique: {}", call()).with_hint(CAST_HINT)),
+    }
+}
+
+const CAST_HINT: &str = "You might need to add explicit type casts.";
+
+/// The best overloads. One that takes precisely the types in `exact` wins at once.
+fn candidates(name: &str, args: &[Type], exact: &[Type]) -> Vec<&'static Overload> {
+    let overloads = REGISTRY.overloads(name).iter().filter(|overload| overload.accepts_count(args.len()));
+    let is_exact = |parameter, ty| parameter == Parameter::Exact(ty);
+    if let Some(overload) = overloads.clone().find(|overload| count(overload, exact, is_exact) == args.len()) {
+        return vec![overload];
+    }
+    let mut candidates: Vec<_> = overloads.filter(|overload| accepts(overload, args)).collect();
+    keep_best(&mut candidates, |overload| count(overload, args, is_exact));
+    keep_best(&mut candidates, |overload| {
+        count(overload, args, |parameter, ty| is_exact(parameter, ty) || class(parameter) == (ty.category(), true))
+    });
+    if candidates.len() > 1 {
+        resolve_unknowns(&mut candidates, args);
+    }
+    candidates
+}
+
+fn count(overload: &Overload, args: &[Type], test: impl Fn(Parameter, Type) -> bool) -> usize {
+    args.iter().enumerate().filter(|&(index, &ty)| test(overload.parameter(index), ty)).count()
+}
+
+fn keep_best<S: Ord>(candidates: &mut Vec<&Overload>, score: impl Fn(&Overload) -> S) {
+    let best = candidates.iter().map(|overload| score(overload)).max();
+    candidates.retain(|overload| Some(score(overload)) == best);
+}
+
+/// The category of a parameter, and whether its type is preferred there.
+fn class(parameter: Parameter) -> (Category, bool) {
+    if let Parameter::Exact(ty) = parameter { (ty.category(), ty.is_preferred()) } else { (Category::Pseudo, false) }
+}
+
+/// An untyped argument is a string if possible, or else of the only category on offer, or else of the other arguments' type.
+fn resolve_unknowns(candidates: &mut Vec<&Overload>, args: &[Type]) {
+    let choose = |index| {
+        let classes: Vec<_> = candidates.iter().map(|overload| class(overload.parameter(index))).collect();
+        let category = classes.iter().find(|class| class.0 == Category::String).unwrap_or(&classes[0]).0;
+        let is_clear = category == Category::String || classes.iter().all(|class| class.0 == category);
+        is_clear.then(|| (index, (category, classes.contains(&(category, true)))))
+    };
+    if let Some(choices) = (0..args.len()).filter(|&index| args[index] == Type::Unknown).map(choose).collect::<Option<Vec<_>>>() {
+        keep_best(candidates, |overload| choices.iter().all(|&(index, choice)| class(overload.parameter(index)) == choice));
+    }
+    let mut known = args.iter().filter(|&&ty| ty != Type::Unknown);
+    if let Some(first) = known.next()
+        && known.all(|ty| ty == first)
+    {
+        keep_best(candidates, |overload| accepts(overload, &vec![*first; args.len()]));
+    }
+}
+
+fn accepts(overload: &Overload, args: &[Type]) -> bool {
+    let fits = |parameter, ty: Type| match parameter {
+        Parameter::Exact(target) => can_cast(ty, target, CastContext::Implicit),
+        Parameter::Array | Parameter::CompatibleArray => ty == Type::Unknown || ty.element().is_some(),
+        Parameter::NonArray => ty.element().is_none(),
+        Parameter::Any | Parameter::Element | Parameter::Compatible => true,
+    };
+    // GREATEST, LEAST and ARRAY are syntax: they report a type mismatch instead of a missing function.
+    count(overload, args, fits) == args.len() && (overload.accepts_count(usize::MAX) || element_type(overload, args).is_ok())
+}
+
+/// The type that the polymorphic parameters stand for, if the arguments determine it.
+fn element_type(overload: &Overload, args: &[Type]) -> Result<Option<Type>> {
+    let (mut identical, mut compatible) = (Vec::new(), Vec::new());
+    for (index, &ty) in args.iter().enumerate() {
+        match overload.parameter(index) {
+            Parameter::Element | Parameter::NonArray if ty != Type::Unknown => identical.push(ty),
+            Parameter::Array => identical.extend(ty.element()),
+            Parameter::Compatible => compatible.push(ty),
+            Parameter::CompatibleArray => compatible.push(ty.element().unwrap_or(ty)),
+            _ => {}
+        }
+    }
+    ensure!(identical.iter().all(|&ty| ty == identical[0]), DATATYPE_MISMATCH, "polymorphic arguments are not all alike");
+    let construct = overload.name.trim_end_matches("_construct");
+    if compatible.is_empty() { Ok(identical.pop()) } else { common_type(&construct.to_uppercase(), &compatible).map(Some) }
+}
+
+fn instantiate(overload: &'static Overload, args: &[Type]) -> Result<Function> {
+    let element = element_type(overload, args)?;
+    let known_element =
+        || element.ok_or_else(|| error!(DATATYPE_MISMATCH, "could not determine polymorphic type because input has type unknown"));
+    if let Some(ty) = element {
+        ensure!(!overload.ordered || ty.is_ordered(), UNDEFINED_FUNCTION, "could not identify a comparison function for type {ty}");
+    }
+    let concrete = |parameter, actual| match parameter {
+        Parameter::Exact(ty) => Ok(ty),
+        Parameter::Any | Parameter::Array if actual != Type::Unknown => Ok(actual),
+        Parameter::Any => Ok(if overload.name == "pg_typeof" { actual } else { Type::Text }),
+        Parameter::Element | Parameter::NonArray | Parameter::Compatible => known_element(),
+        Parameter::Array | Parameter::CompatibleArray => known_element()?.array(),
+    };
+    Ok(Function {
+        name: overload.name,
+        args: args.iter().enumerate().map(|(index, &ty)| concrete(overload.parameter(index), ty)).collect::<Result<_>>()?,
+        ret: concrete(overload.result, Type::Unknown)?,
+        kind: overload.kind(),
+        strict: overload.strict,
+        volatility: overload.volatility,
+        overload,
+    })
+}

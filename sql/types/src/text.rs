@@ -1,0 +1,277 @@
+//! The text format of values.
+
+use std::fmt::{LowerExp, Write};
+use std::num::IntErrorKind;
+use std::str::FromStr;
+
+use crate::cast::fit_integer;
+use crate::error::{ensure, error};
+use crate::limits::truncate_name;
+use crate::{Datum, Env, Error, Field, Interval, Json, Numeric, Result, TimeZone, Type, datetime, json};
+
+pub(crate) fn invalid_input(ty: Type, text: &str) -> Error {
+    error!(INVALID_TEXT_REPRESENTATION, "invalid input syntax for type {ty}: \"{text}\"")
+}
+
+/// Checks that bytes are UTF-8 without NUL, which SQL text cannot hold.
+pub fn utf8(bytes: &[u8]) -> Result<&str> {
+    let invalid = match str::from_utf8(bytes) {
+        Ok(text) if !bytes.contains(&0) => return Ok(text),
+        Ok(_) => 0,
+        Err(cause) => bytes[cause.valid_up_to()],
+    };
+    Err(error!(CHARACTER_NOT_IN_REPERTOIRE, "invalid byte sequence for encoding \"UTF8\": {invalid:#04x}"))
+}
+
+/// Types a numeric constant as `integer`, `bigint` or `numeric`, whichever holds it first.
+pub fn number_literal(text: &str) -> Result<(Type, Datum)> {
+    Ok(match text.parse::<i64>() {
+        Ok(value) => (if i32::try_from(value).is_ok() { Type::Int4 } else { Type::Int8 }, value.into()),
+        Err(_) => (Type::Numeric, Numeric::parse(text)?.into()),
+    })
+}
+
+impl Datum {
+    /// Parses the text format of a type.
+    pub fn from_text(text: &str, ty: Type, env: &dyn Env) -> Result<Datum> {
+        Ok(match ty {
+            Type::Text | Type::Varchar | Type::Unknown => text.into(),
+            Type::Bpchar => Datum::Bpchar(text.into()),
+            Type::Name => truncate_name(text).into(),
+            Type::Char => text.get(..text.len().min(1)).ok_or_else(|| Error::unsupported("a non-ASCII \"char\""))?.into(),
+            Type::Void => Datum::Null,
+            Type::Bool => parse_bool(text).ok_or_else(|| invalid_input(ty, text))?.into(),
+            Type::Int2 | Type::Int4 | Type::Int8 | Type::Oid => parse_integer(text, ty)?,
+            Type::Float4 | Type::Float8 => parse_float(text, ty)?.into(),
+            Type::Numeric => Numeric::parse(text)?.into(),
+            Type::Bytea => Datum::Bytea(text.strip_prefix("\\x").map_or_else(|| unescape_bytes(text), decode_hex)?.into()),
+            Type::Date | Type::Time | Type::Timestamp | Type::TimestampTz => datetime::parse(text, ty, env)?,
+            Type::Interval => Interval::parse(text)?.into(),
+            Type::Uuid => Datum::Uuid(parse_uuid(text).ok_or_else(|| invalid_input(ty, text))?),
+            Type::Json => json::validate(text).map(|_| text)?.into(),
+            Type::Jsonb => Json::parse(text)?.into(),
+            Type::RegClass | Type::RegType | Type::RegNamespace | Type::RegProc | Type::RegRole => match text.parse::<u32>() {
+                Ok(oid) => oid.into(),
+                Err(_) if text == "-" => 0.into(),
+                Err(_) if ty == Type::RegType => Type::parse(text)?.0.oid().into(),
+                Err(_) => env.call(&format!("{ty}in"), &[text.into()])?,
+            },
+            Type::Int2Vector => Datum::collect(text.split_ascii_whitespace().map(|item| parse_integer(item, Type::Int2)))?,
+            Type::OidVector => Datum::collect(text.split_ascii_whitespace().map(|item| parse_integer(item, Type::Oid)))?,
+            Type::Array(element) => parse_array(text, *element, env)?,
+            Type::Record => return Err(Error::unsupported("input of anonymous composite types")),
+        })
+    }
+
+    /// Returns the text format of a value of type `ty`. NULL gives an empty string.
+    pub fn to_text(&self, ty: Type, env: &dyn Env) -> String {
+        let mut out = String::new();
+        self.write_text(ty, env, &mut out);
+        out
+    }
+
+    /// Appends the text format of a value of type `ty`.
+    pub fn write_text(&self, ty: Type, env: &dyn Env, out: &mut String) {
+        match self {
+            Datum::Null => {}
+            Datum::Bool(flag) => out.push(if *flag { 't' } else { 'f' }),
+            Datum::Int(oid) if ty.is_oid() && ty != Type::Oid => {
+                out.push_str(&object_name(*oid, ty, env).unwrap_or_else(|| oid.to_string()))
+            }
+            Datum::Int(number) => _ = write!(out, "{number}"),
+            Datum::Float(number) => out.push_str(&format_float(*number, ty)),
+            Datum::Numeric(number) => _ = write!(out, "{number}"),
+            Datum::Text(text) | Datum::Bpchar(text) => out.push_str(text),
+            Datum::Bytea(bytes) => out.extend(["\\x", &hex::encode(bytes)]),
+            Datum::Date(days) => out.push_str(&datetime::format_date(*days)),
+            Datum::Time(micros) => out.push_str(&datetime::format_time(micros.unsigned_abs())),
+            Datum::Timestamp(micros) => out.push_str(&datetime::format_timestamp(*micros, TimeZone::of(ty, env), false)),
+            Datum::Interval(interval) => _ = write!(out, "{interval}"),
+            Datum::Uuid(bytes) => _ = write!(out, "{}", uuid::Uuid::from_bytes(*bytes)),
+            Datum::Jsonb(json) => _ = write!(out, "{json}"),
+            Datum::Array(items) => match ty {
+                Type::Array(element) => {
+                    out.extend(["{", &items.iter().map(|item| format_element(item, *element, env)).collect::<Vec<_>>().join(","), "}"])
+                }
+                _ => out.push_str(&items.iter().map(|item| item.to_text(Type::Int8, env)).collect::<Vec<_>>().join(" ")),
+            },
+            Datum::Record(fields) => {
+                out.extend(["(", &fields.iter().map(|field| format_field(field, env)).collect::<Vec<_>>().join(","), ")"])
+            }
+        }
+    }
+}
+
+fn object_name(oid: i64, ty: Type, env: &dyn Env) -> Option<String> {
+    match ty {
+        _ if oid == 0 => Some("-".into()),
+        Type::RegType => Type::from_oid(oid as u32).map(|ty| ty.to_string()),
+        _ => env.call(&format!("{ty}out"), &[oid.into()]).ok()?.as_str().map(String::from),
+    }
+}
+
+fn parse_bool(text: &str) -> Option<bool> {
+    let word = text.trim_ascii().to_ascii_lowercase();
+    let abbreviates = |spellings: [&str; 4]| spellings.iter().any(|spelling| spelling.starts_with(&word));
+    let is_true = abbreviates(["true", "yes", "on", "1"]);
+    (is_true != abbreviates(["false", "no", "off", "0"])).then_some(is_true)
+}
+
+fn parse_integer(text: &str, ty: Type) -> Result<Datum> {
+    let out_of_range = || error!(NUMERIC_VALUE_OUT_OF_RANGE, "value \"{text}\" is out of range for type {ty}");
+    let trimmed = text.trim_ascii();
+    // A range error takes precedence over trailing garbage.
+    let end = trimmed.bytes().skip(1).position(|byte| !byte.is_ascii_digit()).map_or(trimmed.len(), |index| index + 1);
+    let value = match trimmed.get(..end).unwrap_or(trimmed).parse::<i64>() {
+        Ok(value) if ty == Type::Oid && i32::try_from(value).is_ok() => (value as u32).into(),
+        Ok(value) => fit_integer(Some(value), ty).map_err(|_| out_of_range())?,
+        Err(cause) if matches!(cause.kind(), IntErrorKind::PosOverflow | IntErrorKind::NegOverflow) => return Err(out_of_range()),
+        Err(_) => return Err(invalid_input(ty, text)),
+    };
+    if end == trimmed.len() { Ok(value) } else { Err(invalid_input(ty, text)) }
+}
+
+fn parse_float(text: &str, ty: Type) -> Result<f64> {
+    let parsed = if ty == Type::Float4 { text.trim_ascii().parse::<f32>().map(f64::from) } else { text.trim_ascii().parse() };
+    let value = parsed.map_err(|_| invalid_input(ty, text))?;
+    let has_digits = text.bytes().take_while(|byte| !matches!(byte, b'e' | b'E')).any(|byte| matches!(byte, b'1'..=b'9'));
+    ensure!(!has_digits || (value.is_finite() && value != 0.0), NUMERIC_VALUE_OUT_OF_RANGE, "\"{text}\" is out of range for type {ty}");
+    Ok(value)
+}
+
+fn format_float(value: f64, ty: Type) -> String {
+    if !value.is_finite() {
+        return value.to_string().replace("inf", "Infinity");
+    }
+    let (scientific, fixed_below) = if ty == Type::Float4 {
+        let narrow = value.abs() as f32;
+        (shortest_digits(narrow, [narrow.next_down(), narrow.next_up()]), 6)
+    } else {
+        (shortest_digits(value.abs(), [value.abs().next_down(), value.abs().next_up()]), 15)
+    };
+    let sign = if value.is_sign_negative() { "-" } else { "" };
+    let (mantissa, exponent) = split_scientific(&scientific);
+    let digits = mantissa.replace('.', "");
+    let point = exponent.unsigned_abs() as usize + 1;
+    match exponent {
+        _ if !(-4..fixed_below).contains(&exponent) => format!("{sign}{mantissa}e{exponent:+03}"),
+        ..0 => format!("{sign}0.{}{digits}", "0".repeat(point - 2)),
+        _ if digits.len() <= point => format!("{sign}{digits:0<point$}"),
+        _ => format!("{sign}{}.{}", &digits[..point], &digits[point..]),
+    }
+}
+
+fn split_scientific(text: &str) -> (&str, i32) {
+    text.split_once('e').map_or((text, 0), |(mantissa, exponent)| (mantissa, exponent.parse().unwrap_or(0)))
+}
+
+/// The shortest scientific notation that identifies a float.
+///
+/// Unlike Rust, PostgreSQL rounds a tie in the last digit to even, and never prints the midpoint between two floats.
+fn shortest_digits<F: LowerExp + FromStr + PartialEq + Copy + Into<f64>>(value: F, neighbors: [F; 2]) -> String {
+    let is_midpoint = |text: &str| {
+        let (mantissa, exponent) = split_scientific(text);
+        let digits = mantissa.replace('.', "");
+        let unit = 10u128.checked_pow(u32::try_from(exponent + 1 - digits.len() as i32).ok()?)?;
+        let exact = digits.parse::<u128>().ok()?.checked_mul(unit)?;
+        let distance = exact.abs_diff(value.into() as u128);
+        Some(distance > 0 && neighbors.iter().any(|&neighbor| exact.abs_diff(neighbor.into() as u128) == distance))
+    };
+    let shortest = format!("{value:e}");
+    let decimals = split_scientific(&shortest).0.len().saturating_sub(2);
+    let candidate = (decimals..17).map(|decimals| format!("{value:.decimals$e}")).find(|text| is_midpoint(text) != Some(true));
+    candidate.filter(|text| text.parse().ok() == Some(value)).unwrap_or(shortest)
+}
+
+pub(crate) fn decode_hex(text: &str) -> Result<Vec<u8>> {
+    let groups: Result<Vec<_>, _> = text.split_ascii_whitespace().map(hex::decode).collect();
+    groups.map(|groups| groups.concat()).map_err(|cause| error!(INVALID_PARAMETER_VALUE, "invalid hexadecimal data: {cause}"))
+}
+
+pub(crate) fn unescape_bytes(text: &str) -> Result<Vec<u8>> {
+    let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
+    loop {
+        let (byte, length) = match *rest {
+            [] => return Ok(bytes),
+            [b'\\', b'\\', ..] => (b'\\', 2),
+            [b'\\', a @ b'0'..=b'3', b @ b'0'..=b'7', c @ b'0'..=b'7', ..] => ((a - b'0') * 64 + (b - b'0') * 8 + (c - b'0'), 4),
+            [b'\\', ..] => return Err(invalid_input(Type::Bytea, text)),
+            [byte, ..] => (byte, 1),
+        };
+        bytes.push(byte);
+        rest = &rest[length..];
+    }
+}
+
+/// A hyphen may follow any group of four digits.
+fn parse_uuid(text: &str) -> Option<[u8; 16]> {
+    let text = text.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).unwrap_or(text);
+    let is_grouped = text.split('-').all(|group| !group.is_empty() && group.len().is_multiple_of(4));
+    hex::decode(text.replace('-', "")).ok().filter(|_| is_grouped)?.try_into().ok()
+}
+
+fn parse_array(text: &str, element: Type, env: &dyn Env) -> Result<Datum> {
+    let malformed = || error!(INVALID_TEXT_REPRESENTATION, "malformed array literal: \"{text}\"");
+    if text.starts_with('[') && text.contains("]=") {
+        return Err(Error::unsupported("an array with explicit bounds"));
+    }
+    let body = text.trim_ascii().strip_prefix('{').and_then(|rest| rest.strip_suffix('}')).ok_or_else(malformed)?.trim_ascii_start();
+    if body.starts_with('{') {
+        return Err(Error::unsupported("a multidimensional array"));
+    }
+    let mut rest = Some(body).filter(|body| !body.is_empty());
+    Datum::collect(std::iter::from_fn(|| {
+        let input = rest.take()?.trim_ascii_start();
+        let Some((item, tail)) = split_element(input) else { return Some(Err(malformed())) };
+        rest = tail.strip_prefix(',');
+        let is_null = input[..input.len() - tail.len()].trim_ascii().eq_ignore_ascii_case("null");
+        Some(if is_null { Ok(Datum::Null) } else { Datum::from_text(&item, element, env) })
+    }))
+}
+
+/// Unescapes the first array element. The remaining text is empty or starts with a comma.
+fn split_element(input: &str) -> Option<(String, &str)> {
+    let quoted = input.starts_with('"');
+    let mut chars = input[usize::from(quoted)..].chars();
+    let (mut item, mut significant) = (String::new(), 0);
+    loop {
+        let rest = chars.as_str();
+        match chars.next() {
+            Some('\\') => item.push(chars.next()?),
+            Some('"') if quoted => {
+                let tail = chars.as_str().trim_ascii_start();
+                return (tail.is_empty() || tail.starts_with(',')).then_some((item, tail));
+            }
+            None | Some(',') if !quoted => return (significant > 0).then(|| (item[..significant].to_owned(), rest)),
+            Some('"' | '{' | '}') if !quoted => return None,
+            other => item.push(other?),
+        }
+        if !rest.starts_with(|c: char| c.is_ascii_whitespace()) {
+            significant = item.len();
+        }
+    }
+}
+
+fn needs_quotes(text: &str, brackets: [char; 2]) -> bool {
+    text.is_empty() || text.contains(brackets) || text.contains(|c| matches!(c, '"' | '\\' | ',' | ' ' | '\t'..='\r'))
+}
+
+fn format_element(item: &Datum, ty: Type, env: &dyn Env) -> String {
+    let text = item.to_text(ty, env);
+    if item.is_null() {
+        "NULL".into()
+    } else if needs_quotes(&text, ['{', '}']) || text.eq_ignore_ascii_case("null") {
+        format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+    } else {
+        text
+    }
+}
+
+fn format_field(field: &Field, env: &dyn Env) -> String {
+    let text = field.value.to_text(field.ty, env);
+    if !field.value.is_null() && needs_quotes(&text, ['(', ')']) {
+        format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\"\""))
+    } else {
+        text
+    }
+}

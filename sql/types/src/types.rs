@@ -1,0 +1,281 @@
+//! Data types, their names and their modifiers.
+
+use std::fmt;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::error::{ensure, error};
+use crate::{Error, Result};
+
+/// The type modifier of a type without a declared length or precision.
+pub const NO_TYPMOD: i32 = -1;
+/// PostgreSQL adds the size of a length header to the modifiers of strings and numerics.
+pub(crate) const TYPMOD_OFFSET: i32 = 4;
+/// The upper half of an interval's modifier when no field restriction is declared.
+const INTERVAL_ALL_FIELDS: i32 = 0x7fff << 16;
+const MAX_DECLARED_LENGTH: i32 = 10 << 20;
+
+/// PostgreSQL types that get 0A000 instead of "does not exist".
+const UNSUPPORTED: &str = "aclitem bit box cid cidr circle datemultirange daterange inet int4multirange int4range int8multirange int8range \
+    jsonpath line lseg macaddr macaddr8 money nummultirange numrange path pg_lsn pg_snapshot point polygon regcollation regconfig \
+    regdictionary regoper regoperator regprocedure tid timetz tsmultirange tsquery tsrange tstzmultirange tstzrange tsvector \
+    txid_snapshot varbit xid xid8 xml";
+
+/// Groups of types that overload resolution treats as related.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Category {
+    Array,
+    Boolean,
+    DateTime,
+    Internal,
+    Number,
+    Other,
+    Pseudo,
+    String,
+    Timespan,
+    Unknown,
+}
+
+macro_rules! types {
+    ($($variant:ident: $name:literal, $display:literal, $oid:literal, $array_oid:literal, $size:literal, $category:ident;)*) => {
+        /// A SQL data type, without its modifier.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+        pub enum Type {
+            $(#[doc = concat!("`", $display, "`")] $variant,)*
+            /// A one-dimensional array of any other type.
+            Array(&'static Type),
+        }
+
+        impl Type {
+            const SCALARS: &[Type] = &[$(Type::$variant),*];
+
+            /// The OID in `pg_type`.
+            pub fn oid(self) -> u32 {
+                match self {
+                    $(Type::$variant => $oid, Type::Array(Type::$variant) => $array_oid,)*
+                    Type::Array(inner) => inner.oid(),
+                }
+            }
+
+            /// The name in `pg_type`, such as `int4` or `_int4`.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Type::$variant => $name, Type::Array(Type::$variant) => concat!("_", $name),)*
+                    Type::Array(inner) => inner.name(),
+                }
+            }
+
+            /// The size in bytes, or a negative number if it varies.
+            pub fn size(self) -> i16 {
+                match self { $(Type::$variant => $size,)* Type::Array(_) => -1 }
+            }
+
+            pub(crate) fn category(self) -> Category {
+                match self { $(Type::$variant => Category::$category,)* Type::Array(_) => Category::Array }
+            }
+        }
+
+        impl fmt::Display for Type {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                match self { $(Type::$variant => f.write_str($display),)* Type::Array(element) => write!(f, "{element}[]") }
+            }
+        }
+    };
+}
+
+types! {
+    Unknown: "unknown", "unknown", 705, 0, -2, Unknown;
+    Void: "void", "void", 2278, 0, 4, Pseudo;
+    Bool: "bool", "boolean", 16, 1000, 1, Boolean;
+    Int2: "int2", "smallint", 21, 1005, 2, Number;
+    Int4: "int4", "integer", 23, 1007, 4, Number;
+    Int8: "int8", "bigint", 20, 1016, 8, Number;
+    Float4: "float4", "real", 700, 1021, 4, Number;
+    Float8: "float8", "double precision", 701, 1022, 8, Number;
+    Numeric: "numeric", "numeric", 1700, 1231, -1, Number;
+    Text: "text", "text", 25, 1009, -1, String;
+    Varchar: "varchar", "character varying", 1043, 1015, -1, String;
+    Bpchar: "bpchar", "character", 1042, 1014, -1, String;
+    Name: "name", "name", 19, 1003, 64, String;
+    Char: "char", "\"char\"", 18, 1002, 1, Internal;
+    Bytea: "bytea", "bytea", 17, 1001, -1, Other;
+    Date: "date", "date", 1082, 1182, 4, DateTime;
+    Time: "time", "time without time zone", 1083, 1183, 8, DateTime;
+    Timestamp: "timestamp", "timestamp without time zone", 1114, 1115, 8, DateTime;
+    TimestampTz: "timestamptz", "timestamp with time zone", 1184, 1185, 8, DateTime;
+    Interval: "interval", "interval", 1186, 1187, 16, Timespan;
+    Uuid: "uuid", "uuid", 2950, 2951, 16, Other;
+    Json: "json", "json", 114, 199, -1, Other;
+    Jsonb: "jsonb", "jsonb", 3802, 3807, -1, Other;
+    Oid: "oid", "oid", 26, 1028, 4, Number;
+    RegClass: "regclass", "regclass", 2205, 2210, 4, Number;
+    RegType: "regtype", "regtype", 2206, 2211, 4, Number;
+    RegNamespace: "regnamespace", "regnamespace", 4089, 4090, 4, Number;
+    RegProc: "regproc", "regproc", 24, 1008, 4, Number;
+    RegRole: "regrole", "regrole", 4096, 4097, 4, Number;
+    Int2Vector: "int2vector", "int2vector", 22, 1006, -1, Array;
+    OidVector: "oidvector", "oidvector", 30, 1013, -1, Array;
+    Record: "record", "record", 2249, 2287, -1, Pseudo;
+}
+
+impl Type {
+    /// Every type, arrays included.
+    pub fn all() -> impl Iterator<Item = Type> {
+        Self::SCALARS.iter().copied().chain(Self::SCALARS.iter().map(Type::Array).filter(|ty| ty.oid() != 0))
+    }
+
+    /// Looks up a type by OID.
+    pub fn from_oid(oid: u32) -> Option<Type> {
+        Self::all().find(|ty| ty.oid() == oid)
+    }
+
+    /// Looks up a type by its name in `pg_type`.
+    pub fn from_name(name: &str) -> Option<Type> {
+        Self::all().find(|ty| ty.name() == name)
+    }
+
+    /// The type of arrays of this type.
+    pub fn array(self) -> Result<Type> {
+        let element = Self::SCALARS.iter().find(|ty| **ty == self).ok_or_else(|| Error::unsupported("a multidimensional array"))?;
+        ensure!(Type::Array(element).oid() != 0, UNDEFINED_OBJECT, "could not find array type for data type {self}");
+        Ok(Type::Array(element))
+    }
+
+    /// The element type of an array or vector.
+    pub fn element(self) -> Option<Type> {
+        match self {
+            Type::Array(element) => Some(*element),
+            Type::Int2Vector => Some(Type::Int2),
+            Type::OidVector => Some(Type::Oid),
+            _ => None,
+        }
+    }
+
+    /// The first subscript of an array or vector.
+    pub(crate) fn lower_bound(self) -> i64 {
+        matches!(self, Type::Array(_)).into()
+    }
+
+    /// Whether this is `smallint`, `integer` or `bigint`.
+    pub fn is_integer(self) -> bool {
+        matches!(self, Type::Int2 | Type::Int4 | Type::Int8)
+    }
+
+    /// Whether this is `text`, `varchar`, `character` or `name`.
+    pub fn is_string(self) -> bool {
+        self.category() == Category::String
+    }
+
+    /// Whether values can be compared, and therefore sorted, grouped and indexed.
+    pub fn is_ordered(self) -> bool {
+        !matches!(self.element().unwrap_or(self), Type::Json | Type::Void)
+    }
+
+    /// Whether this is `oid` or one of its aliases.
+    pub(crate) fn is_oid(self) -> bool {
+        matches!(self, Type::Oid | Type::RegClass | Type::RegType | Type::RegNamespace | Type::RegProc | Type::RegRole)
+    }
+
+    /// Whether overload resolution favors this type within its category.
+    pub(crate) fn is_preferred(self) -> bool {
+        matches!(self, Type::Bool | Type::Float8 | Type::Oid | Type::Text | Type::TimestampTz | Type::Interval)
+    }
+
+    /// The declared length or precision in a modifier of this type, and the scale of a numeric.
+    pub fn decode_typmod(self, typmod: i32) -> Option<(i32, i32)> {
+        match self {
+            Type::Varchar | Type::Bpchar if typmod >= TYPMOD_OFFSET => Some((typmod - TYPMOD_OFFSET, 0)),
+            // The scale is a signed 11-bit number.
+            Type::Numeric if typmod >= TYPMOD_OFFSET => Some(((typmod - TYPMOD_OFFSET) >> 16, (typmod - TYPMOD_OFFSET) << 21 >> 21)),
+            Type::Time | Type::Timestamp | Type::TimestampTz | Type::Interval if typmod >= 0 => Some((typmod & 0xffff, 0)),
+            _ => None,
+        }
+    }
+
+    /// The SQL spelling of the type with its modifier.
+    pub fn format(self, typmod: i32) -> String {
+        match (self, self.decode_typmod(typmod)) {
+            (Type::Array(element), _) => format!("{}[]", element.format(typmod)),
+            (Type::Bpchar, None) => self.name().into(),
+            (_, None) => self.to_string(),
+            (Type::Numeric, Some((precision, scale))) => format!("numeric({precision},{scale})"),
+            (Type::Time | Type::Timestamp | Type::TimestampTz, Some((digits, _))) => {
+                self.to_string().replacen(' ', &format!("({digits}) "), 1)
+            }
+            (_, Some((length, _))) => format!("{self}({length})"),
+        }
+    }
+
+    /// Parses any SQL spelling of a type into the type and its modifier.
+    pub fn parse(sql: &str) -> Result<(Type, i32)> {
+        let invalid = || error!(SYNTAX_ERROR, "invalid type name \"{sql}\"");
+        let lower = sql.trim().to_ascii_lowercase();
+        let array_suffix = lower.find(" array").or_else(|| lower.find('['));
+        if lower.matches('[').count() > 1 {
+            return Err(Error::unsupported("a multidimensional array"));
+        }
+        let mut name = lower[..array_suffix.unwrap_or(lower.len())].to_owned();
+        let mut modifiers = Vec::new();
+        if let Some((head, rest)) = name.split_once('(') {
+            let (list, tail) = rest.split_once(')').ok_or_else(invalid)?;
+            modifiers = list.split(',').map(|item| item.trim().parse().map_err(|_| invalid())).collect::<Result<_>>()?;
+            name = format!("{head} {tail}");
+        }
+        let (ty, typmod) = Self::resolve(&name.split_whitespace().collect::<Vec<_>>().join(" "), &modifiers)?;
+        Ok((if array_suffix.is_some() { ty.array()? } else { ty }, typmod))
+    }
+
+    fn resolve(spelling: &str, modifiers: &[i32]) -> Result<(Type, i32)> {
+        let name = match (spelling, modifiers) {
+            ("float", [1..=24]) => return Ok((Type::Float4, NO_TYPMOD)),
+            ("float", [] | [25..=53]) => return Ok((Type::Float8, NO_TYPMOD)),
+            ("float", _) => return Err(error!(INVALID_PARAMETER_VALUE, "precision for type float must be between 1 and 53 bits")),
+            ("char" | "character" | "nchar", []) => return Self::resolve("bpchar", &[1]),
+            ("char" | "nchar", _) => "bpchar",
+            ("char varying", _) => "varchar",
+            ("int", _) => "int4",
+            ("dec" | "decimal", _) => "numeric",
+            ("time with time zone", _) => "timetz",
+            ("bit varying", _) => "varbit",
+            _ => spelling.trim_start_matches("pg_catalog.").trim_start_matches("\"pg_catalog\".").trim_matches('"'),
+        };
+        match Self::from_name(name).or_else(|| Self::all().find(|ty| ty.to_string() == spelling)) {
+            Some(ty) => Ok((ty, ty.encode_typmod(modifiers)?)),
+            None if name.starts_with("interval ") || UNSUPPORTED.split(' ').any(|known| known == name) => {
+                Err(Error::unsupported(format_args!("type {spelling}")))
+            }
+            None => Err(error!(UNDEFINED_OBJECT, "type \"{name}\" does not exist")),
+        }
+    }
+
+    fn encode_typmod(self, modifiers: &[i32]) -> Result<i32> {
+        match (self, modifiers) {
+            (_, []) => Ok(NO_TYPMOD),
+            (Type::Varchar | Type::Bpchar, [length @ 1..=MAX_DECLARED_LENGTH]) => Ok(length + TYPMOD_OFFSET),
+            (Type::Varchar | Type::Bpchar, _) => {
+                Err(error!(INVALID_PARAMETER_VALUE, "length for type {self} must be between 1 and {MAX_DECLARED_LENGTH}"))
+            }
+            (Type::Numeric, &[precision]) => self.encode_typmod(&[precision, 0]),
+            (Type::Numeric, [precision @ 1..=1000, scale @ -1000..=1000]) => Ok(((precision << 16) | (scale & 0x7ff)) + TYPMOD_OFFSET),
+            (Type::Numeric, _) => {
+                Err(error!(INVALID_PARAMETER_VALUE, "NUMERIC precision must be between 1 and 1000, and scale between -1000 and 1000"))
+            }
+            (Type::Time | Type::Timestamp | Type::TimestampTz, &[digits @ (0..)]) => Ok(digits.min(6)),
+            (Type::Interval, &[digits @ (0..)]) => Ok(INTERVAL_ALL_FIELDS | digits.min(6)),
+            _ => Err(error!(SYNTAX_ERROR, "invalid type modifier for type {self}")),
+        }
+    }
+}
+
+impl Serialize for Type {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.name())
+    }
+}
+
+impl<'de> Deserialize<'de> for Type {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let name = String::deserialize(deserializer)?;
+        Type::from_name(&name).ok_or_else(|| serde::de::Error::custom(format_args!("unknown type {name}")))
+    }
+}
