@@ -11,6 +11,7 @@ mod compat;
 pub mod config;
 pub mod exec;
 pub mod fault_injection;
+pub mod groups;
 pub mod memory;
 pub mod mesh;
 pub mod migration;

@@ -8,6 +8,7 @@ use crate::auth::audit::Audit;
 use crate::cluster::ClusterState;
 use crate::config::settings::{LatestSettings, Settings};
 use crate::exec::blocking::Sockets;
+use crate::groups::Groups;
 use crate::memory::DefragSignals;
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::migration::Idle;
@@ -89,6 +90,8 @@ pub struct SharedState {
     pub(crate) slow_ids: Arc<AtomicU64>,
     /// What clients have been told about the replica set.
     pub cluster: ClusterState,
+    /// The map of a sharded cluster.
+    pub groups: Groups,
     /// Hot restart state.
     pub succession: HotRestart,
     failed: AtomicBool,
@@ -191,6 +194,7 @@ impl SharedState {
             uses: Arc::default(),
             slow_ids: Arc::default(),
             cluster: ClusterState::default(),
+            groups: Groups::default(),
             succession: HotRestart::default(),
             failed: AtomicBool::new(false),
             passed_on: AtomicBool::new(false),

@@ -10,9 +10,10 @@ use rkyv::with::{ArchiveWith, DeserializeWith, SerializeWith};
 use rkyv::{Archive, Deserialize, Place, Serialize};
 
 /// A type with an rkyv encoding.
-pub(crate) trait Encoding: Sized {
+pub trait Encoding: Sized {
     /// Appends the encoding to `buffer`.
     fn encode(&self, buffer: Vec<u8>) -> Vec<u8>;
+    /// Validates and decodes.
     fn decode(bytes: &[u8]) -> Option<Self>;
 }
 

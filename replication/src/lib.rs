@@ -9,6 +9,7 @@ mod api;
 pub mod carrier;
 mod encoding;
 mod error;
+mod groups;
 mod host;
 mod log;
 mod node;
@@ -21,10 +22,16 @@ mod runtime;
 pub use api::admin::{AdminError, AdminReply, AdminRequest, Digest};
 pub use api::codec::{Codec, FrameDecoder, FrameEncoder, PlainCodec};
 pub use api::config::{Config, Discovery, InjectedBug, Limits, MEMBERS_MAX, NodeInfo, PeerSource, PeerTls, SECRET_BYTES_MIN, Timeouts};
+pub use api::groups::{
+    Admission, CALL_BYTES_MAX, CallError, Directory, DirectoryEntry, GroupId, GroupRequest, REGISTRATION_SERVICE, Registration, Responder,
+    Topology,
+};
 pub use api::handle::{BROADCAST_BYTES_MAX, Handle, Synced, WakeCore};
 pub use api::message::{Batch, Event, Payload, Request, Snapshot};
 pub use api::status::{Counters, Election, Health, Member, MemberId, Role, Status};
+pub use encoding::{Bytes, Encoding};
 pub use error::Error;
+pub use groups::Network;
 pub use host::Host;
 pub use log::LOG_DIR;
 pub use node::discovery::parse_peers;

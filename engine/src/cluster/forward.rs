@@ -3,15 +3,22 @@
 //! The gateway opens the socket `<gateway socket>.leader` with its usual handshake. If another node leads, the connection becomes a
 //! tunnel over the authenticated peer protocol, and that node attaches it to its own gateway socket. The leader therefore
 //! authenticates, authorizes and audits each caller as it does for its own gateway. No node learns another's gateway secret.
+//!
+//! `<gateway socket>.route` does the same for any group of a sharded cluster. There, three bytes follow the handshake: `G` and a
+//! group's number, or `S` and a slot, as a big-endian `u16`.
 
 use crate::net::gateway_socket::GatewaySocket;
-use replication::Handle;
+use crate::shared_state::SharedState;
+use replication::GroupId;
 use rustix::net::sockopt::socket_peercred;
+use shards::slot::SLOT_COUNT;
 use shards::wire::put_request;
+use shards::{PartitionId, Slot};
 use socket2::{Domain, SockAddr, Socket, Type};
 use std::io::{self, Read, Write};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -21,15 +28,22 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// Tells the gateway that this node leads.
 const LEADS_LOCALLY: &[u8] = b"+ME\r\n";
 
-/// Starts the thread that routes the gateway's connections.
+/// Starts the threads that route the gateway's connections.
 ///
 /// # Errors
-/// If the socket or the thread cannot be created.
-pub fn start(shard: Handle, gateway: GatewaySocket) -> io::Result<()> {
-    let listener = UnixListener::bind_addr(&SocketAddr::from_abstract_name(format!("{}.leader", name(&gateway)))?)?;
+/// If a socket or a thread cannot be created.
+pub fn start(shared: &Arc<SharedState>, gateway: &GatewaySocket) -> io::Result<()> {
+    [false, true].into_iter().try_for_each(|is_routed| listen(shared.clone(), gateway.clone(), is_routed))
+}
+
+fn listen(shared: Arc<SharedState>, gateway: GatewaySocket, is_routed: bool) -> io::Result<()> {
+    let socket = format!("{}.{}", name(&gateway), if is_routed { "route" } else { "leader" });
+    let listener = UnixListener::bind_addr(&SocketAddr::from_abstract_name(socket)?)?;
     let accept = move || {
         for stream in listener.incoming() {
-            if let Err(error) = stream.inspect_err(|_| thread::sleep(ACCEPT_BACKOFF)).and_then(|stream| route(stream, &shard, &gateway)) {
+            if let Err(error) =
+                stream.inspect_err(|_| thread::sleep(ACCEPT_BACKOFF)).and_then(|stream| route(stream, &shared, &gateway, is_routed))
+            {
                 tracing::debug!(%error, "cannot connect the gateway to the leader");
             }
         }
@@ -37,7 +51,7 @@ pub fn start(shard: Handle, gateway: GatewaySocket) -> io::Result<()> {
     thread::Builder::new().name("forward".to_owned()).spawn(accept).map(drop)
 }
 
-fn route(mut stream: UnixStream, shard: &Handle, gateway: &GatewaySocket) -> io::Result<()> {
+fn route(mut stream: UnixStream, shared: &SharedState, gateway: &GatewaySocket, is_routed: bool) -> io::Result<()> {
     // Anyone can connect to an abstract socket. Other users must not even make this thread wait.
     if socket_peercred(&stream)?.uid != rustix::process::geteuid() {
         return Err(io::ErrorKind::PermissionDenied.into());
@@ -45,9 +59,25 @@ fn route(mut stream: UnixStream, shard: &Handle, gateway: &GatewaySocket) -> io:
     let mut received = vec![0; handshake(gateway).len()];
     stream.set_read_timeout(Some(HANDSHAKE_TIMEOUT))?;
     stream.read_exact(&mut received)?;
+    let mut destination = [0; 3];
+    if is_routed {
+        stream.read_exact(&mut destination)?;
+    }
     stream.set_read_timeout(None)?;
     if !received.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().is_some_and(|secret| gateway.opens_to(secret)) {
         return Err(io::ErrorKind::PermissionDenied.into());
+    }
+    let shard = shared.replica_set.handle().ok_or(io::ErrorKind::Unsupported)?;
+    if let Some(view) = shared.groups.view().filter(|_| is_routed) {
+        let group = match (destination[0], u16::from_be_bytes([destination[1], destination[2]])) {
+            (b'G', group) => GroupId(group),
+            (b'S', slot @ ..SLOT_COUNT) => view.map.owners[usize::from(PartitionId::of(Slot(slot)).0)],
+            _ => return Err(io::ErrorKind::InvalidInput.into()),
+        };
+        if group != view.own {
+            shard.tunnel_to_group(group, stream);
+            return Ok(());
+        }
     }
     let status = shard.status();
     match status.leader.ok_or_else(|| io::Error::other("there is no leader"))? {

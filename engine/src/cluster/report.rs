@@ -1,6 +1,8 @@
 //! Formats the replica set's status as JSON, `INFO` fields and metrics.
 
 use super::topology::{self, Address, CORES_KEY, PORT_KEY};
+use crate::groups::admin;
+use crate::shared_state::SharedState;
 use crate::telemetry::prometheus::{Sample, Scrape, catalog};
 use replication::{Digest, Health, Member, MemberId, Role, Status};
 use serde_json::{Value, json};
@@ -21,11 +23,12 @@ pub(crate) fn not_ready(status: &Status) -> Option<&'static str> {
 }
 
 /// The reply to `REPLICASET STATUS`.
-pub(crate) fn status(status: &Status) -> Value {
+pub(crate) fn status(shared: &SharedState, status: &Status) -> Value {
     let mut report = json!(status);
     report["members"] = status.members.iter().map(member).collect();
     if let Some(fields) = report.as_object_mut() {
         fields.remove("history");
+        fields.extend(shared.groups.view().map(|view| ("sharding".to_owned(), admin::summary(shared, &view.map))));
     }
     report
 }

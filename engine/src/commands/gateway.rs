@@ -192,6 +192,9 @@ pub(super) fn state<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
         let percent = done.min(total) * 100 / total.max(1);
         return reply.status(&format!("loading the data set, {percent} % done"));
     }
+    if ctx.settings().joins_cluster() && ctx.shared().groups.view().is_none() {
+        return reply.status("this node has not received the cluster map");
+    }
     reply.status(ctx.shared().cluster_status().and_then(|status| report::not_ready(&status)).unwrap_or("OK"));
 }
 
@@ -202,7 +205,7 @@ pub(super) fn replica_set<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &
         return reply.error(NOT_THE_GATEWAY);
     }
     match ctx.shared().cluster_status() {
-        Some(status) => reply.bulk(report::status(&status).to_string().as_bytes()),
+        Some(status) => reply.bulk(report::status(ctx.shared(), &status).to_string().as_bytes()),
         None => reply.null(),
     }
 }

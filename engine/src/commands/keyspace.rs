@@ -7,13 +7,16 @@ use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::txn::locks::Request;
 use netio::Kernel;
 use shards::PartitionId;
-use shards::command::COMMANDS_BY_NUMBER;
+use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::number;
 use shards::wire::{Args, Proto, Reply};
 
 impl<K: Kernel> CommandContext<'_, K> {
     /// Asks every core to run a request, and joins their replies.
     pub(crate) fn ask_everywhere(&mut self, request: Request) {
+        if COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::SERVICE) && self.spans_groups() {
+            return self.list_stores_of_groups(request);
+        }
         let name = COMMANDS_BY_NUMBER[usize::from(request.command)].full_name;
         if name == "scan" {
             return self.ask_scan(request);

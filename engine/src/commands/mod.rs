@@ -12,6 +12,7 @@ mod context;
 mod debug;
 mod functions;
 mod gateway;
+mod groups;
 mod hotkeys;
 mod info;
 pub(crate) mod keyspace;

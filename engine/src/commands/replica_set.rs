@@ -21,13 +21,16 @@ pub(super) fn replicaset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &R
     let Some(status) = ctx.shared().cluster_status() else {
         return reply.error("ERR this server is not part of a replica set; start it with --peer-listen");
     };
+    if matches!(args.get(1).to_ascii_lowercase().as_slice(), b"backup" | b"cancel" | b"drain" | b"groups" | b"rebalance") {
+        return super::groups::administer(ctx, request, &mut reply);
+    }
     let member = args.iter_from(2).next();
     if member.is_some_and(|member| member.len() > MEMBER_BYTES_MAX || !member.iter().all(u8::is_ascii_graphic)) {
         return reply.error("ERR expected a member's ID or address");
     }
     let request = match (args.get(1).to_ascii_lowercase().as_slice(), member.map(|member| String::from_utf8_lossy(member).into_owned())) {
         _ if args.len() > 3 => return reply.error(errors::SYNTAX),
-        (b"status", _) => return reply.bulk(report::status(&status).to_string().as_bytes()),
+        (b"status", _) => return reply.bulk(report::status(ctx.shared(), &status).to_string().as_bytes()),
         (b"history", _) => return reply.bulk(json!(status.history).to_string().as_bytes()),
         (b"force-recover", confirmation) => return force_recover(ctx, &status, confirmation, &mut reply),
         (b"promote", Some(member)) => AdminRequest::Promote(member),

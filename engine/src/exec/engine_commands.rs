@@ -125,6 +125,9 @@ impl<K: Kernel> Core<K> {
 
     /// Calls the handler of an engine command, without counting or timing it.
     pub(crate) fn call_handler(&mut self, id: ConnId, request: &Request, reply: &mut Vec<u8>) {
+        if self.shared.groups.is_sharded() && CommandContext::new(self, id).forward_definition(request, reply) {
+            return;
+        }
         let handler = self.commands.handlers[usize::from(request.command)].expect("every engine command has a handler");
         handler(&mut CommandContext::new(self, id), request, reply);
     }

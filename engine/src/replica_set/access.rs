@@ -22,11 +22,8 @@ pub(super) enum Access {
 impl Access {
     pub(super) fn of(request: &Request) -> Access {
         let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
-        let is_any = |arg: &[u8], words: &[&str]| words.iter().any(|word| arg.eq_ignore_ascii_case(word.as_bytes()));
-        let sets_replicated = |first| args.iter_from(first).step_by(2).any(|name| is_any(name, &REPLICATED_SETTINGS));
         let writes = match command.full_name {
-            "config|set" => sets_replicated(2),
-            "gateway|config" => args.len() > 3 && is_any(args.get(2), &["set"]) && sets_replicated(3),
+            "config|set" | "gateway|config" => sets_replicated_setting(request),
             "debug" => args.len() > 1 && is_any(args.get(1), &["loadaof", "populate", "reload"]),
             _ => return Access::at_most(command),
         };
@@ -46,4 +43,19 @@ impl Access {
             _ => Access::Local,
         }
     }
+}
+
+/// Whether a request changes a setting that is stored in system records.
+pub(crate) fn sets_replicated_setting(request: &Request) -> bool {
+    let args = request.args();
+    let names_one = |first| args.iter_from(first).step_by(2).any(|name| is_any(name, &REPLICATED_SETTINGS));
+    match COMMANDS_BY_NUMBER[usize::from(request.command)].full_name {
+        "config|set" => names_one(2),
+        "gateway|config" => args.len() > 3 && is_any(args.get(2), &["set"]) && names_one(3),
+        _ => false,
+    }
+}
+
+fn is_any(arg: &[u8], words: &[&str]) -> bool {
+    words.iter().any(|word| arg.eq_ignore_ascii_case(word.as_bytes()))
 }

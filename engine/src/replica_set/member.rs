@@ -159,6 +159,11 @@ impl Member {
         matches!(self.role, Role::Unloaded | Role::CatchingUp)
     }
 
+    /// The term of the last promotion.
+    pub(crate) fn term(&self) -> u64 {
+        self.term
+    }
+
     pub(crate) fn is_demoting(&self) -> bool {
         self.role == Role::Demoting
     }

@@ -13,6 +13,7 @@ mod standalone_wal;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use access::sets_replicated_setting;
 pub use apply::ApplyError;
 pub(crate) use apply::{Changed, apply};
 pub use codec::LogCodec;

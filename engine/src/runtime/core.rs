@@ -11,6 +11,7 @@ use crate::exec::cork::Corks;
 use crate::exec::engine_commands::EngineCommands;
 use crate::exec::executor::Executor;
 use crate::exec::pipeline::Batch;
+use crate::groups::GroupRequests;
 use crate::memory::MemoryBudget;
 use crate::memory::clients::ClientMemory;
 use crate::mesh::channels::Mesh;
@@ -94,6 +95,7 @@ pub struct Core<K: Kernel> {
     /// Present after recovery, if there is a data directory.
     pub(super) snapshotter: Option<Box<Snapshotter>>,
     pub(crate) member: Member,
+    pub(crate) groups: GroupRequests,
     pub(crate) replication: Replication,
     pub(crate) promotions: Promotions,
     pub(crate) migrations: Migrations,
@@ -158,6 +160,7 @@ impl<K: Kernel> Core<K> {
         let pubsub = Pubsub::new(id, &shared.interest);
         let stream_id = shared.run_id.clone();
         let users = shared.access.users(&settings);
+        let groups = GroupRequests::new(&settings);
         let member = Member::new(shared.replica_set.is_member(), &settings);
         let mut core = Core {
             id,
@@ -193,6 +196,7 @@ impl<K: Kernel> Core<K> {
             recovery: None,
             snapshotter: None,
             member,
+            groups,
             replication: Replication::new(id, placement.core_count(), stream_id, now.monotonic, &settings),
             promotions: Promotions::default(),
             migrations: Migrations::default(),

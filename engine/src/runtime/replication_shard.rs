@@ -47,7 +47,8 @@ impl MemberSetup {
         };
         let has_wal = names(&directory.log())?.iter().any(|name| segment_of(name).is_some());
         let is_standalone = !replication::offline::is_member(&config.dir) && (has_wal || newest_snapshot()?.is_some());
-        if is_standalone && config.discovery.join_only {
+        // The cluster decides whether a group may be founded on restored data.
+        if is_standalone && config.discovery.join_only && config.discovery.group.is_none() {
             let advice = "join with an empty directory, or make this the first node by starting it without --join";
             return Err(refused(format!("{} has data that joining would discard; {advice}", config.dir.display())));
         }

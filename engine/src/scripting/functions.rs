@@ -37,6 +37,11 @@ pub(crate) struct FunctionRegistry {
 }
 
 impl FunctionRegistry {
+    /// Increases with every change.
+    pub(crate) fn edition(&self) -> u64 {
+        self.edition
+    }
+
     /// Memory used by the Lua VM that holds every library.
     pub(crate) fn vm_bytes(&self) -> u64 {
         self.runtime.as_ref().map_or(0, Runtime::memory_used_bytes) as u64

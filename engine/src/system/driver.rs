@@ -45,7 +45,11 @@ impl<K: Kernel> Core<K> {
         let changes = match state.seen.as_ref().filter(|_| state.is_logged) {
             Some(_) if is_unchanged => Vec::new(),
             Some(seen) => difference(&seen.encode(Some(&current)), current.encode(Some(seen))),
-            None => difference(shard.system_records(), current.encode(None)),
+            None => {
+                let mut records = current.encode(None);
+                records.extend(crate::groups::map::retained_records(shard.system_records(), current.is_replicated));
+                difference(shard.system_records(), records)
+            }
         };
         state.is_after_gap = journal.has_gap(SYSTEM_DB) && (state.is_after_gap || !changes.is_empty());
         let mut changes = changes.into_iter().peekable();

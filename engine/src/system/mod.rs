@@ -12,6 +12,7 @@
 //! | `revoked/HASH` | Sequence number of the token's revocation |
 //! | `namespace/NUMBER` | The definition, as in the `namespaces` setting |
 //! | `setting/NAME` | In a replica set, a setting that affects replay |
+//! | `cluster/...` | The [map](crate::groups::map) of a sharded cluster |
 //! | `configured/...` | The baseline: what the configuration declared when it was last read or written |
 //!
 //! The baseline lets startup tell a configuration edit from a run-time change; see `merge`.
@@ -130,7 +131,7 @@ fn decode(stored: &Records) -> Result<(Records, Baseline), SystemRecordError> {
         let [FORMAT_VERSION, value @ ..] = value.as_slice() else { return Err(SystemRecordError::Version(name.clone())) };
         match name.strip_prefix(CONFIGURED) {
             Some(name) => baseline.insert(name.to_vec(), value.to_vec()),
-            None if name.starts_with(SETTING) => None,
+            None if name.starts_with(SETTING) || name.starts_with(crate::groups::map::RECORDS) => None,
             None => definitions.insert(name.clone(), value.to_vec()),
         };
     }
@@ -140,6 +141,7 @@ fn decode(stored: &Records) -> Result<(Records, Baseline), SystemRecordError> {
 /// Checks that a server without configured users or namespaces could load `stored`.
 pub(crate) fn validate(stored: &Records) -> Result<(), SystemRecordError> {
     let (definitions, _) = decode(stored)?;
+    crate::groups::map::View::read(stored)?;
     let (namespaces, acl) = definitions.into_iter().partition(|(name, _)| name.starts_with(NAMESPACE));
     let (settings, empty) = (Settings::default(), Baseline::default());
     merge::users(acl, &empty, &empty, &Users::new(&settings), &settings)?;
@@ -147,7 +149,7 @@ pub(crate) fn validate(stored: &Records) -> Result<(), SystemRecordError> {
 }
 
 /// The writes and deletions that turn `before` into `after`.
-fn difference(before: &Records, after: Records) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
+pub(crate) fn difference(before: &Records, after: Records) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
     let mut changes: Vec<_> = before.keys().filter(|name| !after.contains_key(*name)).map(|name| (name.clone(), None)).collect();
     changes.extend(after.into_iter().filter(|(name, value)| before.get(name) != Some(value)).map(|(name, value)| (name, Some(value))));
     changes

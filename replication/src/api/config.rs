@@ -124,6 +124,8 @@ pub struct Discovery {
     pub join_only: bool,
     /// Found no replica set with fewer nodes. Needed with DNS, whose answer may be incomplete.
     pub expected_nodes: usize,
+    /// Join or found this group of the sharded cluster that the sources belong to.
+    pub group: Option<String>,
 }
 
 /// A source of peer addresses. Files and DNS are read again on every attempt.

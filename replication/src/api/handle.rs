@@ -1,6 +1,7 @@
 //! The engine's ends of the channels to the replication shard.
 
-use crate::{AdminError, AdminReply, AdminRequest, Event, MemberId, Request, Status};
+use crate::{AdminError, AdminReply, AdminRequest, Directory, Event, GroupId, MemberId, Network, Request, Status, Topology};
+use std::collections::BTreeMap;
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -20,6 +21,9 @@ pub(crate) enum Input {
     Broadcast(Vec<u8>),
     Resign(AdminCallback),
     Tunnel(MemberId, UnixStream),
+    GroupTunnel(GroupId, UnixStream),
+    Directory(Directory, Vec<u16>),
+    Spawn(Box<dyn FnOnce(Network) + Send>),
     Start(Option<String>),
     Stop,
 }
@@ -72,6 +76,7 @@ pub(crate) struct Positions {
 pub(crate) struct Shared {
     pub(crate) lease: Lease,
     pub(crate) status: Mutex<Arc<Status>>,
+    pub(crate) topologies: Mutex<BTreeMap<GroupId, Arc<Topology>>>,
     pub(crate) positions: Mutex<Positions>,
     pub(crate) outgoing: QueueBudget,
     pub(crate) incoming: QueueBudget,
@@ -112,6 +117,26 @@ impl Handle {
     /// Connects `socket` to the leader's `Config::accept_tunnel`. The socket is closed on failure, and soon after `member` stops leading.
     pub fn tunnel(&self, member: MemberId, socket: UnixStream) {
         let _ = self.inbox.send(Input::Tunnel(member, socket));
+    }
+
+    /// Like [`Handle::tunnel`], to the leader of another group.
+    pub fn tunnel_to_group(&self, group: GroupId, socket: UnixStream) {
+        let _ = self.inbox.send(Input::GroupTunnel(group, socket));
+    }
+
+    /// Announces the groups of the cluster. `cores` has the core that owns each partition on this node.
+    pub fn set_directory(&self, directory: Directory, cores: Vec<u16>) {
+        let _ = self.inbox.send(Input::Directory(directory, cores));
+    }
+
+    /// What another group last reported.
+    pub fn topology(&self, group: GroupId) -> Option<Arc<Topology>> {
+        lock(&self.shared.topologies).get(&group).cloned()
+    }
+
+    /// Runs a task on the shard's thread, where it must not block. It is dropped if the shard is not running.
+    pub fn spawn<F: Future<Output = ()> + 'static>(&self, task: impl FnOnce(Network) -> F + Send + 'static) {
+        let _ = self.inbox.send(Input::Spawn(Box::new(|network| crate::runtime::spawn(task(network)))));
     }
 
     /// Sends a request from `core`. It is dropped if the shard has stopped.
@@ -162,7 +187,7 @@ impl Handle {
         let _ = self.inbox.send(Input::Resign(Box::new(done)));
     }
 
-    /// Sends an unlogged message to every other member, in order and at most once.
+    /// Sends an unlogged message to every other member of every group, in order and at most once.
     pub fn broadcast(&self, message: Vec<u8>) {
         if self.shared.outgoing.reserve(&message) {
             let _ = self.inbox.send(Input::Broadcast(message));

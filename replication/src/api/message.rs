@@ -147,6 +147,8 @@ pub enum Event {
     },
     /// To core 0: another node's [`Handle::broadcast`](crate::Handle::broadcast).
     Broadcast(Vec<u8>),
+    /// To one core of a leader: a request from a control task of any group.
+    GroupRequest(crate::GroupRequest),
     /// The leader, the membership or a member's health changed.
     StatusChanged,
     /// The replication shard stopped after this error. The process must exit.

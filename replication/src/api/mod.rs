@@ -3,6 +3,7 @@
 pub(crate) mod admin;
 pub(crate) mod codec;
 pub(crate) mod config;
+pub(crate) mod groups;
 pub(crate) mod handle;
 pub(crate) mod message;
 pub(crate) mod status;

@@ -22,7 +22,7 @@ impl Serialize for MemberId {
 }
 
 /// A node's role.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
     /// Not yet a member.
@@ -41,7 +41,7 @@ pub enum Role {
 }
 
 /// Whether a member answers this node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Health {
     /// It answered recently.
@@ -53,7 +53,7 @@ pub enum Health {
 }
 
 /// A member, as this node sees it.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub struct Member {
     /// Its identity.
     pub id: MemberId,

@@ -10,7 +10,7 @@ use crate::peer::handshake::dial;
 use crate::peer::message::{Call, Purpose, Reply, Standing, Welcome};
 use crate::peer::{PeerError, within};
 use crate::runtime::{race, random, random_bytes, sleep};
-use crate::{AdminRequest, Error, MEMBERS_MAX, MemberId, PeerSource};
+use crate::{AdminRequest, Admission, Error, MEMBERS_MAX, MemberId, PeerSource};
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::cell::RefCell;
@@ -75,6 +75,8 @@ impl Joining {
 struct Probe {
     nodes: BTreeMap<MemberId, Welcome>,
     problems: Vec<String>,
+    /// The cluster has chosen this node to found its group.
+    is_founder: bool,
 }
 
 impl Probe {
@@ -150,13 +152,30 @@ impl Node {
         }
     }
 
-    async fn probe(&self) -> Probe {
+    /// Asks the cluster at `seeds` for the peers of `group`.
+    async fn find_group(self: &Rc<Self>, group: &str, seeds: BTreeMap<String, String>, probe: &mut Probe) -> Vec<String> {
+        for (address, name) in seeds {
+            match self.register(group, &address, &name).await {
+                Ok(Admission { directory, is_founder }) => {
+                    *probe = Probe { is_founder, ..Probe::default() };
+                    return directory.groups.into_iter().filter(|entry| entry.id == directory.own).flat_map(|entry| entry.peers).collect();
+                }
+                Err(error) => probe.problems.push(format!("{address}: {error}")),
+            }
+        }
+        Vec::new()
+    }
+
+    async fn probe(self: &Rc<Self>) -> Probe {
         let (mut probe, mut addresses) = (Probe::default(), BTreeMap::new());
         for source in &self.config.discovery.sources {
             match self.addresses(source).await {
                 Ok(found) => addresses.extend(found),
                 Err(problem) => probe.problems.push(problem),
             }
+        }
+        if let Some(group) = &self.config.discovery.group {
+            addresses = self.find_group(group, addresses, &mut probe).await.into_iter().map(|peer| (peer.clone(), peer)).collect();
         }
         let membership = self.membership();
         let members = membership.nodes.keys().filter(|&&id| id != self.id).filter_map(|&id| self.address_of(id));
@@ -175,7 +194,7 @@ impl Node {
     }
 
     /// Returns once the node has a cluster ID, with whether it founded the replica set.
-    pub(super) async fn discover(&self) -> Result<bool, Error> {
+    pub(super) async fn discover(self: &Rc<Self>) -> Result<bool, Error> {
         let adopted = self.changed.wait_until(|| self.cluster().is_some()).map(|()| Ok(false));
         let founded = async {
             while !self.try_to_found(self.probe().await)? {
@@ -188,7 +207,8 @@ impl Node {
 
     fn try_to_found(&self, mut probe: Probe) -> Result<bool, Error> {
         let has_rival = probe.nodes.values().any(|node| node.id != self.id && node.standing >= Standing::HasData);
-        if self.standing() == Standing::HasData && (has_rival || self.joins_only()) {
+        let joins_only = self.joins_only() && !probe.is_founder;
+        if self.standing() == Standing::HasData && (has_rival || joins_only) && self.config.discovery.group.is_none() {
             let problem = "this directory has standalone data, so it can only be the first node of a new replica set whose other nodes \
                            are empty; use an empty directory to join";
             return Err(Error::Config(problem.into()));
@@ -197,11 +217,11 @@ impl Node {
         let founder = probe.nodes.values().map(|node| (node.standing, node.id)).max();
         if found < expected || found > MEMBERS_MAX {
             probe.problems.push(format!("found {found} nodes, but expected {expected} to {MEMBERS_MAX}"));
-        } else if self.joins_only() && !has_rival && probe.problems.is_empty() {
+        } else if joins_only && !has_rival && probe.problems.is_empty() {
             probe.problems.push("no peer belongs to a replica set yet".into());
         }
         self.joining.report(probe.problem());
-        let may_found = matches!(self.standing(), Standing::Empty | Standing::HasData);
+        let may_found = !joins_only && self.standing() != Standing::Member;
         if !may_found || !probe.problems.is_empty() || founder != Some((self.standing(), self.id)) {
             return Ok(false);
         }
@@ -221,13 +241,13 @@ impl Node {
     }
 
     /// Contacts the peers whenever this node's entry is missing or outdated, or no leader is known. The leader may have lost the
-    /// entry, or the members may have new addresses.
+    /// entry, or the members may have new addresses. A founder that restarts before it has stored the directory registers again.
     pub(super) async fn announce(self: Rc<Self>) {
         let is_listed = || self.membership().nodes.get(&self.id) == Some(&self.config.node);
-        let is_settled = || self.is_removed() || is_listed() && self.leader().is_some();
+        let is_settled = || self.is_removed() || is_listed() && self.leader().is_some() && !self.awaits_directory();
         loop {
             sleep(if is_listed() { self.call_timeout() } else { self.config.timeouts.election / 2 }).await;
-            if !is_settled() && self.serving_term().is_none() {
+            if !is_settled() && (self.serving_term().is_none() || self.awaits_directory()) {
                 self.joining.report(self.probe().await.problem());
                 crate::runtime::timeout(self.config.timeouts.election, self.changed.wait_until(is_settled)).await;
             }

@@ -32,6 +32,7 @@ pub(crate) struct Node {
     pub(crate) log: Log,
     pub(crate) cores: Rc<cores::Cores>,
     pub(crate) peers: peers::Peers,
+    pub(crate) groups: crate::groups::Groups,
     pub(crate) leadership: leadership::Leadership,
     pub(crate) compaction: compaction::Compaction,
     pub(crate) counters: RefCell<Counters>,

@@ -1,13 +1,12 @@
 //! Failure detection and broadcast. Every node pings every other member.
 
 use super::Node;
-use crate::api::handle::QueueBudget;
 use crate::peer::message::{Call, Progress, Reply};
-use crate::peer::{Link, PeerError};
-use crate::runtime::{Instant, Signal, now, race, sleep, spawn};
-use crate::{Health, MEMBERS_MAX, MemberId};
+use crate::peer::{BroadcastQueue, Link, PeerError};
+use crate::runtime::{Instant, now, race, sleep, spawn};
+use crate::{Event, Health, MEMBERS_MAX, MemberId};
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -28,9 +27,7 @@ struct Peer {
     /// Carries pings and votes, so an election needs no new connection.
     link: Link,
     observed: RefCell<Observed>,
-    broadcasts: RefCell<VecDeque<Rc<Vec<u8>>>>,
-    budget: QueueBudget,
-    queued: Signal,
+    broadcasts: BroadcastQueue,
 }
 
 #[derive(Default)]
@@ -56,9 +53,7 @@ impl Peers {
             let peer = Rc::new(Peer {
                 link: Link::open(node, id, node.call_timeout()),
                 observed: RefCell::new(observed),
-                broadcasts: RefCell::default(),
-                budget: QueueBudget::default(),
-                queued: Signal::default(),
+                broadcasts: BroadcastQueue::default(),
             });
             let (node, monitored) = (node.clone(), peer.clone());
             spawn(async move {
@@ -114,14 +109,7 @@ impl Peer {
     async fn send_broadcasts(&self, node: &Rc<Node>, id: MemberId) {
         let link = Link::open(node, id, node.bulk_timeout());
         loop {
-            self.queued.wait_until(|| !self.broadcasts.borrow().is_empty()).await;
-            let (mut messages, mut bytes) = (Vec::new(), 0);
-            while bytes < node.config.limits.fragment_bytes {
-                let Some(message) = self.broadcasts.borrow_mut().pop_front() else { break };
-                self.budget.release(&message);
-                bytes += message.len() + size_of::<Vec<u8>>();
-                messages.push(message);
-            }
+            let messages = self.broadcasts.next_batch(node.config.limits.fragment_bytes).await;
             let count = messages.len() as u64;
             if link.call(Call::Broadcast(messages)).await.is_err() {
                 node.counters.borrow_mut().dropped_broadcasts += count;
@@ -175,13 +163,20 @@ impl Node {
     pub(super) fn broadcast(&self, message: Vec<u8>) {
         self.shared.outgoing.release(&message);
         let message = Rc::new(message);
-        for peer in self.peers.peers.borrow().values() {
-            if peer.budget.reserve(&message) {
-                peer.broadcasts.borrow_mut().push_back(message.clone());
-                peer.queued.notify();
-            } else {
-                self.counters.borrow_mut().dropped_broadcasts += 1;
-            }
+        self.broadcast_to_members(&message);
+        self.broadcast_to_groups(&message);
+    }
+
+    pub(crate) fn broadcast_to_members(&self, message: &Rc<Vec<u8>>) {
+        let dropped = self.peers.peers.borrow().values().filter(|peer| !peer.broadcasts.push(message)).count();
+        self.counters.borrow_mut().dropped_broadcasts += dropped as u64;
+    }
+
+    /// Passes another node's message to core 0.
+    pub(crate) fn deliver_broadcast(&self, message: Rc<Vec<u8>>) {
+        match self.shared.incoming.reserve(&message) {
+            true => self.cores.send(0, Event::Broadcast(Rc::unwrap_or_clone(message))),
+            false => self.counters.borrow_mut().dropped_broadcasts += 1,
         }
     }
 }

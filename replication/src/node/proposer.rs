@@ -158,7 +158,7 @@ impl Node {
     }
 
     /// The term in which the cores accept writes.
-    pub(super) fn serving_term(&self) -> Option<u64> {
+    pub(crate) fn serving_term(&self) -> Option<u64> {
         self.active_term().filter(|&term| self.proposer.borrow().as_ref().is_some_and(|proposer| proposer.term == term))
     }
 

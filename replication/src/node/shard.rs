@@ -11,7 +11,7 @@ use crate::peer::{server, tunnel};
 use crate::platform::Platform;
 use crate::raft::Raft;
 use crate::runtime::{self, sleep, spawn, timeout};
-use crate::{AdminError, Config, Error, Event, Handle, Request, WakeCore};
+use crate::{AdminError, Config, Error, Event, Handle, Network, Request, WakeCore};
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::rc::Rc;
@@ -56,7 +56,7 @@ impl Shard {
                 Ok(Input::Stop) | Err(_) => return Ok(()),
                 Ok(Input::Admin(_, done) | Input::Resign(done)) => done(Err(AdminError::NoLeader)),
                 Ok(Input::Broadcast(message)) => shared.outgoing.release(&message),
-                Ok(Input::Core(..) | Input::Tunnel(..)) => {}
+                Ok(Input::Core(..) | Input::Tunnel(..) | Input::GroupTunnel(..) | Input::Directory(..) | Input::Spawn(_)) => {}
             }
         };
         let (log, next_segment) = Log::open(platform.clone(), &config).await?;
@@ -72,6 +72,7 @@ impl Shard {
             log,
             cores,
             peers: Default::default(),
+            groups: Default::default(),
             compaction: Default::default(),
             counters: Default::default(),
             changed: Default::default(),
@@ -144,6 +145,9 @@ impl Node {
                     Input::Admin(request, done) => spawn(async move { done(node.admin(request, 0).await) }),
                     Input::Resign(done) => spawn(async move { done(node.resign().await) }),
                     Input::Broadcast(message) => self.broadcast(message),
+                    Input::GroupTunnel(group, socket) => spawn(node.tunnel_to_group(group, socket)),
+                    Input::Directory(directory, cores) => self.set_directory(directory, cores),
+                    Input::Spawn(start) => start(Network(node)),
                     Input::Tunnel(target, socket) => spawn(async move {
                         tunnel::open(&node, target, socket).await.unwrap_or_else(|error| tracing::debug!("tunnel to {target}: {error}"));
                     }),

@@ -66,8 +66,9 @@ impl Node {
         });
         let previous = std::mem::replace(&mut *lock(&self.shared.status), status.clone());
         let [before, after] = [&previous, &status].map(|status| status.members.iter().map(|m| (m.id, &m.info, m.role, m.health)));
-        if (previous.role, previous.leader) != (status.role, status.leader) || before.ne(after) {
+        if (previous.role, previous.leader, previous.term) != (status.role, status.leader, status.term) || before.ne(after) {
             self.cores.send_all(&Event::StatusChanged);
+            self.groups.topology_changed();
         }
     }
 }

@@ -4,9 +4,9 @@
 //! the nonce counts the frames in that direction.
 
 use super::PeerError;
-use crate::BROADCAST_BYTES_MAX;
 use crate::encoding::Encoding;
 use crate::platform::Socket;
+use crate::{BROADCAST_BYTES_MAX, CALL_BYTES_MAX};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce};
 use ring::hkdf;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
@@ -66,7 +66,7 @@ impl Reader {
             checked.ok_or(PeerError::Malformed("checksum mismatch"))?.0.len()
         };
         frame.truncate(body_bytes);
-        self.bytes_max = FRAME_BYTES_MAX;
+        self.bytes_max = self.bytes_max.max(FRAME_BYTES_MAX);
         Ok(frame)
     }
 
@@ -130,6 +130,12 @@ impl Connection {
         let (read, write) = tokio::io::split(socket);
         let reader = Reader { socket: BufReader::with_capacity(16 << 10, read), cipher: incoming, bytes_max: FIRST_FRAME_BYTES_MAX };
         Connection { reader, writer: Writer { socket: write, cipher: outgoing } }
+    }
+
+    /// Raises the frame limit of an authenticated connection to that of calls between groups.
+    pub(crate) fn between_groups(mut self) -> Connection {
+        self.reader.bytes_max = CALL_BYTES_MAX + FIRST_FRAME_BYTES_MAX;
+        self
     }
 
     pub(crate) async fn call<T: Encoding>(&mut self, message: &impl Encoding) -> Result<T, PeerError> {

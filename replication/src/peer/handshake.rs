@@ -93,6 +93,10 @@ fn admit(node: &Node, hello: &Hello) -> Result<(), String> {
     if hello.cluster_name != *name {
         return Err(format!("wrong cluster name: {address} is in {name:?}, not {:?}", hello.cluster_name));
     }
+    if hello.purpose == Purpose::Groups && hello.to.is_none() {
+        // Each call names the cluster and group that it is for.
+        return Ok(());
+    }
     if let Some((ours, theirs)) = node.cluster().zip(hello.cluster).filter(|(ours, theirs)| ours != theirs) {
         return Err(format!("wrong cluster ID: {address} is in {}, not {}", display_cluster(&ours), display_cluster(&theirs)));
     }

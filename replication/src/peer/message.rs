@@ -17,6 +17,8 @@ pub(crate) enum Purpose {
     Snapshot,
     /// Bytes in both directions.
     Tunnel,
+    /// Calls from another group of a sharded cluster, one at a time.
+    Groups,
 }
 
 /// The first message of a connection. The answer is a `Result<Welcome, String>`.

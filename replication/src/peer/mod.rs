@@ -1,5 +1,6 @@
 //! The peer protocol: authenticated connections that carry framed messages.
 
+mod broadcast;
 mod frame;
 pub(crate) mod handshake;
 mod link;
@@ -10,6 +11,8 @@ pub(crate) mod snapshot;
 mod tests;
 pub(crate) mod tunnel;
 
+pub(crate) use broadcast::BroadcastQueue;
+pub(crate) use frame::Connection;
 pub(crate) use link::Link;
 
 use std::time::Duration;

@@ -6,7 +6,7 @@ use super::message::{Appended, Call, Hello, Purpose, Reply};
 use super::{PeerError, handshake, snapshot, tunnel, within};
 use crate::node::Node;
 use crate::runtime::{Instant, now, race, sleep, spawn};
-use crate::{AdminRequest, Event};
+use crate::{AdminError, AdminRequest};
 use futures_util::FutureExt;
 use futures_util::stream::{self, TryStreamExt};
 use std::cell::Cell;
@@ -80,6 +80,9 @@ impl Server {
         if hello.purpose == Purpose::Tunnel {
             return Box::pin(tunnel::accept(node, connection)).await;
         }
+        if hello.purpose == Purpose::Groups {
+            return Box::pin(crate::groups::server::serve(node, connection, hello)).await;
+        }
         let _permit = self.connections.try_acquire().map_err(|_| PeerError::Overloaded)?;
         if hello.to.is_some() {
             node.raft_started().await;
@@ -128,13 +131,14 @@ async fn answer(node: &Rc<Node>, hello: &Hello, call: Call) -> Result<Reply, Pee
         Call::Digest { .. } => Reply::Done,
         Call::Broadcast(messages) => {
             for message in messages {
-                match !node.was_removed(hello.from) && node.shared.incoming.reserve(&message) {
-                    true => node.cores.send(0, Event::Broadcast(Rc::unwrap_or_clone(message))),
+                match !node.was_removed(hello.from) {
+                    true => node.deliver_broadcast(message),
                     false => node.counters.borrow_mut().dropped_broadcasts += 1,
                 }
             }
             Reply::Done
         }
+        Call::Admin { .. } if is_own_join && node.awaits_directory() => Reply::Admin(Err(AdminError::Busy)),
         Call::Admin { request, hops } => {
             // A task finishes the request even if the connection closes.
             let ((responder, reply), node) = (oneshot::channel(), node.clone());

@@ -11,7 +11,7 @@ use futures_util::future::try_join;
 use std::os::unix::net::UnixStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Incoming and outgoing tunnels together.
+/// Incoming and outgoing tunnels, and connections from other groups, together.
 pub(crate) const TUNNELS_MAX: usize = 16_384;
 
 pub(crate) async fn open(node: &Node, target: MemberId, socket: UnixStream) -> Result<(), PeerError> {
@@ -29,13 +29,13 @@ pub(crate) async fn open(node: &Node, target: MemberId, socket: UnixStream) -> R
     race(splice(node, connection, socket), deposed).await
 }
 
-pub(super) async fn accept(node: &Node, connection: Connection) -> Result<(), PeerError> {
+pub(crate) async fn accept(node: &Node, connection: Connection) -> Result<(), PeerError> {
     let _permit = node.tunnels.try_acquire().map_err(|_| PeerError::Overloaded)?;
     let connect = node.config.accept_tunnel.as_ref().ok_or_else(|| PeerError::Refused("this node accepts no tunnels".into()))?;
     splice(node, connection, connect()?).await
 }
 
-async fn splice(node: &Node, Connection { mut reader, mut writer }: Connection, socket: UnixStream) -> Result<(), PeerError> {
+pub(crate) async fn splice(node: &Node, Connection { mut reader, mut writer }: Connection, socket: UnixStream) -> Result<(), PeerError> {
     let (mut from_local, mut to_local) = tokio::io::split(node.platform.adopt(socket)?);
     let outgoing = async {
         let mut buffer = vec![0; 16 << 10];

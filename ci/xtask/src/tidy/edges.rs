@@ -52,10 +52,10 @@ const MEMBERS: &[Member] = &[
     },
     Member { name: "shards", folder: "shards/", may_name: &[free("store"), free("services")] },
     Member { name: "scripts", folder: "scripts/", may_name: &[] },
-    Member { name: "replication", folder: "replication/", may_name: &[module("shards", "wal")] },
+    Member { name: "replication", folder: "replication/", may_name: &[module("shards", "wal"), module("shards", "wire")] },
     Member { name: "objects", folder: "objects/", may_name: &[] },
     Member { name: "client", folder: "client/", may_name: &[module("shards", "wire")] },
-    Member { name: "gateway", folder: "gateway/", may_name: &[free("client"), module("shards", "wire")] },
+    Member { name: "gateway", folder: "gateway/", may_name: &[free("client"), module("shards", "slot"), module("shards", "wire")] },
     Member { name: "terminal", folder: "terminal/", may_name: &[free("client"), free("statemachine"), module("shards", "wire")] },
     Member { name: "loadgen", folder: "loadgen/", may_name: &[free("client"), module("shards", "wire")] },
     Member {
@@ -144,8 +144,9 @@ fn check_edge(member: &Member, name: &str, file: &File, line: usize, found: &mut
 fn check_paths(member: &Member, file: &File, found: &mut Vec<Finding>) {
     // Where a module of one's own has a crate's name, the module is meant.
     for other in MEMBERS.iter().filter(|other| other.name != member.name && !declares_module(&file.code, other.name)) {
-        let edge = member.may_name.iter().find(|edge| edge.to == other.name);
+        let edges = || member.may_name.iter().filter(|edge| edge.to == other.name);
         for path in paths(&file.code, other.name) {
+            let edge = edges().find(|edge| matches!(edge.limit, Limit::Module(module) if path.first == module)).or(edges().next());
             let refused = match edge.map(|edge| &edge.limit) {
                 None => Some(format!("`{}` may not name `{}`", member.name, other.name)),
                 Some(Limit::Free) => None,

@@ -91,7 +91,7 @@ enum Command {
     Cli(Box<terminal::cli::CliOptions>),
     /// Show a summary of a server's status.
     Status(Box<terminal::status::StatusOptions>),
-    /// Inspect and change a replica set.
+    /// Inspect and change a replica set or sharded cluster.
     Cluster(Box<terminal::cluster::ClusterOptions>),
     /// Monitor cores, commands, slow requests, clients and memory.
     Top(Box<terminal::top::TopOptions>),
@@ -282,9 +282,10 @@ fn serve(config: ServerConfig, take_over: bool, daemon: &Daemon, reloader: Reloa
             return complain(EXIT_USAGE, &why);
         }
     };
+    tools::backup::cluster::enable(&shared, &machine.settings);
     daemon.started();
-    if let (Some(_), Some(shard), Some(socket)) = (&gateway, shared.replica_set.handle(), &machine.settings.door)
-        && let Err(error) = engine::cluster::forward::start(shard.clone(), socket.clone())
+    if let (Some(_), Some(_), Some(socket)) = (&gateway, shared.replica_set.handle(), &machine.settings.door)
+        && let Err(error) = engine::cluster::forward::start(&shared, socket)
     {
         tracing::warn!(%error, "cannot route to the leader; HTTP and gRPC requests for data will fail");
     }

@@ -7,6 +7,7 @@ use super::settings::{Secret, Settings, addresses};
 use super::{ConfigError, SettingError, text_file};
 use crate::cluster::forward::accept_tunnel;
 use crate::cluster::topology::{Address, CORES_KEY, PORT_KEY};
+use crate::groups::map::{DEFAULT_NAME, check_name};
 use options::OPTIONS;
 use replication::{Discovery, NodeInfo, PeerSource, Timeouts};
 use std::collections::BTreeMap;
@@ -87,6 +88,15 @@ impl Settings {
     /// Whether the leader confirms reads with a majority instead of its lease.
     pub fn uses_read_index(&self) -> bool {
         self.peer_option("read-mode") == "read-index"
+    }
+
+    /// Whether this node asks an existing cluster for a place in a named group.
+    pub(crate) fn joins_cluster(&self) -> bool {
+        !self.peer_option("join").is_empty() && !self.peer_option("group").is_empty()
+    }
+
+    pub(crate) fn group_name(&self) -> &str {
+        Some(self.peer_option("group")).filter(|name| !name.is_empty()).unwrap_or(DEFAULT_NAME)
     }
 
     fn peer_option(&self, name: &str) -> &str {
@@ -183,7 +193,8 @@ fn discovery(settings: &Settings) -> Result<Discovery, ConfigError> {
     if sources.is_empty() && !settings.peer_option(name).is_empty() {
         return Err(invalid(name, "the list has no address"));
     }
-    Ok(Discovery { sources, join_only, expected_nodes })
+    check_name(settings.group_name()).map_err(|why| invalid("group", why))?;
+    Ok(Discovery { sources, join_only, expected_nodes, group: settings.joins_cluster().then(|| settings.group_name().to_owned()) })
 }
 
 fn load_credentials(settings: &Settings, raft: &mut replication::Config) -> Result<(), ConfigError> {

@@ -28,6 +28,13 @@ pub(in crate::config) const OPTIONS: &[PeerOption] = &[
     option("peers", "LIST", PEERS, "", "Nodes that form a new replica set: HOST:PORT, file:PATH or dns:NAME:PORT, comma-separated"),
     option("peers-expected", "COUNT", Count(0, 32, ""), "0", "Number of nodes needed to form the replica set. Required with dns: peers"),
     option("join", "LIST", PEERS, "", "Join the existing replica set of these peers, written as for --peers"),
+    option(
+        "group",
+        "NAME",
+        Text("a name"),
+        "",
+        "With --join, join or create this group of a sharded cluster. Otherwise, name the first group",
+    ),
     option("learner", "yes|no", Switch, "no", "Replicate without voting until promoted by an operator"),
     option("leader-priority", "NUMBER", Count(0, U32_MAX, ""), "100", "Leadership moves to the healthy voter with the highest priority"),
     option("node-tags", "LIST", Text("comma-separated NAME=VALUE pairs"), "", "Labels for this node, such as zone=a,rack=7"),

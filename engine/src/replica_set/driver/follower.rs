@@ -193,7 +193,14 @@ impl<K: Kernel> Core<K> {
             if !self.executor.shard.system_records().is_empty() {
                 self.shared.replica_set.definitions_version.fetch_add(1, SeqCst);
             }
+            self.publish_stored_view();
         }
+    }
+
+    /// Puts definitions in force that this leader has copied from another group.
+    pub(crate) fn publish_copied(&mut self, system_records: bool, libraries: bool) {
+        self.member.changed = Changed { system_records, libraries, ..Changed::default() };
+        self.publish_changes();
     }
 
     /// Adopts the users, namespaces and settings that core 0 has published.

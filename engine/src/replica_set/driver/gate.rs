@@ -30,6 +30,7 @@ impl<K: Kernel> Core<K> {
         let (member, now) = (&self.member, self.now.monotonic);
         let gate = match member.role {
             _ if matches!(member.transition, Some(Transition::Promote)) => Gate::Hold,
+            Role::Leader if self.groups.awaits_map() => Gate::Hold,
             Role::Leader => match (self.has_lease(), member.uses_read_index) {
                 (true, false) => Gate::Open,
                 (true, true) => Gate::Confirm,
@@ -50,7 +51,7 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    fn has_lease(&self) -> bool {
+    pub(crate) fn has_lease(&self) -> bool {
         self.shared
             .replica_set
             .link

@@ -40,6 +40,7 @@ impl<K: Kernel> Core<K> {
         if self.member.is_following() && !self.member.is_demoting() {
             self.poll_follower();
         }
+        self.poll_groups();
         self.adopt_definitions();
         self.update_gate();
         self.poll_member_waits();
@@ -55,6 +56,7 @@ impl<K: Kernel> Core<K> {
                 Event::SnapshotWanted => self.shared.snapshots.request_compaction(),
                 Event::SnapshotRecorded(_) => self.shared.snapshots.set_recorded(),
                 Event::Broadcast(message) => self.on_peer_publication(&message),
+                Event::GroupRequest(request) => self.groups.push(request),
                 Event::StatusChanged => self.poll_cluster(),
                 Event::Failed(why) => self.wal.fail(why),
                 ordered => self.member.events.push_back(ordered),
@@ -156,7 +158,7 @@ impl<K: Kernel> Core<K> {
         self.shared.replica_set.progress(self.id).next_index.store(next, SeqCst);
     }
 
-    fn raft(&self) -> &Handle {
+    pub(crate) fn raft(&self) -> &Handle {
         self.shared.replica_set.handle().expect("only members run this code")
     }
 

@@ -13,6 +13,19 @@ const CHANGE: &[Flags] = &[Flags::ADMIN, Flags::NOSCRIPT, Flags::LOADING, Flags:
 
 /// In alphabetical order.
 const SUBCOMMANDS: &[Command] = &[
+    subcommand("replicaset|backup", 2, CHANGE, "", "Backs up all groups of a sharded cluster.").about(
+        "server",
+        "7.4.0",
+        "O(n) in the data",
+    ),
+    subcommand("replicaset|cancel", 2, CHANGE, "", "Cancels the partition moves that have not started."),
+    subcommand(
+        "replicaset|drain",
+        -3,
+        CHANGE,
+        "group [DRYRUN] [RATE bytes]",
+        "Starts to move all partitions out of a group, and remove it.",
+    ),
     subcommand(
         "replicaset|force-recover",
         -2,
@@ -20,9 +33,11 @@ const SUBCOMMANDS: &[Command] = &[
         "[node-id]",
         "Reports what a forced recovery may lose. Given this node's ID, restarts it as the only member.",
     ),
+    subcommand("replicaset|groups", 2, CHANGE, "", "Returns the groups, the partition map and the progress of moves, as JSON."),
     subcommand("replicaset|help", 2, &[Flags::LOADING, Flags::STALE], "", "Lists the subcommands."),
     subcommand("replicaset|history", 2, INSPECT, "", "Returns the recent terms and their leaders, as JSON."),
     subcommand("replicaset|promote", 3, CHANGE, "member", "Makes a learner a voter."),
+    subcommand("replicaset|rebalance", -2, CHANGE, "[DRYRUN] [RATE bytes]", "Starts to spread the partitions evenly over the groups."),
     subcommand("replicaset|remove", 3, CHANGE, "member", "Removes a member."),
     subcommand("replicaset|status", 2, INSPECT, "", "Returns this node's view of the replica set, as JSON."),
     subcommand("replicaset|transfer-leader", -2, CHANGE, "[member]", "Transfers leadership to this voter, or to the most suitable one."),

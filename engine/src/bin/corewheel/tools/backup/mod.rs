@@ -2,6 +2,7 @@
 
 pub(crate) mod archive;
 pub(crate) mod catalog;
+pub(crate) mod cluster;
 pub(crate) mod collect;
 pub(crate) mod dir_store;
 pub(crate) mod history;
@@ -242,6 +243,9 @@ fn list(from: &str, json: bool) -> Result<(), ToolError> {
                 eprintln!("{trouble}");
             }
         }
+    }
+    if !json {
+        cluster::ids(&store)?.iter().for_each(|id| println!("{id:<20}cluster"));
     }
     if damaged > 0 { Err(ToolError::new(format!("{damaged} of {} backups cannot be read", names.len()))) } else { Ok(()) }
 }

@@ -5,6 +5,7 @@
 mod member;
 
 use super::catalog::{Catalog, Kept, What};
+use super::cluster;
 use super::dir_store::{LOST_AND_FOUND, sync_folder};
 use super::history::{catalogs, choose, files, streams};
 use super::object::unpack;
@@ -35,7 +36,7 @@ use std::process::ExitCode;
 const UNFINISHED: &str = "restoring";
 
 /// Flags of `corewheel restore`.
-#[derive(Args)]
+#[derive(Args, Clone)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RestoreOptions {
     /// Backup store: a directory or s3://BUCKET/PREFIX.
@@ -56,6 +57,12 @@ pub(crate) struct RestoreOptions {
     /// Node ID or a prefix of it, if the store holds backups of several data directories.
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
+    /// Restore a cluster backup, with each group in the subdirectory of its name.
+    #[arg(long, conflicts_with_all = ["to_time", "to_lsn", "node"])]
+    cluster: bool,
+    /// With --cluster, restore only this group, directly into --dir.
+    #[arg(long, value_name = "NAME", requires = "cluster")]
+    group: Option<String>,
     /// Key file for encrypted backups. COREWHEEL_ENCRYPTION_KEY may hold the keys instead.
     #[arg(long, value_name = "FILE")]
     encryption_key_file: Option<PathBuf>,
@@ -65,15 +72,32 @@ const EXAMPLES: &str = "Examples:
   corewheel restore --from /mnt/backups --dir /var/lib/corewheel
   corewheel restore --from /mnt/backups --dir /tmp/before --to-time 2026-11-21T16:55:12Z
   corewheel restore --from /mnt/backups --dir /tmp/before --to-lsn 3.0.1742
+  corewheel restore --from /mnt/backups --dir /tmp/groups --cluster
 
 Then start a server with --dir set to the restored directory, on any number of cores.";
 
 /// Runs the command.
 pub(crate) fn run(options: RestoreOptions) -> ExitCode {
-    match restore(&options) {
+    match if options.cluster { restore_cluster(&options) } else { restore(&options) } {
         Ok(()) => ExitCode::SUCCESS,
         Err(trouble) => complain(if trouble.usage { EXIT_USAGE } else { EXIT_FAILED }, &trouble),
     }
+}
+
+fn restore_cluster(options: &RestoreOptions) -> Result<(), ToolError> {
+    let groups = cluster::Manifest::read(&options.from, options.backup.as_deref())?.groups;
+    if let Some(wanted) = options.group.as_ref().filter(|wanted| groups.iter().all(|(name, _)| name != *wanted)) {
+        return Err(ToolError::usage(format!("the backup has no group '{wanted}'")));
+    }
+    let mut flags = Vec::new();
+    for (name, id) in groups.iter().filter(|(name, _)| options.group.as_ref().is_none_or(|wanted| wanted == name)) {
+        let dir = if options.group.is_some() { options.dir.clone() } else { options.dir.join(name) };
+        let join = if *name == groups[0].0 { String::new() } else { format!(" --join FIRST_GROUP_PEER --group {name}") };
+        flags.push(format!("  corewheel server --dir {} --peer-listen IP:PORT{join}", dir.display()));
+        restore(&RestoreOptions { from: cluster::group_store(&options.from, name), dir, backup: Some(id.clone()), ..options.clone() })?;
+    }
+    eprintln!("start one node on each directory, then add replicas with empty directories:\n{}", flags.join("\n"));
+    Ok(())
 }
 
 fn restore(options: &RestoreOptions) -> Result<(), ToolError> {
@@ -81,6 +105,9 @@ fn restore(options: &RestoreOptions) -> Result<(), ToolError> {
     let keys = read_given_keys(options.encryption_key_file.as_deref()).map_err(|unusable| ToolError::usage(unusable.to_string()))?;
     let store = Store::open(&options.from)?;
     let catalogs = catalogs(&store)?;
+    if catalogs.is_empty() && !cluster::ids(&store)?.is_empty() {
+        return Err(ToolError::usage("the store holds backups of a sharded cluster; add --cluster"));
+    }
     let base = choose(&catalogs, options.node.as_deref(), options.backup.as_deref(), wanted)?;
     let target = Target { store: &store, keys, base, files: files(base, &catalogs), directory: DataDir::new(&options.dir) };
     if base.is_of_member() {

@@ -1,0 +1,144 @@
+//! Commands that involve several groups of a sharded cluster. The connection waits while a task on the replication shard runs them.
+
+use crate::clock::NEVER;
+use crate::commands::CommandContext;
+use crate::commands::keyspace::join_everywhere;
+use crate::groups::admin::{self, PlanRequest};
+use crate::groups::forward::{Client, FORWARDED, changes_definitions};
+use crate::groups::{backup, map};
+use crate::replica_set::sets_replicated_setting;
+use crate::shared_state::SharedState;
+use crate::txn::locks::Request;
+use netio::Kernel;
+use replication::{CallError, GroupId, Network};
+use shards::command::errors;
+use shards::wire::{Proto, Reply};
+use shards::{Slot, number};
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The pause before all groups are asked again.
+const ROUND_DELAY: Duration = Duration::from_millis(10);
+
+/// `REPLICASET GROUPS`, `CANCEL`, `BACKUP`, `REBALANCE [DRYRUN] [RATE bytes]` and `DRAIN group [DRYRUN] [RATE bytes]`
+pub(super) fn administer<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, reply: &mut Reply<'_>) {
+    let (subcommand, job) = (request.args().get(1).to_ascii_lowercase(), ctx.entropy());
+    let plan = match plan_request(request, subcommand == b"drain") {
+        Ok(plan) => plan,
+        Err(why) => return reply.error(&why),
+    };
+    ctx.reply_from_task(move |network, shared| async move {
+        let report = match subcommand.as_slice() {
+            b"groups" => admin::groups(&network, &shared).await?,
+            b"cancel" => admin::cancel(&network).await?,
+            b"backup" => backup::create(&network, job).await?,
+            _ => admin::plan(&network, &plan).await?,
+        };
+        let mut out = Vec::new();
+        Reply::new(&mut out, Proto::Resp2).bulk(report.to_string().as_bytes());
+        Ok(out)
+    });
+}
+
+fn plan_request(request: &Request, is_drain: bool) -> Result<PlanRequest, String> {
+    let (mut plan, mut args) = (PlanRequest::default(), request.args().iter_from(2));
+    if is_drain {
+        let name = plan.drain.insert(String::from_utf8_lossy(args.next().unwrap_or_default()).into_owned());
+        map::check_name(name).map_err(|why| format!("ERR {why}"))?;
+    }
+    while let Some(option) = args.next() {
+        match option.to_ascii_lowercase().as_slice() {
+            b"dryrun" => plan.is_dry_run = true,
+            b"rate" => plan.bytes_per_second = Some(args.next().and_then(number::parse_u64).ok_or("ERR RATE takes bytes per second")?),
+            _ => return Err(errors::SYNTAX.to_owned()),
+        }
+    }
+    Ok(plan)
+}
+
+impl<K: Kernel> CommandContext<'_, K> {
+    /// In a sharded cluster, takes over a command that changes cluster-wide definitions. Returns whether it did.
+    pub(crate) fn forward_definition(&mut self, request: &Request, out: &mut Vec<u8>) -> bool {
+        let is_definition = changes_definitions(request);
+        if is_definition && self.spans_groups() {
+            let (client, settings, request) = (self.client(request), self.settings().clone(), request.clone());
+            self.reply_from_task(move |network, shared| async move { client.change(&network, &shared, &settings, &request).await });
+            return true;
+        }
+        // A script cannot wait, and one `CONFIG SET` may also name settings of this node.
+        let is_local_change = (is_definition && self.connection().is_none()) || sets_replicated_setting(request);
+        if !is_local_change || self.shared().groups.view().is_none_or(|view| view.own == GroupId::FIRST) {
+            return false;
+        }
+        let is_tls = self.is_tls();
+        let leader = self.shared().group_address(GroupId::FIRST, Slot(0), false, is_tls);
+        let address = leader.map(|(host, port)| format!(", {host}:{port}")).unwrap_or_default();
+        Reply::new(out, request.proto).error(&format!("ERR this change is cluster-wide; make it on the first group's leader{address}"));
+        true
+    }
+
+    /// Whether the command may involve other groups: there are some, and it comes neither from one of them nor from a script.
+    pub(super) fn spans_groups(&mut self) -> bool {
+        self.shared().groups.is_sharded()
+            && self.connection().is_some_and(|conn| !conn.origin().is_some_and(|at| at.starts_with(FORWARDED)))
+    }
+
+    /// Runs `request` on the leader of every group. `merge` gets their replies in `request.proto`, on the replication shard, and returns
+    /// the client's reply or another request. It must bound the number of rounds.
+    pub(super) fn ask_groups(
+        &mut self,
+        mut request: Request,
+        mut merge: impl FnMut(Vec<Vec<u8>>) -> ControlFlow<Vec<u8>, Request> + Send + 'static,
+    ) {
+        let client = self.client(&request);
+        self.reply_from_task(move |network, shared| async move {
+            loop {
+                let args: Vec<&[u8]> = request.args().iter_from(0).collect();
+                let replies = client.run_everywhere(&network, &shared, request.proto, &args).await?;
+                match merge(replies) {
+                    ControlFlow::Break(reply) => return Ok(reply),
+                    ControlFlow::Continue(next) => request = next,
+                }
+                network.sleep(ROUND_DELAY).await;
+            }
+        });
+    }
+
+    /// Runs a command that lists stores, such as job queues, in all groups.
+    pub(super) fn list_stores_of_groups(&mut self, request: Request) {
+        let proto = request.proto;
+        self.ask_groups(request, move |lists| {
+            let mut out = Vec::new();
+            join_everywhere("", lists.into_iter().map(|list| (list, 0)).collect(), proto, 0, &mut Reply::new(&mut out, proto));
+            ControlFlow::Break(out)
+        });
+    }
+
+    fn client(&mut self, request: &Request) -> Client {
+        let peer = self.kernel().peer_addr(self.conn_id()).map_or_else(|| "unix".to_owned(), |address| address.to_string());
+        let conn = self.connection().expect("the command spans groups");
+        Client { user: conn.user_name().to_vec(), address: conn.origin().map_or(peer, str::to_owned), db: request.db }
+    }
+
+    fn reply_from_task<F>(&mut self, task: impl FnOnce(Network, Arc<SharedState>) -> F + Send + 'static)
+    where
+        F: Future<Output = Result<Vec<u8>, CallError>> + 'static,
+    {
+        self.wait_for_timeout(NEVER, b"-UNKNOWN the outcome is unknown: the server is stopping\r\n".to_vec());
+        let (shared, core) = (self.shared().clone(), self.core_id());
+        let Some((shard, handle)) = self.shared().replica_set.handle().zip(self.gather_of()) else { return };
+        shard.spawn(move |network| async move {
+            let reply = task(network.clone(), shared.clone()).await.unwrap_or_else(|error| {
+                let code = match error {
+                    CallError::Unavailable(_) => "CLUSTERDOWN",
+                    CallError::Refused(_) => "ERR",
+                    CallError::Unknown(_) => "UNKNOWN",
+                };
+                format!("-{code} {}\r\n", error.to_string().replace(char::is_control, " ")).into_bytes()
+            });
+            shared.cluster.complete(core, handle, reply);
+            network.notify(core.0);
+        });
+    }
+}

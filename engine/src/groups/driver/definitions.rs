@@ -1,0 +1,193 @@
+//! Core 0's part: in the first group it changes the map and serves copies, and in the others it logs them.
+
+use super::{Effect, encoded};
+use crate::groups::control::{Pairs, Update, Version};
+use crate::groups::map::{ClusterMap, GroupState, RECORDS, View};
+use crate::groups::tasks::peers;
+use crate::runtime::core::Core;
+use netio::{Kernel, MonotonicNs};
+use replication::{Admission, CallError, GroupId, Registration, Responder};
+use shards::system::Records;
+use std::collections::BTreeMap;
+
+/// How long a request waits for a change, or for the copies.
+const WAIT_NS: u64 = 5_000_000_000;
+
+/// What the first group knows about the other groups' copies.
+#[derive(Default)]
+pub(super) struct Copies {
+    /// How many of the shard's changes to system records were to the map.
+    map_changes: u64,
+    committed: BTreeMap<GroupId, Version>,
+    /// Requests that wait for another version than theirs.
+    fetches: Vec<Waiter>,
+    /// Requests that wait until all groups have their version.
+    barriers: Vec<Waiter>,
+}
+
+struct Waiter {
+    version: Version,
+    since: MonotonicNs,
+    responder: Responder,
+}
+
+impl Copies {
+    pub(super) fn abandon(&mut self) {
+        self.fetches.clear();
+        self.barriers.clear();
+        self.map_changes = 0;
+    }
+}
+
+impl<K: Kernel> Core<K> {
+    fn stored_view(&self) -> Result<Option<View>, CallError> {
+        View::read(self.executor.shard.system_records()).map_err(|error| CallError::Refused(error.to_string()))
+    }
+
+    /// The first group's map, including uncommitted changes.
+    pub(super) fn authoritative_map(&self) -> Result<ClusterMap, CallError> {
+        match self.stored_view()? {
+            Some(View { own: GroupId::FIRST, map }) => Ok(map),
+            None if !self.groups.joins_cluster => {
+                Err(CallError::Refused("this replica set is the only group; start a node with --join and --group to add one".to_owned()))
+            }
+            _ => Err(CallError::Unavailable("this group has not joined its cluster yet".to_owned())),
+        }
+    }
+
+    /// The first registration turns a replica set into the first group of a cluster.
+    pub(super) fn register_node(&mut self, registration: &Registration) -> Result<Admission, CallError> {
+        let is_new = self.stored_view()?.is_none() && !self.groups.joins_cluster && self.owns_system_records();
+        let before = match is_new {
+            true => ClusterMap::new(self.kernel.entropy().max(1), self.executor.settings.group_name(), peers(&self.raft().status())),
+            false => self.authoritative_map()?,
+        };
+        if before.id == 0 {
+            return Err(CallError::Unavailable("the restored first group is starting".to_owned()));
+        }
+        let mut map = before.clone();
+        let admission = map.register(registration).map_err(CallError::Refused)?;
+        if is_new || map != before {
+            tracing::info!("{} joins the cluster in group '{}'", registration.address, registration.group);
+            self.store_map(ClusterMap { epoch: map.epoch + 1, ..map });
+        }
+        Ok(admission)
+    }
+
+    pub(super) fn swap_map(&mut self, mut map: ClusterMap) -> Result<bool, CallError> {
+        map.validate().map_err(CallError::Refused)?;
+        if map.epoch != self.authoritative_map()?.epoch + 1 {
+            return Ok(false);
+        }
+        if map.id == 0 {
+            map.id = self.kernel.entropy().max(1);
+        }
+        self.store_map(map);
+        Ok(true)
+    }
+
+    fn store_map(&mut self, map: ClusterMap) {
+        let view = View { own: GroupId::FIRST, map };
+        self.executor.journal.begin_group();
+        self.groups.copies.map_changes += self.replace_records(view.records(), is_cluster_record);
+        self.executor.journal.end_group();
+        self.when_committed(Effect::Publish(view));
+    }
+
+    /// Replaces the system records whose names are selected, and returns the number of changes.
+    fn replace_records(&mut self, records: Records, is_selected: fn(&[u8]) -> bool) -> u64 {
+        let (mut changes, now) = (crate::system::difference(self.executor.shard.system_records(), records), self.now_ms());
+        changes.retain(|(name, _)| is_selected(name));
+        for (name, value) in &changes {
+            self.executor.shard.store_system_record(name, value.as_deref());
+            self.executor.journal.store_system_record(name, value.as_deref(), now);
+        }
+        changes.len() as u64
+    }
+
+    fn copy_version(&self) -> Version {
+        let (shard, map) = (&self.executor.shard, self.groups.copies.map_changes);
+        Version {
+            term: self.member.term(),
+            map,
+            records: shard.changes() - shard.data_changes() - map,
+            libraries: self.functions.edition(),
+        }
+    }
+
+    pub(super) fn queue_fetch(&mut self, group: GroupId, known: Version, responder: Responder) {
+        self.groups.copies.committed.insert(group, known);
+        self.groups.copies.fetches.push(Waiter { version: known, since: self.now.monotonic, responder });
+    }
+
+    pub(super) fn await_copies(&mut self, responder: Responder) {
+        let waiter = Waiter { version: self.copy_version(), since: self.now.monotonic, responder };
+        self.groups.copies.barriers.push(waiter);
+    }
+
+    pub(super) fn serve_copies(&mut self) {
+        let (current, now) = (self.copy_version(), self.now.monotonic);
+        let has_expired = |waiter: &Waiter| now.since(waiter.since) >= WAIT_NS;
+        let is_due = |fetch: &Waiter| fetch.version != current || has_expired(fetch);
+        while let Some(position) = self.groups.copies.fetches.iter().position(is_due) {
+            let Waiter { version, responder, .. } = self.groups.copies.fetches.swap_remove(position);
+            self.respond_when_committed(responder, encoded(self.update_since(version, current)));
+        }
+        while let Some(position) = self.groups.copies.barriers.iter().position(|each| has_expired(each) || self.is_copied(each.version)) {
+            self.groups.copies.barriers.swap_remove(position).responder.send(encoded(Ok(())));
+        }
+    }
+
+    fn is_copied(&self, version: Version) -> bool {
+        let is_behind = |id| self.groups.copies.committed.get(&id) < Some(&version) && self.shared.group_topology(id).is_available;
+        self.shared.groups.view().is_none_or(|view| view.map.groups.iter().all(|group| group.id == view.own || !is_behind(group.id)))
+    }
+
+    fn update_since(&self, known: Version, version: Version) -> Result<Update, CallError> {
+        let (shard, is_new_term) = (&self.executor.shard, known.term != version.term);
+        let records = || shard.system_records().clone().into_iter().filter(|(name, _)| !is_cluster_record(name)).collect();
+        let libraries = || shard.libraries().iter().map(|(name, code)| (name.to_vec(), code.to_vec())).collect();
+        Ok(Update {
+            version,
+            map: self.authoritative_map()?,
+            records: (is_new_term || known.records != version.records).then(records),
+            libraries: (is_new_term || known.libraries != version.libraries).then(libraries),
+        })
+    }
+
+    /// The update takes effect before it commits here, since the first group has committed it.
+    pub(super) fn install_update(&mut self, term: u64, own: GroupId, update: Update) -> Result<(), CallError> {
+        let (Update { map, records, libraries, .. }, stored) = (update, self.stored_view()?);
+        map.validate().map_err(CallError::Refused)?;
+        if term != self.member.term() {
+            return Err(CallError::Unavailable("the term has ended".to_owned()));
+        }
+        let needs_data = map.group(own).is_some_and(|group| group.state == GroupState::Restoring);
+        if stored.map_or(needs_data, |stored| stored.own != own || (stored.map.id == 0 && stored.map.owners != map.owners)) {
+            return Err(CallError::Refused(format!("this directory does not hold the restored data of group '{}'", map.name(own))));
+        }
+        self.executor.journal.begin_group();
+        self.replace_records(View { own, map }.records(), is_cluster_record);
+        let changes = records.map_or(0, |records| self.replace_records(records.into_iter().collect(), |name| !is_cluster_record(name)));
+        let libraries = libraries.is_some_and(|libraries| self.replace_libraries(&libraries));
+        self.executor.journal.end_group();
+        self.publish_copied(changes > 0, libraries);
+        self.publish_stored_view();
+        Ok(())
+    }
+
+    /// Returns whether any library changed.
+    fn replace_libraries(&mut self, libraries: &Pairs) -> bool {
+        let wanted = libraries.iter().map(|(name, code)| (name.as_slice(), code.as_slice())).collect();
+        let (steps, now) = (self.executor.shard.libraries().steps_to(&wanted), self.now_ms());
+        for (name, code) in &steps {
+            self.executor.shard.store_library(name, *code);
+            self.executor.journal.store_library(name, *code, now);
+        }
+        !steps.is_empty()
+    }
+}
+
+fn is_cluster_record(name: &[u8]) -> bool {
+    name.starts_with(RECORDS)
+}

@@ -1,0 +1,158 @@
+//! Runs a client's command on the leaders of other groups. Each of them authorizes and audits it again, as that client's user.
+
+use super::control::Control;
+use super::read_map;
+use crate::config::settings::Settings;
+use crate::shared_state::SharedState;
+use crate::txn::locks::Request;
+use futures_util::future::join_all;
+use replication::{CallError, GroupId, Network};
+use shards::Db;
+use shards::command::COMMANDS_BY_NUMBER;
+use shards::wire::{Proto, Reply, Value, put_request};
+use std::collections::BTreeSet;
+
+/// Precedes the client's address on the connection that runs a forwarded command, which is not forwarded again.
+pub(crate) const FORWARDED: &str = "forwarded:";
+
+/// Whether a command must start in the first group, because it changes what the others copy from there.
+pub(crate) fn changes_definitions(request: &Request) -> bool {
+    match COMMANDS_BY_NUMBER[usize::from(request.command)].full_name.split_once('|') {
+        Some(("acl", name)) => ["addtoken", "delrole", "deltoken", "deluser", "load", "setrole", "setuser"].contains(&name),
+        Some(("function", name)) => ["delete", "flush", "load", "restore"].contains(&name),
+        Some(("namespace", name)) => ["config", "create", "drop", "erase"].contains(&name),
+        _ => false,
+    }
+}
+
+/// The client on whose behalf commands run.
+pub(crate) struct Client {
+    pub(crate) user: Vec<u8>,
+    pub(crate) address: String,
+    pub(crate) db: Db,
+}
+
+/// An encoded reply.
+type Outcome = Result<Vec<u8>, CallError>;
+
+impl Client {
+    async fn run(&self, network: &Network, group: GroupId, proto: Proto, args: &[&[u8]]) -> Outcome {
+        let (mut commands, db, origin) = (Vec::new(), self.db.0.to_string(), format!("{FORWARDED}{}", self.address));
+        put_request(&mut commands, &[b"GATEWAY", b"AS", db.as_bytes(), origin.as_bytes(), &self.user]);
+        if proto == Proto::Resp3 {
+            put_request(&mut commands, &[b"HELLO", b"3"]);
+        }
+        put_request(&mut commands, args);
+        network.run_commands(group, commands, 2 + u8::from(proto == Proto::Resp3)).await
+    }
+
+    /// Returns the reply of each group.
+    pub(crate) async fn run_everywhere(
+        &self,
+        network: &Network,
+        shared: &SharedState,
+        proto: Proto,
+        args: &[&[u8]],
+    ) -> Result<Vec<Vec<u8>>, CallError> {
+        let groups: Vec<GroupId> = shared.groups.view().iter().flat_map(|view| &view.map.groups).map(|group| group.id).collect();
+        join_all(groups.into_iter().map(|group| self.run(network, group, proto, args))).await.into_iter().collect()
+    }
+
+    /// Runs a command for which [`changes_definitions`] holds.
+    pub(crate) async fn change(&self, network: &Network, shared: &SharedState, settings: &Settings, request: &Request) -> Outcome {
+        let args: Vec<&[u8]> = request.args().iter_from(0).collect();
+        let named_db = args.get(2).and_then(|name| settings.db_meant(name));
+        match (COMMANDS_BY_NUMBER[usize::from(request.command)].full_name, named_db) {
+            ("namespace|create", _) if !args.get(3).is_some_and(|arg| arg.eq_ignore_ascii_case(b"db")) => {
+                let db = self.free_database(network, shared, settings.db_count).await?.to_string();
+                self.define(network, request.proto, &[&args[..3], &[b"DB", db.as_bytes()], &args[3..]].concat()).await
+            }
+            ("namespace|drop", Some(Db(db))) => {
+                let epoch = settled_epoch(network, shared).await?;
+                let reply = self.define(network, request.proto, &args).await?;
+                if !reply.starts_with(b"-") {
+                    let emptied = self.delete(network, shared, epoch, &[args[0], args[1], db.to_string().as_bytes()]).await;
+                    emptied.map_err(|error| CallError::Refused(format!("some keys may remain ({error}); run NAMESPACE DROP {db}")))?;
+                }
+                Ok(reply)
+            }
+            ("namespace|erase", Some(_)) => {
+                let reports = self.delete(network, shared, settled_epoch(network, shared).await?, &args).await?;
+                Ok(merge_erasures(&reports, request.proto))
+            }
+            _ => self.define(network, request.proto, &args).await,
+        }
+    }
+
+    /// Runs a command in the first group, and waits for the copies.
+    async fn define(&self, network: &Network, proto: Proto, args: &[&[u8]]) -> Outcome {
+        let reply = self.run(network, GroupId::FIRST, proto, args).await?;
+        // The change is committed, so the copies follow even if this call fails.
+        let _ = Control::AwaitCopies.send::<()>(network, GroupId::FIRST).await;
+        Ok(reply)
+    }
+
+    /// Deletes keys in all groups. Keys can escape this if their partition moves, so the map must remain at `epoch`.
+    async fn delete(&self, network: &Network, shared: &SharedState, epoch: u64, args: &[&[u8]]) -> Result<Vec<Value>, CallError> {
+        let replies = parse(&self.run_everywhere(network, shared, Proto::Resp2, args).await?)?;
+        if read_map(network).await?.epoch == epoch { Ok(replies) } else { Err(CallError::Unknown("the cluster changed meanwhile".into())) }
+    }
+
+    /// A database that has neither a definition nor data in any group.
+    async fn free_database(&self, network: &Network, shared: &SharedState, db_count: u16) -> Result<u16, CallError> {
+        let lists = parse(&self.run_everywhere(network, shared, Proto::Resp2, &[b"NAMESPACE", b"LIST"]).await?)?;
+        let used: BTreeSet<i64> = lists.iter().flat_map(items).filter_map(|namespace| field(namespace, b"number")).collect();
+        let free = (1..db_count).find(|db| !used.contains(&i64::from(*db)));
+        free.ok_or_else(|| CallError::Refused("every database is in use; choose one with the DB option".to_owned()))
+    }
+}
+
+/// The map's epoch, provided that nothing moves and every group has a leader.
+async fn settled_epoch(network: &Network, shared: &SharedState) -> Result<u64, CallError> {
+    let map = read_map(network).await?;
+    match map.groups.iter().find(|group| !shared.group_topology(group.id).is_available) {
+        Some(group) => Err(CallError::Unavailable(format!("group '{}' has no reachable leader", group.name))),
+        None if map.is_moving() => Err(CallError::Refused("partitions are moving; wait until they have, or cancel the plan".to_owned())),
+        None => Ok(map.epoch),
+    }
+}
+
+fn parse(replies: &[Vec<u8>]) -> Result<Vec<Value>, CallError> {
+    let parse = |reply: &Vec<u8>| match Value::take(reply) {
+        Ok(Some((Value::Error(error), _))) => Err(CallError::Refused(error.trim_start_matches("ERR ").to_owned())),
+        Ok(Some((value, _))) => Ok(value),
+        _ => Err(CallError::Unknown("malformed reply from another group".to_owned())),
+    };
+    replies.iter().map(parse).collect()
+}
+
+fn items(list: &Value) -> &[Value] {
+    if let Value::Array(items) = list { items } else { &[] }
+}
+
+fn field(map: &Value, name: &[u8]) -> Option<i64> {
+    items(map).chunks(2).find_map(|pair| match pair {
+        [Value::Bulk(key), Value::Integer(value)] if key == name => Some(*value),
+        _ => None,
+    })
+}
+
+/// Combines the groups' replies to `NAMESPACE ERASE`.
+fn merge_erasures(reports: &[Value], proto: Proto) -> Vec<u8> {
+    let fields = reports.iter().take(1).flat_map(|report| items(report).chunks(2));
+    let fields: Vec<_> = fields.filter_map(|pair| if let [Value::Bulk(name), value] = pair { Some((name, value)) } else { None }).collect();
+    let mut out = Vec::new();
+    let mut reply = Reply::new(&mut out, proto);
+    reply.map(fields.len());
+    for (name, first) in fields {
+        let numbers = reports.iter().filter_map(|report| field(report, name));
+        reply.bulk(name);
+        match (name.as_slice(), first) {
+            (_, Value::Bulk(text)) => reply.bulk(text),
+            (b"complete", _) => reply.integer(numbers.min().unwrap_or(0)),
+            (b"passes" | b"snapshots-until-gone", _) => reply.integer(numbers.max().unwrap_or(0)),
+            _ => reply.integer(numbers.sum()),
+        }
+    }
+    out
+}

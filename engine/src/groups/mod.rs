@@ -1,0 +1,83 @@
+//! The control plane of a sharded cluster: its groups, the partition map and the cluster-wide definitions.
+//!
+//! The first group stores them as system records, and the leader of every other group copies them into its own log. Cores answer
+//! [`control`] requests; the logic that sends them runs as async tasks on the replication shard. See `docs/internals/sharding.md`.
+
+pub(crate) mod admin;
+pub mod backup;
+mod control;
+mod driver;
+pub(crate) mod forward;
+pub mod map;
+mod plan;
+mod tasks;
+#[cfg(test)]
+mod tests;
+
+pub use control::{read_map, update_map};
+pub(crate) use driver::GroupRequests;
+
+use crate::cluster::topology::{self, Address};
+use crate::shared_state::SharedState;
+use map::View;
+use replication::{GroupId, Topology};
+use shards::Slot;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// This node's committed copy of the map, shared by all threads.
+#[derive(Default)]
+pub struct Groups {
+    view: Mutex<Option<Arc<View>>>,
+    /// Counts the changes of `view`.
+    version: AtomicU64,
+    is_sharded: AtomicBool,
+    /// This node's part in cluster backups.
+    pub backups: backup::Backups,
+}
+
+impl Groups {
+    /// `None` on a standalone server, and in a replica set that no group has joined.
+    pub fn view(&self) -> Option<Arc<View>> {
+        self.view.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Whether there is another group.
+    pub fn is_sharded(&self) -> bool {
+        self.is_sharded.load(SeqCst)
+    }
+
+    /// Returns the previous view.
+    fn publish(&self, view: View) -> Option<Arc<View>> {
+        let is_sharded = view.map.groups.iter().any(|group| group.id != view.own);
+        let previous = self.view.lock().unwrap_or_else(PoisonError::into_inner).replace(Arc::new(view));
+        self.is_sharded.store(is_sharded, SeqCst);
+        self.version.fetch_add(1, SeqCst);
+        previous
+    }
+}
+
+impl SharedState {
+    /// The members of any group, including this node's. Empty if the group has never answered.
+    pub(crate) fn group_topology(&self, group: GroupId) -> Arc<Topology> {
+        let Some(handle) = self.replica_set.handle() else { return Arc::default() };
+        if group == self.groups.view().map_or(GroupId::FIRST, |view| view.own) {
+            Arc::new(Topology::of(&handle.status()))
+        } else {
+            handle.topology(group).unwrap_or_default()
+        }
+    }
+
+    /// The host and port at which the last known leader of `group` serves `slot`.
+    pub fn group_address(&self, group: GroupId, slot: Slot, per_core_port: bool, is_tls: bool) -> Option<(String, u16)> {
+        let members = self.group_topology(group);
+        let leader = members.last_leader()?;
+        let Address { host, port } = if per_core_port {
+            Address::of_core(leader, topology::slot_map(leader).core_of(slot))
+        } else {
+            Address::of_member(leader, is_tls)
+        };
+        Some((host, port))
+    }
+}

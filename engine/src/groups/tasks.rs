@@ -1,0 +1,74 @@
+//! The background work of a group's leader. It ends with the term.
+
+use super::control::{Control, Update, Version};
+use super::map::GroupState;
+use super::update_map;
+use crate::shared_state::SharedState;
+use futures_util::future::{LocalBoxFuture, join_all};
+use replication::{CallError, GroupId, Network, Status};
+use std::sync::Arc;
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Runs once per term, from the moment that the leader has a map or waits for one.
+pub(super) async fn start(network: Network, shared: Arc<SharedState>, term: u64) {
+    let tasks: [LocalBoxFuture<'_, ()>; _] = [Box::pin(copy_definitions(&network, term)), Box::pin(maintain_map(&network, &shared))];
+    network.during_term(term, async { drop(join_all(tasks).await) }).await;
+}
+
+/// Copies from the first group. One update is in flight at a time, so an older one never replaces a newer one.
+async fn copy_definitions(network: &Network, term: u64) {
+    let (mut known, mut last_error) = (Version::default(), None);
+    while network.group() != Some(GroupId::FIRST) {
+        match copy_next(network, term, known).await {
+            Ok(version) => (known, last_error) = (version, None),
+            Err(error) => {
+                if last_error.as_ref() != Some(&error) {
+                    tracing::warn!("cannot copy the cluster map and definitions: {error}");
+                }
+                last_error = Some(error);
+                network.sleep(POLL_INTERVAL).await;
+            }
+        }
+    }
+}
+
+async fn copy_next(network: &Network, term: u64, known: Version) -> Result<Version, CallError> {
+    let Some(group) = network.group() else {
+        network.sleep(POLL_INTERVAL).await;
+        return Ok(known);
+    };
+    let update: Update = Control::Fetch { group, known }.send(network, GroupId::FIRST).await?;
+    let version = update.version;
+    if version != known {
+        Control::Install { term, group, update }.send::<()>(network, group).await?;
+    }
+    Ok(version)
+}
+
+/// Keeps this group's entry current. The first group also removes drained groups.
+async fn maintain_map(network: &Network, shared: &SharedState) {
+    loop {
+        network.sleep(POLL_INTERVAL).await;
+        let Some((view, status)) = shared.groups.view().zip(shared.cluster_status()) else { continue };
+        let (is_first, peers) = (view.own == GroupId::FIRST, peers(&status));
+        let has_joined = view.own == network.group().unwrap_or(GroupId::FIRST) && (is_first || view.map.id != 0);
+        let is_outdated = view.map.group(view.own).is_some_and(|group| group.state != GroupState::Serving || group.peers != peers);
+        let has_drained = is_first && !view.map.is_moving() && view.map.groups.iter().any(|group| group.is_draining);
+        if has_joined && (is_outdated || has_drained) {
+            let updated = update_map(network, |map| {
+                if let Some(group) = map.groups.iter_mut().find(|group| group.id == view.own) {
+                    (group.state, group.founder, group.peers) = (GroupState::Serving, None, peers.clone());
+                }
+                map.finish_drains();
+                Ok(())
+            });
+            updated.await.unwrap_or_else(|error| tracing::debug!("cannot update the cluster map: {error}"));
+        }
+    }
+}
+
+pub(crate) fn peers(status: &Status) -> Vec<String> {
+    status.members.iter().map(|member| member.info.peer_address.clone()).collect()
+}

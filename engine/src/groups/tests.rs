@@ -1,0 +1,81 @@
+//! Tests of the map and the planner.
+
+use super::admin::PlanRequest;
+use super::map::{ClusterMap, GROUPS_MAX, GroupState, View, retained_records};
+use proptest::prelude::*;
+use replication::{GroupId, MemberId, Registration};
+
+fn node(group: &str, member: u64) -> Registration {
+    Registration { group: group.into(), member: MemberId(member), address: format!("node{member}:1"), can_found: true, has_data: false }
+}
+
+fn add_group(map: &mut ClusterMap) {
+    map.register(&node(&format!("g{}", map.last_group.0 + 1), 1)).unwrap();
+    map.groups.last_mut().unwrap().state = GroupState::Serving;
+}
+
+/// Returns the number of moves.
+fn execute(map: &mut ClusterMap, drain: Option<&str>) -> usize {
+    PlanRequest { drain: drain.map(str::to_owned), ..PlanRequest::default() }.apply(map).unwrap();
+    let moves = std::mem::take(&mut map.pending);
+    moves.iter().for_each(|step| map.owners[usize::from(step.partition)] = step.to);
+    map.finish_drains();
+    map.validate().unwrap();
+    moves.len()
+}
+
+#[test]
+fn growing_moves_the_minimum_and_keeps_all_cores_busy() {
+    let mut map = ClusterMap::new(1, "main", Vec::new());
+    for count in 2..=16 {
+        add_group(&mut map);
+        assert_eq!(execute(&mut map, None), 256 / count);
+        for (group, core) in map.groups.iter().flat_map(|group| (0..4).map(|core| (group.id, core))) {
+            let owned = map.partitions_of(group).filter(|partition| partition / 64 == core).count();
+            assert!(owned.abs_diff(64 / count) <= 2, "{count} groups: group {group} has {owned} partitions on core {core}");
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(16))]
+
+    #[test]
+    fn any_map_can_be_drained_and_balanced(owners in prop::collection::vec(0..4u16, 256)) {
+        let mut map = ClusterMap::new(1, "main", Vec::new());
+        (0..5).for_each(|_| add_group(&mut map));
+        map.owners = owners.into_iter().map(GroupId).collect();
+        let owned = map.partitions_of(GroupId(2)).count();
+        prop_assert_eq!(execute(&mut map, Some("g2")), owned);
+        prop_assert!(map.group(GroupId(2)).is_none());
+        execute(&mut map, None);
+        prop_assert!(map.groups.iter().all(|group| (51..=52).contains(&map.partitions_of(group.id).count())));
+        prop_assert_eq!(execute(&mut map, None), 0);
+    }
+}
+
+#[test]
+fn one_node_founds_a_group_and_its_number_is_not_reused() {
+    let mut map = ClusterMap::new(1, "main", Vec::new());
+    let founders = [1, 2, 1].map(|member| map.register(&node("b", member)).unwrap().is_founder);
+    assert_eq!(founders, [true, false, true]);
+    execute(&mut map, Some("b"));
+    assert!(map.register(&Registration { can_found: false, ..node("b", 1) }).is_err());
+    assert!(map.register(&Registration { has_data: true, ..node("b", 3) }).is_err());
+    assert!(["", "../b", "-b", "é"].iter().all(|name| map.register(&node(name, 3)).is_err()));
+    assert_eq!(map.register(&node("b", 3)).unwrap().directory.own, GroupId(2));
+    (2..GROUPS_MAX).for_each(|_| add_group(&mut map));
+    assert!(map.register(&node("more", 4)).is_err());
+}
+
+#[test]
+fn version_1_records_open_and_a_restore_detaches_them() {
+    let group = r#"{"id":0,"name":"main","peers":["a:1"],"state":"serving","founder":null,"is_draining":false}"#;
+    let moves = r#""pending":[],"active":[],"bytes_per_second":0,"planned":0,"error":null"#;
+    let map = format!("\x01{{\"id\":7,\"epoch\":0,\"groups\":[{group}],\"last_group\":0,\"owners\":{:?},{moves}}}", [0; 256]);
+    let records = [("cluster/map".into(), map.into()), ("cluster/self".into(), b"\x010".into())].into();
+    assert_eq!(View::read(&records).unwrap().unwrap().map, ClusterMap::new(7, "main", vec!["a:1".into()]));
+    assert_eq!(retained_records(&records, true), records);
+    let restored = View::read(&retained_records(&records, false)).unwrap().unwrap().map;
+    assert!(restored.id == 0 && restored.groups[0].peers.is_empty());
+}

@@ -1,0 +1,45 @@
+//! Placing a node in a named group. The first group logs which node founds it, so nodes that start together form one group.
+
+use super::Network;
+use super::message::{Answer, Envelope};
+use crate::encoding::Encoding;
+use crate::node::Node;
+use crate::peer::handshake::dial;
+use crate::peer::message::{Purpose, Standing};
+use crate::peer::{PeerError, within};
+use crate::{Admission, CallError, Directory, GroupId, REGISTRATION_SERVICE, Registration};
+use std::rc::Rc;
+
+impl Node {
+    /// Asks the node at `address`, whose certificate must match `name`, for a place in `group`.
+    pub(crate) async fn register(self: &Rc<Self>, group: &str, address: &str, name: &str) -> Result<Admission, PeerError> {
+        let registration = Registration {
+            group: group.to_owned(),
+            member: self.id,
+            address: self.config.node.peer_address.clone(),
+            can_found: self.cluster().is_none() && !self.config.node.permanent_learner,
+            has_data: self.standing() == Standing::HasData,
+        };
+        let (mut connection, _) = dial(self, address, name, None, Purpose::Groups).await?;
+        let answer: Answer = within(self.bulk_timeout(), connection.call(&Envelope::Register(registration))).await?;
+        let body = answer.map_err(|error| PeerError::Refused(error.to_string()))?;
+        let admission = Admission::decode(&body.0).ok_or(PeerError::Unexpected)?;
+        if admission.is_founder && self.awaits_directory() {
+            self.set_directory(admission.directory.clone(), Vec::new());
+        }
+        Ok(admission)
+    }
+
+    /// Passes a registration to the first group. While that is down, a node can still be directed to an existing group.
+    pub(super) async fn admit(self: &Rc<Self>, registration: Registration) -> Result<Vec<u8>, CallError> {
+        let answer = Network(self.clone()).call(GroupId::FIRST, 0, REGISTRATION_SERVICE, registration.encode(Vec::new())).await;
+        if matches!(answer, Err(CallError::Unavailable(_)))
+            && !registration.has_data
+            && let Some(directory) = &*self.groups.directory.borrow()
+            && let Some(entry) = directory.groups.iter().find(|entry| entry.name == registration.group)
+        {
+            return Ok(Admission { directory: Directory { own: entry.id, ..directory.clone() }, is_founder: false }.encode(Vec::new()));
+        }
+        answer
+    }
+}

@@ -1,0 +1,100 @@
+//! Answers the calls of other groups.
+
+use super::message::{Answer, Body, Call, Envelope, Watched};
+use super::network::check_size;
+use super::{COMMAND_TIMEOUT, REQUEST_TIMEOUT, WATCH_INTERVAL};
+use crate::api::handle::lock;
+use crate::encoding::Encoding;
+use crate::node::Node;
+use crate::peer::message::Hello;
+use crate::peer::{Connection, PeerError, tunnel};
+use crate::runtime::timeout;
+use crate::{CallError, Event, GroupId, GroupRequest, Responder, Topology};
+use shards::wire::Extent;
+use std::fmt::Display;
+use std::rc::Rc;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+pub(crate) async fn serve(node: &Rc<Node>, connection: Connection, hello: Hello) -> Result<(), PeerError> {
+    let permit = node.tunnels.try_acquire().map_err(|_| PeerError::Overloaded)?;
+    let mut connection = connection.between_groups();
+    loop {
+        let answer = match connection.reader.receive().await? {
+            Envelope::Register(registration) => node.admit(registration).await,
+            Envelope::Call { cluster, group, .. } if !is_addressee(node, &hello, cluster, group) => {
+                Err(CallError::Unavailable(format!("{} is not in group {group} of this cluster", node.config.node.peer_address)))
+            }
+            Envelope::Call { call: Call::Tunnel, .. } => break,
+            Envelope::Call { call, .. } => {
+                if let Call::Watch { from, .. } = call
+                    && let Ok(remote) = node.groups.remote(from)
+                {
+                    remote.last_caller.replace(Some(hello.address.clone()));
+                }
+                execute(node, call).await
+            }
+        };
+        connection.writer.send(&answer.and_then(|body| check_size(&body).map(|()| Body(body)))).await?;
+    }
+    drop(permit);
+    connection.writer.send(&Answer::Ok(Body::default())).await?;
+    tunnel::accept(node, connection).await
+}
+
+/// A member of the same replica set may call before it knows of a cluster.
+fn is_addressee(node: &Node, hello: &Hello, cluster: u64, group: GroupId) -> bool {
+    let is_same_cluster = node.groups.directory.borrow().as_ref().is_some_and(|directory| directory.cluster == cluster);
+    group == node.groups.own() && (is_same_cluster || hello.cluster.is_some() && hello.cluster == node.cluster())
+}
+
+pub(super) async fn execute(node: &Node, call: Call) -> Result<Vec<u8>, CallError> {
+    let timed_out = || Err(unknown(PeerError::TimedOut));
+    match call {
+        Call::Watch { known, .. } => {
+            let version = &node.groups.version;
+            timeout(WATCH_INTERVAL, node.groups.changed.wait_until(|| known != Some(version.get()))).await;
+            Ok(Watched { version: version.get(), topology: Topology::of(&lock(&node.shared.status)) }.encode(Vec::new()))
+        }
+        Call::Broadcast(messages) => {
+            for message in messages {
+                node.broadcast_to_members(&message);
+                node.deliver_broadcast(message);
+            }
+            Ok(Vec::new())
+        }
+        _ if node.serving_term().is_none() => Err(CallError::Unavailable(format!("{} is not the leader", node.config.node.peer_address))),
+        Call::Request { service, partition, body } => {
+            let core = node.groups.cores.borrow().get(usize::from(partition)).copied().or((partition == 0).then_some(0));
+            let core = core.ok_or_else(|| CallError::Unavailable(format!("partition {partition} is unknown to this group")))?;
+            let (sender, reply) = flume::bounded(1);
+            node.cores.send(core, Event::GroupRequest(GroupRequest { service, partition, body, responder: Responder(sender) }));
+            let reply = async { reply.recv_async().await.map_err(|_| unknown("the leader was deposed"))? };
+            timeout(REQUEST_TIMEOUT, reply).await.unwrap_or_else(timed_out)
+        }
+        Call::Commands { bytes, count } => timeout(COMMAND_TIMEOUT, run_commands(node, &bytes, count)).await.unwrap_or_else(timed_out),
+        Call::Tunnel => unreachable!("a tunnel takes over its connection"),
+    }
+}
+
+async fn run_commands(node: &Node, commands: &[u8], count: u8) -> Result<Vec<u8>, CallError> {
+    let connect = node.config.accept_tunnel.as_ref().ok_or_else(|| CallError::Refused("this node has no gateway socket".into()))?;
+    let mut socket = connect().and_then(|socket| node.platform.adopt(socket)).map_err(|error| CallError::Unavailable(error.to_string()))?;
+    socket.write_all(commands).await.map_err(unknown)?;
+    // The first reply is to the handshake.
+    let (mut input, mut extent, mut skipped) = (Vec::with_capacity(4096), Extent::default(), 0);
+    loop {
+        match extent.find(&input).map_err(unknown)? {
+            Some(length) if skipped == count || input[0] == b'-' => {
+                input.truncate(length);
+                return Ok(input);
+            }
+            Some(length) => (input, extent, skipped) = (input.split_off(length), Extent::default(), skipped + 1),
+            None if socket.read_buf(&mut input).await.map_err(unknown)? == 0 => return Err(unknown(PeerError::Closed)),
+            None => check_size(&input)?,
+        }
+    }
+}
+
+fn unknown(why: impl Display) -> CallError {
+    CallError::Unknown(why.to_string())
+}
