@@ -40,6 +40,8 @@ pub(crate) enum Route {
     Any,
     /// Preferably this core. Any other gives the same results, with one more hop.
     Core(u16),
+    /// The leader of another group of a sharded cluster.
+    Group(u16),
 }
 
 /// Everything needed to open a connection.
@@ -61,7 +63,7 @@ impl Target {
     fn socket(&self) -> String {
         let name = self.config.door.trim_start_matches('@');
         match self.route {
-            Route::Local | Route::Any => name.to_owned(),
+            Route::Local | Route::Any | Route::Group(_) => name.to_owned(),
             Route::Core(core) => format!("{name}.{core}"),
         }
     }
@@ -71,14 +73,19 @@ impl Target {
 pub(crate) async fn connect(target: &Target) -> Result<UnixStream, PoolError> {
     let connected = async {
         let Config { door, secret, .. } = &*target.config;
-        let socket = if target.follows_leader { format!("{}.leader", door.trim_start_matches('@')) } else { target.socket() };
-        let (mut stream, mut reply) = open(&socket, secret).await?;
+        let name = door.trim_start_matches('@');
+        let (socket, destination) = match target.route {
+            Route::Group(group) => (format!("{name}.route"), [&b"G"[..], &group.to_be_bytes()].concat()),
+            _ if target.follows_leader => (format!("{name}.leader"), Vec::new()),
+            _ => (target.socket(), Vec::new()),
+        };
+        let (mut stream, mut reply) = open(&socket, secret, &destination).await?;
         // This node leads, so the server made no tunnel.
         if reply == *b"+ME\r\n" {
             // The core number may come from a previous leader that had more cores.
-            (stream, reply) = match open(&target.socket(), secret).await {
+            (stream, reply) = match open(&target.socket(), secret, &[]).await {
                 Ok(opened) => opened,
-                Err(_) => open(door.trim_start_matches('@'), secret).await?,
+                Err(_) => open(name, secret, &[]).await?,
             };
         }
         if reply == *b"+OK\r\n" { Ok(stream) } else { Err(io::Error::from(io::ErrorKind::PermissionDenied)) }
@@ -90,12 +97,13 @@ pub(crate) async fn connect(target: &Target) -> Result<UnixStream, PoolError> {
 }
 
 /// Sends the handshake and returns the reply.
-async fn open(socket: &str, secret: &str) -> io::Result<(UnixStream, [u8; 5])> {
+async fn open(socket: &str, secret: &str, destination: &[u8]) -> io::Result<(UnixStream, [u8; 5])> {
     let stream = StdStream::connect_addr(&SocketAddr::from_abstract_name(socket)?)?;
     stream.set_nonblocking(true)?;
     let mut stream = UnixStream::from_std(stream)?;
     let mut handshake = Vec::new();
     put_request(&mut handshake, &[b"GATEWAY", b"OPEN", secret.as_bytes()]);
+    handshake.extend(destination);
     stream.write_all(&handshake).await?;
     let mut reply = [0; 5];
     stream.read_exact(&mut reply).await?;

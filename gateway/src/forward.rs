@@ -79,8 +79,12 @@ fn is_follower_error(reply: &Value) -> bool {
 }
 
 fn is_not_leader(error: &str) -> bool {
-    let cause = error.strip_prefix("EXECABORT Transaction discarded because of: ").unwrap_or(error);
-    matches!(cause.split(' ').next(), Some("READONLY" | "CLUSTERDOWN" | "LOADING"))
+    matches!(cause(error).split(' ').next(), Some("READONLY" | "CLUSTERDOWN" | "LOADING"))
+}
+
+/// The error itself, or the one for which `EXEC` was refused.
+pub(crate) fn cause(error: &str) -> &str {
+    error.strip_prefix("EXECABORT Transaction discarded because of: ").unwrap_or(error)
 }
 
 #[cfg(test)]

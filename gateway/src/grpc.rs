@@ -115,6 +115,7 @@ impl From<PoolError> for Status {
                 "WRONGTYPE" | "READONLY" => Code::FailedPrecondition,
                 "OOM" | "MISCONF" | "LIMIT" | "LOCKED" => Code::ResourceExhausted,
                 "LOADING" | "BUSY" | "MASTERDOWN" | "NOREPLICAS" | "TRYAGAIN" | "CLUSTERDOWN" => Code::Unavailable,
+                "UNKNOWN" => Code::Unknown,
                 _ => Code::InvalidArgument,
             },
             PoolError::Busy | PoolError::Away => Code::Unavailable,

@@ -110,6 +110,9 @@ fn described_routes() -> OpenApiRouter<Pool> {
         routes!(cluster::remove),
         routes!(cluster::verify),
         routes!(cluster::recover),
+        routes!(cluster::groups),
+        routes!(cluster::rebalance),
+        routes!(cluster::cancel),
     ];
     routes
         .into_iter()

@@ -22,6 +22,7 @@ mod listener;
 mod machines;
 pub mod pool;
 mod rcp;
+mod routing;
 mod scan;
 mod store;
 mod streaming;

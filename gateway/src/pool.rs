@@ -6,6 +6,8 @@ use crate::config::Config;
 use crate::connection::{self, Route, Target};
 use crate::dedicated::Dedicated;
 use crate::forward;
+use crate::routing::{COORDINATION_STORE, MAP_TTL, PartitionMap, Router};
+use shards::slot::Slot;
 use shards::wire::{Value, put_request};
 use std::collections::HashMap;
 use std::fmt;
@@ -45,7 +47,9 @@ struct Shared {
     own: Queue,
     /// In a replica set, the queue for clients' commands about this node.
     local: Option<Queue>,
-    cores: Mutex<HashMap<u16, Arc<Queue>>>,
+    /// The queues for particular cores and groups.
+    routes: Mutex<HashMap<Route, Arc<Queue>>>,
+    router: Router,
     dedicated: Dedicated,
 }
 
@@ -129,15 +133,29 @@ impl Pool {
         let target = Target { config: Arc::new(config.clone()), route: Route::Any, follows_leader };
         let this_node = |connections| Queue::start(Target { route: Route::Local, follows_leader: false, ..target.clone() }, connections);
         let (own, local) = (this_node(1), follows_leader.then(|| this_node(CORE_CONNECTIONS)));
-        let shared = Arc::new(Shared { own, local, cores: Mutex::default(), dedicated: Dedicated::new() });
+        let shared = Arc::new(Shared { own, local, routes: Mutex::default(), router: Router::default(), dedicated: Dedicated::new() });
         Pool { queue: Arc::new(Queue::start(target, CONNECTIONS)), shared }
     }
 
     /// A handle whose calls go to one of the server's cores, which saves a hop if that core owns the data.
     pub fn on_core(&self, core: u16) -> Pool {
-        let start = || Arc::new(Queue::start(Target { route: Route::Core(core), ..self.queue.target.clone() }, CORE_CONNECTIONS));
-        let queue = self.shared.cores.lock().unwrap_or_else(PoisonError::into_inner).entry(core).or_insert_with(start).clone();
+        self.on_route(Route::Core(core), CORE_CONNECTIONS)
+    }
+
+    /// A handle for another group's leader, or this handle for `None`.
+    pub(crate) fn in_group(&self, group: Option<u16>) -> Pool {
+        group.map_or_else(|| self.clone(), |group| self.on_route(Route::Group(group), CONNECTIONS))
+    }
+
+    fn on_route(&self, route: Route, connections: usize) -> Pool {
+        let start = || Arc::new(Queue::start(Target { route, ..self.queue.target.clone() }, connections));
+        let queue = self.shared.routes.lock().unwrap_or_else(PoisonError::into_inner).entry(route).or_insert_with(start).clone();
         Pool { queue, shared: self.shared.clone() }
+    }
+
+    /// This node's partition map, as of at most `age_max` ago.
+    pub(crate) async fn partition_map(&self, age_max: Duration) -> Arc<PartitionMap> {
+        if self.queue.target.follows_leader { self.shared.router.map(self, age_max).await } else { Arc::default() }
     }
 
     /// Runs one command on behalf of `caller`.
@@ -153,8 +171,19 @@ impl Pool {
     /// # Errors
     /// If authentication or the connection fails.
     pub async fn ask_all<W: AsRef<[u8]>, R: AsRef<[W]>>(&self, caller: &Caller, requests: &[R]) -> Result<Vec<Value>, PoolError> {
-        let (bytes, preamble) = self.encode(caller, requests);
-        let (queue, replies) = (self.queue_for(requests), preamble + requests.len());
+        let queue = self.queue_for(requests);
+        if !queue.target.follows_leader {
+            return Pool::pipeline(queue, caller, self.encode(caller, requests), requests.len()).await;
+        }
+        let send = |group, indexes: Vec<usize>| {
+            let encoded = self.encode(caller, &indexes.iter().map(|index| requests[*index].as_ref()).collect::<Vec<_>>());
+            async move { Pool::pipeline(&self.in_group(group).queue, caller, encoded, indexes.len()).await }
+        };
+        Box::pin(self.shared.router.run(self, requests, send)).await
+    }
+
+    async fn pipeline(queue: &Queue, caller: &Caller, (bytes, preamble): (Vec<u8>, usize), count: usize) -> Result<Vec<Value>, PoolError> {
+        let replies = preamble + count;
         let attempt = |bytes| async move { skip_preamble(send(&queue.calls, bytes, replies, caller.until).await?, preamble) };
         if queue.target.follows_leader { forward::on_leader(caller.until, || attempt(bytes.clone())).await } else { attempt(bytes).await }
     }
@@ -173,6 +202,14 @@ impl Pool {
     }
 
     async fn ask_dedicated<W: AsRef<[u8]>>(&self, caller: &Caller, args: &[W], is_reusable: bool) -> Result<Value, PoolError> {
+        if !self.queue_for(&[args]).target.follows_leader {
+            return only(self.call_dedicated(caller, args, is_reusable).await?);
+        }
+        let send = |group, _| async move { self.in_group(group).call_dedicated(caller, args, is_reusable).await };
+        only(Box::pin(self.shared.router.run(self, &[args], send)).await?)
+    }
+
+    async fn call_dedicated<W: AsRef<[u8]>>(&self, caller: &Caller, args: &[W], is_reusable: bool) -> Result<Vec<Value>, PoolError> {
         let (bytes, preamble) = self.encode(caller, &[args]);
         let target = &self.queue_for(&[args]).target;
         let attempt = || async {
@@ -180,7 +217,7 @@ impl Pool {
             skip_preamble(timeout_at(caller.until, call).await.map_err(|_| PoolError::Late)??, preamble)
         };
         let may_repeat = target.follows_leader && !forward::is_script(args);
-        only(if may_repeat { forward::on_leader(caller.until, attempt).await } else { attempt().await }?)
+        if may_repeat { forward::on_leader(caller.until, attempt).await } else { attempt().await }
     }
 
     fn queue_for<W: AsRef<[u8]>, R: AsRef<[W]>>(&self, requests: &[R]) -> &Queue {
@@ -223,7 +260,9 @@ impl Pool {
     pub(crate) async fn ask_leader_as_gateway(&self, args: &[&[u8]]) -> Result<Value, PoolError> {
         let (mut bytes, until) = (Vec::new(), Instant::now() + TIMEOUT);
         put_request(&mut bytes, args);
-        let attempt = || async { Dedicated::new().call(&self.queue.target, &bytes, 1, false).await };
+        // All groups must agree on that leader, so it is the one with the coordination stores.
+        let pool = self.in_group(self.partition_map(MAP_TTL).await.owner(Slot::of(COORDINATION_STORE)));
+        let attempt = || async { Dedicated::new().call(&pool.queue.target, &bytes, 1, false).await };
         only(timeout_at(until, forward::on_leader(until, attempt)).await.map_err(|_| PoolError::Late)??)
     }
 

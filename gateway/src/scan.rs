@@ -3,8 +3,12 @@
 use crate::answer;
 use crate::caller::Caller;
 use crate::pool::{Pool, PoolError};
+use crate::routing::PartitionMap;
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use futures_util::future::try_join_all;
+use shards::slot::Slot;
+use std::time::Duration;
 
 /// Maximum `COUNT` of one `SCAN`.
 const STEP_KEYS_MAX: usize = 1000;
@@ -73,7 +77,11 @@ impl Pool {
         for _ in 0..STEPS_MAX {
             let Some(at) = cursor.filter(|_| keys.len() < walk.keys_max) else { break };
             let missing = walk.keys_max - keys.len();
-            let (next, found) = self.step(caller, walk.kind, &pattern, at, look_at).await?;
+            let map = self.partition_map(Duration::ZERO).await;
+            let pools: Vec<Pool> = map.groups().into_iter().map(|group| self.in_group(group)).collect();
+            let steps: Vec<_> =
+                pools.iter().map(|pool| pool.step(caller, walk.kind, &pattern, at, look_at.div_ceil(pools.len()))).collect();
+            let (next, found) = merge(&map, try_join_all(steps).await?);
             if found.len() > missing && look_at > missing {
                 // Too many keys: repeat the step with a smaller count.
                 look_at = missing;
@@ -111,6 +119,17 @@ impl Pool {
         let keys = answer::parts(keys)?.into_iter().map(|key| answer::bytes(key)?.ok_or(PoolError::Odd));
         Ok((next, keys.collect::<Result<_, _>>()?))
     }
+}
+
+/// Combines the steps that all groups took from one cursor, whose high half is a partition. The scan continues where the slowest
+/// group stopped, so keys that the others found beyond that point are left for a later step.
+fn merge(map: &PartitionMap, steps: Vec<(u64, Vec<Vec<u8>>)>) -> (u64, Vec<Vec<u8>>) {
+    let next = steps.iter().map(|(cursor, _)| *cursor).filter(|cursor| *cursor != 0).min().unwrap_or(0);
+    let mut found = Vec::new();
+    for (cursor, keys) in steps {
+        found.extend(keys.into_iter().filter(|key| cursor == next || (map.partition(Slot::of(key)) as u64) < next >> 32));
+    }
+    (next, found)
 }
 
 /// Escapes a prefix into a `SCAN` pattern.

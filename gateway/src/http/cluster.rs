@@ -40,6 +40,19 @@ pub(super) struct Recovery {
     confirm: Option<String>,
 }
 
+/// A plan to move partitions.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Rebalance {
+    /// Move all partitions out of this group and remove it, instead of spreading them evenly.
+    drain: Option<String>,
+    /// Only return the plan.
+    #[serde(default)]
+    dry_run: bool,
+    /// The rate limit; 0 is unlimited.
+    bytes_per_second: Option<u64>,
+}
+
 /// Leader probe for load balancers. Returns 503 unless this node leads its replica set.
 #[utoipa::path(get, path = "/leaderz", tag = "health", responses((status = 200, description = "This node is the leader.", body = String)))]
 pub(super) async fn leader(State(pool): State<Pool>) -> Result<&'static str, ApiError> {
@@ -120,8 +133,42 @@ pub(super) async fn recover(State(pool): State<Pool>, caller: Caller, JsonBody(b
     parse(run(&pool, &caller, "FORCE-RECOVER", body.confirm).await?.as_bytes())
 }
 
-async fn run(pool: &Pool, caller: &Caller, subcommand: &str, argument: Option<String>) -> Result<String, ApiError> {
-    let args: Vec<&str> = ["REPLICASET", subcommand].into_iter().chain(argument.as_deref()).collect();
+/// Get the groups and the partition map of a sharded cluster.
+#[utoipa::path(
+    get, path = "/v1/cluster/groups", tag = "operators",
+    responses((status = 200, description = "The `groups`, the partitions' `owners`, and the number of `remaining` moves.", body = Object))
+)]
+pub(super) async fn groups(State(pool): State<Pool>, caller: Caller) -> Result<Json<Value>, ApiError> {
+    parse(run(&pool, &caller, "GROUPS", None).await?.as_bytes())
+}
+
+/// Start to rebalance the partitions, or to drain a group.
+#[utoipa::path(
+    post, path = "/v1/cluster/rebalance", tag = "operators", request_body = Rebalance,
+    responses((status = 200, description = "The planned `moves`, and whether they have `started`.", body = Object))
+)]
+pub(super) async fn rebalance(
+    State(pool): State<Pool>,
+    caller: Caller,
+    JsonBody(body): JsonBody<Rebalance>,
+) -> Result<Json<Value>, ApiError> {
+    let subcommand = if body.drain.is_some() { "DRAIN" } else { "REBALANCE" };
+    let rate = body.bytes_per_second.into_iter().flat_map(|rate| ["RATE".to_owned(), rate.to_string()]);
+    let args: Vec<String> = body.drain.into_iter().chain(body.dry_run.then(|| "DRYRUN".to_owned())).chain(rate).collect();
+    parse(run(&pool, &caller, subcommand, args).await?.as_bytes())
+}
+
+/// Cancel the partition moves that have not started.
+#[utoipa::path(
+    post, path = "/v1/cluster/cancel", tag = "operators",
+    responses((status = 200, description = "The numbers of `cancelled` and still `active` moves.", body = Object))
+)]
+pub(super) async fn cancel(State(pool): State<Pool>, caller: Caller) -> Result<Json<Value>, ApiError> {
+    parse(run(&pool, &caller, "CANCEL", None).await?.as_bytes())
+}
+
+async fn run(pool: &Pool, caller: &Caller, subcommand: &str, args: impl IntoIterator<Item = String>) -> Result<String, ApiError> {
+    let args: Vec<String> = ["REPLICASET", subcommand].map(str::to_owned).into_iter().chain(args).collect();
     let reply = pool.ask_blocking(&caller.renewed(ADMIN_TIMEOUT), &args).await.and_then(answer::text);
     reply.map_err(|error| ApiError::from(error).or(StatusCode::BAD_REQUEST, StatusCode::CONFLICT))
 }
