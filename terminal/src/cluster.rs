@@ -1,11 +1,15 @@
-//! `corewheel cluster`: inspects and changes a replica set through the `REPLICASET` commands.
+//! `corewheel cluster`: inspects and changes a replica set or sharded cluster through the `REPLICASET` commands.
+
+mod sharding;
 
 use crate::format::span;
 use crate::link::{Link, WaitPolicy};
-use crate::target::TargetOptions;
+use crate::target::{Login, TargetOptions};
 use crate::{EXIT_WRONG, Output, ToolError, ended, reply};
 use clap::{Args, Subcommand};
+use client::Endpoint;
 use serde_json::{Value, json};
+use sharding::PlanOptions;
 use std::process::ExitCode;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -16,11 +20,13 @@ const EXAMPLES: &str = "Examples:
   corewheel cluster status -p 6380
   corewheel cluster transfer-leader 10.0.0.2:7379
   corewheel cluster verify -o json
+  corewheel cluster rebalance --dry-run
+  corewheel cluster drain east --rate 20mb --yes
 
 Connect to any node. MEMBER is a node's ID, peer address or client address.
 Exit status: 0 success, 1 refused, degraded or inconsistent, 2 usage error, 6 connection failed.";
 
-/// Inspect and change a replica set.
+/// Inspect and change a replica set or sharded cluster.
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub struct ClusterOptions {
@@ -47,6 +53,21 @@ enum Action {
     Remove(OnMember),
     /// Compare the members' data; writes pause while the leader computes its digest
     Verify(Common),
+    /// List the groups of a sharded cluster, and the progress of partition moves
+    Groups(Common),
+    /// Spread the partitions evenly over the groups. The moves continue if this command is interrupted
+    Rebalance(PlanOptions),
+    /// Move all partitions out of a group, and remove it unless it is the first
+    Drain {
+        /// The group's name
+        group: String,
+        #[command(flatten)]
+        plan: PlanOptions,
+    },
+    /// Cancel the partition moves that have not started
+    Cancel(Common),
+    /// Back up all groups to the store in the nodes' --backup-to; see `corewheel restore --cluster`
+    Backup(Common),
     /// Restart one node as the only member, after a majority was permanently lost
     ForceRecover {
         /// The node's ID. Without it, nothing changes and the command lists what may be lost
@@ -87,32 +108,58 @@ pub fn run(options: ClusterOptions) -> ExitCode {
         Action::Promote(OnMember { member, common }) => common.run("PROMOTE", Some(member), |reply| changed(reply, "is now a voter")),
         Action::Remove(OnMember { member, common }) => common.run("REMOVE", Some(member), |reply| changed(reply, "was removed")),
         Action::Verify(common) => common.run("VERIFY", None, digests),
+        Action::Groups(common) => common.run("GROUPS", None, sharding::groups),
+        Action::Rebalance(plan) => plan.run(&["REBALANCE"]),
+        Action::Drain { group, plan } => plan.run(&["DRAIN", &group]),
+        Action::Cancel(common) => common.run("CANCEL", None, sharding::cancelled),
+        Action::Backup(common) => common.run("BACKUP", None, sharding::backup),
         Action::ForceRecover { confirm, common } => common.run("FORCE-RECOVER", confirm, recovery),
     })
 }
 
 impl Common {
     fn run(&self, subcommand: &str, argument: Option<String>, render: Render) -> Result<u8, ToolError> {
-        let (endpoint, login) = self.target.resolve()?;
-        let wait_policy = match subcommand {
-            "STATUS" | "HISTORY" => WaitPolicy::short(),
-            _ => WaitPolicy { timeout: Some(CHANGE_TIMEOUT), ..WaitPolicy::default() },
-        };
-        let args: Vec<&str> = ["REPLICASET", subcommand].into_iter().chain(argument.as_deref()).collect();
-        let reply = match Link::connect(&endpoint, &login, "corewheel-cluster", wait_policy)?.call(&args)? {
-            shards::wire::Value::Error(error) => return Err(ToolError::Refused(error)),
-            reply => reply::text(&reply).unwrap_or_default(),
-        };
-        let report = match subcommand {
-            "TRANSFER-LEADER" | "PROMOTE" | "REMOVE" => json!({ "member": reply }),
-            _ => serde_json::from_str(&reply).map_err(|error| ToolError::Refused(format!("invalid reply from {endpoint}: {error}")))?,
-        };
-        let (text, is_success) = render(&report);
+        let args: Vec<&str> = [subcommand].into_iter().chain(argument.as_deref()).collect();
+        Ok(if self.print(&self.server()?.ask(&args)?, render) { 0 } else { EXIT_WRONG })
+    }
+
+    fn server(&self) -> Result<Server, ToolError> {
+        self.target.resolve().map(|(endpoint, login)| Server { endpoint, login })
+    }
+
+    /// Returns whether the report means success.
+    fn print(&self, report: &Value, render: Render) -> bool {
+        let (text, is_success) = render(report);
         match self.output {
             Output::Text => print!("{}", reply::harmless(&text)),
             Output::Json => println!("{report:#}"),
         }
-        Ok(if is_success { 0 } else { EXIT_WRONG })
+        is_success
+    }
+}
+
+struct Server {
+    endpoint: Endpoint,
+    login: Login,
+}
+
+impl Server {
+    /// Runs a `REPLICASET` subcommand on a new connection.
+    fn ask(&self, args: &[&str]) -> Result<Value, ToolError> {
+        let Server { endpoint, login } = self;
+        let wait_policy = match args[0] {
+            "STATUS" | "HISTORY" => WaitPolicy::short(),
+            "BACKUP" => WaitPolicy::default(),
+            _ => WaitPolicy { timeout: Some(CHANGE_TIMEOUT), ..WaitPolicy::default() },
+        };
+        let reply = match Link::connect(endpoint, login, "corewheel-cluster", wait_policy)?.call(&[&["REPLICASET"], args].concat())? {
+            shards::wire::Value::Error(error) => return Err(ToolError::Refused(error)),
+            reply => reply::text(&reply).unwrap_or_default(),
+        };
+        match args[0] {
+            "TRANSFER-LEADER" | "PROMOTE" | "REMOVE" => Ok(json!({ "member": reply })),
+            _ => serde_json::from_str(&reply).map_err(|error| ToolError::Refused(format!("invalid reply from {endpoint}: {error}"))),
+        }
     }
 }
 
@@ -130,6 +177,8 @@ fn status(report: &Value) -> (String, bool) {
         let cause = member["error"].as_str().unwrap_or("no answer");
         problems.push(format!("{} is {}: {cause}", cell(&member["peer_address"]), cell(&member["health"])));
     }
+    text += &sharding::membership(&report["sharding"]);
+    problems.extend(sharding::problems(&report["sharding"]));
     text.extend(problems.iter().map(|problem| format!("Problem: {problem}\n")));
     (text, problems.is_empty())
 }

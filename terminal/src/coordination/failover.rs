@@ -1,4 +1,4 @@
-//! A connection that outlasts restarts and follows the leader of a replica set.
+//! A connection that outlasts restarts and follows the leader of a replica set, and redirects to other groups.
 
 use crate::link::{Link, WaitPolicy};
 use crate::target::Login;
@@ -74,9 +74,20 @@ impl FailoverLink {
                 return Err(error);
             }
             self.link = None;
-            self.endpoints.rotate_left(1);
+            match self.redirect(&error) {
+                Some(owner) => {
+                    self.endpoints.retain(|endpoint| *endpoint != owner);
+                    self.endpoints.push_front(owner);
+                }
+                None => self.endpoints.rotate_left(1),
+            }
             self.wait_policy.wait(RETRY_DELAY)?;
         }
+    }
+
+    fn redirect(&self, error: &ToolError) -> Option<Endpoint> {
+        let ToolError::Refused(text) = error else { return None };
+        self.endpoints[0].redirected(text.strip_prefix("MOVED ")?.split_once(' ')?.1)
     }
 
     fn attempt(&mut self, mut link: Link, args: &[&[u8]]) -> Result<Value, ToolError> {
