@@ -1,5 +1,6 @@
 //! `corewheel demo`: an in-memory server on free ports, with sample data and a light background load.
 
+mod groups;
 mod jobs;
 mod orders;
 mod replica_set;
@@ -20,6 +21,7 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+const BEAT_INTERVAL: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Flags of `corewheel demo`.
@@ -32,6 +34,10 @@ pub(crate) struct DemoOptions {
     /// Run a replica set of this many nodes, in a temporary directory.
     #[arg(long, default_value_t = 1, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
+
+    /// Run a sharded cluster of this many groups, each with --nodes nodes.
+    #[arg(long, default_value_t = 1, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=8))]
+    groups: u16,
 
     /// Number of sample keys.
     #[arg(long, default_value_t = 10_000, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
@@ -48,7 +54,7 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
         Ok(signals) => signals,
         Err(error) => return complain(EXIT_FAILED, &format!("cannot block signals: {error}")),
     };
-    if options.nodes > 1 {
+    if options.nodes > 1 || options.groups > 1 {
         return replica_set::run(&options, signals).map_or_else(|error| complain(EXIT_FAILED, &error), |()| ExitCode::SUCCESS);
     }
     let server = ServerOptions {
@@ -93,7 +99,9 @@ pub(crate) fn run(options: DemoOptions) -> ExitCode {
     let shared = Arc::clone(&machine.shared);
     let load = thread::spawn(move || {
         // Ends with the server: then the connection is refused or closed.
-        while options.rate > 0 && !shared.is_stopping() && client.beat(options.rate).is_ok() {}
+        while options.rate > 0 && !shared.is_stopping() && client.beat(options.rate, |_| true).is_ok() {
+            thread::sleep(BEAT_INTERVAL);
+        }
     });
     let ended = machine.join();
     let _ = load.join();
@@ -185,24 +193,26 @@ impl Client {
         Ok(())
     }
 
-    /// A tenth of a second of load.
-    fn beat(&mut self, rate: u32) -> Result<(), Error> {
-        let count = (rate / 10).max(1);
-        let mut batch = Vec::new();
-        for _ in 0..count {
+    /// One [`BEAT_INTERVAL`] of load, without the keys and stores whose names `is_served` rejects.
+    fn beat(&mut self, rate: u32, is_served: impl Fn(&str) -> bool) -> Result<(), Error> {
+        let (mut batch, mut count) = (Vec::new(), 0);
+        for _ in 0..(rate / 10).max(1) {
             self.beats += 1;
             let id = (self.beats.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 33) % 1000;
-            match self.beats % 4 {
-                0 if self.beats.is_multiple_of(400) => request(&mut batch, &["KV.INCR", "/stats/batches"]),
-                0 => request(&mut batch, &["INCR", &format!("counter:{id}")]),
-                1 => request(&mut batch, &["SET", &format!("session:{id}"), "seen", "EX", "900"]),
-                2 if id < 500 => request(&mut batch, &["HGETALL", &format!("product:{}", 1001 + id / 220)]),
-                _ => request(&mut batch, &["GET", &format!("user:{id}:name")]),
+            let line = match self.beats % 4 {
+                0 if self.beats.is_multiple_of(400) => "KV.INCR /stats/batches".to_owned(),
+                0 => format!("INCR counter:{id}"),
+                1 => format!("SET session:{id} seen EX 900"),
+                2 if id < 500 => format!("HGETALL product:{}", 1001 + id / 220),
+                _ => format!("GET user:{id}:name"),
+            };
+            let args: Vec<&str> = line.split(' ').collect();
+            if is_served(if args[0] == "KV.INCR" { "kv" } else { args[1] }) {
+                request(&mut batch, &args);
+                count += 1;
             }
         }
-        self.exchange(&batch, count as usize)?;
-        thread::sleep(Duration::from_millis(100));
-        Ok(())
+        self.exchange(&batch, count)
     }
 
     /// Sends a pipeline and waits for its replies.

@@ -1,4 +1,4 @@
-// The members of the replica set and its election history.
+// The groups of a sharded cluster, the members of the replica set and its election history.
 
 import { ApiError, get, send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
@@ -6,6 +6,7 @@ import { bytes, count, dateTime, duration } from "../lib/format.js";
 import { prompt } from "../lib/forms.js";
 import { panel } from "../lib/panel.js";
 import { badge, button, card, code, empty, errorMessage, facts, muted, table } from "../lib/widgets.js";
+import { groupsPanel } from "./cluster/groups.js";
 
 /**
  * @typedef {Record<"id" | "role" | "health" | "client_address" | "peer_address", string>
@@ -33,7 +34,7 @@ function isReplicaSet() {
 /** @param {boolean} isReplicated */
 function content(isReplicated) {
   if (!isReplicated) return panel(() => get("/v1/status"), standalone);
-  return panel(() => Promise.all([get("/v1/cluster"), get("/v1/cluster/history")]), replicaSet, { everyMs: 2000 });
+  return [groupsPanel(), panel(() => Promise.all([get("/v1/cluster"), get("/v1/cluster/history")]), replicaSet, { everyMs: 2000 })];
 }
 
 /** @param {{cores: unknown[], keys: number, replicas: number}} status */

@@ -1,6 +1,6 @@
-//! `corewheel demo --nodes N`: a replica set of child processes in a temporary directory. A node that exits is restarted.
+//! `corewheel demo --nodes N --groups N`: replica sets of child processes in a temporary directory. A node that exits is restarted.
 
-use super::{Client, DemoOptions};
+use super::{BEAT_INTERVAL, Client, DemoOptions};
 use engine::persistence::data_dir::create_private_dir;
 use gateway::config::Protocol;
 use netio::signals::{Signal, Signals};
@@ -21,10 +21,12 @@ const RESTART_DELAY: Duration = Duration::from_secs(5);
 /// Dropping it stops the nodes and deletes their data.
 struct Demo {
     dir: PathBuf,
+    groups: u16,
     nodes: Vec<Node>,
 }
 
 struct Node {
+    group: u16,
     port: u16,
     http_port: u16,
     /// The other listeners, for display.
@@ -37,26 +39,29 @@ struct Node {
 pub(super) fn run(options: &DemoOptions, signals: Signals) -> Result<(), Box<dyn Error>> {
     let stop = thread::spawn(move || while !matches!(signals.wait(), Ok(Signal::Stop(_)) | Err(_)) {});
     let mut demo = Demo::start(options)?;
-    let started = Instant::now();
-    while !stop.is_finished() && demo.leader().is_none_or(|(_, mut client)| client.fill(options.keys).is_err()) {
-        if demo.nodes.iter_mut().any(|node| !node.is_running()) || started.elapsed() > super::TIMEOUT {
-            return Err(format!("the replica set did not start:\n{}", fs::read_to_string(demo.dir.join("log"))?).into());
-        }
-        thread::sleep(POLL_INTERVAL);
+    let first = |demo: &Demo| demo.leader(0).map(|(_, client)| client);
+    demo.wait_until(|demo| stop.is_finished() || first(demo).is_some_and(|mut client| client.fill(options.keys).is_ok()))?;
+    if options.groups > 1 {
+        println!("Spreading the sample data over {} groups...", options.groups);
+        demo.wait_until(|demo| {
+            stop.is_finished() || first(demo).is_some_and(|mut client| client.balance(options.groups).unwrap_or(false))
+        })?;
     }
     demo.print_hints(options.keys);
-    let (mut leader, mut announced) = (None::<(u16, Client)>, 0);
+    let mut leaders: Vec<(Option<Client>, u16)> = (0..options.groups).map(|_| (None, 0)).collect();
     while !stop.is_finished() {
         demo.restart_nodes()?;
-        if !leader.as_mut().is_some_and(|(_, client)| is_leader(client) && options.rate > 0 && client.beat(options.rate).is_ok()) {
-            thread::sleep(POLL_INTERVAL);
-            leader = demo.leader();
+        for (group, (leader, announced)) in (0..).zip(&mut leaders) {
+            if !leader.as_mut().is_some_and(|client| is_leader(client) && (options.rate == 0 || client.beat_in_group(options.rate).is_ok()))
+                && let Some((port, client)) = demo.leader(group)
+            {
+                *leader = Some(client);
+                if std::mem::replace(announced, port) != port {
+                    println!("The leader{} is on port {port}.", demo.label(" of", group));
+                }
+            }
         }
-        if let Some((port, _)) = &leader
-            && std::mem::replace(&mut announced, *port) != *port
-        {
-            println!("The leader is on port {port}.");
-        }
+        thread::sleep(BEAT_INTERVAL);
     }
     Ok(())
 }
@@ -65,7 +70,7 @@ impl Demo {
     fn start(options: &DemoOptions) -> io::Result<Demo> {
         let dir = std::env::temp_dir().join(format!("corewheel-demo-{:016x}", RandomState::new().hash_one(0)));
         create_private_dir(&dir)?;
-        let mut demo = Demo { dir, nodes: Vec::new() };
+        let mut demo = Demo { dir, groups: options.groups, nodes: Vec::new() };
         let log = File::options().create(true).append(true).open(demo.dir.join("log"))?;
         let mut reserved = Vec::new();
         let mut reserve = |port: u16| {
@@ -73,11 +78,15 @@ impl Demo {
             reserved.push(listener.map_err(|error| io::Error::other(format!("cannot listen on port {port}: {error}")))?);
             reserved[reserved.len() - 1].local_addr().map(|address| address.port())
         };
-        let peers = (0..options.nodes).map(|_| Ok(format!("127.0.0.1:{}", reserve(0)?))).collect::<io::Result<Vec<_>>>()?;
+        let peers =
+            (0..options.nodes * options.groups).map(|_| Ok(format!("127.0.0.1:{}", reserve(0)?))).collect::<io::Result<Vec<_>>>()?;
+        let first_group = peers[..options.nodes.into()].join(",");
         for ((index, peer), cpu) in (0..).zip(&peers).zip(netio::placement::allowed_cpus()?.iter().cycle()) {
             let (port, http_port) = (reserve(if options.port == 0 { 0 } else { options.port.saturating_add(index) })?, reserve(0)?);
+            let group = index / options.nodes;
+            let discovery = if group == 0 { "--peers".to_owned() } else { format!("--group {} --join", group_name(group)) };
             let mut flags = format!("server --exit-with-parent --bind 127.0.0.1 --cores {cpu} --port {port} --http-port {http_port}");
-            flags += &format!(" --cluster-port-first {} --peer-listen {peer} --peers {}", reserve(0)?, peers.join(","));
+            flags += &format!(" --cluster-port-first {} --peer-listen {peer} {discovery} {first_group}", reserve(0)?);
             let mut listeners = String::new();
             let sql = crate::sql_process::path().is_file().then_some("sql");
             for name in ["grpc"].into_iter().chain(sql).chain(Protocol::ALL.iter().map(|protocol| protocol.name())) {
@@ -89,7 +98,7 @@ impl Demo {
             command.args(flags.split(' ')).arg("--dir").arg(demo.dir.join(port.to_string()));
             command.arg("--backup-to").arg(demo.dir.join("backups"));
             command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).stderr(log.try_clone()?);
-            demo.nodes.push(Node { port, http_port, listeners, command, process: None, last_running: Instant::now() });
+            demo.nodes.push(Node { group, port, http_port, listeners, command, process: None, last_running: Instant::now() });
         }
         drop(reserved);
         for node in &mut demo.nodes {
@@ -98,8 +107,24 @@ impl Demo {
         Ok(demo)
     }
 
-    fn leader(&self) -> Option<(u16, Client)> {
-        self.nodes.iter().find_map(|node| {
+    fn wait_until(&mut self, is_done: impl Fn(&Demo) -> bool) -> Result<(), Box<dyn Error>> {
+        let started = Instant::now();
+        while !is_done(self) {
+            if self.nodes.iter_mut().any(|node| !node.is_running()) || started.elapsed() > super::TIMEOUT * self.groups.into() {
+                return Err(format!("the replica set did not start:\n{}", fs::read_to_string(self.dir.join("log"))?).into());
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+        Ok(())
+    }
+
+    /// Names a group if there are several.
+    fn label(&self, prefix: &str, group: u16) -> String {
+        if self.groups > 1 { format!("{prefix} group {}", group_name(group)) } else { String::new() }
+    }
+
+    fn leader(&self, group: u16) -> Option<(u16, Client)> {
+        self.nodes.iter().filter(|node| node.group == group).find_map(|node| {
             let mut client = Client::connect(node.port).ok()?;
             is_leader(&mut client).then_some((node.port, client))
         })
@@ -120,23 +145,28 @@ impl Demo {
     }
 
     fn print_hints(&self, keys: u64) {
-        println!("A replica set of {} nodes is running in {}:\n", self.nodes.len(), self.dir.display());
-        for Node { port, http_port, listeners, process, .. } in &self.nodes {
-            println!("  port {port}  http://127.0.0.1:{http_port}{listeners}  pid {}", process.as_ref().map_or(0, Child::id));
+        let kind = if self.groups > 1 { "sharded cluster" } else { "replica set" };
+        println!("A {kind} of {} nodes is running in {}:\n", self.nodes.len(), self.dir.display());
+        for Node { group, port, http_port, listeners, process, .. } in &self.nodes {
+            let (group, pid) = (self.label(" ", *group), process.as_ref().map_or(0, Child::id));
+            println!("  port {port}  http://127.0.0.1:{http_port}{listeners}{group}  pid {pid}");
         }
         let Node { port, http_port, .. } = &self.nodes[0];
         // The sample load runs on the leader, so its console has the most to show.
-        let leader = self.leader().and_then(|(port, _)| self.nodes.iter().find(|node| node.port == port));
+        let leader = self.leader(0).and_then(|(port, _)| self.nodes.iter().find(|node| node.port == port));
         let console_port = leader.map_or(*http_port, |node| node.http_port);
+        let commands: &[&str] = match self.groups {
+            1 => &["cluster status", "cluster transfer-leader", "cluster verify"],
+            _ => &["cluster groups", "cluster drain g1 --dry-run", "cluster backup", "cli -c"],
+        };
+        let commands = commands.iter().map(|command| format!("  corewheel {command} -p {port}")).collect::<Vec<_>>().join("\n");
         println!(
             "
 Console: http://127.0.0.1:{console_port}/console/
 
 Loaded {keys} sample keys. Try these in another terminal:
 
-  corewheel cluster status -p {port}
-  corewheel cluster transfer-leader -p {port}
-  corewheel cluster verify -p {port}
+{commands}
   curl http://127.0.0.1:{http_port}/v1/keys/user:0:name
 
 Kill the leader's pid to see a failover; the node restarts after {RESTART_DELAY:?}.
@@ -161,6 +191,10 @@ impl Node {
     fn is_running(&mut self) -> bool {
         self.process.as_mut().is_some_and(|process| matches!(process.try_wait(), Ok(None)))
     }
+}
+
+fn group_name(group: u16) -> String {
+    if group == 0 { "main".to_owned() } else { format!("g{group}") }
 }
 
 fn is_leader(client: &mut Client) -> bool {
