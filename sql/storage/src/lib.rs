@@ -1,1 +1,24 @@
-//! SQL transactions on the versioned store.
+//! Byte-level transactions on the engine's versioned store. The engine's half is `services/sql`; see `docs/internals/sql.md`.
+
+mod control;
+mod database;
+mod link;
+mod range;
+mod resp;
+mod transaction;
+mod write_buffer;
+
+pub use control::{Identity, Storage, TlsSettings, User};
+pub use database::Database;
+pub use link::Config;
+pub use range::KeyRange;
+pub use transaction::{
+    Isolation, LockMode, LockWait, Locked, Savepoint, Scan, ScanOptions, SequenceOptions, Transaction, View, is_stale_catalog,
+};
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// A panic ends one session, and must not spread to the others.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,144 @@
+"""Servers for the SQL tests: `with SqlServer() as ours, Postgres() as reference:`.
+
+`COREWHEEL` and `COREWHEEL_SQL` name our two programs.
+"""
+
+import contextlib
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any, Self, TypeAlias
+
+import psycopg
+
+from .replica_set import LOOPBACK, Node, Refused, reserve_ports, wait_for
+from .server import Server
+
+POSTGRES_BIN = Path("/usr/lib/postgresql/15/bin")
+Connection: TypeAlias = psycopg.Connection[tuple[Any, ...]]
+
+
+def outcome(connection: Connection, sql: str, parameters: Sequence[object] | None = None) -> Any:
+    """A statement's rows, or else its command tag, or its SQLSTATE."""
+    try:
+        cursor = connection.execute(sql, parameters)
+        return cursor.statusmessage if cursor.description is None else cursor.fetchall()
+    except psycopg.Error as error:
+        if error.sqlstate is None:
+            raise
+        return error.sqlstate
+
+
+def sql_process(server_pid: int) -> int:
+    """Waits for a server's corewheel-sql child and returns its process ID."""
+
+    def find() -> int | None:
+        children = subprocess.run(["pgrep", "-P", str(server_pid), "-f", "corewheel-sql"], capture_output=True, check=False).stdout
+        return int(children.split()[0]) if children else None
+
+    return wait_for("the SQL process", find)
+
+
+class Endpoint:
+    """A port that speaks the PostgreSQL protocol."""
+
+    def __init__(self, port: int, user: str = "default") -> None:
+        self.port, self.user = port, user
+
+    @staticmethod
+    def enable(node: Node) -> "Endpoint":
+        """Turns SQL on for a member of a replica set that has not started yet."""
+        node.flags += ["--sql-port", str(node.spare_port)]
+        return Endpoint(node.spare_port)
+
+    def dsn(self, dbname: str = "postgres") -> str:
+        return f"postgresql://{self.user}@{LOOPBACK}:{self.port}/{dbname}"
+
+    def env(self) -> dict[str, str]:
+        return dict(os.environ, PGHOST=LOOPBACK, PGPORT=str(self.port), PGUSER=self.user, PGDATABASE="postgres")
+
+    def connect(self, **options: Any) -> Connection:
+        options.setdefault("autocommit", True)
+        return psycopg.connect(self.dsn(), **options)
+
+    def wait_ready(self) -> Connection:
+        def attempt() -> Connection:
+            try:
+                return self.connect()
+            except psycopg.OperationalError as error:
+                raise Refused(error) from error
+
+        return wait_for("a SQL connection", attempt)
+
+    def tool(self, name: str, *arguments: str, stdin: str = "") -> str:
+        """Runs psql, pgbench or another PostgreSQL program, which must succeed."""
+        command = [str(POSTGRES_BIN / name), *arguments]
+        result = subprocess.run(command, input=stdin, env=self.env(), capture_output=True, text=True, check=False)
+        assert result.returncode == 0, f"{command} failed:\n{result.stdout[-2000:]}{result.stderr[-2000:]}"
+        return result.stdout
+
+
+class SqlServer(Endpoint):
+    """Corewheel with a data directory. `engine` is the server process."""
+
+    def __init__(self, *flags: str, binary: str | None = None) -> None:
+        first = reserve_ports()
+        super().__init__(first + 1)
+        self.http_port = first + 2
+        ports = f"--sql-port {self.port} --http-port {self.http_port} --grpc-port off --cluster-ports off".split()
+        self.engine = Server([binary or os.environ["COREWHEEL"], "server"], port=first, extra=[*ports, *flags])
+        self.engine.words += ["--dir", f"{self.engine.folder.name}/data"]
+
+    def __enter__(self) -> Self:
+        with contextlib.ExitStack() as cleanup:
+            cleanup.push(self)
+            self.start()
+            cleanup.pop_all()
+        return self
+
+    def __exit__(self, error: object, *_: object) -> None:
+        if error:
+            print(f"--- server log\n{self.engine.log()}")
+        self.engine.__exit__()
+
+    def start(self) -> None:
+        self.engine.start()
+        wait_for("the SQL port", lambda: socket.create_connection((LOOPBACK, self.port))).close()
+
+    def restart(self) -> None:
+        """Kills both processes and starts the server again."""
+        os.kill(sql_process(self.engine.pid), signal.SIGKILL)
+        self.engine.kill()
+        self.start()
+
+
+class Postgres(Endpoint):
+    """Debian's PostgreSQL with C collation. `settings` are NAME=VALUE; `fsync` is off unless they turn it on."""
+
+    def __init__(self, *settings: str) -> None:
+        super().__init__(reserve_ports(), "postgres")
+        self.settings = ["fsync=off", "timezone=UTC", f"listen_addresses={LOOPBACK}", "unix_socket_directories=", *settings]
+        self._cleanup = contextlib.ExitStack()
+
+    def __enter__(self) -> Self:
+        owner = "postgres" if os.geteuid() == 0 else None
+        with contextlib.ExitStack() as cleanup:
+            folder = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="corewheel-postgres-"))
+            if owner:
+                shutil.chown(folder, owner)
+            initdb = [f"{POSTGRES_BIN}/initdb", "-D", folder, "-U", self.user, "--auth=trust", "--locale=C", "--encoding=UTF8", "--no-sync"]
+            subprocess.run(initdb, user=owner, cwd=folder, stdout=subprocess.DEVNULL, check=True)
+            command = [f"{POSTGRES_BIN}/postgres", "-D", folder, "-p", str(self.port), *(f"--{setting}" for setting in self.settings)]
+            self.process = cleanup.enter_context(subprocess.Popen(command, user=owner, cwd=folder, stderr=subprocess.DEVNULL))
+            cleanup.callback(self.process.send_signal, signal.SIGQUIT)
+            self.wait_ready().close()
+            self._cleanup = cleanup.pop_all()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._cleanup.close()

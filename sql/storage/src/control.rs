@@ -1,0 +1,119 @@
+//! The process's handle on the engine: databases, users, certificates, the audit log and metrics.
+
+use crate::link::{Delivery, Link, Target};
+use crate::resp::{Args, Reply, malformed};
+use crate::{Config, Database, lock};
+use sql_types::Result;
+use std::collections::HashMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use tokio::runtime::{Builder, Handle};
+
+/// A user of the server who may use SQL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct User {
+    /// The ACL username.
+    pub name: String,
+    /// Whether the ACL allows everything.
+    pub is_superuser: bool,
+    /// Whether the ACL allows commits.
+    pub can_write: bool,
+}
+
+/// The result of a login.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    /// The user.
+    pub user: User,
+    /// The Unix time at which its token expires.
+    pub expiry_s: Option<u64>,
+}
+
+/// The server's `tls-*` settings.
+pub struct TlsSettings {
+    /// Changes whenever the server reloads its certificates.
+    pub version: String,
+    /// Values by name.
+    pub values: HashMap<String, String>,
+}
+
+/// The engine.
+#[derive(Clone)]
+pub struct Storage(Arc<Shared>);
+
+struct Shared {
+    config: Arc<Config>,
+    client: u64,
+    node: Link,
+    leader: Link,
+    databases: Mutex<HashMap<String, Database>>,
+    /// Leases are renewed on their own thread, which long queries cannot starve.
+    renewals: Handle,
+}
+
+impl Storage {
+    /// Connects on first use.
+    pub fn new(config: Config) -> io::Result<Storage> {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let renewals = runtime.handle().clone();
+        std::thread::Builder::new().name("leases".to_owned()).spawn(move || runtime.block_on(std::future::pending::<()>()))?;
+        let node_id = BuildHasherDefault::<DefaultHasher>::default().hash_one(&config.socket) >> 33;
+        let (client, config) = (node_id << 32 | u64::from(std::process::id()), Arc::new(config));
+        let (node, leader) = (Link::new(&config, Target::ThisNode), Link::new(&config, Target::Leader));
+        Ok(Storage(Arc::new(Shared { config, client, node, leader, databases: Mutex::default(), renewals })))
+    }
+
+    /// The database in the store of this name, which exists from its first write.
+    pub fn database(&self, store: &str) -> Database {
+        let Shared { config, client, databases, renewals, .. } = &*self.0;
+        let mut databases = lock(databases);
+        if !databases.contains_key(store) {
+            databases.retain(|_, database| database.is_in_use());
+        }
+        databases.entry(store.to_owned()).or_insert_with(|| Database::open(config, store, *client, renewals)).clone()
+    }
+
+    /// Authenticates a client. `credentials` are empty (the default user), a verified name, or a name and its password or token.
+    pub async fn log_in(&self, origin: SocketAddr, credentials: &[&str]) -> Result<Identity> {
+        let caller = Args::of(&["GATEWAY", "AS", "0", &origin.to_string()]).append(&Args::of(credentials));
+        let requests = [caller.request(), Args::of(&["GATEWAY", "SQL", "LOGIN"]).request()];
+        let [user, expiry_s] = self.0.leader.call(&requests, Delivery::Exclusive).await?.fields()?;
+        Ok(Identity { user: parse_user(user)?, expiry_s: Some(expiry_s.unsigned()?).filter(|time| *time > 0) })
+    }
+
+    /// The users who may use SQL.
+    pub async fn users(&self) -> Result<Vec<User>> {
+        let reply = self.0.leader.call(&[Args::of(&["GATEWAY", "SQL", "USERS"]).request()], Delivery::Exclusive).await?;
+        reply.list()?.into_iter().map(parse_user).collect()
+    }
+
+    /// Returns `None` if the settings still have this version.
+    pub async fn tls_settings(&self, version: &str) -> Result<Option<TlsSettings>> {
+        self.call_node(Args::of(&["GATEWAY", "TLS", version])).await?.optional(|reply| {
+            let mut texts = reply.list()?.into_iter().map(Reply::text).collect::<Result<Vec<_>>>()?.into_iter();
+            let version = texts.next().ok_or_else(malformed)?;
+            Ok(TlsSettings { version, values: std::iter::from_fn(|| texts.next().zip(texts.next())).collect() })
+        })
+    }
+
+    /// Records a statement in this node's audit log.
+    pub async fn audit(&self, user: &str, origin: SocketAddr, database: &str, statement: &str, result: &str) -> Result<()> {
+        self.call_node(Args::of(&["GATEWAY", "SQL", "AUDIT", user, &origin.to_string(), result, database, statement])).await.map(drop)
+    }
+
+    /// Publishes the process's metrics, in the order of the engine's `telemetry::sql`.
+    pub async fn report_metrics(&self, values: &[u64]) -> Result<()> {
+        self.call_node(values.iter().fold(Args::of(&["GATEWAY", "SQL", "METRICS"]), Args::number)).await.map(drop)
+    }
+
+    async fn call_node(&self, args: Args) -> Result<Reply> {
+        self.0.node.call(&[args.request()], Delivery::Pipelined).await
+    }
+}
+
+fn parse_user(reply: Reply) -> Result<User> {
+    let [name, is_superuser, can_write] = reply.fields()?;
+    Ok(User { name: name.text()?, is_superuser: is_superuser.flag()?, can_write: can_write.flag()? })
+}

@@ -1,0 +1,163 @@
+//! One database's link, and the lease that keeps this process's locks and snapshots alive.
+
+use crate::link::{Delivery, Link, Target};
+use crate::resp::{Args, Reply, malformed};
+use crate::{Config, Isolation, KeyRange, SequenceOptions, Transaction, lock};
+use sql_types::Result;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+use tokio::runtime::Handle;
+
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+/// Connections close after this many intervals without a transaction.
+const IDLE_INTERVALS: u64 = 30;
+const ID_BLOCK: u64 = 16_384;
+
+static NEXT_TRANSACTION: AtomicU64 = AtomicU64::new(1);
+
+/// A key space with transactions.
+#[derive(Clone)]
+pub struct Database(Arc<Shared>);
+
+struct Shared {
+    name: String,
+    client: u64,
+    link: Link,
+    /// Belongs to the renewal thread.
+    renewal_link: Link,
+    state: Mutex<State>,
+    ids: tokio::sync::Mutex<Range<u64>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Open transactions with their snapshots, or zero.
+    open: BTreeMap<u64, u64>,
+    idle_intervals: u64,
+    /// The engine's last known epoch, and the newest revision known to be durable in it.
+    epoch: u64,
+    durable: u64,
+}
+
+/// What a request says about its transaction. Zero means none yet.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Position {
+    pub(crate) transaction: u64,
+    pub(crate) epoch: u64,
+    pub(crate) snapshot: u64,
+}
+
+pub(crate) struct Response {
+    pub(crate) position: Position,
+    pub(crate) catalog_version: u64,
+    pub(crate) result: Reply,
+}
+
+impl Database {
+    pub(crate) fn open(config: &Arc<Config>, name: &str, client: u64, renewals: &Handle) -> Database {
+        let [link, renewal_link] = [(); 2].map(|()| Link::new(config, Target::Store(name.to_owned())));
+        let shared = Arc::new(Shared { name: name.to_owned(), client, link, renewal_link, state: Mutex::default(), ids: (0..0).into() });
+        renewals.spawn(keep_lease(Arc::downgrade(&shared)));
+        Database(shared)
+    }
+
+    /// Starts a transaction without any I/O.
+    pub fn begin(&self, isolation: Isolation) -> Transaction {
+        let mut state = lock(&self.0.state);
+        // Numbered under the lock, so that a renewal lists every open transaction below its own number.
+        let number = NEXT_TRANSACTION.fetch_add(1, Ordering::Relaxed);
+        state.open.insert(number, 0);
+        state.idle_intervals = 0;
+        Transaction::new(self.clone(), number, isolation)
+    }
+
+    /// The first of `count` consecutive numbers that are never handed out again.
+    pub async fn unique_ids(&self, count: u64) -> Result<u64> {
+        let mut ids = self.0.ids.lock().await;
+        if ids.end - ids.start < count {
+            let transaction = self.begin(Isolation::ReadCommitted);
+            let options = SequenceOptions { start: 1, increment: 1, min: 1, max: i64::MAX, cycle: false };
+            let (first, reserved) = Box::pin(transaction.next_values(b"", &options, count + ID_BLOCK)).await?.ok_or_else(malformed)?;
+            Box::pin(transaction.commit()).await?;
+            *ids = first as u64..first as u64 + reserved;
+        }
+        ids.start += count;
+        Ok(ids.start - count)
+    }
+
+    /// Estimates the committed keys in a range. O(log n).
+    pub async fn count(&self, range: &KeyRange) -> Result<u64> {
+        let args = Args::default().arg(&range.start).arg(&range.end);
+        self.call("SQL.COUNT", Position::default(), &args, Delivery::Pipelined).await?.result.unsigned()
+    }
+
+    /// Deletes all data. The store's name must not be used again.
+    pub async fn destroy(&self) -> Result<()> {
+        self.call("SQL.DESTROY", Position::default(), &Args::default(), Delivery::Exclusive).await?;
+        self.0.link.disconnect();
+        Ok(())
+    }
+
+    pub(crate) fn is_in_use(&self) -> bool {
+        Arc::strong_count(&self.0) > 1 || lock(&self.0.state).idle_intervals < IDLE_INTERVALS
+    }
+
+    pub(crate) fn end(&self, transaction: u64) {
+        lock(&self.0.state).open.remove(&transaction);
+    }
+
+    /// Sends a command. The snapshot in the response stays pinned until the transaction's next one.
+    pub(crate) async fn call(&self, command: &str, position: Position, args: &Args, delivery: Delivery) -> Result<Response> {
+        self.call_on(&self.0.link, command, position, args, delivery).await
+    }
+
+    async fn call_on(&self, link: &Link, command: &str, at: Position, args: &Args, delivery: Delivery) -> Result<Response> {
+        let header = [self.0.client, at.transaction, at.epoch, at.snapshot, lock(&self.0.state).durable];
+        let request = [header.iter().fold(Args::of(&[command, &self.0.name]), Args::number).append(args).request()];
+        let [epoch, snapshot, durable, catalog_version, result] = loop {
+            // Null means that the request is still blocked.
+            if let Some(fields) = link.call(&request, delivery).await?.optional(Reply::fields)? {
+                break fields;
+            }
+        };
+        let position = Position { epoch: epoch.unsigned()?, snapshot: snapshot.unsigned()?, ..at };
+        let mut state = lock(&self.0.state);
+        state.durable = durable.unsigned()?.max(if state.epoch == position.epoch { state.durable } else { 0 });
+        state.epoch = position.epoch;
+        state.open.entry(at.transaction).and_modify(|pinned| *pinned = position.snapshot);
+        Ok(Response { position, catalog_version: catalog_version.unsigned()?, result })
+    }
+
+    /// Returns whether the engine has released locks left to free, which further renewals do.
+    async fn renew(&self) -> Result<bool> {
+        let (transaction, args) = {
+            let state = lock(&self.0.state);
+            let oldest_snapshot = state.open.values().filter(|snapshot| **snapshot != 0).min().unwrap_or(&0);
+            let args = state.open.keys().fold(Args::default().number(oldest_snapshot), Args::number);
+            (NEXT_TRANSACTION.fetch_add(1, Ordering::Relaxed), args)
+        };
+        let position = Position { transaction, ..Position::default() };
+        self.call_on(&self.0.renewal_link, "SQL.RENEW", position, &args, Delivery::Exclusive).await?.result.flag()
+    }
+}
+
+async fn keep_lease(shared: Weak<Shared>) {
+    loop {
+        tokio::time::sleep(RENEWAL_INTERVAL).await;
+        let Some(database) = shared.upgrade().map(Database) else { return };
+        let idle_intervals = {
+            let mut state = lock(&database.0.state);
+            state.idle_intervals = if state.open.is_empty() { state.idle_intervals + 1 } else { 0 };
+            state.idle_intervals
+        };
+        if idle_intervals <= 2 {
+            while database.renew().await.inspect_err(|error| tracing::debug!(%error, "cannot renew the SQL lease")).unwrap_or(false) {}
+        } else if idle_intervals == IDLE_INTERVALS {
+            database.0.link.disconnect();
+            database.0.renewal_link.disconnect();
+        }
+    }
+}

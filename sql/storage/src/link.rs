@@ -1,0 +1,246 @@
+//! Connections to the engine's internal socket. In a replica set or cluster, the local engine tunnels them to the right leader.
+
+use crate::lock;
+use crate::resp::{Args, Decoder, Reply};
+use bytes::{Bytes, BytesMut};
+use sql_types::{Error, Result, sqlstate};
+use std::collections::VecDeque;
+use std::io;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{sleep, timeout};
+
+/// How long a request waits for an election, recovery or partition move.
+const RETRY_WINDOW: Duration = Duration::from_secs(15);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+const IDLE_CONNECTIONS_MAX: usize = 64;
+const PIPELINE_DEPTH_MAX: usize = 1024;
+
+/// How to reach the engine.
+pub struct Config {
+    /// The name of its abstract Unix socket.
+    pub socket: String,
+    /// The secret of that socket.
+    pub secret: String,
+    /// Whether the leader may be another node.
+    pub is_replica_set: bool,
+}
+
+pub(crate) enum Target {
+    ThisNode,
+    Leader,
+    /// The leader that owns this store.
+    Store(String),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Delivery {
+    /// On a connection that all sessions share, for requests with quick replies.
+    Pipelined,
+    /// On a connection of its own. Dropping the future cancels a blocked request.
+    Exclusive,
+    /// The same, but not repeated if it may have run.
+    AtMostOnce,
+}
+
+type Call = (Bytes, oneshot::Sender<Reply>);
+
+pub(crate) struct Link {
+    config: Arc<Config>,
+    target: Target,
+    /// The store's hash slot, once a redirect has named it.
+    slot: OnceLock<u16>,
+    idle: Mutex<Vec<Connection>>,
+    pipeline: Mutex<Option<mpsc::Sender<Call>>>,
+}
+
+impl Link {
+    pub(crate) fn new(config: &Arc<Config>, target: Target) -> Link {
+        Link { config: config.clone(), target, slot: OnceLock::new(), idle: Mutex::default(), pipeline: Mutex::default() }
+    }
+
+    /// Sends requests in turn on one connection, stops at an error, and returns the last reply.
+    pub(crate) async fn call(&self, requests: &[Bytes], delivery: Delivery) -> Result<Reply> {
+        let mut first_failure = None;
+        loop {
+            let mut is_sent = false;
+            let result = timeout(REPLY_TIMEOUT, self.attempt(requests, delivery, &mut is_sent)).await;
+            let cause = match result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                Ok(Reply::Error(error)) if self.should_retry(&error) => error,
+                Ok(Reply::Error(error)) => return Err(translate(&error)),
+                Ok(reply) => return Ok(reply),
+                Err(_) if is_sent && delivery == Delivery::AtMostOnce => {
+                    let message = "lost the connection to the leader; the transaction may or may not have committed";
+                    return Err(Error::new(sqlstate::TRANSACTION_RESOLUTION_UNKNOWN, message));
+                }
+                Err(error) => format!("cannot reach a leader ({error})"),
+            };
+            self.disconnect();
+            if first_failure.get_or_insert_with(Instant::now).elapsed() > RETRY_WINDOW {
+                return Err(Error::new(sqlstate::CANNOT_CONNECT_NOW, format!("the database is unavailable: {cause}")));
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
+    /// Closes the connections that are not in use.
+    pub(crate) fn disconnect(&self) {
+        lock(&self.idle).clear();
+        *lock(&self.pipeline) = None;
+    }
+
+    /// These errors mean that the request did not run.
+    fn should_retry(&self, error: &str) -> bool {
+        let mut words = error.split(' ');
+        match words.next().unwrap_or_default() {
+            "MOVED" => words.next().and_then(|slot| slot.parse().ok()).map(|slot| self.slot.set(slot)).is_some(),
+            "READONLY" => self.config.is_replica_set,
+            code => ["BUSY", "CLUSTERDOWN", "LOADING", "TRYAGAIN", "UNBLOCKED"].contains(&code),
+        }
+    }
+
+    async fn attempt(&self, requests: &[Bytes], delivery: Delivery, is_sent: &mut bool) -> io::Result<Reply> {
+        if let (Delivery::Pipelined, [request]) = (delivery, requests) {
+            let (sender, reply) = oneshot::channel();
+            _ = self.pipeline().await?.send((request.clone(), sender)).await;
+            return reply.await.map_err(|_| io::ErrorKind::ConnectionReset.into());
+        }
+        let (mut connection, mut reply) = (self.connection().await?, Reply::Null);
+        for request in requests {
+            connection.stream.write_all(request).await?;
+            *is_sent = true;
+            reply = connection.receive().await?;
+            if matches!(reply, Reply::Error(_)) {
+                break;
+            }
+        }
+        let mut idle = lock(&self.idle);
+        if idle.len() < IDLE_CONNECTIONS_MAX {
+            idle.push(connection);
+        }
+        Ok(reply)
+    }
+
+    async fn pipeline(&self) -> io::Result<mpsc::Sender<Call>> {
+        if let Some(sender) = lock(&self.pipeline).clone() {
+            return Ok(sender);
+        }
+        let (sender, calls) = mpsc::channel(PIPELINE_DEPTH_MAX);
+        tokio::spawn(self.connection().await?.run_pipeline(calls));
+        Ok(lock(&self.pipeline).get_or_insert(sender).clone())
+    }
+
+    async fn connection(&self) -> io::Result<Connection> {
+        match std::iter::from_fn(|| lock(&self.idle).pop()).find(Connection::is_open) {
+            Some(connection) => Ok(connection),
+            None => Box::pin(timeout(CONNECT_TIMEOUT, self.connect())).await?,
+        }
+    }
+
+    async fn connect(&self) -> io::Result<Connection> {
+        if self.config.is_replica_set && !matches!(self.target, Target::ThisNode) {
+            let (mut tunnel, greeting) = match self.slot.get() {
+                Some(slot) => self.open(".route", &[&b"S"[..], &slot.to_be_bytes()].concat()).await?,
+                None => self.open(".leader", &[]).await?,
+            };
+            if greeting != "ME" {
+                return self.attach(&mut tunnel).await.map(|_| tunnel);
+            }
+        }
+        let (mut connection, _) = self.open("", &[]).await?;
+        if let Some(core) = self.attach(&mut connection).await? {
+            (connection, _) = self.open(&format!(".{core}"), &[]).await?;
+            self.attach(&mut connection).await?;
+        }
+        Ok(connection)
+    }
+
+    async fn open(&self, suffix: &str, route: &[u8]) -> io::Result<(Connection, Bytes)> {
+        let stream = UnixStream::connect(format!("\0{}{suffix}", self.config.socket)).await?;
+        let mut connection = Connection { stream, decoder: Decoder::default() };
+        connection.stream.write_all(&[&Args::of(&["GATEWAY", "OPEN", &self.config.secret]).request(), route].concat()).await?;
+        match connection.receive().await? {
+            Reply::Bytes(greeting) => Ok((connection, greeting)),
+            other => Err(io::Error::other(format!("{other:?}"))),
+        }
+    }
+
+    /// Gets access to the store, if that is the target, and returns its core.
+    async fn attach(&self, connection: &mut Connection) -> io::Result<Option<i64>> {
+        let Target::Store(name) = &self.target else { return Ok(None) };
+        connection.stream.write_all(&Args::of(&["GATEWAY", "SQL", "ATTACH", &format!("sql/{name}")]).request()).await?;
+        connection.receive().await?.integer().map(Some).map_err(io::Error::other)
+    }
+}
+
+struct Connection {
+    stream: UnixStream,
+    decoder: Decoder,
+}
+
+impl Connection {
+    fn is_open(&self) -> bool {
+        self.stream.try_read(&mut [0]).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock)
+    }
+
+    async fn receive(&mut self) -> io::Result<Reply> {
+        loop {
+            if let Some(reply) = self.decoder.decode()? {
+                return Ok(reply);
+            }
+            if self.stream.read_buf(&mut self.decoder.input).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+    }
+
+    /// Runs until the connection fails or the link drops it. Callers then repeat their unanswered requests.
+    async fn run_pipeline(mut self, mut calls: mpsc::Receiver<Call>) -> Option<()> {
+        let (mut reader, mut writer) = self.stream.split();
+        let (mut output, mut waiting) = (BytesMut::new(), VecDeque::new());
+        loop {
+            tokio::select! {
+                biased;
+                call = calls.recv(), if waiting.len() < PIPELINE_DEPTH_MAX => {
+                    let (request, sender) = call?;
+                    output.extend_from_slice(&request);
+                    waiting.push_back(sender);
+                }
+                written = writer.write_buf(&mut output), if !output.is_empty() => written.map(drop).ok()?,
+                read = reader.read_buf(&mut self.decoder.input) => {
+                    read.ok().filter(|bytes| *bytes > 0)?;
+                    while let Some(reply) = self.decoder.decode().ok()? {
+                        _ = waiting.pop_front()?.send(reply);
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn translate(error: &str) -> Error {
+    let (prefix, message) = error.split_once(' ').unwrap_or((error, error));
+    let code = match prefix {
+        "ABORTED" | "CONFLICT" | "FUTUREREV" => return serialization_failure(message),
+        "COMPACTED" => return serialization_failure("the lease on the transaction's snapshot expired"),
+        "DEADLOCK" => sqlstate::DEADLOCK_DETECTED,
+        "NOWAIT" => sqlstate::LOCK_NOT_AVAILABLE,
+        "TOOLARGE" => sqlstate::PROGRAM_LIMIT_EXCEEDED,
+        "OOM" => sqlstate::OUT_OF_MEMORY,
+        "READONLY" => sqlstate::READ_ONLY_SQL_TRANSACTION,
+        "WRONGPASS" | "NOAUTH" => sqlstate::INVALID_PASSWORD,
+        "DENIED" | "LOCKED" | "NOPERM" => sqlstate::INVALID_AUTHORIZATION_SPECIFICATION,
+        _ => sqlstate::SYSTEM_ERROR,
+    };
+    Error::new(code, message)
+}
+
+pub(crate) fn serialization_failure(cause: &str) -> Error {
+    Error::new(sqlstate::SERIALIZATION_FAILURE, format!("could not serialize access: {cause}"))
+        .with_hint("The transaction might succeed if retried.")
+}

@@ -1,0 +1,83 @@
+//! Key ranges, and the set of them that a serializable transaction has read.
+
+use bytes::Bytes;
+
+pub(crate) const KEY_BYTES_MAX: usize = 8 * 1024;
+/// Beyond this, neighboring ranges are joined, which can only add serialization failures.
+const READ_RANGES_MAX: usize = 2048;
+
+/// The keys from `start` up to, but excluding, `end`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct KeyRange {
+    /// The lowest key.
+    pub start: Bytes,
+    /// The exclusive upper bound.
+    pub end: Bytes,
+}
+
+impl KeyRange {
+    /// The keys that begin with `prefix`.
+    pub fn prefix(prefix: &[u8]) -> KeyRange {
+        let end = match prefix.iter().rposition(|byte| *byte != 0xff) {
+            Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat(),
+            None => vec![0xff; KEY_BYTES_MAX + 1],
+        };
+        KeyRange { start: Bytes::copy_from_slice(prefix), end: end.into() }
+    }
+
+    /// Whether `key` is in the range.
+    pub fn contains(&self, key: &[u8]) -> bool {
+        *self.start <= *key && *key < *self.end
+    }
+
+    pub(crate) fn key(key: &Bytes) -> KeyRange {
+        KeyRange { start: key.clone(), end: successor(key) }
+    }
+}
+
+pub(crate) fn successor(key: &[u8]) -> Bytes {
+    [key, &[0]].concat().into()
+}
+
+#[derive(Default)]
+pub(crate) struct ReadSet(Vec<KeyRange>);
+
+impl ReadSet {
+    pub(crate) fn add(&mut self, range: &KeyRange) {
+        // A copy does not keep a whole page of rows alive.
+        self.0.push(KeyRange { start: Bytes::copy_from_slice(&range.start), end: Bytes::copy_from_slice(&range.end) });
+        if self.0.len() >= 2 * READ_RANGES_MAX {
+            self.0 = self.take();
+        }
+    }
+
+    /// Removes the ranges, sorted and disjoint.
+    pub(crate) fn take(&mut self) -> Vec<KeyRange> {
+        let mut ranges = std::mem::take(&mut self.0);
+        ranges.sort();
+        ranges.dedup_by(|next, kept| {
+            let touches = next.start <= kept.end;
+            if touches && next.end > kept.end {
+                kept.end = next.end.clone();
+            }
+            touches
+        });
+        let join = |run: &[KeyRange]| KeyRange { start: run[0].start.clone(), end: run[run.len() - 1].end.clone() };
+        if ranges.len() > READ_RANGES_MAX { ranges.chunks(2).map(join).collect() } else { ranges }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_read_set_still_covers_every_read() {
+        let keys: Vec<Bytes> = (0..20_000u32).map(|n| n.wrapping_mul(2_654_435_761).to_be_bytes().to_vec().into()).collect();
+        let mut set = ReadSet::default();
+        keys.iter().for_each(|key| set.add(&KeyRange::key(key)));
+        let ranges = set.take();
+        assert!(ranges.len() <= READ_RANGES_MAX && ranges.is_sorted_by(|a, b| a.end < b.start));
+        assert!(keys.iter().all(|key| ranges[ranges.partition_point(|range| range.end <= key)].contains(key)));
+    }
+}

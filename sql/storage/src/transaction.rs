@@ -1,0 +1,237 @@
+//! A transaction's state, statements and writes. Every future may be dropped, except that of [`Transaction::commit`].
+
+mod commit;
+mod locks;
+mod reads;
+mod sequences;
+
+pub use commit::Savepoint;
+pub use locks::{LockMode, LockWait, Locked};
+pub use reads::{Scan, ScanOptions, View};
+pub use sequences::SequenceOptions;
+
+use crate::database::Position;
+use crate::link::Delivery;
+use crate::range::ReadSet;
+use crate::resp::{Args, Reply};
+use crate::write_buffer::{Operation, WriteBuffer};
+use crate::{Database, KeyRange, lock};
+use bytes::Bytes;
+use sql_types::{Error, Result, sqlstate};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+/// The engine's limit on the keys of a request.
+const BATCH_KEYS_MAX: usize = 512;
+/// A blocked request is repeated at this interval, which is when the engine notices expired leases.
+const BLOCK: [&str; 2] = ["BLOCK", "500"];
+const STALE_CATALOG: &str = "could not serialize access due to a concurrent schema change";
+
+/// An isolation level.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Isolation {
+    /// One snapshot per statement.
+    #[default]
+    ReadCommitted,
+    /// Snapshot isolation.
+    RepeatableRead,
+    /// Snapshot isolation, and a commit with writes fails if anything that it read has changed.
+    Serializable,
+}
+
+/// Whether the statement must be planned again; see [`Transaction::expect_catalog`].
+pub fn is_stale_catalog(error: &Error) -> bool {
+    error.code == sqlstate::SERIALIZATION_FAILURE && error.message == STALE_CATALOG
+}
+
+fn stale_catalog() -> Error {
+    Error::new(sqlstate::SERIALIZATION_FAILURE, STALE_CATALOG)
+}
+
+/// A transaction. Dropping its last clone rolls it back.
+#[derive(Clone)]
+pub struct Transaction(Arc<Shared>);
+
+struct Shared {
+    database: Database,
+    state: Mutex<State>,
+    /// Held by the request that takes the snapshot, so that parallel scans share one.
+    taking_snapshot: tokio::sync::Mutex<()>,
+    /// The engine tracks one lock wait per transaction.
+    locking: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct State {
+    isolation: Isolation,
+    position: Position,
+    is_finished: bool,
+    /// As of the last snapshot.
+    catalog_version: Option<u64>,
+    expected_catalog: Option<u64>,
+    writes: WriteBuffer,
+    reads: ReadSet,
+    empty_ranges: Vec<KeyRange>,
+    savepoints: u64,
+    lock_timeout: Option<Duration>,
+    pending_guards: Vec<Bytes>,
+    /// Each with the savepoint after which it was taken.
+    held_guards: BTreeMap<Bytes, u64>,
+    /// The engine may know the transaction, so it must be told of its end.
+    needs_release: bool,
+    /// The engine has granted locks, so the transaction must fail if the engine forgets it.
+    is_registered: bool,
+    used_sequence: bool,
+}
+
+impl State {
+    fn check_catalog(&self) -> Result<()> {
+        if self.expected_catalog.is_none() || self.expected_catalog == self.catalog_version { Ok(()) } else { Err(stale_catalog()) }
+    }
+
+    fn is_known_empty(&self, key: &[u8]) -> bool {
+        self.empty_ranges.iter().any(|range| range.contains(key))
+    }
+
+    fn note_read(&mut self, view: View, range: impl FnOnce() -> KeyRange) {
+        if self.isolation == Isolation::Serializable && view == View::Statement {
+            self.reads.add(&range());
+        }
+    }
+
+    fn forget_checks(&mut self) {
+        self.expected_catalog = None;
+        self.pending_guards.clear();
+    }
+}
+
+impl Transaction {
+    pub(crate) fn new(database: Database, number: u64, isolation: Isolation) -> Transaction {
+        let state = State { isolation, position: Position { transaction: number, ..Position::default() }, ..State::default() };
+        Transaction(Arc::new(Shared { database, state: state.into(), taking_snapshot: ().into(), locking: ().into() }))
+    }
+
+    /// The isolation level.
+    pub fn isolation(&self) -> Isolation {
+        self.state().isolation
+    }
+
+    /// Changes the level, before the first snapshot.
+    pub fn set_isolation(&self, isolation: Isolation) -> Result<()> {
+        let mut state = self.state();
+        if state.catalog_version.is_some() && state.isolation != isolation {
+            return Err(Error::new(sqlstate::ACTIVE_SQL_TRANSACTION, "SET TRANSACTION ISOLATION LEVEL must be called before any query"));
+        }
+        state.isolation = isolation;
+        Ok(())
+    }
+
+    /// Publishes earlier writes. At READ COMMITTED, the next request takes a new snapshot.
+    pub fn start_statement(&self) {
+        let mut state = self.state();
+        state.writes.publish();
+        state.expected_catalog = None;
+        if state.isolation == Isolation::ReadCommitted {
+            state.position.snapshot = 0;
+            // A transaction that has only read can continue after a failover.
+            if !state.is_registered && !state.used_sequence {
+                state.position.epoch = 0;
+            }
+        }
+    }
+
+    /// Makes the writes so far visible to [`View::Statement`].
+    pub fn publish_writes(&self) {
+        self.state().writes.publish();
+    }
+
+    /// Discards the unpublished writes. Locks stay.
+    pub fn undo_statement(&self) {
+        let mut state = self.state();
+        state.writes.undo_statement();
+        state.forget_checks();
+    }
+
+    /// Takes the guards and checks the catalog version, unless a request has already done so.
+    pub async fn finish_statement(&self) -> Result<()> {
+        self.take_guards().await?;
+        if self.state().expected_catalog.is_some() {
+            self.take_snapshot().await?;
+        }
+        self.state().check_catalog()
+    }
+
+    /// Makes the statement's requests fail, as [`is_stale_catalog`] recognizes, unless the snapshot has this catalog version.
+    pub fn expect_catalog(&self, version: u64) {
+        self.state().expected_catalog = Some(version);
+    }
+
+    /// The revision of the snapshot's last commit that called [`Transaction::change_catalog`], or zero. Clears the expectation.
+    pub async fn catalog_version(&self) -> Result<u64> {
+        self.state().expected_catalog = None;
+        self.take_snapshot().await?;
+        Ok(self.state().catalog_version.unwrap_or(0))
+    }
+
+    /// Advances the catalog version at commit.
+    pub fn change_catalog(&self) {
+        self.state().writes.change_schema(Operation::ChangeCatalog);
+    }
+
+    /// Buffers a write. The caller must hold a lock that covers the key, unless the key contains a fresh unique ID.
+    pub fn put(&self, key: Bytes, value: Bytes) -> Result<()> {
+        self.state().writes.write(key, Some(value))
+    }
+
+    /// Buffers a deletion; see [`Transaction::put`].
+    pub fn delete(&self, key: Bytes) -> Result<()> {
+        self.state().writes.write(key, None)
+    }
+
+    /// Declares a range that no other transaction can know of. Reads and locks inside it need no I/O.
+    pub fn assume_empty(&self, range: KeyRange) {
+        self.state().empty_ranges.push(range);
+    }
+
+    /// Deletes a range in the background after commit. It must never be used again.
+    pub fn drop_range(&self, range: KeyRange) {
+        self.state().writes.change_schema(Operation::DropRange(range));
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.0.state)
+    }
+
+    async fn take_snapshot(&self) -> Result<()> {
+        if self.state().position.snapshot == 0 {
+            self.request("SQL.GET", &Args::default().flag(false), Delivery::Pipelined).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends a command at the snapshot, which it takes if there is none.
+    async fn request(&self, command: &str, args: &Args, delivery: Delivery) -> Result<Reply> {
+        let needs_snapshot = self.state().position.snapshot == 0;
+        let _taking_snapshot = if needs_snapshot { Some(self.0.taking_snapshot.lock().await) } else { None };
+        let position = self.open_state()?.position;
+        let response = Box::pin(self.0.database.call(command, position, args, delivery)).await?;
+        let mut state = self.open_state()?;
+        // A late reply to a task of an earlier statement must not bring its snapshot back.
+        if state.position.snapshot == position.snapshot {
+            (state.position, state.catalog_version) = (response.position, Some(response.catalog_version));
+        }
+        state.check_catalog().map(|()| response.result)
+    }
+
+    fn open_state(&self) -> Result<MutexGuard<'_, State>> {
+        Some(self.state()).filter(|state| !state.is_finished).ok_or_else(|| Error::internal("the transaction has ended"))
+    }
+}
+
+impl Drop for Shared {
+    fn drop(&mut self) {
+        // The next lease renewal releases any locks.
+        self.database.end(lock(&self.state).position.transaction);
+    }
+}

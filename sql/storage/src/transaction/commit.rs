@@ -1,0 +1,114 @@
+//! Savepoints, commit and rollback.
+
+use super::{BLOCK, Transaction};
+use crate::database::Position;
+use crate::link::Delivery;
+use crate::resp::Args;
+use crate::write_buffer::{Mark, WriteBuffer};
+use sql_types::Result;
+use std::mem::take;
+use std::time::Duration;
+
+/// Without a leader a rollback does not wait longer, because the lease releases its locks anyway.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A point to roll back to, any number of times.
+#[derive(Clone, Copy, Debug)]
+pub struct Savepoint {
+    number: u64,
+    writes: Mark,
+}
+
+impl Transaction {
+    /// Publishes the writes so far and marks this point.
+    pub fn savepoint(&self) -> Savepoint {
+        let mut state = self.state();
+        state.savepoints += 1;
+        Savepoint { number: state.savepoints, writes: state.writes.savepoint() }
+    }
+
+    /// Discards the later writes and releases the later locks.
+    pub async fn rollback_to(&self, savepoint: &Savepoint) -> Result<()> {
+        {
+            let mut state = self.state();
+            state.writes.roll_back(savepoint.writes);
+            state.forget_checks();
+            state.held_guards.retain(|_, taken| *taken < savepoint.number);
+        }
+        self.release(savepoint.number).await
+    }
+
+    /// Commits atomically. The transaction ends even on failure, unless [`Transaction::finish_statement`] fails.
+    /// With SQLSTATE 08007 the outcome is unknown; any other error means that nothing was written.
+    pub async fn commit(&self) -> Result<()> {
+        self.finish_statement().await?;
+        let writes = take(&mut self.open_state()?.writes);
+        let result = if !writes.is_empty() {
+            Box::pin(self.write(writes)).await
+        } else if self.state().used_sequence {
+            let position = self.state().position;
+            self.sync(position).await
+        } else {
+            Ok(())
+        };
+        self.rollback().await;
+        result
+    }
+
+    /// Ends the transaction and releases its locks.
+    pub async fn rollback(&self) {
+        let needs_release = {
+            let mut state = self.state();
+            state.writes = WriteBuffer::default();
+            self.0.database.end(state.position.transaction);
+            !std::mem::replace(&mut state.is_finished, true) && state.needs_release
+        };
+        if needs_release {
+            _ = tokio::time::timeout(RELEASE_TIMEOUT, self.release(0)).await;
+        }
+    }
+
+    async fn release(&self, savepoint: u64) -> Result<()> {
+        if self.state().needs_release {
+            let position = self.state().position;
+            Box::pin(self.0.database.call("SQL.RELEASE", position, &Args::default().number(savepoint), Delivery::Exclusive)).await?;
+        }
+        Ok(())
+    }
+
+    async fn write(&self, writes: WriteBuffer) -> Result<()> {
+        let (database, frees_memory) = (&self.0.database, writes.frees_memory());
+        let (mut position, is_registered, reads) = {
+            let mut state = self.state();
+            state.needs_release = true;
+            (state.position, state.is_registered, state.reads.take())
+        };
+        let (mut parts, mut staged) = (writes.into_parts(), 0);
+        let mut last = parts.next().unwrap_or_default();
+        for next in parts {
+            let args = Args::default().flag(is_registered).number(staged).append(&last);
+            database.call("SQL.STAGE", position, &args, Delivery::Exclusive).await?;
+            (last, staged) = (next, staged + 1);
+        }
+        let args = Args::of(&BLOCK).flag(is_registered).number(staged).append(&last);
+        let args = reads.iter().fold(args, |args, range| args.arg("READ").arg(&range.start).arg(&range.end));
+        let command = if frees_memory { "SQL.FORCECOMMIT" } else { "SQL.COMMIT" };
+        while let validated @ 1.. = database.call(command, position, &args, Delivery::AtMostOnce).await?.result.unsigned()? {
+            position.snapshot = validated;
+        }
+        self.state().needs_release = false;
+        if staged > 0 {
+            // It is committed, and whichever node leads next finishes applying it. The client's next statement must see it.
+            while let Err(error) = self.sync(Position { epoch: 0, ..position }).await {
+                tracing::warn!(%error, "waiting for a large commit to become visible");
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn sync(&self, position: Position) -> Result<()> {
+        let position = Position { snapshot: 0, ..position };
+        Box::pin(self.0.database.call("SQL.SYNC", position, &Args::of(&BLOCK), Delivery::Exclusive)).await.map(drop)
+    }
+}

@@ -1,0 +1,155 @@
+//! Point reads and scans, merged with the transaction's own writes.
+
+use super::{BATCH_KEYS_MAX, Transaction};
+use crate::KeyRange;
+use crate::link::Delivery;
+use crate::range::successor;
+use crate::resp::{Args, Reply, malformed};
+use bytes::{Buf, Bytes};
+use sql_types::Result;
+use std::collections::BTreeMap;
+
+type Page = Vec<(Bytes, Bytes)>;
+
+/// The data that a read sees.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum View {
+    /// The snapshot and the published writes.
+    #[default]
+    Statement,
+    /// The newest committed data and all own writes.
+    Latest,
+}
+
+/// How to scan.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ScanOptions {
+    /// The data to see.
+    pub view: View,
+    /// Descending key order.
+    pub reverse: bool,
+    /// The number of rows that the caller expects to need, or zero.
+    pub first_page: usize,
+}
+
+/// A scan in progress. It must end before the next statement starts.
+pub struct Scan {
+    transaction: Transaction,
+    remaining: KeyRange,
+    options: ScanOptions,
+    page_keys: usize,
+}
+
+impl Transaction {
+    /// Reads any number of keys.
+    pub async fn get(&self, keys: &[Bytes], view: View) -> Result<Vec<Option<Bytes>>> {
+        self.take_guards().await?;
+        let (mut values, mut missing) = (vec![None; keys.len()], Vec::new());
+        for (index, key) in keys.iter().enumerate() {
+            let mut state = self.open_state()?;
+            if let Some(own) = state.writes.get(key, view) {
+                values[index] = own;
+            } else if !state.is_known_empty(key) {
+                state.note_read(view, || KeyRange::key(key));
+                missing.push(index);
+            }
+        }
+        let mut missing = missing.into_iter();
+        while !missing.as_slice().is_empty() {
+            let batch = missing.as_slice().iter().take(BATCH_KEYS_MAX);
+            let args = batch.fold(Args::of(&[]).flag(view == View::Latest), |args, index| args.arg(&keys[*index]));
+            for (value, index) in self.request("SQL.GET", &args, Delivery::Pipelined).await?.list()?.into_iter().zip(&mut missing) {
+                values[index] = value.optional(Reply::bytes)?;
+            }
+        }
+        Ok(values)
+    }
+
+    /// Starts a scan without any I/O.
+    pub fn scan(&self, mut range: KeyRange, options: ScanOptions) -> Scan {
+        // The engine keeps the catalog version under the empty key.
+        range.start = range.start.max(Bytes::from_static(&[0]));
+        let page_keys = if options.first_page == 0 { BATCH_KEYS_MAX } else { options.first_page.min(BATCH_KEYS_MAX) };
+        Scan { transaction: self.clone(), remaining: range, options, page_keys }
+    }
+}
+
+impl Scan {
+    /// The next keys and values. Never an empty page.
+    pub async fn next_page(&mut self) -> Result<Option<Page>> {
+        self.transaction.take_guards().await?;
+        while self.remaining.start < self.remaining.end {
+            let mut window = self.window()?;
+            let stored = self.fetch(&mut window).await?;
+            let page = self.overlay(stored, &window);
+            if self.options.reverse {
+                self.remaining.end = window.start;
+            } else {
+                self.remaining.start = window.end;
+            }
+            self.page_keys = (self.page_keys * 8).min(BATCH_KEYS_MAX);
+            if !page.is_empty() {
+                return Ok(Some(page));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The next part of the range, with a bounded number of own writes.
+    fn window(&self) -> Result<KeyRange> {
+        let mut window = self.remaining.clone();
+        for writes in self.transaction.open_state()?.writes.layers(self.options.view) {
+            let mut own = writes.range::<Bytes, _>(&window.start..&window.end);
+            if let Some((last, _)) = if self.options.reverse { own.nth_back(self.page_keys) } else { own.nth(self.page_keys) } {
+                self.end_at(&mut window, last);
+            }
+        }
+        Ok(window)
+    }
+
+    fn end_at(&self, window: &mut KeyRange, last: &Bytes) {
+        if self.options.reverse { window.start = last.clone() } else { window.end = successor(last) }
+    }
+
+    /// Reads a page, and narrows the window to the keys that it covers.
+    async fn fetch(&self, window: &mut KeyRange) -> Result<Page> {
+        let (ScanOptions { view, reverse, .. }, mut page) = (self.options, Vec::new());
+        if self.transaction.state().empty_ranges.iter().any(|empty| empty.start <= window.start && window.end <= empty.end) {
+            tokio::task::consume_budget().await;
+            return Ok(page);
+        }
+        let args = Args::of(&[]).flag(view == View::Latest).arg(&window.start).arg(&window.end).flag(reverse).number(self.page_keys);
+        let [packed, last] = self.transaction.request("SQL.SCAN", &args, Delivery::Exclusive).await?.fields()?;
+        if let Some(last) = last.optional(Reply::bytes)? {
+            self.end_at(window, &last);
+        }
+        self.transaction.state().note_read(view, || window.clone());
+        let mut packed = packed.bytes()?;
+        while !packed.is_empty() {
+            page.push((unpack(&mut packed)?, unpack(&mut packed)?));
+        }
+        Ok(page)
+    }
+
+    fn overlay(&self, stored: Page, window: &KeyRange) -> Page {
+        let state = self.transaction.state();
+        let layers = state.writes.layers(self.options.view);
+        let mut own = layers.flat_map(|writes| writes.range::<Bytes, _>(&window.start..&window.end)).peekable();
+        if own.peek().is_none() {
+            return stored;
+        }
+        let mut merged = BTreeMap::from_iter(stored);
+        for (key, value) in own {
+            match value {
+                Some(value) => merged.insert(key.clone(), value.clone()),
+                None => merged.remove(key),
+            };
+        }
+        if self.options.reverse { merged.into_iter().rev().collect() } else { merged.into_iter().collect() }
+    }
+}
+
+fn unpack(packed: &mut Bytes) -> Result<Bytes> {
+    let len = packed.try_get_u32().map_err(|_| malformed())? as usize;
+    if len <= packed.len() { Ok(packed.split_to(len)) } else { Err(malformed()) }
+}

@@ -1,0 +1,53 @@
+//! Sequences. Changes take effect at once, survive a rollback, and are durable when the transaction commits.
+
+use super::Transaction;
+use crate::link::Delivery;
+use crate::resp::{Args, Reply};
+use crate::write_buffer::Operation;
+use sql_types::Result;
+
+/// The definition of a sequence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SequenceOptions {
+    /// The first value.
+    pub start: i64,
+    /// The step, which is not zero.
+    pub increment: i64,
+    /// The lowest value.
+    pub min: i64,
+    /// The highest value.
+    pub max: i64,
+    /// Whether to wrap around.
+    pub cycle: bool,
+}
+
+impl Transaction {
+    /// Takes 1 to `count` values, and returns the first and their number. `None` if the sequence is exhausted.
+    pub async fn next_values(&self, id: &[u8], options: &SequenceOptions, count: u64) -> Result<Option<(i64, u64)>> {
+        let args = [options.start, options.increment, options.min, options.max].iter().fold(Args::of(&["NEXT"]), Args::number);
+        self.call_sequence(id, args.flag(options.cycle).number(count)).await
+    }
+
+    /// As `setval`.
+    pub async fn set_sequence(&self, id: &[u8], value: i64, is_called: bool) -> Result<()> {
+        self.call_sequence(id, Args::of(&["SET"]).number(value).flag(is_called)).await.map(drop)
+    }
+
+    /// The last value and whether it was handed out. `None` before the first use.
+    pub async fn sequence(&self, id: &[u8]) -> Result<Option<(i64, bool)>> {
+        Ok(self.call_sequence(id, Args::of(&["GET"])).await?.map(|(value, is_called)| (value, is_called != 0)))
+    }
+
+    /// Removes a sequence at commit.
+    pub fn drop_sequence(&self, id: &[u8]) {
+        self.state().writes.change_schema(Operation::DropSequence(id.to_vec()));
+    }
+
+    async fn call_sequence(&self, id: &[u8], action: Args) -> Result<Option<(i64, u64)>> {
+        // A statement that has to be planned again must not have used up values.
+        self.finish_statement().await?;
+        self.state().used_sequence = true;
+        let reply = self.request("SQL.SEQUENCE", &Args::default().arg(id).append(&action), Delivery::Exclusive).await?;
+        reply.optional(Reply::fields)?.map(|[value, other]| Ok((value.integer()?, other.unsigned()?))).transpose()
+    }
+}

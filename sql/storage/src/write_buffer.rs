@@ -1,0 +1,154 @@
+//! A transaction's uncommitted writes. The current statement's are kept apart, because its own scans must not see them.
+
+use crate::range::KEY_BYTES_MAX;
+use crate::resp::Args;
+use crate::{KeyRange, View};
+use bytes::Bytes;
+use sql_types::{Error, Result, sqlstate};
+use std::collections::BTreeMap;
+
+/// Leaves room for the rest of a staged part within the store's 2 MiB.
+const VALUE_BYTES_MAX: usize = 2_000_000;
+const BUFFER_BYTES_MAX: usize = 8 << 30;
+/// Estimated memory of a write beside its key and value.
+const WRITE_BYTES: usize = 128;
+/// One part occupies the engine's core for about a millisecond.
+const PART_OPERATIONS_MAX: usize = 512;
+const PART_BYTES: usize = 64 * 1024;
+
+/// `None` deletes the key.
+type Writes = BTreeMap<Bytes, Option<Bytes>>;
+
+pub(crate) enum Operation {
+    Write(Bytes, Option<Bytes>),
+    DropRange(KeyRange),
+    DropSequence(Vec<u8>),
+    ChangeCatalog,
+}
+
+/// A state to which the buffer can return.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Mark {
+    undo: usize,
+    schema_changes: usize,
+    bytes: usize,
+}
+
+#[derive(Default)]
+pub(crate) struct WriteBuffer {
+    published: Writes,
+    pending: Writes,
+    schema_changes: Vec<Operation>,
+    /// The replaced entries of `published`, from the first savepoint on.
+    undo: Option<Vec<(Bytes, Option<Option<Bytes>>)>>,
+    statement_start: Mark,
+    bytes: usize,
+}
+
+pub(crate) fn check_key(key: &[u8]) -> Result<()> {
+    check_size("index row", key.len(), KEY_BYTES_MAX)
+}
+
+fn check_size(what: &str, size: usize, max: usize) -> Result<()> {
+    if size <= max {
+        Ok(())
+    } else {
+        Err(Error::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, format!("{what} size {size} exceeds maximum {max}")))
+    }
+}
+
+impl WriteBuffer {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.published.is_empty() && self.pending.is_empty() && self.schema_changes.is_empty()
+    }
+
+    pub(crate) fn write(&mut self, key: Bytes, value: Option<Bytes>) -> Result<()> {
+        let value_bytes = value.as_ref().map_or(0, Bytes::len);
+        check_key(&key)?;
+        check_size("row", value_bytes, VALUE_BYTES_MAX)?;
+        self.bytes += WRITE_BYTES + key.len() + value_bytes;
+        check_size("transaction", self.bytes, BUFFER_BYTES_MAX)?;
+        self.pending.insert(key, value);
+        Ok(())
+    }
+
+    pub(crate) fn change_schema(&mut self, operation: Operation) {
+        self.schema_changes.push(operation);
+    }
+
+    /// The writes in a view, oldest first.
+    pub(crate) fn layers(&self, view: View) -> impl DoubleEndedIterator<Item = &Writes> {
+        std::iter::once(&self.published).chain((view == View::Latest).then_some(&self.pending))
+    }
+
+    pub(crate) fn get(&self, key: &[u8], view: View) -> Option<Option<Bytes>> {
+        self.layers(view).rev().find_map(|writes| writes.get(key)).cloned()
+    }
+
+    pub(crate) fn publish(&mut self) {
+        let mut pending = std::mem::take(&mut self.pending);
+        match &mut self.undo {
+            Some(undo) => undo.extend(pending.into_iter().map(|(key, value)| (key.clone(), self.published.insert(key, value)))),
+            None if pending.len() > self.published.len() / 8 => self.published.append(&mut pending),
+            None => self.published.extend(pending),
+        }
+        self.statement_start =
+            Mark { undo: self.undo.as_ref().map_or(0, Vec::len), schema_changes: self.schema_changes.len(), bytes: self.bytes };
+    }
+
+    pub(crate) fn savepoint(&mut self) -> Mark {
+        self.publish();
+        self.undo.get_or_insert_default();
+        self.statement_start
+    }
+
+    pub(crate) fn undo_statement(&mut self) {
+        self.roll_back(self.statement_start);
+    }
+
+    pub(crate) fn roll_back(&mut self, mark: Mark) {
+        self.pending.clear();
+        self.schema_changes.truncate(mark.schema_changes);
+        while let Some((key, old)) = self.undo.as_mut().filter(|undo| undo.len() > mark.undo).and_then(Vec::pop) {
+            match old {
+                Some(value) => self.published.insert(key, value),
+                None => self.published.remove(&key),
+            };
+        }
+        (self.bytes, self.statement_start) = (mark.bytes, mark);
+    }
+
+    /// Whether committing drops a table or only deletes, and so must work when the server is out of memory.
+    pub(crate) fn frees_memory(&self) -> bool {
+        self.dropped().next().is_some() || self.layers(View::Latest).flat_map(Writes::values).all(Option::is_none)
+    }
+
+    fn dropped(&self) -> impl Iterator<Item = &KeyRange> {
+        self.schema_changes.iter().filter_map(|change| if let Operation::DropRange(range) = change { Some(range) } else { None })
+    }
+
+    /// Encodes the operations in parts that each fit one store transaction.
+    pub(crate) fn into_parts(mut self) -> Box<dyn Iterator<Item = Args> + Send> {
+        self.undo = None;
+        self.publish();
+        let dropped: Vec<_> = self.dropped().cloned().collect();
+        let writes = self.published.into_iter().filter(move |(key, _)| !dropped.iter().any(|range| range.contains(key)));
+        let mut operations = writes.map(|(key, value)| Operation::Write(key, value)).chain(self.schema_changes);
+        Box::new(std::iter::from_fn(move || {
+            let mut part = Args::default();
+            for operation in operations.by_ref().take(PART_OPERATIONS_MAX) {
+                part = match operation {
+                    Operation::Write(key, Some(value)) => part.arg("PUT").arg(key).arg(value),
+                    Operation::Write(key, None) => part.arg("DEL").arg(key),
+                    Operation::DropRange(range) => part.arg("DROP").arg(range.start).arg(range.end),
+                    Operation::DropSequence(id) => part.arg("DROPSEQUENCE").arg(id),
+                    Operation::ChangeCatalog => part.arg("CATALOG"),
+                };
+                if part.bytes() >= PART_BYTES {
+                    break;
+                }
+            }
+            (part.bytes() > 0).then_some(part)
+        }))
+    }
+}
