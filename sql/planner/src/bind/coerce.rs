@@ -1,0 +1,103 @@
+//! Inserts casts and infers parameter types.
+
+use sql_types::{CastContext, DefaultEnv, Error, NO_TYPMOD, Result, Type, Volatility, can_cast, cast_is_noop, common_type, sqlstate};
+
+use super::Binder;
+use crate::{Context, Expr, ExprKind};
+
+impl Binder<'_> {
+    /// Applies a cast that is known to be allowed.
+    fn convert(&mut self, mut expr: Expr, ty: Type, typmod: i32, explicit: bool) -> Result<Expr> {
+        if let (ExprKind::Parameter(index), Type::Unknown) = (&expr.kind, expr.ty) {
+            expr.ty = if ty == Type::Unknown { Type::Text } else { ty };
+            let inferred = &mut self.parameters[*index];
+            if *inferred == Type::Unknown {
+                *inferred = expr.ty;
+            } else if !cast_is_noop(*inferred, expr.ty) {
+                return Err(Error::new(sqlstate::AMBIGUOUS_PARAMETER, format!("inconsistent types deduced for parameter ${}", index + 1)));
+            }
+        }
+        if ty == Type::Unknown || (expr.ty == ty && typmod == NO_TYPMOD) {
+            return Ok(expr);
+        }
+        let (from, literal_is_null) = (expr.ty, expr.as_literal().map(|value| value.is_null()));
+        let cast = Expr::new(ExprKind::Cast { explicit, typmod }, vec![expr], ty);
+        // An explicit modifier stays in the tree, because it is part of the result's description.
+        if literal_is_null.is_some_and(|null| null || cast.volatility() == Volatility::Immutable) && !(explicit && typmod != NO_TYPMOD) {
+            match cast.eval(&[], &Context { env: &DefaultEnv, parameters: &[] }) {
+                Ok(value) => return Ok(Expr::literal(value, ty)),
+                Err(error) if from == Type::Unknown => return Err(error),
+                Err(_) => {}
+            }
+        }
+        Ok(cast)
+    }
+
+    /// Applies the implicit cast that overload resolution or [`common_type`] chose.
+    pub(super) fn coerce(&mut self, expr: Expr, ty: Type) -> Result<Expr> {
+        self.convert(expr, ty, NO_TYPMOD, false)
+    }
+
+    /// Like [`Self::coerce`], but omits a cast that keeps the value, so that an indexed column stays recognizable.
+    pub(super) fn coerce_operand(&mut self, expr: Expr, ty: Type) -> Result<Expr> {
+        if expr.ty != Type::Unknown && cast_is_noop(expr.ty, ty) { Ok(expr) } else { self.coerce(expr, ty) }
+    }
+
+    /// Gives an untyped literal or parameter the type `text`.
+    pub(super) fn resolve_unknown(&mut self, mut expr: Expr) -> Result<Expr> {
+        if let (ExprKind::Parameter(index), Type::Unknown) = (&expr.kind, expr.ty) {
+            expr.ty = self.parameters[*index];
+        }
+        if expr.ty == Type::Unknown { self.coerce(expr, Type::Text) } else { Ok(expr) }
+    }
+
+    pub(super) fn explicit_cast(&mut self, expr: Expr, (ty, typmod): (Type, i32)) -> Result<Expr> {
+        if !can_cast(expr.ty, ty, CastContext::Explicit) {
+            return Err(Error::new(sqlstate::CANNOT_COERCE, format!("cannot cast type {} to {ty}", expr.ty)));
+        }
+        self.convert(expr, ty, typmod, true)
+    }
+
+    /// Converts a value for storage in a column.
+    pub(super) fn assign(&mut self, expr: Expr, ty: Type, typmod: i32, column: Option<&str>) -> Result<Expr> {
+        if !can_cast(expr.ty, ty, CastContext::Assignment) {
+            let target = column.map_or("the target".to_owned(), |name| format!("column \"{name}\""));
+            let error = Error::new(sqlstate::DATATYPE_MISMATCH, format!("{target} is of type {ty} but expression is of type {}", expr.ty));
+            return Err(error.with_hint("You will need to rewrite or cast the expression."));
+        }
+        self.convert(expr, ty, typmod, false)
+    }
+
+    /// Converts the argument of a construct that takes one type.
+    pub(super) fn require(&mut self, expr: Expr, ty: Type, construct: &str) -> Result<Expr> {
+        if !can_cast(expr.ty, ty, CastContext::Assignment) {
+            return Err(Error::new(
+                sqlstate::DATATYPE_MISMATCH,
+                format!("argument of {construct} must be type {ty}, not type {}", expr.ty),
+            ));
+        }
+        self.coerce(expr, ty)
+    }
+
+    /// Converts values to their common type.
+    pub(super) fn unify(&mut self, construct: &str, values: Vec<Expr>) -> Result<(Vec<Expr>, Type)> {
+        let ty = common_type(construct, &types_of(&values))?;
+        Ok((values.into_iter().map(|value| self.coerce(value, ty)).collect::<Result<_>>()?, ty))
+    }
+
+    /// Prepares a value for sorting or grouping. `operator` is "ordering" or "equality".
+    pub(super) fn comparable(&mut self, expr: Expr, operator: &str) -> Result<Expr> {
+        let expr = self.resolve_unknown(expr)?;
+        if !expr.ty.is_ordered() {
+            return Err(Error::new(
+                sqlstate::UNDEFINED_FUNCTION,
+                format!("could not identify an {operator} operator for type {}", expr.ty),
+            ));
+        }
+        Ok(expr)
+    }
+}
+
+pub(super) fn types_of(values: &[Expr]) -> Vec<Type> {
+    values.iter().map(|value| value.ty).collect()
+}
