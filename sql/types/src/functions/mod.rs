@@ -17,6 +17,7 @@ mod registry;
 mod resolve;
 mod string;
 mod system;
+mod template;
 
 use std::sync::Arc;
 

@@ -94,7 +94,7 @@ impl Hash for Overload {
 }
 
 #[derive(Default)]
-pub(super) struct Registry(pub(super) HashMap<&'static str, Vec<Overload>>);
+pub(super) struct Registry(HashMap<&'static str, Vec<Overload>>);
 
 pub(super) static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
     let mut registry = Registry::default();
@@ -109,6 +109,7 @@ pub(super) static REGISTRY: LazyLock<Registry> = LazyLock::new(|| {
     super::pattern::register(&mut registry);
     super::string::register(&mut registry);
     super::system::register(&mut registry);
+    super::template::register(&mut registry);
     registry
 });
 

@@ -1,6 +1,6 @@
 //! Functions that describe the session and the catalog. Most are evaluated by [`Env::call`](crate::Env::call).
 
-use super::registry::Registry;
+use super::registry::{Body, Registry};
 use crate::{Datum, NO_TYPMOD, Type, sqlstate};
 
 const SESSION_FUNCTIONS: &str = "
@@ -18,7 +18,7 @@ const CATALOG_FUNCTIONS: &str = "
     pg_get_serial_sequence(text, text) text stable; pg_relation_is_publishable(regclass) bool stable;
     obj_description(oid, name?) text stable; shobj_description(oid, name) text stable; col_description(oid, int4) text stable;
     to_regclass(text) regclass stable; to_regnamespace(text) regnamespace stable;
-    has_table_privilege(T, text) bool stable for oid text; has_table_privilege(name, T, text) bool stable for oid text";
+    has_table_privilege(T, text) bool stable for oid text; pg_table_size(regclass) int8 stable";
 
 /// PostgreSQL functions that get 0A000 instead of "does not exist". A trailing underscore stands for a family.
 const UNSUPPORTED: &str = "acosd acosh array_ asind asinh atan2d atand atanh bit_count convert corr cosd cotd covar_ current_query \
@@ -37,6 +37,7 @@ pub(super) fn is_unsupported(name: &str) -> bool {
 pub(super) fn register(r: &mut Registry) {
     r.scalar(SESSION_FUNCTIONS, |c| c.env.call(c.function.name, c.args));
     r.scalar(CATALOG_FUNCTIONS, |c| c.env.call(c.function.name, c.args));
+    r.add("has_table_privilege(any, any, text) bool", Body::Unsupported);
     r.scalar("current_user session_user current_role user() name stable", |c| c.env.call("current_user", &[]));
     r.scalar("current_catalog() name stable", |c| c.env.call("current_database", &[]));
     // Only a partition has ancestors, and tables cannot be partitioned.
