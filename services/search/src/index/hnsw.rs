@@ -1,0 +1,303 @@
+//! The vectors of a field, and their HNSW graph (Malkov and Yashunin).
+//!
+//! A write only stores its vector and marks it pending. Queries scan pending vectors exactly, and background slices link them.
+//! A deletion frees the vector at once and leaves no tombstone; a node that has lost too many neighbors becomes pending again.
+//! Links to deleted nodes may remain. They are skipped, or act as random edges once the ID is reused, which is safe because
+//! a node's height depends only on its ID.
+
+use super::slots::Slots;
+use super::{DocId, allocation_bytes};
+use crate::vector::VectorOptions;
+use foldhash::{fast, quality};
+use roaring::RoaringBitmap;
+use std::cmp::{Ordering, Reverse};
+use std::collections::{BinaryHeap, HashSet};
+use std::hash::BuildHasher;
+use std::ops::Range;
+
+const LAYERS_MAX: usize = 16;
+const NO_LINK: DocId = DocId::MAX;
+/// The beam width in upper layers. A purely greedy descent often ends in the wrong cluster.
+const DESCENT_EF: usize = 6;
+const FLOATS_PER_CACHE_LINE: usize = 16;
+
+pub(crate) struct Vectors {
+    pub(crate) options: VectorOptions,
+    nodes: Slots<Node>,
+    /// The linked nodes, by their top layer.
+    by_top_layer: Vec<RoaringBitmap>,
+    pending: RoaringBitmap,
+    /// Copies of a common vector for which the graph has no room. Queries scan them.
+    duplicates: RoaringBitmap,
+    node_bytes: usize,
+}
+
+struct Node {
+    vector: Box<[f32]>,
+    /// Every layer's links, padded with [`NO_LINK`]. Empty until the node is first linked.
+    links: Box<[DocId]>,
+    /// Base-layer neighbors that were deleted and not replaced.
+    lost: usize,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+struct Neighbor {
+    distance: f32,
+    id: DocId,
+}
+
+impl Eq for Neighbor {}
+
+impl Ord for Neighbor {
+    fn cmp(&self, other: &Neighbor) -> Ordering {
+        self.distance.total_cmp(&other.distance).then(self.id.cmp(&other.id))
+    }
+}
+
+impl PartialOrd for Neighbor {
+    fn partial_cmp(&self, other: &Neighbor) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Vectors {
+    pub(super) fn new(options: VectorOptions) -> Vectors {
+        let (pending, duplicates) = Default::default();
+        Vectors { options, nodes: Slots::new(), by_top_layer: vec![RoaringBitmap::new(); LAYERS_MAX], pending, duplicates, node_bytes: 0 }
+    }
+
+    pub(crate) fn distance(&self, id: DocId, query: &[f32]) -> Option<f32> {
+        self.nodes.get(id).map(|node| self.options.metric.distance(&node.vector, query))
+    }
+
+    pub(super) fn pending(&self) -> &RoaringBitmap {
+        &self.pending
+    }
+
+    /// The vectors that a graph search may not reach.
+    pub(crate) fn outside_graph(&self) -> RoaringBitmap {
+        &self.pending | &self.duplicates
+    }
+
+    pub(super) fn replace(&mut self, id: DocId, vector: Option<Box<[f32]>>) {
+        if self.nodes.get(id).map(|node| &node.vector) == vector.as_ref() {
+            return;
+        }
+        self.remove(id);
+        let Some(vector) = vector else { return };
+        self.node_bytes += self.bytes_of(id);
+        self.nodes.insert(id, Node { vector, links: Box::default(), lost: 0 });
+        if self.options.is_hnsw {
+            self.pending.insert(id);
+        }
+    }
+
+    fn remove(&mut self, id: DocId) {
+        let Some(node) = self.nodes.remove(id) else { return };
+        let (top, base) = (self.top_layer(id), self.span(0));
+        self.node_bytes -= self.bytes_of(id);
+        self.by_top_layer[top].remove(id);
+        self.pending.remove(id);
+        self.duplicates.remove(id);
+        for &other in node.links.get(base.clone()).unwrap_or_default() {
+            let Some(neighbor) = self.nodes.get_mut(other).filter(|neighbor| !neighbor.links.is_empty()) else { continue };
+            let links = &mut neighbor.links[base.clone()];
+            links.iter_mut().filter(|link| **link == id).for_each(|link| *link = NO_LINK);
+            neighbor.lost += 1;
+            if neighbor.lost * 2 >= links.iter().filter(|link| **link != NO_LINK).count() {
+                self.pending.insert(other);
+            }
+        }
+    }
+
+    /// Links one pending node. Returns the work units, or `None` if none is pending.
+    pub(super) fn link_next(&mut self) -> Option<usize> {
+        let id = self.pending.min()?;
+        let (top, m) = (self.top_layer(id), self.options.m);
+        self.pending.remove(id);
+        self.by_top_layer[top].remove(id);
+        let links = vec![NO_LINK; self.span(top).end].into();
+        let node = self.nodes.get_mut(id)?;
+        if node.links.is_empty() {
+            node.links = links;
+        }
+        node.lost = 0;
+        let vector = node.vector.clone();
+        let (mut nearest, mut distances) = (Vec::new(), 1);
+        for layer in (0..self.entry().map_or(0, |(highest, _)| highest + 1)).rev() {
+            let ef = if layer > top { DESCENT_EF } else { self.options.ef_construction.max(m) };
+            let mut beam = Beam::new(self, &nearest, layer, ef, f32::NEG_INFINITY);
+            while beam.step(self, &vector, |other| other != id) {}
+            distances += beam.visited();
+            nearest = beam.found.into_sorted_vec();
+            if layer <= top {
+                self.connect(id, layer, &nearest);
+            }
+        }
+        self.by_top_layer[top].insert(id);
+        let is_duplicate = nearest.first().is_some_and(|first| *self.vector(first.id) == *vector);
+        if is_duplicate && !self.links(id, 0).any(|other| self.links(other, 0).any(|link| link == id)) {
+            self.duplicates.insert(id);
+        }
+        Some(2 * distances * self.options.cost())
+    }
+
+    /// Links a node and its chosen neighbors in both directions.
+    fn connect(&mut self, id: DocId, layer: usize, nearest: &[Neighbor]) {
+        let capacity = self.span(layer).len();
+        let chosen = self.select(nearest, capacity);
+        self.set_links(id, layer, &chosen);
+        for other in chosen {
+            let mut links: Vec<DocId> = self.links(other, layer).filter(|link| *link != id && self.linked(*link).is_some()).collect();
+            links.push(id);
+            if links.len() > capacity {
+                let measure = |&id: &DocId| Some(Neighbor { distance: self.distance(id, self.vector(other))?, id });
+                let mut candidates: Vec<Neighbor> = links.iter().filter_map(measure).collect();
+                candidates.sort_unstable();
+                links = self.select(&candidates, capacity);
+            }
+            self.set_links(other, layer, &links);
+            if let Some(node) = self.nodes.get_mut(other) {
+                node.lost = node.lost.saturating_sub(1);
+            }
+        }
+    }
+
+    /// The paper's heuristic: skips a candidate that is closer to a chosen one than to the base. `candidates` are sorted.
+    fn select(&self, candidates: &[Neighbor], capacity: usize) -> Vec<DocId> {
+        let mut chosen: Vec<Neighbor> = Vec::with_capacity(capacity);
+        for candidate in candidates {
+            let vector = self.vector(candidate.id);
+            let shadows = |other: &Neighbor| self.distance(other.id, vector) < Some(candidate.distance);
+            // Identical vectors must not take all links, or a search could not leave them.
+            let ties = chosen.iter().rev().take_while(|other| other.distance == candidate.distance).count();
+            if chosen.len() < capacity && ties < capacity / 2 && !chosen.iter().any(shadows) {
+                chosen.push(*candidate);
+            }
+        }
+        chosen.iter().map(|neighbor| neighbor.id).collect()
+    }
+
+    /// Descends to the base layer, and starts a search for the `ef` nearest nodes and all within `radius`.
+    pub(crate) fn search(&self, query: &[f32], ef: usize, radius: f32) -> Beam {
+        let mut nearest = Vec::new();
+        for layer in (1..=self.entry().map_or(0, |(highest, _)| highest)).rev() {
+            let mut beam = Beam::new(self, &nearest, layer, DESCENT_EF, f32::NEG_INFINITY);
+            while beam.step(self, query, |_| true) {}
+            nearest = beam.found.into_vec();
+        }
+        Beam::new(self, &nearest, 0, ef, radius)
+    }
+
+    /// The highest layer and a node in it.
+    fn entry(&self) -> Option<(usize, DocId)> {
+        self.by_top_layer.iter().enumerate().rev().find_map(|(layer, ids)| Some((layer, ids.min()?)))
+    }
+
+    /// Each layer has one in `m` nodes of the layer below.
+    fn top_layer(&self, id: DocId) -> usize {
+        let draw = quality::FixedState::default().hash_one(id).max(1);
+        ((u64::MAX / draw).ilog(self.options.m as u64) as usize).min(LAYERS_MAX - 1)
+    }
+
+    /// Where a layer is in [`Node::links`].
+    fn span(&self, layer: usize) -> Range<usize> {
+        let start = if layer == 0 { 0 } else { layer + 1 };
+        start * self.options.m..(layer + 2) * self.options.m
+    }
+
+    fn linked(&self, id: DocId) -> Option<&Node> {
+        self.nodes.get(id).filter(|node| !node.links.is_empty())
+    }
+
+    fn vector(&self, id: DocId) -> &[f32] {
+        &self.nodes.get(id).expect("the node exists").vector
+    }
+
+    fn links(&self, id: DocId, layer: usize) -> impl Iterator<Item = DocId> {
+        let links = self.nodes.get(id).and_then(|node| node.links.get(self.span(layer)));
+        links.unwrap_or_default().iter().copied().filter(|link| *link != NO_LINK)
+    }
+
+    fn set_links(&mut self, id: DocId, layer: usize, links: &[DocId]) {
+        let span = self.span(layer);
+        let slots = &mut self.nodes.get_mut(id).expect("the node exists").links[span];
+        slots.fill(NO_LINK);
+        slots[..links.len()].copy_from_slice(links);
+    }
+
+    /// Links are charged from the start, so that background linking cannot exceed the memory limit.
+    fn bytes_of(&self, id: DocId) -> usize {
+        let links = if self.options.is_hnsw { self.span(self.top_layer(id)).end } else { 0 };
+        allocation_bytes(self.options.dimensions * size_of::<f32>()) + allocation_bytes(links * size_of::<DocId>())
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.nodes.bytes() + self.node_bytes
+    }
+
+    pub(super) fn into_garbage(self) -> impl Iterator<Item = ()> {
+        self.nodes.into_garbage()
+    }
+}
+
+/// A best-first search of one layer. The graph may change between its steps.
+pub(crate) struct Beam {
+    layer: usize,
+    ef: usize,
+    radius: f32,
+    visited: HashSet<DocId, fast::FixedState>,
+    /// The nodes that the next step measures.
+    next: Vec<DocId>,
+    frontier: BinaryHeap<Reverse<Neighbor>>,
+    found: BinaryHeap<Neighbor>,
+}
+
+impl Beam {
+    fn new(graph: &Vectors, seeds: &[Neighbor], layer: usize, ef: usize, radius: f32) -> Beam {
+        // The entry point is always a seed, because deletions may have isolated the others.
+        let next = seeds.iter().map(|seed| seed.id).chain(graph.entry().map(|(_, id)| id)).collect();
+        let visited = HashSet::with_capacity_and_hasher(ef.min(256) * 16, fast::FixedState::default());
+        Beam { layer, ef, radius, visited, next, frontier: BinaryHeap::new(), found: BinaryHeap::new() }
+    }
+
+    /// Measures one node's neighbors. Those that `accept` rejects are traversed but not returned. Returns false at the end.
+    pub(crate) fn step(&mut self, graph: &Vectors, query: &[f32], mut accept: impl FnMut(DocId) -> bool) -> bool {
+        self.next.retain(|id| self.visited.insert(*id) && graph.linked(*id).is_some());
+        // Reading the start of every vector first lets their cache misses overlap.
+        let heads = self.next.iter().flat_map(|id| graph.vector(*id).iter().step_by(FLOATS_PER_CACHE_LINE).take(4));
+        std::hint::black_box(heads.fold(0, |bits, component| bits ^ component.to_bits()));
+        while let Some(id) = self.next.pop() {
+            let neighbor = Neighbor { distance: graph.options.metric.distance(graph.vector(id), query), id };
+            if !self.is_promising(neighbor) {
+                continue;
+            }
+            self.frontier.push(Reverse(neighbor));
+            if accept(id) {
+                self.found.push(neighbor);
+                if self.found.len() > self.ef && self.found.peek().is_some_and(|worst| worst.distance > self.radius) {
+                    self.found.pop();
+                }
+            }
+        }
+        let Some(Reverse(closest)) = self.frontier.pop().filter(|closest| self.is_promising(closest.0)) else { return false };
+        self.next.extend(graph.links(closest.id, self.layer));
+        true
+    }
+
+    fn is_promising(&self, neighbor: Neighbor) -> bool {
+        !self.is_full() || neighbor.distance <= self.radius || Some(&neighbor) <= self.found.peek()
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.found.len() >= self.ef
+    }
+
+    pub(crate) fn visited(&self) -> usize {
+        self.visited.len()
+    }
+
+    pub(crate) fn found(&self) -> impl Iterator<Item = DocId> {
+        self.found.iter().map(|neighbor| neighbor.id)
+    }
+}

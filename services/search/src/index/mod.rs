@@ -1,0 +1,316 @@
+//! One shard's part of an index.
+//!
+//! Every change goes through [`Index::refresh`], which makes a document equal to the hash as it is now. It is idempotent, so a
+//! backfill needs no coordination with concurrent writes.
+
+pub(crate) mod documents;
+pub(crate) mod hnsw;
+mod slots;
+pub(crate) mod terms;
+
+use crate::args::{at_most, parse_number, quoted};
+use crate::info::Stats;
+use crate::limits::{DOCUMENT_BYTES_MAX, NAME_BYTES_MAX, SLICE_UNITS, UNIT_BYTES};
+use crate::schema::Kind;
+use crate::{Execution, KeyFilter, Partial, Partitions, Schema};
+use documents::{Documents, cells, number_of, push_cell};
+use hnsw::Vectors;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use store::{Error, Result};
+use terms::Terms;
+
+pub(crate) type DocId = u32;
+
+/// Documents ordered by a number or a time.
+pub(crate) type Ordered = BTreeSet<(u64, DocId)>;
+
+/// An entry's share of an [`Ordered`], at the average fill.
+const ORDERED_ENTRY_BYTES: usize = 32;
+/// The work units of updating one posting or tree.
+const UPDATE_UNITS: usize = 8;
+const SCRATCH_BYTES_KEPT: usize = 4096;
+
+/// The hashes of one database on one shard, at one time. Expired keys and fields are absent.
+pub trait Source {
+    /// The time in Unix milliseconds. It never decreases.
+    fn now(&self) -> u64;
+    /// The hash at `key`.
+    fn hash(&self, key: &[u8]) -> Option<impl Hash>;
+    /// Visits a few keys of a partition, starting at cursor zero. Returns the next cursor, or `None` at the end.
+    fn scan(&self, partition: u8, cursor: u32, visit: &mut dyn FnMut(&[u8])) -> Option<u32>;
+}
+
+/// A hash, read in place.
+pub trait Hash {
+    /// The key's partition.
+    fn partition(&self) -> u8;
+    /// When the whole hash expires.
+    fn expires_at(&self) -> Option<u64>;
+    /// A field's value and expiry time.
+    fn field(&self, name: &[u8]) -> Option<(&[u8], Option<u64>)>;
+    /// Visits names and values until `visit` returns false.
+    fn each(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> bool);
+}
+
+/// The documents of one shard, with a search structure per field.
+///
+/// The methods that change it take the `running` queries, which must learn of the documents that change under them.
+pub struct Index {
+    schema: Arc<Schema>,
+    pub(crate) documents: Documents,
+    fields: Vec<FieldIndex>,
+    expiries: Ordered,
+    /// The partitions left to backfill, each with its scan cursor.
+    backfill: VecDeque<(u8, u32)>,
+    /// Replaced partitions whose documents are being rechecked, and the next ID to visit.
+    sweep: Option<(Partitions, DocId)>,
+    failures: u64,
+    last_failure: Option<(Vec<u8>, String)>,
+    scratch: Vec<u8>,
+}
+
+enum FieldIndex {
+    Terms(Terms),
+    Numbers(Ordered),
+    Vectors(Vectors),
+}
+
+/// What [`Index::read`] extracts from a hash besides the cells.
+struct Extracted {
+    vectors: Vec<Box<[f32]>>,
+    expires_at: u64,
+}
+
+impl Index {
+    /// An index whose backfill has yet to run. `seed` must be secret.
+    pub fn new(schema: Arc<Schema>, seed: u64) -> Index {
+        let fields = schema.fields.iter().map(|field| match field.kind {
+            Kind::Terms(tokenizer) => FieldIndex::Terms(Terms::new(tokenizer)),
+            Kind::Numeric => FieldIndex::Numbers(Ordered::new()),
+            Kind::Vector(options) => FieldIndex::Vectors(Vectors::new(options)),
+        });
+        Index {
+            fields: fields.collect(),
+            schema,
+            documents: Documents::new(seed),
+            expiries: Ordered::new(),
+            backfill: (0..=u8::MAX).map(|partition| (partition, 0)).collect(),
+            sweep: None,
+            failures: 0,
+            last_failure: None,
+            scratch: Vec::new(),
+        }
+    }
+
+    /// The definition.
+    pub fn schema(&self) -> &Arc<Schema> {
+        &self.schema
+    }
+
+    /// Adds, updates or removes the document of a key that may have changed. Returns the work units.
+    pub fn refresh<T>(&mut self, source: &impl Source, key: &[u8], running: &mut [Execution<T>]) -> usize {
+        if !self.schema.covers(key) {
+            return 1;
+        }
+        let known = self.documents.find(key);
+        let mut cells = std::mem::take(&mut self.scratch);
+        let mut units = UPDATE_UNITS * (self.fields.len() + known.map_or(0, |id| self.documents[id].cost()));
+        let read = source.hash(key).and_then(|hash| match self.read(key, &hash, &mut cells) {
+            Ok(extracted) => Some((hash.partition(), extracted)),
+            Err(error) => {
+                self.failures += 1;
+                self.last_failure = (key.len() <= NAME_BYTES_MAX).then(|| (key.to_vec(), error.message));
+                None
+            }
+        });
+        if let Some((partition, Extracted { vectors, expires_at })) = read {
+            units += (UPDATE_UNITS * cells.len() + vectors.iter().map(|vector| size_of_val(&**vector)).sum::<usize>()) / UNIT_BYTES;
+            let id = known.unwrap_or_else(|| self.documents.insert(key, partition));
+            self.reindex(id, &cells, vectors, expires_at);
+            self.documents.update(id, &cells, expires_at);
+            running.iter_mut().for_each(|query| query.note_change(id, known.is_none()));
+        } else if let Some(id) = known {
+            self.reindex(id, &[], Vec::new(), u64::MAX);
+            self.documents.remove(id);
+        }
+        cells.clear();
+        cells.shrink_to(SCRATCH_BYTES_KEPT);
+        self.scratch = cells;
+        units
+    }
+
+    /// Validates a hash and encodes its indexed values.
+    fn read(&self, key: &[u8], hash: &impl Hash, cells: &mut Vec<u8>) -> Result<Extracted> {
+        let mut extracted = Extracted { vectors: Vec::new(), expires_at: hash.expires_at().unwrap_or(u64::MAX) };
+        let mut push = |value: Option<&[u8]>| {
+            let bytes = cells.len() + value.map_or(0, <[u8]>::len);
+            at_most(bytes, DOCUMENT_BYTES_MAX, "indexed bytes in one hash").map(|()| push_cell(cells, value))
+        };
+        push(Some(key))?;
+        for field in &self.schema.fields {
+            let Some((value, expires_at)) = hash.field(field.identifier.as_bytes()) else {
+                push(None)?;
+                continue;
+            };
+            extracted.expires_at = extracted.expires_at.min(expires_at.unwrap_or(u64::MAX));
+            let invalid = |why: &str| Error::syntax(format!("field {}: {why}", quoted(&field.identifier)));
+            match &field.kind {
+                Kind::Terms(_) => push(Some(value))?,
+                Kind::Numeric => push(Some(&parse_number(value).ok_or_else(|| invalid("not a number"))?.to_le_bytes()))?,
+                Kind::Vector(options) => {
+                    extracted.vectors.push(options.decode(value).map_err(|error| invalid(&error.message))?);
+                    push(Some(&[]))?;
+                }
+            }
+        }
+        Ok(extracted)
+    }
+
+    /// Applies the difference between a document's stored cells and `new` to the search structures.
+    fn reindex(&mut self, id: DocId, new: &[u8], vectors: Vec<Box<[f32]>>, expires_at: u64) {
+        let (document, mut vectors) = (&self.documents[id], vectors.into_iter());
+        for (field, (old, new)) in self.fields.iter_mut().zip(cells(document.encoded()).zip(cells(new)).skip(1)) {
+            match field {
+                FieldIndex::Vectors(field) => field.replace(id, new.and_then(|_| vectors.next())),
+                _ if old == new => {}
+                FieldIndex::Terms(terms) => terms.replace(id, old.unwrap_or_default(), new.unwrap_or_default()),
+                FieldIndex::Numbers(numbers) => reorder(numbers, id, [old, new].map(|cell| cell.map(number_of).map(ordinal))),
+            }
+        }
+        if document.expires_at != expires_at {
+            reorder(&mut self.expiries, id, [document.expires_at, expires_at].map(|time| (time != u64::MAX).then_some(time)));
+        }
+    }
+
+    /// Notes that all keys of a partition arrived or left at once.
+    pub fn replace_partition<T>(&mut self, partition: u8, running: &mut [Execution<T>]) {
+        self.backfill.retain(|(other, _)| *other != partition);
+        self.backfill.push_back((partition, 0));
+        let (stale, next) = self.sweep.get_or_insert_default();
+        stale.set(partition, true);
+        *next = 0;
+        running.iter_mut().for_each(|query| query.give_up(partition));
+    }
+
+    /// Does a slice of backfill and expiry. Returns whether the index is complete and current, as a query step requires.
+    pub fn catch_up<T>(&mut self, source: &impl Source, running: &mut [Execution<T>]) -> bool {
+        let mut units = 0;
+        while units < SLICE_UNITS {
+            units += 1;
+            let recheck = if let Some((partition, cursor)) = self.backfill.pop_front() {
+                if let Some(next) = source.scan(partition, cursor, &mut |key| units += self.refresh(source, key, running)) {
+                    self.backfill.push_front((partition, next));
+                }
+                None
+            } else if let Some((stale, next)) = self.sweep {
+                let id = self.documents.ids().range(next..).next();
+                self.sweep = id.map(|id| (stale, id + 1));
+                id.filter(|id| stale.contains(self.documents[*id].partition))
+            } else {
+                // The shard reports an expiry only when it frees the data, which may be much later.
+                let Some((_, id)) = self.expiries.first().filter(|(time, _)| *time <= source.now()) else { return true };
+                Some(*id)
+            };
+            if let Some(key) = recheck.map(|id| self.documents[id].key().to_vec()) {
+                units += self.refresh(source, &key, running);
+            }
+        }
+        false
+    }
+
+    /// Adds a slice of pending vectors to their graphs.
+    pub fn link_vectors(&mut self) {
+        let mut units = 0;
+        for field in &mut self.fields {
+            while let FieldIndex::Vectors(vectors) = field
+                && units < SLICE_UNITS
+                && let Some(spent) = vectors.link_next()
+            {
+                units += spent;
+            }
+        }
+    }
+
+    /// Whether [`Index::catch_up`] or [`Index::link_vectors`] has work, even without a query.
+    pub fn has_work(&self) -> bool {
+        !self.backfill.is_empty() || self.sweep.is_some() || self.pending_vectors() > 0
+    }
+
+    /// The completed fraction of the backfill.
+    pub fn progress(&self) -> f64 {
+        1.0 - self.backfill.len().max(usize::from(self.sweep.is_some())) as f64 / 256.0
+    }
+
+    fn pending_vectors(&self) -> u64 {
+        self.fields.iter().map(|field| if let FieldIndex::Vectors(vectors) = field { vectors.pending().len() } else { 0 }).sum()
+    }
+
+    /// The estimated memory. O(fields).
+    pub fn bytes(&self) -> usize {
+        let fields = self.fields.iter().map(|field| match field {
+            FieldIndex::Terms(terms) => terms.bytes(),
+            FieldIndex::Numbers(numbers) => numbers.len() * ORDERED_ENTRY_BYTES,
+            FieldIndex::Vectors(vectors) => vectors.bytes(),
+        });
+        self.documents.bytes() + self.expiries.len() * ORDERED_ENTRY_BYTES + fields.sum::<usize>()
+    }
+
+    /// This shard's input to [`crate::describe`].
+    pub fn stats(&self, readable: Option<&KeyFilter>) -> Partial {
+        let stats = Stats {
+            shards: 1,
+            progress: self.progress(),
+            bytes: self.bytes() as u64,
+            pending_vectors: self.pending_vectors(),
+            failures: self.failures,
+            last_failure: self.last_failure.clone().filter(|(key, _)| readable.is_none_or(|readable| readable(key))),
+        };
+        Partial { total: self.documents.len() as u64, stats, ..Partial::default() }
+    }
+
+    /// Frees about one allocation per step, so that dropping a large index does not stall its thread.
+    pub fn into_garbage(self) -> Box<dyn Iterator<Item = ()> + Send> {
+        let fields = self.fields.into_iter().chain([FieldIndex::Numbers(self.expiries)]);
+        Box::new(self.documents.into_garbage().chain(fields.flat_map(|field| -> Box<dyn Iterator<Item = ()> + Send> {
+            match field {
+                FieldIndex::Terms(terms) => Box::new(terms.into_garbage()),
+                FieldIndex::Numbers(numbers) => Box::new(numbers.into_iter().map(drop)),
+                FieldIndex::Vectors(vectors) => Box::new(vectors.into_garbage()),
+            }
+        })))
+    }
+
+    pub(crate) fn terms(&self, field: usize) -> &Terms {
+        let FieldIndex::Terms(terms) = &self.fields[field] else { unreachable!("the parser checks field types") };
+        terms
+    }
+
+    pub(crate) fn numbers(&self, field: usize) -> &Ordered {
+        let FieldIndex::Numbers(numbers) = &self.fields[field] else { unreachable!("the parser checks field types") };
+        numbers
+    }
+
+    pub(crate) fn vectors(&self, field: usize) -> &Vectors {
+        let FieldIndex::Vectors(vectors) = &self.fields[field] else { unreachable!("the parser checks field types") };
+        vectors
+    }
+}
+
+fn reorder(ordered: &mut Ordered, id: DocId, [old, new]: [Option<u64>; 2]) {
+    if let Some(old) = old {
+        ordered.remove(&(old, id));
+    }
+    ordered.extend(new.map(|new| (new, id)));
+}
+
+/// An integer that sorts like `number`. Both zeros map to the same one.
+pub(crate) fn ordinal(number: f64) -> u64 {
+    let bits = (number + 0.0).to_bits();
+    if bits >> 63 == 0 { bits | (1 << 63) } else { !bits }
+}
+
+/// What the allocator takes for a request: it has four size classes per power of two.
+fn allocation_bytes(requested: usize) -> usize {
+    requested.next_multiple_of((requested.next_power_of_two() / 8).max(16))
+}

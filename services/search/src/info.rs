@@ -1,0 +1,82 @@
+//! The statistics of an index, and the reply of `FT.INFO`.
+
+use crate::schema::{Field, Kind};
+use crate::text::Tokenizer;
+use crate::{Partial, Schema};
+use store::Value;
+
+/// Counters of one shard, or their sums.
+#[derive(Clone, Debug, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+pub(crate) struct Stats {
+    pub(crate) shards: u64,
+    /// The sum of each shard's backfill progress, from 0 to 1.
+    pub(crate) progress: f64,
+    pub(crate) bytes: u64,
+    pub(crate) pending_vectors: u64,
+    pub(crate) failures: u64,
+    /// A recently rejected key, and the reason.
+    pub(crate) last_failure: Option<(Vec<u8>, String)>,
+}
+
+impl Stats {
+    pub(crate) fn merge(&mut self, other: Stats) {
+        self.shards += other.shards;
+        self.progress += other.progress;
+        self.bytes += other.bytes;
+        self.pending_vectors += other.pending_vectors;
+        self.failures += other.failures;
+        self.last_failure = self.last_failure.take().or(other.last_failure);
+    }
+}
+
+/// The reply of `FT.INFO`, from the merged results of [`crate::Index::stats`].
+pub fn describe(schema: &Schema, merged: Partial, is_resp3: bool) -> Value {
+    let stats = merged.stats;
+    let progress = stats.progress / stats.shards as f64;
+    let prefixes = schema.prefixes().iter().cloned().collect();
+    let (key, error) = stats.last_failure.unwrap_or_else(|| ("N/A".into(), "N/A".into()));
+    let errors =
+        vec![("indexing failures", stats.failures.into()), ("last indexing error", error.into()), ("last indexing error key", key.into())];
+    Value::Map(vec![
+        ("index_name", schema.name().into()),
+        ("index_options", Value::Array(Vec::new())),
+        ("index_definition", Value::Map(vec![("key_type", "HASH".into()), ("prefixes", prefixes)])),
+        ("attributes", schema.fields.iter().map(|field| describe_field(field, is_resp3)).collect()),
+        ("num_docs", merged.total.into()),
+        ("memory_bytes", stats.bytes.into()),
+        ("total_index_memory_sz_mb", format!("{:.6}", stats.bytes as f64 / f64::from(1 << 20)).into()),
+        ("indexing", (progress < 1.0).into()),
+        ("percent_indexed", progress.to_string().into()),
+        ("pending_vectors", stats.pending_vectors.into()),
+        ("hash_indexing_failures", stats.failures.into()),
+        ("Index Errors", Value::Map(errors)),
+    ])
+}
+
+fn describe_field(field: &Field, is_resp3: bool) -> Value {
+    let names = [("identifier", &*field.identifier), ("attribute", &field.name), ("type", field.kind.name())];
+    let mut pairs = Vec::from(names.map(|(name, value)| (name, Value::from(value))));
+    match field.kind {
+        Kind::Terms(Tokenizer::Tags { separator, .. }) => pairs.push(("SEPARATOR", vec![separator].into())),
+        Kind::Terms(Tokenizer::Words) => pairs.push(("WEIGHT", field.weight.to_string().into())),
+        Kind::Numeric => {}
+        Kind::Vector(options) => {
+            pairs.extend([
+                ("algorithm", if options.is_hnsw { "HNSW" } else { "FLAT" }.into()),
+                ("data_type", "FLOAT32".into()),
+                ("dim", options.dimensions.into()),
+                ("distance_metric", options.metric.name().into()),
+            ]);
+            if options.is_hnsw {
+                let graph = [("M", options.m), ("ef_construction", options.ef_construction), ("ef_runtime", options.ef_runtime)];
+                pairs.extend(graph.map(|(name, value)| (name, value.into())));
+            }
+        }
+    }
+    let flags = field.flags.iter().copied().map(Value::from);
+    if is_resp3 {
+        pairs.push(("flags", flags.collect()));
+        return Value::Map(pairs);
+    }
+    pairs.into_iter().flat_map(|(name, value)| [name.into(), value]).chain(flags).collect()
+}
