@@ -12,6 +12,7 @@ pub mod config;
 pub mod exec;
 pub mod fault_injection;
 pub mod groups;
+pub mod indexes;
 pub mod memory;
 pub mod mesh;
 pub mod migration;

@@ -9,6 +9,7 @@ use crate::cluster::ClusterState;
 use crate::config::settings::{LatestSettings, Settings};
 use crate::exec::blocking::Sockets;
 use crate::groups::Groups;
+use crate::indexes::catalog::SharedCatalog;
 use crate::memory::DefragSignals;
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::migration::Idle;
@@ -74,6 +75,8 @@ pub struct SharedState {
     pub access: Access,
     /// Persistence state of users and namespace definitions.
     pub(crate) system: SystemRecords,
+    /// The definitions of the search indexes.
+    pub(crate) catalog: SharedCatalog,
     /// Which cores have subscribers.
     pub interest: Interest,
     /// Sockets of clients blocked on other cores' keys.
@@ -186,6 +189,7 @@ impl SharedState {
             defrag: DefragSignals::default(),
             access: Access::default(),
             system: SystemRecords::default(),
+            catalog: SharedCatalog::default(),
             interest: Interest::new(placement.core_count()),
             waiting_sockets: Sockets::new(placement),
             migrations: Idle::default(),

@@ -14,6 +14,7 @@ pub mod evict;
 mod expire;
 pub mod glob;
 pub mod hyperloglog;
+pub mod indexing;
 pub mod key;
 mod keyspace;
 mod libraries;

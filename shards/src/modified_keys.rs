@@ -89,6 +89,19 @@ impl ModifiedKeys {
         self.marks.is_empty()
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.keys.len() + size_of_val(&*self.marks)
+    }
+
+    pub(crate) fn clear(&mut self) {
+        if self.bytes() > KEYS_BYTES_KEPT {
+            *self = ModifiedKeys::default();
+        }
+        self.marks.clear();
+        self.keys.clear();
+        self.named = 0;
+    }
+
     pub(crate) fn note(&mut self, db: Db, key: &[u8], fate: Option<Fate>) {
         self.keys.extend_from_slice(key);
         self.marks.push((db, fate, self.keys.len()));
@@ -99,7 +112,7 @@ impl Shard {
     /// Whether what is touched is remembered until [`Shard::take_touched`]. Whoever turns it on takes it after every command and every
     /// [`Shard::tick`]: there is no other bound. What was remembered so far is forgotten when it is turned off.
     pub fn note_touched(&mut self, noted: bool) {
-        self.touches_noted = noted;
+        (self.touches_noted, self.is_observed) = (noted, noted || self.indexing.is_on());
         if !noted {
             self.touched = ModifiedKeys::default();
         }
@@ -162,6 +175,17 @@ impl Shard {
 
     #[inline]
     pub(crate) fn touch_key(&mut self, db: Db, key: &[u8], fate: Fate) {
+        if self.is_observed {
+            self.report_key(db, key, fate);
+        }
+    }
+
+    #[inline(never)]
+    fn report_key(&mut self, db: Db, key: &[u8], fate: Fate) {
+        // Indexes learn of a removal when the record is unlinked.
+        if !matches!(fate, Fate::Missed | Fate::Made | Fate::Removed) {
+            self.indexing.note_key(db, key);
+        }
         if self.touches_noted {
             self.touched.note(db, key, Some(fate));
         }

@@ -53,8 +53,12 @@ impl Shard {
     /// Memory of each database's keys, by number: records and their places in tables, large collections. What `MEMORY USAGE` says of
     /// keys adds up to it, timers aside. O(n) in the large collections.
     pub fn bytes_by_db(&self) -> Vec<usize> {
-        let mut totals: Vec<usize> =
-            self.dbs.iter().zip(0..).map(|(keyspace, db)| keyspace.record_bytes() + self.stores().bytes_of(db)).collect();
+        let mut totals: Vec<usize> = self
+            .dbs
+            .iter()
+            .zip(0..)
+            .map(|(keyspace, db)| keyspace.record_bytes() + self.stores().bytes_of(db) + self.indexing.bytes_of(Db(db)))
+            .collect();
         self.larges.add_up(&self.heap, &mut totals);
         totals
     }
@@ -71,7 +75,10 @@ impl Shard {
     /// What a database holds, for its bound: records to the byte, large collections as they were last weighed.
     pub fn bytes_of_db(&self, db: Db) -> usize {
         let number = usize::from(db.0);
-        self.dbs[number].record_bytes() + self.stores().bytes_of(db.0) + self.bounds.large_bytes.get(number).copied().unwrap_or(0)
+        self.dbs[number].record_bytes()
+            + self.stores().bytes_of(db.0)
+            + self.indexing.bytes_of(db)
+            + self.bounds.large_bytes.get(number).copied().unwrap_or(0)
     }
 
     /// Makes room in a database for so many keys more, by its own policy and at the cost of its own keys only.

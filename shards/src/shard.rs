@@ -144,7 +144,7 @@ pub struct Memory {
     pub dead: usize,
     /// Buckets of tables.
     pub buckets: usize,
-    /// Directories of tables.
+    /// Directories of tables, and search indexes.
     pub directories: usize,
     /// The timing wheel.
     pub wheel: usize,
@@ -191,6 +191,9 @@ pub struct Shard {
     /// Fields, see [`Shard::drain_expired_fields`].
     pub(crate) expired_fields: Victims,
     pub(crate) touches_noted: bool,
+    /// Whether `touches_noted` or `indexing` is on, so that a write checks one flag.
+    pub(crate) is_observed: bool,
+    pub(crate) indexing: crate::indexing::Indexing,
     pub(crate) made_noted: bool,
     pub(crate) missed_noted: bool,
     pub(crate) touched: ModifiedKeys,
@@ -246,6 +249,8 @@ impl Shard {
             expired: Victims::default(),
             expired_fields: Victims::default(),
             touches_noted: false,
+            is_observed: false,
+            indexing: Default::default(),
             made_noted: false,
             missed_noted: false,
             touched: ModifiedKeys::default(),
@@ -730,6 +735,7 @@ impl Shard {
 
     /// The same, and what the record names is somebody else's already.
     fn unlink_at(&mut self, db: Db, partition: PartitionId, place: Place, handle: Handle) {
+        self.unindex(db, handle);
         let record = self.record(handle);
         let (deadline, had_field_deadlines) = (record.deadline(), record.has_field_deadlines());
         let keyspace = &mut self.dbs[usize::from(db.0)];

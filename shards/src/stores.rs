@@ -97,7 +97,8 @@ pub(crate) fn execute(shard: &mut Shard, call: &mut Call<'_, '_>) {
     }
 }
 
-fn write_value(value: &Value, reply: &mut Reply<'_>) {
+/// Encodes a service's reply.
+pub fn write_value(value: &Value, reply: &mut Reply<'_>) {
     match value {
         Value::Null => reply.null(),
         Value::Ok => reply.ok(),

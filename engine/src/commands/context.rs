@@ -188,6 +188,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         fn admit_replica(&mut self, introduction: Handshake);
         fn log_in(&mut self, request: &Request, name: Option<&[u8]>, word: &[u8]) -> Option<Result<(), String>>;
         fn forget_caller(&mut self);
+        fn count_deferred(&mut self, request: &Request, ns: u64, has_failed: bool);
         fn denial(&mut self, command: u16, args: Args<'_>) -> Option<Vec<u8>>;
         fn caller(&mut self) -> Option<Arc<Caller>>;
         fn set_gather_timeout(&mut self, until: MonotonicNs, reply: Vec<u8>);

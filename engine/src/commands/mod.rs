@@ -29,6 +29,7 @@ mod pubsub;
 mod replica_set;
 mod replication;
 pub(crate) mod scripting;
+mod search;
 mod sentinel;
 mod server;
 mod slowlog;
@@ -203,6 +204,7 @@ fn serve_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         "watch" => multi::watch,
         _ if name.ends_with("|help") => command::help,
         _ if name.starts_with("replicaset|") => replica_set::replicaset,
+        _ if name.starts_with("ft.") => search::handle,
         _ if name.starts_with("sentinel|") => sentinel::sentinel,
         _ if name.starts_with("cluster|") => cluster::cluster,
         _ => return None,

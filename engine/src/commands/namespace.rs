@@ -83,6 +83,7 @@ pub(super) fn remove<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
     };
     match ctx.change_namespaces(change) {
         Ok(next) => {
+            ctx.shared().catalog.change(|catalog| catalog.clear(db));
             let emptied: GatherCallback<K> = Box::new(move |ctx, _, _| {
                 let (flush, _) = find(b"flushdb").expect("there is such a command");
                 ctx.begin_cross_shard(Request::of(flush, db, proto, std::iter::once(&b"FLUSHDB"[..])));

@@ -458,9 +458,7 @@ impl<K: Kernel> Core<K> {
             MeshMessage::Line(step) => self.on_barrier_step(step),
             MeshMessage::Replay(total) => self.schedule(Waiter::Replay(total)),
             MeshMessage::Wait(step) => self.on_wait_step(from, step),
-            MeshMessage::Question(ticket, query) if matches!(*query, ShardQuery::Run(..)) => {
-                self.schedule(Waiter::Query(from, ticket, query))
-            }
+            MeshMessage::Question(ticket, query) if query.is_ordered() => self.schedule(Waiter::Query(from, ticket, query)),
             MeshMessage::Question(ticket, question) => self.on_query(from, ticket, &question),
             MeshMessage::Finding(ticket, finding) => self.on_response(ticket, *finding),
             MeshMessage::Feed(lines) => self.on_monitor_feed(&lines),
@@ -565,6 +563,9 @@ impl<K: Kernel> Core<K> {
         }
         if matches!(question, ShardQuery::Users | ShardQuery::Settings(_)) && self.owns_system_records() {
             return self.apply_system_change(from, ticket, question);
+        }
+        if let ShardQuery::Index(query) = question {
+            return self.begin_index_query(from, ticket, query);
         }
         let finding = Box::new(self.answer_query(question));
         let until = self.executor.take_depends();

@@ -82,15 +82,18 @@ impl<K: Kernel> Core<K> {
 
     /// Completes the metrics of a script that finished after its handler had returned.
     pub(crate) fn count_deferred_script(&mut self, id: ConnId, request: &Request, replies: &Replies) {
-        let (metrics, ns) = (&mut self.executor.metrics, replies.script_ns);
-        let count = &mut metrics.commands[usize::from(request.command)];
-        (count.ns, count.ns_max) = (count.ns + ns, count.ns_max.max(ns));
-        if replies.bytes().first() == Some(&b'-') {
-            count.failed += 1;
-            if !replies.error_is_counted {
-                metrics.count_error(replies.bytes());
-            }
+        let has_failed = replies.bytes().first() == Some(&b'-');
+        if has_failed && !replies.error_is_counted {
+            self.executor.metrics.count_error(replies.bytes());
         }
+        self.count_deferred(id, request, replies.script_ns, has_failed);
+    }
+
+    /// Adds the time that a command ran after its handler had returned to its metrics and the slow log.
+    pub(crate) fn count_deferred(&mut self, id: ConnId, request: &Request, ns: u64, has_failed: bool) {
+        let count = &mut self.executor.metrics.commands[usize::from(request.command)];
+        (count.ns, count.ns_max) = (count.ns + ns, count.ns_max.max(ns));
+        count.failed += u64::from(has_failed);
         if self.executor.is_slow(ns) {
             self.note_slow(id, request, ns);
         }
@@ -154,7 +157,7 @@ impl<K: Kernel> Core<K> {
         let mut own = false;
         for core in cores {
             // A whole-keyspace read needs the same position in the request order on all shards.
-            if *core == self.id && !matches!(question, ShardQuery::Run(..)) {
+            if *core == self.id && !question.is_ordered() {
                 own = true;
             } else {
                 self.mesh.put(*core, Channel::Ask, MeshMessage::Question(ticket, Box::new(question.clone())));

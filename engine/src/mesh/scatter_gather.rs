@@ -98,7 +98,7 @@ pub enum ShardQuery {
     CloseListeners,
     /// Applies new settings.
     Settings(Arc<Settings>),
-    /// Reloads the users.
+    /// Logs changed system records and reloads the users.
     Users,
     /// `CLIENT PAUSE`.
     Pause {
@@ -150,6 +150,8 @@ pub enum ShardQuery {
         /// `None` matches all names.
         pattern: Option<Vec<u8>>,
     },
+    /// Runs a request on a search index.
+    Index(Arc<crate::indexes::IndexQuery>),
     /// Finds a connection by client ID.
     FindClient(u64),
     /// Removes a namespace's versioned stores.
@@ -175,11 +177,17 @@ pub enum ShardQuery {
 }
 
 impl ShardQuery {
+    /// Whether the query reads the whole keyspace, and so takes a position in the request order.
+    pub(crate) fn is_ordered(&self) -> bool {
+        matches!(self, ShardQuery::Run(..) | ShardQuery::Index(_))
+    }
+
     /// Whether the query can be rejected without losing a state change.
     pub(crate) fn only_looks(&self) -> bool {
         matches!(
             self,
             ShardQuery::Run(..)
+                | ShardQuery::Index(_)
                 | ShardQuery::Stats
                 | ShardQuery::Watch(_)
                 | ShardQuery::Pack { .. }
@@ -298,6 +306,13 @@ pub enum ShardResponse {
     Count(u64),
     /// The progress of [`ShardQuery::Erase`].
     Erased(Box<Erased>),
+    /// The response to [`ShardQuery::Index`].
+    Index {
+        /// This core's part of the result.
+        result: Box<search::Result<search::Partial>>,
+        /// The time that its slices took.
+        busy_ns: u64,
+    },
     /// A connection, if there is one.
     Client(Option<ConnId>),
     /// Numbers, in the order in which they were asked for.

@@ -12,6 +12,7 @@ use crate::exec::engine_commands::EngineCommands;
 use crate::exec::executor::Executor;
 use crate::exec::pipeline::Batch;
 use crate::groups::GroupRequests;
+use crate::indexes::Indexes;
 use crate::memory::MemoryBudget;
 use crate::memory::clients::ClientMemory;
 use crate::mesh::channels::Mesh;
@@ -84,6 +85,7 @@ pub struct Core<K: Kernel> {
     pub(crate) corks: Corks,
     pub(crate) transfer: ShardTransfer,
     pub(crate) watches: Watches,
+    pub(crate) indexes: Indexes,
     pub(crate) scripts: LocalScripts,
     pub(crate) functions: FunctionRegistry,
 
@@ -203,6 +205,7 @@ impl<K: Kernel> Core<K> {
             memory: MemoryBudget::default(),
             client_memory: ClientMemory::default(),
             retention: RetentionScan::default(),
+            indexes: Indexes::default(),
             audit: AuditEvents::default(),
             monitors: Monitors::default(),
             traces: ActiveTraces::default(),

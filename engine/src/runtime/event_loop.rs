@@ -118,6 +118,7 @@ impl<K: Kernel> Core<K> {
             self.expire_gathers();
         }
         self.poll_stores();
+        self.poll_indexes();
         self.poll_logins();
         self.poll_migrations();
         self.poll_promotions();
@@ -161,6 +162,7 @@ impl<K: Kernel> Core<K> {
             || self.mesh.has_work()
             || self.has_replica_work()
             || self.txn.has_suspended()
+            || self.has_index_work()
             || self.executor.holds.needs_retry()
             || self.executor.journal.has_new_barriers()
             || (self.is_draining() && self.executor.effects.is_heard())
@@ -212,6 +214,7 @@ impl<K: Kernel> Core<K> {
     /// Catches up on the per-iteration shard work that was skipped while the shard was transferred.
     pub(crate) fn use_shard(&mut self) {
         self.poll_stores();
+        self.poll_indexes();
         self.replicate();
         self.poll_snapshot();
         if self.may_expire_keys() {

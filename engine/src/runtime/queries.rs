@@ -103,6 +103,7 @@ impl<K: Kernel> Core<K> {
                 self.populate(population);
                 self.depend_on_all();
             }
+            ShardQuery::Index(_) => unreachable!("index queries run in slices"),
             ShardQuery::Standing => return ShardResponse::Standing(self.replication.standing().map(Box::new)),
             ShardQuery::DropStores(db) => self.drop_stores(*db),
             ShardQuery::Erase { db, prefix, places } => {

@@ -11,6 +11,7 @@
 //! | `user/NAME`, `role/NAME` | ACL rules, with hashed passwords and tokens |
 //! | `revoked/HASH` | Sequence number of the token's revocation |
 //! | `namespace/NUMBER` | The definition, as in the `namespaces` setting |
+//! | `index/NUMBER/NAME` | A search index of that namespace: the length-prefixed arguments of `FT.CREATE` |
 //! | `setting/NAME` | In a replica set, a setting that affects replay |
 //! | `cluster/...` | The [map](crate::groups::map) of a sharded cluster |
 //! | `configured/...` | The baseline: what the configuration declared when it was last read or written |
@@ -25,6 +26,7 @@ mod replicated;
 use crate::auth::{Protection, Users};
 use crate::config::args::ServerArgs;
 use crate::config::settings::Settings;
+use crate::indexes::catalog::{self, Catalog};
 use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
 use crate::namespaces::Namespaces;
@@ -86,6 +88,7 @@ struct State {
 /// Everything that is persisted, at one point in time.
 struct Definitions {
     users: Arc<Users>,
+    catalog: Arc<Catalog>,
     settings: Arc<Settings>,
     baseline: Arc<Baseline>,
     is_replicated: bool,
@@ -94,6 +97,7 @@ struct Definitions {
 impl Definitions {
     fn is_same(&self, other: &Definitions) -> bool {
         Arc::ptr_eq(&self.users, &other.users)
+            && Arc::ptr_eq(&self.catalog, &other.catalog)
             && Arc::ptr_eq(&self.baseline, &other.baseline)
             && self.settings.namespaces == other.settings.namespaces
             && (!self.is_replicated || self.settings.pack_limits == other.settings.pack_limits)
@@ -103,6 +107,7 @@ impl Definitions {
     fn encode(&self, except: Option<&Definitions>) -> Records {
         let mut records = self.users.records(except.map(|other| &*other.users));
         records.extend(namespace_records(&self.settings.namespaces));
+        records.extend(self.catalog.records());
         if self.is_replicated {
             records.extend(replicated::setting_records(&self.settings));
         }
@@ -132,6 +137,7 @@ fn decode(stored: &Records) -> Result<(Records, Baseline), SystemRecordError> {
         match name.strip_prefix(CONFIGURED) {
             Some(name) => baseline.insert(name.to_vec(), value.to_vec()),
             None if name.starts_with(SETTING) || name.starts_with(crate::groups::map::RECORDS) => None,
+            None if name.starts_with(catalog::RECORD_PREFIX) => None,
             None => definitions.insert(name.clone(), value.to_vec()),
         };
     }
@@ -142,6 +148,7 @@ fn decode(stored: &Records) -> Result<(Records, Baseline), SystemRecordError> {
 pub(crate) fn validate(stored: &Records) -> Result<(), SystemRecordError> {
     let (definitions, _) = decode(stored)?;
     crate::groups::map::View::read(stored)?;
+    Catalog::from_records(stored)?;
     let (namespaces, acl) = definitions.into_iter().partition(|(name, _)| name.starts_with(NAMESPACE));
     let (settings, empty) = (Settings::default(), Baseline::default());
     merge::users(acl, &empty, &empty, &Users::new(&settings), &settings)?;
@@ -195,6 +202,7 @@ impl SharedState {
         let baseline = self.system.lock().baseline.clone();
         Definitions {
             users: self.access.users(known),
+            catalog: self.catalog.get(),
             settings: self.settings.get(known),
             baseline,
             is_replicated: self.replica_set.is_member(),
@@ -217,6 +225,7 @@ impl SharedState {
             next.set_namespaces(namespaces).map_err(|why| SystemRecordError::Invalid(NAMESPACE.to_vec(), why))?;
             Ok(Arc::new(next))
         })?;
+        self.catalog.replace(Catalog::from_records(stored)?);
         self.access.replace(settings, users);
         self.system.lock().baseline = Arc::new(baseline);
         let restored = self.definitions(settings);

@@ -4,6 +4,7 @@
 use super::merge::{self, Baseline};
 use super::{NAMESPACE, SETTING, SystemRecordError, decode};
 use crate::config::settings::Settings;
+use crate::indexes::catalog::Catalog;
 use crate::shared_state::SharedState;
 use shards::number::parse_u64;
 use shards::system::Records;
@@ -51,6 +52,7 @@ impl SharedState {
         if has_definitions && !self.system.is_restored() {
             tracing::warn!("the replica set's users, password and namespaces override the configured ones; change them on the leader");
         }
+        self.catalog.replace(Catalog::from_records(stored)?);
         self.access.replace(configured, users);
         self.system.lock().baseline = Arc::new(baseline);
         let seen = self.definitions(configured);

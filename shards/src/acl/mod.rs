@@ -155,7 +155,12 @@ impl Permissions {
 
     /// Whether a service command may access a versioned key that its arguments do not name.
     pub fn allows_store_key(&self, command: u16, db: Db, key: &[u8], access: crate::stores::Access) -> bool {
-        self.selectors().any(|selector| selector.allows_store_key(command, db, key, access))
+        self.allows_key_range(command, db, &crate::stores::KeyRange::key(key), access)
+    }
+
+    /// Whether `command` has `access` to every key that can be in `range`.
+    pub fn allows_key_range(&self, command: u16, db: Db, range: &crate::stores::KeyRange, access: crate::stores::Access) -> bool {
+        self.selectors().any(|selector| selector.allows_key_range(command, db, range, access))
     }
 
     /// Whether a client may go on listening to this channel; a pattern only if it is allowed by its very words.

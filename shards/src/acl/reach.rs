@@ -67,6 +67,7 @@ impl Reach {
             name if ABOUT_ALL.contains(&name) => Some(Reach::All),
             // Names of keys that change, in whichever database.
             "client|tracking" if (3..args.len()).any(|index| args.get(index).eq_ignore_ascii_case(b"bcast")) => Some(Reach::All),
+            _ if command.group == "search" => current(),
             _ if matches!(command.handler, Handler::Shard(_)) || keys_of(command, args).next().is_some() => current(),
             _ => None,
         }

@@ -293,10 +293,8 @@ impl Selector {
         self.keys.as_ref().is_none_or(|keys| keys.iter().any(|(pattern, known)| grants(known) && (**pattern == *b"*" || covers(pattern))))
     }
 
-    pub(super) fn allows_store_key(&self, command: u16, db: Db, key: &[u8], access: stores::Access) -> bool {
-        self.commands.has(command)
-            && self.dbs.as_ref().is_none_or(|dbs| dbs.contains(&db))
-            && self.allows_range(&KeyRange::key(key), access)
+    pub(super) fn allows_key_range(&self, command: u16, db: Db, range: &KeyRange, access: stores::Access) -> bool {
+        self.commands.has(command) && self.dbs.as_ref().is_none_or(|dbs| dbs.contains(&db)) && self.allows_range(range, access)
     }
 
     pub(super) fn reads_all_keys(&self) -> bool {

@@ -676,6 +676,7 @@ impl Shard {
 
     /// Adds elements to it. `false` if it is not there, of another kind, or has one of them: then what it holds is of no use.
     pub(crate) fn import_more(&mut self, db: Db, key: &Key<'_>, part: Record<'_>, now: u64) -> bool {
+        self.indexing.note_key(db, key.bytes);
         let Some(record) = self.live_record(db, key, 0).filter(|record| record.tag() == part.tag().with_large(true)) else { return false };
         let (id, pack, limits) = (LargeId::of(record), part.elements(), self.pack_limits.stream);
         let (large, heap) = self.large_mut(id);

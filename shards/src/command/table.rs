@@ -15,6 +15,7 @@ mod namespaces;
 mod pubsub;
 mod replica_set;
 mod scripting;
+mod search;
 mod sentinel;
 mod server;
 mod service_commands;
@@ -42,6 +43,7 @@ const GROUPS: &[&[Command]] = &[
     pubsub::COMMANDS,
     replica_set::COMMANDS,
     scripting::COMMANDS,
+    search::COMMANDS,
     sentinel::COMMANDS,
     server::COMMANDS,
     service_commands::COMMANDS,

@@ -264,6 +264,7 @@ impl Shard {
     /// Databases are about to be emptied, or exchanged with each other, as a whole. Unless the walk has been through with
     /// all of them, or has nothing to find in any, it is over.
     pub(crate) fn overturn_before(&mut self, dbs: &[Db]) {
+        self.indexing.note_databases(dbs);
         let Some(walk) = &mut self.walk else { return };
         let is_walked = |db: &Db| db.0 < walk.db && walk.long.iter().all(|long| long.db != *db);
         // An empty one may have been full when the walk began, but all of that has left by now.

@@ -9,7 +9,7 @@ const FOUNDATION: &[&str] = &["auth", "clock", "config", "fault_injection", "mes
 
 /// Subsystems whose `driver` modules, and only those, may use the event loop's `Core`.
 const FEATURES: &[&str] =
-    &["cluster", "groups", "memory", "migration", "namespaces", "net", "psync", "pubsub", "replica_set", "scripting", "system"];
+    &["cluster", "groups", "indexes", "memory", "migration", "namespaces", "net", "psync", "pubsub", "replica_set", "scripting", "system"];
 
 /// The event loop, the request path and the crate's roots.
 const UNRESTRICTED: &[&str] = &["bin", "compat", "exec", "lib", "runtime", "txn"];

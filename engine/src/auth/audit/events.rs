@@ -12,7 +12,7 @@ use crate::txn::locks::Request;
 use crate::txn::multi::Outcome;
 use netio::{ConnId, Kernel};
 use shards::command::{COMMANDS_BY_NUMBER, keys_of};
-use shards::stores::ServiceCommand;
+use shards::stores::{Access, KeyRange, ServiceCommand};
 
 /// The first word of a transaction's event.
 const EXEC: &str = "EXEC";
@@ -67,7 +67,7 @@ impl AuditEvents {
             self.pending.push(PendingEvent::new(cx, conn, None, what));
         }
         if cx.shared.accesses.is_on()
-            && let Some((db, what)) = keys_reviewed(&cx.executor.settings, request)
+            && let Some((db, what)) = keys_reviewed(&cx.executor.settings, cx.shared, request)
         {
             self.pending.push(PendingEvent::new(cx, conn, Some(db), what));
         }
@@ -132,11 +132,16 @@ pub(crate) fn record_script_call(shared: &SharedState, now_ms: u64, caller: Opti
 
 /// The name of a request with those of its keys that are under review, and their database; `None` if there are none.
 #[cold]
-fn keys_reviewed(settings: &Settings, request: &Request) -> Option<(u16, Vec<String>)> {
+fn keys_reviewed(settings: &Settings, shared: &SharedState, request: &Request) -> Option<(u16, Vec<String>)> {
     let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
     let keys = keys_of(command, args).map(|index| args.get(index));
     let keys = keys.filter(|key| settings.access_prefixes.cover(key));
-    let ranges = ServiceCommand::of(command).map(|service| service.accesses(args)).unwrap_or_default();
+    let mut ranges = ServiceCommand::of(command).map(|service| service.accesses(args)).unwrap_or_default();
+    if matches!(command.name, "ft.aggregate" | "ft.dropindex" | "ft.search")
+        && let Some(schema) = shared.catalog.get().get(request.db, args.get(1))
+    {
+        ranges.extend(schema.prefixes().iter().map(|prefix| (KeyRange::prefix(prefix), Access::Read)));
+    }
     let keys = keys.chain(ranges.iter().filter(|(range, _)| settings.access_prefixes.overlaps(range)).map(|(range, _)| &range.start[..]));
     let words: Vec<String> = std::iter::once(command.full_name.to_uppercase()).chain(keys.map(cut)).take(WORDS_MAX).collect();
     (words.len() > 1).then_some((request.db.0, words))

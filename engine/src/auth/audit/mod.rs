@@ -42,6 +42,8 @@ const TOLD: &[&str] = &[
     "failover",
     "flushall",
     "flushdb",
+    "ft.create",
+    "ft.dropindex",
     "job.drop",
     "job.purge",
     "kv.compact",

@@ -1,0 +1,190 @@
+//! Runs index maintenance and query slices in the event loop.
+
+use super::catalog::unknown_index;
+use super::{Hashes, IndexQuery, LocalIndex, Pending};
+use crate::exec::executor::{Executor, Job};
+use crate::mesh::message::ReplyHandle;
+use crate::mesh::scatter_gather::ShardResponse;
+use crate::mesh::slot_map::CoreId;
+use crate::runtime::core::Core;
+use netio::{Kernel, MonotonicNs};
+use search::{Error, Execution, Partial, Partitions, Verb};
+use shards::Db;
+use shards::command::COMMANDS_BY_NUMBER;
+use shards::wal::Lsn;
+use std::sync::Arc;
+
+/// Unfinished queries per index and core.
+const RUNNING_MAX: usize = 1024;
+/// How many of them take turns. The others wait after their first slice, which bounds the memory of partial results.
+const ACTIVE_MAX: usize = 16;
+
+impl<K: Kernel> Core<K> {
+    /// Whether [`Core::poll_indexes`] should run again without sleeping.
+    #[inline]
+    pub(crate) fn has_index_work(&self) -> bool {
+        self.shared.catalog.version() != 0
+            && self.transfer.is_at_hand()
+            && (self.executor.shard.has_indexed_changes() || !self.indexes.garbage.is_empty() || self.indexes.next_busy().is_some())
+    }
+
+    /// Indexes this iteration's writes, then does one slice of background work and one of a query.
+    #[inline]
+    pub(crate) fn poll_indexes(&mut self) {
+        if self.shared.catalog.version() != 0 {
+            self.advance_indexes();
+        }
+    }
+
+    fn advance_indexes(&mut self) {
+        self.expire_index_queries();
+        self.indexes.free_garbage();
+        if !self.transfer.is_at_hand() {
+            return;
+        }
+        self.sync_indexes();
+        let Some(at) = self.indexes.next_busy() else { return };
+        self.indexes.last_served = at;
+        if self.catch_up(at) {
+            let LocalIndex { index, running, .. } = &mut self.indexes.local[at];
+            index.link_vectors();
+            if !running.is_empty() {
+                let execution = running.remove(0);
+                self.run_query_slice(at, execution, ACTIVE_MAX - 1);
+            }
+        }
+    }
+
+    /// Adopts new definitions and applies changed keys. A core that is loading keeps no indexes, and rebuilds them afterwards.
+    fn sync_indexes(&mut self) {
+        let (version, seed, now) = (if self.is_loading() { 0 } else { self.shared.catalog.version() }, self.shared.key_seed, self.now_ms());
+        let mut orphans = Vec::new();
+        if std::mem::replace(&mut self.indexes.version, version) != version {
+            let catalog = if version == 0 { Arc::default() } else { self.shared.catalog.get() };
+            orphans = self.indexes.adopt(&catalog, &mut self.executor.shard, seed);
+        }
+        if self.executor.shard.has_indexed_changes() {
+            self.indexes.apply_changes(&mut self.executor.shard, seed, now);
+        }
+        orphans.iter().for_each(|orphan| self.fail_without_index(&orphan.context));
+    }
+
+    /// Does a slice of backfill. Returns whether the index may be queried now.
+    fn catch_up(&mut self, at: usize) -> bool {
+        let now = self.now_ms();
+        let LocalIndex { db, index, running } = &mut self.indexes.local[at];
+        let is_current = index.catch_up(&Hashes { shard: &self.executor.shard, db: *db, now }, running);
+        self.indexes.charge(&mut self.executor.shard);
+        is_current
+    }
+
+    /// Starts a query at its position in the request order. Most finish in this first slice.
+    pub(crate) fn begin_index_query(&mut self, from: CoreId, handle: ReplyHandle, query: &Arc<IndexQuery>) {
+        self.sync_indexes();
+        let IndexQuery { request, plan, readable } = &**query;
+        let deadline = MonotonicNs(self.now.monotonic.0 + plan.timeout_ms * 1_000_000);
+        let pending = Pending { query: query.clone(), from, handle, deadline, busy_ns: 0, to_delete: Vec::new() };
+        let found = self.indexes.local.iter().position(|local| local.db == request.db && *local.index.schema() == plan.schema);
+        let Some(at) = found else { return self.fail_without_index(&pending) };
+        let is_current = self.catch_up(at);
+        let partitions = self.searchable_partitions() & plan.partial.unwrap_or(Partitions::ALL);
+        let LocalIndex { index, running, .. } = &mut self.indexes.local[at];
+        if plan.verb == Verb::Info {
+            let stats = index.stats(readable.as_ref());
+            return self.finish_index_query(&pending, Ok(stats));
+        }
+        if running.len() >= RUNNING_MAX {
+            let error = Error::new("TRYAGAIN", format!("{RUNNING_MAX} queries are already running on this index"));
+            return self.finish_index_query(&pending, Err(error));
+        }
+        let execution = Execution::new(plan.clone(), partitions, readable.clone(), pending);
+        if is_current { self.run_query_slice(at, execution, RUNNING_MAX) } else { running.push(execution) }
+    }
+
+    fn searchable_partitions(&self) -> Partitions {
+        self.placement.partitions_of(self.id).map(|partition| partition as u8).collect()
+    }
+
+    /// Runs one slice, and then responds or queues the query at `position`.
+    fn run_query_slice(&mut self, at: usize, mut execution: Execution<Pending>, position: usize) {
+        let (started_ns, db) = (self.kernel.stamp_ns(), self.indexes.local[at].db);
+        let mut progress = execution.step(&self.indexes.local[at].index, &Hashes { shard: &self.executor.shard, db, now: self.now_ms() });
+        if execution.plan().verb == Verb::Drop {
+            let found = execution.take_keys();
+            let keys = &mut execution.context.to_delete;
+            keys.extend(found);
+            progress = self.delete_documents(db, keys).and(progress).map(|is_done| is_done && keys.is_empty());
+        }
+        execution.context.busy_ns += self.kernel.stamp_ns().saturating_sub(started_ns);
+        if progress == Ok(false) {
+            let running = &mut self.indexes.local[at].running;
+            return running.insert(position.min(running.len()), execution);
+        }
+        let result = progress.map(|_| execution.take_result());
+        self.finish_index_query(&execution.context, result);
+    }
+
+    /// Deletes hashes with logged commands. Those that must wait, for a key lock or the WAL, stay in `keys`.
+    fn delete_documents(&mut self, db: Db, keys: &mut Vec<Vec<u8>>) -> Result<(), Error> {
+        if self.is_read_only() || self.executor.journal.refuses_all() {
+            return Err(Error::new("TRYAGAIN", "this node stopped accepting writes before all documents were deleted"));
+        }
+        let now = self.now_ms();
+        keys.retain(|key| {
+            let must_wait = !self.may_write_stores() || self.executor.holds.is_held(db, key);
+            if !must_wait && self.executor.shard.hash_view(db, key, now).is_some() {
+                self.executor.run_amid(db, &[b"DEL", key], now);
+                // The final response waits for the whole WAL.
+                self.executor.take_depends();
+                self.run_key_hooks();
+            }
+            must_wait
+        });
+        Ok(())
+    }
+
+    fn expire_index_queries(&mut self) {
+        let (now, is_draining) = (self.now.monotonic, self.is_draining());
+        let mut expired = Vec::new();
+        for LocalIndex { index, running, .. } in &mut self.indexes.local {
+            let overdue = running.extract_if(.., |execution| is_draining || execution.context.deadline <= now);
+            expired.extend(overdue.map(|execution| (execution.context, index.progress())));
+        }
+        for (pending, progress) in expired {
+            let error = if is_draining {
+                Error::new("TRYAGAIN", "the server is shutting down")
+            } else if progress < 1.0 {
+                Error::new("TIMEOUT", "the index is still being built; FT.INFO shows the progress")
+            } else {
+                Error::new("TIMEOUT", format!("the query took longer than {} ms", pending.query.plan.timeout_ms))
+            };
+            self.finish_index_query(&pending, Err(error));
+        }
+    }
+
+    fn fail_without_index(&mut self, pending: &Pending) {
+        let error = if self.is_loading() {
+            Error::new("LOADING", "Corewheel is loading the dataset in memory")
+        } else {
+            unknown_index(pending.query.plan.schema.name().as_bytes())
+        };
+        self.finish_index_query(pending, Err(error));
+    }
+
+    /// Responds once the writes and expirations that the result may reveal are committed.
+    fn finish_index_query(&mut self, pending: &Pending, result: Result<Partial, Error>) {
+        let (request, now) = (&pending.query.request, self.now_ms());
+        let Executor { shard, journal, .. } = &mut self.executor;
+        let until = if result.is_err() || !journal.is_on() {
+            Lsn(0)
+        } else if pending.query.plan.verb == Verb::Drop {
+            journal.park_until(journal.ladder().level(request.db), journal.last())
+        } else {
+            let (command, db, proto) = (request.command, request.db, request.proto);
+            let job = Job { command, args: request.args(), key: shard.key(b""), db, proto, now, no_touch: true };
+            journal.depends(shard, &job, COMMANDS_BY_NUMBER[usize::from(command)])
+        };
+        let response = ShardResponse::Index { result: Box::new(result), busy_ns: pending.busy_ns };
+        self.send_response(pending.from, pending.handle, Box::new(response), until);
+    }
+}

@@ -1,0 +1,166 @@
+//! Search indexes: each core's part of them, and the queries that it is running. See `docs/internals/search.md`.
+//!
+//! Only definitions are persisted. A core builds its indexes by scanning its shard, and updates them from the shard's change feed
+//! once per iteration and before each query slice.
+
+pub(crate) mod catalog;
+mod driver;
+
+use crate::mesh::message::ReplyHandle;
+use crate::mesh::slot_map::CoreId;
+use crate::txn::locks::Request;
+use catalog::Catalog;
+use netio::MonotonicNs;
+use search::{Execution, Index, KeyFilter, Plan};
+use shards::indexing::HashView;
+use shards::modified_keys::Touch;
+use shards::{Db, PartitionId, Shard};
+use std::fmt;
+use std::sync::Arc;
+
+/// Allocations of dropped indexes that one iteration frees.
+const FREES_PER_ITERATION: usize = 4096;
+
+/// A request that every core runs on its part of an index.
+pub struct IndexQuery {
+    pub(crate) request: Request,
+    pub(crate) plan: Arc<Plan>,
+    /// `None` if the caller may read every key of the index.
+    pub(crate) readable: Option<KeyFilter>,
+}
+
+impl fmt::Debug for IndexQuery {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("IndexQuery").field("plan", &self.plan).finish_non_exhaustive()
+    }
+}
+
+/// One core's indexes.
+#[derive(Default)]
+pub(crate) struct Indexes {
+    /// Ordered by database.
+    local: Vec<LocalIndex>,
+    /// The catalog version that `local` reflects; zero for an empty catalog.
+    version: u64,
+    /// The position in `local` that got the last slice.
+    last_served: usize,
+    garbage: Vec<Box<dyn Iterator<Item = ()> + Send>>,
+}
+
+struct LocalIndex {
+    db: Db,
+    index: Index,
+    running: Vec<Execution<Pending>>,
+}
+
+/// The engine's side of a running query.
+struct Pending {
+    query: Arc<IndexQuery>,
+    from: CoreId,
+    handle: ReplyHandle,
+    deadline: MonotonicNs,
+    busy_ns: u64,
+    /// For `FT.DROPINDEX DD`: keys that were found and are not deleted yet.
+    to_delete: Vec<Vec<u8>>,
+}
+
+impl Indexes {
+    /// Creates and drops indexes to match `catalog`. Returns the queries of the dropped ones.
+    fn adopt(&mut self, catalog: &Catalog, shard: &mut Shard, seed: u64) -> Vec<Execution<Pending>> {
+        let (mut previous, mut prefixes) = (std::mem::take(&mut self.local), Vec::new());
+        for (db, schema) in catalog.iter().filter(|(db, _)| db.0 < shard.db_count()) {
+            let kept = previous.extract_if(.., |local| local.db == db && local.index.schema() == schema).next();
+            self.local.push(kept.unwrap_or_else(|| LocalIndex { db, index: Index::new(schema.clone(), seed), running: Vec::new() }));
+            prefixes.extend(schema.prefixes().iter().map(|prefix| (db, prefix.clone())));
+        }
+        shard.set_indexed_prefixes(prefixes);
+        let mut orphans = Vec::new();
+        for LocalIndex { db, index, running } in previous {
+            shard.set_index_bytes(db, 0);
+            self.garbage.push(index.into_garbage());
+            orphans.extend(running);
+        }
+        self.charge(shard);
+        orphans
+    }
+
+    /// Applies the shard's change feed.
+    fn apply_changes(&mut self, shard: &mut Shard, seed: u64, now: u64) {
+        shard.drain_indexed_changes(|shard, change| {
+            let (Touch::Key(db, ..) | Touch::Database(db)) = change;
+            for LocalIndex { index, running, .. } in self.local.iter_mut().filter(|local| local.db == db) {
+                if let Touch::Key(_, key, _) = change {
+                    index.refresh(&Hashes { shard, db, now }, key, running);
+                } else {
+                    let empty = Index::new(index.schema().clone(), seed);
+                    let mut garbage = std::mem::replace(index, empty).into_garbage();
+                    // A small index is freed here, so that a run of flushes cannot pile them up.
+                    self.garbage.extend(garbage.nth(FREES_PER_ITERATION).map(|()| garbage));
+                    running.iter_mut().for_each(Execution::restart);
+                }
+            }
+        });
+        self.charge(shard);
+    }
+
+    /// Reports index memory to the shard. Garbage is left out, because nothing should be evicted for it.
+    fn charge(&self, shard: &mut Shard) {
+        for indexes in self.local.chunk_by(|a, b| a.db == b.db) {
+            shard.set_index_bytes(indexes[0].db, indexes.iter().map(|local| local.index.bytes()).sum());
+        }
+    }
+
+    /// The next index with queries or background work, in rotation.
+    fn next_busy(&self) -> Option<usize> {
+        let mut positions = (1..=self.local.len()).map(|step| (self.last_served + step) % self.local.len());
+        positions.find(|at| !self.local[*at].running.is_empty() || self.local[*at].index.has_work())
+    }
+
+    fn free_garbage(&mut self) {
+        self.garbage.pop_if(|garbage| garbage.nth(FREES_PER_ITERATION).is_none());
+    }
+}
+
+/// A database of a shard, as the source of an index.
+struct Hashes<'a> {
+    shard: &'a Shard,
+    db: Db,
+    now: u64,
+}
+
+struct StoredHash<'a>(HashView<'a>);
+
+// The search crate numbers partitions with a `u8`.
+const _: () = assert!(shards::key::PARTITION_COUNT == 256);
+
+impl search::Source for Hashes<'_> {
+    fn now(&self) -> u64 {
+        self.now
+    }
+
+    fn hash(&self, key: &[u8]) -> Option<impl search::Hash> {
+        self.shard.hash_view(self.db, key, self.now).map(StoredHash)
+    }
+
+    fn scan(&self, partition: u8, cursor: u32, visit: &mut dyn FnMut(&[u8])) -> Option<u32> {
+        self.shard.scan_partition(self.db, PartitionId(partition.into()), cursor, visit)
+    }
+}
+
+impl search::Hash for StoredHash<'_> {
+    fn partition(&self) -> u8 {
+        self.0.partition.0 as u8
+    }
+
+    fn expires_at(&self) -> Option<u64> {
+        self.0.expires_at
+    }
+
+    fn field(&self, name: &[u8]) -> Option<(&[u8], Option<u64>)> {
+        self.0.field(name)
+    }
+
+    fn each(&self, visit: &mut dyn FnMut(&[u8], &[u8]) -> bool) {
+        self.0.each(visit);
+    }
+}
