@@ -58,6 +58,7 @@ impl<K: Kernel> Core<K> {
     /// Adopts new definitions and applies changed keys. A core that is loading keeps no indexes, and rebuilds them afterwards.
     fn sync_indexes(&mut self) {
         let (version, seed, now) = (if self.is_loading() { 0 } else { self.shared.catalog.version() }, self.shared.key_seed, self.now_ms());
+        self.indexes.apply_moves(&self.executor.shard);
         let mut orphans = Vec::new();
         if std::mem::replace(&mut self.indexes.version, version) != version {
             let catalog = if version == 0 { Arc::default() } else { self.shared.catalog.get() };

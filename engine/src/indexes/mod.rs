@@ -42,6 +42,8 @@ pub(crate) struct Indexes {
     local: Vec<LocalIndex>,
     /// The catalog version that `local` reflects; zero for an empty catalog.
     version: u64,
+    /// The version of the shard's partition ownership that `local` reflects.
+    partitions_version: u64,
     /// The position in `local` that got the last slice.
     last_served: usize,
     garbage: Vec<Box<dyn Iterator<Item = ()> + Send>>,
@@ -101,6 +103,17 @@ impl Indexes {
             }
         });
         self.charge(shard);
+    }
+
+    /// Reindexes the partitions that moved to or from the shard since the last call.
+    fn apply_moves(&mut self, shard: &Shard) {
+        let seen = std::mem::replace(&mut self.partitions_version, shard.partitions().version());
+        if seen == self.partitions_version {
+            return;
+        }
+        for partition in (0..=u8::MAX).filter(|partition| shard.partitions().replaced_at(PartitionId((*partition).into())) > seen) {
+            self.local.iter_mut().for_each(|local| local.index.replace_partition(partition, &mut local.running));
+        }
     }
 
     /// Reports index memory to the shard. Garbage is left out, because nothing should be evicted for it.

@@ -7,7 +7,7 @@
 
 use super::slots::Slots;
 use super::{DocId, allocation_bytes};
-use crate::vector::VectorOptions;
+use crate::vector::{Metric, VectorOptions};
 use foldhash::{fast, quality};
 use roaring::RoaringBitmap;
 use std::cmp::{Ordering, Reverse};
@@ -19,6 +19,10 @@ const LAYERS_MAX: usize = 16;
 const NO_LINK: DocId = DocId::MAX;
 /// The beam width in upper layers. A purely greedy descent often ends in the wrong cluster.
 const DESCENT_EF: usize = 6;
+/// More copies of a vector would fill each other's links, and a search could neither find them all nor leave them.
+const LINKED_COPIES_MAX: usize = 4;
+/// Links always join Euclidean neighbors. By inner product they would all lead to a few long vectors, and strand the others.
+const LINK_METRIC: Metric = Metric::L2;
 const FLOATS_PER_CACHE_LINE: usize = 16;
 
 pub(crate) struct Vectors {
@@ -27,16 +31,16 @@ pub(crate) struct Vectors {
     /// The linked nodes, by their top layer.
     by_top_layer: Vec<RoaringBitmap>,
     pending: RoaringBitmap,
-    /// Copies of a common vector for which the graph has no room. Queries scan them.
+    /// Copies of a vector beyond [`LINKED_COPIES_MAX`]. Queries scan them.
     duplicates: RoaringBitmap,
     node_bytes: usize,
 }
 
 struct Node {
     vector: Box<[f32]>,
-    /// Every layer's links, padded with [`NO_LINK`]. Empty until the node is first linked.
+    /// Every layer's links, padded with [`NO_LINK`]. Empty while the node is not in the graph.
     links: Box<[DocId]>,
-    /// Base-layer neighbors that were deleted and not replaced.
+    /// Neighbors that were deleted and not replaced.
     lost: usize,
 }
 
@@ -99,12 +103,12 @@ impl Vectors {
         self.by_top_layer[top].remove(id);
         self.pending.remove(id);
         self.duplicates.remove(id);
-        for &other in node.links.get(base.clone()).unwrap_or_default() {
+        for (position, &other) in node.links.iter().enumerate() {
             let Some(neighbor) = self.nodes.get_mut(other).filter(|neighbor| !neighbor.links.is_empty()) else { continue };
-            let links = &mut neighbor.links[base.clone()];
-            links.iter_mut().filter(|link| **link == id).for_each(|link| *link = NO_LINK);
+            neighbor.links.iter_mut().filter(|link| **link == id).for_each(|link| *link = NO_LINK);
             neighbor.lost += 1;
-            if neighbor.lost * 2 >= links.iter().filter(|link| **link != NO_LINK).count() {
+            // Upper-layer links are few and connect the clusters, so every loss there is repaired.
+            if position >= base.end || neighbor.lost * 2 >= neighbor.links[base.clone()].iter().filter(|link| **link != NO_LINK).count() {
                 self.pending.insert(other);
             }
         }
@@ -113,48 +117,46 @@ impl Vectors {
     /// Links one pending node. Returns the work units, or `None` if none is pending.
     pub(super) fn link_next(&mut self) -> Option<usize> {
         let id = self.pending.min()?;
-        let (top, m) = (self.top_layer(id), self.options.m);
+        let top = self.top_layer(id);
         self.pending.remove(id);
         self.by_top_layer[top].remove(id);
+        let (vector, mut nearest, mut distances) = (self.vector(id), vec![Vec::new(); LAYERS_MAX + 1], 1);
+        for layer in (0..self.entry().map_or(0, |(highest, _)| highest + 1)).rev() {
+            let ef = if layer > top { DESCENT_EF } else { self.options.ef_construction.max(self.options.m) };
+            let mut beam = Beam { metric: LINK_METRIC, ..Beam::new(self, &nearest[layer + 1], layer, ef, f32::NEG_INFINITY) };
+            while beam.step(self, vector, |other| other != id) {}
+            distances += beam.visited();
+            nearest[layer] = beam.found.into_vec();
+        }
+        let copies = nearest[0].iter().filter(|other| self.vector(other.id) == vector).count();
         let links = vec![NO_LINK; self.span(top).end].into();
         let node = self.nodes.get_mut(id)?;
-        if node.links.is_empty() {
-            node.links = links;
-        }
         node.lost = 0;
-        let vector = node.vector.clone();
-        let (mut nearest, mut distances) = (Vec::new(), 1);
-        for layer in (0..self.entry().map_or(0, |(highest, _)| highest + 1)).rev() {
-            let ef = if layer > top { DESCENT_EF } else { self.options.ef_construction.max(m) };
-            let mut beam = Beam::new(self, &nearest, layer, ef, f32::NEG_INFINITY);
-            while beam.step(self, &vector, |other| other != id) {}
-            distances += beam.visited();
-            nearest = beam.found.into_sorted_vec();
-            if layer <= top {
-                self.connect(id, layer, &nearest);
-            }
-        }
-        self.by_top_layer[top].insert(id);
-        let is_duplicate = nearest.first().is_some_and(|first| *self.vector(first.id) == *vector);
-        if is_duplicate && !self.links(id, 0).any(|other| self.links(other, 0).any(|link| link == id)) {
+        if copies >= LINKED_COPIES_MAX {
+            node.links = Box::default();
             self.duplicates.insert(id);
+        } else {
+            if node.links.is_empty() {
+                node.links = links;
+            }
+            nearest.into_iter().zip(0..=top).for_each(|(nearest, layer)| self.connect(id, layer, nearest));
+            self.by_top_layer[top].insert(id);
         }
         Some(2 * distances * self.options.cost())
     }
 
     /// Links a node and its chosen neighbors in both directions.
-    fn connect(&mut self, id: DocId, layer: usize, nearest: &[Neighbor]) {
+    fn connect(&mut self, id: DocId, layer: usize, mut nearest: Vec<Neighbor>) {
         let capacity = self.span(layer).len();
+        // A node that is linked again may have long links, which a search would not find.
+        nearest.extend(self.measure(id, self.links(id, layer)));
         let chosen = self.select(nearest, capacity);
         self.set_links(id, layer, &chosen);
         for other in chosen {
             let mut links: Vec<DocId> = self.links(other, layer).filter(|link| *link != id && self.linked(*link).is_some()).collect();
             links.push(id);
             if links.len() > capacity {
-                let measure = |&id: &DocId| Some(Neighbor { distance: self.distance(id, self.vector(other))?, id });
-                let mut candidates: Vec<Neighbor> = links.iter().filter_map(measure).collect();
-                candidates.sort_unstable();
-                links = self.select(&candidates, capacity);
+                links = self.select(self.measure(other, links.into_iter()), capacity);
             }
             self.set_links(other, layer, &links);
             if let Some(node) = self.nodes.get_mut(other) {
@@ -163,19 +165,24 @@ impl Vectors {
         }
     }
 
-    /// The paper's heuristic: skips a candidate that is closer to a chosen one than to the base. `candidates` are sorted.
-    fn select(&self, candidates: &[Neighbor], capacity: usize) -> Vec<DocId> {
-        let mut chosen: Vec<Neighbor> = Vec::with_capacity(capacity);
-        for candidate in candidates {
-            let vector = self.vector(candidate.id);
-            let shadows = |other: &Neighbor| self.distance(other.id, vector) < Some(candidate.distance);
-            // Identical vectors must not take all links, or a search could not leave them.
-            let ties = chosen.iter().rev().take_while(|other| other.distance == candidate.distance).count();
-            if chosen.len() < capacity && ties < capacity / 2 && !chosen.iter().any(shadows) {
-                chosen.push(*candidate);
+    /// The linked nodes among `ids`, with their distances from `base`.
+    fn measure(&self, base: DocId, ids: impl Iterator<Item = DocId>) -> Vec<Neighbor> {
+        let base = self.vector(base);
+        ids.filter_map(|id| Some(Neighbor { distance: LINK_METRIC.distance(&self.linked(id)?.vector, base), id })).collect()
+    }
+
+    /// The paper's heuristic: nearest first, skipping a candidate that is closer to a chosen one than to the base.
+    fn select(&self, mut candidates: Vec<Neighbor>, capacity: usize) -> Vec<DocId> {
+        candidates.sort_unstable();
+        candidates.dedup();
+        let mut chosen = Vec::with_capacity(capacity);
+        for Neighbor { distance, id } in candidates {
+            let vector = self.vector(id);
+            if chosen.len() < capacity && chosen.iter().all(|other| LINK_METRIC.distance(self.vector(*other), vector) >= distance) {
+                chosen.push(id);
             }
         }
-        chosen.iter().map(|neighbor| neighbor.id).collect()
+        chosen
     }
 
     /// Descends to the base layer, and starts a search for the `ef` nearest nodes and all within `radius`.
@@ -243,6 +250,7 @@ impl Vectors {
 
 /// A best-first search of one layer. The graph may change between its steps.
 pub(crate) struct Beam {
+    metric: Metric,
     layer: usize,
     ef: usize,
     radius: f32,
@@ -258,7 +266,7 @@ impl Beam {
         // The entry point is always a seed, because deletions may have isolated the others.
         let next = seeds.iter().map(|seed| seed.id).chain(graph.entry().map(|(_, id)| id)).collect();
         let visited = HashSet::with_capacity_and_hasher(ef.min(256) * 16, fast::FixedState::default());
-        Beam { layer, ef, radius, visited, next, frontier: BinaryHeap::new(), found: BinaryHeap::new() }
+        Beam { metric: graph.options.metric, layer, ef, radius, visited, next, frontier: BinaryHeap::new(), found: BinaryHeap::new() }
     }
 
     /// Measures one node's neighbors. Those that `accept` rejects are traversed but not returned. Returns false at the end.
@@ -268,7 +276,7 @@ impl Beam {
         let heads = self.next.iter().flat_map(|id| graph.vector(*id).iter().step_by(FLOATS_PER_CACHE_LINE).take(4));
         std::hint::black_box(heads.fold(0, |bits, component| bits ^ component.to_bits()));
         while let Some(id) = self.next.pop() {
-            let neighbor = Neighbor { distance: graph.options.metric.distance(graph.vector(id), query), id };
+            let neighbor = Neighbor { distance: self.metric.distance(graph.vector(id), query), id };
             if !self.is_promising(neighbor) {
                 continue;
             }
