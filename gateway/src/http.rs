@@ -22,6 +22,7 @@ mod machines;
 mod monitoring;
 mod namespaces;
 mod openapi;
+mod search;
 mod slowlog;
 mod snapshots;
 mod sql;
@@ -81,6 +82,9 @@ fn described_routes() -> OpenApiRouter<Pool> {
         routes!(batch::run).layer(DefaultBodyLimit::max(BODY_BYTES_MAX)),
         routes!(values::list),
         routes!(values::read),
+        routes!(search::list),
+        routes!(search::read),
+        routes!(search::search),
         routes!(commands::run),
         routes!(sql::query),
         routes!(status::tell),

@@ -4,6 +4,7 @@ const modules = await Promise.all([
   import("./pages/overview.js"),
   import("./pages/cluster.js"),
   import("./pages/data.js"),
+  import("./pages/search.js"),
   import("./pages/coordination.js"),
   import("./pages/machines.js"),
   import("./pages/jobs.js"),

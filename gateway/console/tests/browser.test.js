@@ -222,6 +222,23 @@ test("diagnostics", async () => {
   await audit("clients");
 });
 
+test("search", async () => {
+  await demo.call("HSET", "book:1", "title", "<b>Dune</b>", "year", "1965");
+  await demo.call("HSET", "book:2", "title", "Emma", "year", "1815");
+  await open("/search");
+  await see("products");
+  await act("New index", { Name: "books", "Key prefix": "book:", Fields: "title TEXT\nyear NUMERIC" });
+  await see("2 documents");
+  await enter("Query", "@year:[1900 2000]");
+  await see("1 document");
+  await see("<b>Dune</b>");
+  await audit("search");
+  await enter("Query", "@author:{x}");
+  await see("unknown field 'author'");
+  await act("Drop index");
+  assert.deepEqual(await demo.call("FT._LIST"), ["products"]);
+});
+
 test("jobs", async () => {
   await open("/jobs");
   await see("reports");

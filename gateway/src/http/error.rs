@@ -75,6 +75,7 @@ fn status_of(code: &str) -> StatusCode {
         "MACHINE_NOT_FOUND" | "INSTANCE_NOT_FOUND" => StatusCode::NOT_FOUND,
         "MACHINE_VERSION_EXISTS" | "MACHINE_VERSION_LIMIT_EXCEEDED" | "INSTANCE_EXISTS" => StatusCode::CONFLICT,
         "INVALID_TRANSITION" | "GUARD_FAILED" | "CONFLICT" => StatusCode::CONFLICT,
+        "TIMEOUT" => StatusCode::GATEWAY_TIMEOUT,
         "COMPACTED" => StatusCode::GONE,
         "TOOLARGE" => StatusCode::PAYLOAD_TOO_LARGE,
         "OOM" | "MISCONF" => StatusCode::INSUFFICIENT_STORAGE,

@@ -26,6 +26,7 @@ pub(super) fn opening() -> OpenApi {
             (name = "machines", description = "State machines and their instances"),
             (name = "sql", description = "SQL queries"),
             (name = "jobs", description = "Job queues and cron schedules"),
+            (name = "search", description = "Search indexes over hashes"),
             (name = "operators", description = "Server administration"),
             (name = "health", description = "Health probes and metrics"),
         )

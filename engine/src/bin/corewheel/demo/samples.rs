@@ -6,6 +6,7 @@ use client::Error;
 const COMMANDS: &[&str] = &[
     "HSET product:1001 name Keyboard price 89.00 currency EUR stock 42",
     "HSET product:1002 name Monitor price 249.00 currency EUR stock 7",
+    "FT.CREATE products PREFIX 1 product: SCHEMA name TEXT price NUMERIC currency TAG stock NUMERIC",
     "SADD product:1001:tags hardware wireless sale",
     "RPUSH queue:emails welcome:17 receipt:2041 receipt:2042 reminder:9",
     "XADD events:orders * order 2041 status paid",
