@@ -30,7 +30,10 @@ export const page = {
 
 function browser() {
   const list = panel(() => get("/v1/indexes", scope()), indexList, { everyMs: 5000 });
-  return split(card("Indexes", list, button("New index", createIndex, "small primary")), panel(loadSelected, details, { follows: ["index"] }));
+  return split(
+    card("Indexes", list, button("New index", createIndex, "small primary")),
+    panel(loadSelected, details, { follows: ["index"] }),
+  );
 }
 
 /** @param {{indexes: string[]}} reply */

@@ -1,0 +1,1 @@
+"""Search tests: a brute-force model, and real clients."""

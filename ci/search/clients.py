@@ -1,0 +1,108 @@
+"""The search API of redis-py, and RedisVL's index and semantic cache, against the server in COREWHEEL."""
+
+# RedisVL is installed only for this suite, and redis-py's return types cover its asynchronous client too.
+# mypy: disable-error-code="import-not-found,import-untyped"
+
+import struct
+import sys
+import unittest
+from pathlib import Path
+from typing import Any
+
+import redis
+from redis.commands.search import reducers
+from redis.commands.search.aggregation import AggregateRequest, Desc
+from redis.commands.search.field import NumericField, TagField, TextField, VectorField
+from redis.commands.search.index_definition import IndexDefinition, IndexType
+from redis.commands.search.query import NumericFilter, Query
+from redisvl.extensions.cache.llm import SemanticCache
+from redisvl.index import SearchIndex
+from redisvl.query import CountQuery, FilterQuery, VectorQuery, VectorRangeQuery
+from redisvl.query.filter import Num, Tag, Text
+from redisvl.utils.vectorize import CustomVectorizer
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from e2e.coordination import server
+from judge.replica_set import wait_for
+
+ITEMS = [
+    {"sku": str(n), "title": f"Wool sock {n}", "kind": ["a-b c", "odd"][n % 2], "price": n, "v": struct.pack("<2f", n, 1)}
+    for n in range(20)
+]
+
+
+def letter_counts(text: str, **_: object) -> list[float]:
+    return [float(text.lower().count(letter)) for letter in "abcdefghijklmnopqrstuvwxyz"]
+
+
+class Defaults(unittest.TestCase):
+    options: dict[str, Any] = {}
+
+    def setUp(self) -> None:
+        target = self.enterContext(server())
+        self.client: Any = self.enterContext(redis.Redis("127.0.0.1", target.port, **self.options))
+
+    def test_redis_py(self) -> None:
+        index = self.client.ft("items")
+        vector = VectorField("v", "HNSW", {"TYPE": "FLOAT32", "DIM": 2, "DISTANCE_METRIC": "L2"})
+        fields = [TextField("title", weight=2), TagField("kind"), NumericField("price", sortable=True), vector]
+        index.create_index(fields, definition=IndexDefinition(prefix=["item:"], index_type=IndexType.HASH))
+        for number, item in enumerate(ITEMS):
+            self.client.hset(f"item:{number}", mapping=item)
+        self.assertEqual(index.info()["num_docs"], 20)
+
+        query = Query("wool so* @kind:{$kind}").add_filter(NumericFilter("price", 5, NumericFilter.INF, minExclusive=True))
+        found = index.search(query.sort_by("price", asc=False).paging(1, 2).return_field("price", as_field="cost"), {"kind": "odd"})
+        self.assertEqual((found.total, [(doc.id, doc.cost) for doc in found.docs]), (7, [("item:17", "17"), ("item:15", "15")]))
+        found = index.search(Query("*=>[KNN 2 @v $v AS d]").sort_by("d"), {"v": struct.pack("<2f", 3.25, 1)})
+        self.assertEqual([(doc.sku, doc.d) for doc in found.docs], [("3", "0.0625"), ("4", "0.5625")])
+
+        request: Any = AggregateRequest("*").group_by("@kind", reducers.count().alias("n"), reducers.avg("@price").alias("mean"))
+        self.assertEqual(index.aggregate(request.sort_by(Desc("@mean"), max=1)).rows, [[b"kind", b"odd", b"n", b"10", b"mean", b"10"]])
+        with self.assertRaisesRegex(redis.ResponseError, "HIGHLIGHT"):
+            index.search(Query("wool").highlight())
+        index.dropindex(delete_documents=True)
+        self.assertEqual(self.client.dbsize(), 0)
+
+    def test_redisvl_index(self) -> None:
+        fields: list[Any] = [{"name": name, "type": kind} for name, kind in [("title", "text"), ("kind", "tag"), ("price", "numeric")]]
+        fields.append({"name": "v", "type": "vector", "attrs": {"algorithm": "hnsw", "dims": 2, "distance_metric": "l2"}})
+        index = SearchIndex.from_dict({"index": {"name": "items", "prefix": "item"}, "fields": fields}, redis_client=self.client)
+        index.create()
+        index.load(ITEMS, id_field="sku")
+        self.assertEqual(SearchIndex.from_existing("items", redis_client=self.client).schema.to_dict(), index.schema.to_dict())
+        for query, expected in [
+            (VectorQuery([7.1, 1], "v", ["sku"], (Tag("kind") == "a-b c") & (Num("price") != 8), num_results=2, ef_runtime=20), "6 10"),
+            (VectorRangeQuery([7.1, 1], "v", ["sku"], Text("title") % "wo*", distance_threshold=2), "7 8 6"),
+            (FilterQuery((Text("title") == "sock 3") | (Num("price") > 18), ["sku"], sort_by="price"), "3 19"),
+        ]:
+            self.assertEqual([row["sku"] for row in index.query(query)], expected.split())
+        self.assertEqual(index.query(CountQuery(Tag("kind") != "odd")), 10)
+        self.assertEqual(len({row["id"] for page in index.paginate(FilterQuery("*", ["sku"]), page_size=6) for row in page}), 20)
+        self.assertEqual((index.listall(), index.clear()), (["items"], 20))
+        index.delete()
+        self.assertFalse(index.exists())
+
+    def test_redisvl_semantic_cache(self) -> None:
+        options = {"vectorizer": CustomVectorizer(letter_counts), "filterable_fields": [{"name": "user", "type": "tag"}]}
+        key = SemanticCache(redis_client=self.client, **options).store("What is the capital of France?", "Paris", filters={"user": "a"})
+        # A second instance compares its schema with FT.INFO.
+        cache = SemanticCache(redis_client=self.client, **options)
+        similar = "what's the capital of france"
+        self.assertEqual([hit["response"] for hit in cache.check(similar, filter_expression=Tag("user") == "a")], ["Paris"])
+        self.assertEqual(cache.check(similar, filter_expression=Tag("user") == "b") + cache.check("Do bugs jump?"), [])
+        self.client.pexpire(key, 1)
+        wait_for("the entry to expire", lambda: not cache.check(similar))
+        cache.delete()
+
+
+class Resp2(Defaults):
+    options = {"protocol": 2}
+
+
+class Resp3(Defaults):
+    options = {"protocol": 3, "legacy_responses": False}
+
+
+if __name__ == "__main__":
+    unittest.main()
