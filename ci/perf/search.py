@@ -90,7 +90,7 @@ def indexed_writes(binary: str, keys: int) -> None:
                 costs.append(cost_us(pid, client, writes(prefix), depth))
         plain, outside, indexed = costs
         print(
-            f"HSET, pipeline {depth}: {plain:.2f} us; outside the prefix x{outside / plain:.2f}; indexed x{indexed / plain:.2f} (target <= 2)"
+            f"HSET, pipeline {depth}: {plain:.2f} us; other prefix x{outside / plain:.2f}; indexed x{indexed / plain:.2f} (target <= 2)"
         )
 
 

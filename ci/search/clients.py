@@ -1,6 +1,6 @@
 """The search API of redis-py, and RedisVL's index and semantic cache, against the server in COREWHEEL."""
 
-# RedisVL is installed only for this suite, and redis-py's return types cover its asynchronous client too.
+# RedisVL is installed only for this suite.
 # mypy: disable-error-code="import-not-found,import-untyped"
 
 import struct

@@ -14,12 +14,7 @@ use replication::{CallError, GroupId, Network};
 use shards::command::errors;
 use shards::wire::{Proto, Reply};
 use shards::{Slot, number};
-use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::time::Duration;
-
-/// The pause before all groups are asked again.
-const ROUND_DELAY: Duration = Duration::from_millis(10);
 
 /// `REPLICASET GROUPS`, `CANCEL`, `BACKUP`, `REBALANCE [DRYRUN] [RATE bytes]` and `DRAIN group [DRYRUN] [RATE bytes]`
 pub(super) fn administer<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, reply: &mut Reply<'_>) {
@@ -84,44 +79,25 @@ impl<K: Kernel> CommandContext<'_, K> {
             && self.connection().is_some_and(|conn| !conn.origin().is_some_and(|at| at.starts_with(FORWARDED)))
     }
 
-    /// Runs `request` on the leader of every group. `merge` gets their replies in `request.proto`, on the replication shard, and returns
-    /// the client's reply or another request. It must bound the number of rounds.
-    pub(super) fn ask_groups(
-        &mut self,
-        mut request: Request,
-        mut merge: impl FnMut(Vec<Vec<u8>>) -> ControlFlow<Vec<u8>, Request> + Send + 'static,
-    ) {
-        let client = self.client(&request);
-        self.reply_from_task(move |network, shared| async move {
-            loop {
-                let args: Vec<&[u8]> = request.args().iter_from(0).collect();
-                let replies = client.run_everywhere(&network, &shared, request.proto, &args).await?;
-                match merge(replies) {
-                    ControlFlow::Break(reply) => return Ok(reply),
-                    ControlFlow::Continue(next) => request = next,
-                }
-                network.sleep(ROUND_DELAY).await;
-            }
-        });
-    }
-
     /// Runs a command that lists stores, such as job queues, in all groups.
     pub(super) fn list_stores_of_groups(&mut self, request: Request) {
-        let proto = request.proto;
-        self.ask_groups(request, move |lists| {
+        let (client, proto) = (self.client(&request), request.proto);
+        self.reply_from_task(move |network, shared| async move {
+            let args: Vec<&[u8]> = request.args().iter_from(0).collect();
+            let lists = client.run_everywhere(&network, &shared, proto, &args).await?;
             let mut out = Vec::new();
             join_everywhere("", lists.into_iter().map(|list| (list, 0)).collect(), proto, 0, &mut Reply::new(&mut out, proto));
-            ControlFlow::Break(out)
+            Ok(out)
         });
     }
 
-    fn client(&mut self, request: &Request) -> Client {
+    pub(super) fn client(&mut self, request: &Request) -> Client {
         let peer = self.kernel().peer_addr(self.conn_id()).map_or_else(|| "unix".to_owned(), |address| address.to_string());
         let conn = self.connection().expect("the command spans groups");
         Client { user: conn.user_name().to_vec(), address: conn.origin().map_or(peer, str::to_owned), db: request.db }
     }
 
-    fn reply_from_task<F>(&mut self, task: impl FnOnce(Network, Arc<SharedState>) -> F + Send + 'static)
+    pub(super) fn reply_from_task<F>(&mut self, task: impl FnOnce(Network, Arc<SharedState>) -> F + Send + 'static)
     where
         F: Future<Output = Result<Vec<u8>, CallError>> + 'static,
     {

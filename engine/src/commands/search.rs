@@ -2,12 +2,12 @@
 
 use crate::auth::User;
 use crate::commands::{CommandContext, GatherCallback};
-use crate::indexes::IndexQuery;
 use crate::indexes::catalog::unknown_index;
+use crate::indexes::{IndexQuery, fanout};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::txn::locks::Request;
 use netio::Kernel;
-use search::{Error, Hit, KeyFilter, Output, Partial, Plan, Result, Schema, Verb};
+use search::{Error, Hit, KeyFilter, Output, Partial, Partitions, Plan, Result, Schema, Verb};
 use shards::Db;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::stores::{Access, KeyRange, write_value};
@@ -41,8 +41,15 @@ fn list<K: Kernel>(ctx: &CommandContext<'_, K>, db: Db, reply: &mut Reply<'_>) {
 fn create<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, args: &[&[u8]]) -> Result<()> {
     let schema = Schema::parse(args)?;
     require_write_access(ctx, request, &schema)?;
-    ctx.shared().catalog.change(|catalog| catalog.insert(request.db, schema))?;
-    commit_catalog(ctx);
+    if ctx.spans_groups() {
+        let (client, request) = (ctx.client(request), request.clone());
+        ctx.reply_from_task(move |network, _| async move {
+            client.define(&network, request.proto, &request.args().iter_from(0).collect::<Vec<_>>()).await
+        });
+    } else {
+        ctx.shared().catalog.change(|catalog| catalog.insert(request.db, schema))?;
+        commit_catalog(ctx);
+    }
     Ok(())
 }
 
@@ -56,19 +63,45 @@ fn commit_catalog<K: Kernel>(ctx: &mut CommandContext<'_, K>) {
     ctx.scatter(ShardQuery::Users, Box::new(|_, _, reply| reply.ok()));
 }
 
-/// Parses a request for an existing index, and sends it to every core.
+/// Parses a request for an existing index, and starts it.
 fn query<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, verb: Verb, args: &[&[u8]]) -> Result<()> {
-    let (command, db) = (request.command, request.db);
-    let schema = ctx.shared().catalog.get().get(db, args[0]).cloned().ok_or_else(|| unknown_index(args[0]))?;
+    let schema = ctx.shared().catalog.get().get(request.db, args[0]).cloned().ok_or_else(|| unknown_index(args[0]))?;
     let plan = Arc::new(Plan::parse(schema, verb, &args[1..])?);
     if verb == Verb::Drop {
         require_write_access(ctx, request, &plan.schema)?;
-        if !plan.deletes_documents {
-            drop_definition(ctx, db, &plan.schema);
-            return Ok(());
-        }
     }
-    let reader = restricted_user(ctx, request, &plan.schema, Access::Read).filter(|_| verb != Verb::Drop);
+    if plan.partial.is_none() && ctx.spans_groups() {
+        query_groups(ctx, request.clone(), plan);
+    } else if verb == Verb::Drop && !plan.deletes_documents {
+        drop_definition(ctx, request.db, &plan.schema);
+    } else {
+        query_cores(ctx, request, plan);
+    }
+    Ok(())
+}
+
+fn query_groups<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: Request, plan: Arc<Plan>) {
+    let client = ctx.client(&request);
+    ctx.reply_from_task(move |network, shared| async move {
+        let (args, mut out): (Vec<&[u8]>, _) = (request.args().iter_from(0).collect(), Vec::new());
+        let merged = match plan.verb {
+            Verb::Drop if !plan.deletes_documents => Ok(Partial::default()),
+            _ => fanout::collect(&network, &shared, &client, &plan, &args).await,
+        };
+        if plan.verb == Verb::Drop && merged.is_ok() {
+            return client.define(&network, request.proto, &args[..2]).await;
+        }
+        let reply = &mut Reply::new(&mut out, request.proto);
+        if let Err(error) = merged.and_then(|merged| Ok(write_result(&plan, merged, reply)?)) {
+            reply.error(&error.to_string());
+        }
+        Ok(out)
+    });
+}
+
+fn query_cores<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, plan: Arc<Plan>) {
+    let (command, db) = (request.command, request.db);
+    let reader = restricted_user(ctx, request, &plan.schema, Access::Read).filter(|_| plan.verb != Verb::Drop);
     let readable = reader.map(|user| -> KeyFilter { Arc::new(move |key| user.rights.allows_store_key(command, db, key, Access::Read)) });
     let query = Arc::new(IndexQuery { request: request.clone(), plan, readable });
     let sent = ShardQuery::Index(query.clone());
@@ -78,7 +111,6 @@ fn query<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, verb: Ve
         }
     });
     ctx.scatter(sent, then);
-    Ok(())
 }
 
 fn gather<K: Kernel>(
@@ -98,6 +130,9 @@ fn gather<K: Kernel>(
     outcome?;
     match plan.verb {
         _ if plan.partial.is_some() => reply.bulk(&merged.encode()),
+        verb if verb != Verb::Info && merged.partitions != Partitions::ALL => {
+            reply.error("TRYAGAIN some partitions have moved to another group")
+        }
         Verb::Drop => drop_definition(ctx, request.db, &plan.schema),
         _ => write_result(plan, merged, reply)?,
     }

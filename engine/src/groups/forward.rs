@@ -36,7 +36,7 @@ pub(crate) struct Client {
 type Outcome = Result<Vec<u8>, CallError>;
 
 impl Client {
-    async fn run(&self, network: &Network, group: GroupId, proto: Proto, args: &[&[u8]]) -> Outcome {
+    pub(crate) async fn run(&self, network: &Network, group: GroupId, proto: Proto, args: &[&[u8]]) -> Outcome {
         let (mut commands, db, origin) = (Vec::new(), self.db.0.to_string(), format!("{FORWARDED}{}", self.address));
         put_request(&mut commands, &[b"GATEWAY", b"AS", db.as_bytes(), origin.as_bytes(), &self.user]);
         if proto == Proto::Resp3 {
@@ -85,7 +85,7 @@ impl Client {
     }
 
     /// Runs a command in the first group, and waits for the copies.
-    async fn define(&self, network: &Network, proto: Proto, args: &[&[u8]]) -> Outcome {
+    pub(crate) async fn define(&self, network: &Network, proto: Proto, args: &[&[u8]]) -> Outcome {
         let reply = self.run(network, GroupId::FIRST, proto, args).await?;
         // The change is committed, so the copies follow even if this call fails.
         let _ = Control::AwaitCopies.send::<()>(network, GroupId::FIRST).await;

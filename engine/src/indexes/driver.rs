@@ -8,10 +8,12 @@ use crate::mesh::scatter_gather::ShardResponse;
 use crate::mesh::slot_map::CoreId;
 use crate::runtime::core::Core;
 use netio::{Kernel, MonotonicNs};
+use replication::GroupId;
 use search::{Error, Execution, Partial, Partitions, Verb};
-use shards::Db;
 use shards::command::COMMANDS_BY_NUMBER;
+use shards::partitions::State;
 use shards::wal::Lsn;
+use shards::{Db, PartitionId};
 use std::sync::Arc;
 
 /// Unfinished queries per index and core.
@@ -102,13 +104,24 @@ impl<K: Kernel> Core<K> {
         if is_current { self.run_query_slice(at, execution, RUNNING_MAX) } else { running.push(execution) }
     }
 
+    /// The partitions that this core owns. A frozen one is excluded, because another group may already be writing to it.
     fn searchable_partitions(&self) -> Partitions {
-        self.placement.partitions_of(self.id).map(|partition| partition as u8).collect()
+        let group = self.shared.groups.view().map(|view| view.own);
+        let is_owned = |partition: &u16| {
+            let ownership = || self.executor.shard.partitions().ownership(PartitionId(*partition));
+            group.is_none_or(|group| ownership().map_or(group == GroupId::FIRST, |ownership| ownership.state == State::Owned))
+        };
+        self.placement.partitions_of(self.id).filter(is_owned).map(|partition| partition as u8).collect()
     }
 
     /// Runs one slice, and then responds or queues the query at `position`.
     fn run_query_slice(&mut self, at: usize, mut execution: Execution<Pending>, position: usize) {
         let (started_ns, db) = (self.kernel.stamp_ns(), self.indexes.local[at].db);
+        if execution.plan().verb == Verb::Drop {
+            let owned = self.searchable_partitions();
+            execution.restrict(owned);
+            execution.context.to_delete.retain(|key| owned.contains(self.executor.shard.key(key).partition().0 as u8));
+        }
         let mut progress = execution.step(&self.indexes.local[at].index, &Hashes { shard: &self.executor.shard, db, now: self.now_ms() });
         if execution.plan().verb == Verb::Drop {
             let found = execution.take_keys();

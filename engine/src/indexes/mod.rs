@@ -5,6 +5,7 @@
 
 pub(crate) mod catalog;
 mod driver;
+pub(crate) mod fanout;
 
 use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;

@@ -15,20 +15,21 @@ impl Partitions {
         *self == Partitions::default()
     }
 
-    pub(crate) fn contains(&self, partition: u8) -> bool {
+    /// Whether `partition` is in the set.
+    #[inline]
+    pub fn contains(&self, partition: u8) -> bool {
         self.0[usize::from(partition / 8)] & (1 << (partition % 8)) != 0
     }
 
-    pub(crate) fn set(&mut self, partition: u8, is_member: bool) {
-        let byte = &mut self.0[usize::from(partition / 8)];
-        *byte = (*byte & !(1 << (partition % 8))) | (u8::from(is_member) << (partition % 8));
+    pub(crate) fn insert(&mut self, partition: u8) {
+        self.0[usize::from(partition / 8)] |= 1 << (partition % 8);
     }
 }
 
 impl FromIterator<u8> for Partitions {
     fn from_iter<I: IntoIterator<Item = u8>>(partitions: I) -> Partitions {
         let mut set = Partitions::default();
-        partitions.into_iter().for_each(|partition| set.set(partition, true));
+        partitions.into_iter().for_each(|partition| set.insert(partition));
         set
     }
 }

@@ -74,7 +74,9 @@ impl Shard {
         let saved = (take(&mut self.touches_noted), self.counts, self.pack_limits);
         self.heed_retold(false);
         exchange(self);
+        let indexing = take(&mut self.indexing);
         let result = change(self);
+        self.indexing = indexing;
         exchange(self);
         (self.touches_noted, self.counts, self.pack_limits) = saved;
         (self.expired, self.expired_fields) = expired;

@@ -188,9 +188,9 @@ impl Index {
         self.backfill.retain(|(other, _)| *other != partition);
         self.backfill.push_back((partition, 0));
         let (stale, next) = self.sweep.get_or_insert_default();
-        stale.set(partition, true);
+        stale.insert(partition);
         *next = 0;
-        running.iter_mut().for_each(|query| query.give_up(partition));
+        running.iter_mut().for_each(|query| query.restrict(!Partitions::from_iter([partition])));
     }
 
     /// Does a slice of backfill and expiry. Returns whether the index is complete and current, as a query step requires.

@@ -52,10 +52,10 @@ impl<T> Execution<T> {
         self.result = Partial { partitions: self.result.partitions, ..Partial::default() };
     }
 
-    /// Excludes a partition that has left the shard.
-    pub(crate) fn give_up(&mut self, partition: u8) {
-        if self.result.partitions.contains(partition) {
-            self.result.partitions.set(partition, false);
+    /// Gives up the partitions outside `owned`. If there are any, the query starts over without them.
+    pub fn restrict(&mut self, owned: Partitions) {
+        if !(self.result.partitions & !owned).is_empty() {
+            self.result.partitions = self.result.partitions & owned;
             self.restart();
         }
     }

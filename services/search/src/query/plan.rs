@@ -153,6 +153,7 @@ impl Plan {
         };
         let Options { params, ranges, clauses } = options;
         match allowed.iter().find_map(|names| args.one_of(names)).or_else(|| args.one_of(&[Plan::PARTIAL])) {
+            Some(Plan::PARTIAL) if self.verb == Verb::Drop && !self.deletes_documents => return Err(Error::syntax("_PARTIAL needs DD")),
             Some(Plan::PARTIAL) => {
                 let set = args.bytes("the partition set")?.try_into().map_err(|_| Error::syntax("invalid partition set"))?;
                 self.partial = Some(Partitions(set));
