@@ -1,1 +1,51 @@
 //! SQL sessions, DDL, DML and index lookups.
+//!
+//! A [`Session`] parses, plans and runs statements. It executes single-table queries and all writes itself, and passes other queries to
+//! a [`QueryEngine`], which reads tables through [`Scan`].
+
+/// Builds an error from a SQLSTATE condition name and a format string.
+macro_rules! error {
+    ($code:ident, $($message:tt)+) => { sql_types::Error::new(sql_types::sqlstate::$code, format!($($message)+)) };
+}
+
+macro_rules! bail {
+    ($($error:tt)+) => { return Err(error!($($error)+)) };
+}
+
+macro_rules! ensure {
+    ($condition:expr, $($error:tt)+) => { if !$condition { bail!($($error)+) } };
+}
+
+mod access;
+mod catalog;
+mod context;
+mod ddl;
+mod dml;
+mod functions;
+mod instance;
+mod interrupt;
+mod layout;
+mod outcome;
+mod plan;
+mod privileges;
+mod rules;
+mod scan;
+mod select;
+mod session;
+mod settings;
+mod sql_text;
+mod syntax;
+
+pub use crate::catalog::Catalog;
+pub use crate::context::Context;
+pub use crate::dml::CopyIn;
+pub use crate::instance::{Instance, Limits, QueryEngine};
+pub use crate::interrupt::Canceller;
+pub use crate::outcome::{CopyOptions, Field, Notice, Outcome, Row, RowStream, Rows, Tag};
+pub use crate::scan::Scan;
+pub use crate::session::{Login, Parsed, Prepared, Session, Status};
+
+/// Locks a mutex whose data stays usable if another session panicked.
+fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+}

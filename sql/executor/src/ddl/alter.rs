@@ -1,0 +1,171 @@
+//! `ALTER` and `COMMENT`.
+
+use sql_planner::schema::{Oid, Privilege, Schema, Table};
+use sql_types::{Error, Result};
+
+use super::columns::require_unused_column_name;
+use super::constraints::require_unused_constraint_name;
+use super::{Editor, column_position, find_constraint};
+use crate::sql_text::nextval_call;
+use crate::syntax::{Alteration, ColumnChange, Name, ObjectKind};
+
+impl Editor {
+    pub(super) async fn alter(&mut self, kind: ObjectKind, name: &Name, if_exists: bool, actions: &[Alteration]) -> Result<()> {
+        let found = match kind {
+            ObjectKind::Schema => return self.alter_schema(self.owned_schema(name)?, actions).await,
+            ObjectKind::Table => self.owned_object(name),
+            _ => self.owned(name, &[kind]),
+        };
+        let Some((table, index)) = self.skip_if(if_exists, found)? else { return Ok(()) };
+        self.require_no_pending_checks(&table)?;
+        self.lock(table.oid).await?;
+        require_independent_conversions(&table, actions)?;
+        for action in actions {
+            match (index, action) {
+                (None, _) => self.alter_relation(self.table(table.oid)?, action).await?,
+                (Some(index), Alteration::Rename(new)) => self.rename_index(self.table(table.oid)?, table.indexes[index].oid, new).await?,
+                (Some(_), _) => bail!(WRONG_OBJECT_TYPE, "an index can only be renamed"),
+            }
+        }
+        // Every stored expression must still bind.
+        self.catalog().rules(table.oid).map(drop)
+    }
+
+    async fn alter_relation(&mut self, table: Table, action: &Alteration) -> Result<()> {
+        let (oid, kind) = (table.oid, ObjectKind::of(&table));
+        let with_sequences = [vec![oid], self.owned_sequences(oid, None)].concat();
+        match action {
+            Alteration::Rename(new) => self.move_relation(oid, &table.schema, Some(new)).await?,
+            Alteration::SetSchema(schema) if *schema == table.schema => {}
+            Alteration::SetSchema(schema) => {
+                self.context.require_schema(schema, Privilege::Create)?;
+                for oid in with_sequences {
+                    self.move_relation(oid, schema, None).await?;
+                }
+            }
+            Alteration::SetOwner(role) => {
+                let owner = self.context.new_owner(role).await?;
+                for oid in with_sequences {
+                    self.update(oid, |table| table.owner.clone_from(&owner)).await?;
+                }
+            }
+            Alteration::Sequence(options) => self.alter_sequence(oid, options).await?,
+            Alteration::Column(name, change @ ColumnChange::Rename(_)) if table.view().is_some() => {
+                self.alter_column(table, name, change).await?
+            }
+            _ if kind != ObjectKind::Table => {
+                bail!(WRONG_OBJECT_TYPE, "this ALTER action cannot be performed on {kind} \"{}\"", table.name)
+            }
+            Alteration::Column(name, change) => self.alter_column(table, name, change).await?,
+            Alteration::AddColumn { column, constraints, if_not_exists } => {
+                if self.skip_if(*if_not_exists, require_unused_column_name(&table, &column.name))?.is_some() {
+                    self.add_column(table, column).await?;
+                    for constraint in constraints {
+                        self.add_constraint(oid, constraint).await?;
+                    }
+                }
+            }
+            Alteration::DropColumn { name, if_exists, cascade } => {
+                if let Some(position) = self.skip_if(*if_exists, column_position(&table, name))? {
+                    self.drop_column(oid, position, *cascade).await?;
+                }
+            }
+            Alteration::AddConstraint(constraint) => self.add_constraint(oid, constraint).await?,
+            Alteration::DropConstraint { name, if_exists, cascade } => {
+                if let Some(constraint) = self.skip_if(*if_exists, find_constraint(&table, name))? {
+                    self.drop_constraint(oid, constraint, *cascade).await?;
+                }
+            }
+            Alteration::RenameConstraint(old, new) => self.rename_constraint(table, old, new).await?,
+            Alteration::ValidateConstraint(name) => {
+                let is_index = find_constraint(&table, name)?.index().is_some();
+                ensure!(!is_index, WRONG_OBJECT_TYPE, "constraint \"{name}\" is not a foreign key or check constraint");
+                self.validate(oid, Some(name)).await?;
+                self.update(oid, |table| table.constraints.iter_mut().for_each(|each| each.validated |= each.name == *name)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn alter_schema(&mut self, schema: Schema, actions: &[Alteration]) -> Result<()> {
+        match actions {
+            [Alteration::SetOwner(role)] => self.save_schema(Schema { owner: self.context.new_owner(role).await?, ..schema }),
+            [Alteration::Rename(new)] => {
+                ensure!(!new.starts_with("pg_"), RESERVED_NAME, "unacceptable schema name \"{new}\"");
+                self.require_new_schema_name(new)?;
+                for oid in self.relations_in(&schema.name) {
+                    self.move_relation(oid, new, None).await?;
+                }
+                self.save_schema(Schema { name: new.clone(), ..schema })
+            }
+            _ => Err(Error::syntax("ALTER SCHEMA takes RENAME TO or OWNER TO")),
+        }
+    }
+
+    pub(super) fn relations_in(&self, schema: &str) -> Vec<Oid> {
+        self.context.catalog().tables().filter(|table| table.schema == schema).map(|table| table.oid).collect()
+    }
+
+    /// Changes a relation's schema or name, and the defaults that name it.
+    async fn move_relation(&mut self, oid: Oid, schema: &str, name: Option<&String>) -> Result<()> {
+        let old = self.table(oid)?;
+        let new = Table { schema: schema.to_owned(), name: name.unwrap_or(&old.name).clone(), ..old.clone() };
+        self.require_unused_name(schema, &new.name)?;
+        if schema != old.schema {
+            old.indexes.iter().try_for_each(|index| self.require_unused_name(schema, &index.name))?;
+        }
+        let (from, to) = (nextval_call(&old), nextval_call(&new));
+        self.save(new).await?;
+        for (user, position) in self.sequence_users(&old) {
+            self.update(user, |table| table.columns[position].default.iter_mut().for_each(|text| *text = text.replace(&from, &to))).await?;
+        }
+        Ok(())
+    }
+
+    async fn rename_constraint(&mut self, mut table: Table, old: &str, new: &str) -> Result<()> {
+        if let Some(index) = find_constraint(&table, old)?.index() {
+            return self.rename_index(table, index, new).await;
+        }
+        require_unused_constraint_name(&table, new)?;
+        table.constraints.iter_mut().filter(|constraint| constraint.name == old).for_each(|constraint| constraint.name = new.to_owned());
+        self.save(table).await
+    }
+
+    async fn rename_index(&mut self, mut table: Table, oid: Oid, new: &str) -> Result<()> {
+        self.require_unused_name(&table.schema, new)?;
+        if let Some(position) = table.constraints.iter().position(|constraint| constraint.index() == Some(oid)) {
+            require_unused_constraint_name(&table, new)?;
+            table.constraints[position].name = new.to_owned();
+        }
+        table.indexes.iter_mut().filter(|index| index.oid == oid).for_each(|index| index.name = new.to_owned());
+        self.save(table).await
+    }
+
+    pub(super) async fn comment(&mut self, kind: ObjectKind, name: &Name, column: Option<&str>, comment: Option<String>) -> Result<()> {
+        if kind == ObjectKind::Schema {
+            return self.save_schema(Schema { comment, ..self.owned_schema(name)? });
+        }
+        let kinds = if column.is_some() { &[kind, ObjectKind::View, ObjectKind::MaterializedView][..] } else { &[kind] };
+        let (mut table, index) = self.owned(name, kinds)?;
+        match (index, column.map(|column| column_position(&table, column)).transpose()?) {
+            (Some(index), _) => table.indexes[index].comment = comment,
+            (None, Some(column)) => table.columns[column].comment = comment,
+            (None, None) => table.comment = comment,
+        }
+        self.save(table).await
+    }
+}
+
+/// Actions run one after another, whereas PostgreSQL evaluates every `USING` on the original row.
+fn require_independent_conversions(table: &Table, actions: &[Alteration]) -> Result<()> {
+    let mut converted = std::collections::BTreeSet::new();
+    for action in actions {
+        if let Alteration::Column(name, ColumnChange::Type(_, using)) = action {
+            let inputs = using.as_ref().map(|expr| sql_planner::bind_scalar(expr, Some(table), None)).transpose()?;
+            if inputs.is_some_and(|expr| !expr.columns().is_disjoint(&converted)) || !converted.insert(column_position(table, name)?) {
+                return Err(Error::unsupported("a type change that reads a column converted by the same statement"));
+            }
+        }
+    }
+    Ok(())
+}

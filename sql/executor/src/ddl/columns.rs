@@ -1,0 +1,208 @@
+//! Adding and changing columns.
+
+use sql_planner::bind_scalar;
+use sql_planner::schema::{Column, ConstraintKind, IndexValue, Oid, Table};
+use sql_types::{NO_TYPMOD, Result, Type};
+use sqlparser::ast;
+
+use super::constraints::{require_comparable, require_immutable};
+use super::storage::Transform;
+use super::{Editor, column_position};
+use crate::rules::bind_stored;
+use crate::sql_text;
+use crate::syntax::{ColumnChange, ColumnDefinition, SequenceOption, ValueSource};
+
+const COLUMNS_MAX: usize = 1600;
+
+impl Editor {
+    /// Appends columns to a definition and creates their sequences.
+    pub(super) async fn define_columns(&mut self, table: &mut Table, definitions: &[ColumnDefinition]) -> Result<()> {
+        let first = table.columns.len();
+        for &ColumnDefinition { ref name, ty: (ty, typmod), not_null, .. } in definitions {
+            push_column(table, Column { typmod, not_null, ..Column::new(name, ty) })?;
+        }
+        let mut inputs = Vec::new();
+        for (position, definition) in (first..).zip(definitions) {
+            match &definition.source {
+                None => {}
+                Some(ValueSource::Default(expr)) => table.columns[position].default = self.default_text(table, position, expr)?,
+                Some(ValueSource::Sequence(identity, options)) => self.attach_sequence(table, position, *identity, options).await?,
+                Some(ValueSource::Generated(expr)) => {
+                    let bound = bind_scalar(expr, Some(table), Some(definition.ty))?;
+                    require_immutable(&bound, "a generation expression")?;
+                    inputs.extend(bound.columns());
+                    table.columns[position].generated = Some(sql_text::render_row_expression(expr));
+                }
+            }
+        }
+        if let Some(column) = inputs.iter().filter_map(|input| table.columns.get(*input)).find(|column| column.generated.is_some()) {
+            bail!(INVALID_OBJECT_DEFINITION, "cannot use generated column \"{}\" in column generation expression", column.name);
+        }
+        Ok(())
+    }
+
+    fn default_text(&self, table: &Table, position: usize, expr: &ast::Expr) -> Result<Option<String>> {
+        let column = &table.columns[position];
+        let bound = bind_scalar(expr, Some(table), Some((column.ty, column.typmod)))?;
+        ensure!(bound.columns().is_empty(), FEATURE_NOT_SUPPORTED, "cannot use column reference in DEFAULT expression");
+        Ok(Some(sql_text::render_default(&self.context, expr)?).filter(|text| text != "NULL"))
+    }
+
+    pub(super) async fn add_column(&mut self, mut table: Table, definition: &ColumnDefinition) -> Result<()> {
+        let position = table.columns.len();
+        self.define_columns(&mut table, std::slice::from_ref(definition)).await?;
+        if definition.source.is_some() || definition.not_null {
+            self.rewrite(table, Transform::FillDefault(position)).await
+        } else {
+            self.save(table).await
+        }
+    }
+
+    pub(super) async fn alter_column(&mut self, mut table: Table, name: &str, change: &ColumnChange) -> Result<()> {
+        let (oid, position) = (table.oid, column_position(&table, name)?);
+        let column = &table.columns[position];
+        let subject = format!("column \"{name}\" of relation \"{}\"", table.name);
+        match change {
+            ColumnChange::Rename(new) => rename_column(&mut table, position, new)?,
+            ColumnChange::Type(ty, using) => return self.change_type(table, position, *ty, using.as_deref()).await,
+            ColumnChange::NotNull(true) => {
+                self.update(oid, |table| table.columns[position].not_null = true).await?;
+                return self.validate(oid, None).await;
+            }
+            ColumnChange::NotNull(false) | ColumnChange::Default(_) if column.identity.is_some() => {
+                bail!(SYNTAX_ERROR, "{subject} is an identity column")
+            }
+            ColumnChange::NotNull(false) => {
+                let is_key = table.primary_key().and_then(|index| index.columns()).is_some_and(|key| key.contains(&position));
+                ensure!(!is_key, INVALID_TABLE_DEFINITION, "{subject} is in a primary key");
+                table.columns[position].not_null = false;
+            }
+            ColumnChange::Default(_) if column.generated.is_some() => bail!(SYNTAX_ERROR, "{subject} is a generated column"),
+            ColumnChange::Default(None) => table.columns[position].default = None,
+            ColumnChange::Default(Some(expr)) => table.columns[position].default = self.default_text(&table, position, expr)?,
+            ColumnChange::AddIdentity(identity, options) => {
+                let is_eligible = column.not_null && column.default.is_none() && column.generated.is_none();
+                ensure!(
+                    is_eligible,
+                    OBJECT_NOT_IN_PREREQUISITE_STATE,
+                    "{subject} must be NOT NULL and have no default to become an identity"
+                );
+                self.attach_sequence(&mut table, position, Some(*identity), options).await?;
+            }
+            ColumnChange::SetIdentity(..) | ColumnChange::DropIdentity { .. } if column.identity.is_none() => {
+                let error = error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "{subject} is not an identity column");
+                self.skip_if::<()>(matches!(change, ColumnChange::DropIdentity { if_exists: true }), Err(error))?;
+            }
+            ColumnChange::SetIdentity(identity, options) => {
+                table.columns[position].identity = identity.or(column.identity);
+                self.alter_identity(oid, position, options).await?;
+            }
+            ColumnChange::DropIdentity { .. } => {
+                (table.columns[position].identity, table.columns[position].default) = (None, None);
+                self.save(table).await?;
+                return self.drop_relations(self.owned_sequences(oid, Some(position)), false).await;
+            }
+        }
+        self.save(table).await
+    }
+
+    async fn alter_identity(&mut self, table: Oid, position: usize, options: &[SequenceOption]) -> Result<()> {
+        // Writers lock the table before its sequences.
+        self.lock(table).await?;
+        for sequence in self.owned_sequences(table, Some(position)) {
+            self.alter_sequence(sequence, options).await?;
+        }
+        Ok(())
+    }
+
+    async fn change_type(&mut self, mut table: Table, position: usize, (ty, typmod): (Type, i32), using: Option<&ast::Expr>) -> Result<()> {
+        let (oid, old) = (table.oid, table.columns[position].clone());
+        let is_unused = self.dependent_views(oid, Some(position)).is_empty() && generated_from(&table, position)?.is_empty();
+        ensure!(is_unused, FEATURE_NOT_SUPPORTED, "cannot alter type of a column used by a view or a generated column");
+        require_storable(&old.name, ty)?;
+        let itself = ast::Expr::Identifier(ast::Ident::with_quote('"', &old.name));
+        let conversion = bind_scalar(using.unwrap_or(&itself), Some(&table), Some((ty, typmod)))?;
+        if old.identity.is_some() {
+            self.alter_identity(oid, position, &[SequenceOption::Type(ty)]).await?;
+        }
+        (table.columns[position].ty, table.columns[position].typmod) = (ty, typmod);
+        let only_widens = typmod == NO_TYPMOD || (ty == Type::Varchar && old.ty == ty && (0..=typmod).contains(&old.typmod));
+        if using.is_none() && only_widens && sql_types::cast_is_noop(old.ty, ty) {
+            self.save(table).await?;
+        } else {
+            self.rewrite(table, Transform::Compute(position, conversion)).await?;
+        }
+        self.catalog()
+            .rules(oid)?
+            .indexes
+            .iter()
+            .flat_map(|index| index.expressions())
+            .try_for_each(|expr| require_immutable(expr, "an index"))?;
+        self.revalidate_foreign_keys(oid, position).await
+    }
+
+    async fn revalidate_foreign_keys(&mut self, oid: Oid, position: usize) -> Result<()> {
+        let catalog = self.catalog();
+        let table = catalog.require(oid)?;
+        let mut affected = catalog.references_to(oid);
+        affected.retain(|(.., key)| key.columns.contains(&position));
+        affected.extend(table.foreign_keys().filter(|(own, _)| own.columns.contains(&position)).map(|(own, key)| (table, own, key)));
+        for (child, constraint, key) in affected {
+            require_comparable(child, &constraint.columns, catalog.require(key.table)?, &key.columns)?;
+            if constraint.validated {
+                self.validate(child.oid, Some(&constraint.name)).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn push_column(table: &mut Table, column: Column) -> Result<()> {
+    ensure!(table.columns.len() < COLUMNS_MAX, TOO_MANY_COLUMNS, "tables can have at most {COLUMNS_MAX} columns");
+    require_unused_column_name(table, &column.name)?;
+    require_storable(&column.name, column.ty)?;
+    table.columns.push(column);
+    Ok(())
+}
+
+pub(super) fn require_unused_column_name(table: &Table, name: &str) -> Result<()> {
+    ensure!(table.column(name).is_none(), DUPLICATE_COLUMN, "column \"{name}\" of relation \"{}\" already exists", table.name);
+    Ok(())
+}
+
+fn require_storable(name: &str, ty: Type) -> Result<()> {
+    let is_pseudo = matches!(ty.element().unwrap_or(ty), Type::Unknown | Type::Void | Type::Record);
+    ensure!(!is_pseudo, INVALID_TABLE_DEFINITION, "column \"{name}\" has pseudo-type {ty}");
+    Ok(())
+}
+
+/// The generated columns that read a column.
+pub(super) fn generated_from(table: &Table, input: usize) -> Result<Vec<usize>> {
+    let mut found = Vec::new();
+    for (position, column) in table.visible_columns() {
+        if let Some(text) = &column.generated
+            && bind_stored(text, table, None)?.columns().contains(&input)
+        {
+            found.push(position);
+        }
+    }
+    Ok(found)
+}
+
+fn rename_column(table: &mut Table, position: usize, new: &str) -> Result<()> {
+    require_unused_column_name(table, new)?;
+    let old = std::mem::replace(&mut table.columns[position].name, new.to_owned());
+    let mut texts: Vec<_> = table.columns.iter_mut().flat_map(|column| &mut column.generated).collect();
+    for constraint in &mut table.constraints {
+        if let ConstraintKind::Check(text) = &mut constraint.kind {
+            texts.push(text);
+        }
+    }
+    for index in &mut table.indexes {
+        texts.extend(&mut index.predicate);
+        texts.extend(
+            index.keys.iter_mut().filter_map(|key| if let IndexValue::Expression(text) = &mut key.value { Some(text) } else { None }),
+        );
+    }
+    texts.into_iter().try_for_each(|text| sql_text::rename_column(text, &old, new).map(|renamed| *text = renamed))
+}

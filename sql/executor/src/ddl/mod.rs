@@ -1,0 +1,212 @@
+//! Statements that change the catalog.
+//!
+//! A transaction takes the database's DDL lock before its first change and holds it until it ends, so its private catalog is the newest one.
+//! Changing a relation also locks the relation's record, which waits for the transactions that have written to it and excludes new ones.
+//! Readers need no lock: they see definitions and rows from one snapshot.
+
+mod alter;
+mod analyze;
+mod columns;
+mod constraints;
+mod create;
+mod drop;
+mod grants;
+mod sequences;
+mod storage;
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use sql_planner::schema::{Constraint, Oid, Schema, Table};
+use sql_storage::{LockMode, LockWait, Transaction};
+use sql_types::{Error, Result, sqlstate};
+
+use crate::context::Scope;
+use crate::layout::{self, FORMAT_VERSION, record};
+use crate::syntax::{Ddl, Name, ObjectKind};
+use crate::{Catalog, Context, instance};
+
+const NAME_BYTES_MAX: usize = 63;
+
+/// Takes the DDL lock, and returns the catalog that the transaction may now change.
+pub(crate) async fn lock_catalog(scope: &Scope) -> Result<Arc<Catalog>> {
+    let (transaction, key) = (&scope.transaction, layout::catalog_key(record::FORMAT, 0));
+    let locked = transaction.lock_rows(std::slice::from_ref(&key), LockMode::Update, LockWait::Block).await?;
+    transaction.start_statement();
+    let catalog = scope.session.instance.catalog(&scope.session.database, transaction).await?;
+    if locked[0].value.is_none() {
+        for schema in catalog.schemas() {
+            transaction.put(layout::catalog_key(record::SCHEMA, schema.oid), layout::encode_record(schema)?)?;
+        }
+    }
+    // Rewriting the record makes DDL in transactions with older snapshots fail.
+    transaction.put(key, layout::encode_record(&FORMAT_VERSION)?)?;
+    transaction.change_catalog();
+    Ok(Arc::new(catalog.fork()))
+}
+
+/// Returns the changed catalog, and the number of rows if the statement created a relation from a query.
+pub(crate) async fn execute(context: Arc<Context>, ddl: &Ddl) -> Result<(Arc<Catalog>, Option<u64>)> {
+    let mut editor = Editor { context, locked: HashSet::new() };
+    let mut rows = None;
+    match ddl {
+        Ddl::CreateSchema { name, owner, if_not_exists } => editor.create_schema(name, owner, *if_not_exists).await?,
+        Ddl::CreateRelation { name, if_not_exists, definition } => rows = editor.create_relation(name, *if_not_exists, definition).await?,
+        Ddl::CreateIndex(definition) => editor.create_index(definition).await?,
+        Ddl::Alter { kind, name, if_exists, actions } => editor.alter(*kind, name, *if_exists, actions).await?,
+        Ddl::Drop { kind, names, if_exists, cascade } => editor.drop_objects(*kind, names, *if_exists, *cascade).await?,
+        Ddl::Truncate { names, restart_identity, cascade } => editor.truncate(names, *restart_identity, *cascade).await?,
+        Ddl::Refresh { name, with_data } => editor.refresh(name, *with_data).await?,
+        Ddl::Grant(grant) => editor.grant(grant).await?,
+        Ddl::Comment { kind, name, column, text } => editor.comment(*kind, name, column.as_deref(), text.clone()).await?,
+        Ddl::Maintain { names, analyze } => editor.maintain(names, *analyze).await?,
+    }
+    Ok((editor.catalog(), rows))
+}
+
+/// Applies one statement's changes to the stored catalog and to the copy in its context.
+struct Editor {
+    context: Arc<Context>,
+    /// The relations that this statement has locked or created.
+    locked: HashSet<Oid>,
+}
+
+impl Editor {
+    fn catalog(&self) -> Arc<Catalog> {
+        self.context.catalog().clone()
+    }
+
+    fn transaction(&self) -> &Transaction {
+        self.context.transaction()
+    }
+
+    /// A copy of a relation to change and [`save`](Self::save).
+    fn table(&self, oid: Oid) -> Result<Table> {
+        self.context.catalog().require(oid).map(|table| Table::clone(table))
+    }
+
+    async fn new_oid(&self) -> Result<Oid> {
+        Box::pin(instance::next_oid(self.transaction())).await
+    }
+
+    async fn lock(&mut self, oid: Oid) -> Result<()> {
+        if self.locked.insert(oid) {
+            Box::pin(self.transaction().lock_keys(&[layout::catalog_key(record::TABLE, oid)], LockMode::Update, LockWait::Block)).await?;
+        }
+        Ok(())
+    }
+
+    async fn save(&mut self, table: Table) -> Result<()> {
+        self.lock(table.oid).await?;
+        self.transaction().put(layout::catalog_key(record::TABLE, table.oid), layout::encode_record(&table)?)?;
+        self.change_catalog(|catalog| catalog.put_table(Arc::new(table)));
+        Ok(())
+    }
+
+    async fn update(&mut self, oid: Oid, change: impl FnOnce(&mut Table)) -> Result<()> {
+        let mut table = self.table(oid)?;
+        change(&mut table);
+        self.save(table).await
+    }
+
+    fn save_schema(&mut self, schema: Schema) -> Result<()> {
+        self.transaction().put(layout::catalog_key(record::SCHEMA, schema.oid), layout::encode_record(&schema)?)?;
+        self.change_catalog(|catalog| catalog.put_schema(schema));
+        Ok(())
+    }
+
+    fn change_catalog(&mut self, change: impl FnOnce(&mut Catalog)) {
+        let mut catalog = self.context.catalog().fork();
+        change(&mut catalog);
+        self.context = Context::new(Scope { catalog: Arc::new(catalog), ..self.context.scope.clone() }, Vec::new());
+    }
+
+    /// Finds a relation that the user owns, or an index of one. Returns the relation and the index's position.
+    fn owned_object(&self, name: &Name) -> Result<(Table, Option<usize>)> {
+        let schemas = self.context.searched_schemas(name.schema.as_deref());
+        let (table, index) = match schemas.iter().find_map(|schema| self.context.catalog().name_owner(schema, &name.name)) {
+            Some(table) if table.name != name.name => (table.clone(), table.indexes.iter().position(|index| index.name == name.name)),
+            _ => (self.context.require_relation(name)?, None),
+        };
+        ensure!(self.context.acts_as(&table.owner), INSUFFICIENT_PRIVILEGE, "must be owner of {} {}", ObjectKind::of(&table), table.name);
+        Ok((Table::clone(&table), index))
+    }
+
+    fn owned(&self, name: &Name, kinds: &[ObjectKind]) -> Result<(Table, Option<usize>)> {
+        let (table, index) = self.owned_object(name)?;
+        let kind = index.map_or(ObjectKind::of(&table), |_| ObjectKind::Index);
+        let article = if kinds[0] == ObjectKind::Index { "an" } else { "a" };
+        ensure!(kinds.contains(&kind), WRONG_OBJECT_TYPE, "\"{name}\" is not {article} {}", kinds[0]);
+        Ok((table, index))
+    }
+
+    fn owned_schema(&self, name: &Name) -> Result<Schema> {
+        let schema = self.context.catalog().schema(&name.to_string());
+        let schema = schema.ok_or_else(|| error!(INVALID_SCHEMA_NAME, "schema \"{name}\" does not exist"))?;
+        ensure!(self.context.acts_as(&schema.owner), INSUFFICIENT_PRIVILEGE, "must be owner of schema {name}");
+        Ok(schema.clone())
+    }
+
+    fn require_unused_name(&self, schema: &str, name: &str) -> Result<()> {
+        ensure!(self.context.catalog().name_owner(schema, name).is_none(), DUPLICATE_TABLE, "relation \"{name}\" already exists");
+        Ok(())
+    }
+
+    fn require_no_pending_checks(&self, table: &Table) -> Result<()> {
+        let is_pending = self.context.session().variables().deferred.is_pending_for(table.oid);
+        ensure!(!is_pending, OBJECT_IN_USE, "cannot change \"{}\" because it has pending trigger events", table.name);
+        Ok(())
+    }
+
+    /// Implements `IF [NOT] EXISTS`: a failed lookup becomes a notice.
+    fn skip_if<T>(&self, skip: bool, lookup: Result<T>) -> Result<Option<T>> {
+        match lookup {
+            Err(error) if skip && !matches!(error.code, sqlstate::INSUFFICIENT_PRIVILEGE | sqlstate::WRONG_OBJECT_TYPE) => {
+                self.notice(format!("{error}, skipping"));
+                Ok(None)
+            }
+            other => other.map(Some),
+        }
+    }
+
+    fn notice(&self, message: String) {
+        self.context.session().notify("NOTICE", Error::new(sqlstate::SUCCESSFUL_COMPLETION, message));
+    }
+
+    /// Generates `table_columns_label`, shortened and numbered as PostgreSQL does.
+    fn generate_name(&self, table: &Table, columns: &[String], label: &str) -> String {
+        let catalog = self.context.catalog();
+        let mut suffix = label.to_owned();
+        let mut number = 0;
+        loop {
+            let (mut first, mut second) = (table.name.clone(), columns.join("_"));
+            let separator = if second.is_empty() { "" } else { "_" };
+            while first.len() + separator.len() + second.len() + 1 + suffix.len() > NAME_BYTES_MAX {
+                _ = if first.len() > second.len() { first.pop() } else { second.pop() };
+            }
+            let name = format!("{first}{separator}{second}_{suffix}");
+            if catalog.name_owner(&table.schema, &name).is_none() && find_constraint(table, &name).is_err() {
+                return name;
+            }
+            number += 1;
+            suffix = format!("{label}{number}");
+        }
+    }
+}
+
+fn column_position(table: &Table, name: &str) -> Result<usize> {
+    table.column(name).ok_or_else(|| error!(UNDEFINED_COLUMN, "column \"{name}\" of relation \"{}\" does not exist", table.name))
+}
+
+pub(crate) fn column_positions(table: &Table, names: &[String]) -> Result<Vec<usize>> {
+    let positions = names.iter().enumerate().map(|(number, name)| {
+        ensure!(!names[..number].contains(name), DUPLICATE_COLUMN, "column \"{name}\" specified more than once");
+        column_position(table, name)
+    });
+    positions.collect()
+}
+
+pub(crate) fn find_constraint<'a>(table: &'a Table, name: &str) -> Result<&'a Constraint> {
+    let found = table.constraints.iter().find(|constraint| constraint.name == name);
+    found.ok_or_else(|| error!(UNDEFINED_OBJECT, "constraint \"{name}\" of relation \"{}\" does not exist", table.name))
+}

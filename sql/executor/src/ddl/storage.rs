@@ -1,0 +1,150 @@
+//! DDL that reads or replaces stored rows. Each scan follows the table lock and reads the newest data.
+
+use std::collections::{BTreeSet, HashSet};
+
+use sql_planner::Expr;
+use sql_planner::schema::{Index, Oid, Privilege, Table};
+use sql_types::{Result, sqlstate};
+
+use super::Editor;
+use crate::dml::{Link, Writer, default_values};
+use crate::layout;
+use crate::rules::BoundIndex;
+use crate::scan::Cursor;
+use crate::syntax::{Name, ObjectKind, SequenceOption};
+
+/// How a rewrite changes each row.
+pub(super) enum Transform {
+    Keep,
+    FillDefault(usize),
+    Compute(usize, Expr),
+}
+
+impl Editor {
+    pub(super) async fn new_storage(&self) -> Result<u32> {
+        let storage = self.new_oid().await?;
+        self.transaction().assume_empty(layout::range(storage));
+        Ok(storage)
+    }
+
+    pub(super) fn free_storage(&self, table: &Table) {
+        match ObjectKind::of(table) {
+            ObjectKind::View => {}
+            ObjectKind::Sequence => self.transaction().drop_sequence(&table.storage.to_be_bytes()),
+            _ => {
+                let secondary = table.indexes.iter().filter(|index| !index.primary).map(|index| index.storage);
+                secondary.chain([table.storage]).for_each(|storage| self.transaction().drop_range(layout::range(storage)));
+            }
+        }
+    }
+
+    /// Saves a relation with new, empty storage.
+    pub(super) async fn replace_storage(&mut self, mut table: Table) -> Result<()> {
+        self.free_storage(&table);
+        table.storage = self.new_storage().await?;
+        for index in &mut table.indexes {
+            index.storage = if index.primary { table.storage } else { self.new_storage().await? };
+        }
+        self.save(table).await
+    }
+
+    /// Saves a new definition and copies the rows into new storage.
+    pub(super) async fn rewrite(&mut self, table: Table, transform: Transform) -> Result<()> {
+        let (oid, width) = (table.oid, table.columns.len());
+        let mut cursor = self.scan(oid).await?;
+        let mut next = cursor.next(&self.context).await?;
+        if next.as_ref().is_none_or(Vec::is_empty) {
+            return self.save(table).await;
+        }
+        self.replace_storage(table).await?;
+        let rules = self.catalog().rules(oid)?;
+        while let Some(mut rows) = next {
+            match &transform {
+                Transform::Keep => {}
+                Transform::FillDefault(position) => {
+                    for (value, row) in default_values(&self.context, &rules, *position, rows.len()).await?.into_iter().zip(&mut rows) {
+                        row.resize_with(width, Default::default);
+                        row[*position] = value;
+                    }
+                }
+                Transform::Compute(position, expr) => {
+                    for row in &mut rows {
+                        row[*position] = self.context.value(expr, row).await?;
+                    }
+                }
+            }
+            Writer::load(&self.context, &rules, rows).await?;
+            next = cursor.next(&self.context).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn build_index(&mut self, table: &Table, index: &Index) -> Result<()> {
+        let (bound, mut cursor, mut seen) = (BoundIndex::new(table, index)?, self.scan(table.oid).await?, HashSet::new());
+        while let Some(rows) = cursor.next(&self.context).await? {
+            for row in rows {
+                let key = layout::row_key(table, &row)?;
+                let Some(entry) = bound.entry(&self.context, &row, &key)? else { continue };
+                if entry.unique && !seen.insert(entry.key.clone()) {
+                    let mut error = bound.duplicate_error(&self.context, table, &row);
+                    error.message = format!("could not create unique index \"{}\"", index.name);
+                    return Err(error);
+                }
+                self.transaction().put(entry.key, key.slice(layout::PREFIX_BYTES..))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the existing rows against `NOT NULL` and the named constraint.
+    pub(super) async fn validate(&mut self, oid: Oid, constraint: Option<&str>) -> Result<()> {
+        let (rules, mut cursor) = (self.catalog().rules(oid)?, self.scan(oid).await?);
+        let mut link = None;
+        let foreign_key = rules.table.foreign_keys().find(|(candidate, _)| Some(candidate.name.as_str()) == constraint);
+        if let Some((constraint, key)) = foreign_key {
+            self.lock(key.table).await?;
+            link = Some(Link::new(&self.catalog(), &rules.table, constraint)?);
+        }
+        while let Some(rows) = cursor.next(&self.context).await? {
+            if let Some(link) = &link {
+                link.validate(&self.context, &rows).await?;
+            } else if let Err(mut error) = rows.iter().try_for_each(|row| rules.check(&self.context, row, |name| Some(name) == constraint))
+            {
+                if let (sqlstate::CHECK_VIOLATION, Some(name)) = (error.code, constraint) {
+                    error.message = format!("check constraint \"{name}\" of relation \"{}\" is violated by some row", rules.table.name);
+                }
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    async fn scan(&mut self, oid: Oid) -> Result<Cursor> {
+        self.lock(oid).await?;
+        self.catalog().rules(oid).map(Cursor::whole_table)
+    }
+
+    pub(super) async fn truncate(&mut self, names: &[Name], restart_identity: bool, cascade: bool) -> Result<()> {
+        let catalog = self.catalog();
+        let mut pending = names.iter().rev().map(|name| self.context.require_relation(name)).collect::<Result<Vec<_>>>()?;
+        let mut included: BTreeSet<_> = pending.iter().map(|table| table.oid).collect();
+        while let Some(table) = pending.pop() {
+            ensure!(ObjectKind::of(&table) == ObjectKind::Table, WRONG_OBJECT_TYPE, "\"{}\" is not a table", table.name);
+            self.context.require_privilege(&table, &[Privilege::Truncate])?;
+            self.require_no_pending_checks(&table)?;
+            for (child, ..) in catalog.references_to(table.oid) {
+                if included.insert(child.oid) {
+                    ensure!(cascade, FEATURE_NOT_SUPPORTED, "cannot truncate a table referenced by a foreign key of \"{}\"", child.name);
+                    self.notice(format!("truncate cascades to table \"{}\"", child.name));
+                    pending.push(child.clone());
+                }
+            }
+            self.replace_storage(self.table(table.oid)?).await?;
+            for sequence in if restart_identity { self.owned_sequences(table.oid, None) } else { Vec::new() } {
+                ensure!(self.context.acts_as(&table.owner), INSUFFICIENT_PRIVILEGE, "must be owner of table {}", table.name);
+                self.alter_sequence(sequence, &[SequenceOption::Restart(None)]).await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,346 @@
+//! Foreign key enforcement.
+//!
+//! A statement records the key values that it starts to reference and those that it removes. At its end, or at commit for a deferred
+//! constraint, a value is a violation if a child row has it and no parent row does. Checks read the newest committed data, and the locks
+//! described in [`super::writer`] keep their results true until commit.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use sql_planner::Expr;
+use sql_planner::schema::{Constraint, ConstraintKind, ForeignKey, Oid, ReferentialAction, Table};
+use sql_storage::{Isolation, LockMode, LockWait, View};
+use sql_types::{Datum, Error, Result};
+
+use super::writer::Change;
+use super::{Writer, concurrent_update, default_values};
+use crate::access::{AccessPath, column_in};
+use crate::context::Budget;
+use crate::rules::{Rules, format_values};
+use crate::scan::{Cursor, project};
+use crate::{Catalog, Context, Row, layout};
+
+/// A foreign key with both of its tables.
+pub(crate) struct Link {
+    oid: Oid,
+    name: String,
+    child: Arc<Table>,
+    columns: Vec<usize>,
+    parent: Arc<Table>,
+    key: ForeignKey,
+    index_storage: u32,
+    /// For each part of the parent's index, its position in a key value.
+    index_order: Vec<usize>,
+}
+
+/// Why key values need checking.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Event {
+    Referenced,
+    Removed,
+    /// Removed under `RESTRICT`, which no replacement row satisfies.
+    Restricted,
+}
+
+struct Check {
+    child: Oid,
+    constraint: Oid,
+    /// The table whose change caused the check.
+    source: Oid,
+    event: Event,
+    values: BTreeSet<Row>,
+}
+
+/// The key values that a statement changed in one table.
+pub(super) struct KeyChanges {
+    rules: Arc<Rules>,
+    /// By position in `rules.outgoing`.
+    referenced: BTreeMap<usize, BTreeSet<Row>>,
+    /// By position in `rules.incoming`: old values and their replacements. A writer either deletes or updates.
+    removed: BTreeMap<usize, BTreeMap<Row, Option<Row>>>,
+    budget: Budget,
+}
+
+impl KeyChanges {
+    pub(super) fn new(context: &Context, rules: Arc<Rules>) -> Self {
+        Self { rules, referenced: BTreeMap::new(), removed: BTreeMap::new(), budget: context.budget() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.referenced.is_empty() && self.removed.is_empty()
+    }
+
+    pub(super) fn record(&mut self, change: &Change) -> Result<()> {
+        let values = |columns| [&change.old, &change.new].map(|version| version.as_ref().map(|version| project(&version.row, columns)));
+        // A row that moves to another primary key could escape the scan of a transaction that is removing its parent.
+        let has_moved = change.has_moved();
+        for (position, link) in self.rules.outgoing.iter().enumerate() {
+            if let [old, Some(new)] = values(&link.columns)
+                && (has_moved || old.as_ref() != Some(&new))
+                && link.needs_parent(&new)
+                && self.referenced.entry(position).or_default().insert(new.clone())
+            {
+                self.budget.charge(&new)?;
+            }
+        }
+        for (position, link) in self.rules.incoming.iter().enumerate() {
+            if let [Some(old), new] = values(&link.key.columns)
+                && new.as_ref() != Some(&old)
+                && !old.iter().any(Datum::is_null)
+            {
+                self.budget.charge(&old)?;
+                self.removed.entry(position).or_default().insert(old, new);
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs referential actions until no more keys change, then verifies or defers the checks.
+    pub(super) async fn enforce(self, context: &Context) -> Result<()> {
+        let (mut queue, mut checks) = (VecDeque::from([self]), Vec::new());
+        while let Some(Self { rules, referenced, removed, .. }) = queue.pop_front() {
+            context.check_interrupt()?;
+            for (position, replacements) in removed {
+                let link = &rules.incoming[position];
+                context.guard(link.child.oid);
+                let values = replacements.keys().cloned().collect();
+                let action = if replacements.values().all(Option::is_none) { link.key.on_delete } else { link.key.on_update };
+                if !matches!(action, ReferentialAction::NoAction | ReferentialAction::Restrict) {
+                    queue.push_back(link.propagate(context, action, &values, &replacements).await?);
+                }
+                match action {
+                    ReferentialAction::NoAction | ReferentialAction::SetDefault => checks.push((link.clone(), Event::Removed, values)),
+                    ReferentialAction::Restrict => checks.push((link.clone(), Event::Restricted, values)),
+                    ReferentialAction::Cascade | ReferentialAction::SetNull => {}
+                }
+            }
+            for (position, values) in referenced {
+                context.guard(rules.outgoing[position].parent.oid);
+                checks.push((rules.outgoing[position].clone(), Event::Referenced, values));
+            }
+        }
+        for (link, event, values) in checks {
+            if event != Event::Restricted && context.session().variables().deferred.timing.defers(&link) {
+                let source = if event == Event::Referenced { link.child.oid } else { link.parent.oid };
+                let check = Check { child: link.child.oid, constraint: link.oid, source, event, values };
+                context.session().variables().deferred.checks.push(Arc::new(check));
+            } else {
+                link.verify(context, event, values).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Link {
+    pub(crate) fn new(catalog: &Catalog, child: &Arc<Table>, constraint: &Constraint) -> Result<Arc<Self>> {
+        let Constraint { oid, name, columns, kind, .. } = constraint.clone();
+        let broken = || Error::internal(format!("\"{name}\" does not reference a unique index"));
+        let ConstraintKind::ForeignKey(key) = kind else { return Err(broken()) };
+        let parent = catalog.require(key.table)?.clone();
+        let index = parent.indexes.iter().find(|index| index.oid == key.index).ok_or_else(broken)?;
+        let order = index.keys.iter().map(|part| key.columns.iter().position(|column| Some(*column) == part.column()));
+        let (index_storage, index_order) = (index.storage, order.collect::<Option<_>>().ok_or_else(broken)?);
+        Ok(Arc::new(Self { oid, name, child: child.clone(), columns, parent, key, index_storage, index_order }))
+    }
+
+    /// Checks existing child rows during DDL, which has locked both tables.
+    pub(crate) async fn validate(&self, context: &Context, rows: &[Row]) -> Result<()> {
+        let values: BTreeSet<_> = rows.iter().map(|row| project(row, &self.columns)).filter(|value| self.needs_parent(value)).collect();
+        let parents = context.transaction().get(&self.parent_keys(&values), View::Latest).await?;
+        let orphan = values.iter().zip(parents).find(|(_, parent)| parent.is_none());
+        orphan.map_or(Ok(()), |(value, _)| Err(self.violation(context, Event::Referenced, value)))
+    }
+
+    /// Under `MATCH FULL` a partly NULL value needs a parent, and can never have one.
+    fn needs_parent(&self, value: &[Datum]) -> bool {
+        if self.key.match_full { !value.iter().all(Datum::is_null) } else { !value.iter().any(Datum::is_null) }
+    }
+
+    fn parent_keys(&self, values: &BTreeSet<Row>) -> Vec<Bytes> {
+        values.iter().map(|value| layout::key(self.index_storage, self.index_order.iter().map(|part| &value[*part])).into()).collect()
+    }
+
+    async fn verify(&self, context: &Context, event: Event, mut values: BTreeSet<Row>) -> Result<()> {
+        let transaction = context.transaction();
+        if event != Event::Restricted {
+            let parents = transaction.lock_keys(&self.parent_keys(&values), LockMode::KeyShare, LockWait::Block).await?;
+            if transaction.isolation() != Isolation::ReadCommitted && parents.iter().any(|parent| parent.changed && parent.value.is_none())
+            {
+                return Err(concurrent_update());
+            }
+            values = values.into_iter().zip(parents).filter(|(_, parent)| parent.value.is_none()).map(|(value, _)| value).collect();
+        }
+        if values.is_empty() {
+            return Ok(());
+        }
+        let mut cursor = self.children(context, &values)?;
+        while let Some(rows) = cursor.next_unfiltered(context).await? {
+            if let Some((row, _)) = self.lock_children(context, rows, &values, LockMode::KeyShare).await?.first() {
+                return Err(self.violation(context, event, &project(row, &self.columns)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies `CASCADE`, `SET NULL` or `SET DEFAULT`, and returns the key changes that this causes in turn.
+    async fn propagate(
+        &self,
+        context: &Context,
+        action: ReferentialAction,
+        values: &BTreeSet<Row>,
+        replacements: &BTreeMap<Row, Option<Row>>,
+    ) -> Result<KeyChanges> {
+        let mut writer = Writer::new(context, context.catalog().rules(self.child.oid)?);
+        let deletes = action == ReferentialAction::Cascade && replacements.values().all(Option::is_none);
+        let mode = if deletes { LockMode::Update } else { LockMode::NoKeyUpdate };
+        // The cursor sees this statement's writes, so nothing is written until it ends.
+        let (mut cursor, mut changes, mut budget) = (self.children(context, values)?, Vec::new(), context.budget());
+        while let Some(rows) = cursor.next_unfiltered(context).await? {
+            for (old, changed) in self.lock_children(context, rows, values, mode).await? {
+                if changed && context.transaction().isolation() != Isolation::ReadCommitted {
+                    return Err(concurrent_update());
+                }
+                budget.charge(&old)?;
+                let replacement = replacements[&project(&old, &self.columns)].as_ref();
+                let new = if deletes { None } else { Some(self.redirect(&writer, action, old.clone(), replacement).await?) };
+                changes.push(writer.replacement(old, new)?);
+            }
+        }
+        writer.write(&changes).await?;
+        Ok(writer.key_changes)
+    }
+
+    async fn redirect(&self, writer: &Writer, action: ReferentialAction, mut row: Row, replacement: Option<&Row>) -> Result<Row> {
+        for (part, &position) in self.columns.iter().enumerate() {
+            let (from, to) = (&self.parent.columns[self.key.columns[part]], &self.child.columns[position]);
+            row[position] = match (action, replacement) {
+                (ReferentialAction::Cascade, Some(value)) => {
+                    sql_types::cast(value[part].clone(), from.ty, to.ty, &*writer.context)?.apply_typmod(to.ty, to.typmod, false)?
+                }
+                (ReferentialAction::SetDefault, _) => default_values(&writer.context, &writer.rules, position, 1).await?.remove(0),
+                _ => Datum::Null,
+            };
+        }
+        Ok(row)
+    }
+
+    /// A cursor whose key ranges contain every child row with one of the values.
+    fn children(&self, context: &Context, values: &BTreeSet<Row>) -> Result<Cursor> {
+        let conditions = self.columns.iter().enumerate().filter_map(|(part, position)| {
+            let list: Vec<_> = values.iter().map(|value| value[part].clone()).collect();
+            (!list.contains(&Datum::Null)).then(|| column_in(&self.child, *position, list))
+        });
+        let filter = Expr::and(conditions.collect::<Vec<_>>());
+        let columns = self.columns.iter().copied().chain([self.child.key_position()]);
+        Ok(Cursor::new(Arc::new(AccessPath::new(context.catalog().rules(self.child.oid)?, Some(filter), columns)), View::Latest, None))
+    }
+
+    /// Locks the rows that have one of the values. Returns those that still do, and whether each is newer than the snapshot.
+    async fn lock_children(&self, context: &Context, rows: Vec<Row>, values: &BTreeSet<Row>, mode: LockMode) -> Result<Vec<(Row, bool)>> {
+        let matches = |row: &Row| values.contains(&project(row, &self.columns));
+        let keys = rows.iter().filter(|row| matches(row)).map(|row| layout::row_key(&self.child, row)).collect::<Result<Vec<_>>>()?;
+        let mut children = Vec::new();
+        for (key, locked) in keys.iter().zip(context.transaction().lock_keys(&keys, mode, LockWait::Block).await?) {
+            let row = locked.value.map(|value| layout::decode_row(&self.child, key, &value, |_| true)).transpose()?;
+            children.extend(row.filter(matches).map(|row| (row, locked.changed)));
+        }
+        Ok(children)
+    }
+
+    fn violation(&self, context: &Context, event: Event, value: &[Datum]) -> Error {
+        let (name, child, parent) = (&self.name, &self.child.name, &self.parent.name);
+        let (table, columns, message, problem) = if event == Event::Referenced {
+            let message = format!("insert or update on table \"{child}\" violates foreign key constraint \"{name}\"");
+            (&self.child, &self.columns, message, format!("is not present in table \"{parent}\""))
+        } else {
+            let message = format!("update or delete on table \"{parent}\" violates foreign key constraint \"{name}\" on table \"{child}\"");
+            (&self.parent, &self.key.columns, message, format!("is still referenced from table \"{child}\""))
+        };
+        let columns = columns.iter().map(|position| &table.columns[*position]);
+        let values = format_values(context, value.iter().zip(columns.clone().map(|column| column.ty)));
+        let names = columns.map(|column| column.name.as_str()).collect::<Vec<_>>().join(", ");
+        let error = context.violation(error!(FOREIGN_KEY_VIOLATION, "{message}"), table, format!("Key ({names})=({values}) {problem}."));
+        error.with_schema(&self.child.schema).with_table(child).with_constraint(name)
+    }
+}
+
+/// The effect of `SET CONSTRAINTS`.
+#[derive(Clone, Default)]
+struct Timing {
+    all: Option<bool>,
+    named: BTreeMap<Oid, bool>,
+}
+
+impl Timing {
+    fn defers(&self, link: &Link) -> bool {
+        link.key.deferrable && self.named.get(&link.oid).copied().or(self.all).unwrap_or(link.key.initially_deferred)
+    }
+}
+
+/// A transaction's postponed checks. The list only grows, so a savepoint is a position in it.
+#[derive(Default)]
+pub(crate) struct DeferredChecks {
+    checks: Vec<Arc<Check>>,
+    first_pending: usize,
+    timing: Timing,
+}
+
+/// The state of [`DeferredChecks`] at a savepoint.
+#[derive(Clone)]
+pub(crate) struct DeferredMark {
+    pending: std::ops::Range<usize>,
+    timing: Timing,
+}
+
+impl DeferredChecks {
+    pub(crate) fn mark(&self) -> DeferredMark {
+        DeferredMark { pending: self.first_pending..self.checks.len(), timing: self.timing.clone() }
+    }
+
+    pub(crate) fn restore(&mut self, mark: DeferredMark) {
+        self.checks.truncate(mark.pending.end);
+        (self.first_pending, self.timing) = (mark.pending.start, mark.timing);
+    }
+
+    /// Sets the timing of some constraints, or of all.
+    pub(crate) fn set_timing(&mut self, constraints: Option<Vec<Oid>>, deferred: bool) {
+        match constraints {
+            Some(constraints) => self.timing.named.extend(constraints.into_iter().map(|oid| (oid, deferred))),
+            None => self.timing = Timing { all: Some(deferred), named: BTreeMap::new() },
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.first_pending == self.checks.len()
+    }
+
+    pub(crate) fn is_pending_for(&self, table: Oid) -> bool {
+        self.checks[self.first_pending..].iter().any(|check| check.source == table)
+    }
+}
+
+/// Verifies the pending checks whose constraints are no longer deferred.
+pub(crate) async fn verify_deferred(context: &Context) -> Result<()> {
+    let mut due = BTreeMap::new();
+    {
+        let deferred = &mut context.session().variables().deferred;
+        for position in std::mem::replace(&mut deferred.first_pending, deferred.checks.len())..deferred.checks.len() {
+            let check = deferred.checks[position].clone();
+            // The constraint may have been dropped since.
+            let rules = context.catalog().table(check.child).map(|table| context.catalog().rules(table.oid)).transpose()?;
+            let Some(link) = rules.iter().flat_map(|rules| &rules.outgoing).find(|link| link.oid == check.constraint) else { continue };
+            if deferred.timing.defers(link) {
+                deferred.checks.push(check);
+            } else {
+                let (_, values) = due.entry((link.oid, check.event)).or_insert_with(|| (link.clone(), BTreeSet::new()));
+                values.extend(check.values.iter().cloned());
+            }
+        }
+    }
+    for ((_, event), (link, values)) in due {
+        link.verify(context, event, values).await?;
+    }
+    Ok(())
+}

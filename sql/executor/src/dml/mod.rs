@@ -1,0 +1,70 @@
+//! Statements that change rows.
+//!
+//! Every change goes through [`Writer`], which maintains indexes and enforces constraints.
+
+mod foreign_keys;
+mod insert;
+mod modify;
+mod writer;
+
+use sql_planner::schema::Table;
+use sql_planner::{Assignment, Expr};
+use sql_types::{Datum, Error, Result};
+
+pub(crate) use self::foreign_keys::{DeferredChecks, DeferredMark, Link, verify_deferred};
+pub use self::insert::CopyIn;
+pub(crate) use self::insert::Insert;
+pub(crate) use self::modify::Modify;
+pub(crate) use self::writer::{Writer, default_values};
+use crate::context::Budget;
+use crate::rules::Rules;
+use crate::syntax::ObjectKind;
+use crate::{Context, Row};
+
+/// Counts affected rows and evaluates `RETURNING` on them.
+struct Returning<'a> {
+    exprs: &'a [Expr],
+    count: u64,
+    rows: Vec<Row>,
+    budget: Budget,
+}
+
+impl<'a> Returning<'a> {
+    fn new(context: &Context, exprs: &'a [Expr]) -> Self {
+        Self { exprs, count: 0, rows: Vec::new(), budget: context.budget() }
+    }
+
+    async fn add(&mut self, context: &Context, row: &[Datum]) -> Result<()> {
+        self.count += 1;
+        if !self.exprs.is_empty() {
+            let values = context.values(self.exprs, row).await?;
+            self.budget.charge(&values)?;
+            self.rows.push(values);
+        }
+        Ok(())
+    }
+}
+
+/// Applies a `SET` list. All of its expressions read the old row.
+async fn assign(context: &Context, rules: &Rules, assignments: &[Assignment], old: &[Datum]) -> Result<Row> {
+    let mut new = old.to_vec();
+    for Assignment { column, value } in assignments {
+        new[*column] = match value {
+            Some(expr) => context.value(expr, old).await?,
+            None => Box::pin(default_values(context, rules, *column, 1)).await?.remove(0),
+        };
+    }
+    Ok(new)
+}
+
+fn require_table(table: &Table) -> Result<()> {
+    match ObjectKind::of(table) {
+        ObjectKind::Table => Ok(()),
+        ObjectKind::View => Err(Error::unsupported("writing through a view")),
+        kind => bail!(WRONG_OBJECT_TYPE, "cannot change {kind} \"{}\"", table.name),
+    }
+}
+
+fn concurrent_update() -> Error {
+    error!(SERIALIZATION_FAILURE, "could not serialize access due to concurrent update")
+}

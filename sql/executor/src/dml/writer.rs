@@ -1,0 +1,216 @@
+//! Writes rows and their index entries.
+//!
+//! Uniqueness and foreign keys rest on locks on the keys of unique indexes, whether or not the key exists:
+//!
+//! | Operation | Lock |
+//! | --- | --- |
+//! | Adding a key, or updating a row in place | `NoKeyUpdate` |
+//! | Removing a key | `Update` |
+//! | Referencing a key | `KeyShare`, which conflicts only with `Update` |
+//!
+//! Entries of other indexes are covered by their row's lock.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use sql_planner::schema::Privilege;
+use sql_storage::{Isolation, LockMode, LockWait, Locked};
+use sql_types::{Datum, Result, Type};
+
+use super::concurrent_update;
+use super::foreign_keys::KeyChanges;
+use crate::rules::{ColumnDefault, IndexEntry, Rules};
+use crate::{Context, Row, layout};
+
+/// One version of a row, with the keys under which it is stored.
+pub(super) struct Version {
+    pub(super) row: Row,
+    pub(super) key: Bytes,
+    /// By index position.
+    pub(super) entries: Vec<Option<IndexEntry>>,
+}
+
+/// An insert, update or delete.
+pub(super) struct Change {
+    pub(super) old: Option<Version>,
+    pub(super) new: Option<Version>,
+}
+
+impl Change {
+    pub(super) fn has_moved(&self) -> bool {
+        self.old.as_ref().map(|old| &old.key) != self.new.as_ref().map(|new| &new.key)
+    }
+
+    fn entries(&self, index: usize) -> [Option<&IndexEntry>; 2] {
+        [&self.old, &self.new].map(|version| version.as_ref()?.entries[index].as_ref())
+    }
+}
+
+/// Applies one statement's changes to one table.
+pub(crate) struct Writer {
+    pub(super) context: Arc<Context>,
+    pub(super) rules: Arc<Rules>,
+    /// The current state of the unique keys locked for this batch.
+    pub(super) claimed: HashMap<Bytes, Locked>,
+    pub(super) key_changes: KeyChanges,
+    buffer: Vec<u8>,
+}
+
+impl Writer {
+    pub(crate) fn new(context: &Context, rules: Arc<Rules>) -> Self {
+        let key_changes = KeyChanges::new(context, rules.clone());
+        Self { context: context.shared(), rules, claimed: HashMap::new(), key_changes, buffer: Vec::new() }
+    }
+
+    /// Fills new storage with rows during DDL. Foreign keys and checks that are `NOT VALID` are not enforced.
+    pub(crate) async fn load(context: &Context, rules: &Arc<Rules>, rows: Vec<Row>) -> Result<()> {
+        let mut writer = Self::new(context, rules.clone());
+        let is_validated = |name: &str| rules.table.constraints.iter().any(|constraint| constraint.name == name && constraint.validated);
+        let changes = writer.insertions(rows, is_validated).await?;
+        writer.write(&changes).await
+    }
+
+    /// Validates new rows and assigns their keys.
+    pub(super) async fn insertions(&self, rows: Vec<Row>, checks: impl Fn(&str) -> bool) -> Result<Vec<Change>> {
+        self.context.check_interrupt()?;
+        tokio::task::consume_budget().await;
+        let table = &self.rules.table;
+        let needs_numbers = table.primary_key().is_none() && !rows.is_empty();
+        let first = if needs_numbers { self.context.session().database.store.unique_ids(rows.len() as u64).await? } else { 0 };
+        let changes = rows.into_iter().zip(first..).map(|(row, number)| {
+            let numbered = || layout::key(table.storage, [&Datum::Int(number as i64)]).into();
+            Ok(Change { old: None, new: Some(self.new_version(row, numbered, &checks)?) })
+        });
+        changes.collect()
+    }
+
+    /// Validates the replacement or removal of a row that the caller has locked.
+    pub(super) fn replacement(&self, old: Row, new: Option<Row>) -> Result<Change> {
+        let key = layout::row_key(&self.rules.table, &old)?;
+        let new = new.map(|row| self.new_version(row, || key.clone(), |_| true)).transpose()?;
+        Ok(Change { old: Some(self.version(old, key)?), new })
+    }
+
+    fn new_version(&self, mut row: Row, numbered: impl FnOnce() -> Bytes, checks: impl Fn(&str) -> bool) -> Result<Version> {
+        self.rules.compute_generated(&self.context, &mut row)?;
+        self.rules.check(&self.context, &row, checks)?;
+        let key = self.rules.table.primary_key().map_or_else(numbered, |index| {
+            layout::key(index.storage, index.keys.iter().filter_map(|key| Some(&row[key.column()?]))).into()
+        });
+        self.version(row, key)
+    }
+
+    fn version(&self, row: Row, key: Bytes) -> Result<Version> {
+        let entries = self.rules.indexes.iter().map(|index| index.entry(&self.context, &row, &key)).collect::<Result<_>>()?;
+        Ok(Version { row, key, entries })
+    }
+
+    /// Locks keys and records their state in `claimed`.
+    pub(super) async fn claim(&mut self, mut keys: Vec<Bytes>) -> Result<()> {
+        keys.retain(|key| !self.claimed.contains_key(key));
+        if !keys.is_empty() {
+            let locked = self.context.transaction().lock_keys(&keys, LockMode::NoKeyUpdate, LockWait::Block).await?;
+            self.claimed.extend(keys.into_iter().zip(locked));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn write_batch(&mut self, changes: &[Change]) -> Result<()> {
+        self.claimed.clear();
+        self.write(changes).await
+    }
+
+    /// Applies changes in order. Deleted rows must be locked with `Update`.
+    pub(super) async fn write(&mut self, changes: &[Change]) -> Result<()> {
+        let (mut removed, mut added) = (Vec::new(), Vec::new());
+        for change in changes {
+            for (position, index) in self.rules.table.indexes.iter().enumerate() {
+                let [old, new] = change.entries(position);
+                if old != new && !(index.primary && new.is_none()) {
+                    removed.extend(old.filter(|entry| entry.unique).map(|entry| entry.key.clone()));
+                    added.extend(new.filter(|entry| entry.unique).map(|entry| entry.key.clone()));
+                }
+            }
+        }
+        if !removed.is_empty() {
+            self.context.transaction().lock_keys(&removed, LockMode::Update, LockWait::Block).await?;
+        }
+        self.claim(added).await?;
+        changes.iter().try_for_each(|change| self.apply(change))
+    }
+
+    fn apply(&mut self, change: &Change) -> Result<()> {
+        let rules = self.rules.clone();
+        let has_moved = change.has_moved();
+        for (position, index) in rules.indexes.iter().enumerate() {
+            let [old, new] = change.entries(position);
+            let is_secondary = !index.definition.primary;
+            if let Some(old) = old.filter(|_| is_secondary && old != new) {
+                self.store(&old.key, None)?;
+            }
+            let (Some(entry), Some(version)) = (new, &change.new) else { continue };
+            if old != new
+                && let Some(Locked { value: Some(_), changed, .. }) = self.claimed.get(&entry.key)
+            {
+                // A serializable transaction must not observe a key that its snapshot lacks.
+                let is_invisible = *changed && self.context.transaction().isolation() == Isolation::Serializable;
+                return Err(if is_invisible {
+                    concurrent_update()
+                } else {
+                    index.duplicate_error(&self.context, &rules.table, &version.row)
+                });
+            }
+            if is_secondary && (old != new || has_moved) {
+                self.store(&entry.key, Some(version.key.slice(layout::PREFIX_BYTES..)))?;
+            }
+        }
+        if let Some(old) = change.old.as_ref().filter(|_| has_moved) {
+            self.store(&old.key, None)?;
+        }
+        if let Some(new) = &change.new {
+            let value = layout::encode_row(&rules.table, &new.row, &mut self.buffer);
+            self.store(&new.key, Some(value))?;
+        }
+        self.key_changes.record(change)
+    }
+
+    fn store(&mut self, key: &Bytes, value: Option<Bytes>) -> Result<()> {
+        if let Some(claimed) = self.claimed.get_mut(key) {
+            (claimed.value, claimed.changed) = (value.clone(), false);
+        }
+        match value {
+            Some(value) => self.context.transaction().put(key.clone(), value),
+            None => self.context.transaction().delete(key.clone()),
+        }
+    }
+
+    /// Runs referential actions and foreign key checks.
+    pub(super) async fn finish(self) -> Result<()> {
+        if self.key_changes.is_empty() { Ok(()) } else { Box::pin(self.key_changes.enforce(&self.context)).await }
+    }
+}
+
+/// Evaluates a column's default `count` times.
+pub(crate) async fn default_values(context: &Context, rules: &Rules, position: usize, count: usize) -> Result<Vec<Datum>> {
+    let column = &rules.table.columns[position];
+    match &rules.defaults[position] {
+        Some(ColumnDefault::Sequence(sequence)) if count > 0 => {
+            if column.identity.is_none() {
+                context.require_privilege(sequence, &[Privilege::Usage, Privilege::Update])?;
+            }
+            let values = context.next_values(sequence, count).await?;
+            values.into_iter().map(|value| sql_types::cast(value.into(), Type::Int8, column.ty, context)).collect()
+        }
+        Some(ColumnDefault::Expression(expr)) => {
+            let (mut values, mut budget) = (Vec::with_capacity(count), context.budget());
+            for _ in 0..count {
+                let value = context.value(expr, &[]).await?;
+                budget.charge_bytes(value.memory_size())?;
+                values.push(value);
+            }
+            Ok(values)
+        }
+        _ => Ok(vec![Datum::Null; count]),
+    }
+}

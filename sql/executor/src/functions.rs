@@ -1,0 +1,146 @@
+//! Functions that read or change the session, and sequences.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use sql_planner::schema::{Oid, Privilege, Sequence, Table};
+use sql_planner::{Query, Runtime, SubqueryCache};
+use sql_storage::SequenceOptions;
+use sql_types::{Datum, Env, Function, Result, TimeZone};
+
+use crate::plan::QueryPlan;
+use crate::settings::SERVER_VERSION;
+use crate::{Context, Row};
+
+impl Env for Context {
+    fn time_zone(&self) -> TimeZone {
+        self.settings.time_zone
+    }
+
+    fn transaction_time(&self) -> i64 {
+        self.scope.transaction_time
+    }
+
+    fn statement_time(&self) -> i64 {
+        self.scope.statement_time
+    }
+
+    fn call(&self, name: &str, args: &[Datum]) -> Result<Datum> {
+        let session = self.session();
+        Ok(match (name, args) {
+            ("current_user", _) => self.user().into(),
+            ("current_database", _) => self.catalog().database().name.as_str().into(),
+            ("current_schema", _) => self.searched_schemas(None).first().copied().into(),
+            ("current_schemas", [Datum::Bool(implicit)]) => {
+                let schemas = self.searched_schemas(None);
+                let first = (*implicit && !schemas.contains(&"pg_catalog")).then_some("pg_catalog");
+                Datum::Array(first.into_iter().chain(schemas).map(Datum::from).collect())
+            }
+            ("current_setting", [Datum::Text(name), Datum::Bool(true)]) => session.settings().get(name).ok().into(),
+            ("current_setting", [Datum::Text(name), ..]) => session.settings().get(name)?.into(),
+            ("set_config", [name, value, local]) => {
+                let name = name.as_str().ok_or_else(|| error!(NULL_VALUE_NOT_ALLOWED, "SET requires parameter name"))?;
+                self.scope.set(name, value.as_str(), local.as_bool() == Some(true))?;
+                session.settings().get(name)?.into()
+            }
+            ("pg_backend_pid", _) => session.process_id.into(),
+            ("version", _) => format!("PostgreSQL {SERVER_VERSION} (Corewheel {})", env!("CARGO_PKG_VERSION")).into(),
+            ("currval", [Datum::Int(oid)]) => self.current_value(*oid)?.into(),
+            ("lastval", _) => {
+                let last = session.variables().last_sequence.filter(|oid| self.catalog().table(*oid).is_some());
+                let oid = last.ok_or_else(|| error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "lastval is not yet defined in this session"))?;
+                self.current_value(oid.into())?.into()
+            }
+            _ => session.instance.engine.call(name, args, self)?,
+        })
+    }
+}
+
+#[async_trait]
+impl Runtime for Context {
+    async fn query(&self, query: &Query) -> Result<Vec<Row>> {
+        self.check_interrupt()?;
+        QueryPlan::new(self.catalog(), query)?.run(self).await?.collect(self).await
+    }
+
+    async fn call(&self, function: &Function, args: &[Datum]) -> Result<Datum> {
+        match (function.name, args) {
+            ("nextval", [Datum::Int(oid)]) => {
+                let table = self.sequence(*oid, &[Privilege::Usage, Privilege::Update])?;
+                Ok(self.next_values(table, 1).await?.pop().into())
+            }
+            ("setval", [Datum::Int(oid), Datum::Int(value), is_called @ ..]) => {
+                self.set_value(self.sequence(*oid, &[Privilege::Update])?, *value, is_called != [Datum::Bool(false)]).await?;
+                Ok(Datum::Int(*value))
+            }
+            ("pg_sleep", [Datum::Float(seconds)]) => {
+                tokio::time::sleep(Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX)).await;
+                Ok(Datum::Null)
+            }
+            _ => function.call(args, self),
+        }
+    }
+
+    fn subqueries(&self) -> &SubqueryCache {
+        &self.subqueries
+    }
+}
+
+impl Context {
+    /// A sequence's last value, and whether `nextval` has returned it.
+    pub async fn sequence_state(&self, table: &Table) -> Result<(i64, bool)> {
+        Ok(self.transaction().sequence(&table.storage.to_be_bytes()).await?.unwrap_or((sequence_of(table)?.start, false)))
+    }
+
+    /// Advances a sequence `count` times, without checking privileges.
+    pub(crate) async fn next_values(&self, table: &Table, count: usize) -> Result<Vec<i64>> {
+        let &Sequence { start, increment, min, max, cycle, .. } = sequence_of(table)?;
+        let (id, options) = (table.storage.to_be_bytes(), SequenceOptions { start, increment, min, max, cycle });
+        self.require_writable("nextval()")?;
+        self.guard(table.oid);
+        let mut values = Vec::with_capacity(count);
+        while values.len() < count {
+            let Some((first, taken)) = self.transaction().next_values(&id, &options, (count - values.len()) as u64).await? else {
+                let (end, limit) = if increment > 0 { ("maximum", max) } else { ("minimum", min) };
+                bail!(SEQUENCE_GENERATOR_LIMIT_EXCEEDED, "nextval: reached {end} value of sequence \"{}\" ({limit})", table.name);
+            };
+            values.extend(std::iter::successors(Some(first), |value| value.checked_add(increment)).take(taken as usize));
+        }
+        let mut variables = self.session().variables();
+        variables.sequence_values.extend(values.last().map(|last| (table.oid, *last)));
+        variables.last_sequence = Some(table.oid);
+        Ok(values)
+    }
+
+    async fn set_value(&self, table: &Table, value: i64, is_called: bool) -> Result<()> {
+        let &Sequence { min, max, .. } = sequence_of(table)?;
+        self.require_writable("setval()")?;
+        if !(min..=max).contains(&value) {
+            bail!(NUMERIC_VALUE_OUT_OF_RANGE, "setval: value {value} is out of bounds for sequence \"{}\" ({min}..{max})", table.name);
+        }
+        self.guard(table.oid);
+        self.transaction().set_sequence(&table.storage.to_be_bytes(), value, is_called).await?;
+        if is_called {
+            self.session().variables().sequence_values.insert(table.oid, value);
+        }
+        Ok(())
+    }
+
+    fn current_value(&self, oid: i64) -> Result<i64> {
+        let Table { oid, name, .. } = &**self.sequence(oid, &[Privilege::Usage, Privilege::Select])?;
+        let value = self.session().variables().sequence_values.get(oid).copied();
+        value.ok_or_else(|| error!(OBJECT_NOT_IN_PREREQUISITE_STATE, "currval of sequence \"{name}\" is not yet defined in this session"))
+    }
+
+    fn sequence(&self, oid: i64, any_of: &[Privilege]) -> Result<&Arc<Table>> {
+        let table = self.catalog().require(oid as Oid)?;
+        sequence_of(table)?;
+        self.require_privilege(table, any_of)?;
+        Ok(table)
+    }
+}
+
+pub(crate) fn sequence_of(table: &Table) -> Result<&Sequence> {
+    table.sequence().ok_or_else(|| error!(WRONG_OBJECT_TYPE, "\"{}\" is not a sequence", table.name))
+}

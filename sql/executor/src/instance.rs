@@ -1,0 +1,173 @@
+//! State shared by all sessions of the process, and the list of databases.
+//!
+//! Each database is one store, named after its OID. The store `databases` maps names to records; `postgres` always exists and has none.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use sql_planner::Query;
+use sql_planner::schema::{Database, Oid, Table};
+use sql_storage::{Isolation, LockMode, LockWait, ScanOptions, SequenceOptions, Storage, Transaction, User};
+use sql_types::{Datum, Result};
+
+use crate::{Catalog, Context, RowStream, layout, lock};
+
+const DEFAULT_DATABASE: &str = "postgres";
+const DEFAULT_DATABASE_OID: Oid = 5;
+const FIRST_USER_OID: i64 = 16384;
+const DATABASES_MAX: usize = 1024;
+/// How long `DROP DATABASE` waits for sessions that are disconnecting.
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Runs the queries that involve more than one table scan, and provides the system catalogs.
+#[async_trait]
+pub trait QueryEngine: Send + Sync {
+    /// Starts a query.
+    async fn query(&self, query: &Query, context: &Arc<Context>) -> Result<RowStream>;
+
+    /// Describes the plan of a query, after running it if `analyze` is set.
+    async fn explain(&self, query: &Query, context: &Arc<Context>, analyze: bool, verbose: bool) -> Result<Vec<String>>;
+
+    /// Looks up a table of `pg_catalog` or `information_schema`.
+    fn system_table(&self, schema: &str, name: &str) -> Option<Arc<Table>>;
+
+    /// Evaluates a function that reads the catalog.
+    fn call(&self, name: &str, args: &[Datum], context: &Context) -> Result<Datum>;
+}
+
+/// Resource limits of a statement.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// The default of `statement_timeout`; 0 disables it.
+    pub statement_timeout_ms: u64,
+    /// The memory available for rows that a statement holds at once.
+    pub memory_bytes: usize,
+}
+
+/// One SQL server process.
+pub struct Instance {
+    pub(crate) storage: Storage,
+    pub(crate) engine: Arc<dyn QueryEngine>,
+    pub(crate) limits: Limits,
+    open: Mutex<HashMap<Oid, Weak<OpenDatabase>>>,
+}
+
+/// A database with at least one session in this process.
+pub(crate) struct OpenDatabase {
+    pub(crate) store: sql_storage::Database,
+    /// The newest committed catalog that a session has loaded.
+    pub(crate) catalog: Mutex<Arc<Catalog>>,
+}
+
+impl Instance {
+    /// Does no I/O.
+    pub fn new(storage: Storage, engine: Arc<dyn QueryEngine>, limits: Limits) -> Arc<Self> {
+        Arc::new(Self { storage, engine, limits, open: Mutex::default() })
+    }
+
+    pub(crate) async fn open(&self, name: &str) -> Result<Arc<OpenDatabase>> {
+        let database = self.database(name).await?;
+        let mut open = lock(&self.open);
+        open.retain(|_, database| database.strong_count() > 0);
+        let slot = open.entry(database.oid).or_default();
+        let opened = slot.upgrade().unwrap_or_else(|| {
+            Arc::new(OpenDatabase { store: self.store(database.oid), catalog: Mutex::new(Arc::new(Catalog::new(database))) })
+        });
+        *slot = Arc::downgrade(&opened);
+        Ok(opened)
+    }
+
+    /// Returns the catalog in the snapshot of `transaction`, which must not have changed it.
+    pub(crate) async fn catalog(&self, database: &OpenDatabase, transaction: &Transaction) -> Result<Arc<Catalog>> {
+        let version = transaction.catalog_version().await?;
+        let cached = lock(&database.catalog).clone();
+        // The store of a dropped database looks like a new one.
+        if version == 0 && self.database(&cached.database().name).await?.oid != cached.database().oid {
+            return Err(unknown_database(&cached.database().name));
+        }
+        if cached.version == Some(version) {
+            return Ok(cached);
+        }
+        let loaded = Arc::new(cached.reload(transaction, version).await?);
+        let mut cached = lock(&database.catalog);
+        if cached.version < loaded.version {
+            *cached = loaded.clone();
+        }
+        Ok(loaded)
+    }
+
+    async fn database(&self, name: &str) -> Result<Database> {
+        if name == DEFAULT_DATABASE {
+            return Ok(default_database());
+        }
+        self.databases().await?.into_iter().find(|database| database.name == name).ok_or_else(|| unknown_database(name))
+    }
+
+    pub(crate) async fn databases(&self) -> Result<Vec<Database>> {
+        let mut databases = vec![default_database()];
+        let transaction = self.directory();
+        let mut scan = transaction.scan(layout::range(layout::CATALOG), ScanOptions::default());
+        while let Some(page) = scan.next_page().await? {
+            for (_, record) in page {
+                databases.push(layout::decode_record(&record)?);
+            }
+        }
+        transaction.rollback().await;
+        Ok(databases)
+    }
+
+    pub(crate) async fn create_database(&self, name: &str, owner: String) -> Result<()> {
+        let (transaction, key, existing) = self.lock_name(name).await?;
+        ensure!(existing.is_none() && name != DEFAULT_DATABASE, DUPLICATE_DATABASE, "database \"{name}\" already exists");
+        ensure!(self.databases().await?.len() < DATABASES_MAX, PROGRAM_LIMIT_EXCEEDED, "there can be at most {DATABASES_MAX} databases");
+        transaction.put(key, layout::encode_record(&Database { oid: next_oid(&transaction).await?, name: name.to_owned(), owner })?)?;
+        transaction.commit().await
+    }
+
+    pub(crate) async fn drop_database(&self, name: &str, user: &User, force: bool) -> Result<()> {
+        ensure!(name != DEFAULT_DATABASE, FEATURE_NOT_SUPPORTED, "dropping the database \"{name}\" is not supported");
+        let (transaction, key, existing) = self.lock_name(name).await?;
+        let database: Database = layout::decode_record(&existing.ok_or_else(|| unknown_database(name))?)?;
+        ensure!(user.is_superuser || user.name == database.owner, INSUFFICIENT_PRIVILEGE, "must be owner of database {name}");
+        let started = tokio::time::Instant::now();
+        while !force && lock(&self.open).get(&database.oid).is_some_and(|open| open.strong_count() > 0) {
+            ensure!(started.elapsed() < DISCONNECT_TIMEOUT, OBJECT_IN_USE, "database \"{name}\" is being accessed by other users");
+            tokio::time::sleep(DISCONNECT_TIMEOUT / 100).await;
+        }
+        transaction.delete(key)?;
+        transaction.commit().await?;
+        self.store(database.oid).destroy().await
+    }
+
+    async fn lock_name(&self, name: &str) -> Result<(Transaction, Bytes, Option<Bytes>)> {
+        let (transaction, key) = (self.directory(), Bytes::from(layout::key(layout::CATALOG, [&name.into()])));
+        let mut locked = transaction.lock_keys(std::slice::from_ref(&key), LockMode::Update, LockWait::Block).await?;
+        Ok((transaction, key, locked.pop().and_then(|locked| locked.value)))
+    }
+
+    fn directory(&self) -> Transaction {
+        self.storage.database("databases").begin(Isolation::ReadCommitted)
+    }
+
+    fn store(&self, database: Oid) -> sql_storage::Database {
+        self.storage.database(&database.to_string())
+    }
+}
+
+/// Allocates an object or storage identifier.
+pub(crate) async fn next_oid(transaction: &Transaction) -> Result<Oid> {
+    let options = SequenceOptions { start: FIRST_USER_OID, increment: 1, min: FIRST_USER_OID, max: i32::MAX.into(), cycle: false };
+    let allocated = transaction.next_values(b"oid", &options, 1).await?;
+    allocated.map(|(oid, _)| oid as Oid).ok_or_else(|| error!(PROGRAM_LIMIT_EXCEEDED, "out of object identifiers"))
+}
+
+fn default_database() -> Database {
+    Database { oid: DEFAULT_DATABASE_OID, name: DEFAULT_DATABASE.to_owned(), owner: "default".to_owned() }
+}
+
+fn unknown_database(name: &str) -> sql_types::Error {
+    error!(INVALID_CATALOG_NAME, "database \"{name}\" does not exist")
+}

@@ -1,0 +1,77 @@
+//! Cancellation and the statement timeout.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::{StreamExt, TryStreamExt};
+use sql_types::Result;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::RowStream;
+
+/// Cancels the statement that a session is running.
+#[derive(Clone, Default)]
+pub struct Canceller(Arc<Signal>);
+
+#[derive(Default)]
+struct Signal {
+    cancelled: AtomicBool,
+    wake: Notify,
+}
+
+impl Canceller {
+    /// Has no effect on an idle session.
+    pub fn cancel(&self) {
+        self.0.cancelled.store(true, Ordering::SeqCst);
+        self.0.wake.notify_waiters();
+    }
+
+    pub(crate) fn start_statement(&self, timeout: Option<Duration>) -> Interrupt {
+        self.0.cancelled.store(false, Ordering::SeqCst);
+        Interrupt { signal: self.0.clone(), deadline: timeout.map(|timeout| Instant::now() + timeout) }
+    }
+}
+
+/// The conditions that end one statement early.
+#[derive(Clone)]
+pub(crate) struct Interrupt {
+    signal: Arc<Signal>,
+    deadline: Option<Instant>,
+}
+
+impl Interrupt {
+    pub(crate) fn check(&self) -> Result<()> {
+        ensure!(!self.signal.cancelled.load(Ordering::SeqCst), QUERY_CANCELED, "canceling statement due to user request");
+        ensure!(self.deadline.is_none_or(|at| Instant::now() < at), QUERY_CANCELED, "canceling statement due to statement timeout");
+        Ok(())
+    }
+
+    /// Runs `work`, and drops it if the statement is interrupted.
+    pub(crate) async fn run<T>(&self, work: impl Future<Output = Result<T>> + Unpin) -> Result<T> {
+        let interrupted = async {
+            loop {
+                let woken = self.signal.wake.notified();
+                self.check()?;
+                match self.deadline {
+                    Some(deadline) => _ = tokio::time::timeout_at(deadline, woken).await,
+                    None => woken.await,
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            result = work => result,
+            error = interrupted => error,
+        }
+    }
+
+    pub(crate) fn stream(&self, rows: RowStream) -> RowStream {
+        let batches = futures::stream::try_unfold((self.clone(), rows), |(interrupt, mut rows)| async move {
+            interrupt.check()?;
+            Ok(interrupt.run(rows.try_next()).await?.map(|batch| (batch, (interrupt, rows))))
+        });
+        batches.boxed()
+    }
+}

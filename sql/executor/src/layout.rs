@@ -1,0 +1,100 @@
+//! The stored format of a database.
+//!
+//! Every key starts with a 4-byte big-endian storage identifier, which is never reused. Identifier 0 is the catalog.
+//!
+//! | Key after the identifier | Value |
+//! | --- | --- |
+//! | Catalog: record kind, OID | JSON |
+//! | Row: primary key, or a generated row number | The column values; columns added later are absent and read as NULL |
+//! | Unique index entry without NULLs: indexed values | The row's key without its identifier |
+//! | Other index entry: indexed values, row's key | The same |
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use sql_planner::schema::{Oid, Table};
+use sql_storage::KeyRange;
+use sql_types::{Datum, Error, Result, encoding};
+
+use crate::Row;
+
+/// Covers the catalog records and the key and row encodings.
+pub(crate) const FORMAT_VERSION: u32 = 1;
+pub(crate) const CATALOG: u32 = 0;
+pub(crate) const PREFIX_BYTES: usize = 4;
+
+/// The kinds of catalog record, in key order.
+pub(crate) mod record {
+    /// The format version. Its key is also the lock that serializes DDL.
+    pub(crate) const FORMAT: u8 = 0;
+    pub(crate) const SCHEMA: u8 = 1;
+    /// A relation. Its key is also the table lock.
+    pub(crate) const TABLE: u8 = 2;
+    /// Separate from the table's record, so that `ANALYZE` does not conflict with writers.
+    pub(crate) const STATISTICS: u8 = 3;
+}
+
+pub(crate) fn catalog_key(kind: u8, oid: Oid) -> Bytes {
+    [&CATALOG.to_be_bytes()[..], &[kind], &oid.to_be_bytes()].concat().into()
+}
+
+pub(crate) fn split_catalog_key(key: &[u8]) -> Option<(u8, Oid)> {
+    let (kind, oid) = key.get(PREFIX_BYTES..)?.split_first()?;
+    Some((*kind, Oid::from_be_bytes(oid.try_into().ok()?)))
+}
+
+pub(crate) fn encode_record(record: &impl Serialize) -> Result<Bytes> {
+    serde_json::to_vec(record).map(Bytes::from).map_err(|error| Error::internal(error.to_string()))
+}
+
+pub(crate) fn decode_record<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
+    serde_json::from_slice(bytes).map_err(|error| error!(DATA_CORRUPTED, "invalid catalog record: {error}"))
+}
+
+pub(crate) fn range(storage: u32) -> KeyRange {
+    KeyRange::prefix(&storage.to_be_bytes())
+}
+
+pub(crate) fn key<'a>(storage: u32, values: impl IntoIterator<Item = &'a Datum>) -> Vec<u8> {
+    let mut key = Vec::with_capacity(32);
+    key.extend_from_slice(&storage.to_be_bytes());
+    values.into_iter().for_each(|value| push_key(&mut key, value));
+    key
+}
+
+pub(crate) fn push_key(key: &mut Vec<u8>, value: &Datum) {
+    encoding::encode_key(value, false, false, key);
+}
+
+/// The key of the row that an index entry's value points to.
+pub(crate) fn referenced_key(table: &Table, entry: &[u8]) -> Bytes {
+    [&table.storage.to_be_bytes(), entry].concat().into()
+}
+
+/// The storage key in a row's pseudo-column.
+pub(crate) fn row_key(table: &Table, row: &[Datum]) -> Result<Bytes> {
+    match row.get(table.key_position()) {
+        Some(Datum::Bytea(key)) => Ok(Bytes::copy_from_slice(key)),
+        _ => Err(Error::internal("the row was read without its key")),
+    }
+}
+
+pub(crate) fn encode_row(table: &Table, row: &[Datum], buffer: &mut Vec<u8>) -> Bytes {
+    buffer.clear();
+    for (column, value) in table.columns.iter().zip(row) {
+        encoding::encode_value(if column.dropped { &Datum::Null } else { value }, buffer);
+    }
+    Bytes::copy_from_slice(buffer)
+}
+
+/// Returns the table's columns followed by the key. Positions that are not `wanted` are NULL.
+pub(crate) fn decode_row(table: &Table, key: &[u8], mut value: &[u8], wanted: impl Fn(usize) -> bool) -> Result<Row> {
+    let mut row = Vec::with_capacity(table.columns.len() + 1);
+    while !value.is_empty() {
+        let is_wanted = wanted(row.len());
+        row.push(if is_wanted { encoding::decode_value(&mut value)? } else { encoding::skip_value(&mut value).map(|()| Datum::Null)? });
+    }
+    row.resize(table.columns.len(), Datum::Null);
+    row.push(if wanted(row.len()) { Datum::Bytea(key.into()) } else { Datum::Null });
+    Ok(row)
+}

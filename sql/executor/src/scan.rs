@@ -1,0 +1,243 @@
+//! Reading and locking the rows of one table.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::StreamExt;
+use sql_planner::Expr;
+use sql_planner::schema::{Table, TableKind};
+use sql_storage::{Isolation, KeyRange, LockMode, LockWait, ScanOptions, View};
+use sql_types::{Datum, Result};
+
+use crate::access::{AccessPath, Keys, column_in};
+use crate::context::restart;
+use crate::rules::Rules;
+use crate::{Context, Row, RowStream, layout};
+
+/// The number of rows that are fetched, locked or written together.
+pub(crate) const BATCH_ROWS: usize = 1024;
+/// How many key ranges are opened in one round trip, and the size of their first pages.
+const PARALLEL_RANGES: usize = 64;
+/// How many key ranges an estimate counts.
+const SAMPLED_RANGES: usize = 4;
+
+type Page = Vec<(Bytes, Bytes)>;
+
+/// A filtered, projected read of a table, for the query engine.
+pub struct Scan {
+    path: Arc<AccessPath>,
+    columns: Vec<usize>,
+}
+
+impl Scan {
+    /// Chooses an index for `filter`, which is applied exactly. The rows consist of `columns`.
+    pub fn new(context: &Context, table: Arc<Table>, filter: Option<Expr>, columns: Vec<usize>) -> Result<Self> {
+        Ok(Self { path: Arc::new(AccessPath::new(context.catalog().rules(table.oid)?, filter, columns.iter().copied())), columns })
+    }
+
+    /// Reads at most `limit` rows in the statement's snapshot.
+    pub fn stream(self: &Arc<Self>, context: &Arc<Context>, limit: Option<usize>) -> RowStream {
+        let cursor = Cursor::new(self.path.clone(), View::Statement, limit);
+        let state = (self.clone(), context.clone(), cursor, limit.unwrap_or(usize::MAX));
+        let batches = futures::stream::try_unfold(state, |(scan, context, mut cursor, remaining)| async move {
+            let Some(rows) = (if remaining > 0 { cursor.next(&context).await? } else { None }) else { return Ok(None) };
+            let rows: Vec<Row> = rows.iter().take(remaining).map(|row| project(row, &scan.columns)).collect();
+            let remaining = remaining - rows.len();
+            Ok(Some((rows, (scan, context, cursor, remaining))))
+        });
+        batches.boxed()
+    }
+
+    /// The scan's line in `EXPLAIN`.
+    pub fn describe(&self) -> String {
+        self.path.describe()
+    }
+
+    /// Counts the committed keys in range, and applies statistics for the rest of the filter.
+    pub async fn estimated_rows(&self, context: &Context) -> Result<u64> {
+        let keys = match self.path.keys(context).await? {
+            Keys::Points(keys) => keys.len() as f64,
+            Keys::Ranges { ranges, .. } => {
+                let sample = &ranges[..ranges.len().min(SAMPLED_RANGES)];
+                let mut count = 0;
+                for range in sample {
+                    count += context.session().database.store.count(range).await?;
+                }
+                count as f64 * ranges.len() as f64 / sample.len().max(1) as f64
+            }
+        };
+        Ok((keys * self.path.residual_selectivity()).max(1.0) as u64)
+    }
+
+    /// Whether an index would serve additional equalities on `columns`.
+    pub fn supports_lookup(&self, columns: &[usize]) -> bool {
+        let conditions = columns.iter().map(|position| column_in(self.path.table(), *position, Vec::new())).chain(self.path.filter.clone());
+        AccessPath::new(self.path.rules.clone(), Some(Expr::and(conditions.collect::<Vec<_>>())), []).searches_any(columns)
+    }
+}
+
+/// One execution of an access path.
+pub(crate) struct Cursor {
+    path: Arc<AccessPath>,
+    view: View,
+    first_page: usize,
+    started: bool,
+    /// Whether the keys imply the index conditions, which leaves only the residual filter.
+    exact: bool,
+    points: VecDeque<Bytes>,
+    ranges: VecDeque<KeyRange>,
+    /// Ranges being read, each with its first page until that is consumed.
+    open: VecDeque<(Option<Page>, sql_storage::Scan)>,
+    /// Entries read from a secondary index whose rows have not been fetched.
+    entries: VecDeque<(Bytes, Bytes)>,
+}
+
+impl Cursor {
+    /// `expected_rows` sizes the first request.
+    pub(crate) fn new(path: Arc<AccessPath>, view: View, expected_rows: Option<usize>) -> Self {
+        let first_page = expected_rows.unwrap_or(0).min(BATCH_ROWS);
+        let (points, ranges, open, entries) = Default::default();
+        Self { path, view, first_page, started: false, exact: true, points, ranges, open, entries }
+    }
+
+    /// Reads the newest version of every row.
+    pub(crate) fn whole_table(rules: Arc<Rules>) -> Self {
+        let columns = 0..=rules.table.key_position();
+        Self::new(Arc::new(AccessPath::new(rules, None, columns)), View::Latest, None)
+    }
+
+    /// The next rows that pass the filter, possibly none, or `None` at the end.
+    pub(crate) async fn next(&mut self, context: &Context) -> Result<Option<Vec<Row>>> {
+        let Some(mut rows) = self.next_unfiltered(context).await? else { return Ok(None) };
+        if let Some(filter) = if self.exact { &self.path.residual } else { &self.path.filter } {
+            let needs_io = filter.needs_io();
+            for row in std::mem::take(&mut rows) {
+                if if needs_io { context.passes(Some(filter), &row).await? } else { filter.is_true(&row, &context.eval())? } {
+                    rows.push(row);
+                }
+            }
+        }
+        Ok(Some(rows))
+    }
+
+    /// The next rows within the key ranges.
+    pub(crate) async fn next_unfiltered(&mut self, context: &Context) -> Result<Option<Vec<Row>>> {
+        if !std::mem::replace(&mut self.started, true) {
+            let table = self.path.table();
+            match &table.kind {
+                TableKind::Sequence(_) => {
+                    let (value, is_called) = Box::pin(context.sequence_state(table)).await?;
+                    return Ok(Some(vec![vec![value.into(), Datum::Int(0), is_called.into(), Datum::Null]]));
+                }
+                TableKind::MaterializedView(view) if !view.populated && matches!(self.view, View::Statement) => {
+                    bail!(OBJECT_NOT_IN_PREREQUISITE_STATE, "materialized view \"{}\" has not been populated", table.name)
+                }
+                _ => match self.path.keys(context).await? {
+                    Keys::Points(keys) => self.points = keys.into(),
+                    Keys::Ranges { ranges, exact } => (self.ranges, self.exact) = (ranges.into(), exact),
+                },
+            }
+        }
+        let page =
+            if self.path.is_secondary() { Box::pin(self.next_indexed_rows(context)).await? } else { self.next_page(context).await? };
+        let decode =
+            |(key, value): &(Bytes, Bytes)| layout::decode_row(self.path.table(), key, value, |position| self.path.wanted[position]);
+        page.map(|page| page.iter().map(decode).collect()).transpose()
+    }
+
+    async fn next_indexed_rows(&mut self, context: &Context) -> Result<Option<Page>> {
+        if self.entries.is_empty() {
+            let Some(page) = self.next_page(context).await? else { return Ok(None) };
+            self.entries = page.into();
+        }
+        let entries = self.entries.drain(..self.entries.len().min(BATCH_ROWS));
+        let keys = entries.map(|(_, entry)| layout::referenced_key(self.path.table(), &entry)).collect();
+        fetch(context, keys, self.view).await.map(Some)
+    }
+
+    async fn next_page(&mut self, context: &Context) -> Result<Option<Page>> {
+        if !self.points.is_empty() {
+            let keys = self.points.drain(..self.points.len().min(BATCH_ROWS)).collect();
+            fetch(context, keys, self.view).await.map(Some)
+        } else if self.open.is_empty() && self.ranges.is_empty() {
+            Ok(None)
+        } else {
+            Box::pin(self.next_range_page(context)).await.map(Some)
+        }
+    }
+
+    async fn next_range_page(&mut self, context: &Context) -> Result<Page> {
+        context.check_interrupt()?;
+        tokio::task::consume_budget().await;
+        if self.open.is_empty() {
+            let first_page = if self.first_page == 0 && self.ranges.len() > 1 { PARALLEL_RANGES } else { self.first_page };
+            let opening = self.ranges.drain(..self.ranges.len().min(PARALLEL_RANGES)).map(|range| {
+                let mut scan =
+                    context.transaction().scan(range, ScanOptions { view: self.view, reverse: self.path.is_backward(), first_page });
+                async move { scan.next_page().await.map(|page| (page, scan)) }
+            });
+            self.open = futures::future::try_join_all(opening.collect::<Vec<_>>()).await?.into();
+        }
+        let mut page = Page::new();
+        while page.len() < if self.first_page > 0 { self.first_page } else { BATCH_ROWS }
+            && let Some((first, scan)) = self.open.front_mut()
+        {
+            match if first.is_some() { first.take() } else { scan.next_page().await? } {
+                Some(entries) => page.extend(entries),
+                None => _ = self.open.pop_front(),
+            }
+        }
+        Ok(page)
+    }
+}
+
+async fn fetch(context: &Context, keys: Vec<Bytes>, view: View) -> Result<Page> {
+    let values = context.transaction().get(&keys, view).await?;
+    Ok(keys.into_iter().zip(values).filter_map(|(key, value)| Some((key, value?))).collect())
+}
+
+pub(crate) fn project(row: &[Datum], positions: &[usize]) -> Row {
+    positions.iter().map(|position| row[*position].clone()).collect()
+}
+
+impl AccessPath {
+    /// Locks and reads the row in one round trip, if the filter only names its key. At higher isolation levels the snapshot decides whether
+    /// there is a row to lock, so this returns `None`.
+    pub(crate) async fn lock_directly(&self, context: &Context, mode: LockMode, wait: LockWait) -> Result<Option<Vec<Row>>> {
+        if !self.is_primary_key_lookup() || context.transaction().isolation() != Isolation::ReadCommitted {
+            return Ok(None);
+        }
+        let Keys::Points(keys) = self.keys(context).await? else { return Ok(None) };
+        let locked = context.transaction().lock_rows(&keys, mode, wait).await?;
+        let found = keys.iter().zip(locked).filter(|(_, row)| !row.skipped).filter_map(|(key, row)| Some((key, row.value?)));
+        found.map(|(key, value)| layout::decode_row(self.table(), key, &value, |_| true)).collect::<Result<_>>().map(Some)
+    }
+}
+
+/// Locks rows that passed `filter` in the snapshot, and returns the newest versions of those that still pass. Values that follow the key,
+/// such as joined columns, are kept.
+pub(crate) async fn lock_and_recheck(
+    context: &Context,
+    table: &Table,
+    filter: Option<&Expr>,
+    candidates: Vec<Row>,
+    (mode, wait): (LockMode, LockWait),
+) -> Result<Vec<Row>> {
+    let keys = candidates.iter().map(|row| layout::row_key(table, row)).collect::<Result<Vec<_>>>()?;
+    let locked = context.transaction().lock_rows(&keys, mode, wait).await?;
+    let mut rows = Vec::with_capacity(keys.len());
+    for ((key, candidate), locked) in keys.iter().zip(candidates).zip(locked) {
+        if locked.skipped || (locked.value.is_none() && matches!(wait, LockWait::SkipLocked)) {
+            continue;
+        }
+        // A missing row may have moved to another primary key, where only a new snapshot finds it.
+        let value = locked.value.ok_or_else(restart)?;
+        let mut row = layout::decode_row(table, key, &value, |_| true)?;
+        row.extend(candidate.into_iter().skip(row.len()));
+        if !locked.changed || context.passes(filter, &row).await? {
+            rows.push(row);
+        }
+    }
+    Ok(rows)
+}

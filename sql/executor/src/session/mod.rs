@@ -1,0 +1,178 @@
+//! A client's session: the entry points that the protocol layer calls.
+//!
+//! The futures of these methods must be run to completion. Use a [`Canceller`] to end a statement early.
+
+mod cursors;
+mod prepared;
+mod statement;
+mod transaction;
+mod utility;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use sql_storage::{Isolation, User};
+use sql_types::{Datum, Result, Type};
+
+use self::cursors::Cursors;
+use self::prepared::{Arguments, Source, StatementCache};
+pub use self::prepared::{Parsed, Prepared};
+use self::transaction::OpenTransaction;
+use crate::context::{Scope, SessionState, Variables};
+use crate::settings::{REPORTED, Settings, Values};
+use crate::{Canceller, Context, CopyIn, Field, Instance, Notice, Outcome, Row, Tag, lock};
+
+/// An authenticated connection request.
+pub struct Login {
+    /// The user.
+    pub user: User,
+    /// The name of the database.
+    pub database: String,
+    /// The result of `pg_backend_pid()`.
+    pub process_id: i32,
+    /// Initial values of run-time parameters.
+    pub options: Vec<(String, String)>,
+}
+
+/// The transaction status that `ReadyForQuery` reports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Status {
+    /// Outside a transaction block.
+    Idle,
+    /// In a transaction block.
+    InTransaction,
+    /// In a block that rejects statements until it is rolled back.
+    Failed,
+}
+
+/// One client's connection to a database.
+pub struct Session {
+    /// That of the current or last statement.
+    scope: Scope,
+    open: Option<OpenTransaction>,
+    canceller: Canceller,
+    cache: StatementCache,
+    /// The statements of SQL-level `PREPARE`.
+    named: HashMap<String, Arc<Prepared>>,
+    cursors: Cursors,
+    /// The parameter values that the client knows.
+    reported: Option<Arc<Values>>,
+}
+
+impl Session {
+    /// Fails if the database does not exist or an option is invalid.
+    pub async fn connect(instance: &Arc<Instance>, login: Login) -> Result<Self> {
+        let Login { user, database, process_id, options } = login;
+        let variables = Mutex::new(Variables {
+            settings: Settings::new(&user, instance.limits.statement_timeout_ms, &options)?,
+            notices: Vec::new(),
+            deferred: Default::default(),
+            sequence_values: HashMap::new(),
+            last_sequence: None,
+        });
+        let database = instance.open(&database).await?;
+        let transaction = database.store.begin(Isolation::ReadCommitted);
+        transaction.rollback().await;
+        let catalog = lock(&database.catalog).clone();
+        let session = Arc::new(SessionState { instance: instance.clone(), database, user, process_id, variables });
+        let (canceller, now) = (Canceller::default(), sql_types::now());
+        let scope =
+            Scope { session, transaction, catalog, interrupt: canceller.start_statement(None), transaction_time: now, statement_time: now };
+        Ok(Self {
+            scope,
+            open: None,
+            canceller,
+            cache: StatementCache::default(),
+            named: HashMap::new(),
+            cursors: Cursors::default(),
+            reported: None,
+        })
+    }
+
+    /// Splits a simple query into statements. After an error, call [`Session::fail`].
+    pub fn parse(&mut self, sql: &str) -> Result<Vec<Parsed>> {
+        self.cache.parse(sql)
+    }
+
+    /// Runs one statement of a simple query.
+    pub async fn run(&mut self, parsed: &Parsed) -> Result<Outcome> {
+        let result = self.run_statement(&parsed.source, &parsed.arguments).await;
+        self.fail_on_error(result).await
+    }
+
+    /// Parses and describes one statement. `types` are the declared types of its parameters.
+    pub async fn prepare(&mut self, sql: &str, types: &[Option<Type>]) -> Result<Arc<Prepared>> {
+        let result = match self.cache.get(sql, types) {
+            Ok(source) => self.describe(source).await,
+            Err(error) => Err(error),
+        };
+        self.fail_on_error(result).await
+    }
+
+    /// Runs a prepared statement with values of its parameters' types.
+    pub async fn execute(&mut self, prepared: &Arc<Prepared>, parameters: Vec<Datum>) -> Result<Outcome> {
+        let result = self.run_statement(&prepared.source, &Arguments::Bound(prepared.clone(), parameters)).await;
+        self.fail_on_error(result).await
+    }
+
+    /// Inserts a batch of `COPY` rows.
+    pub async fn copy_rows(&mut self, target: &mut CopyIn, rows: Vec<Row>) -> Result<()> {
+        let result = self.scope.interrupt.run(Box::pin(target.write(rows))).await;
+        self.fail_on_error(result).await
+    }
+
+    /// Ends a `COPY` by checking its foreign keys.
+    pub async fn finish_copy(&mut self, target: CopyIn) -> Result<Tag> {
+        let result = self.scope.interrupt.run(Box::pin(target.finish())).await;
+        self.fail_on_error(result.map(|rows| Tag { command: "COPY", rows: Some(rows) })).await
+    }
+
+    async fn fail_on_error<T>(&mut self, result: Result<T>) -> Result<T> {
+        if result.is_err() {
+            Box::pin(self.fail()).await;
+        }
+        result
+    }
+
+    /// A handle that cancels this session's statements.
+    pub fn canceller(&self) -> Canceller {
+        self.canceller.clone()
+    }
+
+    /// The notices raised since the last call.
+    pub fn take_notices(&mut self) -> Vec<Notice> {
+        std::mem::take(&mut self.scope.session.variables().notices)
+    }
+
+    /// The reportable parameters that changed since the last call; at first, all of them.
+    pub fn take_parameter_changes(&mut self) -> Vec<(&'static str, String)> {
+        let current = self.scope.session.settings();
+        let known = self.reported.replace(current.clone());
+        if known.as_ref().is_some_and(|known| Arc::ptr_eq(known, &current)) {
+            return Vec::new();
+        }
+        let values = REPORTED.iter().filter_map(|name| Some((*name, current.get(name).ok()?.to_owned())));
+        values.filter(|(name, value)| known.as_ref().is_none_or(|known| known.get(name).ok() != Some(value))).collect()
+    }
+
+    /// The environment for converting values to and from text.
+    pub fn environment(&self) -> Arc<Context> {
+        Context::new(self.scope.clone(), Vec::new())
+    }
+
+    /// The value of a run-time parameter.
+    pub fn setting(&self, name: &str) -> Option<String> {
+        self.scope.session.settings().get(name).ok().map(str::to_owned)
+    }
+
+    /// How long the client may now stay idle before the caller must end the session.
+    pub fn idle_timeout(&self) -> Option<Duration> {
+        self.open.as_ref().and_then(|_| self.scope.session.settings().idle_timeout)
+    }
+
+    /// The columns of a cursor, which clients describe as a portal.
+    pub fn cursor_columns(&self, name: &str) -> Option<Arc<[Field]>> {
+        self.cursors.columns(name)
+    }
+}

@@ -1,0 +1,170 @@
+//! Parsed statements and their cached plans.
+
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
+
+use sql_types::{Datum, Error, Result, Type};
+
+use crate::context::Scope;
+use crate::plan::Plan;
+use crate::syntax::shape::{CACHED_TEXT_BYTES_MAX, Shape};
+use crate::syntax::{self, Destination, Statement};
+use crate::{Context, Field, lock};
+
+/// Per session. A full cache is emptied.
+const CACHED_STATEMENTS_MAX: usize = 256;
+
+/// One statement of a simple query.
+pub struct Parsed {
+    pub(super) source: Arc<Source>,
+    pub(super) arguments: Arguments,
+    range: Range<usize>,
+}
+
+impl Parsed {
+    /// This statement's part of the query from which it was parsed.
+    pub fn text<'a>(&self, sql: &'a str) -> &'a str {
+        sql[self.range.clone()].trim().trim_end_matches(';')
+    }
+}
+
+/// A statement with the description that the client was given.
+pub struct Prepared {
+    pub(super) source: Arc<Source>,
+    pub(super) parameters: Vec<Type>,
+    pub(super) columns: Option<Arc<[Field]>>,
+}
+
+impl Prepared {
+    /// The types of the parameters.
+    pub fn parameters(&self) -> &[Type] {
+        &self.parameters
+    }
+
+    /// The result columns, if the statement returns rows.
+    pub fn columns(&self) -> Option<&Arc<[Field]>> {
+        self.columns.as_ref()
+    }
+}
+
+/// Where the parameter values of an execution come from.
+pub(super) enum Arguments {
+    None,
+    Bound(Arc<Prepared>, Vec<Datum>),
+    /// Literals taken out of the given text.
+    Extracted(Vec<Datum>, String),
+}
+
+/// A syntax tree and its latest plan.
+pub(super) struct Source {
+    pub(super) statement: Statement,
+    pub(super) declared: Vec<Option<Type>>,
+    plan: Mutex<Option<Arc<Plan>>>,
+}
+
+impl Source {
+    pub(super) fn new(statement: Statement, declared: &[Option<Type>]) -> Arc<Self> {
+        Arc::new(Self { statement, declared: declared.to_vec(), plan: Mutex::default() })
+    }
+
+    fn parse(sql: &str, declared: &[Option<Type>]) -> Result<Arc<Self>> {
+        let mut statements = syntax::parse(sql)?;
+        ensure!(statements.len() <= 1, SYNTAX_ERROR, "cannot insert multiple commands into a prepared statement");
+        Ok(Self::new(statements.pop().map_or(Statement::Empty, |(_, statement)| statement), declared))
+    }
+
+    pub(super) fn plan(&self, scope: &Scope) -> Result<Arc<Plan>> {
+        let mut cached = lock(&self.plan);
+        match &*cached {
+            Some(plan) if plan.is_valid(scope) => Ok(plan.clone()),
+            _ => Ok(cached.insert(self.new_plan(scope, &self.declared)?).clone()),
+        }
+    }
+
+    fn new_plan(&self, scope: &Scope, types: &[Option<Type>]) -> Result<Arc<Plan>> {
+        let Statement::Planned(statement, _) = &self.statement else { return Err(Error::internal("the statement has no plan")) };
+        Plan::new(&Context::new(scope.clone(), Vec::new()), statement, types).map(Arc::new)
+    }
+
+    /// Returns a valid plan and the values of its parameters.
+    pub(super) fn instantiate(&self, scope: &Scope, arguments: &Arguments) -> Result<(Arc<Plan>, Vec<Datum>)> {
+        match arguments {
+            Arguments::None => {
+                let plan = self.plan(scope)?;
+                ensure!(plan.parameters.is_empty(), UNDEFINED_PARAMETER, "there is no parameter ${}", plan.parameters.len());
+                Ok((plan, Vec::new()))
+            }
+            Arguments::Bound(prepared, values) => {
+                let mut plan = self.plan(scope)?;
+                // After DDL, inference may give other types than those that the client sends.
+                if plan.parameters != prepared.parameters {
+                    plan = self.new_plan(scope, &prepared.parameters.iter().copied().map(Some).collect::<Vec<_>>())?;
+                }
+                if let (Some(described), Some(actual), Statement::Planned(_, Destination::Client)) =
+                    (&prepared.columns, &plan.columns, &self.statement)
+                {
+                    let is_same = Arc::ptr_eq(described, actual) || described.iter().map(signature).eq(actual.iter().map(signature));
+                    ensure!(is_same, FEATURE_NOT_SUPPORTED, "cached plan must not change result type");
+                }
+                Ok((plan, values.clone()))
+            }
+            // Errors are reported from the original text.
+            Arguments::Extracted(literals, original) => {
+                self.with_literals(scope, literals).map_or_else(|| Self::parse(original, &[])?.instantiate(scope, &Arguments::None), Ok)
+            }
+        }
+    }
+
+    fn with_literals(&self, scope: &Scope, literals: &[Datum]) -> Option<(Arc<Plan>, Vec<Datum>)> {
+        let plan = self.plan(scope).ok().filter(|plan| plan.is_generic)?;
+        let values = literals.iter().zip(&plan.parameters).map(|(literal, ty)| match literal {
+            Datum::Text(text) => Datum::from_text(text, *ty, &*Context::new(scope.clone(), Vec::new())).ok(),
+            number => Some(number.clone()),
+        });
+        values.collect::<Option<_>>().map(|values| (plan, values))
+    }
+}
+
+fn signature(field: &Field) -> (&str, Type) {
+    (&field.name, field.ty)
+}
+
+/// Statements by text and declared parameter types.
+#[derive(Default)]
+pub(super) struct StatementCache {
+    by_text: HashMap<String, Vec<Arc<Source>>>,
+    count: usize,
+}
+
+impl StatementCache {
+    pub(super) fn parse(&mut self, sql: &str) -> Result<Vec<Parsed>> {
+        if let Some(Shape { text, types, values }) = Shape::of(sql)
+            && let Ok(source) = self.get(&text, &types)
+        {
+            let arguments = if values.is_empty() { Arguments::None } else { Arguments::Extracted(values, sql.to_owned()) };
+            return Ok(vec![Parsed { source, arguments, range: 0..sql.len() }]);
+        }
+        let (mut statements, mut parsed) = (syntax::parse(sql)?.into_iter().peekable(), Vec::new());
+        while let Some((start, statement)) = statements.next() {
+            let range = start..statements.peek().map_or(sql.len(), |(next, _)| *next);
+            parsed.push(Parsed { source: Source::new(statement, &[]), arguments: Arguments::None, range });
+        }
+        Ok(parsed)
+    }
+
+    pub(super) fn get(&mut self, sql: &str, types: &[Option<Type>]) -> Result<Arc<Source>> {
+        if let Some(source) = self.by_text.get(sql).and_then(|sources| sources.iter().find(|source| source.declared == types)) {
+            return Ok(source.clone());
+        }
+        let source = Source::parse(sql, types)?;
+        if sql.len() <= CACHED_TEXT_BYTES_MAX {
+            if self.count == CACHED_STATEMENTS_MAX {
+                *self = Self::default();
+            }
+            self.by_text.entry(sql.to_owned()).or_default().push(source.clone());
+            self.count += 1;
+        }
+        Ok(source)
+    }
+}

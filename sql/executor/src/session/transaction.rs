@@ -1,0 +1,231 @@
+//! Transaction blocks, implicit transactions and savepoints.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use sql_planner::schema::Oid;
+use sql_types::Result;
+
+use super::{Session, Status};
+use crate::dml::{DeferredMark, verify_deferred};
+use crate::settings::Settings;
+use crate::syntax::{Statement, TransactionControl};
+use crate::{Catalog, Outcome};
+
+const SAVEPOINTS_MAX: usize = 100_000;
+
+pub(super) struct OpenTransaction {
+    /// `Idle` for an implicit transaction, which ends at the next sync.
+    status: Status,
+    pub(super) locks: Locks,
+    start: Checkpoint,
+    savepoints: Vec<Savepoint>,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Locks {
+    /// The transaction has the DDL lock, and the session's catalog is its private copy.
+    pub(super) holds_catalog: bool,
+    /// Tables that DDL cannot change before the transaction ends.
+    pub(super) tables: BTreeSet<Oid>,
+}
+
+/// The session state that a rollback restores.
+#[derive(Clone)]
+struct Checkpoint {
+    settings: Settings,
+    catalog: Arc<Catalog>,
+    cursors: u64,
+}
+
+#[derive(Clone)]
+struct Savepoint {
+    name: String,
+    storage: sql_storage::Savepoint,
+    session: Checkpoint,
+    locks: Locks,
+    deferred: DeferredMark,
+}
+
+impl Session {
+    /// Whether a transaction block is open.
+    pub fn status(&self) -> Status {
+        self.open.as_ref().map_or(Status::Idle, |open| open.status)
+    }
+
+    /// Commits the implicit transaction, if there is one.
+    pub async fn sync(&mut self) -> Result<()> {
+        if self.open.is_some() && self.status() == Status::Idle { self.commit().await } else { Ok(()) }
+    }
+
+    /// Reacts to an error: rolls an implicit transaction back, or marks the block as failed.
+    pub async fn fail(&mut self) {
+        match self.status() {
+            Status::Idle => self.close().await,
+            Status::Failed => {}
+            Status::InTransaction => {
+                self.open().status = Status::Failed;
+                // Locks are released now, so that the other side of a deadlock does not wait for this client.
+                if let Some(savepoint) = self.open().savepoints.last().map(|savepoint| savepoint.storage) {
+                    // ROLLBACK TO repeats the request and reports its failure.
+                    _ = self.scope.transaction.rollback_to(&savepoint).await;
+                } else {
+                    self.scope.transaction.rollback().await;
+                }
+            }
+        }
+    }
+
+    /// Rolls back the open transaction, if there is one.
+    pub async fn close(&mut self) {
+        if let Some(open) = self.open.take() {
+            self.scope.transaction.rollback().await;
+            self.restore(open.start);
+            self.end_transaction();
+        }
+    }
+
+    /// The current transaction, which this starts if necessary.
+    pub(super) fn open(&mut self) -> &mut OpenTransaction {
+        let Self { open, scope, cursors, .. } = self;
+        open.get_or_insert_with(|| {
+            let start = Checkpoint::new(scope, cursors);
+            scope.transaction = scope.session.database.store.begin(start.settings.current.isolation);
+            scope.transaction_time = scope.statement_time;
+            OpenTransaction { status: Status::Idle, locks: Locks::default(), start, savepoints: Vec::new() }
+        })
+    }
+
+    pub(super) fn start_statement(&mut self, statement: &Statement) -> Result<()> {
+        let settings = self.scope.session.settings();
+        self.scope.statement_time = sql_types::now();
+        self.scope.interrupt = self.canceller.start_statement(settings.statement_timeout);
+        if self.open().status == Status::Failed {
+            let recovers = matches!(
+                statement,
+                Statement::Empty | Statement::Transaction(TransactionControl::End { .. } | TransactionControl::RollbackTo(_))
+            );
+            ensure!(recovers, IN_FAILED_SQL_TRANSACTION, "current transaction is aborted, commands ignored until end of transaction block");
+            return Ok(());
+        }
+        self.scope.transaction.set_lock_timeout(settings.lock_timeout);
+        self.scope.transaction.start_statement();
+        Ok(())
+    }
+
+    pub(super) async fn control_transaction(&mut self, control: &TransactionControl) -> Result<Outcome> {
+        Ok(Outcome::done(match control {
+            TransactionControl::Begin(modes, tag) => {
+                if std::mem::replace(&mut self.open().status, Status::InTransaction) != Status::Idle {
+                    self.scope.session.notify("WARNING", error!(ACTIVE_SQL_TRANSACTION, "there is already a transaction in progress"));
+                }
+                modes.iter().try_for_each(|(name, value)| self.scope.set(name, value.as_deref(), true))?;
+                tag
+            }
+            TransactionControl::End { commit, chain } => self.end_block(*commit, *chain).await?,
+            TransactionControl::Savepoint(name) => {
+                self.require_block("SAVEPOINT")?;
+                ensure!(
+                    self.open().savepoints.len() < SAVEPOINTS_MAX,
+                    PROGRAM_LIMIT_EXCEEDED,
+                    "at most {SAVEPOINTS_MAX} savepoints can be open"
+                );
+                let (storage, session) = (self.scope.transaction.savepoint(), Checkpoint::new(&self.scope, &self.cursors));
+                let deferred = self.scope.session.variables().deferred.mark();
+                let open = self.open();
+                open.savepoints.push(Savepoint { name: name.clone(), storage, session, locks: open.locks.clone(), deferred });
+                "SAVEPOINT"
+            }
+            TransactionControl::Release(name) => {
+                let position = self.find_savepoint(name, "RELEASE SAVEPOINT")?;
+                self.open().savepoints.truncate(position);
+                "RELEASE"
+            }
+            TransactionControl::RollbackTo(name) => {
+                let position = self.find_savepoint(name, "ROLLBACK TO SAVEPOINT")?;
+                self.open().savepoints.truncate(position + 1);
+                let savepoint = self.open().savepoints[position].clone();
+                self.scope.transaction.rollback_to(&savepoint.storage).await?;
+                self.restore(savepoint.session);
+                self.scope.session.variables().deferred.restore(savepoint.deferred);
+                (self.open().locks, self.open().status) = (savepoint.locks, Status::InTransaction);
+                self.scope.transaction.set_isolation(self.scope.session.settings().isolation)?;
+                "ROLLBACK"
+            }
+        }))
+    }
+
+    async fn end_block(&mut self, commit: bool, chain: bool) -> Result<&'static str> {
+        if chain {
+            self.require_block("AND CHAIN")?;
+        } else if self.status() == Status::Idle {
+            self.scope.session.notify("WARNING", error!(NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress"));
+        }
+        let (modes, commit) = (self.scope.session.settings(), commit && self.status() != Status::Failed);
+        if commit {
+            self.commit().await?
+        } else {
+            self.close().await
+        }
+        if chain {
+            self.scope.session.variables().settings.copy_transaction_modes(&modes)?;
+            self.open().status = Status::InTransaction;
+        }
+        Ok(if commit { "COMMIT" } else { "ROLLBACK" })
+    }
+
+    async fn commit(&mut self) -> Result<()> {
+        let result = self.verify_and_commit().await;
+        match result {
+            Ok(()) => self.end_transaction(),
+            Err(_) => Box::pin(self.close()).await,
+        }
+        result
+    }
+
+    async fn verify_and_commit(&mut self) -> Result<()> {
+        if !self.scope.session.variables().deferred.is_empty() {
+            self.scope.session.variables().deferred.set_timing(None, false);
+            self.scope.interrupt.run(Box::pin(verify_deferred(&self.environment()))).await?;
+        }
+        self.scope.transaction.commit().await
+    }
+
+    fn end_transaction(&mut self) {
+        self.open = None;
+        self.cursors.end_transaction();
+        let mut variables = self.scope.session.variables();
+        variables.settings.end_transaction();
+        variables.deferred = Default::default();
+    }
+
+    fn restore(&mut self, checkpoint: Checkpoint) {
+        self.scope.session.variables().settings = checkpoint.settings;
+        self.cursors.close_since(checkpoint.cursors);
+        if self.scope.catalog.version.is_none() {
+            self.scope.catalog = checkpoint.catalog;
+        }
+    }
+
+    fn find_savepoint(&mut self, name: &str, command: &str) -> Result<usize> {
+        self.require_block(command)?;
+        let position = self.open().savepoints.iter().rposition(|savepoint| savepoint.name == name);
+        position.ok_or_else(|| error!(INVALID_SAVEPOINT_SPECIFICATION, "savepoint \"{name}\" does not exist"))
+    }
+
+    pub(super) fn require_block(&self, command: &str) -> Result<()> {
+        ensure!(self.status() != Status::Idle, NO_ACTIVE_SQL_TRANSACTION, "{command} can only be used in transaction blocks");
+        Ok(())
+    }
+
+    pub(super) fn require_no_block(&self, command: &str) -> Result<()> {
+        ensure!(self.status() == Status::Idle, ACTIVE_SQL_TRANSACTION, "{command} cannot run inside a transaction block");
+        Ok(())
+    }
+}
+
+impl Checkpoint {
+    fn new(scope: &crate::context::Scope, cursors: &super::Cursors) -> Self {
+        Self { settings: scope.session.variables().settings.clone(), catalog: scope.catalog.clone(), cursors: cursors.mark() }
+    }
+}

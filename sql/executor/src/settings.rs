@@ -1,0 +1,281 @@
+//! Run-time parameters: `SET`, `SHOW` and their validation.
+//!
+//! A value that would change behaviour in a way that is not implemented is rejected, never ignored.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sql_storage::{Isolation, User};
+use sql_types::{Error, Result, TimeZone};
+
+/// The PostgreSQL version whose behaviour is implemented.
+pub(crate) const SERVER_VERSION: &str = "15.0";
+const SETTINGS_MAX: usize = 1000;
+const VALUE_BYTES_MAX: usize = 64 << 10;
+
+/// The parameters that clients are told about whenever they change.
+pub(crate) const REPORTED: &[&str] = &[
+    "application_name",
+    "client_encoding",
+    "DateStyle",
+    "default_transaction_read_only",
+    "in_hot_standby",
+    "integer_datetimes",
+    "IntervalStyle",
+    "is_superuser",
+    "server_encoding",
+    "server_version",
+    "session_authorization",
+    "standard_conforming_strings",
+    "TimeZone",
+];
+
+#[derive(Clone, Copy)]
+enum Kind {
+    ReadOnly,
+    Text,
+    Bool,
+    Duration,
+    Choice(&'static [&'static str]),
+    /// PostgreSQL has other values, which are not supported.
+    Only(&'static [&'static str]),
+    /// Only the default is supported, with these other spellings.
+    Fixed(&'static [&'static str]),
+}
+
+const ISOLATION: Kind = Kind::Choice(&["read uncommitted", "read committed", "repeatable read", "serializable"]);
+const MESSAGE_LEVEL: Kind = Kind::Choice(&["debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error"]);
+
+const DEFINITIONS: &[(&str, &str, Kind)] = &[
+    ("application_name", "", Kind::Text),
+    ("bytea_output", "hex", Kind::Fixed(&[])),
+    ("check_function_bodies", "on", Kind::Bool),
+    ("client_encoding", "UTF8", Kind::Fixed(&["utf-8", "'utf-8'", "unicode", "sql_ascii"])),
+    ("client_min_messages", "notice", MESSAGE_LEVEL),
+    ("DateStyle", "ISO, MDY", Kind::Fixed(&["iso", "mdy", "iso,mdy", "iso, us"])),
+    ("default_table_access_method", "heap", Kind::Fixed(&[])),
+    ("default_tablespace", "", Kind::Fixed(&[])),
+    ("default_transaction_deferrable", "off", Kind::Bool),
+    ("default_transaction_isolation", "read committed", ISOLATION),
+    ("default_transaction_read_only", "off", Kind::Bool),
+    ("extra_float_digits", "1", Kind::Only(&["1", "2", "3"])),
+    ("idle_in_transaction_session_timeout", "0", Kind::Duration),
+    ("in_hot_standby", "off", Kind::ReadOnly),
+    ("integer_datetimes", "on", Kind::ReadOnly),
+    ("IntervalStyle", "postgres", Kind::Fixed(&[])),
+    ("is_superuser", "off", Kind::ReadOnly),
+    ("jit", "off", Kind::Bool),
+    ("lc_collate", "C", Kind::ReadOnly),
+    ("lc_ctype", "C", Kind::ReadOnly),
+    ("lc_messages", "C", Kind::Fixed(&[])),
+    ("lock_timeout", "0", Kind::Duration),
+    ("max_identifier_length", "63", Kind::ReadOnly),
+    ("max_index_keys", "32", Kind::ReadOnly),
+    ("max_prepared_transactions", "0", Kind::ReadOnly),
+    ("row_security", "on", Kind::Bool),
+    ("search_path", "\"$user\", public", Kind::Text),
+    ("server_encoding", "UTF8", Kind::ReadOnly),
+    ("server_version", SERVER_VERSION, Kind::ReadOnly),
+    ("server_version_num", "150000", Kind::ReadOnly),
+    ("session_authorization", "", Kind::ReadOnly),
+    ("standard_conforming_strings", "on", Kind::Fixed(&["true"])),
+    ("statement_timeout", "0", Kind::Duration),
+    ("synchronous_commit", "on", Kind::Choice(&["on", "off", "local", "remote_write", "remote_apply"])),
+    ("TimeZone", "UTC", Kind::Text),
+    ("transaction_deferrable", "off", Kind::Bool),
+    ("transaction_isolation", "read committed", ISOLATION),
+    ("transaction_read_only", "off", Kind::Bool),
+    ("xmloption", "content", Kind::Fixed(&[])),
+];
+
+const TIME_UNITS: &[(&str, u64)] = &[("d", 86_400_000), ("h", 3_600_000), ("min", 60_000), ("s", 1000), ("ms", 1), ("", 1)];
+
+/// Every parameter as text, and the frequently read ones in parsed form.
+#[derive(Clone)]
+pub(crate) struct Values {
+    text: BTreeMap<Arc<str>, Arc<str>>,
+    pub(crate) search_path: Arc<[String]>,
+    pub(crate) time_zone: TimeZone,
+    pub(crate) statement_timeout: Option<Duration>,
+    pub(crate) lock_timeout: Option<Duration>,
+    pub(crate) idle_timeout: Option<Duration>,
+    pub(crate) isolation: Isolation,
+    pub(crate) read_only: bool,
+}
+
+impl Values {
+    pub(crate) fn get(&self, name: &str) -> Result<&str> {
+        self.text.get(canonical_name(name).as_str()).map(AsRef::as_ref).ok_or_else(|| unrecognized(name))
+    }
+
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.text.iter().map(|(name, value)| (&**name, &**value))
+    }
+
+    fn store(&mut self, name: &str, value: &str) -> Result<()> {
+        let timeout = || parse_milliseconds(value).filter(|&ms| ms > 0).map(Duration::from_millis);
+        let mut text = value.into();
+        match name {
+            "search_path" => self.search_path = split_identifiers(value, ',').ok_or_else(|| invalid(name, value))?.into(),
+            "TimeZone" => {
+                self.time_zone = TimeZone::parse(value)?;
+                text = self.time_zone.to_string().into();
+            }
+            "statement_timeout" => self.statement_timeout = timeout(),
+            "lock_timeout" => self.lock_timeout = timeout(),
+            "idle_in_transaction_session_timeout" => self.idle_timeout = timeout(),
+            "transaction_read_only" => self.read_only = value == "on",
+            "transaction_isolation" => {
+                self.isolation = match value {
+                    "serializable" => Isolation::Serializable,
+                    "repeatable read" => Isolation::RepeatableRead,
+                    _ => Isolation::ReadCommitted,
+                }
+            }
+            _ => {}
+        }
+        let fits = self.text.len() < SETTINGS_MAX || self.text.contains_key(name);
+        ensure!(fits, PROGRAM_LIMIT_EXCEEDED, "a session can have at most {SETTINGS_MAX} parameters");
+        self.text.insert(name.into(), text);
+        Ok(())
+    }
+}
+
+/// A session's parameters. Cloning is cheap, and restoring a clone rolls changes back.
+#[derive(Clone)]
+pub(crate) struct Settings {
+    pub(crate) current: Arc<Values>,
+    /// The values without `SET LOCAL`.
+    after_commit: Arc<Values>,
+    /// What `RESET` restores.
+    initial: Arc<Values>,
+}
+
+impl Settings {
+    pub(crate) fn new(user: &User, statement_timeout_ms: u64, options: &[(String, String)]) -> Result<Self> {
+        let mut values = Values {
+            text: BTreeMap::new(),
+            search_path: Arc::new([]),
+            time_zone: TimeZone::default(),
+            statement_timeout: None,
+            lock_timeout: None,
+            idle_timeout: None,
+            isolation: Isolation::ReadCommitted,
+            read_only: false,
+        };
+        DEFINITIONS.iter().try_for_each(|(name, default, _)| values.store(name, default))?;
+        values.store("session_authorization", &user.name)?;
+        values.store("is_superuser", format_bool(user.is_superuser))?;
+        values.store("statement_timeout", &format_milliseconds(statement_timeout_ms))?;
+        let mut settings = Self::starting_with(Arc::new(values));
+        settings.set("default_transaction_read_only", Some(format_bool(!user.can_write)), false)?;
+        options.iter().try_for_each(|(name, value)| settings.set(name, Some(value), false))?;
+        Ok(Self::starting_with(settings.after_commit))
+    }
+
+    fn starting_with(initial: Arc<Values>) -> Self {
+        Self { current: initial.clone(), after_commit: initial.clone(), initial }
+    }
+
+    pub(crate) fn set(&mut self, name: &str, value: Option<&str>, local: bool) -> Result<()> {
+        let name = canonical_name(name);
+        let value = normalize(&name, value.unwrap_or_else(|| self.initial.get(&name).unwrap_or_default()))?;
+        Arc::make_mut(&mut self.current).store(&name, &value)?;
+        if !local && !name.starts_with("transaction_") {
+            let lasting = Arc::make_mut(&mut self.after_commit);
+            lasting.store(&name, &value)?;
+            if let Some(mode) = name.strip_prefix("default_transaction_") {
+                lasting.store(&format!("transaction_{mode}"), &value)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Resets everything except the modes of the open transaction.
+    pub(crate) fn reset_all(&mut self) -> Result<()> {
+        let previous = std::mem::replace(self, Self::starting_with(self.initial.clone()));
+        self.copy_transaction_modes(&previous.current)
+    }
+
+    pub(crate) fn copy_transaction_modes(&mut self, from: &Values) -> Result<()> {
+        from.all().filter(|(name, _)| name.starts_with("transaction_")).try_for_each(|(name, value)| self.set(name, Some(value), true))
+    }
+
+    pub(crate) fn end_transaction(&mut self) {
+        self.current = self.after_commit.clone();
+    }
+}
+
+pub(crate) fn canonical_name(name: &str) -> String {
+    DEFINITIONS.iter().find(|(known, ..)| known.eq_ignore_ascii_case(name)).map_or_else(|| name.to_lowercase(), |found| found.0.to_owned())
+}
+
+/// Validates a value and returns the spelling that `SHOW` prints.
+fn normalize(name: &str, value: &str) -> Result<String> {
+    ensure!(name.len() + value.len() <= VALUE_BYTES_MAX, PROGRAM_LIMIT_EXCEEDED, "a parameter is limited to {VALUE_BYTES_MAX} bytes");
+    let Some(&(_, default, kind)) = DEFINITIONS.iter().find(|(known, ..)| *known == name) else {
+        return if name.contains('.') { Ok(value.to_owned()) } else { Err(unrecognized(name)) };
+    };
+    let lower = value.to_lowercase();
+    let normalized = match kind {
+        Kind::ReadOnly => bail!(CANT_CHANGE_RUNTIME_PARAM, "parameter \"{name}\" cannot be changed"),
+        Kind::Text => Some(value.to_owned()),
+        Kind::Bool => parse_bool(value).map(|value| format_bool(value).to_owned()),
+        Kind::Duration => parse_milliseconds(value).map(format_milliseconds),
+        Kind::Choice(choices) | Kind::Only(choices) if choices.contains(&lower.as_str()) => Some(lower),
+        Kind::Choice(_) => None,
+        Kind::Fixed(aliases) if default.eq_ignore_ascii_case(value) || aliases.contains(&lower.as_str()) => Some(default.to_owned()),
+        Kind::Only(_) | Kind::Fixed(_) => return Err(Error::unsupported(format!("{name} \"{value}\""))),
+    };
+    normalized.ok_or_else(|| invalid(name, value))
+}
+
+fn unrecognized(name: &str) -> Error {
+    error!(UNDEFINED_OBJECT, "unrecognized configuration parameter \"{name}\"")
+}
+
+fn invalid(name: &str, value: &str) -> Error {
+    error!(INVALID_PARAMETER_VALUE, "invalid value for parameter \"{name}\": \"{value}\"")
+}
+
+pub(crate) fn parse_bool(text: &str) -> Option<bool> {
+    match text.to_lowercase().as_str() {
+        "on" | "true" | "t" | "yes" | "y" | "1" => Some(true),
+        "off" | "false" | "f" | "no" | "n" | "0" => Some(false),
+        _ => None,
+    }
+}
+
+fn format_bool(value: bool) -> &'static str {
+    if value { "on" } else { "off" }
+}
+
+fn parse_milliseconds(text: &str) -> Option<u64> {
+    let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
+    let (_, scale) = TIME_UNITS.iter().find(|(name, _)| *name == unit.trim())?;
+    let ms = (number.trim().parse::<f64>().ok()? * *scale as f64).round();
+    (0.0..=f64::from(i32::MAX)).contains(&ms).then_some(ms as u64)
+}
+
+fn format_milliseconds(ms: u64) -> String {
+    let unit = TIME_UNITS.iter().find(|(_, scale)| ms > 0 && ms.is_multiple_of(*scale));
+    unit.map_or_else(|| "0".to_owned(), |(name, scale)| format!("{}{name}", ms / scale))
+}
+
+/// Splits a search path or qualified name, and folds the case of what is not quoted. Returns `None` for an unclosed quote.
+pub(crate) fn split_identifiers(text: &str, separator: char) -> Option<Vec<String>> {
+    let mut names = vec![String::new()];
+    let mut quoted = false;
+    let mut characters = text.chars().peekable();
+    while let Some(character) = characters.next() {
+        match character {
+            '"' if !quoted || characters.next_if_eq(&'"').is_none() => quoted = !quoted,
+            _ if quoted => names.last_mut()?.push(character),
+            _ if character == separator => names.push(String::new()),
+            _ if character.is_ascii_whitespace() => {}
+            _ => names.last_mut()?.push(character.to_ascii_lowercase()),
+        }
+    }
+    (!quoted).then_some(names)
+}

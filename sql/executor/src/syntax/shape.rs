@@ -1,0 +1,118 @@
+//! Replaces literals with parameters, so that statements that differ only in their values share a cached plan.
+//!
+//! The scan is conservative. It replaces only operands of comparisons and arithmetic and the items of `VALUES` rows, and gives up on any
+//! lexical feature beyond plain words, numbers and strings.
+
+use std::fmt::Write;
+
+use sql_types::{Datum, Type, number_literal};
+
+/// Longer statements are not cached.
+pub(crate) const CACHED_TEXT_BYTES_MAX: usize = 4096;
+
+/// One statement with its literals taken out.
+pub(crate) struct Shape {
+    pub(crate) text: String,
+    /// `None` for a string, whose type the binder infers.
+    pub(crate) types: Vec<Option<Type>>,
+    pub(crate) values: Vec<Datum>,
+}
+
+impl Shape {
+    pub(crate) fn of(sql: &str) -> Option<Self> {
+        let sql = sql.trim_ascii().trim_end_matches(';');
+        if sql.len() > CACHED_TEXT_BYTES_MAX || sql.is_empty() {
+            return None;
+        }
+        let mut shape = Self { text: String::with_capacity(sql.len() + 8), types: Vec::new(), values: Vec::new() };
+        let mut replacing = is_any(&sql[..token_length(sql.as_bytes())?], &["select", "insert", "update", "delete"]);
+        let (mut rest, mut previous, mut depth, mut in_values) = (sql, "", 0, false);
+        while !rest.is_empty() {
+            let token;
+            (token, rest) = rest.split_at(token_length(rest.as_bytes())?);
+            match token.as_bytes()[0] {
+                b'(' => depth += 1,
+                b')' => depth -= 1,
+                b'0'..=b'9' | b'\'' if replacing && rest.bytes().next().is_none_or(|next| b" \n\t,)".contains(&next)) => {
+                    let is_item = in_values && depth == 1 && matches!(previous, "(" | ",");
+                    if (is_item || is_any(previous, &["=", "<", ">", "+", "-", "between", "and"])) && shape.push_literal(token).is_some() {
+                        previous = token;
+                        continue;
+                    }
+                }
+                byte if byte.is_ascii_alphabetic() && depth == 0 => {
+                    in_values = is_any(token, &["values"]);
+                    // From here on, constants name output columns or must match other expressions.
+                    replacing &= !is_any(token, &["order", "group", "conflict"]);
+                }
+                _ => {}
+            }
+            shape.text.push_str(token);
+            if !token.as_bytes()[0].is_ascii_whitespace() {
+                previous = token;
+            }
+        }
+        Some(shape)
+    }
+
+    fn push_literal(&mut self, token: &str) -> Option<()> {
+        let (ty, value) = match token {
+            // A minus sign would give these a narrower type.
+            _ if matches!(token.trim_start_matches('0'), "2147483648" | "9223372036854775808") => return None,
+            _ if token.starts_with('\'') => (None, token[1..token.len() - 1].replace("''", "'").into()),
+            _ => number_literal(token).ok().map(|(ty, value)| (Some(ty), value))?,
+        };
+        self.types.push(ty);
+        self.values.push(value);
+        write!(self.text, " ${}", self.values.len()).ok()
+    }
+}
+
+fn is_any(token: &str, words: &[&str]) -> bool {
+    words.iter().any(|word| token.eq_ignore_ascii_case(word))
+}
+
+/// The length of the first token, or `None` if the statement needs the real tokenizer.
+fn token_length(text: &[u8]) -> Option<usize> {
+    let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | 0x80..);
+    match text {
+        [b'$' | b';', ..] | [b'-', b'-', ..] | [b'/', b'*', ..] => None,
+        [quote @ (b'\'' | b'"'), ..] => {
+            let mut end = 0;
+            while text.get(end) == Some(quote) {
+                end += 2 + text[end + 1..].iter().position(|byte| byte == quote)?;
+            }
+            (!text[..end].contains(&b'\\')).then_some(end)
+        }
+        _ => {
+            let length = text.iter().take_while(|byte| is_word(byte)).count().max(1);
+            let has_signed_exponent = matches!(text[..length], [b'0'..=b'9' | b'.', .., b'e' | b'E']);
+            (!has_signed_exponent).then_some(length)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_operands_and_row_items_become_parameters() {
+        for (sql, expected) in [
+            ("update t set a=a+-5 where b='it''s';", Some("update t set a=a+- $1 where b= $2")),
+            ("insert into t values (1,'x'::char(2),f(3))", Some("insert into t values ( $1,'x'::char(2),f(3))")),
+            (
+                "select 1, \"a=1 \" from t where d=date '2000-01-01' order by -1",
+                Some("select 1, \"a=1 \" from t where d=date '2000-01-01' order by -1"),
+            ),
+            ("select -2147483648", Some("select -2147483648")),
+            ("set a=1", Some("set a=1")),
+            ("select 1e-5", None),
+            ("select 1; select 2", None),
+            ("select e'\\' = 1 '", None),
+            ("select 1 -- = 2", None),
+        ] {
+            assert_eq!(Shape::of(sql).map(|shape| shape.text).as_deref(), expected);
+        }
+    }
+}

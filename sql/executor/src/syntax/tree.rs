@@ -1,0 +1,285 @@
+//! Syntax trees of statements. Identifiers are already case-folded.
+
+use std::fmt;
+
+use sql_planner::schema::{Identity, Privilege, ReferentialAction, Table, TableKind};
+use sql_storage::{LockMode, LockWait};
+use sql_types::Type;
+use sqlparser::ast;
+
+use crate::outcome::CopyOptions;
+
+/// A possibly schema-qualified name.
+#[derive(Clone)]
+pub(crate) struct Name {
+    pub(crate) schema: Option<String>,
+    pub(crate) name: String,
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.schema {
+            Some(schema) => write!(formatter, "{schema}.{}", self.name),
+            None => formatter.write_str(&self.name),
+        }
+    }
+}
+
+/// Setting names with their new values; `None` restores the default.
+pub(crate) type Assignments = Vec<(String, Option<String>)>;
+
+pub(crate) enum Statement {
+    Empty,
+    /// A query or DML statement, which goes through the binder.
+    Planned(Box<ast::Statement>, Destination),
+    Transaction(TransactionControl),
+    /// `EXECUTE name (arguments)`.
+    Execute(String, Vec<ast::Expr>),
+    Utility(Utility),
+    /// A catalog change and its command tag.
+    Ddl(Box<Ddl>, &'static str),
+}
+
+/// What happens to the result of a planned statement.
+pub(crate) enum Destination {
+    Client,
+    Explain { analyze: bool, verbose: bool },
+    Copy(CopyOptions),
+    Cursor { name: String, hold: bool },
+}
+
+pub(crate) enum TransactionControl {
+    Begin(Assignments, &'static str),
+    End { commit: bool, chain: bool },
+    Savepoint(String),
+    Release(String),
+    RollbackTo(String),
+}
+
+pub(crate) enum Utility {
+    Set { assignments: Assignments, local: bool },
+    Reset(Option<String>),
+    Show(Option<String>),
+    SetConstraints { names: Option<Vec<Name>>, deferred: bool },
+    DiscardAll,
+    Prepare { name: String, types: Vec<Option<Type>>, statement: Box<ast::Statement> },
+    Deallocate(Option<String>),
+    Fetch { cursor: String, direction: Direction, returns_rows: bool },
+    Close(Option<String>),
+    Lock { tables: Vec<Name>, mode: LockMode, wait: LockWait },
+    CopyFrom { table: Name, columns: Vec<String>, options: CopyOptions },
+    CreateDatabase { name: String, owner: Option<Role> },
+    DropDatabase { name: String, if_exists: bool, force: bool },
+}
+
+#[derive(Clone, Copy)]
+pub(crate) enum Direction {
+    /// That many rows; backward if negative.
+    Count(i64),
+    Absolute(i64),
+    Relative(i64),
+}
+
+pub(crate) enum Role {
+    Current,
+    Named(String),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ObjectKind {
+    Table,
+    View,
+    MaterializedView,
+    Sequence,
+    Index,
+    Schema,
+}
+
+impl ObjectKind {
+    pub(crate) fn of(table: &Table) -> Self {
+        match table.kind {
+            TableKind::Table | TableKind::System => Self::Table,
+            TableKind::View(_) => Self::View,
+            TableKind::MaterializedView(_) => Self::MaterializedView,
+            TableKind::Sequence(_) => Self::Sequence,
+        }
+    }
+}
+
+impl fmt::Display for ObjectKind {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Table => "table",
+            Self::View => "view",
+            Self::MaterializedView => "materialized view",
+            Self::Sequence => "sequence",
+            Self::Index => "index",
+            Self::Schema => "schema",
+        })
+    }
+}
+
+pub(crate) enum Ddl {
+    CreateSchema {
+        name: String,
+        owner: Role,
+        if_not_exists: bool,
+    },
+    CreateRelation {
+        name: Name,
+        if_not_exists: bool,
+        definition: RelationDefinition,
+    },
+    CreateIndex(Box<IndexDefinition>),
+    Alter {
+        kind: ObjectKind,
+        name: Name,
+        if_exists: bool,
+        actions: Vec<Alteration>,
+    },
+    Drop {
+        kind: ObjectKind,
+        names: Vec<Name>,
+        if_exists: bool,
+        cascade: bool,
+    },
+    Truncate {
+        names: Vec<Name>,
+        restart_identity: bool,
+        cascade: bool,
+    },
+    Refresh {
+        name: Name,
+        with_data: bool,
+    },
+    Grant(Grant),
+    Comment {
+        kind: ObjectKind,
+        name: Name,
+        column: Option<String>,
+        text: Option<String>,
+    },
+    /// `VACUUM` and `ANALYZE`.
+    Maintain {
+        names: Vec<Name>,
+        analyze: bool,
+    },
+}
+
+pub(crate) enum RelationDefinition {
+    Table(Vec<ColumnDefinition>, Vec<ConstraintDefinition>),
+    Sequence(Vec<SequenceOption>),
+    Query(QueryDefinition),
+}
+
+/// A view, a materialized view or `CREATE TABLE AS`.
+pub(crate) struct QueryDefinition {
+    pub(crate) kind: ObjectKind,
+    pub(crate) columns: Vec<String>,
+    pub(crate) query: Box<ast::Query>,
+    pub(crate) replace: bool,
+    pub(crate) with_data: bool,
+}
+
+pub(crate) struct ColumnDefinition {
+    pub(crate) name: String,
+    pub(crate) ty: (Type, i32),
+    pub(crate) not_null: bool,
+    pub(crate) source: Option<ValueSource>,
+}
+
+/// Where a column's value comes from when a statement gives none.
+pub(crate) enum ValueSource {
+    Default(Box<ast::Expr>),
+    Generated(Box<ast::Expr>),
+    /// An identity column, or a serial column if `None`.
+    Sequence(Option<Identity>, Vec<SequenceOption>),
+}
+
+pub(crate) struct ConstraintDefinition {
+    pub(crate) name: Option<String>,
+    pub(crate) columns: Vec<String>,
+    pub(crate) rule: Rule,
+    pub(crate) validate: bool,
+}
+
+pub(crate) enum Rule {
+    Unique { primary: bool },
+    Check(Box<ast::Expr>),
+    References(Reference),
+}
+
+pub(crate) struct Reference {
+    pub(crate) table: Name,
+    pub(crate) columns: Vec<String>,
+    pub(crate) on_delete: ReferentialAction,
+    pub(crate) on_update: ReferentialAction,
+    pub(crate) match_full: bool,
+    pub(crate) deferrable: bool,
+    pub(crate) initially_deferred: bool,
+}
+
+pub(crate) struct IndexDefinition {
+    pub(crate) name: Option<String>,
+    pub(crate) table: Name,
+    pub(crate) unique: bool,
+    pub(crate) if_not_exists: bool,
+    pub(crate) keys: Vec<KeyDefinition>,
+    pub(crate) predicate: Option<ast::Expr>,
+}
+
+pub(crate) struct KeyDefinition {
+    pub(crate) expr: ast::Expr,
+    pub(crate) operator_class: Option<String>,
+    pub(crate) descending: bool,
+    pub(crate) nulls_first: bool,
+}
+
+pub(crate) enum SequenceOption {
+    Type(Type),
+    Increment(i64),
+    Min(Option<i64>),
+    Max(Option<i64>),
+    Start(i64),
+    Restart(Option<i64>),
+    Cache(i64),
+    Cycle(bool),
+    OwnedBy(Option<(Name, String)>),
+    Name(Name),
+}
+
+pub(crate) enum Alteration {
+    Rename(String),
+    SetSchema(String),
+    SetOwner(Role),
+    Sequence(Vec<SequenceOption>),
+    AddColumn { column: ColumnDefinition, constraints: Vec<ConstraintDefinition>, if_not_exists: bool },
+    DropColumn { name: String, if_exists: bool, cascade: bool },
+    Column(String, ColumnChange),
+    AddConstraint(ConstraintDefinition),
+    DropConstraint { name: String, if_exists: bool, cascade: bool },
+    RenameConstraint(String, String),
+    ValidateConstraint(String),
+}
+
+pub(crate) enum ColumnChange {
+    Rename(String),
+    NotNull(bool),
+    Default(Option<Box<ast::Expr>>),
+    Type((Type, i32), Option<Box<ast::Expr>>),
+    AddIdentity(Identity, Vec<SequenceOption>),
+    SetIdentity(Option<Identity>, Vec<SequenceOption>),
+    DropIdentity { if_exists: bool },
+}
+
+/// `GRANT` or `REVOKE`.
+pub(crate) struct Grant {
+    pub(crate) revoke: bool,
+    /// `None` for `ALL`.
+    pub(crate) privileges: Option<Vec<Privilege>>,
+    pub(crate) kind: ObjectKind,
+    /// `names` are schemas, and every object of the kind in them is meant.
+    pub(crate) all_in_schema: bool,
+    pub(crate) names: Vec<Name>,
+    pub(crate) roles: Vec<Role>,
+}
