@@ -104,7 +104,7 @@ impl Dialect for Postgres {
     fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
         let Some(budget) = BUDGET.get().checked_sub(1) else { return Some(Err(ParserError::RecursionLimitExceeded)) };
         BUDGET.set(budget);
-        let [first, second] = parser.peek_tokens_ref();
+        let [first, second, third] = parser.peek_tokens_ref();
         let (op, precedence) = match (&first.token, &second.token) {
             (Token::Number(..) | Token::SingleQuotedString(_) | Token::Placeholder(_), _) => {
                 return Some(parser.parse_value().map(Expr::Value));
@@ -112,6 +112,9 @@ impl Dialect for Postgres {
             (Token::Word(word), _) if RESERVED.contains(&word.keyword) => return Some(parser.expected_ref("an expression", first)),
             (Token::Word(word), _) if word.keyword == Keyword::NOT => (UnaryOperator::Not, Precedence::UnaryNot),
             (Token::Word(word), next) if is_name(word.keyword, next) => return Some(named_operand(parser)),
+            (Token::LParen, Token::LParen) if matches!(&third.token, Token::Word(word) if word.keyword == Keyword::SELECT) => {
+                return parser.maybe_parse(parenthesized_query).transpose();
+            }
             (Token::Minus, _) => (UnaryOperator::Minus, Precedence::AtTz),
             (Token::Plus, _) => (UnaryOperator::Plus, Precedence::AtTz),
             (Token::Tilde, _) => (UnaryOperator::BitwiseNot, Precedence::PgOther),
@@ -137,6 +140,13 @@ impl Dialect for Postgres {
         };
         Some(parser.parse_subexpr(precedence).map(|right| build(Box::new(left.clone()), Box::new(right))))
     }
+}
+
+/// Parses a subquery such as `((SELECT 1) UNION (SELECT 2))`.
+fn parenthesized_query(parser: &mut Parser) -> Result<Expr, ParserError> {
+    parser.expect_token(&Token::LParen)?;
+    let query = parser.parse_query()?;
+    parser.expect_token(&Token::RParen).map(|_| Expr::Subquery(query))
 }
 
 /// Whether a word that begins an operand is an ordinary name, given the token after it.

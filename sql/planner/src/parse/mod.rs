@@ -66,6 +66,9 @@ pub fn syntax_error(error: ParserError) -> Error {
     let (ParserError::TokenizerError(message) | ParserError::ParserError(message)) = error else {
         return too_complex(format_args!("it is nested too deeply (at most {MAX_NESTING} levels)"));
     };
+    if message.starts_with("Unterminated encoded string") {
+        return Error::unsupported("an E'' string that is unterminated or has a byte escape outside 1 to 127");
+    }
     let found = message.split_once(", found: ").map(|(_, rest)| rest.rsplit_once(" at Line: ").map_or(rest, |(token, _)| token));
     match found {
         Some("EOF") => Error::syntax("syntax error at end of input").with_detail(message),

@@ -36,7 +36,7 @@ const UNSUPPORTED_PHRASES: &[(&str, &str)] = &[
     ("GROUP BY DISTINCT", "GROUP BY DISTINCT"),
     ("GROUPING SETS", "GROUPING SETS"),
     ("COLLATION FOR", "COLLATION FOR"),
-    ("FETCH FIRST (", "an expression in FETCH FIRST"),
+    ("WITH TIES", "FETCH ... WITH TIES"),
     (") . *", "expanding a composite value"),
     ("SET _ [", "assignment to an array element"),
     ("CONFLICT ( _ ) WHERE", "ON CONFLICT with an index predicate"),
@@ -56,6 +56,10 @@ fn spells(tokens: &[TokenWithSpan], phrase: &str) -> bool {
 
 /// The name of an unsupported feature in a statement that failed to parse.
 pub(super) fn unsupported_syntax(tokens: &[TokenWithSpan]) -> Option<&'static str> {
+    let joins: Vec<_> = tokens.iter().map(keyword).filter(|word| matches!(word, Keyword::JOIN | Keyword::ON)).collect();
+    if joins.windows(4).any(|words| words == [Keyword::JOIN, Keyword::JOIN, Keyword::ON, Keyword::ON]) {
+        return Some("a nested join without parentheses");
+    }
     let contains = |phrase: &str| tokens.windows(phrase.split(' ').count()).any(|window| spells(window, phrase));
     UNSUPPORTED_PHRASES.iter().find(|(phrase, _)| contains(phrase)).map(|(_, feature)| *feature)
 }
@@ -135,6 +139,15 @@ fn push_keyword(tokens: &mut Vec<TokenWithSpan>, token: TokenWithSpan) -> Result
     match (tokens.last().map(keyword), keyword(&token)) {
         (Some(KEY), UPDATE) if ends_with(tokens, "FOR NO KEY") => tokens.truncate(tokens.len() - 2),
         (Some(KEY), SHARE) if ends_with(tokens, "FOR KEY") => tokens.truncate(tokens.len() - 1),
+        (Some(previous), FROM) if matches!(previous, BOTH | LEADING | TRAILING) || ends_with(tokens, "TRIM (") => {
+            replace(tokens, 0, "' '", span)?
+        }
+        // The parser reads an expression after LIMIT, but not after FETCH FIRST.
+        (Some(ROW | ROWS), ONLY) if ends_with(tokens, ") _") => {
+            let fetch = tokens[..tokens.len() - 2].iter().rposition(|token| keyword(token) == FETCH).ok_or_else(|| unexpected(&token))?;
+            tokens.splice(fetch..fetch + 2, [TokenWithSpan::new(Token::make_keyword("LIMIT"), span)]);
+            return replace(tokens, 1, "", span);
+        }
         // Without inheritance, ONLY changes nothing.
         (Some(FROM | JOIN | UPDATE), ONLY) | (Some(BETWEEN), ASYMMETRIC) => return Ok(()),
         (None | Some(UNION | INTERSECT | EXCEPT | ALL | EXPLAIN), TABLE) => return replace(tokens, 0, "SELECT * FROM", span),
@@ -148,10 +161,9 @@ fn push_keyword(tokens: &mut Vec<TokenWithSpan>, token: TokenWithSpan) -> Result
         }
         // The syntax tree has no place for this clause, so it borrows the flag of `INSERT OVERWRITE`.
         (Some(SYSTEM), VALUE) if ends_with(tokens, "OVERRIDING SYSTEM") => {
-            if let Some(into) = tokens.iter().rposition(|token| keyword(token) == INTO) {
-                tokens[into].token = Token::make_keyword("OVERWRITE");
-                return replace(tokens, 2, "", span);
-            }
+            let into = tokens.iter_mut().rfind(|token| keyword(token) == INTO).ok_or_else(|| unexpected(&token))?;
+            into.token = Token::make_keyword("OVERWRITE");
+            return replace(tokens, 2, "", span);
         }
         (Some(INSERT), OVERWRITE) => return Err(unexpected(&token)),
         // The parser would take these for names, and `check_depth` for punctuation.
