@@ -1,0 +1,125 @@
+//! `pg_catalog` and `information_schema`, as virtual tables that are computed from the statement's catalog snapshot.
+//!
+//! Clients' introspection queries run like any other query. The tables have the names, types and OIDs of PostgreSQL 15.
+
+/// Builds a row from values that convert to [`Datum`].
+macro_rules! row {
+    ($($value:expr),* $(,)?) => { vec![$(sql_types::Datum::from($value)),*] };
+}
+
+mod absent;
+mod builtin;
+mod definitions;
+mod functions;
+mod information_schema;
+mod names;
+mod relations;
+mod server;
+mod views;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock};
+
+use futures::future::BoxFuture;
+use sql_executor::{Context, Row};
+use sql_planner::schema::{Column, Oid, Table, TableKind};
+use sql_types::{Datum, DefaultEnv, Error, Result, Type};
+
+pub(crate) use functions::call;
+
+const PG_CATALOG: &str = "pg_catalog";
+const INFORMATION_SCHEMA: &str = "information_schema";
+
+/// The declaration of a system table.
+struct Declaration {
+    oid: Oid,
+    name: &'static str,
+    /// A list of `name type`, or `name type=value` for a column that is the same in every row. Sources leave those out.
+    columns: &'static str,
+    source: Source,
+}
+
+#[derive(Clone, Copy)]
+enum Source {
+    /// Describes a kind of object that cannot be created.
+    Empty,
+    Catalog(fn(&Context) -> Vec<Row>),
+    /// Called for each relation that users have created.
+    PerRelation(fn(&Context, &Table) -> Vec<Row>),
+    /// Needs a request to the engine.
+    Engine(fn(&Context) -> BoxFuture<'_, Result<Vec<Row>>>),
+    Builtin(builtin::Export),
+}
+
+struct SystemTable {
+    table: Arc<Table>,
+    constants: Vec<Option<Datum>>,
+    source: Source,
+}
+
+static TABLES: LazyLock<BTreeMap<Oid, SystemTable>> = LazyLock::new(|| {
+    let catalogs = [absent::TABLES, builtin::TABLES, relations::TABLES, server::TABLES, views::TABLES].into_iter().flatten();
+    let standard = information_schema::TABLES.iter().map(|table| table.build(INFORMATION_SCHEMA));
+    catalogs.map(|table| table.build(PG_CATALOG)).chain(standard).map(|system| (system.table.oid, system)).collect()
+});
+
+impl Declaration {
+    fn build(&self, schema: &str) -> SystemTable {
+        let (columns, constants) = self.columns.split(',').map(|column| parse_column(column).expect("a valid column declaration")).unzip();
+        let (schema, name, owner) = (schema.into(), self.name.into(), names::BOOTSTRAP_USER.into());
+        let table = Table { oid: self.oid, schema, name, owner, kind: TableKind::System, columns, ..Table::default() };
+        SystemTable { table: Arc::new(table), constants, source: self.source }
+    }
+}
+
+fn parse_column(declaration: &str) -> Option<(Column, Option<Datum>)> {
+    let mut words = declaration.trim().split([' ', '=']);
+    let column = Column::new(words.next()?, Type::from_name(words.next()?)?);
+    let constant = match words.next() {
+        None => None,
+        Some("null") => Some(Datum::Null),
+        Some(text) => Some(Datum::from_text(text, column.ty, &DefaultEnv).ok()?),
+    };
+    Some((column, constant))
+}
+
+/// Looks up a system table.
+pub(crate) fn table(schema: &str, name: &str) -> Option<Arc<Table>> {
+    TABLES.values().map(|system| &system.table).find(|table| table.name == name && table.schema == schema).cloned()
+}
+
+/// All rows of a system table.
+pub(crate) async fn rows(table: &Table, context: &Arc<Context>) -> Result<Vec<Row>> {
+    let system = TABLES.get(&table.oid).ok_or_else(|| Error::internal(format_args!("{} is not a system table", table.name)))?;
+    let rows = match system.source {
+        Source::Empty => Vec::new(),
+        Source::Catalog(rows) => rows(context),
+        Source::PerRelation(rows) => context.catalog().tables().flat_map(|relation| rows(context, relation)).collect(),
+        Source::Engine(rows) => rows(context).await?,
+        Source::Builtin(_) => builtin::rows(table.oid).to_vec(),
+    };
+    let complete = |row: Row| {
+        let mut values = row.into_iter();
+        let row: Option<Row> = system.constants.iter().map(|constant| constant.clone().or_else(|| values.next())).collect();
+        row.filter(|_| values.next().is_none()).ok_or_else(|| Error::internal(format_args!("a row of {} has the wrong width", table.name)))
+    };
+    rows.into_iter().map(complete).collect()
+}
+
+/// System tables and the users' relations.
+fn all_relations(context: &Context) -> impl Iterator<Item = &Table> {
+    TABLES.values().map(|system| &*system.table).chain(context.catalog().tables().map(|table| &**table))
+}
+
+fn relation(context: &Context, oid: Oid) -> Option<&Arc<Table>> {
+    context.catalog().table(oid).or_else(|| TABLES.get(&oid).map(|system| &system.table))
+}
+
+fn array(items: impl IntoIterator<Item: Into<Datum>>) -> Datum {
+    Datum::Array(items.into_iter().map(Into::into).collect())
+}
+
+/// Catalogs count columns from 1.
+fn ordinal(position: usize) -> i64 {
+    position as i64 + 1
+}

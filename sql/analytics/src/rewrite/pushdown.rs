@@ -1,0 +1,118 @@
+//! Moves filter conditions as close to the scans as their meaning allows.
+
+use sql_planner::{ColumnId, Expr, ExprKind, JoinKind, Node, Plan, SetKind};
+use sql_types::Datum;
+
+use super::{Columns, conjuncts, is_lateral, reads_only};
+
+/// A condition is not moved through a column definition with more nodes than this, nor once it has grown beyond it.
+const MAX_INLINED_NODES: usize = 100;
+
+/// Returns `plan` filtered by `conditions`, none of which may be volatile.
+pub(crate) fn push_down(mut plan: Plan, mut conditions: Vec<Expr>) -> Plan {
+    let below = match &plan.node {
+        Node::Filter(filter) => {
+            let (fixed, mut movable): (Vec<_>, Vec<_>) = conjuncts(filter).into_iter().flat_map(factor).partition(is_fixed);
+            if fixed.is_empty() {
+                movable.append(&mut conditions);
+            } else {
+                // A condition that can fail might rely on the fixed ones to remove rows first.
+                movable.extend(conditions.extract_if(.., |test| cannot_fail(test)));
+            }
+            movable.retain(|test| test.as_literal() != Some(&Datum::Bool(true)));
+            return push_down(plan.inputs.remove(0), movable).filter(fixed.into_iter().chain(conditions));
+        }
+        Node::Join(kind, on) => return push_into_join(*kind, conjuncts(on), plan, conditions),
+        Node::SetOperation(operation) if operation.kind == SetKind::Union => {
+            let sides =
+                operation.sides.each_ref().map(|side| operation.columns.iter().copied().zip(side.iter().cloned()).collect::<Vec<_>>());
+            let moved: Vec<_> = conditions.extract_if(.., |test| sides.iter().all(|side| can_inline(test, side))).collect();
+            plan.inputs = plan.inputs.into_iter().zip(&sides).map(|(input, side)| push_down(input, inlined(moved.clone(), side))).collect();
+            return plan.filter(conditions);
+        }
+        Node::Map(columns) if columns.iter().all(|(_, expr)| !expr.is_volatile()) => {
+            inlined(conditions.extract_if(.., |test| can_inline(test, columns)).collect(), columns)
+        }
+        Node::Aggregate(keys, _) if !keys.is_empty() => {
+            let grouped = keys.iter().map(|(id, key)| (*id, key.ty)).collect();
+            inlined(conditions.extract_if(.., |test| reads_only(test, &grouped) && can_inline(test, keys)).collect(), keys)
+        }
+        Node::Sort(_) => std::mem::take(&mut conditions),
+        Node::Expand(..) => take_within(&mut conditions, &plan.inputs[0].columns()),
+        Node::Distinct(keys, _) => take_within(&mut conditions, &plain_columns(keys)),
+        Node::Window(_, window) => take_within(&mut conditions, &plain_columns(&window.partition)),
+        _ => Vec::new(),
+    };
+    plan.inputs = plan.inputs.into_iter().map(|input| push_down(input, below.clone())).collect();
+    plan.filter(conditions)
+}
+
+fn push_into_join(mut kind: JoinKind, on: Vec<Expr>, mut plan: Plan, mut above: Vec<Expr>) -> Plan {
+    let lateral = is_lateral(&plan);
+    let (mut right, left) = (plan.inputs.remove(1), plan.inputs.remove(0));
+    let (left_columns, right_columns) = (left.columns(), right.columns());
+    if kind == JoinKind::Left && above.iter().any(|test| rejects_null(test, &right_columns)) {
+        kind = JoinKind::Inner;
+    }
+    if lateral && kind == JoinKind::Inner && matches!(right.node, Node::Expand(..)) && right.inputs[0].is_unit() {
+        return push_down(left.then(right.node).filter(on), above);
+    }
+    let (mut fixed, mut on): (Vec<_>, Vec<_>) = on.into_iter().flat_map(factor).partition(is_fixed);
+    let (to_left, to_right) = match kind {
+        JoinKind::Inner => {
+            on.append(&mut above);
+            above = std::mem::take(&mut fixed);
+            (take_within(&mut on, &left_columns), take_within(&mut on, &right_columns))
+        }
+        JoinKind::Full => Default::default(),
+        _ => (take_within(&mut above, &left_columns), take_within(&mut on, &right_columns)),
+    };
+    right = if lateral { right.filter(to_right) } else { push_down(right, to_right) };
+    on.append(&mut fixed);
+    push_down(left, to_left).join(kind, right, on).filter(above)
+}
+
+/// Volatile conditions must run once per row where they are. Correlated subqueries are best run on the fewest rows.
+fn is_fixed(test: &Expr) -> bool {
+    test.is_volatile() || test.descendants().any(|expr| matches!(&expr.kind, ExprKind::Subquery(subquery) if !subquery.outer.is_empty()))
+}
+
+fn cannot_fail(test: &Expr) -> bool {
+    test.descendants()
+        .all(|expr| matches!(expr.kind, ExprKind::Column(_) | ExprKind::Literal(_) | ExprKind::Compare(_) | ExprKind::CompareAny(_)))
+}
+
+/// Splits `(a AND b) OR (a AND c)` into `a` and the whole, so that `a` can serve as a join or index condition.
+fn factor(test: Expr) -> Vec<Expr> {
+    let (ExprKind::Or, [first, others @ ..]) = (&test.kind, &test.args[..]) else { return vec![test] };
+    let mut common = conjuncts(first);
+    common.retain(|part| cannot_fail(part) && others.iter().all(|other| other.conjuncts().contains(&part)));
+    common.push(test);
+    common
+}
+
+/// Whether the condition cannot be true when all of `columns` are NULL.
+fn rejects_null(test: &Expr, columns: &Columns) -> bool {
+    let is_null = |expr: &Expr| expr.as_column().is_some_and(|id| columns.contains_key(&id));
+    matches!(test.kind, ExprKind::Compare(_) | ExprKind::CompareAny(_)) && test.args.iter().any(is_null)
+}
+
+fn take_within(conditions: &mut Vec<Expr>, columns: &Columns) -> Vec<Expr> {
+    conditions.extract_if(.., |test| reads_only(test, columns)).collect()
+}
+
+fn plain_columns(exprs: &[Expr]) -> Columns {
+    exprs.iter().filter_map(|expr| Some((expr.as_column()?, expr.ty))).collect()
+}
+
+fn can_inline(test: &Expr, definitions: &[(ColumnId, Expr)]) -> bool {
+    let is_small = |expr: &Expr| expr.descendants().nth(MAX_INLINED_NODES).is_none();
+    let read = test.columns();
+    let mut used = definitions.iter().filter(|(id, _)| read.contains(id));
+    used.all(|(_, expr)| !is_fixed(expr) && (expr.args.is_empty() || (is_small(test) && is_small(expr))))
+}
+
+fn inlined(mut conditions: Vec<Expr>, definitions: &[(ColumnId, Expr)]) -> Vec<Expr> {
+    conditions.iter_mut().for_each(|test| test.inline(definitions));
+    conditions
+}
