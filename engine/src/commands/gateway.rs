@@ -59,6 +59,8 @@ pub(super) fn act_as<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
     }
     let is_in = match args.len() {
         4 if ctx.is_shut_to_origin(&origin) => return reply.raw(PROTECTED),
+        // A user without a password accepts any.
+        6 if args.get(4) == crate::auth::DEFAULT_USER && ctx.is_shut_to_origin(&origin) => return reply.raw(PROTECTED),
         4 => {
             let default = ctx.users().default_user().clone();
             if let Some(conn) = ctx.connection() {

@@ -136,6 +136,18 @@ fn clients_that_connect_during_recovery_get_the_stored_protection() {
 }
 
 #[test]
+fn protected_mode_rejects_a_remote_gateway_client_that_invents_a_password() {
+    let world = &mut world(3, 2, "batch");
+    world.settings_mut().door = Some(GatewaySocket::new());
+    restart(world);
+    run(world, "CONFIG SET protected-mode yes");
+    let mut gateway = world.gateway();
+    for (origin, reply) in [("192.0.2.1:1", "-DENIED"), ("127.0.0.1:1", "+OK")] {
+        assert!(world.ask(&mut gateway, &format!("GATEWAY AS 0 {origin} default anything")).to_string().starts_with(reply));
+    }
+}
+
+#[test]
 fn the_most_recent_change_to_a_user_wins_and_revoked_tokens_stay_revoked() {
     let (world, file) = (&mut world(4, 2, "batch"), AclFile::new("precedence"));
     file.restart_with(world, "role reader ~* +get\nuser app on >one\nuser old on >pw");
