@@ -51,6 +51,12 @@ const COMMANDS: &[Command] = &[
         "Commits a transaction even when memory is exhausted.",
         "O(log N) per operation"
     ),
+    command!(
+        Command::write("sql.forcestage", -10, commit::stage).allow_oom(),
+        " registered index operation...",
+        "Stores part of a large transaction even when memory is exhausted.",
+        "O(N) in the operations"
+    ),
     command!(Command::read("sql.get", -8, reads::get), " latest [row...]", "Reads keys at a snapshot.", "O(log N) per key"),
     command!(
         Command::write("sql.lock", -11, locks::lock).blocking().allow_oom().on_cancel(locks::cancel),

@@ -109,6 +109,11 @@ impl Database {
         lock(&self.0.state).open.remove(&transaction);
     }
 
+    /// Releases the locks taken since a savepoint, or all for zero.
+    pub(crate) async fn release(&self, position: Position, savepoint: u64) -> Result<()> {
+        Box::pin(self.call("SQL.RELEASE", position, &Args::default().number(savepoint), Delivery::Exclusive)).await.map(drop)
+    }
+
     /// Sends a command. The snapshot in the response stays pinned until the transaction's next one.
     pub(crate) async fn call(&self, command: &str, position: Position, args: &Args, delivery: Delivery) -> Result<Response> {
         self.call_on(&self.0.link, command, position, args, delivery).await

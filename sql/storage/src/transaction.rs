@@ -231,7 +231,13 @@ impl Transaction {
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        // The next lease renewal releases any locks.
-        self.database.end(lock(&self.state).position.transaction);
+        let State { position, needs_release, is_finished, .. } = *lock(&self.state);
+        if !is_finished {
+            self.database.end(position.transaction);
+            if needs_release && let Ok(runtime) = tokio::runtime::Handle::try_current() {
+                let database = self.database.clone();
+                runtime.spawn(async move { database.release(position, 0).await });
+            }
+        }
     }
 }

@@ -16,6 +16,9 @@ const WRITE_BYTES: usize = 128;
 const PART_OPERATIONS_MAX: usize = 512;
 const PART_BYTES: usize = 64 * 1024;
 
+/// The catalog changes that may accompany a drop when the server is out of memory.
+const DROP_BYTES_MAX: usize = 1 << 20;
+
 /// `None` deletes the key.
 type Writes = BTreeMap<Bytes, Option<Bytes>>;
 
@@ -120,7 +123,8 @@ impl WriteBuffer {
 
     /// Whether committing drops a table or only deletes, and so must work when the server is out of memory.
     pub(crate) fn frees_memory(&self) -> bool {
-        self.dropped().next().is_some() || self.layers(View::Latest).flat_map(Writes::values).all(Option::is_none)
+        (self.dropped().next().is_some() && self.bytes <= DROP_BYTES_MAX)
+            || self.layers(View::Latest).flat_map(Writes::values).all(Option::is_none)
     }
 
     fn dropped(&self) -> impl Iterator<Item = &KeyRange> {

@@ -1,10 +1,10 @@
 //! Finds and configures `corewheel-sql`, which [`crate::gateway_process`] supervises.
 
 use crate::gateway_process::Program;
+use core::net::SocketAddr;
 use engine::config::settings::{Settings, addresses};
 use gateway::{Bound, Setup};
 use serde_json::json;
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 

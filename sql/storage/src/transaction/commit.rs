@@ -71,13 +71,14 @@ impl Transaction {
     async fn release(&self, savepoint: u64) -> Result<()> {
         if self.state().needs_release {
             let position = self.state().position;
-            Box::pin(self.0.database.call("SQL.RELEASE", position, &Args::default().number(savepoint), Delivery::Exclusive)).await?;
+            self.0.database.release(position, savepoint).await?;
         }
         Ok(())
     }
 
     async fn write(&self, writes: WriteBuffer) -> Result<()> {
-        let (database, frees_memory) = (&self.0.database, writes.frees_memory());
+        let database = &self.0.database;
+        let (stage, commit) = if writes.frees_memory() { ("SQL.FORCESTAGE", "SQL.FORCECOMMIT") } else { ("SQL.STAGE", "SQL.COMMIT") };
         let (mut position, is_registered, reads) = {
             let mut state = self.state();
             state.needs_release = true;
@@ -87,13 +88,12 @@ impl Transaction {
         let mut last = parts.next().unwrap_or_default();
         for next in parts {
             let args = Args::default().flag(is_registered).number(staged).append(&last);
-            database.call("SQL.STAGE", position, &args, Delivery::Exclusive).await?;
+            database.call(stage, position, &args, Delivery::Exclusive).await?;
             (last, staged) = (next, staged + 1);
         }
         let args = Args::of(&BLOCK).flag(is_registered).number(staged).append(&last);
         let args = reads.iter().fold(args, |args, range| args.arg("READ").arg(&range.start).arg(&range.end));
-        let command = if frees_memory { "SQL.FORCECOMMIT" } else { "SQL.COMMIT" };
-        while let validated @ 1.. = database.call(command, position, &args, Delivery::AtMostOnce).await?.result.unsigned()? {
+        while let validated @ 1.. = database.call(commit, position, &args, Delivery::AtMostOnce).await?.result.unsigned()? {
             position.snapshot = validated;
         }
         self.state().needs_release = false;
