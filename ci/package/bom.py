@@ -17,13 +17,13 @@ ROOT = os.path.normpath(os.path.join(os.path.dirname(os.path.abspath(__file__)),
 PROGRAM = "engine"
 
 
-def linked(metadata):
+def linked(metadata, program):
     """The packages that the program is linked of, and which of them each one needs."""
     packages = {package["id"]: package for package in metadata["packages"]}
     nodes = {node["id"]: node for node in metadata["resolve"]["nodes"]}
     # Macros run in the compiler, and so does whatever they are made of.
     is_macro = lambda name: any("proc-macro" in target["kind"] for target in packages[name]["targets"])
-    needs, waiting = {}, [next(name for name, package in packages.items() if package["name"] == PROGRAM and package["source"] is None)]
+    needs, waiting = {}, [next(name for name, package in packages.items() if package["name"] == program and package["source"] is None)]
     while waiting:
         name = waiting.pop()
         if name not in needs:
@@ -58,13 +58,15 @@ def component(package, checksums):
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--target", help="the platform of the program; this machine's if not said")
+    parser.add_argument("--sql", action="store_true", help="describe corewheel-sql")
     options = parser.parse_args()
+    root, program = (os.path.join(ROOT, "sql"), "corewheel-sql") if options.sql else (ROOT, PROGRAM)
     host = next(line.split()[1] for line in subprocess.check_output(["rustc", "-vV"], text=True).splitlines() if line.startswith("host:"))
     words = ["cargo", "metadata", "--format-version", "1", "--locked", "--filter-platform", options.target or host]
-    packages, needs = linked(json.loads(subprocess.check_output(words, cwd=ROOT)))
-    with open(os.path.join(ROOT, "Cargo.lock"), "rb") as file:
+    packages, needs = linked(json.loads(subprocess.check_output(words, cwd=root)), program)
+    with open(os.path.join(root, "Cargo.lock"), "rb") as file:
         checksums = {(package["name"], package["version"]): package.get("checksum") for package in tomllib.load(file)["package"]}
-    (whole,) = (packages[name] for name in needs if packages[name]["name"] == PROGRAM)
+    (whole,) = (packages[name] for name in needs if packages[name]["name"] == program)
     parts = sorted((packages[name] for name in needs if packages[name] is not whole), key=reference)
     json.dump(
         {
@@ -72,7 +74,7 @@ def main():
             "bomFormat": "CycloneDX",
             "specVersion": "1.5",
             "version": 1,
-            "metadata": {"component": component(whole, checksums) | {"type": "application", "name": "corewheel"}},
+            "metadata": {"component": component(whole, checksums) | {"type": "application", "name": program if options.sql else "corewheel"}},
             "components": [component(package, checksums) for package in parts],
             "dependencies": [
                 {"ref": reference(packages[name]), "dependsOn": sorted(reference(packages[dep]) for dep in needs[name])}

@@ -4,6 +4,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends build-essential
 WORKDIR /src
 COPY . .
 RUN cargo build --profile dist --locked --package engine && strip target/dist/corewheel
+RUN cargo build --release --locked --manifest-path sql/Cargo.toml
 
 FROM debian:trixie-slim
 # S3 backups and trace export need CA certificates.
@@ -11,6 +12,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates
     && groupadd --gid 999 corewheel && useradd --uid 999 --gid 999 --home-dir /data --no-create-home corewheel \
     && install --directory --owner 999 --group 999 --mode 750 /data
 COPY --from=build /src/target/dist/corewheel /usr/bin/corewheel
+COPY --from=build /src/sql/target/release/corewheel-sql /usr/bin/corewheel-sql
 USER 999:999
 VOLUME /data
 EXPOSE 6379 8379
