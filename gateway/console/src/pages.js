@@ -8,6 +8,7 @@ const modules = await Promise.all([
   import("./pages/coordination.js"),
   import("./pages/machines.js"),
   import("./pages/jobs.js"),
+  import("./pages/sql.js"),
   import("./pages/diagnostics.js"),
   import("./pages/admin.js"),
 ]);

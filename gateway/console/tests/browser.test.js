@@ -270,6 +270,21 @@ test("jobs", async () => {
   assert.equal(await demo.call("JOB.DROP", queue), 0);
 });
 
+test("sql", async () => {
+  await open("/sql");
+  await see("No tables");
+  const editor = page.getByLabel("Statements");
+  await editor.fill(`CREATE TABLE "<i>""notes" (id serial, body text); INSERT INTO "<i>""notes" (body) VALUES ('<b>text</b>'), (NULL)`);
+  await editor.press("Control+Enter");
+  await see("INSERT 0 2");
+  await click("Browse");
+  await row("<b>text</b>").waitFor();
+  await audit("sql");
+  await editor.fill("SELECT 1 / 0");
+  await click("Run");
+  await see("division by zero");
+});
+
 test("overview", async () => {
   await open("/");
   await page.locator(".legend", { hasText: /^[1-9].*commands\/s/ }).waitFor();
