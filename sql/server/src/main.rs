@@ -1,3 +1,129 @@
-//! The PostgreSQL-compatible front end of Corewheel.
+//! The PostgreSQL-compatible front end. `corewheel server --sql-port` starts it.
+//!
+//! It reads a line of configuration from standard input, prints its addresses, and exits when the input closes. It keeps no data.
 
-fn main() {}
+#![forbid(unsafe_code)]
+
+mod connection;
+mod copy;
+mod http_queries;
+mod logging;
+mod server;
+mod startup;
+mod tls;
+mod wire;
+
+use serde::Deserialize;
+use server::Server;
+use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
+use std::error::Error;
+use std::io::{self, IsTerminal};
+use std::net::SocketAddr;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::{TcpListener, UnixListener};
+use tokio::sync::Semaphore;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// Sockets beyond the session limit, for handshakes and cancel requests. Further ones wait in an accept queue of the same size.
+const BACKLOG: u16 = 1024;
+/// The pause after a failed accept, such as when file descriptors run out.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// Keepalive frees the locks of a client whose host has gone.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(10));
+
+/// The configuration that the engine sends.
+#[derive(Deserialize)]
+struct Setup {
+    version: String,
+    socket: String,
+    secret: String,
+    is_replica_set: bool,
+    addresses: Vec<SocketAddr>,
+    /// During a hot restart, the previous process still holds the port.
+    takes_over: bool,
+    only_tls: bool,
+    connections_max: usize,
+    query_memory_mib: usize,
+    statement_timeout_s: u64,
+}
+
+fn main() -> ExitCode {
+    if std::env::args_os().len() > 1 || io::stdin().is_terminal() {
+        println!("corewheel-sql {VERSION}\nInstall this program beside corewheel, then run: corewheel server --sql-port 5433");
+        return ExitCode::SUCCESS;
+    }
+    let Err(error) = run() else { return ExitCode::SUCCESS };
+    println!("cannot start: {error}");
+    ExitCode::FAILURE
+}
+
+fn run() -> Result<(), Box<dyn Error>> {
+    let mut input = io::stdin().lines();
+    let setup: Setup = serde_json::from_str(&input.next().ok_or("use corewheel server --sql-port")??)?;
+    if setup.version != VERSION {
+        return Err(format!("corewheel-sql is version {VERSION}, but the server is {}", setup.version).into());
+    }
+    let configure_log = logging::start();
+    // A second thread serves cancel requests while the first is busy.
+    let threads = std::thread::available_parallelism()?.get().max(2);
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    let runtime = builder.worker_threads(threads).thread_name("sql").thread_stack_size(sql_analytics::STACK_SIZE).enable_all().build()?;
+    println!("{}", serde_json::to_string(&runtime.block_on(async { start(setup) })?)?);
+    input.map_while(Result::ok).for_each(|line| configure_log(&line));
+    runtime.shutdown_background();
+    Ok(())
+}
+
+fn start(setup: Setup) -> Result<Vec<SocketAddr>, Box<dyn Error>> {
+    let server = Server::start(setup)?;
+    let mut bound: Vec<SocketAddr> = Vec::new();
+    tokio::spawn(http_queries::serve(UnixListener::bind(format!("\0{}.sql", server.setup.socket))?, server.clone()));
+    for address in &server.setup.addresses {
+        // With port 0, all addresses share the port picked for the first.
+        let address = SocketAddr::new(address.ip(), bound.first().unwrap_or(address).port());
+        let listener = listen(address, server.setup.takes_over).map_err(|error| format!("cannot listen on {address}: {error}"))?;
+        bound.push(listener.local_addr()?);
+        tokio::spawn(accept(listener, server.clone()));
+    }
+    Ok(bound)
+}
+
+/// `SO_REUSEPORT` allows a later hot restart, so an exclusive trial bind checks that the port is free.
+fn listen(address: SocketAddr, takes_over: bool) -> io::Result<TcpListener> {
+    let bind = |shares| {
+        let socket = Socket::new(Domain::for_address(address), Type::STREAM.nonblocking(), None)?;
+        if address.is_ipv6() {
+            socket.set_only_v6(true)?;
+        }
+        socket.set_reuse_address(true)?;
+        socket.set_reuse_port(shares)?;
+        socket.bind(&address.into()).map(|()| socket)
+    };
+    drop(bind(takes_over)?);
+    let socket = bind(true)?;
+    socket.listen(BACKLOG.into())?;
+    TcpListener::from_std(socket.into())
+}
+
+async fn accept(listener: TcpListener, server: Arc<Server>) {
+    let sockets = Arc::new(Semaphore::new(server.setup.connections_max + usize::from(BACKLOG)));
+    while let Ok(permit) = sockets.clone().acquire_owned().await {
+        let Ok((stream, peer)) = listener.accept().await else {
+            tokio::time::sleep(ACCEPT_BACKOFF).await;
+            continue;
+        };
+        _ = stream.set_nodelay(true).and_then(|()| SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE));
+        let server = server.clone();
+        tokio::spawn(async move {
+            if let Some((wire, client)) = startup::handshake(stream, peer, &server).await {
+                connection::serve(wire, client).await;
+            }
+            drop(permit);
+        });
+    }
+}

@@ -1,0 +1,129 @@
+"""Logins, TLS, limits, auditing, metrics and the HTTP route of the SQL server."""
+
+import base64
+import contextlib
+import http.client
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import unittest
+from pathlib import Path
+from typing import Any
+
+import psycopg
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from judge.replica_set import LOOPBACK, wait_for
+from judge.server import Server
+from judge.sql import SqlServer, outcome
+
+
+def request(server: SqlServer, path: str, body: object = None, login: str = "default:") -> tuple[int, Any]:
+    headers = {"Content-Type": "application/json", "Authorization": "Basic " + base64.b64encode(login.encode()).decode()}
+    with contextlib.closing(http.client.HTTPConnection(LOOPBACK, server.http_port)) as connection:
+        wait_for("the HTTP port", lambda: connection.connect() or True)  # type: ignore[func-returns-value]
+        connection.request("POST" if body else "GET", path, json.dumps(body) if body else None, headers)
+        response = connection.getresponse()
+        return response.status, json.load(response) if body else response.read().decode()
+
+
+class Access(unittest.TestCase):
+    def setUp(self) -> None:
+        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+
+    def assert_rejected(self, server: SqlServer, reason: str, **options: Any) -> None:
+        with self.assertRaisesRegex(psycopg.OperationalError, reason):
+            server.connect(**options)
+
+    def test_users_privileges_and_audit(self) -> None:
+        log = self.folder / "audit"
+        server = self.enterContext(SqlServer("--audit-log", str(log)))
+        engine, admin = self.enterContext(server.engine.client()), self.enterContext(server.connect(user="anybody"))
+        for name, role in [("default", "admin"), ("writer", "read-write"), ("reader", "read-only"), ("operator", "operator")]:
+            engine.call("ACL", "SETUSER", name, "on", ">pw", f"role={role}")
+        engine.call("AUTH", "pw")
+        self.assert_rejected(server, "no password supplied")
+        self.assert_rejected(server, "password authentication failed", user="writer", password="wrong")
+        self.assert_rejected(server, "password authentication failed", user="anybody", password="pw")
+        self.assert_rejected(server, "may not use SQL", user="operator", password="pw")
+        self.assert_rejected(server, "does not exist", password="pw", dbname="absent")
+        writer, reader = (self.enterContext(server.connect(user=name, password="pw")) for name in ("writer", "reader"))
+
+        admin.execute("CREATE TABLE t (v text DEFAULT 'hidden'); GRANT ALL ON t TO reader")
+        self.assertEqual(outcome(writer, "SELECT * FROM t"), "42501")
+        self.assertEqual((outcome(reader, "SELECT * FROM t"), outcome(reader, "DELETE FROM t")), ([], "25006"))
+        for login, status in [("reader:pw", 200), ("writer:pw", 403), ("operator:pw", 403), ("reader:wrong", 401)]:
+            self.assertEqual(request(server, "/v1/sql", {"query": "SELECT * FROM t"}, login)[0], status)
+
+        with server.engine.client() as raw:
+            raw.call("AUTH", "writer", "pw")
+            for name in engine.call("COMMAND", "LIST", "FILTERBY", "PATTERN", "sql.*"):
+                command = [name.decode(), *["0"] * (abs(engine.call("COMMAND", "INFO", name)[0][1]) - 1)]
+                self.assertIn("NOPERM", raw.call(*command))
+                self.assertIn("not allowed", raw.call("EVAL", "return redis.call(unpack(ARGV))", 0, *command))
+                self.assertEqual(request(server, "/v1/commands", {"command": command}, "writer:pw")[0], 403)
+            self.assertIn("reserved", raw.call("GATEWAY", "SQL", "ATTACH", "x"))
+
+        engine.call("ACL", "DELUSER", "writer")
+        wait_for("the session to end", lambda: outcome(writer, "SELECT 1") == "57P01")
+        for text in ('"login","reader","sql"', "wrong password", '"GRANT ALL ON t TO reader"', "permission denied", "deluser"):
+            wait_for(text, lambda: text.lower() in log.read_text().lower())  # noqa: B023 - called within the iteration
+        self.assertNotIn("hidden", log.read_text())
+
+    def certificate(self, name: str) -> tuple[str, str]:
+        command = (
+            f"openssl req -x509 -newkey ed25519 -nodes -subj /CN={name} -keyout {name}.key -out {name}.crt"
+        )
+        if name != "ca":
+            command += " -CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE"
+        subprocess.run(command.split(), cwd=self.folder, check=True, capture_output=True)
+        return f"{self.folder}/{name}.crt", f"{self.folder}/{name}.key"
+
+    def test_tls(self) -> None:
+        (ca, _), old, new, app = map(self.certificate, ["ca", "old", "new", "app"])
+        server = self.enterContext(SqlServer("--tls-cert-file", old[0], "--tls-key-file", old[1], "--http-plain", "off"))
+        engine = self.enterContext(server.engine.client())
+        verified = {"hostaddr": LOOPBACK, "sslmode": "verify-full", "sslrootcert": ca}
+        server.connect(host="old", **verified).close()
+        self.assert_rejected(server, "only TLS", sslmode="disable")
+        settings = f"tls-cert-file {new[0]} tls-key-file {new[1]} tls-ca-cert-file {ca} tls-auth-clients-user CN"
+        self.assertEqual(engine.call("CONFIG", "SET", *settings.split()), b"OK")
+        for name in ("app", "other"):
+            engine.call("ACL", "SETUSER", name, "on", ">pw", "role=read-write")
+        self.assert_rejected(server, "SSL|closed", host="new", **verified)
+        verified |= {"host": "new", "sslcert": app[0], "sslkey": app[1]}
+        self.assert_rejected(server, "no password supplied", user="other", **verified)
+        with server.connect(user="app", **verified) as connection:
+            self.assertEqual(outcome(connection, "SELECT current_user"), [("app",)])
+
+    def test_limits_and_metrics(self) -> None:
+        server = self.enterContext(SqlServer("--sql-max-connections", "1"))
+        engine, connection = self.enterContext(server.engine.client()), self.enterContext(server.connect())
+        self.assert_rejected(server, "too many clients")
+        connection.execute("CREATE TABLE t (k int); INSERT INTO t SELECT generate_series(1, 2000)")
+        self.assertEqual(engine.call("CONFIG", "SET", "maxmemory", 1), b"OK")
+        results = [outcome(connection, sql) for sql in ("INSERT INTO t VALUES (0)", "DELETE FROM t WHERE k > 5", "DROP TABLE t")]
+        self.assertEqual(results, ["53200", "DELETE 1995", "DROP TABLE"])
+        expected = {"corewheel_sql_connections 1", "corewheel_sql_statements_total 5", "corewheel_sql_errors_total 1"}
+        wait_for("metrics", lambda: expected <= set(request(server, "/metrics")[1].splitlines()))
+
+    def test_http(self) -> None:
+        server = self.enterContext(SqlServer())
+        _, body = request(server, "/v1/sql", {"query": "CREATE TABLE t (k int); SELECT n, NULL AS n FROM generate_series(1, 1001) n"})
+        rows = [[str(number), None] for number in range(1, 1001)]
+        self.assertEqual(body["results"][1], {"tag": "SELECT 1001", "columns": ["n", "n"], "rows": rows, "is_truncated": True})
+        for sql, code in [("DROP TABLE t; SELECT 1 / 0", "22012"), ("BEGIN; DROP TABLE t", "25001"), ("COPY t FROM STDIN", "0A000")]:
+            status, body = request(server, "/v1/sql", {"query": sql})
+            self.assertEqual((status, body["code"]), (400, code))
+
+    def test_a_missing_program_is_explained(self) -> None:
+        with Server(
+            [os.environ["COREWHEEL"], "server"], extra=["--sql-port", "0"], env={"COREWHEEL_SQL": f"{self.folder}/absent"}
+        ) as server:
+            wait_for("the build command", lambda: "cargo build --release --manifest-path sql/Cargo.toml" in server.log())
+
+
+if __name__ == "__main__":
+    unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"])

@@ -1,0 +1,169 @@
+"""Bank transfers through every node of a replica set while SQL processes and leaders are killed, and large commits during a crash."""
+
+import contextlib
+import itertools
+import os
+import random
+import signal
+import sys
+import threading
+import time
+import unittest
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import psycopg
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from judge.replica_set import ReplicaSet, wait_for
+from judge.sql import Connection, Endpoint, SqlServer, outcome, sql_process
+
+QUICK = "--quick" in sys.argv
+ACCOUNTS = 12
+LEVELS = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
+ROLLED_BACK = {"40001", "40P01", "57P03"}
+# No SQLSTATE means that the connection broke.
+UNKNOWN = {None, "08007"}
+
+
+class Bank:
+    """Each transfer also writes a ledger row, from which the balances can be recomputed."""
+
+    def __init__(self, endpoints: list[Endpoint]) -> None:
+        self.endpoints, self.stopping, self.ids = endpoints, threading.Event(), itertools.count()
+        self.acknowledged: dict[int, int] = {}
+        self.unknown: set[int] = set()
+
+    @contextlib.contextmanager
+    def running(self) -> Iterator[Callable[[], None]]:
+        """Yields a function that waits until every client has committed again."""
+        self.retry(f"""DROP TABLE IF EXISTS account, ledger; CREATE TABLE account (id int PRIMARY KEY, balance int);
+            CREATE TABLE ledger (id int PRIMARY KEY, source int, target int, amount int);
+            INSERT INTO account VALUES {", ".join(f"({number}, 0)" for number in range(ACCOUNTS))}""")
+        with ThreadPoolExecutor(6) as pool:
+            clients = [pool.submit(self.client, number) for number in range(6)]
+
+            def progress() -> None:
+                start = len(self.acknowledged) + 20
+
+                def everybody_committed() -> bool:
+                    for client in clients:
+                        assert not client.done(), client.result()
+                    return len(set(list(self.acknowledged.values())[start:])) == len(clients)
+
+                wait_for("commits from every client", everybody_committed)
+
+            try:
+                progress()
+                yield progress
+            finally:
+                self.stopping.set()
+            for client in clients:
+                client.result()
+        self.verify()
+
+    def retry(self, sql: str) -> list[tuple[int, ...]]:
+        with self.endpoints[0].wait_ready() as connection:
+            while str(result := outcome(connection, sql)) in ROLLED_BACK | UNKNOWN:
+                time.sleep(0.1)
+        return list(result)
+
+    def client(self, number: int) -> None:
+        rng = random.Random(number)
+        while not self.stopping.wait(0.05):
+            try:
+                with contextlib.closing(self.endpoints[number % len(self.endpoints)].connect()) as connection:
+                    while not self.stopping.is_set():
+                        self.acknowledged[self.transfer(connection, rng)] = number
+            except psycopg.Error as error:
+                assert error.sqlstate in ROLLED_BACK | UNKNOWN, error
+
+    def transfer(self, connection: Connection, rng: random.Random) -> int:
+        transfer, level, amount, (source, target) = next(self.ids), rng.choice(LEVELS), rng.randint(1, 99), rng.sample(range(ACCOUNTS), 2)
+        assert connection.execute("SELECT sum(balance) FROM account").fetchall() == [(0,)]
+        connection.execute(f"BEGIN ISOLATION LEVEL {level}")
+        lock = "FOR UPDATE" if level == "READ COMMITTED" else ""
+        [(balance,)] = connection.execute(f"SELECT balance FROM account WHERE id = %s {lock}", [source])
+        connection.execute("UPDATE account SET balance = %s WHERE id = %s", [balance - amount, source])
+        connection.execute("UPDATE account SET balance = balance + %s WHERE id = %s", [amount, target])
+        connection.execute("INSERT INTO ledger VALUES (%s, %s, %s, %s)", [transfer, source, target, amount])
+        try:
+            connection.execute("COMMIT")
+        except psycopg.Error as error:
+            if error.sqlstate in UNKNOWN:
+                self.unknown.add(transfer)
+            raise
+        return transfer
+
+    def verify(self) -> None:
+        ledger, balances = self.retry("SELECT * FROM ledger"), dict.fromkeys(range(ACCOUNTS), 0)
+        assert {row[0] for row in ledger} - self.unknown == set(self.acknowledged), "a commit was lost, or a failed one took effect"
+        for _, source, target, amount in ledger:
+            balances[source] -= amount
+            balances[target] += amount
+        assert self.retry("SELECT * FROM account ORDER BY id") == list(balances.items())
+        print(f"{len(self.acknowledged)} transfers, {len(self.unknown)} with an unknown outcome")
+
+
+class Failover(unittest.TestCase):
+    def test_bank(self) -> None:
+        cluster = ReplicaSet(os.environ["COREWHEEL"])
+        bank = Bank([Endpoint.enable(node) for node in cluster.nodes])
+        with cluster:
+            with bank.running() as progress:
+                for index in range(1 if QUICK else 9):
+                    os.kill(sql_process(cluster.nodes[index % 3].pid), signal.SIGKILL)
+                    progress()
+                    leader = cluster.leader()
+                    stop, start = (leader.pause, leader.resume) if index % 3 == 2 else (leader.kill, leader.start)
+                    stop()
+                    cluster.leader()
+                    start()
+                    progress()
+            cluster.verify()
+
+    def test_a_large_commit_is_atomic(self) -> None:
+        rows = 10_000 if QUICK else 100_000
+        with SqlServer() as server, ThreadPoolExecutor() as pool:
+            server.tool("psql", "-c", "CREATE TABLE t (k int PRIMARY KEY, v int, padding text)")
+            server.tool("psql", "-c", "COPY t FROM STDIN", stdin="".join(f"{key}\t0\t{'x' * 200}\n" for key in range(rows)))
+            for command in ("sql.stage", "sql.commit"):
+                with server.engine.client() as engine, contextlib.closing(server.connect()) as writer, server.connect() as reader:
+                    engine.call("CONFIG", "RESETSTAT")
+                    [(before,)] = outcome(reader, "SELECT v FROM t WHERE k = 0")
+                    update = pool.submit(writer.execute, "UPDATE t SET v = v + 1")
+                    while not update.done() and command.encode() not in engine.call("INFO", "commandstats"):
+                        first, last = outcome(reader, f"SELECT v FROM t WHERE k IN (0, {rows - 1})")
+                        self.assertEqual(first, last)
+                    server.restart()
+                    error = update.exception()
+                    self.assertIsNone(getattr(error, "sqlstate", None))
+                with server.wait_ready() as reader:
+                    # The lock waits until an interrupted commit has been applied.
+                    [(after,)] = outcome(reader, "SELECT v FROM t WHERE k = 0 FOR UPDATE")
+                    self.assertIn(after, (before, before + 1) if error else (before + 1,))
+                    self.assertEqual(outcome(reader, "SELECT count(*), min(v), max(v) FROM t"), [(rows, after, after)])
+
+
+class Slow(unittest.TestCase):
+    def test_locks_and_snapshots_outlive_the_lease_only_while_their_process_runs(self) -> None:
+        cluster = ReplicaSet(os.environ["COREWHEEL"])
+        first, second, _ = [Endpoint.enable(node) for node in cluster.nodes]
+        with cluster, first.wait_ready() as holder, second.wait_ready() as other:
+            holder.execute("CREATE TABLE t (k int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 0), (2, 0)")
+            holder.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; UPDATE t SET v = 1 WHERE k = 1")
+            other.execute("DELETE FROM t WHERE k = 2")
+            self.assertEqual(outcome(other, "SET LOCAL lock_timeout = '14s'; UPDATE t SET v = 2"), "55P03")
+            self.assertEqual(outcome(holder, "SELECT * FROM t ORDER BY k"), [(1, 1), (2, 0)])
+            process = sql_process(cluster.nodes[0].pid)
+            os.kill(process, signal.SIGSTOP)
+            try:
+                other.execute("UPDATE t SET v = 2")
+            finally:
+                os.kill(process, signal.SIGCONT)
+            self.assertEqual((outcome(holder, "COMMIT"), outcome(holder, "SELECT * FROM t")), ("40001", [(1, 2)]))
+
+
+if __name__ == "__main__":
+    unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"], defaultTest="Failover" if QUICK else None)

@@ -1,0 +1,139 @@
+"""The standard anomalies and lock waits at each isolation level. PostgreSQL runs the same schedules and must give the same results."""
+
+import select
+import sys
+import unittest
+from pathlib import Path
+from typing import Any
+
+from psycopg import pq
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from judge.replica_set import TIMEOUT_S, wait_for
+from judge.sql import Connection, Endpoint, Postgres, SqlServer
+
+LEVELS = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
+SETUP = """DROP TABLE IF EXISTS child, t; CREATE TABLE t (k int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 10), (2, 20);
+    CREATE TABLE child (k int REFERENCES t)"""
+ALL = "SELECT * FROM t ORDER BY k"
+
+
+def put(key: int, value: object) -> str:
+    return f"UPDATE t SET v = {value} WHERE k = {key}"
+
+
+def get(key: int) -> str:
+    return f"SELECT v FROM t WHERE k = {key}"
+
+
+# Each step starts with its session. `!` marks one that blocks; its result is collected before the session's next step.
+# Sessions that are still open at the end commit in order.
+SCHEDULES = {
+    "dirty write (G0)": f"a {put(1, 11)}; b! {put(1, 12)}; a {put(2, 21)}; a COMMIT; b {put(2, 22)}",
+    "aborted read (G1a)": f"a {put(1, 11)}; b {ALL}; a ROLLBACK; b {ALL}",
+    "intermediate read (G1b)": f"a {put(1, 11)}; b {ALL}; a {put(1, 12)}; a COMMIT; b {ALL}",
+    "circular information flow (G1c)": f"a {put(1, 11)}; b {put(2, 22)}; a {get(2)}; b {get(1)}",
+    "observed transaction vanishes": f"a UPDATE t SET v = 0; b! {put(1, 12)}; a COMMIT; c {get(1)}; b {put(2, 18)}; b COMMIT; c {ALL}",
+    "phantom": "a SELECT k FROM t WHERE v = 30; b INSERT INTO t VALUES (3, 30); b COMMIT; a SELECT k FROM t WHERE v % 3 = 0",
+    "write predicate": f"a UPDATE t SET v = v + 10; b! DELETE FROM t WHERE v = 20; a COMMIT; b {ALL}",
+    "lost update (P4)": f"a {get(1)}; b {get(1)}; a {put(1, 11)}; b! {put(1, 12)}",
+    "increments": f"a {put(1, 'v + 1')}; b! {put(1, 'v + 1')}",
+    "update after a rollback": f"a {put(1, 11)}; b! {put(1, 'v + 5')}; a ROLLBACK",
+    "update of a deleted row": f"a DELETE FROM t WHERE k = 1; b! {put(1, 12)}",
+    "read skew (G-single)": f"a {get(1)}; b {put(1, 12)}; b {put(2, 18)}; b COMMIT; a {get(2)}",
+    "write skew (G2-item)": f"a {get(2)}; b {get(1)}; a {put(1, 11)}; b {put(2, 21)}",
+    "predicate write skew (G2)": f"a {ALL}; b {ALL}; a INSERT INTO t VALUES (3, 30); b INSERT INTO t VALUES (4, 42)",
+    "write skew on absent keys": f"a {get(4)}; b {get(3)}; a INSERT INTO t VALUES (3, 30); b INSERT INTO t VALUES (4, 42)",
+    "write skew in a join": f"a SELECT sum(x.v) FROM t x, t y; b SELECT sum(x.v) FROM t x, t y; a {put(1, 0)}; b {put(2, 0)}",
+    "read-only anomaly": f"a {ALL}; b {put(2, 25)}; b COMMIT; c {ALL}; c COMMIT; a {put(1, 0)};COMMIT",
+    "disjoint writes": f"a {put(1, 11)}; b {put(2, 22)}",
+    "duplicate key": "a INSERT INTO t VALUES (3, 1); b! INSERT INTO t VALUES (3, 2)",
+    "duplicate key rolled back": "a INSERT INTO t VALUES (3, 1); b! INSERT INTO t VALUES (3, 2); a ROLLBACK",
+    "upsert": f"b {get(1)}; a INSERT INTO t VALUES (3, 1); b! INSERT INTO t VALUES (3, 2) ON CONFLICT (k) DO UPDATE SET v = t.v + 5",
+    "FOR UPDATE": f"a {get(1)} FOR UPDATE; b! {get(1)} FOR UPDATE; a {put(1, 11)}",
+    "FOR SHARE": f"a {get(1)} FOR SHARE; b {get(1)} FOR SHARE; c! {put(1, 11)}",
+    "NOWAIT and SKIP LOCKED": f"a {get(1)} FOR UPDATE; b {ALL} LIMIT 1 FOR UPDATE SKIP LOCKED; b {get(1)} FOR UPDATE NOWAIT",
+    "lock timeout": f"a {put(1, 11)}; b SET LOCAL lock_timeout = 50; b {put(1, 12)}",
+    "savepoint": f"a {put(1, 11)}; a SAVEPOINT s; a {put(2, 21)}; b! {put(2, 22)}; a ROLLBACK TO s; b {get(1)} FOR UPDATE NOWAIT",
+    "an error releases locks": f"a {put(1, 11)}; b! {put(1, 12)}; a SELECT 1 / 0; b COMMIT",
+    "parent deleted late": "a INSERT INTO child VALUES (1); b! DELETE FROM t WHERE k = 1",
+    "parent deleted first": f"b {get(2)}; a DELETE FROM t WHERE k = 1; b! INSERT INTO child VALUES (1)",
+    "parent updated": f"a {put(1, 11)}; b INSERT INTO child VALUES (1); b COMMIT",
+    "index build waits for writers": "a INSERT INTO t VALUES (3, 10); b! CREATE UNIQUE INDEX ON t (v)",
+    "writers wait for an index build": "a CREATE UNIQUE INDEX ON t (v); b! INSERT INTO t VALUES (3, 10)",
+}
+
+
+def collect(session: Connection) -> Any:
+    """The last result of the query in progress."""
+    raw, last = session.pgconn, None
+    while True:
+        while raw.is_busy():
+            assert select.select([raw.socket], [], [], TIMEOUT_S)[0], "the statement is still blocked"
+            raw.consume_input()
+        if (result := raw.get_result()) is None:
+            return last
+        rows = [[result.get_value(row, column) for column in range(result.nfields)] for row in range(result.ntuples)]
+        last = result.error_field(pq.DiagnosticField.SQLSTATE) or (result.command_status, rows)
+
+
+class Player:
+    def __init__(self, endpoint: Endpoint) -> None:
+        self.endpoint, self.admin = endpoint, endpoint.connect(prepare_threshold=None)
+        self.sessions = {name: endpoint.connect() for name in "abc"}
+
+    def close(self) -> None:
+        for connection in (self.admin, *self.sessions.values()):
+            connection.close()
+
+    def waiters(self) -> int:
+        if isinstance(self.endpoint, SqlServer):
+            with self.endpoint.engine.client() as client:
+                return int(client.call("INFO", "clients").split(b"blocked_clients:")[1].split()[0])
+        return self.admin.execute("SELECT 1 FROM pg_locks WHERE NOT granted").rowcount
+
+    def play(self, level: str, schedule: str) -> list[tuple[str, Any]]:
+        self.admin.execute(SETUP)
+        for session in self.sessions.values():
+            session.execute(f"BEGIN ISOLATION LEVEL {level}", prepare=False)
+        history: list[tuple[str, Any]] = []
+        blocked: dict[str, str] = {}
+        for step in f"{schedule}; a COMMIT; b COMMIT; c COMMIT".split("; "):
+            name, session = step[0], self.sessions[step[0]]
+            if name in blocked:
+                history.append((blocked.pop(name), collect(session)))
+            session.pgconn.send_query(step[2:].encode())
+            if step[1] == "!":
+                blocked[name] = step
+                # A request that is about to be granted also counts as blocked for a moment.
+                wait_for(f"{step} to block", lambda: all(self.waiters() == len(blocked) for _ in range(3)))
+            elif (result := collect(session)) not in [(b"COMMIT", []), (b"ROLLBACK", [])]:
+                history.append((step, result))
+        return [*history, ("end", self.admin.execute(ALL).fetchall())]
+
+
+class Isolation(unittest.TestCase):
+    maxDiff = None
+
+    def player(self, endpoint: SqlServer | Postgres) -> Player:
+        player = Player(self.enterContext(endpoint))
+        self.addCleanup(player.close)
+        return player
+
+    def test_schedules_match_postgresql(self) -> None:
+        ours, reference = self.player(SqlServer()), self.player(Postgres())
+        for name, schedule in SCHEDULES.items():
+            for level in LEVELS:
+                with self.subTest(name, level=level):
+                    self.assertEqual(ours.play(level, schedule), reference.play(level, schedule))
+
+    def test_a_deadlock_aborts_one_transaction(self) -> None:
+        player = self.player(SqlServer())
+        for level in LEVELS:
+            history = player.play(level, f"a {put(1, 1)}; b {put(2, 2)}; a! {put(2, 1)}; b {put(1, 2)}")
+            self.assertEqual([result for _, result in history].count(b"40P01"), 1)
+            self.assertIn(history[-1][1], ([(1, 1), (2, 1)], [(1, 2), (2, 2)]))
+
+
+if __name__ == "__main__":
+    unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"])

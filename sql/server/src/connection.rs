@@ -1,0 +1,156 @@
+//! The message loop of an authenticated connection, and the simple query protocol.
+
+mod extended;
+mod results;
+
+pub(crate) use results::row_tag;
+
+use crate::server::Client;
+use crate::wire::{Body, MESSAGE_BYTES_MAX, Wire, violation};
+use bytes::Bytes;
+use futures::FutureExt;
+use pgwire::messages::response::{CommandComplete, EmptyQueryResponse, ReadyForQuery, TransactionStatus};
+use pgwire::messages::startup::ParameterStatus;
+use results::Formats;
+use sql_executor::{Outcome, Status};
+use sql_types::{Error, Result, sqlstate};
+use std::collections::HashMap;
+use std::panic::AssertUnwindSafe;
+
+struct Connection {
+    wire: Wire,
+    client: Client,
+    statements: HashMap<String, extended::Statement>,
+    portals: HashMap<String, extended::Portal>,
+}
+
+pub(crate) async fn serve(wire: Wire, client: Client) {
+    let mut connection = Connection { wire, client, statements: HashMap::new(), portals: HashMap::new() };
+    let result = AssertUnwindSafe(connection.run()).catch_unwind().await;
+    connection.client.session.close().await;
+    drop(connection.client);
+    if let Err(error) = result.unwrap_or_else(|_| Err(Error::internal("the session crashed; see the server's log"))) {
+        connection.wire.close_with(&error).await;
+    }
+}
+
+impl Connection {
+    /// An error ends the connection.
+    async fn run(&mut self) -> Result<()> {
+        self.ready().await?;
+        // After an error, the extended protocol ignores messages until the next Sync.
+        let mut is_skipping = false;
+        loop {
+            let (kind, message) = self.next_request().await?;
+            let body = Body(&message);
+            let result = match kind {
+                b'X' => return Ok(()),
+                b'S' => Ok(()),
+                _ if is_skipping => continue,
+                b'Q' => self.simple_query(body).await,
+                b'P' => self.parse(body).await,
+                b'B' => self.bind(body),
+                b'D' => self.describe(body),
+                b'E' => self.execute(body).await,
+                b'C' => self.close(body),
+                b'H' => self.wire.flush().await,
+                b'F' => Err(Error::unsupported("the function call protocol")),
+                // The rest of a COPY that has failed.
+                b'd' | b'c' | b'f' => continue,
+                _ => return Err(violation(format!("invalid frontend message type {kind}"))),
+            };
+            if let Err(error) = result {
+                self.fail(error).await?;
+                is_skipping = true;
+            }
+            if matches!(kind, b'S' | b'Q' | b'F') {
+                is_skipping = false;
+                self.ready().await?;
+            } else if is_skipping {
+                self.wire.flush().await?;
+            } else {
+                self.wire.flush_if_full().await?;
+            }
+        }
+    }
+
+    async fn next_request(&mut self) -> Result<(u8, Bytes)> {
+        let Some(limit) = self.client.session.idle_timeout() else { return self.receive().await };
+        let message = "terminating connection due to idle-in-transaction timeout";
+        tokio::time::timeout(limit, self.receive()).await.map_err(|_| Error::new(sqlstate::IDLE_IN_TRANSACTION_SESSION_TIMEOUT, message))?
+    }
+
+    async fn receive(&mut self) -> Result<(u8, Bytes)> {
+        let message = self.client.revoked.run_until_cancelled(self.wire.receive(MESSAGE_BYTES_MAX)).await;
+        message.unwrap_or_else(|| {
+            Err(Error::new(sqlstate::ADMIN_SHUTDOWN, "terminating connection because the user's permissions changed or its token expired"))
+        })
+    }
+
+    async fn simple_query(&mut self, mut body: Body<'_>) -> Result<()> {
+        let sql = body.text()?;
+        body.finish()?;
+        self.statements.remove("");
+        self.portals.remove("");
+        let statements = self.client.session.parse(sql)?;
+        for (index, statement) in statements.iter().enumerate() {
+            let _timer = self.client.time_statement();
+            let result = self.client.session.run(statement).await;
+            let outcome = self.client.audit(statement.text(sql), result).await?;
+            if let Outcome::Rows { columns, .. } = &outcome {
+                self.describe_rows(Some(columns), &Formats::default())?;
+            }
+            let tag = self.send_outcome(outcome, &Formats::default()).await?;
+            // The last tag tells the client that the implicit transaction has committed.
+            if index + 1 == statements.len() {
+                self.client.session.sync().await?;
+            }
+            self.complete(tag)?;
+            self.wire.flush_if_full().await?;
+        }
+        if statements.is_empty() { self.complete(None) } else { Ok(()) }
+    }
+
+    fn complete(&mut self, tag: Option<String>) -> Result<()> {
+        self.send_notices()?;
+        match tag {
+            Some(tag) => self.wire.send(&CommandComplete::new(tag)),
+            None => self.wire.send(&EmptyQueryResponse::new()),
+        }
+    }
+
+    async fn fail(&mut self, error: Error) -> Result<()> {
+        if matches!(error.code, sqlstate::CONNECTION_FAILURE | sqlstate::ADMIN_SHUTDOWN) {
+            return Err(error);
+        }
+        self.client.session.fail().await;
+        self.client.count_error(&error);
+        self.send_notices()?;
+        self.wire.report("ERROR", &error)
+    }
+
+    /// Ends the implicit transaction and asks for the next query.
+    async fn ready(&mut self) -> Result<()> {
+        if let Err(error) = self.client.session.sync().await {
+            self.fail(error).await?;
+        }
+        self.send_notices()?;
+        for (name, value) in self.client.session.take_parameter_changes() {
+            self.wire.send(&ParameterStatus::new(name.to_owned(), value))?;
+        }
+        let status = match self.client.session.status() {
+            Status::Idle => TransactionStatus::Idle,
+            Status::InTransaction => TransactionStatus::Transaction,
+            Status::Failed => TransactionStatus::Error,
+        };
+        if status == TransactionStatus::Idle {
+            self.portals.clear();
+        }
+        self.wire.send(&ReadyForQuery::new(status))?;
+        self.wire.flush().await
+    }
+
+    fn send_notices(&mut self) -> Result<()> {
+        self.client.session.take_notices().iter().try_for_each(|notice| self.wire.report(notice.severity, &notice.error))
+    }
+}

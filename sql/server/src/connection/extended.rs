@@ -1,0 +1,188 @@
+//! The extended query protocol: prepared statements and portals.
+
+use super::results::Formats;
+use super::{Connection, row_tag};
+use crate::wire::{Body, decode_value, violation};
+use pgwire::messages::data::ParameterDescription;
+use pgwire::messages::extendedquery::{BindComplete, CloseComplete, ParseComplete, PortalSuspended};
+use sql_executor::{Outcome, Prepared, Row, Rows, Status};
+use sql_types::{Datum, Error, Result, Type, sqlstate};
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+const STATEMENTS_MAX: usize = 16_384;
+const PORTALS_MAX: usize = 1024;
+
+#[derive(Clone)]
+pub(super) struct Statement {
+    sql: Arc<str>,
+    prepared: Arc<Prepared>,
+}
+
+pub(super) struct Portal {
+    statement: Statement,
+    formats: Formats,
+    state: State,
+}
+
+enum State {
+    Bound(Vec<Datum>),
+    /// Executed. Rows beyond a limit are buffered, because later statements would change what a running scan sees.
+    Fetching {
+        command: &'static str,
+        rows: VecDeque<Row>,
+        bytes: usize,
+    },
+    Finished,
+}
+
+impl Connection {
+    pub(super) async fn parse(&mut self, mut body: Body<'_>) -> Result<()> {
+        let (name, sql, types) = (body.text()?, body.text()?, body.list(parameter_type)?);
+        body.finish()?;
+        reserve_name(&mut self.statements, name, "prepared statement", sqlstate::DUPLICATE_PREPARED_STATEMENT, STATEMENTS_MAX)?;
+        match self.client.session.prepare(sql, &types).await {
+            Ok(prepared) => self.statements.insert(name.to_owned(), Statement { sql: sql.trim_start().into(), prepared }),
+            Err(error) => return self.client.audit(sql, Err(error)).await.map(drop),
+        };
+        self.wire.send(&ParseComplete::new())
+    }
+
+    pub(super) fn bind(&mut self, mut body: Body<'_>) -> Result<()> {
+        let (name, statement) = (body.text()?, self.statement(body.text()?)?);
+        let types = statement.prepared.parameters();
+        let (input, values) = (Formats::parse(&mut body, Some(types.len()))?, body.list(Body::value)?);
+        let formats = Formats::parse(&mut body, statement.prepared.columns().map(|columns| columns.len()))?;
+        body.finish()?;
+        if values.len() != types.len() {
+            return Err(violation(format!(
+                "bind message supplies {} parameters, but the statement requires {}",
+                values.len(),
+                types.len()
+            )));
+        }
+        reserve_name(&mut self.portals, name, "portal", sqlstate::DUPLICATE_CURSOR, PORTALS_MAX)?;
+        let env = self.client.session.environment();
+        let parameters = values.into_iter().enumerate().map(|(index, value)| {
+            let datum = decode_value(value, types[index], input.is_binary(index), &*env);
+            datum.map_err(|error| error.with_context(format!("parameter ${}", index + 1)))
+        });
+        let state = State::Bound(parameters.collect::<Result<_>>()?);
+        self.portals.insert(name.to_owned(), Portal { statement, formats, state });
+        self.wire.send(&BindComplete::new())
+    }
+
+    pub(super) fn describe(&mut self, mut body: Body<'_>) -> Result<()> {
+        let (prepared, formats) = match (body.bytes(1)?, body.text()?) {
+            (b"S", name) => {
+                let prepared = self.statement(name)?.prepared;
+                self.wire.send(&ParameterDescription::new(prepared.parameters().iter().map(|ty| ty.oid()).collect()))?;
+                (prepared, Formats::default())
+            }
+            (b"P", name) => {
+                let Some(portal) = self.portals.get(name) else {
+                    let columns = self.client.session.cursor_columns(name).ok_or_else(|| no_portal(name))?;
+                    return self.describe_rows(Some(&columns), &Formats::default());
+                };
+                (portal.statement.prepared.clone(), portal.formats.clone())
+            }
+            _ => return Err(violation("invalid DESCRIBE message subtype")),
+        };
+        self.describe_rows(prepared.columns().map(|columns| &**columns), &formats)
+    }
+
+    pub(super) async fn execute(&mut self, mut body: Body<'_>) -> Result<()> {
+        let (name, limit) = (body.text()?, usize::try_from(body.i32()?).ok().filter(|limit| *limit > 0));
+        body.finish()?;
+        let (name, mut portal) = self.portals.remove_entry(name).ok_or_else(|| no_portal(name))?;
+        match &mut portal.state {
+            State::Bound(parameters) => {
+                let parameters = std::mem::take(parameters);
+                self.start_portal(&mut portal, parameters, limit).await?;
+            }
+            _ => self.fetch(&mut portal, limit).await?,
+        }
+        self.portals.insert(name, portal);
+        Ok(())
+    }
+
+    pub(super) fn close(&mut self, mut body: Body<'_>) -> Result<()> {
+        match (body.bytes(1)?, body.text()?) {
+            (b"S", name) => drop(self.statements.remove(name)),
+            (b"P", name) => drop(self.portals.remove(name)),
+            _ => return Err(violation("invalid CLOSE message subtype")),
+        }
+        self.wire.send(&CloseComplete::new())
+    }
+
+    pub(super) fn statement(&self, name: &str) -> Result<Statement> {
+        let missing = || Error::new(sqlstate::INVALID_SQL_STATEMENT_NAME, format!("prepared statement \"{name}\" does not exist"));
+        self.statements.get(name).cloned().ok_or_else(missing)
+    }
+
+    async fn start_portal(&mut self, portal: &mut Portal, parameters: Vec<Datum>, limit: Option<usize>) -> Result<()> {
+        let _timer = self.client.time_statement();
+        let result = self.client.session.execute(&portal.statement.prepared, parameters).await;
+        let outcome = self.client.audit(&portal.statement.sql, result).await?;
+        portal.state = match outcome {
+            Outcome::Rows { rows, command, .. } if limit.is_some() => {
+                portal.state = self.buffer(rows, command).await?;
+                return self.fetch(portal, limit).await;
+            }
+            Outcome::Rows { command, .. } => State::Fetching { command, rows: VecDeque::new(), bytes: 0 },
+            _ => State::Finished,
+        };
+        let tag = self.send_outcome(outcome, &portal.formats).await?;
+        self.complete(tag)
+    }
+
+    async fn buffer(&mut self, mut source: Rows, command: &'static str) -> Result<State> {
+        let others: usize =
+            self.portals.values().map(|portal| if let State::Fetching { bytes, .. } = portal.state { bytes } else { 0 }).sum();
+        let (mut rows, mut bytes) = (VecDeque::new(), 0);
+        while let Some(batch) = source.next_batch().await? {
+            bytes += size_of_val(&*batch) + batch.iter().flatten().map(Datum::memory_size).sum::<usize>();
+            if others + bytes > self.client.memory_bytes_max() {
+                let error = Error::new(sqlstate::OUT_OF_MEMORY, "the rows of open portals exceed sql-query-memory-mb");
+                return Err(error.with_hint("Without a fetch size, rows are streamed."));
+            }
+            rows.extend(batch);
+        }
+        Ok(State::Fetching { command, rows, bytes })
+    }
+
+    async fn fetch(&mut self, portal: &mut Portal, limit: Option<usize>) -> Result<()> {
+        if matches!(self.client.session.status(), Status::Failed) {
+            let message = "current transaction is aborted, commands ignored until end of transaction block";
+            return Err(Error::new(sqlstate::IN_FAILED_SQL_TRANSACTION, message));
+        }
+        let (State::Fetching { command, rows, .. }, Some(columns)) = (&mut portal.state, portal.statement.prepared.columns()) else {
+            return Err(Error::new(sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE, "portal cannot be run"));
+        };
+        let batch = rows.drain(..rows.len().min(limit.unwrap_or(usize::MAX))).collect();
+        let count = self.send_rows(Rows::Ready(batch), columns, &portal.formats).await?;
+        if Some(count) == limit { self.wire.send(&PortalSuspended::new()) } else { self.complete(Some(row_tag(command, count))) }
+    }
+}
+
+fn parameter_type(body: &mut Body<'_>) -> Result<Option<Type>> {
+    let oid = body.i32()? as u32;
+    let is_given = oid != 0 && oid != Type::Unknown.oid();
+    is_given.then(|| Type::from_oid(oid).ok_or_else(|| Error::unsupported(format!("the type with OID {oid}")))).transpose()
+}
+
+/// Checks that `name` can be added. The unnamed statement or portal is replaced.
+fn reserve_name<T>(names: &mut HashMap<String, T>, name: &str, what: &str, duplicate: &'static str, max: usize) -> Result<()> {
+    if name.is_empty() {
+        names.remove(name);
+    } else if names.contains_key(name) {
+        return Err(Error::new(duplicate, format!("{what} \"{name}\" already exists")));
+    } else if names.len() >= max {
+        return Err(Error::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, format!("a session has at most {max} {what}s")));
+    }
+    Ok(())
+}
+
+fn no_portal(name: &str) -> Error {
+    Error::new(sqlstate::INVALID_CURSOR_NAME, format!("portal \"{name}\" does not exist"))
+}

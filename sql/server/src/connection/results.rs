@@ -1,0 +1,142 @@
+//! Sends a statement's rows, and runs the COPY subprotocol.
+
+use super::Connection;
+use crate::copy::{Decoder, Direction, Layout};
+use crate::wire::{Body, encode_row, violation};
+use pgwire::messages::copy::{CopyDone, CopyInResponse, CopyOutResponse, MESSAGE_TYPE_BYTE_COPY_DATA};
+use pgwire::messages::data::{FieldDescription, MESSAGE_TYPE_BYTE_DATA_ROW, NoData, RowDescription};
+use sql_executor::{CopyIn, CopyOptions, Outcome, Rows};
+use sql_planner::OutputColumn;
+use sql_types::{Error, Result, sqlstate};
+
+/// COPY inserts a batch when it reaches either size.
+const COPY_BATCH_ROWS: usize = 2048;
+const COPY_BATCH_BYTES: usize = 1 << 20;
+
+/// Whether values are binary: no flag for all text, one for all values, or one for each.
+#[derive(Clone, Default)]
+pub(super) struct Formats(Vec<bool>);
+
+impl Formats {
+    pub(super) fn parse(body: &mut Body<'_>, values: Option<usize>) -> Result<Formats> {
+        let flags = body.list(|body| match body.u16()? {
+            code @ (0 | 1) => Ok(code == 1),
+            code => Err(Error::new(sqlstate::INVALID_PARAMETER_VALUE, format!("unsupported format code: {code}"))),
+        })?;
+        match values.filter(|values| flags.len() > 1 && flags.len() != *values) {
+            Some(values) => Err(violation(format!("bind message has {} formats for {values} values", flags.len()))),
+            None => Ok(Formats(flags)),
+        }
+    }
+
+    pub(super) fn is_binary(&self, index: usize) -> bool {
+        self.0.get(index).or(self.0.first()) == Some(&true)
+    }
+}
+
+/// The command tag of a statement that returned rows.
+pub(crate) fn row_tag(command: &str, rows: usize) -> String {
+    if matches!(command, "SHOW" | "EXPLAIN") { command.to_owned() } else { format!("{command} {rows}") }
+}
+
+impl Connection {
+    /// Returns the command tag, or `None` for an empty statement.
+    pub(super) async fn send_outcome(&mut self, outcome: Outcome, formats: &Formats) -> Result<Option<String>> {
+        Ok(Some(match outcome {
+            Outcome::Empty => return Ok(None),
+            Outcome::Done(tag) => tag.to_string(),
+            Outcome::Rows { columns, rows, command } => row_tag(command, self.send_rows(rows, &columns, formats).await?),
+            Outcome::CopyIn { target, options } => Box::pin(self.copy_in(target, &options)).await?,
+            Outcome::CopyOut { columns, rows, options } => Box::pin(self.copy_out(rows, &columns, &options)).await?,
+            Outcome::Deallocate(name, tag) => {
+                match name {
+                    Some(name) => self.statement(&name).map(|_| drop(self.statements.remove(&name)))?,
+                    None => self.statements.clear(),
+                }
+                tag.to_string()
+            }
+        }))
+    }
+
+    pub(super) fn describe_rows(&mut self, columns: Option<&[OutputColumn]>, formats: &Formats) -> Result<()> {
+        let Some(columns) = columns else { return self.wire.send(&NoData::new()) };
+        let fields = columns.iter().enumerate().map(|(index, OutputColumn { name, ty, typmod, .. })| {
+            FieldDescription::new(name.clone(), 0, 0, ty.oid(), ty.size(), *typmod, formats.is_binary(index).into())
+        });
+        self.wire.send(&RowDescription::new(fields.collect()))
+    }
+
+    pub(super) async fn send_rows(&mut self, mut rows: Rows, columns: &[OutputColumn], formats: &Formats) -> Result<usize> {
+        let (env, mut count, mut body) = (self.client.session.environment(), 0, Vec::with_capacity(256));
+        while let Some(batch) = rows.next_batch().await? {
+            count += batch.len();
+            for row in batch {
+                body.clear();
+                encode_row(&row, columns.iter().enumerate().map(|(index, column)| (column.ty, formats.is_binary(index))), &*env, &mut body);
+                self.wire.send_raw(MESSAGE_TYPE_BYTE_DATA_ROW, &body)?;
+                self.wire.flush_if_full().await?;
+            }
+        }
+        Ok(count)
+    }
+
+    async fn copy_in(&mut self, mut target: CopyIn, options: &CopyOptions) -> Result<String> {
+        let layout = Layout::new(target.columns().iter().map(|column| (&*column.name, column.ty)), options, Direction::From)?;
+        self.wire.send(&layout.response(CopyInResponse::new))?;
+        self.wire.flush().await?;
+        let (env, mut decoder) = (self.client.session.environment(), Decoder::new(target.table(), layout));
+        let (mut batch, mut bytes, mut is_done) = (Vec::new(), 0, false);
+        while !is_done {
+            match self.receive().await? {
+                (b'd', data) => {
+                    bytes += data.len();
+                    decoder.push(&data);
+                }
+                (b'c', _) => is_done = true,
+                (b'f', cause) => {
+                    return Err(Error::new(sqlstate::QUERY_CANCELED, format!("COPY from stdin failed: {}", Body(&cause).text()?)));
+                }
+                (b'H' | b'S', _) => continue,
+                (kind, _) => return Err(violation(format!("unexpected message type 0x{kind:02X} during COPY from stdin"))),
+            }
+            while let Some(row) = decoder.next_row(is_done, &*env)? {
+                batch.push(row);
+                if batch.len() >= COPY_BATCH_ROWS || bytes >= COPY_BATCH_BYTES {
+                    self.client.session.copy_rows(&mut target, std::mem::take(&mut batch)).await?;
+                    bytes = 0;
+                }
+            }
+        }
+        self.client.session.copy_rows(&mut target, batch).await?;
+        Ok(self.client.session.finish_copy(target).await?.to_string())
+    }
+
+    async fn copy_out(&mut self, mut rows: Rows, columns: &[OutputColumn], options: &CopyOptions) -> Result<String> {
+        let layout = Layout::new(columns.iter().map(|column| (&*column.name, column.ty)), options, Direction::To)?;
+        self.wire.send(&layout.response(CopyOutResponse::new))?;
+        let (env, mut count, mut data) = (self.client.session.environment(), 0, layout.header());
+        // Clients expect a message per line, but the binary header in the same message as the first row.
+        if !layout.is_binary() {
+            self.send_copy_data(&mut data).await?;
+        }
+        while let Some(batch) = rows.next_batch().await? {
+            count += batch.len();
+            for row in batch {
+                layout.encode(&row, &*env, &mut data);
+                self.send_copy_data(&mut data).await?;
+            }
+        }
+        data.extend_from_slice(layout.trailer());
+        self.send_copy_data(&mut data).await?;
+        self.wire.send(&CopyDone::new())?;
+        Ok(row_tag("COPY", count))
+    }
+
+    async fn send_copy_data(&mut self, data: &mut Vec<u8>) -> Result<()> {
+        if !data.is_empty() {
+            self.wire.send_raw(MESSAGE_TYPE_BYTE_COPY_DATA, data)?;
+            data.clear();
+        }
+        self.wire.flush_if_full().await
+    }
+}

@@ -1,0 +1,164 @@
+//! COPY's options. Its CSV dialect tells a quoted empty string from NULL, which general CSV libraries do not.
+
+mod decode;
+mod encode;
+
+pub(crate) use decode::Decoder;
+
+use sql_executor::CopyOptions;
+use sql_types::{Error, Result, Type, sqlstate};
+use std::collections::BTreeMap;
+
+const BINARY_SIGNATURE: &[u8] = b"PGCOPY\n\xff\r\n\0";
+const BINARY_TRAILER: &[u8] = b"\xff\xff";
+const END_MARKER: &[u8] = b"\\.";
+/// Control characters with their letters in the text format.
+const ESCAPES: [(u8, u8); 6] = [(8, b'b'), (b'\t', b't'), (b'\n', b'n'), (11, b'v'), (12, b'f'), (b'\r', b'r')];
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Direction {
+    From,
+    To,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Format {
+    Text,
+    Csv,
+    Binary,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Header {
+    Absent,
+    Present,
+    /// Present, and checked against the column names.
+    Match,
+}
+
+struct Column {
+    name: String,
+    ty: Type,
+    force_quote: bool,
+    force_null: bool,
+    force_not_null: bool,
+}
+
+/// The columns and format of one COPY.
+pub(crate) struct Layout {
+    columns: Vec<Column>,
+    format: Format,
+    header: Header,
+    null: Vec<u8>,
+    delimiter: u8,
+    quote: u8,
+    escape: u8,
+}
+
+struct Options<'a>(BTreeMap<&'a str, &'a [String]>);
+
+impl Options<'_> {
+    fn text(&self, name: &str) -> Result<Option<&str>> {
+        match self.0.get(name) {
+            None => Ok(None),
+            Some([value]) => Ok(Some(value)),
+            Some([]) if name == "header" => Ok(Some("true")),
+            Some(_) => Err(Error::syntax(format!("{name} requires a parameter"))),
+        }
+    }
+
+    fn byte(&self, name: &str, default: u8) -> Result<u8> {
+        match self.text(name)?.map(str::as_bytes) {
+            None => Ok(default),
+            Some([byte]) => Ok(*byte),
+            Some(_) => Err(Error::unsupported(format!("a COPY {name} other than a single one-byte character"))),
+        }
+    }
+
+    fn selects(&self, name: &str, column: &str) -> bool {
+        self.0.get(name).is_some_and(|columns| columns.iter().any(|listed| listed == "*" || listed == column))
+    }
+}
+
+impl Layout {
+    pub(crate) fn new<'a>(columns: impl Iterator<Item = (&'a str, Type)>, given: &CopyOptions, direction: Direction) -> Result<Layout> {
+        let options = Options(given.iter().map(|(name, values)| (name.as_str(), values.as_slice())).collect());
+        if options.0.len() < given.len() {
+            return Err(Error::syntax("conflicting or redundant options"));
+        }
+        let (format, delimiter, null) = match options.text("format")?.unwrap_or("text") {
+            "text" => (Format::Text, b'\t', "\\N"),
+            "csv" => (Format::Csv, b',', ""),
+            "binary" => (Format::Binary, b'\t', ""),
+            other => return Err(Error::new(sqlstate::INVALID_PARAMETER_VALUE, format!("COPY format \"{other}\" not recognized"))),
+        };
+        let header = match options.text("header")?.unwrap_or("false").to_ascii_lowercase().as_str() {
+            "false" | "off" | "0" => Header::Absent,
+            "true" | "on" | "1" => Header::Present,
+            "match" => Header::Match,
+            _ => return Err(Error::syntax("header requires a Boolean value or \"match\"")),
+        };
+        let columns = columns.map(|(name, ty)| {
+            let [force_quote, force_null, force_not_null] =
+                ["force_quote", "force_null", "force_not_null"].map(|list| options.selects(list, name));
+            Column { name: name.to_owned(), ty, force_quote, force_null, force_not_null }
+        });
+        let (null, delimiter) = (options.text("null")?.unwrap_or(null).into(), options.byte("delimiter", delimiter)?);
+        let quote = options.byte("quote", b'"')?;
+        let layout = Layout { columns: columns.collect(), format, header, null, delimiter, quote, escape: options.byte("escape", quote)? };
+        given.iter().try_for_each(|(name, values)| layout.check_option(name, values, direction))?;
+        layout.check_characters().map(|()| layout)
+    }
+
+    pub(crate) fn is_binary(&self) -> bool {
+        self.format == Format::Binary
+    }
+
+    /// Builds the message that announces the format.
+    pub(crate) fn response<T>(&self, new: fn(i8, i16, Vec<i16>) -> T) -> T {
+        new(self.is_binary().into(), self.columns.len() as i16, vec![self.is_binary().into(); self.columns.len()])
+    }
+
+    fn check_option(&self, name: &str, values: &[String], direction: Direction) -> Result<()> {
+        let is_csv = self.format == Format::Csv;
+        let applies = match name {
+            "delimiter" | "null" if self.is_binary() => return Err(Error::syntax(format!("cannot specify {name} in BINARY mode"))),
+            "encoding" if !values.concat().replace(['-', '_'], "").eq_ignore_ascii_case("utf8") => {
+                return Err(Error::unsupported("a COPY encoding other than UTF8"));
+            }
+            "format" | "freeze" | "delimiter" | "null" | "encoding" => true,
+            "header" if self.is_binary() => self.header == Header::Absent,
+            "header" => self.header != Header::Match || direction == Direction::From,
+            "quote" | "escape" => is_csv,
+            "force_quote" => is_csv && direction == Direction::To,
+            "force_null" | "force_not_null" => is_csv && direction == Direction::From,
+            _ => return Err(Error::syntax(format!("option \"{name}\" not recognized"))),
+        };
+        if !applies {
+            return Err(Error::unsupported(format!("COPY option {name} with this format and direction")));
+        }
+        let is_unknown =
+            |value: &&String| name.starts_with("force_") && *value != "*" && self.columns.iter().all(|column| column.name != **value);
+        values.iter().find(is_unknown).map_or(Ok(()), |column| {
+            Err(Error::new(sqlstate::INVALID_COLUMN_REFERENCE, format!("{name} column \"{column}\" not referenced by COPY")))
+        })
+    }
+
+    fn check_characters(&self) -> Result<()> {
+        let is_csv = self.format == Format::Csv;
+        let is_ambiguous =
+            if is_csv { self.delimiter == self.quote } else { matches!(self.delimiter, b'\\' | b'.' | b'a'..=b'z' | b'0'..=b'9') };
+        if self.null.iter().chain([&self.delimiter]).any(|byte| b"\r\n".contains(byte)) {
+            Err(Error::new(
+                sqlstate::INVALID_PARAMETER_VALUE,
+                "COPY delimiter and null representation cannot use newline or carriage return",
+            ))
+        } else if is_ambiguous {
+            Err(Error::new(sqlstate::INVALID_PARAMETER_VALUE, format!("COPY delimiter cannot be \"{}\"", char::from(self.delimiter))))
+        } else if self.null.contains(&self.delimiter) || (is_csv && self.null.contains(&self.quote)) {
+            Err(Error::unsupported("a delimiter or quote in the NULL specification"))
+        } else {
+            Ok(())
+        }
+    }
+}

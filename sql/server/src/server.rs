@@ -1,0 +1,190 @@
+//! What all sessions share: the list of clients, metrics and auditing.
+
+use crate::Setup;
+use crate::tls::Certificates;
+use sql_analytics::Analytics;
+use sql_executor::{Canceller, Instance, Limits, Login, Outcome, Session};
+use sql_storage::{Config, Identity, Storage};
+use sql_types::{Error, Result, sqlstate};
+use std::collections::HashMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI32, AtomicU64};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+use tokio_util::sync::CancellationToken;
+
+/// How often metrics are reported and permissions rechecked.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Command tags. A `SELECT` tag without rows belongs to `CREATE ... AS`.
+const AUDITED_COMMANDS: [&str; 7] = ["ALTER", "CREATE", "DROP", "GRANT", "REVOKE", "SELECT", "TRUNCATE"];
+const AUDITED_BYTES_MAX: usize = 1024;
+
+pub(crate) struct Server {
+    pub(crate) setup: Setup,
+    pub(crate) storage: Storage,
+    pub(crate) certificates: Certificates,
+    instance: Arc<Instance>,
+    clients: Mutex<HashMap<i32, Entry>>,
+    next_process_id: AtomicI32,
+    metrics: Metrics,
+}
+
+#[derive(Clone)]
+struct Entry {
+    identity: Identity,
+    cancel_key: i32,
+    canceller: Canceller,
+    revoked: CancellationToken,
+}
+
+#[derive(Default)]
+struct Metrics {
+    statements: AtomicU64,
+    statement_ns: AtomicU64,
+    errors: AtomicU64,
+    serialization_failures: AtomicU64,
+    deadlocks: AtomicU64,
+}
+
+impl Server {
+    pub(crate) fn start(setup: Setup) -> io::Result<Arc<Server>> {
+        let storage =
+            Storage::new(Config { socket: setup.socket.clone(), secret: setup.secret.clone(), is_replica_set: setup.is_replica_set })?;
+        let limits = Limits { statement_timeout_ms: setup.statement_timeout_s * 1000, memory_bytes: setup.query_memory_mib << 20 };
+        let instance = Instance::new(storage.clone(), Arc::new(Analytics::new()), limits);
+        let (certificates, clients, metrics) = Default::default();
+        let server = Arc::new(Server { setup, storage, certificates, instance, clients, next_process_id: 1.into(), metrics });
+        tokio::spawn(server.clone().report_metrics());
+        tokio::spawn(server.clone().revoke_sessions());
+        Ok(server)
+    }
+
+    pub(crate) fn cancel(&self, process_id: i32, key: i32) {
+        if let Some(entry) = self.clients().get(&process_id).filter(|entry| entry.cancel_key == key) {
+            entry.canceller.cancel();
+        }
+    }
+
+    fn clients(&self) -> MutexGuard<'_, HashMap<i32, Entry>> {
+        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn report_metrics(self: Arc<Server>) {
+        let Metrics { statements, statement_ns, errors, serialization_failures, deadlocks } = &self.metrics;
+        loop {
+            let mut values = vec![self.clients().len() as u64];
+            values.extend([statements, statement_ns, errors, serialization_failures, deadlocks].map(|counter| counter.load(Relaxed)));
+            _ = self.storage.report_metrics(&values).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Ends the sessions whose token has expired, or whose user was removed or now has other permissions.
+    async fn revoke_sessions(self: Arc<Server>) {
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            // Listed first, so that no login is newer than the list of users.
+            let entries: Vec<_> = self.clients().values().cloned().collect();
+            if !entries.is_empty()
+                && let Ok(users) = self.storage.users().await
+            {
+                let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+                for Entry { identity, canceller, revoked, .. } in entries {
+                    if !users.contains(&identity.user) || identity.expiry_s.is_some_and(|expiry_s| expiry_s <= now_s) {
+                        revoked.cancel();
+                        canceller.cancel();
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// A session that counts against the connection limit.
+pub(crate) struct Client {
+    pub(crate) session: Session,
+    pub(crate) process_id: i32,
+    pub(crate) cancel_key: i32,
+    pub(crate) revoked: CancellationToken,
+    server: Arc<Server>,
+    user: String,
+    database: String,
+    peer: SocketAddr,
+}
+
+impl Client {
+    pub(crate) async fn open(
+        server: &Arc<Server>,
+        identity: Identity,
+        peer: SocketAddr,
+        database: String,
+        options: Vec<(String, String)>,
+    ) -> Result<Client> {
+        let (process_id, user) = (server.next_process_id.fetch_add(1, Relaxed) & i32::MAX, identity.user.name.clone());
+        let login = Login { user: identity.user.clone(), database: database.clone(), process_id, options };
+        let session = Session::connect(&server.instance, login).await?;
+        let mut clients = server.clients();
+        if clients.len() >= server.setup.connections_max || clients.contains_key(&process_id) {
+            return Err(
+                Error::new(sqlstate::TOO_MANY_CONNECTIONS, "sorry, too many clients already").with_hint("See --sql-max-connections.")
+            );
+        }
+        let (cancel_key, revoked) = (rand::random(), CancellationToken::new());
+        clients.insert(process_id, Entry { identity, cancel_key, canceller: session.canceller(), revoked: revoked.clone() });
+        Ok(Client { session, process_id, cancel_key, revoked, server: server.clone(), user, database, peer })
+    }
+
+    pub(crate) fn memory_bytes_max(&self) -> usize {
+        self.server.setup.query_memory_mib << 20
+    }
+
+    /// Counts a statement, and its time until the result is dropped.
+    pub(crate) fn time_statement(&self) -> StatementTimer {
+        StatementTimer { server: self.server.clone(), started: Instant::now() }
+    }
+
+    pub(crate) fn count_error(&self, error: &Error) {
+        let metrics = &self.server.metrics;
+        metrics.errors.fetch_add(1, Relaxed);
+        metrics.serialization_failures.fetch_add((error.code == sqlstate::SERIALIZATION_FAILURE).into(), Relaxed);
+        metrics.deadlocks.fetch_add((error.code == sqlstate::DEADLOCK_DETECTED).into(), Relaxed);
+        if error.code == sqlstate::INTERNAL_ERROR {
+            tracing::warn!(%error, "internal error in a SQL statement");
+        }
+    }
+
+    /// Records schema changes, privilege changes and denials. The text ends before its first string literal, which may be a secret.
+    pub(crate) async fn audit(&mut self, sql: &str, result: Result<Outcome>) -> Result<Outcome> {
+        let is_audited = |command: &str| AUDITED_COMMANDS.iter().any(|word| command.starts_with(word));
+        let summary = match &result {
+            Ok(Outcome::Done(tag)) if is_audited(tag.command) => "ok",
+            Err(error) if error.code == sqlstate::INSUFFICIENT_PRIVILEGE => &error.message,
+            _ => return result,
+        };
+        let text = sql[..sql.floor_char_boundary(AUDITED_BYTES_MAX)].split(['\'', '$']).next().unwrap_or_default();
+        if let Err(error) = Box::pin(self.server.storage.audit(&self.user, self.peer, &self.database, text.trim(), summary)).await {
+            tracing::warn!(%error, "cannot audit a SQL statement");
+        }
+        result
+    }
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        self.server.clients().remove(&self.process_id);
+    }
+}
+
+pub(crate) struct StatementTimer {
+    server: Arc<Server>,
+    started: Instant,
+}
+
+impl Drop for StatementTimer {
+    fn drop(&mut self) {
+        self.server.metrics.statements.fetch_add(1, Relaxed);
+        self.server.metrics.statement_ns.fetch_add(self.started.elapsed().as_nanos() as u64, Relaxed);
+    }
+}

@@ -1,0 +1,122 @@
+//! From a new socket to a session: TLS, cancel requests and authentication.
+
+use crate::server::{Client, Server};
+use crate::wire::{Body, Wire, disconnected, violation};
+use pgwire::messages::response::SslResponse;
+use pgwire::messages::startup::{Authentication, BackendKeyData, NegotiateProtocolVersion, SecretKey};
+use sql_storage::Identity;
+use sql_types::{Error, Result, sqlstate};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// For each message before authentication.
+const PACKET_BYTES_MAX: usize = 16 * 1024;
+
+const PROTOCOL_3_0: i32 = 3 << 16;
+const CANCEL_REQUEST: i32 = 80_877_102;
+const SSL_REQUEST: i32 = 80_877_103;
+const GSS_REQUEST: i32 = 80_877_104;
+
+struct Handshake<'a> {
+    server: &'a Arc<Server>,
+    wire: Wire,
+    peer: SocketAddr,
+    is_tls: bool,
+    certificate_user: Option<String>,
+}
+
+/// Returns `None` after a cancel request or an error.
+pub(crate) async fn handshake(stream: TcpStream, peer: SocketAddr, server: &Arc<Server>) -> Option<(Wire, Client)> {
+    let mut handshake = Handshake { server, wire: Wire::new(stream), peer, is_tls: false, certificate_user: None };
+    match tokio::time::timeout(TIMEOUT, handshake.run()).await.ok()? {
+        Ok(client) => Some((handshake.wire, client?)),
+        Err(error) => {
+            tracing::debug!(%peer, %error, "SQL connection rejected");
+            handshake.wire.close_with(&error).await;
+            None
+        }
+    }
+}
+
+impl Handshake<'_> {
+    async fn run(&mut self) -> Result<Option<Client>> {
+        loop {
+            let packet = self.wire.receive_untyped(PACKET_BYTES_MAX).await?;
+            let mut body = Body(&packet);
+            match body.i32()? {
+                CANCEL_REQUEST => {
+                    self.server.cancel(body.i32()?, body.i32()?);
+                    return Ok(None);
+                }
+                request @ (SSL_REQUEST | GSS_REQUEST) if !self.is_tls => self.encrypt(request).await?,
+                version if version >> 16 == 3 => return self.open_session(version, body).await.map(Some),
+                version => return Err(Error::unsupported(format!("frontend protocol {}.{}", version >> 16, version & 0xffff))),
+            }
+        }
+    }
+
+    async fn encrypt(&mut self, request: i32) -> Result<()> {
+        let tls = self.server.certificates.current(&self.server.storage).await.filter(|_| request == SSL_REQUEST);
+        self.wire.send(if tls.is_some() { &SslResponse::Accept } else { &SslResponse::Refuse })?;
+        self.wire.flush().await?;
+        if let Some(tls) = tls {
+            let stream = TlsAcceptor::from(tls.config.clone()).accept(self.wire.take_stream()?).await.map_err(disconnected)?;
+            (self.is_tls, self.certificate_user) = (true, tls.user_of(stream.get_ref().1));
+            self.wire = Wire::new(stream);
+        }
+        Ok(())
+    }
+
+    async fn open_session(&mut self, version: i32, mut body: Body<'_>) -> Result<Client> {
+        let rejected = |message| Error::new(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, message);
+        if self.server.setup.only_tls && !self.is_tls {
+            return Err(rejected("this server accepts only TLS connections"));
+        }
+        let mut options = BTreeMap::new();
+        while let Some(name) = Some(body.text()?).filter(|name| !name.is_empty()) {
+            options.insert(name.to_owned(), body.text()?.to_owned());
+        }
+        let extensions: Vec<_> = options.extract_if(.., |name, _| name.starts_with("_pq_.")).map(|(name, _)| name).collect();
+        if version != PROTOCOL_3_0 || !extensions.is_empty() {
+            self.wire.send(&NegotiateProtocolVersion::new(PROTOCOL_3_0, extensions))?;
+        }
+        let mut take = |name| options.remove(name).filter(|value| !value.is_empty());
+        if take("replication").is_some_and(|value| !["0", "false", "no", "off"].contains(&value.as_str())) {
+            return Err(Error::unsupported("the replication protocol"));
+        }
+        let user = take("user").ok_or_else(|| rejected("no user name specified in startup packet"))?;
+        let database = take("database").unwrap_or_else(|| user.clone());
+        let identity = self.authenticate(&user).await?;
+        self.wire.send(&Authentication::Ok)?;
+        let client = Client::open(self.server, identity, self.peer, database, options.into_iter().collect()).await?;
+        self.wire.send(&BackendKeyData::new(client.process_id, SecretKey::I32(client.cancel_key)))?;
+        Ok(client)
+    }
+
+    /// The password travels as it is, because the server's password hashes cannot answer a SCRAM or MD5 challenge.
+    async fn authenticate(&mut self, user: &str) -> Result<Identity> {
+        let storage = &self.server.storage;
+        if self.certificate_user.as_deref() == Some(user) {
+            return storage.log_in(self.peer, &[user]).await;
+        }
+        // Clients send the name of the OS account unless told otherwise, so a server without other users takes any name.
+        if user == "default" || storage.users().await?.iter().all(|known| known.name == "default") {
+            match storage.log_in(self.peer, &[]).await {
+                Err(error) if error.code == sqlstate::INVALID_PASSWORD => {}
+                result => return result,
+            }
+        }
+        self.wire.send(&Authentication::CleartextPassword)?;
+        self.wire.flush().await?;
+        let (b'p', password) = self.wire.receive(PACKET_BYTES_MAX).await? else { return Err(violation("expected password response")) };
+        storage.log_in(self.peer, &[user, Body(&password).text()?]).await.map_err(|error| match error.code {
+            sqlstate::INVALID_PASSWORD => Error::new(error.code, format!("password authentication failed for user \"{user}\"")),
+            _ => error,
+        })
+    }
+}
