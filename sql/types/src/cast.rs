@@ -38,7 +38,7 @@ fn required_context(from: Type, to: Type) -> Option<CastContext> {
         (_, Type::Int4 | Type::Int8) if from.is_oid() => Assignment,
         (Type::Timestamp | Type::TimestampTz, Type::Date | Type::Time | Type::Timestamp) | (Type::Interval, Type::Time) => Assignment,
         (Type::Json, Type::Jsonb) | (Type::Jsonb, Type::Json) | (Type::Text | Type::Varchar | Type::Bpchar, Type::Char) => Assignment,
-        (Type::Int4, Type::Bool) | (Type::Bool | Type::Char, Type::Int4) => Explicit,
+        (Type::Int4, Type::Bool | Type::Char) | (Type::Bool | Type::Char, Type::Int4) => Explicit,
         (Type::Jsonb, _) if to == Type::Bool || numeric_rank(to).is_some() => Explicit,
         _ if to.is_string() => Assignment,
         _ if from.is_string() => Explicit,
@@ -155,6 +155,10 @@ pub fn cast(value: Datum, from: Type, to: Type, env: &dyn Env) -> Result<Datum> 
 
 fn cast_integer(number: i64, from: Type, to: Type) -> Result<Datum> {
     Ok(match to {
+        Type::Char => {
+            ensure!(i8::try_from(number).is_ok(), NUMERIC_VALUE_OUT_OF_RANGE, "\"char\" out of range");
+            Datum::from_binary(&[number as u8], to)?
+        }
         Type::Bool => (number != 0).into(),
         Type::Float4 => f64::from(number as f32).into(),
         Type::Float8 => (number as f64).into(),

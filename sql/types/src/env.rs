@@ -19,6 +19,11 @@ pub trait Env: Send + Sync {
         self.transaction_time()
     }
 
+    /// Fails if the statement was cancelled or has timed out. Functions that can take quadratic time poll this.
+    fn check_interrupt(&self) -> Result<()> {
+        Ok(())
+    }
+
     /// Evaluates a function that reads the session or the catalog. `functions/system.rs` declares the signatures.
     ///
     /// Object identifier types are converted from and to text by `regclassin`, `regclassout` and so on.
@@ -32,3 +37,20 @@ pub trait Env: Send + Sync {
 pub struct DefaultEnv;
 
 impl Env for DefaultEnv {}
+
+/// Counts the steps of a loop, and now and then checks for an interrupt.
+pub(crate) struct Progress<'a> {
+    env: &'a dyn Env,
+    steps: u16,
+}
+
+impl<'a> Progress<'a> {
+    pub(crate) fn new(env: &'a dyn Env) -> Self {
+        Self { env, steps: 0 }
+    }
+
+    pub(crate) fn step(&mut self) -> Result<()> {
+        self.steps = self.steps.wrapping_add(1);
+        if self.steps == 0 { self.env.check_interrupt() } else { Ok(()) }
+    }
+}

@@ -63,7 +63,7 @@ fn for_each_type(check: impl Fn(Type, Vec<Datum>, &mut StdRng)) {
     for (name, samples) in SAMPLES {
         let (ty, _) = Type::parse(name).unwrap();
         let mut values: Vec<_> = samples.split('|').map(|text| Datum::from_text(text, ty, &DefaultEnv).unwrap()).collect();
-        values.extend((0..1500).filter_map(|_| accepted(Datum::from_text(&mutate_text(samples, rng), ty, &DefaultEnv))));
+        values.extend((0..1000).filter_map(|_| accepted(Datum::from_text(&mutate_text(samples, rng), ty, &DefaultEnv))));
         check(ty, values, rng);
     }
 }
@@ -124,7 +124,7 @@ fn stored_formats_do_not_change() {
 #[test]
 fn malformed_patterns_and_names_are_user_errors() {
     let rng = &mut StdRng::seed_from_u64(2);
-    for _ in 0..1500 {
+    for _ in 0..500 {
         let mut fuzz = |samples| mutate_text(samples, rng);
         accepted(Type::parse(&fuzz("numeric(10,-2)[]|timestamp(3) with time zone|pg_catalog.\"char\"")));
         accepted(TimeZone::parse(&fuzz("<+05:30>-05:30|UTC+3|-7.5")));

@@ -142,6 +142,7 @@ impl Parser<'_> {
             |names: &[&str]| names.iter().position(|name| name.eq_ignore_ascii_case(word) || name[..3].eq_ignore_ascii_case(word));
         let is_new = match (word, position(&MONTHS)) {
             (_, Some(month)) => self.fields.named_month.replace(month as i64 + 1).is_none(),
+            ("sept", _) => self.fields.named_month.replace(9).is_none(),
             ("am" | "pm", _) => self.fields.is_pm.replace(word == "pm").is_none(),
             ("ad" | "bc", _) => self.fields.is_bc.replace(word == "bc").is_none(),
             ("yesterday", _) => self.fields.relative_day.replace(-1).is_none(),

@@ -1,5 +1,6 @@
 //! `extract`, `date_part` and `date_trunc`.
 
+use bigdecimal::ToPrimitive;
 use chrono::Datelike;
 
 use super::Call;
@@ -15,10 +16,7 @@ pub(super) fn register(r: &mut Registry) {
     r.scalar("extract(text, T) numeric for date time timestamp interval; extract(text, timestamptz) numeric stable", |c| {
         Ok(extract(c, &c.args[1])?.into())
     });
-    r.scalar("date_part(text, T) float8 for date time timestamp interval; date_part(text, timestamptz) float8 stable", |c| {
-        let value = if let Datum::Date(days) = c.args[1] { Datum::Timestamp(midnight(days)?) } else { c.args[1].clone() };
-        Ok(extract(c, &value)?.map(|field| field.to_float()).into())
-    });
+    r.scalar("date_part(text, T) float8 for date time timestamp interval; date_part(text, timestamptz) float8 stable", date_part);
     r.scalar("date_trunc(text, timestamp) timestamp; date_trunc(text, timestamptz) timestamptz stable", |c| truncate(c, zone(c, 1)));
     r.scalar("date_trunc(text, timestamptz, text) timestamptz", |c| truncate(c, TimeZone::lookup(c.text(2)?)?));
     r.scalar("date_trunc(text, interval) interval", |c| {
@@ -55,6 +53,23 @@ fn extract(c: &Call, value: &Datum) -> Result<Option<Numeric>> {
         _ => interval_field(c.interval(1)?, unit),
     };
     field.map(Some).ok_or_else(|| unsupported_unit(c))
+}
+
+/// Fractional fields are summed in the order that PostgreSQL uses, which decides their last digit.
+fn date_part(c: &Call) -> Result<Datum> {
+    let value = if let Datum::Date(days) = c.args[1] { Datum::Timestamp(midnight(days)?) } else { c.args[1].clone() };
+    let Some(field) = extract(c, &value)? else { return Ok(Datum::Null) };
+    let Some(digits) = field.finite().and_then(|field| field.as_bigint_and_scale().0.to_f64()) else { return Ok(field.to_float().into()) };
+    Ok(Datum::Float(match (unit(c)?, value) {
+        (Unit::Epoch, Datum::Interval(Interval { months, days, micros })) => {
+            let parts = [f64::from(months / 12) * 365.25, f64::from(months % 12 * 30), days.into()];
+            parts.iter().fold(micros as f64 / 1e6, |sum, days| sum + days * 86_400.0)
+        }
+        (Unit::Epoch, _) => digits / 1e6,
+        (Unit::Second, _) => (digits / 1e6).trunc() + digits % 1e6 / 1e6,
+        (Unit::Millisecond, _) => (digits / 1e6).trunc() * 1e3 + digits % 1e6 / 1e3,
+        _ => field.to_float(),
+    }))
 }
 
 /// Fields that grow without bound are infinite, and cyclic ones are NULL.

@@ -60,9 +60,6 @@ pub(super) fn value(c: &Call, index: usize) -> String {
 
 /// Two consecutive arguments as the text of an object member.
 pub(super) fn member(c: &Call, index: usize) -> Result<Datum> {
-    if c.ret() == Type::Json {
-        ensure!(!c.args[index].is_null(), NULL_VALUE_NOT_ALLOWED, "null value not allowed for object key");
-    }
     let is_scalar =
         c.ty(index) != Type::Json && !matches!(c.args[index], Datum::Null | Datum::Array(_) | Datum::Record(_) | Datum::Jsonb(_));
     ensure!(is_scalar, INVALID_PARAMETER_VALUE, "key value must be scalar, not null, array, composite, or json");

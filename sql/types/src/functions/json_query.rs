@@ -1,9 +1,11 @@
 //! Functions and operators that read JSON.
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 
 use super::registry::{Body, Registry};
 use super::{Call, single_column};
+use crate::env::Progress;
 use crate::error::error;
 use crate::json::Shallow;
 use crate::limits::check_depth;
@@ -21,8 +23,8 @@ pub(super) fn register(r: &mut Registry) {
         |c| follow(c, &c.args[1..]),
     );
     r.scalar("array_subscript(jsonb, T) jsonb for text int4", |c| follow(c, &[c.output(1).into()]));
-    r.scalar("@>(jsonb, jsonb) bool", |c| Ok(document_contains(c.jsonb(0)?, c.jsonb(1)?).into()));
-    r.scalar("<@(jsonb, jsonb) bool", |c| Ok(document_contains(c.jsonb(1)?, c.jsonb(0)?).into()));
+    r.scalar("@>(jsonb, jsonb) bool", |c| document_contains(c, 0, 1));
+    r.scalar("<@(jsonb, jsonb) bool", |c| document_contains(c, 1, 0));
     r.scalar("? jsonb_exists(jsonb, text) bool", |c| Ok(has_keys(c.jsonb(0)?, &c.args[1..]).any(|found| found).into()));
     r.scalar("?|(jsonb, _text) bool", |c| Ok(has_keys(c.jsonb(0)?, c.array(1)?).any(|found| found).into()));
     r.scalar("?&(jsonb, _text) bool", |c| Ok(has_keys(c.jsonb(0)?, c.array(1)?).all(|found| found).into()));
@@ -138,23 +140,33 @@ fn follow(c: &Call, path: &[Datum]) -> Result<Datum> {
 }
 
 /// At the top level an array also contains each of its scalars.
-fn document_contains(outer: &Json, inner: &Json) -> bool {
-    match outer {
-        Json::Array(items) if inner.is_scalar() => items.contains(inner),
-        _ => contains(outer, inner),
+fn document_contains(c: &Call, outer: usize, inner: usize) -> Result<Datum> {
+    match (c.jsonb(outer)?, c.jsonb(inner)?) {
+        (Json::Array(items), inner) if inner.is_scalar() => Ok(items.contains(inner).into()),
+        (outer, inner) => contains(outer, inner, &mut Progress::new(c.env)).map(Datum::Bool),
     }
 }
 
-fn contains(outer: &Json, inner: &Json) -> bool {
+fn contains(outer: &Json, inner: &Json, progress: &mut Progress) -> Result<bool> {
+    progress.step()?;
+    let mut in_any = |items: &[Json], value| short_circuit(true, items.iter().map(|item| contains(item, value, progress)));
     match (outer, inner) {
         (Json::Object(_), Json::Object(wanted)) => {
-            wanted.iter().all(|(key, value)| outer.member(key).is_some_and(|member| contains(member, value)))
+            short_circuit(false, wanted.iter().map(|(key, value)| in_any(outer.member(key).map_or(&[], std::slice::from_ref), value)))
         }
-        (Json::Array(items), Json::Array(wanted)) => wanted.iter().all(|value| items.iter().any(|item| contains(item, value))),
-        _ => outer == inner,
+        (Json::Array(items), Json::Array(wanted)) => short_circuit(false, wanted.iter().map(|value| in_any(items, value))),
+        _ => Ok(outer == inner),
     }
 }
 
+/// A fallible `any` if `decisive` is true, and a fallible `all` otherwise.
+fn short_circuit(decisive: bool, mut results: impl Iterator<Item = Result<bool>>) -> Result<bool> {
+    results.find(|result| *result != Ok(!decisive)).unwrap_or(Ok(!decisive))
+}
+
+/// Strings count as keys, at the top level or in an array.
 fn has_keys(json: &Json, keys: &[Datum]) -> impl Iterator<Item = bool> {
-    keys.iter().filter_map(Datum::as_str).map(|key| json.member(key).is_some() || document_contains(json, &Json::String(key.into())))
+    let items = if let Json::Array(items) = json { items } else { std::slice::from_ref(json) };
+    let strings: HashSet<_> = items.iter().filter_map(|item| if let Json::String(text) = item { Some(&**text) } else { None }).collect();
+    keys.iter().filter_map(Datum::as_str).map(move |key| json.member(key).is_some() || strings.contains(key))
 }

@@ -7,14 +7,15 @@ use regex_automata::util::captures::Captures;
 use super::Call;
 use super::regex::Regex;
 use super::registry::{Body, Registry};
+use crate::env::Progress;
 use crate::error::{ensure, error};
 use crate::limits::check_size;
 use crate::{Datum, Result};
 
 pub(super) fn register(r: &mut Registry) {
-    r.scalar("~~ !~~(T, text) bool for text bpchar name", |c| outcome(c, like(c.text(0)?, c.text(1)?)?));
+    r.scalar("~~ !~~(T, text) bool for text bpchar name", |c| outcome(c, like(c, c.text(0)?, c.text(1)?)?));
     r.scalar("~~* !~~*(T, text) bool for text bpchar name", |c| {
-        outcome(c, like(&c.text(0)?.to_ascii_lowercase(), &c.text(1)?.to_ascii_lowercase())?)
+        outcome(c, like(c, &c.text(0)?.to_ascii_lowercase(), &c.text(1)?.to_ascii_lowercase())?)
     });
     r.scalar("~ !~(T, text) bool for text bpchar name; regexp_like(text, text, text?) bool", |c| {
         outcome(c, single(c)?.is_match(c.text(0)?))
@@ -24,24 +25,24 @@ pub(super) fn register(r: &mut Registry) {
     r.scalar("similar_to_escape(text, text?) text", similar_to_regex);
     r.scalar("substring(text, text) text", |c| {
         let text = c.text(0)?;
-        Ok(single(c)?.matches(text).next().transpose()?.and_then(|found| groups(text, &found).next()).into())
+        Ok(single(c)?.matches(text, c.env).next().transpose()?.and_then(|found| groups(text, &found).next()).into())
     });
     r.scalar("regexp_match(text, text, text?) _text", |c| {
         let text = c.text(0)?;
-        single(c)?.matches(text).next().map_or(Ok(Datum::Null), |found| Datum::collect(groups(text, &found?).map(Ok)))
+        single(c)?.matches(text, c.env).next().map_or(Ok(Datum::Null), |found| Datum::collect(groups(text, &found?).map(Ok)))
     });
     r.set("regexp_matches(text, text, text?) _text", |c| {
         let (text, regex) = (c.text(0)?, Regex::cached(c.text(1)?, c.optional_text(2).unwrap_or(""))?);
-        Ok(super::array::unnest(Datum::collect(regex.matches(text).map(|found| Datum::collect(groups(text, &found?).map(Ok))))?))
+        Ok(super::array::unnest(Datum::collect(regex.matches(text, c.env).map(|found| Datum::collect(groups(text, &found?).map(Ok))))?))
     });
     r.scalar("regexp_count(text, text) int4", |c| {
-        Ok(global(c)?.matches(c.text(0)?).map(|found| found.map(|_| 1)).sum::<Result<i64>>()?.into())
+        Ok(global(c)?.matches(c.text(0)?, c.env).map(|found| found.map(|_| 1)).sum::<Result<i64>>()?.into())
     });
     r.scalar("regexp_replace(text, text, text, text?) text", replace);
     r.scalar("regexp_split_to_array(text, text, text?) _text", split);
     r.set("regexp_split_to_table(text, text, text?) text", |c| split(c).map(super::array::unnest));
     r.add("~~ !~~(bytea, bytea) bool; substring(text, text, text) text; regexp_count(text, text, int4, text?) int4", Body::Unsupported);
-    r.add("regexp_replace(text, text, text, int4, int4?, text?) text", Body::Unsupported);
+    r.add("regexp_replace(text, text, text, int4, int4?, text?) text; like_escape(bytea, bytea) bytea", Body::Unsupported);
 }
 
 /// Negates the result for operators that start with `!`.
@@ -50,10 +51,11 @@ fn outcome(c: &Call, matched: bool) -> Result<Datum> {
 }
 
 /// On a mismatch only the latest `%` needs to consume more text.
-fn like(text: &str, pattern: &str) -> Result<bool> {
+fn like(c: &Call, text: &str, pattern: &str) -> Result<bool> {
     let (mut text, mut pattern) = (text.chars(), pattern.chars());
-    let mut retry = None;
+    let (mut retry, mut progress) = (None, Progress::new(c.env));
     loop {
+        progress.step()?;
         let matched = match pattern.next() {
             Some('%') => {
                 retry = Some((text.clone(), pattern.clone()));
@@ -142,7 +144,7 @@ fn groups(text: &str, found: &Captures) -> impl Iterator<Item = Datum> {
 
 fn replace(c: &Call) -> Result<Datum> {
     let (text, mut out, mut copied) = (c.text(0)?, String::new(), 0);
-    for found in Regex::cached(c.text(1)?, c.optional_text(3).unwrap_or(""))?.matches(text) {
+    for found in Regex::cached(c.text(1)?, c.optional_text(3).unwrap_or(""))?.matches(text, c.env) {
         let found = found?;
         let Some(whole) = found.get_group(0) else { continue };
         out.push_str(&text[copied..whole.start]);
@@ -162,7 +164,7 @@ fn replace(c: &Call) -> Result<Datum> {
 /// Empty matches do not split at either end, or directly after another match.
 fn split(c: &Call) -> Result<Datum> {
     let (text, mut parts, mut start) = (c.text(0)?, Vec::<Datum>::new(), 0);
-    for found in global(c)?.matches(text) {
+    for found in global(c)?.matches(text, c.env) {
         if let Some(span) = found?.get_group(0).filter(|span| span.start < text.len() && span.end > start) {
             parts.push(text[start..span.start].into());
             start = span.end;

@@ -13,7 +13,7 @@ use regex_automata::util::captures::Captures;
 use regex_automata::{Anchored, Input, MatchKind, meta};
 
 use crate::error::{ensure, error};
-use crate::{Error, Result};
+use crate::{Env, Error, Result};
 
 const CACHED_PER_THREAD: usize = 16;
 const MAX_PATTERN_BYTES: usize = 32 << 10;
@@ -60,7 +60,7 @@ impl Regex {
     }
 
     /// The first match, or all of them with the `g` flag.
-    pub(super) fn matches(&self, text: &str) -> impl Iterator<Item = Result<Captures>> {
+    pub(super) fn matches(&self, text: &str, env: &dyn Env) -> impl Iterator<Item = Result<Captures>> {
         let mut next = Some(0);
         std::iter::from_fn(move || {
             let mut found = self.first.create_captures();
@@ -68,7 +68,11 @@ impl Regex {
             let span = found.get_group(0)?;
             let skip = if span.is_empty() { text[span.end..].chars().next().map(char::len_utf8) } else { Some(0) };
             next = skip.map(|skip| span.end + skip).filter(|_| self.flags.contains('g'));
-            Some(self.check_end(Input::new(text).range(span.start..).anchored(Anchored::Yes), span.end).map(|()| found))
+            Some(
+                self.check_end(Input::new(text).range(span.start..).anchored(Anchored::Yes), span.end)
+                    .and(env.check_interrupt())
+                    .map(|()| found),
+            )
         })
     }
 

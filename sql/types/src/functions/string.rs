@@ -1,5 +1,6 @@
 //! Functions on text and bytes. As in the C locale, only ASCII letters have a case.
 
+use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
 
 use base64::Engine;
@@ -79,15 +80,15 @@ fn register_editing(r: &mut Registry) {
         Ok(cased.collect::<String>().into())
     });
     r.scalar("reverse(text) text", |c| Ok(c.text(0)?.chars().rev().collect::<String>().into()));
-    r.scalar("btrim(text, text?) text", |c| Ok(c.text(0)?.trim_matches(|character| is_trimmed(c, character)).into()));
-    r.scalar("ltrim(text, text?) text", |c| Ok(c.text(0)?.trim_start_matches(|character| is_trimmed(c, character)).into()));
-    r.scalar("rtrim(text, text?) text", |c| Ok(c.text(0)?.trim_end_matches(|character| is_trimmed(c, character)).into()));
+    r.scalar("btrim(text, text?) text", |c| Ok(c.text(0)?.trim_matches(trimmed(c)).into()));
+    r.scalar("ltrim(text, text?) text", |c| Ok(c.text(0)?.trim_start_matches(trimmed(c)).into()));
+    r.scalar("rtrim(text, text?) text", |c| Ok(c.text(0)?.trim_end_matches(trimmed(c)).into()));
     r.scalar("lpad(text, int4, text?) text", |c| Ok((padding(c)? + slice(c.text(0)?, 0..c.int(1)?)).into()));
     r.scalar("rpad(text, int4, text?) text", |c| Ok([slice(c.text(0)?, 0..c.int(1)?), &padding(c)?].concat().into()));
     r.scalar("repeat(text, int4) text", |c| Ok(repeat(c.text(0)?, c.int(1)?)?.into()));
     r.scalar("replace(text, text, text) text", |c| Ok(join(split(c.text(0)?, c.text(1)?), c.text(2)?)?.into()));
     r.scalar("translate(text, text, text) text", |c| {
-        let (mut map, mut replacements) = (std::collections::HashMap::new(), c.text(2)?.chars());
+        let (mut map, mut replacements) = (HashMap::new(), c.text(2)?.chars());
         for character in c.text(1)?.chars() {
             map.entry(character).or_insert(replacements.next());
         }
@@ -120,6 +121,7 @@ fn register_bytes(r: &mut Registry) {
     r.scalar("decode(text, text) bytea", |c| Ok(decode(c.text(0)?, c.text(1)?)?[..].into()));
     r.scalar("convert_to(text, name) bytea", |c| Ok(require_utf8(c.text(1)?).and(octets(c))?.into()));
     r.scalar("convert_from(bytea, name) text", |c| Ok(require_utf8(c.text(1)?).and(utf8(c.bytes(0)?))?.into()));
+    r.add("length(bytea, name) int4", Body::Unsupported);
     r.add(
         "position(bytea, bytea) int4; btrim ltrim rtrim(bytea, bytea) bytea; overlay(bytea, bytea, int4, int4?) bytea",
         Body::Unsupported,
@@ -170,8 +172,10 @@ fn repeat(text: &str, count: i64) -> Result<String> {
     check_size(text.len().saturating_mul(count)).map(|()| text.repeat(count))
 }
 
-fn is_trimmed(c: &Call, character: char) -> bool {
-    c.optional_text(1).unwrap_or(" ").contains(character)
+fn trimmed(c: &Call) -> impl Fn(char) -> bool {
+    let mut set = BTreeSet::new();
+    set.extend(c.optional_text(1).unwrap_or(" ").chars());
+    move |character| set.contains(&character)
 }
 
 fn padding(c: &Call) -> Result<String> {

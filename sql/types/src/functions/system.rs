@@ -24,7 +24,8 @@ const CATALOG_FUNCTIONS: &str = "
 const UNSUPPORTED: &str = "acosd acosh array_ asind asinh atan2d atand atanh bit_count convert corr cosd cotd covar_ current_query \
     current_time daterange enum_ factorial get_bit has_ hashtext inet_ int4range int8range json_ jsonb_ lo_ min_scale mode normalize numrange \
     overlaps parse_ident percentile_ pg_ phraseto_tsquery plainto_tsquery point range_ regexp_ regr_ set_bit set_byte setseed setweight sha224 \
-    sha384 sind tand timeofday to_ trim_array ts_ tsrange tstzrange txid_ unistr websearch_to_tsquery xmlagg xpath";
+    sha384 sind tand timeofday to_ trim_array ts_ tsrange tstzrange txid_ unistr websearch_to_tsquery xmlagg xpath \
+    xml_ is_normalized row_security_active similar_escape";
 
 /// PostgreSQL's number for UTF-8, the only encoding of a database.
 const UTF8: i64 = 6;

@@ -91,8 +91,10 @@ fn integer_power(base: &BigDecimal, power: i32, scale: i64) -> Result<Numeric> {
 
 /// `base ^ power` through the logarithm, for a positive base.
 fn real_power(base: &BigDecimal, power: &BigDecimal, input_scale: i64) -> Result<Numeric> {
-    let estimate =
-        rounded(&(ln(base, -ln_exponent(base))?.with_scale_round(8 - ln_exponent(base), RoundingMode::HalfUp) * power), 8)?.to_float();
+    // The rounding of this estimate decides the scale of a result near a power of ten.
+    let rough_scale = 8 - ln_exponent(base);
+    let rough_ln = ln(base, rough_scale)?.with_scale_round(rough_scale, RoundingMode::HalfUp);
+    let estimate = rounded(&(rough_ln * power), rough_scale)?.to_float();
     if estimate >= MAX_EXP_ARGUMENT {
         return Err(overflow());
     } else if estimate <= -MAX_EXP_ARGUMENT {
