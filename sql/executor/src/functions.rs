@@ -26,6 +26,10 @@ impl Env for Context {
         self.scope.statement_time
     }
 
+    fn check_interrupt(&self) -> Result<()> {
+        self.scope.interrupt.check()
+    }
+
     fn call(&self, name: &str, args: &[Datum]) -> Result<Datum> {
         let session = self.session();
         Ok(match (name, args) {

@@ -158,7 +158,7 @@ impl Expr {
             (ExprKind::Array, _) => Ok(Datum::Array(args.into())),
             (ExprKind::Row(names), _) => {
                 let fields = names.iter().cloned().chain((1..).map(|number| format!("f{number}").into())).zip(&self.args).zip(args);
-                Ok(Datum::Record(fields.map(|((name, arg), value)| Field { name, ty: arg.ty, value: value.clone() }).collect()))
+                Datum::record(fields.map(|((name, arg), value)| Field { name, ty: arg.ty, value: value.clone() }))
             }
             (ExprKind::Let(body), _) => body.eval(args, context),
             _ => Err(Error::internal("an expression that needs I/O was evaluated synchronously")),
