@@ -10,7 +10,7 @@ use bytes::Bytes;
 use sql_planner::schema::Table;
 use sql_planner::{Comparison, Expr, ExprKind, SortKey};
 use sql_storage::KeyRange;
-use sql_types::{Datum, Result};
+use sql_types::{Datum, NO_TYPMOD, Result, Type, cast_is_noop};
 
 use crate::rules::{BoundIndex, Rules};
 use crate::{Context, layout};
@@ -49,8 +49,16 @@ struct Condition {
     conjunct: usize,
     comparison: Comparison,
     operand: Expr,
-    /// The operand is an array of alternatives.
-    is_list: bool,
+    form: Form,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Form {
+    Value,
+    /// An array of alternatives.
+    List,
+    /// A `LIKE` pattern. Its literal prefix bounds the key, and the conjunct stays in the filter.
+    Pattern,
 }
 
 /// The keys that one execution reads, in scan order.
@@ -81,7 +89,13 @@ impl AccessPath {
                 }
             }
         }
-        let is_used = |position| choice.equalities.iter().chain(&choice.bounds).any(|condition| condition.conjunct == position);
+        let is_used = |position| {
+            choice
+                .equalities
+                .iter()
+                .chain(&choice.bounds)
+                .any(|condition| condition.conjunct == position && condition.form != Form::Pattern)
+        };
         let rest: Vec<_> =
             (0..conjuncts.len()).filter(|&position| !is_used(position)).map(|position| conjuncts[position].clone()).collect();
         columns.extend(filter.iter().flat_map(Expr::columns));
@@ -112,7 +126,7 @@ impl AccessPath {
     /// Whether the filter says nothing but which primary key the row has.
     pub(crate) fn is_primary_key_lookup(&self) -> bool {
         let is_point = self.index().is_some_and(|index| index.definition.primary && self.choice.is_point(index));
-        is_point && self.residual.is_none() && self.choice.equalities.iter().all(|condition| !condition.is_list)
+        is_point && self.residual.is_none() && self.choice.equalities.iter().all(|condition| condition.form == Form::Value)
     }
 
     /// Whether the index is searched by equality on one of these columns.
@@ -144,7 +158,7 @@ impl AccessPath {
         for condition in &self.choice.equalities {
             match context.value(&condition.operand, &[]).await? {
                 Datum::Null => return Ok(Keys::Points(Vec::new())),
-                Datum::Array(list) if condition.is_list => {
+                Datum::Array(list) if condition.form == Form::List => {
                     let values: BTreeSet<_> = list.iter().filter(|value| !value.is_null()).map(encoded).collect();
                     exact = prefixes.len() == 1 || prefixes.len() * values.len() <= COMBINATIONS_MAX;
                     if !exact {
@@ -175,7 +189,7 @@ impl Choice {
         for key in &index.keys {
             let conditions = conjuncts.iter().enumerate().filter_map(|(number, conjunct)| Condition::new(key, number, conjunct));
             let (equalities, bounds): (Vec<_>, _) = conditions.partition(|condition| condition.comparison == Comparison::Eq);
-            let Some(equality) = equalities.into_iter().min_by_key(|condition| condition.is_list) else {
+            let Some(equality) = equalities.into_iter().min_by_key(|condition| condition.form == Form::List) else {
                 choice.bounds = bounds;
                 break;
             };
@@ -186,7 +200,7 @@ impl Choice {
     }
 
     fn direction(&self, table: &Table, index: &BoundIndex, order: &[SortKey]) -> Option<bool> {
-        let fixed = &index.keys[..self.equalities.iter().take_while(|condition| !condition.is_list).count()];
+        let fixed = &index.keys[..self.equalities.iter().take_while(|condition| condition.form == Form::Value).count()];
         let backward = order.last()?.descending;
         let mut keys = index.keys[fixed.len()..].iter();
         let matches = order.iter().filter(|sort| !fixed.iter().any(|key| same_value(key, &sort.expr))).all(|sort| {
@@ -219,20 +233,42 @@ impl Choice {
 
 impl Condition {
     fn new(key: &Expr, conjunct: usize, expr: &Expr) -> Option<Self> {
-        let (comparison, operand, is_list) = match (&expr.kind, &expr.args[..]) {
-            (ExprKind::Compare(comparison), [left, right]) if same_value(key, left) => (*comparison, right, false),
-            (ExprKind::Compare(comparison), [left, right]) if same_value(key, right) => (comparison.flip(), left, false),
-            (ExprKind::CompareAny(Comparison::Eq), [left, right]) if same_value(key, left) => (Comparison::Eq, right, true),
+        let (comparison, operand, form) = match (&expr.kind, &expr.args[..]) {
+            (ExprKind::Compare(comparison), [left, right]) if same_value(key, left) => (*comparison, right, Form::Value),
+            (ExprKind::Compare(comparison), [left, right]) if same_value(key, right) => (comparison.flip(), left, Form::Value),
+            (ExprKind::CompareAny(Comparison::Eq), [left, right]) if same_value(key, left) => (Comparison::Eq, right, Form::List),
+            (ExprKind::Call(function), [left, pattern])
+                if function.name == "~~" && matches!(key.ty, Type::Text | Type::Varchar) && same_value(key, left) =>
+            {
+                if pattern.as_literal().is_some_and(|pattern| literal_prefix(pattern).is_empty()) {
+                    return None;
+                }
+                (Comparison::GtEq, pattern, Form::Pattern)
+            }
+            (ExprKind::Or, alternatives) => return Self::any_of(key, conjunct, alternatives),
             _ => return None,
         };
         let is_usable = comparison != Comparison::NotEq && operand.columns().is_empty() && !operand.is_volatile();
-        is_usable.then(|| Self { conjunct, comparison, operand: operand.clone(), is_list })
+        is_usable.then(|| Self { conjunct, comparison, operand: operand.clone(), form })
+    }
+
+    /// Treats `key = a OR key = b` as a list.
+    fn any_of(key: &Expr, conjunct: usize, alternatives: &[Expr]) -> Option<Self> {
+        let is_equality = |condition: &Self| condition.comparison == Comparison::Eq && condition.form == Form::Value;
+        let values = alternatives.iter().map(|alternative| Some(Self::new(key, conjunct, alternative).filter(is_equality)?.operand));
+        let operand = Expr::new(ExprKind::Array, values.collect::<Option<_>>()?, key.ty.array().ok()?);
+        Some(Self { conjunct, comparison: Comparison::Eq, operand, form: Form::List })
     }
 }
 
-/// Ignores the result type, which the binder changes in place for casts that keep the representation.
-fn same_value(a: &Expr, b: &Expr) -> bool {
-    a.kind == b.kind && a.args == b.args && (a.ty == b.ty || matches!(a.kind, ExprKind::Column(_)))
+/// Whether `expr` is `key`, apart from casts that keep the value.
+fn same_value(key: &Expr, expr: &Expr) -> bool {
+    key == expr
+        || matches!((&expr.kind, &expr.args[..]), (ExprKind::Cast { typmod: NO_TYPMOD, .. }, [inner]) if cast_is_noop(inner.ty, expr.ty) && same_value(key, inner))
+}
+
+fn literal_prefix(pattern: &Datum) -> &str {
+    pattern.as_str().and_then(|pattern| pattern.split(['%', '_', '\\']).next()).unwrap_or_default()
 }
 
 fn equality_selectivity(table: &Table, expr: &Expr) -> f64 {
@@ -248,6 +284,14 @@ async fn key_bounds(context: &Context, bounds: &[Condition]) -> Result<Option<(V
         let value = context.value(&bound.operand, &[]).await?;
         if value.is_null() {
             return Ok(None);
+        }
+        if bound.form == Form::Pattern {
+            let mut prefix = literal_prefix(&value).to_owned();
+            start = start.max(encoded(&prefix.as_str().into()));
+            if let Some(successor) = prefix.pop().and_then(|last| (last..=char::MAX).nth(1)) {
+                end = end.min(encoded(&format!("{prefix}{successor}").into()));
+            }
+            continue;
         }
         let mut key = encoded(&value);
         if matches!(bound.comparison, Comparison::Gt | Comparison::LtEq) {
@@ -271,5 +315,5 @@ fn encoded(value: &Datum) -> Vec<u8> {
 pub(crate) fn column_in(table: &Table, position: usize, values: Vec<Datum>) -> Expr {
     let ty = table.columns[position].ty;
     let list = Expr::new(ExprKind::Literal(values.into()), Vec::new(), ty.array().unwrap_or(ty));
-    Expr::new(ExprKind::CompareAny(Comparison::Eq), vec![Expr::column(position, ty), list], sql_types::Type::Bool)
+    Expr::new(ExprKind::CompareAny(Comparison::Eq), vec![Expr::column(position, ty), list], Type::Bool)
 }

@@ -16,7 +16,7 @@ mod subquery;
 pub use bind::{Catalog, bind, bind_query, bind_scalar, bind_type};
 pub use eval::{Context, Runtime, row_count};
 pub use expr::{ColumnId, Comparison, Expr, ExprKind, Subquery, SubqueryKind};
-pub use parse::{identifier, parse_expr, parse_query, parse_tokens, parser, qualified_name, split, syntax_error};
+pub use parse::{RESERVED, identifier, parse_expr, parse_query, parse_tokens, parser, qualified_name, split, syntax_error};
 pub use plan::*;
 pub use simple::SimpleSelect;
 pub use statement::*;

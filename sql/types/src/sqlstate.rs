@@ -9,6 +9,7 @@ pub const CONNECTION_FAILURE: &str = "08006";
 pub const TRANSACTION_RESOLUTION_UNKNOWN: &str = "08007";
 pub const PROTOCOL_VIOLATION: &str = "08P01";
 pub const FEATURE_NOT_SUPPORTED: &str = "0A000";
+pub const INVALID_GRANT_OPERATION: &str = "0LP01";
 pub const CARDINALITY_VIOLATION: &str = "21000";
 pub const DATA_EXCEPTION: &str = "22000";
 pub const STRING_DATA_RIGHT_TRUNCATION: &str = "22001";

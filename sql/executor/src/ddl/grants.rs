@@ -56,7 +56,7 @@ fn apply(grant: &Grant, kind: ObjectKind, users: &[String], grants: &mut Grants)
         _ => &[Insert, Select, Update, Delete, Truncate, References, Trigger],
     };
     for privilege in grant.privileges.as_deref().unwrap_or(applicable) {
-        ensure!(applicable.contains(privilege), INVALID_PARAMETER_VALUE, "invalid privilege type {privilege:?} for {kind}");
+        ensure!(applicable.contains(privilege), INVALID_GRANT_OPERATION, "invalid privilege type {privilege:?} for {kind}");
         for user in users {
             let held = grants.entry(user.clone()).or_default();
             _ = if grant.revoke { held.remove(privilege) } else { held.insert(*privilege) };

@@ -51,6 +51,8 @@ pub struct Session {
     /// That of the current or last statement.
     scope: Scope,
     open: Option<OpenTransaction>,
+    /// The running statement is one of several in a simple query.
+    in_batch: bool,
     canceller: Canceller,
     cache: StatementCache,
     /// The statements of SQL-level `PREPARE`.
@@ -82,6 +84,7 @@ impl Session {
         Ok(Self {
             scope,
             open: None,
+            in_batch: false,
             canceller,
             cache: StatementCache::default(),
             named: HashMap::new(),
@@ -97,7 +100,9 @@ impl Session {
 
     /// Runs one statement of a simple query.
     pub async fn run(&mut self, parsed: &Parsed) -> Result<Outcome> {
+        self.in_batch = parsed.in_batch;
         let result = self.run_statement(&parsed.source, &parsed.arguments).await;
+        self.in_batch = false;
         self.fail_on_error(result).await
     }
 

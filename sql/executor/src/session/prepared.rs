@@ -19,6 +19,8 @@ const CACHED_STATEMENTS_MAX: usize = 256;
 pub struct Parsed {
     pub(super) source: Arc<Source>,
     pub(super) arguments: Arguments,
+    /// Other statements share its query, and form an implicit transaction block with it.
+    pub(super) in_batch: bool,
     range: Range<usize>,
 }
 
@@ -143,12 +145,13 @@ impl StatementCache {
             && let Ok(source) = self.get(&text, &types)
         {
             let arguments = if values.is_empty() { Arguments::None } else { Arguments::Extracted(values, sql.to_owned()) };
-            return Ok(vec![Parsed { source, arguments, range: 0..sql.len() }]);
+            return Ok(vec![Parsed { source, arguments, in_batch: false, range: 0..sql.len() }]);
         }
         let (mut statements, mut parsed) = (syntax::parse(sql)?.into_iter().peekable(), Vec::new());
+        let in_batch = statements.len() > 1;
         while let Some((start, statement)) = statements.next() {
             let range = start..statements.peek().map_or(sql.len(), |(next, _)| *next);
-            parsed.push(Parsed { source: Source::new(statement, &[]), arguments: Arguments::None, range });
+            parsed.push(Parsed { source: Source::new(statement, &[]), arguments: Arguments::None, in_batch, range });
         }
         Ok(parsed)
     }

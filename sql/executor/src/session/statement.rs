@@ -102,7 +102,9 @@ impl Session {
             let rows = plan.explain(context, analyze, verbose).await?.into_iter().map(|line| vec![line.into()]).collect();
             return Ok(Outcome::Rows { columns: explain_columns(), rows: Rows::Ready(rows), command: "EXPLAIN" });
         }
-        if let Destination::Cursor { hold: false, .. } = destination {
+        if let Destination::Cursor { hold: false, .. } = destination
+            && !self.in_batch
+        {
             self.require_block("DECLARE CURSOR")?;
         }
         context.transaction().finish_statement().await?;

@@ -219,7 +219,7 @@ impl Session {
     }
 
     pub(super) fn require_no_block(&self, command: &str) -> Result<()> {
-        ensure!(self.status() == Status::Idle, ACTIVE_SQL_TRANSACTION, "{command} cannot run inside a transaction block");
+        ensure!(self.status() == Status::Idle && !self.in_batch, ACTIVE_SQL_TRANSACTION, "{command} cannot run inside a transaction block");
         Ok(())
     }
 }

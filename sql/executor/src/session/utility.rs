@@ -110,7 +110,9 @@ impl Session {
     }
 
     async fn lock_tables(&mut self, names: &[Name], mode: LockMode, wait: LockWait) -> Result<()> {
-        self.require_block("LOCK TABLE")?;
+        if !self.in_batch {
+            self.require_block("LOCK TABLE")?;
+        }
         // Names are resolved outside the transaction, so that its snapshot is taken after the wait.
         let mut scope = self.scope.clone();
         if !self.open().locks.holds_catalog {

@@ -157,6 +157,7 @@ impl Parser {
     }
 
     fn column(&mut self, constraints: &mut Vec<ConstraintDefinition>) -> Result<ColumnDefinition> {
+        self.require_unreserved()?;
         let name = self.identifier()?;
         let serial = self.choose(&[
             ("SMALLSERIAL", Type::Int2),

@@ -131,7 +131,15 @@ impl Parser {
         }
     }
 
+    fn require_unreserved(&self) -> Result<()> {
+        match self.peek(0) {
+            Token::Word(word) if sql_planner::RESERVED.contains(&word.keyword) => Err(self.unexpected()),
+            _ => Ok(()),
+        }
+    }
+
     fn name(&mut self) -> Result<Name> {
+        self.require_unreserved()?;
         qualified(self.separated(".", Self::identifier)?)
     }
 

@@ -13,7 +13,7 @@ const BASE: PostgreSqlDialect = PostgreSqlDialect {};
 
 /// Reserved words that cannot begin an expression.
 #[rustfmt::skip]
-const RESERVED: &[Keyword] = {
+pub const RESERVED: &[Keyword] = {
     use Keyword::*;
     &[
         ALL, AND, ANY, AS, ASC, CHECK, COLLATE, COLUMN, CONSTRAINT, CREATE, CROSS, DESC, DISTINCT, DO, ELSE, END, EXCEPT, FETCH, FOR,

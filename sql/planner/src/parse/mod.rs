@@ -9,6 +9,7 @@ use sqlparser::parser::{Parser, ParserError};
 use sqlparser::tokenizer::{Token, TokenWithSpan, Tokenizer};
 
 use self::dialect::Postgres;
+pub use self::dialect::RESERVED;
 use crate::too_complex;
 
 /// The deepest nesting of parentheses, calls and subqueries. A subquery counts twice.
