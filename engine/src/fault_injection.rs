@@ -36,6 +36,10 @@ pub enum Bug {
     WaitersOvertaken,
     /// A barrier is placed while an earlier cross-shard write has yet to execute.
     BarrierOvertakesWrites,
+    /// The source of a move keeps a frozen partition without asking the target.
+    MoveAbortedInDoubt,
+    /// A partition is frozen while admitted requests are still in progress.
+    PartitionNotDrained,
 }
 
 impl Bug {

@@ -16,6 +16,7 @@ pub mod indexes;
 pub mod memory;
 pub mod mesh;
 pub mod migration;
+pub mod moves;
 pub mod namespaces;
 pub mod net;
 pub mod persistence;

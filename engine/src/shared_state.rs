@@ -13,6 +13,7 @@ use crate::indexes::catalog::SharedCatalog;
 use crate::memory::DefragSignals;
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::migration::Idle;
+use crate::moves::SharedMoves;
 use crate::namespaces::quota::Uses;
 use crate::net::hot_restart::HotRestart;
 use crate::persistence::archive::Archive;
@@ -87,6 +88,8 @@ pub struct SharedState {
     pub following: ReplicaControl,
     /// Membership in a replica set.
     pub replica_set: ReplicaSet,
+    /// The status of each partition in a sharded cluster.
+    pub moves: SharedMoves,
     /// Per-core usage of namespace quotas.
     pub uses: Arc<Uses>,
     /// The next slow log ID.
@@ -193,6 +196,7 @@ impl SharedState {
             interest: Interest::new(placement.core_count()),
             waiting_sockets: Sockets::new(placement),
             migrations: Idle::default(),
+            moves: SharedMoves::default(),
             following: ReplicaControl::default(),
             replica_set: ReplicaSet::new(placement.core_count()),
             uses: Arc::default(),

@@ -132,6 +132,10 @@ impl View {
             "commandstats" => self.tell_commandstats(text),
             "errorstats" => self.tell_errorstats(text),
             "latencystats" => self.tell_latencystats(&ctx.settings().latency_percentiles, text),
+            "cluster" if ctx.shared().groups.view().is_some() => {
+                let fields = [("cluster_enabled", u64::from(self.sees_cluster))].into_iter().chain(ctx.shared().moves.info());
+                fields.for_each(|(name, value)| _ = write!(text, "{name}:{value}\r\n"));
+            }
             "cluster" => fields!(text, "cluster_enabled": u8::from(self.sees_cluster)),
             "engine" => self.tell_engine(ctx, text),
             "cores" => self.tell_cores(ctx, text),

@@ -82,6 +82,10 @@ impl<K: Kernel> Core<K> {
             self.executor.metrics.count_error(&reply);
             self.spoil_multi(id);
             match rejected.map(|command| COMMANDS_BY_NUMBER[usize::from(command)].full_name) {
+                // Cluster clients look for these errors at the start of the reply.
+                Some("exec") if self.moves.is_restricted() && (reply.starts_with(b"-MOVED") || reply.starts_with(b"-TRYAGAIN")) => {
+                    self.forget_multi(id)
+                }
                 Some("exec") => self.abort_multi(id, &mut reply),
                 // The gateway has already sent the remaining commands, and they must not run outside the transaction.
                 Some("multi") if self.connection(id).is_some_and(|conn| conn.is_gateway()) => self.begin_spoiled_multi(id),
@@ -232,6 +236,11 @@ impl<K: Kernel> Core<K> {
         }
         if let Some(why) = self.denial(id, request.command, request.args()) {
             return reply.error_bytes(&why);
+        }
+        if route != Route::CrossSlot
+            && let Some(why) = self.partition_error(id, request)
+        {
+            return reply.error(&why);
         }
         if !self.connection(id).is_some_and(|conn| conn.modes.has(Modes::SOURCE))
             && let Some(why) = self.replica_error(id, request)
@@ -457,6 +466,7 @@ impl<K: Kernel> Core<K> {
             MeshMessage::Unwatch(watched) => self.leave_watched(&watched),
             MeshMessage::Line(step) => self.on_barrier_step(step),
             MeshMessage::Replay(total) => self.schedule(Waiter::Replay(total)),
+            MeshMessage::Move(message) => self.on_move_message(from, message),
             MeshMessage::Wait(step) => self.on_wait_step(from, step),
             MeshMessage::Question(ticket, query) if query.is_ordered() => self.schedule(Waiter::Query(from, ticket, query)),
             MeshMessage::Question(ticket, question) => self.on_query(from, ticket, &question),
@@ -596,7 +606,7 @@ impl<K: Kernel> Core<K> {
             self.clients.mark_dirty(ticket.conn);
         }
         if waits {
-            self.end_blocked(ticket);
+            self.end_blocked(ticket, reply);
         }
     }
 

@@ -13,7 +13,11 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs once per term, from the moment that the leader has a map or waits for one.
 pub(super) async fn start(network: Network, shared: Arc<SharedState>, term: u64) {
-    let tasks: [LocalBoxFuture<'_, ()>; _] = [Box::pin(copy_definitions(&network, term)), Box::pin(maintain_map(&network, &shared))];
+    let tasks: [LocalBoxFuture<'_, ()>; _] = [
+        Box::pin(copy_definitions(&network, term)),
+        Box::pin(maintain_map(&network, &shared)),
+        Box::pin(crate::moves::coordinator::run(&network, &shared)),
+    ];
     network.during_term(term, async { drop(join_all(tasks).await) }).await;
 }
 

@@ -94,6 +94,11 @@ impl<K: Kernel> Core<K> {
         }
     }
 
+    /// Publishes this core's current usage, and returns the server's.
+    pub(crate) fn publish_memory_usage(&self) -> u64 {
+        self.shared.publish_memory(self.id, (self.executor.shard.used_bytes() + self.memory.overhead_bytes) as u64)
+    }
+
     fn apply_memory_settings(&mut self) {
         if !self.transfer.is_at_hand() {
             return;
@@ -101,8 +106,7 @@ impl<K: Kernel> Core<K> {
         let (now, overhead_bytes) = (self.now_ms(), self.memory.overhead_bytes);
         // A replica keeps what its primary keeps, and never evicts.
         let max = if self.is_replica() { 0 } else { self.executor.settings.memory_bytes_max };
-        let shard = &mut self.executor.shard;
-        let total = self.shared.publish_memory(self.id, (shard.used_bytes() + overhead_bytes) as u64);
+        let (total, shard) = (self.publish_memory_usage(), &mut self.executor.shard);
         shard.share_limit(&self.shared.ledger, usize::from(self.id.0), (max > 0).then_some(max as usize), overhead_bytes, now);
         if !self.is_loading() {
             let shard = &mut self.executor.shard;

@@ -125,6 +125,8 @@ pub enum MeshMessage {
     Replica(Box<PsyncMessage>),
     /// On a follower: the point in the request order by which this many batches are replayed.
     Replay(u64),
+    /// A step of moving a partition to another group.
+    Move(crate::moves::MoveMessage),
 }
 
 /// A request forwarded to another core.

@@ -7,6 +7,8 @@ pub enum Scanner {
     Snapshot,
     /// A replica's full sync.
     Replica,
+    /// A move to another group.
+    Move,
 }
 
 /// Allows one scan of a shard at a time.

@@ -18,6 +18,7 @@ use crate::memory::clients::ClientMemory;
 use crate::mesh::channels::Mesh;
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::migration::Migrations;
+use crate::moves::Moves;
 use crate::namespaces::sweep::RetentionScan;
 use crate::net::clients::Clients;
 use crate::net::connection::{Connection, Modes};
@@ -101,6 +102,7 @@ pub struct Core<K: Kernel> {
     pub(crate) replication: Replication,
     pub(crate) promotions: Promotions,
     pub(crate) migrations: Migrations,
+    pub(crate) moves: Moves,
 
     // Limits.
     pub(crate) memory: MemoryBudget,
@@ -202,6 +204,7 @@ impl<K: Kernel> Core<K> {
             replication: Replication::new(id, placement.core_count(), stream_id, now.monotonic, &settings),
             promotions: Promotions::default(),
             migrations: Migrations::default(),
+            moves: Moves::default(),
             memory: MemoryBudget::default(),
             client_memory: ClientMemory::default(),
             retention: RetentionScan::default(),

@@ -96,6 +96,9 @@ impl<K: Kernel> Core<K> {
         self.poll_pushes();
         self.poll_responses();
         self.poll_requests();
+        if self.member.is_member() {
+            self.poll_moves();
+        }
         self.run_batch();
         self.run_ready();
         if self.mesh.has_local_requests() {
@@ -213,6 +216,7 @@ impl<K: Kernel> Core<K> {
 
     /// Catches up on the per-iteration shard work that was skipped while the shard was transferred.
     pub(crate) fn use_shard(&mut self) {
+        self.advance_moves();
         self.poll_stores();
         self.poll_indexes();
         self.replicate();

@@ -121,7 +121,9 @@ impl<K: Kernel> Core<K> {
         if !self.wal.exists() {
             return None;
         }
-        let member = self.member.is_member().then(|| self.member.wait_ns(self.transfer.is_at_hand()));
+        let member = self.member.is_member().then(|| {
+            self.member.wait_ns(self.transfer.is_at_hand()).min(self.moves.wait_ns()).min(self.groups.wait_ns(self.executor.journal.safe()))
+        });
         let member_due = member.map(|ns| MonotonicNs(self.now.monotonic.0.saturating_add(ns)));
         self.wal.due(&self.executor.journal).into_iter().chain(self.barrier_due()).chain(member_due).min()
     }

@@ -250,6 +250,8 @@ pub enum Waiter {
     Barrier,
     /// On a follower, replays this many batches in total.
     Replay(u64),
+    /// A [`crate::moves::MoveMessage::Fence`].
+    Fence(u64),
 }
 
 /// The conflict that prevents a lock.

@@ -13,6 +13,7 @@ pub mod shard_transfer;
 pub(crate) mod split;
 pub mod watch;
 
+use crate::mesh::message::ReplyHandle;
 use crate::mesh::scatter_gather::Killed;
 use crate::scripting::host::is_function;
 use crate::telemetry::metrics::CommandCount;
@@ -52,6 +53,11 @@ impl Transactions {
     /// Whether a cross-shard operation of this core is in progress.
     pub(crate) fn is_coordinating(&self) -> bool {
         !self.operations.is_empty() || !self.one_hop.is_idle()
+    }
+
+    /// The reply slots of the operations under locks, including those of closed connections.
+    pub(crate) fn operation_handles(&self) -> impl Iterator<Item = ReplyHandle> {
+        self.operations.values().map(|operation| operation.handle)
     }
 
     /// An empty buffer, to be returned with [`Transactions::recycle_buffer`].

@@ -56,7 +56,7 @@ impl Waiter {
             Waiter::Transaction(from, handle, transaction) => Footprint { client: Some((*from, handle.conn)), ..transaction.footprint() },
             Waiter::Query(..) => Footprint { reach: Reach::ReadsAll, ..none },
             Waiter::Barrier => Footprint { reach: Reach::Barrier, ..none },
-            Waiter::Replay(_) => Footprint { reach: Reach::WritesAll, ..none },
+            Waiter::Replay(_) | Waiter::Fence(_) => Footprint { reach: Reach::WritesAll, ..none },
         }
     }
 }
@@ -81,7 +81,7 @@ impl<K: Kernel> Core<K> {
     fn fails_as_busy(&self, work: &Waiter) -> bool {
         self.transfer.is_busy()
             && match work {
-                Waiter::Barrier | Waiter::Replay(_) => false,
+                Waiter::Barrier | Waiter::Replay(_) | Waiter::Fence(_) => false,
                 _ if !self.transfer.is_out() => true,
                 Waiter::Hold(lock) => !lock.patient || self.is_draining(),
                 Waiter::Part(core, txn) => txn.may_fail_on(*core),
@@ -105,6 +105,7 @@ impl<K: Kernel> Core<K> {
             Waiter::Query(from, handle, query) => self.on_query(from, handle, &query),
             Waiter::Barrier => self.place_barrier(),
             Waiter::Replay(total) => self.apply_batches(total),
+            Waiter::Fence(token) => self.on_fence(token),
         }
     }
 

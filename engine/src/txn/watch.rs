@@ -92,6 +92,12 @@ impl Watches {
         }
     }
 
+    /// Treats the selected keys as modified.
+    pub(crate) fn invalidate(&mut self, select: impl Fn(&[u8]) -> bool) {
+        self.touches += 1;
+        self.keys.iter_mut().filter(|(key, _)| select(&key.1)).for_each(|(_, watch)| watch.touched = self.touches);
+    }
+
     /// Whether a watched key is not as it was any more.
     pub(crate) fn is_changed(&self, shard: &Shard, watched: &Watched, now: u64) -> bool {
         // Its client is gone.

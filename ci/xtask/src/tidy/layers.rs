@@ -8,8 +8,21 @@ use super::{File, Finding};
 const FOUNDATION: &[&str] = &["auth", "clock", "config", "fault_injection", "mesh", "persistence", "shared_state", "telemetry"];
 
 /// Subsystems whose `driver` modules, and only those, may use the event loop's `Core`.
-const FEATURES: &[&str] =
-    &["cluster", "groups", "indexes", "memory", "migration", "namespaces", "net", "psync", "pubsub", "replica_set", "scripting", "system"];
+const FEATURES: &[&str] = &[
+    "cluster",
+    "groups",
+    "indexes",
+    "memory",
+    "migration",
+    "moves",
+    "namespaces",
+    "net",
+    "psync",
+    "pubsub",
+    "replica_set",
+    "scripting",
+    "system",
+];
 
 /// The event loop, the request path and the crate's roots.
 const UNRESTRICTED: &[&str] = &["bin", "compat", "exec", "lib", "runtime", "txn"];

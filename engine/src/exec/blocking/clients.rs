@@ -2,11 +2,11 @@
 
 mod driver;
 
-use super::UnblockReason;
+use super::{Blocked, UnblockReason};
 use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
 use crate::txn::locks::Request;
-use netio::MonotonicNs;
+use netio::{ConnId, MonotonicNs};
 
 /// A blocked connection.
 pub(crate) struct BlockedClient {
@@ -14,6 +14,20 @@ pub(crate) struct BlockedClient {
     place: WaitLocation,
     /// A blocking service command, retained to check it again when permissions change.
     service_call: Option<Request>,
+    /// Retained in a replica set, where its partition may move.
+    request: Option<Request>,
+    /// The wait is being cancelled, and the request then starts again.
+    is_retrying: bool,
+}
+
+impl Blocked {
+    /// In a replica set, the connections that are blocked in a selected request.
+    pub(crate) fn clients_where(&self, select: impl Fn(&Request) -> bool) -> Vec<ConnId> {
+        let selected = self.vigils.iter().filter(|(_, blocked)| blocked.request.as_ref().is_some_and(&select));
+        let mut clients: Vec<ConnId> = selected.map(|(id, _)| *id).collect();
+        clients.sort_unstable();
+        clients
+    }
 }
 
 enum WaitLocation {

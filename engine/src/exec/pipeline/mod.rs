@@ -25,6 +25,7 @@ use std::ops::Range;
 use tenants::Tenants;
 
 mod order;
+mod partitions;
 mod prefetch;
 mod router;
 mod tenants;
@@ -160,7 +161,7 @@ impl Batch {
     fn parse_run<K: Kernel>(&mut self, core: &mut Core<K>, run: &mut Run) {
         run.requests = self.requests.len()..self.requests.len();
         let now = core.now.monotonic;
-        let Core { clients, kernel, executor, placement, id, .. } = core;
+        let Core { clients, kernel, executor, placement, id, moves, .. } = core;
         let Some(conn) = clients.get_mut(run.conn) else {
             return;
         };
@@ -263,6 +264,9 @@ impl Batch {
             }
         }
         run.requests.end = self.requests.len();
+        if moves.is_restricted() {
+            partitions::divert_unserved(&mut self.requests[run.requests.clone()], bytes, &self.spans, moves);
+        }
         run.whole_bytes = at;
         run.partial = partial;
         if is_metered {
@@ -354,7 +358,10 @@ impl Batch {
                 Pause::Engine => {
                     let request = self.request(core, &run, next);
                     let ParsedRequest { route, hash, slot, .. } = self.requests[next];
-                    if (route == Route::Engine && core.waits_for_pause(id, &request)) || core.waits_for_load(id, &request) {
+                    if (route == Route::Engine && core.waits_for_pause(id, &request))
+                        || core.waits_for_load(id, &request)
+                        || (route != Route::Unresolved && core.waits_for_move(id, &request))
+                    {
                         core.clients.stall(id, Stalls::PAUSE);
                         break;
                     }
@@ -402,6 +409,7 @@ impl Batch {
             && let Some(owner) = core.script_pipeline(run.conn)
             && let request = self.request(core, run, *next)
             && core.script_owner(&request) == Some(owner)
+            && core.moves.admits(&request)
         {
             *next += 1;
             core.dispatch(run.conn, Route::Engine, request, hash, slot, output);

@@ -16,6 +16,9 @@ use shards::wal::Lsn;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::SeqCst;
 
+/// The polling interval while a request waits for the shard or the lease.
+const POLL_NS: u64 = 500_000;
+
 type Outcome = Result<Vec<u8>, CallError>;
 
 /// One core's requests from control tasks. The replication shard limits the calls in flight.
@@ -45,6 +48,15 @@ impl GroupRequests {
     pub(crate) fn push(&mut self, request: GroupRequest) {
         self.queued.retain(|queued| !queued.responder.is_abandoned());
         self.queued.push_back(request);
+    }
+
+    /// How long the event loop may sleep. A durability barrier can advance `committed` late in an iteration.
+    pub(crate) fn wait_ns(&self, committed: Lsn) -> u64 {
+        match self.uncommitted.front() {
+            Some((lsn, _)) if *lsn <= committed => 0,
+            _ if self.queued.is_empty() => u64::MAX,
+            _ => POLL_NS,
+        }
     }
 
     /// Whether this is a new group that knows neither the cluster's users nor who owns the keys, and so must not serve.
@@ -86,6 +98,7 @@ impl<K: Kernel> Core<K> {
 
     fn on_view_changed(&mut self, version: u64) {
         self.groups.view_version = version;
+        self.moves.on_map_changed();
     }
 
     fn start_group_tasks(&mut self) {
@@ -100,6 +113,7 @@ impl<K: Kernel> Core<K> {
         match request.service {
             _ if request.responder.is_abandoned() => {}
             control::SERVICE => self.on_control(request),
+            crate::moves::SERVICE => self.on_move_request(request),
             REGISTRATION_SERVICE => {
                 let outcome = encoded(control::decode(&request.body).and_then(|registration| self.register_node(&registration)));
                 self.respond_when_committed(request.responder, outcome);

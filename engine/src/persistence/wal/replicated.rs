@@ -9,7 +9,9 @@ use super::buffer::WalBuffer;
 use crate::persistence::commit::CommitLog;
 use netio::MonotonicNs;
 use replication::{Handle, Payload, Request};
+use shards::PartitionId;
 use shards::key::PARTITION_COUNT;
+use shards::partitions::Tail;
 use shards::wal::{Body, Generation, Lsn, Manifest, appended};
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -96,6 +98,8 @@ pub(crate) struct ReplicatedLog {
     in_flight: VecDeque<(Lsn, usize)>,
     in_flight_bytes: usize,
     hll_sparse_bytes: u32,
+    /// Gets a copy of the entries with these LSNs as they are sent.
+    tail: Option<(Tail, Range<u64>)>,
     pub(super) is_closing: bool,
     pub(super) counts: LogCounts,
 }
@@ -113,6 +117,7 @@ impl ReplicatedLog {
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             hll_sparse_bytes: 0,
+            tail: None,
             is_closing: false,
             counts: LogCounts::default(),
         }
@@ -219,6 +224,12 @@ impl ReplicatedLog {
                 clock_ms: frame.clock_ms,
                 bytes: [&frame.bytes[..], &self.hll_sparse_bytes.to_le_bytes()].concat(),
             };
+            if let Some((tail, lsns)) = &mut self.tail {
+                let entries = appended(&frame.bytes, frame.count, frame.clock_ms).zip(frame.first.0..);
+                for (entry, _) in entries.filter(|(_, lsn)| lsns.contains(lsn)) {
+                    tail.push(&entry.expect("this core encoded it").1, self.hll_sparse_bytes);
+                }
+            }
             self.in_flight.push_back((frame.last(), frame.bytes.len()));
             self.in_flight_bytes += frame.bytes.len();
             self.count(&payload);
@@ -228,6 +239,24 @@ impl ReplicatedLog {
         for (barrier, _) in buffer.take_barriers() {
             self.handle.send(self.core, Request::Barrier { term, barrier });
         }
+    }
+
+    /// Collects the entries that are appended from now on for a partition that is moving.
+    pub(crate) fn begin_tail(&mut self, partition: PartitionId, buffer: &WalBuffer) {
+        self.tail = Some((Tail::new(partition), buffer.last().0 + 1..u64::MAX));
+    }
+
+    /// Excludes later entries. The tail is complete once the earlier ones have committed.
+    pub(crate) fn end_tail(&mut self, buffer: &WalBuffer) {
+        self.tail.iter_mut().for_each(|(_, lsns)| lsns.end = buffer.last().0 + 1);
+    }
+
+    pub(crate) fn tail(&mut self) -> Option<&mut Tail> {
+        self.tail.as_mut().map(|(tail, _)| tail)
+    }
+
+    pub(crate) fn drop_tail(&mut self) {
+        self.tail = None;
     }
 
     /// Counts a payload for `INFO` and `snapshot-log-bytes`.

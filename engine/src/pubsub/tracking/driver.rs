@@ -182,6 +182,15 @@ impl<K: Kernel> Core<K> {
         cachers.into_iter().for_each(|id| self.on_invalidation(id, None, Concern::Read { is_own: false }));
     }
 
+    /// Invalidates the selected keys. O(n) in the tracked keys.
+    pub(crate) fn invalidate_matching(&mut self, select: impl Fn(&[u8]) -> bool) {
+        for name in self.tracking.matching(select) {
+            let Some((name, clients)) = self.tracking.forget(&name) else { continue };
+            let keys: Arc<[Name]> = Arc::new([name]);
+            clients.into_iter().for_each(|client| self.send_invalidation(client, Some(keys.clone()), Concern::Read { is_own: false }));
+        }
+    }
+
     fn send_invalidation(&mut self, cacher: TrackingClient, keys: Invalidation, concern: Concern) {
         let bytes = bytes_of(&keys);
         // Invalidations cannot be dropped. If the core is far behind, invalidate everything, which takes no memory for key names.

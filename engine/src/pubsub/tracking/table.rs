@@ -121,6 +121,11 @@ impl TrackingTable {
         Some((name, copied.keepers))
     }
 
+    /// The selected keys, oldest first. May include keys that are no longer tracked.
+    pub(super) fn matching(&self, select: impl Fn(&[u8]) -> bool) -> Vec<Name> {
+        self.order.iter().filter(|(_, name)| select(name)).map(|(_, name)| name.clone()).collect()
+    }
+
     /// Updates this table's part of the server's `total`, and deducts and returns the number of keys that the caller must evict.
     /// A table keeps half of an even share, so that a full server does not evict every new key of a core that has few.
     #[inline]

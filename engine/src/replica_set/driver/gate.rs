@@ -141,7 +141,7 @@ impl<K: Kernel> Core<K> {
         {
             return Some(format!("MOVED {} {host}:{port}", slot.0).into());
         }
-        Some(if access == Access::Read { FOLLOWER } else { READ_ONLY }.into())
+        self.leader_redirect(id, request).or(Some(if access == Access::Read { FOLLOWER } else { READ_ONLY }.into()))
     }
 
     fn access_of(&mut self, id: ConnId, request: &Request) -> Access {

@@ -113,6 +113,7 @@ impl<K: Kernel> Core<K> {
     fn on_promotion(&mut self) {
         self.executor.journal.log_clock(self.now.wall.0);
         self.executor.shard.resume_stores();
+        self.reset_moves(true);
         self.replication.invalidate_backlog();
     }
 

@@ -353,7 +353,7 @@ impl<K: Kernel> ScriptHost<'_, K> {
         {
             return Err(why.into());
         }
-        Ok(())
+        self.core.script_partition_error(request).map_or(Ok(()), |why| Err(why.into()))
     }
 
     fn run(&mut self, request: &Request, reply: &mut Vec<u8>) -> Answer {

@@ -31,7 +31,7 @@ const NOTHING: &[u8] = b"*-1\r\n";
 
 /// The coordinator's state for one operation.
 pub(crate) struct CrossShardOp {
-    handle: ReplyHandle,
+    pub(super) handle: ReplyHandle,
     transaction: Transaction,
     /// A single command, whose result is a reply rather than an [`Outcome`].
     is_command: bool,

@@ -99,6 +99,11 @@ impl Multi {
         self.is_open.then_some(self.db)
     }
 
+    /// Whether commands are being queued, and none has been rejected.
+    pub(crate) fn may_execute(&self) -> bool {
+        self.is_open && !self.is_spoiled
+    }
+
     /// What will run with `EXEC`.
     pub(crate) fn queued(&self) -> &[Request] {
         &self.queued

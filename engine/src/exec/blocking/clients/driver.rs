@@ -7,13 +7,14 @@ use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Modes, Stalls};
+use crate::net::read_buffer::ReadBuffer;
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
 use netio::{ConnId, Kernel};
 use shards::Slot;
 use shards::command::{COMMANDS_BY_NUMBER, keys_of, streams};
 use shards::stores::ServiceCommand;
-use shards::wire::Reply;
+use shards::wire::{Reply, put_request};
 
 impl<K: Kernel> Core<K> {
     /// Starts a blocking request whose keys are on core `to`, or on several cores if `None`.
@@ -32,13 +33,27 @@ impl<K: Kernel> Core<K> {
             Some(to) => {
                 let service = ServiceCommand::of(COMMANDS_BY_NUMBER[usize::from(request.command)]);
                 let service_call = service.is_some_and(|service| service.may_block(request.args())).then(|| request.clone());
+                self.add_blocked(ticket, WaitLocation::Core(to), &request, service_call);
                 let request = self.append_caller(id, request);
-                self.blocked.vigils.insert(id, BlockedClient { ticket, place: WaitLocation::Core(to), service_call });
                 if to == self.id { self.take_wait(ticket, request, hash, slot) } else { self.send_request(ticket, to, request, hash, slot) }
             }
         }
         if self.is_draining() || self.connection(id).is_some_and(|conn| conn.ended) {
             self.leave_wait(id, UnblockReason::Gone);
+        }
+    }
+
+    fn add_blocked(&mut self, ticket: ReplyHandle, place: WaitLocation, request: &Request, service_call: Option<Request>) {
+        let request = self.member.is_member().then(|| request.clone());
+        self.blocked.vigils.insert(ticket.conn, BlockedClient { ticket, place, service_call, request, is_retrying: false });
+    }
+
+    /// Cancels a wait without a reply and puts its request back into the connection's input, unless it has already been served.
+    pub(crate) fn retry_wait(&mut self, id: ConnId) {
+        if self.blocked.vigils.get_mut(&id).is_some_and(|blocked| !std::mem::replace(&mut blocked.is_retrying, true))
+            && let Ended::AskedOf(core, ticket) = self.end_early(id, UnblockReason::Gone)
+        {
+            self.send_message(core, Channel::Ask, MeshMessage::Wait(WaitStep::Leave(ticket, UnblockReason::Gone)));
         }
     }
 
@@ -102,7 +117,7 @@ impl<K: Kernel> Core<K> {
             tries_again: false,
             ending: None,
         };
-        self.blocked.vigils.insert(ticket.conn, BlockedClient { ticket, place: WaitLocation::Here(Box::new(search)), service_call: None });
+        self.add_blocked(ticket, WaitLocation::Here(Box::new(search)), &request, None);
         for (core, joining) in joining {
             self.send_message(core, Channel::Ask, MeshMessage::Wait(WaitStep::Join(Box::new(joining))));
         }
@@ -186,8 +201,17 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Unblocks the connection if `ticket` is the reply it was waiting for.
-    pub(crate) fn end_blocked(&mut self, ticket: ReplyHandle) {
-        if self.blocked.vigils.get(&ticket.conn).is_some_and(|vigil| vigil.ticket == ticket) {
+    pub(crate) fn end_blocked(&mut self, ticket: ReplyHandle, reply: &[u8]) {
+        if let Some(blocked) = self.blocked.vigils.get(&ticket.conn).filter(|blocked| blocked.ticket == ticket) {
+            if let Some(request) = blocked.request.as_ref().filter(|_| blocked.is_retrying && reply.is_empty())
+                && let Some(conn) = self.clients.get_mut(ticket.conn).filter(|conn| !conn.modes.has(Modes::CLOSE_AFTER_REPLY))
+            {
+                let mut input = Vec::new();
+                put_request(&mut input, &request.args().iter_from(0).collect::<Vec<_>>());
+                input.extend_from_slice(conn.input.as_slice());
+                (conn.input, conn.partial, conn.input_bytes_wanted) = (ReadBuffer::of(input), None, 0);
+                conn.input.came_ns = self.turn_ns;
+            }
             self.forget_blocked(ticket.conn, false);
             self.unstall(ticket.conn, Stalls::WAIT);
         }
