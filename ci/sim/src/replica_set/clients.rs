@@ -1,23 +1,27 @@
 //! Clients and the checks on their history. Each client stays with one node, so deposed leaders keep getting requests.
 
 use super::linearizability::{self, Operation, Outcome};
+use super::sharding::workload::{self, STORE_COUNTER};
 use crate::{Client, MAIN};
 use netio::sim::{Rng, SimNet};
 
 /// Databases 0 and 1 are checked against the model. In this one, each key is set once with an expiry time.
-const EXPIRY_DB: u16 = 2;
+pub(super) const EXPIRY_DB: u16 = 2;
 /// Holds data that only the digests compare, and a group of keys that are always equal.
-const OPAQUE_DB: u16 = 3;
+pub(super) const OPAQUE_DB: u16 = 3;
 const READ_ALL: &str = "MGET a b c d";
 const READ_GROUP: &str = "MGET p q r s";
 /// Errors that promise that nothing ran. `BUSY` follows when a core is paused for long in the middle of a script.
 const REFUSALS: [&str; 4] = ["READONLY", "CLUSTERDOWN", "LOADING", "BUSY"];
+const SHARDED_REFUSALS: [&str; 4] = ["MOVED", "CROSSSLOT", "TRYAGAIN", "non local key"];
 
 /// What a client sends.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Mix {
     Reads,
     Everything,
+    Sharded,
+    Idle,
 }
 
 pub(super) struct Session {
@@ -33,12 +37,14 @@ pub(super) struct History {
     /// In the order of their completion.
     pub(super) operations: Vec<Operation>,
     events: u64,
-    expiring_keys: u64,
+    pub(super) expiring_keys: u64,
     /// Clients now only read the final state.
     pub(super) is_ending: bool,
+    /// Clients that get replies make only short pauses.
+    pub(super) is_busy: bool,
 }
 
-fn split(line: &str) -> Vec<String> {
+pub(super) fn split(line: &str) -> Vec<String> {
     line.split(' ').map(String::from).collect()
 }
 
@@ -49,6 +55,9 @@ impl History {
     }
 
     fn choose(&mut self, mix: Mix, rng: &mut Rng) -> (u16, Vec<String>) {
+        if mix == Mix::Sharded {
+            return workload::choose(self, self.events, rng);
+        }
         let (db, n, mut keys) = (u16::from(rng.one_in(5)), self.events, ["a", "b", "c", "d"]);
         rng.shuffle(&mut keys);
         let [x, y, z, _] = keys;
@@ -126,6 +135,7 @@ fn commands(args: &[String]) -> Vec<Vec<String>> {
             let keys: Vec<_> = inner().map(|call| call[1].clone()).filter(|_| kind == "EVAL").collect();
             vec![[vec!["EVAL".into(), format!("return {{{}}}", calls.join(",")), keys.len().to_string()], keys].concat()]
         }
+        "INCR" if args[1] == STORE_COUNTER => vec![split("KV.INCR counter")],
         _ => vec![args.to_vec()],
     }
 }
@@ -161,7 +171,9 @@ impl Session {
     }
 
     pub(super) fn step(&mut self, node: usize, machine: &SimNet, now_ns: u64, history: &mut History, rng: &mut Rng) {
-        if now_ns >= self.next_ns {
+        if self.mix == Mix::Idle {
+            self.next_ns = u64::MAX;
+        } else if now_ns >= self.next_ns {
             let (db, args) = history.choose(self.mix, rng);
             let (commands, mut bytes) = ([vec![split(&format!("SELECT {db}"))], commands(&args)].concat(), Vec::new());
             for command in &commands {
@@ -175,9 +187,13 @@ impl Session {
         let (Some(client), Some((operation, due))) = (&mut self.client, &mut self.open) else { return };
         client.pump();
         while let Some(reply) = client.take_reply() {
-            let reply = reply.to_string();
+            let mut reply = reply.to_string();
+            if operation.args.last().is_some_and(|key| key == STORE_COUNTER) && reply.starts_with('[') {
+                reply = split(reply.trim_end_matches(']')).swap_remove(1);
+            }
+            let mut refusals = REFUSALS.iter().chain(SHARDED_REFUSALS.iter().filter(|_| self.mix == Mix::Sharded));
             *due -= 1;
-            if reply.starts_with('-') && REFUSALS.iter().any(|code| reply.contains(code)) {
+            if reply.starts_with('-') && refusals.any(|code| reply.contains(code)) {
                 operation.outcome = Outcome::Refused;
             } else if *due == 0 && !(matches!(operation.outcome, Outcome::Refused) && reply.starts_with("-EXECABORT")) {
                 operation.outcome = Outcome::Replied(reply);
@@ -185,7 +201,7 @@ impl Session {
         }
         // Short pauses make operations overlap, and long ones keep a seed cheap.
         let pause_ms = match operation.outcome {
-            Outcome::Replied(_) if rng.one_in(2) => 1,
+            Outcome::Replied(_) if history.is_busy || rng.one_in(2) => 1,
             Outcome::Replied(_) => 130,
             _ => 700,
         };

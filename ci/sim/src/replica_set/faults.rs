@@ -69,6 +69,11 @@ impl World {
         self.inject(fault, target);
     }
 
+    pub(super) fn inject_any_fault(&mut self, target: usize) {
+        let fault = FAULTS[self.rng.below(FAULTS.len() as u64) as usize];
+        self.inject(fault, target);
+    }
+
     pub(super) fn cut_off_leader(&mut self) {
         let fault = if self.rng.one_in(2) { Fault::Isolate } else { Fault::Pause(Pause::Shard) };
         self.inject(fault, self.leader().unwrap_or(0));

@@ -9,6 +9,7 @@ mod linearizability;
 mod network;
 mod platform;
 mod process;
+pub mod sharding;
 
 use crate::MAIN;
 use clients::{History, Mix, Session};
@@ -84,6 +85,10 @@ struct World {
     network: Rc<Network>,
     settings: Settings,
     is_strict: bool,
+    /// For measurements: every node has two cores and the default Raft settings.
+    is_uniform: bool,
+    /// The first nodes run in [`Process::measured_step`].
+    measured_nodes: usize,
     nodes: Vec<Node>,
     has_lost_member: bool,
     history: History,
@@ -152,6 +157,8 @@ impl World {
             rng,
             settings,
             is_strict,
+            is_uniform: false,
+            measured_nodes: 0,
             has_lost_member: false,
             history: History::default(),
             verifications: mpsc::channel(),
@@ -234,13 +241,19 @@ impl World {
 
     fn run_until(&mut self, until_ns: u64) -> Result<(), String> {
         while self.network.now_ns() < until_ns {
-            let next_ns = self.nodes.iter().map(Node::next_event_ns).fold(self.network.next_event_ns().min(until_ns), u64::min);
-            let now_ns = next_ns.max(self.network.now_ns() + STEP_NS);
-            self.network.advance_to(now_ns);
-            for node in 0..self.nodes.len() {
-                if self.nodes[node].next_event_ns() <= now_ns || now_ns >= until_ns && self.nodes[node].process.is_some() {
-                    self.step(node, now_ns)?;
-                }
+            self.run_next(until_ns)?;
+        }
+        Ok(())
+    }
+
+    /// Runs the next events, or all nodes if there is none before `until_ns`.
+    fn run_next(&mut self, until_ns: u64) -> Result<(), String> {
+        let next_ns = self.nodes.iter().map(Node::next_event_ns).fold(self.network.next_event_ns().min(until_ns), u64::min);
+        let now_ns = next_ns.max(self.network.now_ns() + STEP_NS);
+        self.network.advance_to(now_ns);
+        for node in 0..self.nodes.len() {
+            if self.nodes[node].next_event_ns() <= now_ns || now_ns >= until_ns && self.nodes[node].process.is_some() {
+                self.step(node, now_ns)?;
             }
         }
         Ok(())
@@ -253,7 +266,8 @@ impl World {
             self.start(index);
             return Ok(());
         };
-        let (result, power_loss) = (process.step(now_ns, self.rng.one_in(2)), self.rng.one_in(2));
+        let step = if index < self.measured_nodes { Process::measured_step } else { Process::step };
+        let (result, power_loss) = (step(process, now_ns, self.rng.one_in(2)), self.rng.one_in(2));
         for session in &mut node.sessions {
             session.step(index, &process.machine, now_ns, &mut self.history, &mut self.rng);
         }
@@ -279,12 +293,17 @@ impl World {
 
     fn start(&mut self, index: usize) {
         let cores = if self.rng.one_in(24) { 8 } else { 1 + self.rng.below(3) as u16 };
+        let cores = if self.is_uniform { 2 } else { cores };
         self.note(format!("node {index} starts with {cores} cores"));
         let node = &mut self.nodes[index];
         node.may_fail = node.disk.options() != DiskOptions::default();
         let config = Config { cores, ..node.config.clone() };
+        let mut settings = self.settings.clone();
+        if let Some(group) = &config.discovery.group {
+            settings.fixed.extend([("join", peer_address(0)), ("group", group.clone())]);
+        }
         self.network.set_listening(index, true);
-        node.process = Some(Process::start(index, &self.network, &node.disk, self.settings.clone(), config, &mut self.rng));
+        node.process = Some(Process::start(index, &self.network, &node.disk, settings, config, &mut self.rng));
     }
 
     fn stop(&mut self, index: usize) {

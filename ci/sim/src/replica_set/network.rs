@@ -39,6 +39,8 @@ pub(super) struct Network {
     listeners: RefCell<BTreeMap<usize, Listener>>,
     pipes: RefCell<Vec<Weak<RefCell<Pipe>>>>,
     pub(super) delay_ns_max: Cell<u64>,
+    /// Completed socket writes, by (from, to).
+    pub(super) writes: RefCell<BTreeMap<(usize, usize), u64>>,
 }
 
 impl Network {
@@ -53,6 +55,7 @@ impl Network {
             listeners,
             pipes,
             delay_ns_max: Cell::new(delay_ns_max),
+            writes: RefCell::default(),
         }
     }
 
@@ -201,6 +204,7 @@ impl AsyncWrite for Socket {
         if self.network.random().is_multiple_of(16) {
             length = 1 + self.network.random() as usize % length;
         }
+        *self.network.writes.borrow_mut().entry((self.local, self.remote)).or_default() += u64::from(length == bytes.len());
         self.send(&bytes[..length]);
         Poll::Ready(Ok(length))
     }

@@ -15,6 +15,8 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+const NODES_MAX: usize = 256;
+
 pub(super) fn peer_address(node: usize) -> String {
     format!("node{node}:7379")
 }
@@ -70,7 +72,7 @@ impl Platform for SimPlatform {
 
     fn connect<'a>(&'a self, address: &'a str) -> Pending<'a, Box<dyn Socket>> {
         Box::pin(async move {
-            let to = (0..replication::MEMBERS_MAX).find(|&node| peer_address(node) == address).ok_or(ErrorKind::HostUnreachable)?;
+            let to = (0..NODES_MAX).find(|&node| peer_address(node) == address).ok_or(ErrorKind::HostUnreachable)?;
             Ok(Box::new(self.network.connect(self.node, to).await?) as _)
         })
     }

@@ -46,7 +46,7 @@ pub(super) struct Process {
     pause: Option<Pause>,
     /// When the machine or a core next has work, in true time.
     next_ns: u64,
-    shared: Arc<SharedState>,
+    pub(super) shared: Arc<SharedState>,
     was_leading: bool,
     pub(super) machine: SimNet,
     pub(super) handle: Handle,
@@ -128,6 +128,20 @@ impl Process {
 
     pub(super) fn next_event_ns(&self) -> u64 {
         if self.shard_is_runnable() { 0 } else { self.next_ns }
+    }
+
+    pub(super) fn cores(&self) -> impl Iterator<Item = &Core<Sim>> {
+        self.cores.iter().map(|(core, _)| core)
+    }
+
+    pub(super) fn has_lease(&self, now_ns: u64) -> bool {
+        self.shared.replica_set.is_leading() && self.handle.lease_is_valid(self.handle.status().term, self.clock.local_ns(now_ns))
+    }
+
+    /// A step whose instructions callgrind counts, by this function's name.
+    #[inline(never)]
+    pub(super) fn measured_step(&mut self, now_ns: u64, cores_first: bool) -> Result<(), String> {
+        std::hint::black_box(self.step(now_ns, cores_first))
     }
 
     /// Runs whatever is due. An error ends the process.

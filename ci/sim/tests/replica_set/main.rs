@@ -1,5 +1,7 @@
 //! Replica sets under faults. `COREWHEEL_SIM_SEED` is the first seed, and `COREWHEEL_SIM_SEEDS` the number of seeds.
 
+mod sharding;
+
 use replication::InjectedBug;
 use simulation::replica_set::{Report, Scenario, run};
 

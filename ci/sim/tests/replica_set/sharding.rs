@@ -1,0 +1,63 @@
+//! Partitions that move between groups under faults.
+
+use super::{FAILURES_MAX, number};
+use engine::fault_injection::{Bug, with};
+use engine::moves::Step;
+use simulation::replica_set::Report;
+use simulation::replica_set::sharding::{Faults, STEPS, Victim, measure_cost, run};
+use std::process::Command;
+
+fn check(default_count: u64, faults_of: impl Fn(u64) -> Faults) {
+    let (first, count, mut report) = (number("COREWHEEL_SIM_SEED", 1), number("COREWHEEL_SIM_SEEDS", default_count), Report::default());
+    let failures = (first..first + count).filter_map(|seed| run(seed, faults_of(seed), &mut report).err());
+    let failed = failures.take(FAILURES_MAX).inspect(|failure| println!("{failure}")).count();
+    println!("{count} seeds: {report:?}");
+    assert_eq!(failed, 0);
+    assert!(report.replies > 20 * count, "the seeds exercise too little");
+}
+
+/// Any 30 consecutive seeds cover every step and victim.
+#[test]
+fn a_crash_at_any_step_loses_nothing() {
+    let victims = [Victim::Source, Victim::Target, Victim::Coordinator];
+    check(30, |seed| Faults::Crash(victims[seed as usize % victims.len()], STEPS[seed as usize % STEPS.len()]));
+}
+
+#[test]
+fn moves_complete_after_random_faults() {
+    check(2, |_| Faults::Random);
+}
+
+fn detects(bug: Bug, faults: Faults, symptom: &str) {
+    let run = |seed| run(seed, faults, &mut Report::default());
+    let seed = (1..200).find(|&seed| with(Some(bug), || run(seed)).is_err_and(|failure| failure.contains(symptom)));
+    println!("{bug:?} is detected by seed {seed:?}");
+    assert_eq!(run(seed.expect("no seed detects the bug")), Ok(()));
+}
+
+#[test]
+fn an_abort_without_asking_the_target_is_detected() {
+    detects(Bug::MoveAbortedInDoubt, Faults::Crash(Victim::Source, Step::Adopt), "two owners");
+}
+
+#[test]
+fn a_freeze_with_requests_in_progress_is_detected() {
+    detects(Bug::PartitionNotDrained, Faults::Crash(Victim::Coordinator, Step::Start), "not linearizable");
+}
+
+/// `ci/perf/group_scaling.py` runs this under callgrind for each `COREWHEEL_SIM_GROUPS`.
+#[test]
+fn requests_send_nothing_to_other_groups() {
+    let start_counting = || {
+        if number("COREWHEEL_SIM_CALLGRIND", 0) == 1 {
+            let mut control = Command::new("callgrind_control").args(["--instr=on", &std::process::id().to_string()]).spawn().unwrap();
+            // Valgrind takes commands only while the program runs.
+            while control.try_wait().unwrap().is_none() {}
+            assert!(control.wait().unwrap().success());
+        }
+    };
+    let groups = number("COREWHEEL_SIM_GROUPS", 2);
+    let cost = measure_cost(groups as u16, start_counting).unwrap();
+    println!("{cost:?}");
+    assert!(cost.requests > 19_000 && cost.messages_across <= 100 * (groups - 1));
+}
