@@ -1,0 +1,137 @@
+"""Partitions move between groups with all their data, and their clients are redirected."""
+
+import contextlib
+import os
+import sys
+import threading
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from judge import resp
+from judge.replica_data import CORES, error_of, stale, write_every_type
+from judge.replica_set import Node, Refused, wait_for
+from judge.sharded import ShardedCluster
+
+BLOCKING = ["BLPOP queue 0", "BLMOVE {m}from {m}to LEFT LEFT 0", "XREAD BLOCK 0 STREAMS stream $", "KV.WATCH other BLOCK 0"]
+BLOCKING += ["JOB.CLAIM idle LEASE 1000 BLOCK 0"]
+KEYS = [f"counter:{number}" for number in range(64)]
+
+
+def info(node: Node, name: str) -> int:
+    with node.client() as client:
+        return int(resp.info(client, "everything")[name])
+
+
+def contents(node: Node) -> list[Any]:
+    commands = ["DEBUG DIGEST", "DBSIZE", "PEXPIRETIME timed", "HPEXPIRETIME hash FIELDS 1 g", "KV.HISTORY versioned", "JOB.GET mail 1"]
+    return [node.call(*command.split()) for command in commands]
+
+
+def everything_moves(cluster: ShardedCluster, source: Node, target: Node) -> None:
+    write_every_type(source)
+    source.call("JOB.ADD", "mail", "payload")
+    source.call("SADD", "large-set", *range(5000), "text")
+    before = contents(source)
+    with contextlib.ExitStack() as stack:
+        tracking, queued, *blocked = (stack.enter_context(source.client()) for _ in range(2 + len(BLOCKING)))
+        tracking.pipeline_raw([["HELLO", "3"], ["CLIENT", "TRACKING", "ON"], ["GET", "string"]])
+        queued.pipeline_raw([["MULTI"], ["INCR", "counter"]])
+        for client, command in zip(blocked, BLOCKING, strict=True):
+            client.send(resp.encode(command.split()) + resp.encode(["PING"]))
+        wait_for("the clients to block", lambda: info(source, "blocked_clients") == len(BLOCKING))
+
+        cluster.drain("main")
+        for client in blocked:
+            assert str(client.value()).startswith("MOVED ") and client.value() == b"PONG"
+        assert tracking.raw() == b">2\r\n$10\r\ninvalidate\r\n*1\r\n$6\r\nstring\r\n"
+        assert str(queued.call("EXEC")).startswith("MOVED ")
+    assert contents(target) == before
+    assert source.call("DBSIZE") == 0 and source.call("KEYS", "*") == []
+
+    # The source recovers its ownership from a snapshot, and the target its data from the log.
+    source.call("SAVE")
+    for node in (source, target):
+        node.kill()
+        node.start()
+    wait_for("the target's data", lambda: contents(target) == before)
+    wait_for("the source to redirect", lambda: source.call("DBSIZE") == 0 and error_of(source, "GET", "a") == f"MOVED 15495 {target.address}")
+
+
+def a_full_target_refuses(cluster: ShardedCluster, source: Node, target: Node) -> None:
+    """The plan fits, and the limit drops while the rate limit holds up its first moves."""
+    before = source.call("DBSIZE")
+    wait_for("a plan", lambda: target.call("REPLICASET", "REBALANCE", "RATE", 200))
+    target.call("CONFIG", "SET", "maxmemory", 1)
+    assert "maxmemory" in wait_for("the refusal", lambda: cluster.map()["error"])
+    target.call("CONFIG", "SET", "maxmemory", 0)
+    assert source.call("DBSIZE") + target.call("DBSIZE") == before
+
+
+def writes_survive_a_crash(cluster: ShardedCluster, source: Node, target: Node) -> None:
+    acknowledged, unknown, stop = Counter[str](), Counter[str](), threading.Event()
+
+    def write() -> None:
+        while not stop.wait(0.01):
+            for key, node in ((key, node) for key in KEYS for node in (source, target)):
+                try:
+                    node.call("INCR", key)
+                    acknowledged[key] += 1
+                except (Refused, ConnectionRefusedError):
+                    pass
+                except (OSError, resp.Closed):
+                    unknown[key] += 1
+
+    with ThreadPoolExecutor(1) as pool:
+        writer, sent = pool.submit(write), info(source, "partitions_sent")
+        try:
+            wait_for("writes", lambda: len(acknowledged) == len(KEYS))
+            cluster.rebalance(wait=False)
+            wait_for("some moves", lambda: info(source, "partitions_sent") > sent)
+            source.kill()
+            source.start()
+            cluster.wait_moved()
+        finally:
+            stop.set()
+        writer.result()
+    wait_for("the source to serve", lambda: source.call("DBSIZE"))
+    for key in KEYS:
+        assert 0 <= int(cluster.call("GET", key)) - acknowledged[key] <= unknown[key], key
+
+
+def only_owned_keys_are_served(node: Node, follower: Node) -> None:
+    own = [key for key in KEYS if not error_of(node, "GET", key)]
+    foreign = [key for key in KEYS if key not in own]
+    assert len(node.call("MGET", *own)) == len(own)
+    assert error_of(node, "MGET", *foreign).startswith("MOVED ")
+    for key in foreign:
+        for command in ("MSET {} 1 {} 1", "RENAME {} {}", "BLPOP {} {} 0", "EVAL return 2 {} {}", "WATCH {} {}"):
+            assert error_of(node, *command.format(own[0], key).split()).startswith("CROSSSLOT "), command
+        assert "non local key" in error_of(node, "EVAL", "return redis.call('SET', ARGV[1], 1)", 0, key)
+    assert error_of(node, "SORT", own[0], "BY", "counter:*").startswith("CROSSSLOT ")
+    with node.client() as client:
+        replies = client.pipeline_raw([["MULTI"], ["DEL", own[0]], ["DEL", foreign[0]], ["EXEC"], ["EXISTS", own[0]]])
+        assert [reply.split()[0] for reply in replies] == [b"+OK", b"+QUEUED", b"-CROSSSLOT", b"-EXECABORT", b":1"], replies
+    wait_for("the follower's copy", lambda: stale(follower, "MGET", *own) == node.call("MGET", *own))
+    wait_for("the follower to redirect", lambda: error_of(follower, "GET", own[0]).endswith(node.address))
+    wait_for("the follower's map", lambda: stale(follower, "GET", foreign[0]) == error_of(node, "GET", foreign[0]))
+
+
+def main() -> None:
+    with ShardedCluster(os.environ["COREWHEEL"], nodes=1, flags=["--enable-debug-command", "yes"], cores=CORES) as cluster:
+        cluster.first.cores = CORES[1:]
+        cluster.add_group("second", 1)
+        first, second = (cluster.groups[name].leader() for name in ("main", "second"))
+        everything_moves(cluster, first, second)
+        follower = cluster.groups["main"].add("--learner")
+        a_full_target_refuses(cluster, second, first)
+        writes_survive_a_crash(cluster, second, first)
+        only_owned_keys_are_served(first, follower)
+        cluster.groups["main"].verify()
+
+
+if __name__ == "__main__":
+    main()
