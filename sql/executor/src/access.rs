@@ -81,7 +81,7 @@ impl AccessPath {
         let conjuncts = filter.as_ref().map(Expr::conjuncts).unwrap_or_default();
         let (mut choice, mut lowest_cost) = (Choice::default(), 1.0);
         for (position, index) in rules.indexes.iter().enumerate() {
-            if index.predicate.iter().flat_map(Expr::conjuncts).all(|required| conjuncts.contains(&required)) {
+            if index.covers(&conjuncts) {
                 let candidate = Choice::new(&rules, position, &conjuncts, order);
                 let cost = candidate.cost(&rules.table, index, limited);
                 if cost < lowest_cost {

@@ -1,7 +1,7 @@
 //! Everything that one execution of a statement reads: its transaction, catalog, parameters and session.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use bytes::Bytes;
 use sql_planner::schema::{Database, Oid, Privilege, Table};
@@ -9,7 +9,7 @@ use sql_planner::{Expr, RowLock, SubqueryCache};
 use sql_storage::{LockMode, LockWait, Transaction, User};
 use sql_types::{Datum, Error, Result};
 
-use crate::dml::DeferredChecks;
+use crate::dml::{Compound, DeferredChecks};
 use crate::instance::OpenDatabase;
 use crate::interrupt::Interrupt;
 use crate::layout::{self, record};
@@ -78,6 +78,8 @@ pub struct Context {
     pub(crate) scope: Scope,
     pub(crate) settings: Arc<Values>,
     pub(crate) subqueries: SubqueryCache,
+    /// Set if the statement has data-modifying `WITH` queries.
+    pub(crate) compound: OnceLock<Compound>,
     parameters: Vec<Datum>,
     this: Weak<Self>,
 }
@@ -85,7 +87,14 @@ pub struct Context {
 impl Context {
     pub(crate) fn new(scope: Scope, parameters: Vec<Datum>) -> Arc<Self> {
         let settings = scope.session.settings();
-        Arc::new_cyclic(|this| Self { scope, settings, subqueries: SubqueryCache::default(), parameters, this: this.clone() })
+        Arc::new_cyclic(|this| Self {
+            scope,
+            settings,
+            subqueries: SubqueryCache::default(),
+            compound: OnceLock::new(),
+            parameters,
+            this: this.clone(),
+        })
     }
 
     pub(crate) fn shared(&self) -> Arc<Self> {
@@ -219,7 +228,10 @@ impl Context {
         let keys = keys.collect::<Result<Vec<_>>>()?;
         let (mode, wait) = lock_request(lock);
         let locked = self.transaction().lock_rows(&keys, mode, wait).await?;
-        locked.iter().map(|row| if row.changed && !row.skipped { Err(restart()) } else { Ok(!row.skipped) }).collect()
+        if locked.iter().any(|row| row.changed) {
+            return Err(restart());
+        }
+        Ok(locked.iter().zip(&keys).map(|(row, key)| !row.skipped && !self.has_written(key)).collect())
     }
 
     pub(crate) fn budget(&self) -> Budget {

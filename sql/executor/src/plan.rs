@@ -3,8 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use sql_planner::schema::TableKind;
-use sql_planner::{Access, BoundStatement, Query};
+use sql_planner::{Access, BoundStatement, Query, Subquery};
 use sql_types::{Result, Type};
 use sqlparser::ast;
 
@@ -22,6 +21,8 @@ pub(crate) struct Plan {
     /// Whether the plan is as good with parameters as it would be with literals.
     pub(crate) is_generic: bool,
     operation: Operation,
+    /// Data-modifying `WITH` queries, each with the subquery through which its result is read.
+    ctes: Vec<(Operation, Option<Arc<Subquery>>)>,
     generation: u64,
     search_path: Arc<[String]>,
 }
@@ -36,16 +37,8 @@ impl Plan {
     pub(crate) fn new(context: &Context, statement: &ast::Statement, declared: &[Option<Type>]) -> Result<Self> {
         let catalog = context.catalog();
         let bound = sql_planner::bind(statement, context, declared)?;
-        let operation = match bound.statement {
-            BoundStatement::Query(query) => {
-                Operation::Query { plan: QueryPlan::new(catalog, &query)?, is_volatile: query.plan.is_volatile() }
-            }
-            BoundStatement::Insert(insert) => Operation::Insert(Box::new(Insert::new(catalog, insert)?)),
-            BoundStatement::Update(update) => {
-                Operation::Modify(Box::new(Modify::new(catalog, update.target, Some(update.assignments), update.returning)?))
-            }
-            BoundStatement::Delete(delete) => Operation::Modify(Box::new(Modify::new(catalog, delete.target, None, delete.returning)?)),
-        };
+        let operation = Operation::new(catalog, bound.statement)?;
+        let ctes = bound.modifying_ctes.into_iter().map(|cte| Ok((Operation::new(catalog, cte.statement)?, cte.result)));
         let mut indexes = bound.accesses.iter().filter_map(|access| catalog.table(access.relation)).flat_map(|table| &table.indexes);
         let matches_literals = indexes.any(|index| index.predicate.is_some() || index.columns().is_none());
         Ok(Self {
@@ -54,6 +47,7 @@ impl Plan {
             accesses: bound.accesses,
             is_generic: !matches_literals && !matches!(operation, Operation::Query { plan: QueryPlan::General(_), .. }),
             operation,
+            ctes: ctes.collect::<Result<_>>()?,
             generation: catalog.generation,
             search_path: context.settings.search_path.clone(),
         })
@@ -65,30 +59,42 @@ impl Plan {
 
     /// Whether the plan reads one table and depends on no other definition.
     pub(crate) fn is_self_contained(&self) -> bool {
-        matches!(&self.operation, Operation::Query { plan: QueryPlan::Simple(select), .. } if select.is_plain_lookup())
+        self.ctes.is_empty()
+            && matches!(&self.operation, Operation::Query { plan: QueryPlan::Simple(select), .. } if select.is_plain_lookup())
     }
 
     pub(crate) async fn run(&self, context: &Context) -> Result<Outcome> {
-        let (command, (count, rows)) = match &self.operation {
-            Operation::Query { plan, is_volatile } => {
-                let rows = match plan.run(context).await? {
-                    // Side effects must be complete, and a restart possible, before the client sees a row.
-                    rows @ Rows::Stream(_) if *is_volatile => Rows::Ready(rows.collect(context).await?),
-                    Rows::Stream(stream) => Rows::Stream(context.scope.interrupt.stream(stream)),
-                    ready => ready,
-                };
-                return Ok(Outcome::Rows { columns: self.columns.clone().unwrap_or_default(), rows, command: "SELECT" });
-            }
-            Operation::Insert(insert) => ("INSERT 0", Box::pin(insert.run(context)).await?),
-            Operation::Modify(modify) => (modify.command(), Box::pin(modify.run(context)).await?),
-        };
+        let (command, count, rows) =
+            if self.ctes.is_empty() { self.operation.run(context).await? } else { Box::pin(self.run_compound(context)).await? };
         Ok(match self.columns.clone() {
-            Some(columns) => Outcome::Rows { columns, rows: Rows::Ready(rows), command },
+            Some(columns) => Outcome::Rows { columns, rows, command },
             None => Outcome::Done(Tag { command, rows: Some(count) }),
         })
     }
 
+    /// As in PostgreSQL, the `WITH` queries that nothing reads run last, in reverse order.
+    async fn run_compound(&self, context: &Context) -> Result<(&'static str, u64, Rows)> {
+        let compound = context.compound.get_or_init(Default::default);
+        for (operation, result) in &self.ctes {
+            if let Some(result) = result {
+                let (.., rows) = operation.run(context).await?;
+                context.subqueries.provide(result, rows.collect(context).await?);
+                context.budget().charge_bytes(context.subqueries.memory_size())?;
+            }
+        }
+        let (command, count, rows) = self.operation.run(context).await?;
+        let rows = rows.collect(context).await?;
+        for (operation, result) in self.ctes.iter().rev() {
+            if result.is_none() {
+                operation.run(context).await?;
+            }
+        }
+        compound.finish(context).await?;
+        Ok((command, count, Rows::Ready(rows)))
+    }
+
     pub(crate) async fn explain(&self, context: &Context, analyze: bool, verbose: bool) -> Result<Vec<String>> {
+        ensure!(self.ctes.is_empty(), FEATURE_NOT_SUPPORTED, "EXPLAIN of a data-modifying WITH query is not supported");
         let (mut steps, input) = match &self.operation {
             Operation::Query { plan, .. } => (Vec::new(), Some(plan)),
             Operation::Insert(insert) => insert.describe(),
@@ -131,6 +137,37 @@ impl Plan {
     }
 }
 
+impl Operation {
+    fn new(catalog: &Catalog, statement: BoundStatement) -> Result<Self> {
+        Ok(match statement {
+            BoundStatement::Query(query) => Self::Query { plan: QueryPlan::new(catalog, &query)?, is_volatile: query.plan.is_volatile() },
+            BoundStatement::Insert(insert) => Self::Insert(Box::new(Insert::new(catalog, insert)?)),
+            BoundStatement::Update(update) => {
+                Self::Modify(Box::new(Modify::new(catalog, update.target, Some(update.assignments), update.returning)?))
+            }
+            BoundStatement::Delete(delete) => Self::Modify(Box::new(Modify::new(catalog, delete.target, None, delete.returning)?)),
+        })
+    }
+
+    /// Returns the command tag, the number of rows changed, and the result.
+    async fn run(&self, context: &Context) -> Result<(&'static str, u64, Rows)> {
+        let (command, (count, rows)) = match self {
+            Self::Query { plan, is_volatile } => {
+                let rows = match plan.run(context).await? {
+                    // Side effects must be complete, and a restart possible, before the client sees a row.
+                    rows @ Rows::Stream(_) if *is_volatile => Rows::Ready(rows.collect(context).await?),
+                    Rows::Stream(stream) => Rows::Stream(context.scope.interrupt.stream(stream)),
+                    ready => ready,
+                };
+                return Ok(("SELECT", 0, rows));
+            }
+            Self::Insert(insert) => ("INSERT 0", Box::pin(insert.run(context)).await?),
+            Self::Modify(modify) => (modify.command(), Box::pin(modify.run(context)).await?),
+        };
+        Ok((command, count, Rows::Ready(rows)))
+    }
+}
+
 /// A query and the engine that runs it.
 pub(crate) enum QueryPlan {
     Simple(Arc<Select>),
@@ -139,7 +176,7 @@ pub(crate) enum QueryPlan {
 
 impl QueryPlan {
     pub(crate) fn new(catalog: &Catalog, query: &Query) -> Result<Self> {
-        Ok(match query.as_simple().filter(|simple| simple.table.iter().all(|table| !matches!(table.kind, TableKind::System))) {
+        Ok(match query.as_simple() {
             Some(simple) => Self::Simple(Arc::new(Select::new(catalog, simple)?)),
             None => Self::General(Box::new(query.clone())),
         })

@@ -121,6 +121,11 @@ impl BoundIndex {
         Ok(Self { definition: index.clone(), keys, predicate })
     }
 
+    /// Whether every row that meets the conditions has an entry. The predicate must appear among them literally.
+    pub(crate) fn covers(&self, conjuncts: &[&Expr]) -> bool {
+        self.predicate.iter().flat_map(Expr::conjuncts).all(|required| conjuncts.contains(&required))
+    }
+
     pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expr> {
         self.keys.iter().chain(&self.predicate)
     }

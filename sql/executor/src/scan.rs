@@ -205,7 +205,10 @@ impl AccessPath {
     /// Locks and reads the row in one round trip, if the filter only names its key. At higher isolation levels the snapshot decides whether
     /// there is a row to lock, so this returns `None`.
     pub(crate) async fn lock_directly(&self, context: &Context, mode: LockMode, wait: LockWait) -> Result<Option<Vec<Row>>> {
-        if !self.is_primary_key_lookup() || context.transaction().isolation() != Isolation::ReadCommitted {
+        if !self.is_primary_key_lookup()
+            || context.transaction().isolation() != Isolation::ReadCommitted
+            || context.compound.get().is_some()
+        {
             return Ok(None);
         }
         let Keys::Points(keys) = self.keys(context).await? else { return Ok(None) };
@@ -228,7 +231,7 @@ pub(crate) async fn lock_and_recheck(
     let locked = context.transaction().lock_rows(&keys, mode, wait).await?;
     let mut rows = Vec::with_capacity(keys.len());
     for ((key, candidate), locked) in keys.iter().zip(candidates).zip(locked) {
-        if locked.skipped || (locked.value.is_none() && matches!(wait, LockWait::SkipLocked)) {
+        if locked.skipped || context.has_written(key) || (locked.value.is_none() && matches!(wait, LockWait::SkipLocked)) {
             continue;
         }
         // A missing row may have moved to another primary key, where only a new snapshot finds it.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use sql_types::Type;
 
-use crate::expr::Expr;
+use crate::expr::{Expr, Subquery};
 use crate::plan::{OutputColumn, Query};
 use crate::schema::Table;
 
@@ -21,6 +21,17 @@ pub struct Bound {
     pub columns: Vec<OutputColumn>,
     /// Every table and view that the statement uses, for privilege checks and view dependencies.
     pub accesses: Vec<Access>,
+    /// The data-modifying queries of the `WITH` clause, in order.
+    pub modifying_ctes: Vec<ModifyingCte>,
+}
+
+/// An `INSERT`, `UPDATE` or `DELETE` in `WITH`.
+#[derive(Clone, Debug)]
+pub struct ModifyingCte {
+    /// What to run.
+    pub statement: BoundStatement,
+    /// Present if the query is referenced. Its rows must be given to [`crate::SubqueryCache::provide`] before they are read.
+    pub result: Option<Arc<Subquery>>,
 }
 
 /// A query or data-modifying statement.
@@ -101,8 +112,8 @@ pub struct OnConflict {
 pub enum ConflictTarget {
     /// Every unique index.
     Any,
-    /// The unique indexes on exactly these column positions, in any order.
-    Columns(Vec<usize>),
+    /// The unique indexes with exactly these keys, in any order, and no predicate beyond the given one.
+    Keys(Vec<Expr>, Option<Expr>),
     /// The index of the named constraint.
     Constraint(String),
 }

@@ -29,6 +29,13 @@ struct Entries {
 }
 
 impl SubqueryCache {
+    /// Sets the result of an uncorrelated subquery, whose own query then never runs.
+    pub fn provide(&self, subquery: &Arc<Subquery>, rows: Vec<Vec<Datum>>) {
+        let mut entries = self.entries();
+        entries.bytes += rows.iter().flatten().map(Datum::memory_size).sum::<usize>();
+        entries.results.insert((Arc::as_ptr(subquery).addr(), Vec::new()), (subquery.clone(), Arc::new(rows)));
+    }
+
     fn entries(&self) -> MutexGuard<'_, Entries> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -95,42 +95,42 @@ impl KeyChanges {
         }
         Ok(())
     }
+}
 
-    /// Runs referential actions until no more keys change, then verifies or defers the checks.
-    pub(super) async fn enforce(self, context: &Context) -> Result<()> {
-        let (mut queue, mut checks) = (VecDeque::from([self]), Vec::new());
-        while let Some(Self { rules, referenced, removed, .. }) = queue.pop_front() {
-            context.check_interrupt()?;
-            for (position, replacements) in removed {
-                let link = &rules.incoming[position];
-                context.guard(link.child.oid);
-                let values = replacements.keys().cloned().collect();
-                let action = if replacements.values().all(Option::is_none) { link.key.on_delete } else { link.key.on_update };
-                if !matches!(action, ReferentialAction::NoAction | ReferentialAction::Restrict) {
-                    queue.push_back(link.propagate(context, action, &values, &replacements).await?);
-                }
-                match action {
-                    ReferentialAction::NoAction | ReferentialAction::SetDefault => checks.push((link.clone(), Event::Removed, values)),
-                    ReferentialAction::Restrict => checks.push((link.clone(), Event::Restricted, values)),
-                    ReferentialAction::Cascade | ReferentialAction::SetNull => {}
-                }
+/// Runs referential actions until no more keys change, then verifies or defers the checks.
+pub(super) async fn enforce(context: &Context, changes: Vec<KeyChanges>) -> Result<()> {
+    let (mut queue, mut checks) = (VecDeque::from(changes), Vec::new());
+    while let Some(KeyChanges { rules, referenced, removed, .. }) = queue.pop_front() {
+        context.check_interrupt()?;
+        for (position, replacements) in removed {
+            let link = &rules.incoming[position];
+            context.guard(link.child.oid);
+            let values = replacements.keys().cloned().collect();
+            let action = if replacements.values().all(Option::is_none) { link.key.on_delete } else { link.key.on_update };
+            if !matches!(action, ReferentialAction::NoAction | ReferentialAction::Restrict) {
+                queue.push_back(link.propagate(context, action, &values, &replacements).await?);
             }
-            for (position, values) in referenced {
-                context.guard(rules.outgoing[position].parent.oid);
-                checks.push((rules.outgoing[position].clone(), Event::Referenced, values));
+            match action {
+                ReferentialAction::NoAction | ReferentialAction::SetDefault => checks.push((link.clone(), Event::Removed, values)),
+                ReferentialAction::Restrict => checks.push((link.clone(), Event::Restricted, values)),
+                ReferentialAction::Cascade | ReferentialAction::SetNull => {}
             }
         }
-        for (link, event, values) in checks {
-            if event != Event::Restricted && context.session().variables().deferred.timing.defers(&link) {
-                let source = if event == Event::Referenced { link.child.oid } else { link.parent.oid };
-                let check = Check { child: link.child.oid, constraint: link.oid, source, event, values };
-                context.session().variables().deferred.checks.push(Arc::new(check));
-            } else {
-                link.verify(context, event, values).await?;
-            }
+        for (position, values) in referenced {
+            context.guard(rules.outgoing[position].parent.oid);
+            checks.push((rules.outgoing[position].clone(), Event::Referenced, values));
         }
-        Ok(())
     }
+    for (link, event, values) in checks {
+        if event != Event::Restricted && context.session().variables().deferred.timing.defers(&link) {
+            let source = if event == Event::Referenced { link.child.oid } else { link.parent.oid };
+            let check = Check { child: link.child.oid, constraint: link.oid, source, event, values };
+            context.session().variables().deferred.checks.push(Arc::new(check));
+        } else {
+            link.verify(context, event, values).await?;
+        }
+    }
+    Ok(())
 }
 
 impl Link {

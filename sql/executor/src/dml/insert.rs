@@ -1,6 +1,6 @@
 //! `INSERT`, `ON CONFLICT` and `COPY FROM`.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,12 +10,12 @@ use sql_storage::{Isolation, View};
 use sql_types::{Datum, Result};
 
 use super::writer::{Change, Version};
-use super::{Returning, Writer, assign, concurrent_update, default_values, require_table};
+use super::{Returning, Writer, assign, concurrent_update, default_values};
 use crate::context::restart;
 use crate::ddl::column_positions;
 use crate::plan::QueryPlan;
 use crate::rules::Rules;
-use crate::syntax::Name;
+use crate::syntax::{Name, ObjectKind};
 use crate::{Catalog, Context, Field, Row, layout};
 
 pub(crate) struct Insert {
@@ -41,7 +41,6 @@ struct Upsert {
 impl Insert {
     pub(crate) fn new(catalog: &Catalog, insert: sql_planner::Insert) -> Result<Self> {
         let sql_planner::Insert { table, columns, source, on_conflict, returning } = insert;
-        require_table(&table)?;
         let rules = catalog.rules(table.oid)?;
         let source = match source {
             InsertSource::Values(rows) => Source::Values(rows),
@@ -108,7 +107,7 @@ impl Upsert {
         returning: &mut Returning<'_>,
     ) -> Result<()> {
         let (context, rules) = (writer.context.clone(), writer.rules.clone());
-        if self.update.is_none() {
+        if self.update.is_none() && context.compound.get().is_none() {
             // DO NOTHING must not lock the rows that it leaves alone.
             let keys = self.keys(&changes);
             let values = context.transaction().get(&keys, View::Statement).await?;
@@ -122,7 +121,8 @@ impl Upsert {
                 && let Some(key) = self.conflicting_row(writer, proposed)?
             {
                 let Some(update) = &self.update else { continue };
-                ensure!(!written.contains(&key), CARDINALITY_VIOLATION, "ON CONFLICT DO UPDATE command cannot affect row a second time");
+                let is_repeated = written.contains(&key) || context.has_written(&key);
+                ensure!(!is_repeated, CARDINALITY_VIOLATION, "ON CONFLICT DO UPDATE command cannot affect row a second time");
                 writer.claim(vec![key.clone()]).await?;
                 let mut old = layout::decode_row(&rules.table, &key, visible_value(writer, &key)?.ok_or_else(restart)?, |_| true)?;
                 old.append(&mut proposed.row);
@@ -173,10 +173,10 @@ fn arbiters(rules: &Rules, target: &ConflictTarget) -> Result<Vec<usize>> {
     let unique = (0..table.indexes.len()).filter(|position| table.indexes[*position].unique);
     let found: Vec<_> = match target {
         ConflictTarget::Any => return Ok(unique.collect()),
-        ConflictTarget::Columns(columns) => {
-            let wanted = Some(BTreeSet::from_iter(columns.iter().copied()));
-            let total = unique.filter(|position| table.indexes[*position].predicate.is_none());
-            total.filter(|position| table.indexes[*position].columns().map(BTreeSet::from_iter) == wanted).collect()
+        ConflictTarget::Keys(keys, predicate) => {
+            let conjuncts = predicate.as_ref().map(Expr::conjuncts).unwrap_or_default();
+            let has_keys = |own: &[Expr]| own.iter().all(|key| keys.contains(key)) && keys.iter().all(|key| own.contains(key));
+            unique.filter(|position| has_keys(&rules.indexes[*position].keys) && rules.indexes[*position].covers(&conjuncts)).collect()
         }
         ConflictTarget::Constraint(name) => {
             let index = crate::ddl::find_constraint(table, name)?.index();
@@ -220,7 +220,8 @@ pub struct CopyIn {
 impl CopyIn {
     pub(crate) fn new(context: &Context, name: &Name, columns: &[String]) -> Result<Self> {
         let table = context.require_relation(name)?;
-        require_table(&table)?;
+        let kind = ObjectKind::of(&table);
+        ensure!(kind == ObjectKind::Table, WRONG_OBJECT_TYPE, "cannot copy to {kind} \"{name}\"");
         context.require_privilege(&table, &[Privilege::Insert])?;
         context.require_writable("COPY FROM")?;
         let mut positions = column_positions(&table, columns)?;

@@ -2,15 +2,16 @@
 //!
 //! Every change goes through [`Writer`], which maintains indexes and enforces constraints.
 
+mod compound;
 mod foreign_keys;
 mod insert;
 mod modify;
 mod writer;
 
-use sql_planner::schema::Table;
 use sql_planner::{Assignment, Expr};
 use sql_types::{Datum, Error, Result};
 
+pub(crate) use self::compound::Compound;
 pub(crate) use self::foreign_keys::{DeferredChecks, DeferredMark, Link, verify_deferred};
 pub use self::insert::CopyIn;
 pub(crate) use self::insert::Insert;
@@ -18,7 +19,6 @@ pub(crate) use self::modify::Modify;
 pub(crate) use self::writer::{Writer, default_values};
 use crate::context::Budget;
 use crate::rules::Rules;
-use crate::syntax::ObjectKind;
 use crate::{Context, Row};
 
 /// Counts affected rows and evaluates `RETURNING` on them.
@@ -55,14 +55,6 @@ async fn assign(context: &Context, rules: &Rules, assignments: &[Assignment], ol
         };
     }
     Ok(new)
-}
-
-fn require_table(table: &Table) -> Result<()> {
-    match ObjectKind::of(table) {
-        ObjectKind::Table => Ok(()),
-        ObjectKind::View => Err(Error::unsupported("writing through a view")),
-        kind => bail!(WRONG_OBJECT_TYPE, "cannot change {kind} \"{}\"", table.name),
-    }
 }
 
 fn concurrent_update() -> Error {

@@ -7,7 +7,7 @@ use sql_planner::{Assignment, Expr, Target};
 use sql_storage::{LockMode, LockWait, View};
 use sql_types::Result;
 
-use super::{Returning, Writer, assign, require_table};
+use super::{Returning, Writer, assign};
 use crate::access::AccessPath;
 use crate::plan::QueryPlan;
 use crate::rules::Rules;
@@ -31,7 +31,7 @@ enum Source {
 impl Modify {
     pub(crate) fn new(catalog: &Catalog, target: Target, assignments: Option<Vec<Assignment>>, returning: Vec<Expr>) -> Result<Self> {
         let Target { table, filter, join } = target;
-        require_table(&table)?;
+
         let rules = catalog.rules(table.oid)?;
         let source = match join {
             Some(query) => Source::Join(QueryPlan::new(catalog, &query)?),

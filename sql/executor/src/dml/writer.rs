@@ -19,9 +19,9 @@ use sql_storage::{Isolation, LockMode, LockWait, Locked};
 use sql_types::{Datum, Result, Type};
 
 use super::concurrent_update;
-use super::foreign_keys::KeyChanges;
+use super::foreign_keys::{KeyChanges, enforce};
 use crate::rules::{ColumnDefault, IndexEntry, Rules};
-use crate::{Context, Row, layout};
+use crate::{Context, Row, layout, lock};
 
 /// One version of a row, with the keys under which it is stored.
 pub(super) struct Version {
@@ -172,6 +172,9 @@ impl Writer {
             let value = layout::encode_row(&rules.table, &new.row, &mut self.buffer);
             self.store(&new.key, Some(value))?;
         }
+        if let Some(compound) = self.context.compound.get() {
+            lock(&compound.written).extend(change.old.iter().chain(&change.new).map(|version| version.key.clone()));
+        }
         self.key_changes.record(change)
     }
 
@@ -187,7 +190,12 @@ impl Writer {
 
     /// Runs referential actions and foreign key checks.
     pub(super) async fn finish(self) -> Result<()> {
-        if self.key_changes.is_empty() { Ok(()) } else { Box::pin(self.key_changes.enforce(&self.context)).await }
+        if let Some(compound) = self.context.compound.get() {
+            lock(&compound.key_changes).push(self.key_changes);
+        } else if !self.key_changes.is_empty() {
+            Box::pin(enforce(&self.context, vec![self.key_changes])).await?;
+        }
+        Ok(())
     }
 }
 

@@ -199,9 +199,15 @@ impl Binder<'_> {
         };
         let target = match conflict_target {
             Some(ast::ConflictTarget::Columns(names)) => {
-                ConflictTarget::Columns(names.iter().map(|name| column_position(table, name)).collect::<Result<_>>()?)
+                ConflictTarget::Keys(names.iter().map(|name| self.column(std::slice::from_ref(name))).collect::<Result<_>>()?, None)
             }
-            Some(ast::ConflictTarget::OnConstraint(name)) => ConflictTarget::Constraint(qualified_name(name)?.1),
+            Some(ast::ConflictTarget::OnConstraint(name)) => match crate::parse::conflict_target::unpack(name)? {
+                Some((keys, predicate)) => {
+                    let keys = keys.iter().map(|key| self.expr_in(Clause::Plain("ON CONFLICT"), key)).collect::<Result<_>>()?;
+                    ConflictTarget::Keys(keys, self.condition(predicate.as_ref(), "WHERE")?)
+                }
+                None => ConflictTarget::Constraint(qualified_name(name)?.1),
+            },
             None => ConflictTarget::Any,
         };
         let ast::OnConflictAction::DoUpdate(ast::DoUpdate { assignments, selection }) = action else {

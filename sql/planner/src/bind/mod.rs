@@ -20,7 +20,7 @@ use sqlparser::ast;
 use self::query::Cte;
 use self::scope::{Clause, Level};
 use crate::schema::Table;
-use crate::{Access, AccessKind, Bound, BoundStatement, ColumnId, Expr, OutputColumn, too_complex};
+use crate::{Access, AccessKind, Bound, BoundStatement, ColumnId, Expr, ModifyingCte, OutputColumn, too_complex};
 
 /// The deepest nesting of expressions, queries and views.
 const MAX_DEPTH: usize = 1000;
@@ -45,7 +45,8 @@ pub trait Catalog {
 /// Binds a query, `INSERT`, `UPDATE` or `DELETE`. The types of undeclared parameters are inferred.
 pub fn bind(statement: &ast::Statement, catalog: &dyn Catalog, declared: &[Option<Type>]) -> Result<Bound> {
     let parameters = declared.iter().map(|ty| ty.unwrap_or(Type::Unknown)).collect();
-    let mut binder = Binder { catalog: Some(catalog), parameters, ..Binder::default() };
+    let mut binder =
+        Binder { catalog: Some(catalog), parameters, at_top_level: matches!(statement, ast::Statement::Query(_)), ..Binder::default() };
     let (statement, columns) = binder.statement(statement, None)?;
     Ok(binder.into_bound(statement, columns))
 }
@@ -104,6 +105,9 @@ struct Binder<'a> {
     columns: Vec<ColumnInfo>,
     parameters: Vec<Type>,
     accesses: Vec<Access>,
+    modifying_ctes: Vec<ModifyingCte>,
+    /// Set until the `WITH` clause of the outermost statement is bound. No other may modify data.
+    at_top_level: bool,
     depth: usize,
     operators: usize,
     copied_nodes: usize,
@@ -112,7 +116,7 @@ struct Binder<'a> {
 impl Binder<'_> {
     fn into_bound(self, statement: BoundStatement, columns: Vec<OutputColumn>) -> Bound {
         let parameters = self.parameters.into_iter().map(|ty| if ty == Type::Unknown { Type::Text } else { ty }).collect();
-        Bound { statement, parameters, columns, accesses: self.accesses }
+        Bound { statement, parameters, columns, accesses: self.accesses, modifying_ctes: self.modifying_ctes }
     }
 
     fn new_column(&mut self) -> ColumnId {

@@ -1,6 +1,7 @@
 //! Binds whole queries: `WITH`, set operations and `VALUES`.
 
 use std::collections::HashMap;
+use std::mem::take;
 use std::ops::ControlFlow;
 
 use sql_types::{Error, NO_TYPMOD, Result, Type, common_type, sqlstate};
@@ -10,7 +11,10 @@ use super::from::rename;
 use super::scope::{Clause, Item, RelationKind, Scope};
 use super::select::Tail;
 use super::{Binder, ColumnInfo, MAX_OUTPUT_COLUMNS, reject};
-use crate::{Expr, ExprKind, JoinKind, Node, OutputColumn, Plan, Query, SetKind, SetOperation, SubqueryKind, identifier, qualified_name};
+use crate::{
+    Expr, ExprKind, JoinKind, ModifyingCte, Node, OutputColumn, Plan, Query, SetKind, SetOperation, Subquery, SubqueryKind, identifier,
+    qualified_name,
+};
 
 /// A query whose select list is not part of the plan yet, so that its context can still give types to untyped literals.
 pub(super) struct Selection {
@@ -72,6 +76,18 @@ fn count_references(query: &ast::Query) -> HashMap<String, usize> {
         ControlFlow::<()>::Continue(())
     });
     counts
+}
+
+fn modification(query: &ast::Query) -> Option<&ast::Statement> {
+    match &*query.body {
+        ast::SetExpr::Insert(statement) | ast::SetExpr::Update(statement) | ast::SetExpr::Delete(statement) => Some(statement),
+        _ => None,
+    }
+}
+
+/// Keeps only the name and type of a materialized column, so that statements with other column identifiers can refer to it.
+fn detach(item: &mut Item) {
+    item.expr = Expr::literal(sql_types::Datum::Null, item.expr.ty);
 }
 
 fn keeps_duplicates(quantifier: &ast::SetQuantifier) -> Result<bool> {
@@ -161,7 +177,7 @@ impl Binder<'_> {
             ast::SetExpr::Table(_) => return Err(Error::unsupported("TABLE in this position")),
             ast::SetExpr::Merge(_) => return Err(Error::unsupported("MERGE")),
             ast::SetExpr::Insert(_) | ast::SetExpr::Update(_) | ast::SetExpr::Delete(_) => {
-                return Err(Error::unsupported("a data-modifying statement in WITH or a subquery"));
+                return Err(Error::unsupported("a data-modifying statement outside the top-level WITH clause"));
             }
         };
         if tail.is_empty() {
@@ -221,8 +237,10 @@ impl Binder<'_> {
 
     /// Binds the `WITH` clause of a query and makes its names visible.
     pub(super) fn define_ctes(&mut self, outer: &ast::Query) -> Result<()> {
+        let at_top_level = take(&mut self.at_top_level);
         let Some(ast::With { with_token: _, recursive, cte_tables }) = &outer.with else { return Ok(()) };
         let references = count_references(outer);
+        let modifies = at_top_level && cte_tables.iter().any(|cte| modification(&cte.query).is_some());
         if *recursive {
             self.ctes.extend(cte_tables.iter().map(|cte| Cte {
                 name: identifier(&cte.alias.name),
@@ -239,11 +257,18 @@ impl Binder<'_> {
             }
             let own_references = count_references(query).get(&name).copied().unwrap_or(0);
             let uses = references.get(&name).map_or(0, |count| count - own_references);
+            if let Some(statement) = modification(query).filter(|_| modifies) {
+                self.modifying_cte(alias, statement, query, uses > 0)?;
+                continue;
+            }
             let query = if *recursive && own_references > 0 { self.recursive_query(alias, query)? } else { self.query(query)? };
             let mut items = Item::from_columns(&query.columns);
             rename(&mut items, alias)?;
             let (volatile, correlated) = (query.plan.is_volatile(), !query.plan.outer_columns().is_empty());
-            let source = if uses > 1 || volatile || *materialized == Some(ast::CteAsMaterialized::Materialized) {
+            if modifies {
+                items.iter_mut().for_each(detach);
+            }
+            let source = if modifies || uses > 1 || volatile || *materialized == Some(ast::CteAsMaterialized::Materialized) {
                 reject(&[
                     (volatile && correlated && uses > 1, "several references to a correlated, volatile WITH query"),
                     (self.forbid_recursion(&query.plan, "").is_err(), "a recursive reference inside a materialized WITH query"),
@@ -254,6 +279,26 @@ impl Binder<'_> {
             };
             self.ctes.push(Cte { name, items, source });
         }
+        Ok(())
+    }
+
+    /// Binds the statement with column identifiers of its own, because those of its target must start at zero.
+    fn modifying_cte(&mut self, alias: &ast::TableAlias, statement: &ast::Statement, query: &ast::Query, is_used: bool) -> Result<()> {
+        let (name, visible) = (identifier(&alias.name), self.ctes.len());
+        let saved = (take(&mut self.columns), take(&mut self.level), take(&mut self.accesses));
+        let (statement, columns) = self.statement(statement, Some(query))?;
+        let accesses = take(&mut self.accesses);
+        (self.columns, self.level, self.accesses) = saved;
+        self.accesses.extend(accesses);
+        self.ctes.truncate(visible);
+        reject(&[(is_used && columns.is_empty(), "a reference to a WITH query without RETURNING")])?;
+        let mut items = Item::from_columns(&columns);
+        rename(&mut items, alias)?;
+        items.iter_mut().for_each(detach);
+        let placeholder = self.project(Selection { plan: Plan::default(), items: items.clone() })?;
+        let (result, _) = Subquery::new(SubqueryKind::Rows, placeholder);
+        self.modifying_ctes.push(ModifyingCte { statement, result: is_used.then(|| result.clone()) });
+        self.ctes.push(Cte { name, items, source: CteSource::Materialized(Expr::new(ExprKind::Subquery(result), Vec::new(), Type::Void)) });
         Ok(())
     }
 

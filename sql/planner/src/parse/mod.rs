@@ -1,5 +1,6 @@
 //! Parses SQL text with `sqlparser`, adjusted to PostgreSQL's grammar.
 
+pub(crate) mod conflict_target;
 mod dialect;
 mod tokens;
 

@@ -39,10 +39,6 @@ const UNSUPPORTED_PHRASES: &[(&str, &str)] = &[
     ("WITH TIES", "FETCH ... WITH TIES"),
     (") . *", "expanding a composite value"),
     ("SET _ [", "assignment to an array element"),
-    ("CONFLICT ( _ ) WHERE", "ON CONFLICT with an index predicate"),
-    ("CONFLICT ( _ , _ ) WHERE", "ON CONFLICT with an index predicate"),
-    ("CONFLICT ( _ (", "ON CONFLICT with an index expression"),
-    ("CONFLICT ( (", "ON CONFLICT with an index expression"),
 ];
 
 /// Whether the tokens spell the phrase, in which `_` stands for any token.
@@ -68,7 +64,7 @@ fn ends_with(tokens: &[TokenWithSpan], phrase: &str) -> bool {
     tokens.len().checked_sub(phrase.split(' ').count()).is_some_and(|start| spells(&tokens[start..], phrase))
 }
 
-fn keyword(token: &TokenWithSpan) -> Keyword {
+pub(super) fn keyword(token: &TokenWithSpan) -> Keyword {
     if let Token::Word(word) = &token.token { word.keyword } else { Keyword::NoKeyword }
 }
 
@@ -165,6 +161,7 @@ fn push_keyword(tokens: &mut Vec<TokenWithSpan>, token: TokenWithSpan) -> Result
             into.token = Token::make_keyword("OVERWRITE");
             return replace(tokens, 2, "", span);
         }
+        (_, DO) => super::conflict_target::pack(tokens),
         (Some(INSERT), OVERWRITE) => return Err(unexpected(&token)),
         // The parser would take these for names, and `check_depth` for punctuation.
         (Some(previous), CASE | WHEN | END) if previous == COLLATE || ends_with(tokens, "::") => return Err(unexpected(&token)),
