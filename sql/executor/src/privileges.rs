@@ -4,9 +4,9 @@ use sql_planner::schema::{Grants, Privilege, Schema, Table};
 use sql_planner::{Access, AccessKind};
 use sql_types::{Error, Result};
 
-use crate::Context;
 use crate::context::is_system_schema;
 use crate::syntax::{ObjectKind, Role};
+use crate::{Context, layout};
 
 /// The grantee that stands for every user.
 pub(crate) const PUBLIC: &str = "public";
@@ -73,6 +73,8 @@ impl Context {
                 self.require_schema(&table.schema, Privilege::Usage)?;
                 self.require_privilege(table, &[privilege])?;
             }
+            // After DDL, conflicting writes may go to other key ranges than those that this statement reads.
+            self.transaction().note_read(|| layout::catalog_key(layout::record::TABLE, table.oid));
             if let Some(command) = command {
                 self.require_writable(command)?;
                 self.guard(table.oid);

@@ -65,6 +65,11 @@ impl Transaction {
         Ok(values)
     }
 
+    /// Makes a serializable commit depend on a key whose value the caller has cached.
+    pub fn note_read(&self, key: impl FnOnce() -> Bytes) {
+        self.state().note_read(View::Statement, || KeyRange::key(&key()));
+    }
+
     /// Starts a scan without any I/O.
     pub fn scan(&self, mut range: KeyRange, options: ScanOptions) -> Scan {
         // The engine keeps the catalog version under the empty key.
