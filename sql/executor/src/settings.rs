@@ -170,8 +170,27 @@ impl Settings {
         values.store("statement_timeout", &format_milliseconds(statement_timeout_ms))?;
         let mut settings = Self::starting_with(Arc::new(values));
         settings.set("default_transaction_read_only", Some(format_bool(!user.can_write)), false)?;
-        options.iter().try_for_each(|(name, value)| settings.set(name, Some(value), false))?;
+        for (name, value) in options {
+            if name == "options" { settings.apply_switches(value)? } else { settings.set(name, Some(value), false)? }
+        }
         Ok(Self::starting_with(settings.after_commit))
+    }
+
+    /// Applies `-c name=value` and `--name=value`, as in `PGOPTIONS`. A backslash escapes the next character.
+    fn apply_switches(&mut self, text: &str) -> Result<()> {
+        let mut characters = text.chars();
+        while !characters.as_str().is_empty() {
+            let mut word = String::new();
+            while let Some(character) = characters.next().filter(|character| !character.is_ascii_whitespace()) {
+                word.extend(if character == '\\' { characters.next() } else { Some(character) });
+            }
+            let assignment = word.strip_prefix("-c").or_else(|| word.strip_prefix("--")).unwrap_or(&word);
+            match assignment.split_once('=') {
+                Some((name, value)) => self.set(&name.replace('-', "_"), Some(value), false)?,
+                None => ensure!(assignment.is_empty(), SYNTAX_ERROR, "invalid command-line argument for server process: {word}"),
+            }
+        }
+        Ok(())
     }
 
     fn starting_with(initial: Arc<Values>) -> Self {
