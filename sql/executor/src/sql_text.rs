@@ -1,11 +1,12 @@
 //! Produces and rewrites the SQL text that the catalog stores.
 
+use std::collections::HashMap;
 use std::fmt::Display;
 use std::ops::ControlFlow;
 
 use sql_planner::schema::Table;
-use sql_planner::{identifier, parse_expr};
-use sql_types::{Result, quote_ident};
+use sql_planner::{Expr, ExprKind, identifier, parse_expr};
+use sql_types::{Datum, DefaultEnv, Error, Result, Type, quote_ident};
 use sqlparser::ast::{self, VisitMut};
 
 use crate::Context;
@@ -25,9 +26,11 @@ pub(crate) fn render(mut tree: impl VisitMut + Display) -> String {
     tree.to_string()
 }
 
-/// Prints an expression over one table without qualifiers, so that renaming the table does not affect it.
-pub(crate) fn render_row_expression(expr: &ast::Expr) -> String {
+/// Prints an expression of a table definition so that it depends on neither the table's name nor the session that evaluates it.
+pub(crate) fn render_definition(context: &Context, expr: &ast::Expr, bound: &Expr) -> Result<String> {
     let mut expr = expr.clone();
+    fix_time_literals(context, &mut expr, bound)?;
+    replace_nextval(&mut expr, |name| Ok(verbatim(nextval_call(&*context.require_relation(&name)?))))?;
     rewrite(&mut expr, |expr| {
         if let ast::Expr::CompoundIdentifier(parts) = expr
             && let Some(column) = parts.pop()
@@ -35,7 +38,43 @@ pub(crate) fn render_row_expression(expr: &ast::Expr) -> String {
             *expr = ast::Expr::Identifier(column);
         }
     });
-    render(expr)
+    Ok(render(expr))
+}
+
+/// Replaces literals that depend on the clock or the time zone with their present values.
+fn fix_time_literals(context: &Context, expr: &mut ast::Expr, bound: &Expr) -> Result<()> {
+    let mut spellings = HashMap::new();
+    for node in bound.descendants() {
+        let (text, fixed) = match (time_literal(node), node.as_literal()) {
+            (Some(text), _) => {
+                let value = Datum::from_text(text, node.ty, context)?;
+                let varies = node.ty.element().unwrap_or(node.ty) == Type::TimestampTz || text.contains(char::is_alphabetic);
+                (text, if varies { value.to_text(node.ty, &DefaultEnv) } else { text.to_owned() })
+            }
+            (None, Some(value)) if node.ty.is_string() => value.as_str().map(|text| (text, text.to_owned())).unwrap_or_default(),
+            _ => continue,
+        };
+        if spellings.insert(text, fixed.clone()).is_some_and(|other| other != fixed) {
+            return Err(Error::unsupported(format!("using the literal '{text}' with two types in one definition")));
+        }
+    }
+    rewrite(expr, |expr| {
+        if let ast::Expr::Value(literal) | ast::Expr::TypedString(ast::TypedString { value: literal, .. }) = expr
+            && let Some(fixed) = literal.clone().into_string().and_then(|text| spellings.get(text.as_str()))
+        {
+            literal.value = ast::Value::SingleQuotedString(fixed.clone());
+        }
+    });
+    Ok(())
+}
+
+/// The text of a date or time literal, which the binder leaves to be converted at run time.
+pub(crate) fn time_literal(expr: &Expr) -> Option<&str> {
+    let is_time = matches!(expr.ty.element().unwrap_or(expr.ty), Type::Date | Type::Time | Type::Timestamp | Type::TimestampTz);
+    match (&expr.kind, &expr.args[..]) {
+        (ExprKind::Cast { .. }, [operand]) if is_time && operand.ty == Type::Unknown => operand.as_literal()?.as_str(),
+        _ => None,
+    }
 }
 
 pub(crate) fn rename_column(text: &str, old: &str, new: &str) -> Result<String> {
@@ -52,13 +91,6 @@ pub(crate) fn rename_column(text: &str, old: &str, new: &str) -> Result<String> 
 pub(crate) fn nextval_call(sequence: &Table) -> String {
     let qualifier = if sequence.schema == "public" { String::new() } else { quote_ident(&sequence.schema) + "." };
     format!("nextval({}::regclass)", quote_string(&(qualifier + &quote_ident(&sequence.name))))
-}
-
-/// Prints a column default, resolving the sequences that it names.
-pub(crate) fn render_default(context: &Context, expr: &ast::Expr) -> Result<String> {
-    let mut expr = expr.clone();
-    replace_nextval(&mut expr, |name| Ok(verbatim(nextval_call(&*context.require_relation(&name)?))))?;
-    Ok(render(expr))
 }
 
 /// Replaces each `nextval` call that has a literal argument.

@@ -31,7 +31,7 @@ impl Editor {
                     let bound = bind_scalar(expr, Some(table), Some(definition.ty))?;
                     require_immutable(&bound, "a generation expression")?;
                     inputs.extend(bound.columns());
-                    table.columns[position].generated = Some(sql_text::render_row_expression(expr));
+                    table.columns[position].generated = Some(sql_text::render_definition(&self.context, expr, &bound)?);
                 }
             }
         }
@@ -45,7 +45,7 @@ impl Editor {
         let column = &table.columns[position];
         let bound = bind_scalar(expr, Some(table), Some((column.ty, column.typmod)))?;
         ensure!(bound.columns().is_empty(), FEATURE_NOT_SUPPORTED, "cannot use column reference in DEFAULT expression");
-        Ok(Some(sql_text::render_default(&self.context, expr)?).filter(|text| text != "NULL"))
+        Ok(Some(sql_text::render_definition(&self.context, expr, &bound)?).filter(|text| text != "NULL"))
     }
 
     pub(super) async fn add_column(&mut self, mut table: Table, definition: &ColumnDefinition) -> Result<()> {

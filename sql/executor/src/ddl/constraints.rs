@@ -9,8 +9,9 @@ use sqlparser::ast;
 
 use super::storage::Transform;
 use super::{Editor, column_positions, find_constraint};
+use crate::Context;
 use crate::rules::CONDITION;
-use crate::sql_text::render_row_expression;
+use crate::sql_text::{render_definition, time_literal};
 use crate::syntax::{ConstraintDefinition, IndexDefinition, KeyDefinition, ObjectKind, Reference, Rule};
 
 const INDEX_KEYS_MAX: usize = 32;
@@ -18,15 +19,18 @@ const INDEX_KEYS_MAX: usize = 32;
 impl Editor {
     pub(super) async fn create_index(&mut self, definition: &IndexDefinition) -> Result<()> {
         let (table, _) = self.owned(&definition.table, &[ObjectKind::Table, ObjectKind::MaterializedView])?;
-        let (keys, labels): (Vec<_>, Vec<_>) = definition.keys.iter().map(|key| index_key(&table, key)).collect::<Result<_>>()?;
-        if let Some(predicate) = &definition.predicate {
-            require_immutable(&bind_scalar(predicate, Some(&table), CONDITION)?, "an index predicate")?;
+        let (keys, labels): (Vec<_>, Vec<_>) =
+            definition.keys.iter().map(|key| index_key(&self.context, &table, key)).collect::<Result<_>>()?;
+        let mut predicate = None;
+        if let Some(condition) = &definition.predicate {
+            let bound = bind_scalar(condition, Some(&table), CONDITION)?;
+            require_immutable(&bound, "an index predicate")?;
+            predicate = Some(render_definition(&self.context, condition, &bound)?);
         }
         let name = definition.name.clone().unwrap_or_else(|| self.generate_name(&table, &labels, "idx"));
         if self.skip_if(definition.if_not_exists, self.require_unused_name(&table.schema, &name))?.is_none() {
             return Ok(());
         }
-        let predicate = definition.predicate.as_ref().map(render_row_expression);
         self.add_index(table, Index { unique: definition.unique, predicate, ..self.new_index(name, keys).await? }).await
     }
 
@@ -80,7 +84,7 @@ impl Editor {
                 ensure!(!bound.needs_io(), FEATURE_NOT_SUPPORTED, "a check constraint with side effects is not supported");
                 columns.extend(bound.columns());
                 let label = if let [only] = columns[..] { std::slice::from_ref(&table.columns[only].name) } else { &[] };
-                (choose_name(label, "check")?, ConstraintKind::Check(render_row_expression(condition)))
+                (choose_name(label, "check")?, ConstraintKind::Check(render_definition(&self.context, condition, &bound)?))
             }
             Rule::References(reference) => {
                 let (name, key) = (choose_name(&definition.columns, "fkey")?, self.foreign_key(&table, &columns, reference)?);
@@ -125,7 +129,7 @@ impl Editor {
 }
 
 /// Returns a key part and its contribution to a generated index name.
-fn index_key(table: &Table, definition: &KeyDefinition) -> Result<(IndexKey, String)> {
+fn index_key(context: &Context, table: &Table, definition: &KeyDefinition) -> Result<(IndexKey, String)> {
     let &KeyDefinition { ref expr, ref operator_class, descending, nulls_first } = definition;
     let bound = bind_scalar(expr, Some(table), None)?;
     require_immutable(&bound, "an index expression")?;
@@ -135,15 +139,25 @@ fn index_key(table: &Table, definition: &KeyDefinition) -> Result<(IndexKey, Str
         let fits = ty == Some(bound.ty.name()) || (bound.ty.is_string() && matches!(ty, Some("text" | "varchar")));
         ensure!(fits, FEATURE_NOT_SUPPORTED, "operator class {class} for type {} is not supported", bound.ty);
     }
+    let text = render_definition(context, expr, &bound)?;
     let (value, label) = match (&bound.kind, expr) {
         (ExprKind::Column(position), _) => (IndexValue::Column(*position), table.columns[*position].name.as_str()),
-        (ExprKind::Call(function), ast::Expr::Function(_)) => (IndexValue::Expression(render_row_expression(expr)), function.name),
-        _ => (IndexValue::Expression(render_row_expression(expr)), "expr"),
+        (ExprKind::Call(function), ast::Expr::Function(_)) => (IndexValue::Expression(text), function.name),
+        _ => (IndexValue::Expression(text), "expr"),
     };
     Ok((IndexKey { value, descending, nulls_first, operator_class: operator_class.clone() }, label.to_owned()))
 }
 
 pub(super) fn require_immutable(expr: &Expr, place: &str) -> Result<()> {
+    /// The stored text has fixed values for these.
+    fn erase_time_literals(expr: &mut Expr) {
+        if time_literal(expr).is_some() {
+            *expr = Expr::literal(sql_types::Datum::Null, expr.ty);
+        }
+        expr.args.iter_mut().for_each(erase_time_literals);
+    }
+    let mut expr = expr.clone();
+    erase_time_literals(&mut expr);
     ensure!(expr.volatility() == Volatility::Immutable, INVALID_OBJECT_DEFINITION, "functions in {place} must be immutable");
     Ok(())
 }
