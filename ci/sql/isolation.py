@@ -59,6 +59,11 @@ SCHEDULES = {
     "parent deleted late": "a INSERT INTO child VALUES (1); b! DELETE FROM t WHERE k = 1",
     "parent deleted first": f"b {get(2)}; a DELETE FROM t WHERE k = 1; b! INSERT INTO child VALUES (1)",
     "parent updated": f"a {put(1, 11)}; b INSERT INTO child VALUES (1); b COMMIT",
+    "child deleted first": "c INSERT INTO child VALUES (1); c COMMIT; a DELETE FROM child; b! DELETE FROM t WHERE k = 1; a ROLLBACK",
+    "key moved": "a UPDATE t SET k = 3 WHERE k = 1; b! UPDATE t SET v = v + 1 WHERE v = 10",
+    "joined update": f"a {put(1, 11)}; b! UPDATE t SET v = t.v + x.v FROM t x WHERE x.k = t.k",
+    "DO NOTHING takes no lock": f"a INSERT INTO t VALUES (1, 0) ON CONFLICT DO NOTHING; b {put(1, 12)}",
+    "table lock": f"a {put(1, 11)}; b! LOCK t; a COMMIT; b {get(1)}",
     "index build waits for writers": "a INSERT INTO t VALUES (3, 10); b! CREATE UNIQUE INDEX ON t (v)",
     "writers wait for an index build": "a CREATE UNIQUE INDEX ON t (v); b! INSERT INTO t VALUES (3, 10)",
 }

@@ -1,0 +1,207 @@
+r"""DDL, DML, constraints and index lookups, compared with PostgreSQL: rows, column types, tags, SQLSTATEs and constraint names.
+
+In statements/*.sql, `;` ends a message and `\;` separates statements within one. A line that starts with `ann:` runs as that user.
+`--record` writes the fixture of a new storage format.
+"""
+
+import contextlib
+import random
+import re
+import subprocess
+import sys
+import unittest
+from collections.abc import Iterator
+from pathlib import Path
+from typing import ClassVar
+
+from psycopg import pq
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from judge.sql import Connection, Postgres, SqlServer, outcome
+
+HERE = Path(__file__).resolve().parent
+FIXTURE = HERE.parent / "fixtures/sql"
+QUICK = "--quick" in sys.argv
+VALUES = {
+    "a": ["-1", "0", "1", "2", "255", "256", "70000"],
+    "b": ["''", "'a'", "'a '", "'ab'", "'b'", "'é'"],
+    "c": ["-1.5", "0", "1", "1.00", "1.01", "10", "'NaN'"],
+}
+INDEXES = [
+    "CREATE INDEX ON r (a, b); CREATE INDEX ON r (c DESC)",
+    "ALTER TABLE r ADD PRIMARY KEY (a, b, c)",
+    "ALTER TABLE r ADD PRIMARY KEY (b, a), ADD UNIQUE (c, a)",
+    "CREATE UNIQUE INDEX ON r (b, c); CREATE INDEX ON r (c) WHERE a > 0; CREATE INDEX ON r (b)",
+]
+UNSUPPORTED = {
+    "CREATE TEMP TABLE x (a int)": "TEMP",
+    "CREATE TABLE x (a int) PARTITION BY RANGE (a)": "PARTITION BY",
+    "CREATE TABLE x (a int UNIQUE DEFERRABLE)": "DEFERRABLE",
+    'CREATE TABLE x (a text COLLATE "en_US")': "collation",
+    "CREATE INDEX ON x USING gin (a)": "gin",
+    "CREATE TRIGGER x BEFORE INSERT ON x EXECUTE FUNCTION f()": "TRIGGER",
+    "ALTER TABLE x ENABLE ROW LEVEL SECURITY": "ENABLE",
+    "GRANT SELECT (a) ON x TO ann": "column privilege",
+    "SET DateStyle = German": "DateStyle",
+    "COPY x FROM 'rows.csv'": "server file",
+}
+
+
+def script(path: Path) -> Iterator[tuple[str, str]]:
+    """Each message of a script, with its user."""
+    for line in path.read_text().replace("\n ", " ").splitlines():
+        for sql in [] if line.startswith("--") else re.split(r"(?<!\\);", line.removeprefix("ann:"))[:-1]:
+            yield "ann" if line.startswith("ann:") else "admin", sql.replace("\\;", ";").strip()
+
+
+def observe(connection: Connection, sql: str) -> tuple[object, str]:
+    """What must be equal on both servers, and the error message, which may differ."""
+    result = connection.pgconn.exec_(sql.encode())
+    status = connection.pgconn.transaction_status
+    if code := result.error_field(pq.DiagnosticField.SQLSTATE):
+        return (code, result.error_field(pq.DiagnosticField.CONSTRAINT_NAME), status), result.get_error_message()
+    columns = [(result.fname(column), result.ftype(column)) for column in range(result.nfields)]
+    rows = [[result.get_value(row, column) for column in range(result.nfields)] for row in range(result.ntuples)]
+    is_ordered = re.search(r"(?i)^fetch|^select.* order by ", sql)
+    return (result.command_status, columns, rows if is_ordered else sorted(rows, key=repr), status), ""
+
+
+def random_statement(rng: random.Random) -> str:
+    def value(column: str) -> str:
+        return rng.choice([*VALUES[column], "NULL"])
+
+    def condition(column: str) -> str:
+        comparison = rng.choice(["<", "<=", ">", ">=", "<>"])
+        forms = ["{0} = {1}", "{0} {3} {1}", "{1} {3} {0}", "{0} IN ({1}, {2})", "{0} BETWEEN {1} AND {2}", "{0} IS NULL", "a > 0"]
+        forms += ["({0} = {1} OR {0} = {2})", f"b LIKE {value('b')[:-1]}%'".replace("NUL%", "'_%")]
+        return rng.choice(forms).format(column, value(column), value(column), comparison)
+
+    where = " AND ".join(condition(column) for column in rng.choices("abc", k=rng.randint(0, 3))) or "true"
+    rows = ", ".join(f"({', '.join(map(value, 'abc'))})" for _ in range(rng.randint(1, 3)))
+    column, direction = rng.choice("abc"), rng.choice(["", " DESC"])
+    keys = rng.sample("abc", rng.randint(1, 3))
+    order = ", ".join(key + rng.choice([direction] * 5 + [" DESC NULLS LAST", " NULLS FIRST"]) for key in keys)
+    choices = {
+        f"INSERT INTO r VALUES {rows} ON CONFLICT DO NOTHING": 10,
+        f"UPDATE r SET {column} = {value(column)} WHERE {where} AND a = {value('a')} AND b = {value('b')} RETURNING *": 3,
+        f"DELETE FROM r WHERE {where} AND {column} = {value(column)} RETURNING *": 1,
+        f"SELECT * FROM r WHERE {where}": 6,
+        f"SELECT {', '.join(keys)} FROM r WHERE {where} ORDER BY {order} LIMIT {rng.randint(1, 6)} OFFSET {rng.randint(0, 2)}": 6,
+        f"SELECT {rng.choice(['min', 'max', 'count'])}({column}) FROM r WHERE {where}": 2,
+        "ROLLBACK; BEGIN": 1,
+        "COMMIT": 3,
+    }
+    return rng.choices(list(choices), list(choices.values()))[0]
+
+
+def add_user(server: SqlServer) -> None:
+    with server.engine.client() as engine:
+        engine.call("ACL", "SETUSER", "ann", "on", ">pw", "role=read-write")
+
+
+class Tables(unittest.TestCase):
+    ours: ClassVar[SqlServer]
+    reference: ClassVar[Postgres]
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        cls.ours, cls.reference = cls.enterClassContext(SqlServer()), cls.enterClassContext(Postgres())
+        add_user(cls.ours)
+        with cls.reference.connect() as connection:
+            connection.execute("CREATE USER ann")
+
+    def database(self, name: str) -> dict[str, list[Connection]]:
+        """Creates a database on both servers, and returns each user's connections to it."""
+        sessions: dict[str, list[Connection]] = {"admin": [], "ann": []}
+        for endpoint in (self.ours, self.reference):
+            with endpoint.connect() as connection:
+                connection.execute(f"CREATE DATABASE {name}")
+            sessions["admin"].append(self.enterContext(contextlib.closing(endpoint.connect(dbname=name))))
+            sessions["ann"].append(self.enterContext(contextlib.closing(endpoint.connect(dbname=name, user="ann", password="pw"))))
+        return sessions
+
+    def compare(self, sessions: dict[str, list[Connection]], statements: list[tuple[str, str]]) -> None:
+        differences = []
+        for user, sql in statements:
+            ours, reference = (observe(connection, sql) for connection in sessions[user])
+            if ours[0] != reference[0]:
+                differences.append(f"\n{sql}\n  ours:       {ours}\n  PostgreSQL: {reference}")
+        self.assertTrue(statements and not differences, "".join(differences[:20]))
+
+    def test_scripts(self) -> None:
+        for path in sorted((HERE / "statements").iterdir()):
+            with self.subTest(path.name):
+                self.compare(self.database(path.stem), list(script(path)))
+
+    def test_indexes_do_not_change_results(self) -> None:
+        sessions = self.database("generated")
+        for seed, indexes in enumerate(INDEXES * (1 if QUICK else 10)):
+            rng = random.Random(seed)
+            setup = f"ROLLBACK; DROP TABLE IF EXISTS r; CREATE TABLE r (a int, b varchar, c numeric(4, 2)); {indexes}"
+            with self.subTest(indexes, seed=seed):
+                self.compare(sessions, [("admin", sql) for sql in [setup, *(random_statement(rng) for _ in range(300))]])
+
+    def test_indexes_are_used(self) -> None:
+        connection = self.enterContext(self.ours.connect())
+        connection.execute("CREATE TABLE e (a int, b bigint, c varchar(9) UNIQUE, PRIMARY KEY (a, b)); CREATE INDEX ON e (lower(c))")
+        for sql, expected in {
+            "SELECT * FROM e WHERE b = 2 AND a = 1": "Index Scan using e_pkey",
+            "SELECT * FROM e WHERE a = 1 OR a = 2": "Index Scan using e_pkey",
+            "SELECT * FROM e WHERE a = 1 ORDER BY b DESC LIMIT 1": "Index Scan Backward using e_pkey",
+            "SELECT max(c) FROM e": "Index Scan Backward using e_c_key",
+            "SELECT * FROM e WHERE c LIKE 'ab%'": "Index Scan using e_c_key",
+            "UPDATE e SET b = 1 WHERE c IN ('x', 'y')": "Index Scan using e_c_key",
+            "DELETE FROM e WHERE lower(c) = 'x'": "Index Scan using e_lower_idx",
+            "SELECT * FROM e WHERE b = 2": "Seq Scan",
+        }.items():
+            with self.subTest(sql):
+                self.assertIn(expected, str(outcome(connection, f"EXPLAIN {sql}")))
+
+    def test_startup_options(self) -> None:
+        options = r"-c search_path=a,\ b --lock-timeout=2s -capp.name=x"
+        sessions = {"admin": [self.enterContext(endpoint.connect(options=options)) for endpoint in (self.ours, self.reference)]}
+        self.compare(sessions, [("admin", f"RESET ALL; SHOW {name}") for name in ("search_path", "lock_timeout", "app.name")])
+
+    def test_an_old_snapshot_reads_but_cannot_write_past_ddl(self) -> None:
+        old, new = self.enterContext(self.ours.connect()), self.enterContext(self.ours.connect())
+        for level, change in [
+            ("REPEATABLE READ", "CREATE INDEX ON written (k)"),
+            ("REPEATABLE READ", "ALTER TABLE seen ADD FOREIGN KEY (k) REFERENCES written"),
+            ("SERIALIZABLE", "DROP INDEX seen_k_idx; INSERT INTO seen SELECT k FROM written"),
+            ("SERIALIZABLE", "TRUNCATE seen"),
+        ]:
+            new.execute("""DROP TABLE IF EXISTS seen, written; CREATE TABLE seen (k int); CREATE INDEX ON seen (k);
+                CREATE TABLE written (k int PRIMARY KEY); INSERT INTO written VALUES (1)""")
+            old.execute("SELECT FROM seen")
+            old.execute(f"BEGIN ISOLATION LEVEL {level}; SELECT 1")
+            new.execute(change)
+            self.assertEqual(outcome(old, "SELECT k FROM seen WHERE k = 1"), [])
+            self.assertIn("40001", [outcome(old, "DELETE FROM written"), outcome(old, "COMMIT")], change)
+
+    def test_unsupported_features_are_named(self) -> None:
+        connection = self.enterContext(self.ours.connect())
+        for sql, feature in UNSUPPORTED.items():
+            self.assertRegex(str(observe(connection, sql)), f"0A000.*{feature}")
+
+    def test_format_1_opens(self) -> None:
+        sessions, server = self.database("fixture"), SqlServer()
+        subprocess.run(["tar", "-C", server.engine.folder.name, "-xf", FIXTURE / "v1.tar.xz"], check=True)
+        add_user(self.enterContext(server))
+        sessions["admin"][0] = self.enterContext(server.connect(dbname="fixture"))
+        sessions["ann"][0] = self.enterContext(server.connect(dbname="fixture", user="ann", password="pw"))
+        sessions["admin"][1].execute((FIXTURE / "contents.sql").read_text())
+        self.compare(sessions, list(script(FIXTURE / "checks.sql")))
+
+
+def record(archive: str) -> None:
+    with SqlServer() as server:
+        server.tool("psql", "-v", "ON_ERROR_STOP=1", "-c", "CREATE DATABASE fixture", "-c", r"\c fixture", "-f", f"{FIXTURE}/contents.sql")
+        server.engine.stop()
+        subprocess.run(["tar", "-C", server.engine.folder.name, "--sparse", "-cJf", archive, "data"], check=True)
+
+
+if __name__ == "__main__":
+    if "--record" in sys.argv:
+        record(sys.argv[-1])
+    else:
+        unittest.main(argv=[argument for argument in sys.argv if argument != "--quick"])
