@@ -1,7 +1,7 @@
 -- One statement per line. Each must give PostgreSQL's columns and rows, or its SQLSTATE.
 -- Grammar
 select -2 ^ 2, ~1 + 1, - - 1, -2147483648, 2 * -1, 1>-1, 1<-1, 1<>-1, 1>=-1, 5%2, @ -3 + 1, 1=-1
-select 1 is distinct from 2 and false, 1 is not distinct from 1 or false, not exists (select) is null
+select 1 is distinct from 2 and false, 1 is not distinct from 1 or false, not exists (select 1) is null
 select 'a' || 'b' ~ 'ab', 'a' operator(pg_catalog.~) 'a' collate pg_catalog.default, 'a'::text collate "C", pg_catalog.lower('A') collate "C"
 select 1 isnull, null notnull, 1 top, 2 as from, 3 sample, 4 view, $x$a'b$x$, E'a\n\x41\101', U&'\0041'
 select E'\u00e9'
@@ -52,7 +52,7 @@ select id from a where rank() over () = 1
 select distinct i from a order by j
 select 1 from a where i
 select '{}'::json union select '{}'::json
-select row_to_json(x), x from a x
+select row_to_json(x), x::text from a x
 select a.id, to_jsonb(c), c.* from a left join c on a.id = c.id
 select a.id, to_jsonb(x), x is null from a left join c x on a.id = x.id
 select json_agg(s order by id) from (select id, t from a) s
@@ -122,6 +122,8 @@ select count(*) over (), row_number() over (order by i) from e
 select sum(i) over (rows -1 preceding) from a
 select ntile(0) over () from a
 select id, sum(id) over (partition by parent % 2 order by id) from big
+select bool_and(x = y) from (select row_number() over w x, rank() over (order by label) z, count(*) over (w rows unbounded preceding) y from big window w as (order by id % 3)) s where z > 0
+select sum(x) over () from (select count(*) over () x from a) s
 -- Set operations and WITH
 select null union select 1 union select 2.5 order by 1
 select '1' union all select 2 order by 1 desc limit 1

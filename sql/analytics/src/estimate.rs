@@ -9,6 +9,8 @@ use sql_planner::schema::{Table, TableKind};
 use sql_planner::{ColumnId, Comparison, Expr, ExprKind, JoinKind, Node, Plan, TableScan};
 use sql_types::{Datum, Result};
 
+use crate::rewrite::planned_inputs;
+
 /// The assumed size of a system table, function result or materialized `WITH` query.
 const UNKNOWN_ROWS: f64 = 100.0;
 /// The assumed size of a group, and of one iteration of a recursion.
@@ -44,7 +46,7 @@ pub(crate) fn over_table_row(scan: &TableScan, expr: &Expr) -> Expr {
 }
 
 fn scans(plan: &Plan) -> Vec<(&TableScan, Option<&Expr>)> {
-    as_scan(plan).map_or_else(|| plan.inputs.iter().flat_map(scans).collect(), |scan| vec![scan])
+    as_scan(plan).map_or_else(|| plan.inputs[..planned_inputs(plan)].iter().flat_map(scans).collect(), |scan| vec![scan])
 }
 
 async fn table_size(scan: &TableScan, filter: Option<&Expr>, context: &Context) -> Result<(ColumnId, TableSize)> {

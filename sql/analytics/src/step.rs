@@ -8,7 +8,7 @@ use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{DataFusionError, Result, internal_datafusion_err};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr, expressions};
-use datafusion::physical_plan::coop::make_cooperative;
+
 use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties};
@@ -103,7 +103,7 @@ impl ExecutionPlan for Step {
 
     fn execute(&self, _: usize, task: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let output = (self.transform)(self.inputs.iter().map(|input| start(input, &task)).collect());
-        Ok(make_cooperative(Box::pin(RecordBatchStreamAdapter::new(self.schema(), output))))
+        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), output)))
     }
 }
 
@@ -111,6 +111,19 @@ impl ExecutionPlan for Step {
 pub(crate) fn start(exec: &Exec, task: &Arc<TaskContext>) -> Batches {
     let (exec, task) = (exec.clone(), task.clone());
     stream::once(async move { exec.execute(0, task) }).try_flatten().boxed()
+}
+
+/// Lets other tasks run between batches.
+///
+/// DataFusion's cooperative stream takes from the task's budget before it polls its input, so a plan deeper than that budget would
+/// never reach its leaves.
+pub(crate) async fn cooperate(batch: RecordBatch) -> Result<RecordBatch> {
+    if batch.num_rows() < batch::MAX_ROWS {
+        tokio::task::consume_budget().await;
+    } else {
+        tokio::task::yield_now().await;
+    }
+    Ok(batch)
 }
 
 /// Wraps an operator that can compute for a long time without yielding, so that other sessions move to another thread meanwhile.

@@ -211,6 +211,13 @@ impl OutputColumn {
     }
 }
 
+impl WindowCall {
+    /// Whether both windows have the same `PARTITION BY` and `ORDER BY`.
+    pub fn sorts_like(&self, other: &Self) -> bool {
+        self.partition == other.partition && self.order == other.order
+    }
+}
+
 impl TableScan {
     /// Every column, followed by the storage key.
     pub fn columns(&self) -> Vec<(ColumnId, Type)> {

@@ -26,7 +26,7 @@ use sql_planner::{ColumnId, Expr, Node, OutputColumn, Plan, Runtime, SortKey, ro
 use crate::batch::{self, Column};
 use crate::estimate::{Estimates, as_scan};
 use crate::explain::Profile;
-use crate::step::{Batches, Exec, Operator, Step, Transform, external};
+use crate::step::{Batches, Exec, Operator, Step, Transform, cooperate, external};
 
 /// A sort keeps only the first rows if at most this many are needed.
 const MAX_TOP_ROWS: usize = 100_000;
@@ -83,7 +83,7 @@ impl Execution {
             Node::Expand(calls, ordinality) => self.expand(input()?, calls, ordinality.is_some(), plan.node.defined_columns(), needed),
             Node::Join(kind, condition) => self.join(plan, *kind, condition, needed),
             Node::Aggregate(keys, calls) => self.aggregate(&plan.inputs[0], keys, calls, needed),
-            Node::Window(id, window) => self.window(input()?, *id, window),
+            Node::Window(_, window) => self.windows(plan, window, needed),
             Node::Distinct(keys, order) => self.group(self.sort(input()?, order, None)?, keys, &[], needed),
             Node::Sort(order) => self.sort(input()?, order, fetch),
             Node::Lock(locks) => self.lock(&plan.inputs[0], locks, needed),
@@ -110,7 +110,7 @@ impl Execution {
                 });
                 batch::new(&schema, arrays.collect::<Result<_>>()?, batch.num_rows())
             });
-            checked.try_filter(|batch| future::ready(batch.num_rows() > 0)).boxed()
+            checked.and_then(cooperate).try_filter(|batch| future::ready(batch.num_rows() > 0)).boxed()
         };
         Operator { exec: Step::exec(vec![exec], &columns, Arc::new(transform)), columns, profile }
     }

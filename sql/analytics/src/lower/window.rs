@@ -12,17 +12,17 @@ use datafusion::logical_expr::function::{PartitionEvaluatorArgs, WindowUDFFieldA
 use datafusion::logical_expr::{
     PartitionEvaluator, Signature, Volatility, WindowFrame, WindowFrameBound, WindowFrameUnits, WindowUDF, WindowUDFImpl,
 };
-use datafusion::physical_expr::LexOrdering;
 use datafusion::physical_expr::expressions::CastExpr;
+use datafusion::physical_expr::{LexOrdering, PhysicalSortExpr};
 use datafusion::physical_plan::sorts::sort::SortExec;
-use datafusion::physical_plan::windows::{WindowAggExec, create_window_expr};
+use datafusion::physical_plan::windows::{WindowAggExec, WindowExpr, create_window_expr};
 use futures::{StreamExt, TryStreamExt, stream};
 use sql_executor::Context;
-use sql_planner::{AggregateCall, ColumnId, Expr, ExprKind, FrameBound, FrameUnits, SortKey, WindowCall};
+use sql_planner::{AggregateCall, Expr, ExprKind, FrameBound, FrameUnits, Node, Plan, SortKey, WindowCall};
 use sql_types::{Accumulator, Datum, Env, Error, FunctionKind, NO_TYPMOD, Type, sqlstate};
 
-use super::Execution;
-use super::aggregate::passes;
+use super::aggregate::{Arguments, passes};
+use super::{Execution, Needed, including};
 use crate::batch::{self, Column};
 use crate::step::{Batches, Exec, Operator, Step, blocking, compare_by_address, external, unsupported};
 
@@ -34,39 +34,70 @@ fn fail<T>(code: &'static str, message: &str) -> Result<T> {
     Err(external(Error::new(code, message)))
 }
 
+/// Whether the frame has a `RANGE` offset.
+fn measures_distance(window: &WindowCall) -> bool {
+    window.units == FrameUnits::Range
+        && window.bounds.iter().any(|bound| matches!(bound, FrameBound::Preceding(Some(_)) | FrameBound::Following(Some(_))))
+}
+
 impl Execution {
-    pub(super) fn window(&self, input: Operator, id: ColumnId, window: &WindowCall) -> Result<Operator> {
-        let has_offset = window.bounds.iter().any(|bound| matches!(bound, FrameBound::Preceding(Some(_)) | FrameBound::Following(Some(_))));
-        let by_distance = has_offset && window.units == FrameUnits::Range;
-        let partition = window.partition.iter().map(|expr| SortKey { expr: expr.clone(), descending: false, nulls_first: false });
-        let mut keys: Vec<_> = partition.chain(window.order.iter().cloned()).collect();
-        if let Some(key) = keys.last_mut().filter(|key| by_distance && key.expr.ty == Type::Date) {
+    /// Runs the windows at the top of the plan that sort like `first` in one pass, so that they agree on the order of ties.
+    pub(super) fn windows(&self, mut plan: &Plan, first: &WindowCall, needed: &Needed) -> Result<Operator> {
+        let (mut windows, mut needed) = (Vec::new(), needed.clone());
+        // The windows of a subquery can be adjacent to those that read their results.
+        let mut read = Needed::new();
+        while let Node::Window(id, window) = &plan.node
+            && window.sorts_like(first)
+            && !read.contains(id)
+        {
+            windows.push((*id, &**window));
+            read = including(&read, plan.node.expressions());
+            plan = &plan.inputs[0];
+        }
+        needed.extend(read);
+        let partition = first.partition.iter().map(|expr| SortKey { expr: expr.clone(), descending: false, nulls_first: false });
+        let mut keys: Vec<_> = partition.chain(first.order.iter().cloned()).collect();
+        if let Some(key) =
+            keys.last_mut().filter(|key| key.expr.ty == Type::Date && windows.iter().any(|(_, window)| measures_distance(window)))
+        {
             key.expr = Expr::new(ExprKind::Cast { explicit: false, typmod: NO_TYPMOD }, vec![key.expr.clone()], Type::Timestamp);
         }
-        let (input, mut arguments) = self.arguments(input, &[&window.call])?;
-        let (input, mut keys) = self.sort_columns(input, &keys)?;
-        let sorted = LexOrdering::new(keys.clone()).map_or(input.exec.clone(), |order| Arc::new(SortExec::new(order, input.exec.clone())));
+        let calls: Vec<_> = windows.iter().map(|(_, window)| &window.call).collect();
+        let (input, arguments) = self.arguments(self.lower(plan, &needed, None)?, &calls)?;
+        let (input, keys) = self.sort_columns(input, &keys)?;
+        let (memory, mut columns, mut exprs) = (Arc::new(self.reservation()), input.columns.clone(), Vec::new());
+        for ((id, window), arguments) in windows.into_iter().zip(arguments) {
+            exprs.push(self.window_expr(window, arguments, keys.clone(), &input, &memory)?);
+            columns.push((id, window.call.function.ret));
+        }
+        let sorted = LexOrdering::new(keys).map_or(input.exec.clone(), |order| Arc::new(SortExec::new(order, input.exec.clone())));
+        let exec = blocking(Arc::new(WindowAggExec::try_new(exprs, charge(sorted, memory.clone()), false)?));
+        Ok(self.operator("WindowAgg", release(exec, memory), columns, &[&input]))
+    }
+
+    fn window_expr(
+        &self,
+        window: &WindowCall,
+        arguments: Arguments,
+        mut keys: Vec<PhysicalSortExpr>,
+        input: &Operator,
+        memory: &Arc<MemoryReservation>,
+    ) -> Result<Arc<dyn WindowExpr>> {
         let mut order = keys.split_off(window.partition.len());
-        if by_distance {
+        if measures_distance(window) {
             order[0].expr = Arc::new(CastExpr::new(order[0].expr.clone(), DataType::Decimal128(RANGE_DIGITS, 0), None));
         }
-        let memory = Arc::new(self.reservation());
         let (function, args) = match ranking_function(window.call.function.name) {
             Some(function) => (function, Vec::new()),
             None => {
-                let (arguments, context, signature) =
-                    (arguments.remove(0), self.context.clone(), Signature::variadic_any(Volatility::Volatile));
-                let function =
-                    ValueFunction { call: window.call.clone(), columns: arguments.columns, context, memory: memory.clone(), signature };
+                let (call, context, signature) = (window.call.clone(), self.context.clone(), Signature::variadic_any(Volatility::Volatile));
+                let function = ValueFunction { call, columns: arguments.columns, context, memory: memory.clone(), signature };
                 (Arc::new(WindowUDF::from(function)), arguments.references)
             }
         };
-        let (partition, frame) = (keys.into_iter().map(|key| key.expr).collect::<Vec<_>>(), Arc::new(self.frame(window)?));
-        let expr =
-            create_window_expr(&function.into(), id.to_string(), &args, &partition, &order, frame, sorted.schema(), false, false, None)?;
-        let exec = blocking(Arc::new(WindowAggExec::try_new(vec![expr], charge(sorted, memory.clone()), false)?));
-        let columns = input.columns.iter().copied().chain([(id, window.call.function.ret)]).collect();
-        Ok(self.operator("WindowAgg", release(exec, memory), columns, &[&input]))
+        let partition: Vec<_> = keys.into_iter().map(|key| key.expr).collect();
+        let (name, frame) = (function.name().to_owned(), Arc::new(self.frame(window)?));
+        create_window_expr(&function.into(), name, &args, &partition, &order, frame, input.exec.schema(), false, false, None)
     }
 
     fn frame(&self, window: &WindowCall) -> Result<WindowFrame> {

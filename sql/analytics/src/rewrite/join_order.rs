@@ -2,7 +2,7 @@
 
 use sql_planner::{Comparison, Expr, JoinKind, Node, Plan};
 
-use super::{conjuncts, is_lateral, new_column, reads_only, split_keys};
+use super::{conjuncts, is_lateral, new_column, planned_inputs, reads_only, split_keys};
 use crate::estimate::{Estimates, LOOKUP_COST};
 
 pub(crate) fn order_joins(mut plan: Plan, estimates: &Estimates) -> Plan {
@@ -12,7 +12,7 @@ pub(crate) fn order_joins(mut plan: Plan, estimates: &Estimates) -> Plan {
         graph.inputs = graph.inputs.into_iter().map(|input| order_joins(input, estimates)).collect();
         return graph.build(estimates);
     }
-    let rewritten = if is_lateral(&plan) { 1 } else { plan.inputs.len() };
+    let rewritten = planned_inputs(&plan);
     plan.inputs[..rewritten].iter_mut().for_each(|input| *input = order_joins(std::mem::take(input), estimates));
     start_from_subquery(plan, estimates)
 }

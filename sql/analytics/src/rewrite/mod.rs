@@ -28,7 +28,7 @@ fn prepare(plan: &mut Plan, context: &Context) {
         *plan = semi_join::convert(std::mem::take(plan));
     }
     plan.node.expressions_mut().into_iter().for_each(|expr| expr.fold(context));
-    let rewritten = if is_lateral(plan) { 1 } else { plan.inputs.len() };
+    let rewritten = planned_inputs(plan);
     plan.inputs[..rewritten].iter_mut().for_each(|input| prepare(input, context));
 }
 
@@ -40,6 +40,11 @@ pub(crate) fn new_column() -> ColumnId {
 
 pub(crate) fn is_lateral(plan: &Plan) -> bool {
     matches!(plan.node, Node::Join(..)) && !plan.inputs[1].outer_columns().is_empty()
+}
+
+/// How many leading inputs are planned along with the operator.
+pub(crate) fn planned_inputs(plan: &Plan) -> usize {
+    if is_lateral(plan) { 1 } else { plan.inputs.len() }
 }
 
 pub(crate) fn reads_only(expr: &Expr, columns: &Columns) -> bool {

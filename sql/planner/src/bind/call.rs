@@ -142,7 +142,8 @@ impl Binder<'_> {
     /// Adds an aggregate to the current query and returns its result column.
     fn aggregate(&mut self, call: AggregateCall) -> Result<Expr> {
         let operands = call.args.iter().chain(&call.filter).chain(call.order.iter().map(|key| &key.expr));
-        let is_outer = operands.flat_map(Expr::columns).max().is_some_and(|id| id < self.level.first_column);
+        let columns: Vec<_> = operands.flat_map(Expr::columns).collect();
+        let is_outer = !columns.is_empty() && !columns.iter().any(|id| self.level.provides(*id));
         reject(&[(is_outer, "an aggregate over only the columns of an enclosing query")])?;
         self.check_allowed(FunctionKind::Aggregate)?;
         if call.distinct {
@@ -235,7 +236,9 @@ impl Binder<'_> {
             return Ok(Expr::column(*id, ty));
         }
         let id = self.new_column();
-        self.level.windows.push((id, window));
+        // Adjacent windows share one sort.
+        let position = self.level.windows.iter().position(|(_, other)| other.sorts_like(&window));
+        self.level.windows.insert(position.unwrap_or(self.level.windows.len()), (id, window));
         Ok(Expr::column(id, ty))
     }
 
@@ -279,7 +282,7 @@ impl Binder<'_> {
     /// Binds a value that may not read the columns of the current query.
     pub(super) fn row_independent(&mut self, expr: &ast::Expr, clause: &'static str) -> Result<Expr> {
         let expr = self.expr_in(Clause::Plain(clause), expr)?;
-        if expr.columns().last().is_some_and(|id| *id >= self.level.first_column) {
+        if expr.columns().into_iter().any(|id| self.level.provides(id)) {
             return Err(Error::new(sqlstate::INVALID_COLUMN_REFERENCE, format!("argument of {clause} must not contain variables")));
         }
         Ok(expr)

@@ -52,6 +52,7 @@ fn trim_function(side: Option<&ast::TrimWhereField>) -> &'static str {
 pub(super) fn column_name(expr: &Ast, bound: &Expr) -> String {
     inherited_name(expr, bound).unwrap_or_else(|| match unparenthesized(expr) {
         Ast::Cast { .. } | Ast::TypedString(_) | Ast::Interval(_) => bound.ty.name().trim_start_matches('_').to_owned(),
+        Ast::Collate { expr, .. } => column_name(expr, bound),
         Ast::Case { .. } => "case".to_owned(),
         _ => "?column?".to_owned(),
     })

@@ -81,8 +81,6 @@ pub(super) struct Level {
     pub(super) scopes: Vec<Scope>,
     /// How many leading scopes are invisible, as they are to a join condition or a subquery without `LATERAL`.
     pub(super) hidden: usize,
-    /// Columns with smaller identifiers belong to enclosing queries.
-    pub(super) first_column: ColumnId,
     pub(super) clause: Clause,
     pub(super) aggregates: Vec<(ColumnId, AggregateCall)>,
     pub(super) windows: Vec<(ColumnId, WindowCall)>,
@@ -90,6 +88,11 @@ pub(super) struct Level {
 }
 
 impl Level {
+    /// Whether a column comes from this query's `FROM` clause.
+    pub(super) fn provides(&self, id: ColumnId) -> bool {
+        self.relations().flat_map(|relation| &relation.columns).any(|item| item.expr.typed_columns().any(|(column, _)| column == id))
+    }
+
     pub(super) fn relations(&self) -> impl Iterator<Item = &Relation> {
         self.scopes[self.hidden..].iter().flat_map(|scope| &scope.relations)
     }
@@ -118,8 +121,7 @@ fn undefined_column(name: &str, shown: String) -> Error {
 impl Binder<'_> {
     /// Runs `bind` in a new query level inside the current one.
     pub(super) fn in_new_level<T>(&mut self, bind: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
-        let level = Level { first_column: self.columns.len(), ..Level::default() };
-        self.outer_levels.push(std::mem::replace(&mut self.level, level));
+        self.outer_levels.push(std::mem::take(&mut self.level));
         let result = bind(self);
         self.level = self.outer_levels.pop().unwrap_or_default();
         result

@@ -131,6 +131,11 @@ impl Dialect for Postgres {
         if parser.parse_keyword(Keyword::COLLATE) {
             return Some(parser.parse_object_name(false).map(|collation| Expr::Collate { expr: Box::new(left.clone()), collation }));
         }
+        let negated = parser.peek_keyword(Keyword::NOT);
+        if [1, 2].iter().all(|ahead| parser.peek_nth_token_ref(ahead + usize::from(negated)).token == Token::LParen) {
+            let list = parser.maybe_parse(list_after_subquery).transpose()?;
+            return Some(list.map(|list| Expr::InList { expr: Box::new(left.clone()), list, negated }));
+        }
         let build = if parser.parse_keywords(&[Keyword::IS, Keyword::DISTINCT, Keyword::FROM]) {
             Expr::IsDistinctFrom
         } else if parser.parse_keywords(&[Keyword::IS, Keyword::NOT, Keyword::DISTINCT, Keyword::FROM]) {
@@ -147,6 +152,17 @@ fn parenthesized_query(parser: &mut Parser) -> Result<Expr, ParserError> {
     parser.expect_token(&Token::LParen)?;
     let query = parser.parse_query()?;
     parser.expect_token(&Token::RParen).map(|_| Expr::Subquery(query))
+}
+
+/// Parses `[NOT] IN ((SELECT 1), ...)`, which `sqlparser` takes for one subquery.
+fn list_after_subquery(parser: &mut Parser) -> Result<Vec<Expr>, ParserError> {
+    let _ = parser.parse_keyword(Keyword::NOT);
+    parser.expect_keyword_is(Keyword::IN)?;
+    parser.expect_token(&Token::LParen)?;
+    let mut list = vec![parser.parse_expr()?];
+    parser.expect_token(&Token::Comma)?;
+    list.extend(parser.parse_comma_separated(Parser::parse_expr)?);
+    parser.expect_token(&Token::RParen).map(|_| list)
 }
 
 /// Whether a word that begins an operand is an ordinary name, given the token after it.

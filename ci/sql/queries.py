@@ -1,0 +1,121 @@
+"""Compares written and generated queries with PostgreSQL, and checks plans, parameter types and unsupported features."""
+
+import argparse
+import re
+from pathlib import Path
+
+from _query_generator import Generator
+from judge.sql import Connection, Postgres, SqlServer
+from psycopg import pq
+
+UNSUPPORTED = {
+    "select i from a group by rollup (i)": "ROLLUP",
+    "select i from a group by grouping sets ((i), ())": "GROUPING SETS",
+    "select mode() within group (order by i) from a": "WITHIN GROUP",
+    "select * from a tablesample system (10)": "TABLESAMPLE",
+    "select * from a order by i fetch first 1 row with ties": "WITH TIES",
+    "select * from a order by i using >": "USING",
+    "select sum(i) over (rows 1 preceding exclude current row) from a": "EXCLUDE",
+    "select sum(i) over (order by n range 1 preceding) from a": "RANGE",
+    "select 1 between symmetric 2 and 0": "SYMMETRIC",
+    'select t collate "en_US" from a': "en_US",
+    "select (select max(a.i)) from a": "enclosing query",
+    r"select E'\xc3\xa9'": "byte escape",
+    "select 1 from a join b join c on true on true": "nested join",
+    "select ctid from a": "ctid",
+    "select array[[1], [2]]": "multidimensional",
+    "select * from w for update": "row locking",
+    "with x as (delete from a returning *) select * from x": "data-modifying",
+    "update w set i = 1": "view",
+    "insert into a values (1) on conflict (id) where i > 0 do nothing": "index predicate",
+}
+PARAMETERS = [
+    "select $1, $2 + 1, $3::date, coalesce($4, n) from a where v = $5 and id = any ($6) limit $7",
+    "select * from a join b using (id) where a.j in ($1, $2) and b.d between $3 and $4 and $5",
+    "select id from a union select $1",
+    "select case when b then $1 else j end, (select f from b where t like $2) from a",
+    "insert into a (id, v, n) values ($1, $2, $3) on conflict (id) do update set d = $4",
+    "insert into a (id, d) select $1, $2",
+    "update a set n = n + $1, c = $2 where (i, t) = ($3, $4)",
+]
+SELECTIVE = [
+    "select * from big join a on big.id = a.i",
+    "select * from a left join big on big.parent = a.id",
+    "select * from big x, big y, big z where x.parent = y.id and y.parent = z.id and z.id = 5",
+    "select * from big where id in (select i from a)",
+    "select * from a where not exists (select from big where parent = a.j)",
+    "select * from (select id, upper(label) from big) s join a using (id)",
+    "select * from (select parent, count(*) from big group by 1) s where parent = 7",
+    "with recursive r as (select 300 id union all select big.id from big, r where parent = r.id) select * from r",
+]
+
+
+def statements(name: str) -> list[str]:
+    lines = (Path(__file__).parent / "queries" / name).read_text().splitlines()
+    return [line for line in lines if not line.startswith("--")]
+
+
+def is_ordered(sql: str) -> bool:
+    outer, count = re.subn(r"\([^()]*\)", "", sql)
+    return is_ordered(outer) if count else " order by " in sql
+
+
+def run(connection: Connection, sql: str) -> tuple[object, str]:
+    """The SQLSTATE, or the tag, columns and text of the result; and the error message."""
+    result = connection.pgconn.exec_(sql.encode())
+    assert not connection.closed, f"the connection was lost: {sql}"
+    if result.status == pq.ExecStatus.FATAL_ERROR:
+        return result.error_field(pq.DiagnosticField.SQLSTATE), result.get_error_message()
+    columns = [(result.fname(column), result.ftype(column)) for column in range(result.nfields)]
+    rows = [[result.get_value(row, column) for column in range(result.nfields)] for row in range(result.ntuples)]
+    return (result.command_status, columns, rows if is_ordered(sql) else sorted(rows, key=repr)), ""
+
+
+def compare(ours: Connection, reference: Connection, queries: list[str], *, valid: bool) -> int:
+    """Prints and counts the differences. With `valid`, PostgreSQL must accept every query."""
+    differences = 0
+    for sql in queries:
+        (actual, message), (expected, rejection) = run(ours, sql), run(reference, sql)
+        if actual != expected or (valid and rejection):
+            differences += 1
+            print(f"{sql}\n  ours:       {actual!s:.600} {message}\n  PostgreSQL: {expected!s:.600} {rejection}", flush=True)
+    return differences
+
+
+def parameter_types(connection: Connection, sql: str) -> list[int]:
+    assert connection.pgconn.prepare(b"", sql.encode()).status == pq.ExecStatus.COMMAND_OK, sql
+    description = connection.pgconn.describe_prepared(b"")
+    return [description.param_type(index) for index in range(description.nparams)]
+
+
+def check_plans(ours: Connection) -> None:
+    for sql in SELECTIVE:
+        plan = "\n".join(line for (line,) in ours.execute(f"explain analyze {sql}"))
+        read = [int(rows) for rows in re.findall(r"Index Scan using \w+ on big.*actual.* rows=(\d+)", plan)]
+        assert "Seq Scan on big" not in plan and 0 < sum(read) < 50, f"{sql}\n{plan}"
+    plan = "\n".join(line for (line,) in ours.execute("explain select 1 / (x.id - x.id) from big x join big y on x.id = y.parent"))
+    assert "Hash Join" in plan and plan.count("Seq Scan on big") == 2, plan
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--quick", action="store_true", help="generate 200 queries instead of 3000")
+    parser.add_argument("--seed", type=int, default=0, help="seed of the first generated query")
+    options = parser.parse_args()
+    generated = [Generator(options.seed + offset).statement() for offset in range(200 if options.quick else 3000)]
+    with SqlServer() as server, Postgres("jit=off") as postgres, server.wait_ready() as ours, postgres.connect() as reference:
+        assert compare(ours, reference, statements("setup.sql"), valid=True) == 0
+        differences = compare(ours, reference, statements("compared.sql"), valid=False)
+        for half in (generated[::2], ["analyze", *generated[1::2]]):
+            differences += compare(ours, reference, half + SELECTIVE, valid=True)
+            check_plans(ours)
+        for sql in PARAMETERS:
+            assert parameter_types(ours, sql) == parameter_types(reference, sql), sql
+        for sql, feature in UNSUPPORTED.items():
+            code, message = run(ours, sql)
+            assert code == b"0A000" and feature in message, (sql, code, message)
+        assert differences == 0, f"{differences} queries differ from PostgreSQL"
+
+
+if __name__ == "__main__":
+    main()

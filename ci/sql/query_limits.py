@@ -1,0 +1,111 @@
+"""A query that needs too much memory, time or nesting fails alone, and no query reads or writes files."""
+
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from judge.replica_set import wait_for
+from judge.sql import Connection, SqlServer, outcome
+
+WIDE = "(select g, repeat('x', 5000) || g as t from generate_series(1, 1000000000) g)"
+TOO_LARGE = [
+    f"select * from {WIDE} s order by t",
+    f"select t, count(*) from {WIDE} s group by t",
+    f"select g, max(t) from {WIDE} s group by g",
+    f"select count(distinct t) from {WIDE} s",
+    f"select string_agg(t, '' order by g) from {WIDE} s",
+    f"select count(*) from {WIDE} x join {WIDE} y using (t)",
+    f"select count(*) from {WIDE} x join {WIDE} y on x.t < y.t",
+    f"select t, count(*) over () from {WIDE} s",
+    f"select 'a' not in (select t from {WIDE} s)",
+    f"with s as materialized {WIDE} select count(*) from s",
+    "with recursive r (t) as (select repeat('x', 100000) union select t || 'x' from r) select count(*) from r",
+    "select string_agg(repeat('x', 100), '') over (order by g) from generate_series(1, 10000) g",
+]
+ENDLESS = [
+    "select count(*) from generate_series(1, 1000000000000)",
+    "select g from generate_series(1, 1000000000000) g where g < 0",
+    "select count(*) from generate_series(1, 5000) x, generate_series(1, 1000000000000) y",
+    "select 1 from generate_series(1, 5000) x join generate_series(1, 1000000000000) y on x + y < 0",
+    "select 1 from generate_series(1, 5000) x join generate_series(1, 1000000000000) y on x * 0 = y * 0 and x + y < 0",
+    "select max(g::numeric) over (order by g rows between current row and unbounded following) from generate_series(1, 50000) g",
+    "with recursive r (n) as (select 1 union all select n from r) select count(*) from r",
+    "select (select count(*) from generate_series(g, 1000000000000)) from generate_series(1, 2) g",
+]
+# A prefix, an opening and a closing part that repeat around a core, and a number of repetitions that must work.
+NESTED = [
+    ("select ", "(", "1", ")", 150),
+    ("select ", "abs(", "1", ")", 150),
+    ("select ", "case when true then ", "1", " end", 150),
+    ("select ", "(select ", "g from generate_series(1, 1) g", ")", 80),
+    ("", "select * from (", "select 1", " limit 1) s", 80),
+    ("select ", "", "1", " * 1", 900),
+    ("select ", "", "1", "::int", 900),
+    ("select 1 where ", "", "true", " or 1 = 2", 2000),
+    ("", "", "select 1", " union all select 1 where false", 900),
+    ("select ", "nullif(", "1", ", 2)", 10),
+]
+
+
+def nesting(connection: Connection) -> None:
+    for prefix, opening, core, closing, depth in NESTED:
+        for count, expected in ((depth, [(1,)]), (6000, "54001")):
+            actual = outcome(connection, prefix + opening * count + core + closing * count)
+            assert actual == expected, (opening, closing, count, actual)
+    assert outcome(connection, "select " + "nullif(" * 60 + "1" + ", 2)" * 60) == "54001"
+    assert outcome(connection, "select " + "position(" * 60 + "1 1" + ")" * 60) == "54001"
+    assert outcome(connection, "select 1" + " + 1" * 4990 + " is distinct from 1") == "54001"
+    assert outcome(connection, "select 1 from " + ", ".join(f"abs(1) t{n}" for n in range(101))) == "54001"
+    doubling = "".join(f", t{n + 1} as (select x.* from t{n} x, t{n} y)" for n in range(50))
+    assert outcome(connection, f"with t0 as (select 1){doubling} select * from t50") == [(1,)]
+
+
+def interruption(connection: Connection, other: Connection) -> None:
+    connection.execute("set statement_timeout = 200")
+    for sql in ENDLESS:
+        assert outcome(connection, sql) == "57014", sql
+    connection.execute("set statement_timeout = 0")
+    with ThreadPoolExecutor() as pool:
+        running = pool.submit(outcome, connection, ENDLESS[3])
+
+        def cancelled() -> bool:
+            assert outcome(other, "select 1") == [(1,)]
+            connection.cancel_safe()
+            return running.done()
+
+        wait_for("the cancellation", cancelled)
+        assert running.result() == "57014"
+
+
+def files(connection: Connection) -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        path = Path(folder) / "rows.csv"
+        path.write_text("1\n")
+        connection.execute("create table t (x int)")
+        for sql in (
+            f"select * from '{path}'",
+            f"select * from read_csv('{path}')",
+            f"select pg_read_file('{path}')",
+            f"create external table x (x int) stored as csv location '{path}'",
+            f"copy t from '{path}'",
+            f"copy (select 2) to '{path}'",
+        ):
+            assert outcome(connection, sql) in ("0A000", "42501", "42601", "42883", "42P01"), sql
+        assert path.read_text() == "1\n"
+
+
+def main() -> None:
+    with SqlServer("--sql-query-memory-mb", "32") as server, server.wait_ready() as connection, server.connect() as other:
+        for sql in TOO_LARGE:
+            assert (actual := outcome(connection, sql)) == "53200", (sql, actual)
+        # Streaming and top-N queries may read more than the limit.
+        assert outcome(connection, f"select g from (select * from {WIDE} s limit 20000) s order by t limit 1") == [(1,)]
+        grouped = "select g, count(*) from generate_series(1, 100000) g group by g order by g offset 99999"
+        assert outcome(connection, grouped) == [(100000, 1)]
+        nesting(connection)
+        files(connection)
+        interruption(connection, other)
+
+
+if __name__ == "__main__":
+    main()
