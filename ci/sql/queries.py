@@ -25,9 +25,7 @@ UNSUPPORTED = {
     "select ctid from a": "ctid",
     "select array[[1], [2]]": "multidimensional",
     "select * from w for update": "row locking",
-    "with x as (delete from a returning *) select * from x": "data-modifying",
     "update w set i = 1": "view",
-    "insert into a values (1) on conflict (id) where i > 0 do nothing": "index predicate",
 }
 PARAMETERS = [
     "select $1, $2 + 1, $3::date, coalesce($4, n) from a where v = $5 and id = any ($6) limit $7",

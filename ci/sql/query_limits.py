@@ -98,6 +98,8 @@ def main() -> None:
     with SqlServer("--sql-query-memory-mb", "32") as server, server.wait_ready() as connection, server.connect() as other:
         for sql in TOO_LARGE:
             assert (actual := outcome(connection, sql)) == "53200", (sql, actual)
+        copies = ", ".join("t" * 300)
+        assert outcome(connection, f"select cardinality(array[{copies}]) from repeat('x', 1000000) t") == "54000"
         # Streaming and top-N queries may read more than the limit.
         assert outcome(connection, f"select g from (select * from {WIDE} s limit 20000) s order by t limit 1") == [(1,)]
         grouped = "select g, count(*) from generate_series(1, 100000) g group by g order by g offset 99999"

@@ -154,6 +154,24 @@ select * from jsonb_each('{"a": 1}'), lower('A') l, generate_series(1, 2) with o
 select x, x.value from jsonb_array_elements('[1, 2]') x
 select generate_series(1, 1000000000) limit 3
 select (array[1, 2, 3])[2:], (array[1, 2, 3])[:1], s.x[2], array[]::int[] from (select array[4, 5] x) s
+-- Less common spellings
+select (select 1 from b where b.id=a.id), count(*) from a group by (select 1 from b where b.id=a.id)
+select distinct (select 1 from b where b.id=a.id) from a order by (select 1 from b where b.id=a.id)
+select (a.*) from a
+select (a.*, 1)::text from a
+select count(a.*), count(distinct (i,j)) from a
+select 1 = any (values (1)), exists (values (1)), (values (1))
+select nullif(v,'a'), coalesce(v,c), coalesce(c,v), nullif(1,2.5), nullif(i,j), greatest(i,n), case when b then c else t end from a
+select 1.5::real in (1.5, 2), 0.1::real in (0.1, 2), 0.1::real in (0.1), 0.1::real = any(array[0.1])
+select '{}'::json is distinct from null
+select 1.e2, .5, 1e+2, 1.0e-2, 5-.5, 1+-2, 2^3^2, 1|2&3, 1<<2+1, 7#1
+select '{"a":[1]}'::jsonb->'a'->-1, '{"a":1}'::jsonb?'a', '{"a":1}'::jsonb-'a', '[1]'::jsonb@>'1', ('{"a":[1]}'::jsonb)['a'][0]
+select key, value, text, year, "end", s.end, s.user, match, path, point, line, level, prior, map from (select 1 as key, 1 as value, 1 as text, 1 as year, 1 as end, 1 as user, 1 as match, 1 as path, 1 as point, 1 as line, 1 as level, 1 prior, 1 map) s
+select date "x", text "y", extract, trim, convert, exists from (select 1 date, 1 text, 1 extract, 1 trim, 1 convert, 1 as exists) s
+select 1, view, cluster, format, settings, exclude, explain, start from (select 1 as view, 1 as cluster, 1 as format, 1 as settings, 1 as exclude, 1 as explain, 1 as start) s
+select id from a where id = any(array(select i from c)) 
+select id from a where id = any((select array_agg(i) from c)::int[])
+select sum(i) over (order by id rows between 3 following and 1 following), first_value(i) over (order by id rows between 1 preceding and 3 preceding), count(*) over (order by i groups between 2 following and 1 following), count(*) over (order by i range between 1 preceding and 3 preceding), id from a
 -- Changes
 create table m (id int primary key, x int default 7, y varchar(3), z int generated always as identity)
 insert into m select id, '1', null from a order by id returning *

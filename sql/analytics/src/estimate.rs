@@ -15,6 +15,7 @@ use crate::rewrite::planned_inputs;
 const UNKNOWN_ROWS: f64 = 100.0;
 /// The assumed size of a group, and of one iteration of a recursion.
 const FEW_ROWS: f64 = 10.0;
+const DEFAULT_DISTINCT_VALUES: f64 = 200.0;
 const DEFAULT_SELECTIVITY: f64 = 0.25;
 /// The cost of looking up a row in an index, relative to scanning it.
 pub(crate) const LOOKUP_COST: f64 = 4.0;
@@ -115,7 +116,10 @@ impl Estimates {
             match (self.column(&test.args[0]), self.column(&test.args[1])) {
                 (Some((_, Some(first))), Some((_, Some(second)))) => first.max(second),
                 // Without statistics, assume a foreign key into the smaller table.
-                (Some((first, _)), Some((second, _))) => first.min(second),
+                (Some(first), Some(second)) => {
+                    let distinct = |(total, distinct): (f64, Option<f64>)| distinct.unwrap_or(total.min(DEFAULT_DISTINCT_VALUES));
+                    first.0.min(second.0).max(distinct(first)).max(distinct(second))
+                }
                 (Some((total, distinct)), None) | (None, Some((total, distinct))) => distinct.unwrap_or(total),
                 (None, None) => left.min(right),
             }
@@ -123,12 +127,13 @@ impl Estimates {
         (left * right / conditions.iter().map(divisor).fold(1.0, f64::max)).max(1.0)
     }
 
-    /// For a column of a stored table, the table's size and, after `ANALYZE`, the number of distinct values.
+    /// For a column of a stored table, the table's size and, if known, the number of distinct values.
     fn column(&self, expr: &Expr) -> Option<(f64, Option<f64>)> {
         let id = expr.as_column()?;
         let (first, size) = self.0.range(..=id).next_back().filter(|(first, size)| id - **first < size.table.columns.len())?;
         let statistics = size.table.statistics.as_ref().and_then(|statistics| statistics.columns.get(id - first));
-        Some((size.total, statistics.map(|column| column.distinct as f64)))
+        let is_unique = size.table.indexes.iter().any(|index| index.unique && index.columns() == Some(vec![id - first]));
+        Some((size.total, is_unique.then_some(size.total).or(statistics.map(|column| column.distinct as f64))))
     }
 }
 

@@ -14,7 +14,8 @@ use crate::step::Batches;
 pub(crate) struct Profile {
     label: String,
     inputs: Vec<Arc<Profile>>,
-    estimate: OnceLock<f64>,
+    /// Zero if unknown.
+    estimate: AtomicU64,
     /// Receives this operator's counts, if it is one of many instances of the same line.
     template: OnceLock<Arc<Profile>>,
     loops: AtomicU64,
@@ -27,8 +28,8 @@ impl Profile {
         Arc::new(Self { label: label.into(), inputs, ..Self::default() })
     }
 
-    pub(crate) fn set_estimate(&self, rows: impl FnOnce() -> f64) {
-        self.estimate.get_or_init(rows);
+    pub(crate) fn set_estimate(&self, rows: f64) {
+        self.estimate.store(rows.round() as u64, Relaxed);
     }
 
     /// Adds the counts of this tree to another of the same shape.
@@ -59,7 +60,10 @@ impl Profile {
 
     fn write(&self, depth: usize, analyzed: bool, lines: &mut Vec<String>) {
         let arrow = if depth == 0 { String::new() } else { format!("{:>1$}", "->  ", 6 * depth) };
-        let estimate = self.estimate.get().map_or_else(String::new, |rows| format!("  (rows={rows:.0})"));
+        let estimate = match self.estimate.load(Relaxed) {
+            0 => String::new(),
+            rows => format!("  (rows={rows})"),
+        };
         let actual = match self.loops.load(Relaxed) {
             _ if !analyzed => String::new(),
             0 => " (never executed)".to_owned(),

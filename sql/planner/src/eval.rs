@@ -9,6 +9,11 @@ use sql_types::{Datum, Env, Error, Field, Function, Result, cast, sqlstate};
 use crate::expr::performs_io;
 use crate::{Comparison, Expr, ExprKind, Query, SubqueryCache};
 
+/// The most memory that the operands of one array, row or function may take together.
+const MAX_OPERAND_BYTES: usize = 256 << 20;
+/// A larger function result is not stored in a plan, where no memory limit would count it.
+const MAX_FOLDED_BYTES: usize = 256 << 10;
+
 /// What an expression may read besides its row.
 #[derive(Clone, Copy)]
 pub struct Context<'a> {
@@ -56,6 +61,24 @@ pub(crate) fn any(results: impl Iterator<Item = Result<Datum>>) -> Result<Datum>
 
 fn compare(comparison: Comparison, left: &Datum, right: &Datum) -> Datum {
     if left.is_null() || right.is_null() { Datum::Null } else { Datum::Bool(comparison.holds(left.cmp(right))) }
+}
+
+#[derive(Default)]
+struct Operands {
+    values: Vec<Datum>,
+    bytes: usize,
+}
+
+impl Operands {
+    fn push(&mut self, value: Datum) -> Result<()> {
+        self.bytes += value.memory_size();
+        if self.bytes > MAX_OPERAND_BYTES {
+            let message = format!("the operands of an expression exceed {} MiB", MAX_OPERAND_BYTES >> 20);
+            return Err(Error::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
+        }
+        self.values.push(value);
+        Ok(())
+    }
 }
 
 /// The progress of an operation that evaluates only the operands it needs.
@@ -127,8 +150,14 @@ impl Expr {
                     state.result
                 }
                 (None, [only]) => self.apply(&[only.eval(row, context)?], context)?,
-                (None, [left, right]) => self.apply(&[left.eval(row, context)?, right.eval(row, context)?], context)?,
-                (None, _) => self.apply(&args.iter().map(|arg| arg.eval(row, context)).collect::<Result<Vec<_>>>()?, context)?,
+                (None, [left, right]) if !matches!(self.kind, ExprKind::Row(_) | ExprKind::Array) => {
+                    self.apply(&[left.eval(row, context)?, right.eval(row, context)?], context)?
+                }
+                (None, _) => {
+                    let mut operands = Operands::default();
+                    args.iter().try_for_each(|arg| operands.push(arg.eval(row, context)?))?;
+                    self.apply(&operands.values, context)?
+                }
             },
         };
         Ok(Cow::Owned(value))
@@ -183,10 +212,11 @@ impl Expr {
                 }
                 return Ok(state.result);
             }
-            let mut args = Vec::with_capacity(self.args.len());
+            let mut operands = Operands::default();
             for arg in &self.args {
-                args.push(arg.eval_io(row, context, runtime).await?);
+                operands.push(arg.eval_io(row, context, runtime).await?)?;
             }
+            let args = operands.values;
             match &self.kind {
                 ExprKind::Subquery(subquery) => subquery.eval(&args, context, runtime).await,
                 ExprKind::Let(body) => body.eval_io(&args, context, runtime).await,
@@ -206,6 +236,7 @@ impl Expr {
         if self.operation_is_foldable()
             && self.args.iter().all(|arg| arg.as_literal().is_some())
             && let Ok(value) = self.eval(&[], context)
+            && (!matches!(self.kind, ExprKind::Call(_)) || value.memory_size() <= MAX_FOLDED_BYTES)
         {
             *self = Self::literal(value, self.ty);
         }

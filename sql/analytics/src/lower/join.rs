@@ -79,6 +79,8 @@ impl Execution {
         let (left, ids) = self.materialize(left, join.spec.keys[0].clone())?;
         join.spec.keys[0].iter_mut().zip(&ids).for_each(|(key, id)| *key = Expr::column(*id, key.ty));
         let (right, _, columns) = join.for_batch(&left, &ids, RecordBatch::new_empty(left.exec.schema()))?;
+        // The estimate is for the whole input, of which only a part is read.
+        right.profile.set_estimate(0.0);
         let (label, shared) = (join.spec.label("Index Lookup"), Arc::new((join, left.clone(), ids, right.profile.clone())));
         let run = move |batch: Result<RecordBatch>| -> Result<Batches> {
             let (join, left, ids, profile) = &*shared;

@@ -61,7 +61,7 @@ impl Execution {
             None => self.lower_node(plan, needed, fetch)?,
         };
         if self.explain {
-            operator.profile.set_estimate(|| self.estimates.rows(plan));
+            operator.profile.set_estimate(self.estimates.rows(plan));
         }
         let kept = operator.columns.iter().filter(|(id, _)| needed.contains(id)).map(|(id, _)| (*id, *id)).collect();
         self.select(operator, kept)

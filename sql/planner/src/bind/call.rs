@@ -6,6 +6,7 @@ use sql_types::{
 use sqlparser::ast;
 
 use super::coerce::types_of;
+use super::query::check_width;
 use super::scalar::{returns_set, row};
 use super::scope::Clause;
 use super::{Binder, reject};
@@ -81,6 +82,7 @@ impl Binder<'_> {
                 ast::FunctionArgExpr::Expr(expr) => bound.push(self.expr(expr)?),
                 ast::FunctionArgExpr::QualifiedWildcard(name) if expand => {
                     bound.extend(self.wildcard(Some(name))?.into_iter().map(|item| item.expr));
+                    check_width(bound.len())?;
                 }
                 ast::FunctionArgExpr::QualifiedWildcard(name) => {
                     let (schema, name) = qualified_name(name)?;

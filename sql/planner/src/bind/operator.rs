@@ -1,11 +1,12 @@
 //! Binds operators, predicates and subquery expressions.
 
-use sql_types::{Error, Result, Type, cast_is_noop, common_type, resolve_operator, sqlstate};
+use sql_types::{Datum, Error, Result, Type, cast_is_noop, common_type, resolve_operator, sqlstate};
 use sqlparser::ast::{self, BinaryOperator, Expr as Ast};
 
 use super::coerce::types_of;
 use super::query::Selection;
 use super::scalar::{array, fields, is_row_constructor, negate_if, unparenthesized};
+use super::scope::Clause;
 use super::{Binder, reject};
 use crate::{Comparison, Expr, ExprKind, Node, SubqueryKind};
 
@@ -148,6 +149,9 @@ impl Binder<'_> {
     fn not_distinct(&mut self, left: &Ast, right: &Ast) -> Result<Expr> {
         let pairs = match (self.expr(left)?, self.expr(right)?) {
             (left, right) if is_row_constructor(&left) && is_row_constructor(&right) => pair_fields(left.args, right.args)?,
+            (null, value) | (value, null) if null.ty == Type::Unknown && null.as_literal().is_some_and(Datum::is_null) => {
+                return Ok(value.null_test());
+            }
             pair => vec![pair],
         };
         let tests = pairs.into_iter().map(|(left, right)| {
@@ -243,8 +247,15 @@ impl Binder<'_> {
     }
 
     pub(super) fn subquery(&mut self, kind: SubqueryKind, query: &ast::Query) -> Result<Expr> {
+        if let Some((_, _, known)) = self.level.subqueries.iter().find(|known| known.0 == kind && known.1 == *query) {
+            return Ok(known.clone());
+        }
         let selection = self.subquery_selection(query)?;
-        self.subquery_value(kind, selection)
+        let value = self.subquery_value(kind.clone(), selection)?;
+        if self.level.clause == Clause::Output && !value.is_volatile() {
+            self.level.subqueries.push((kind, query.clone(), value.clone()));
+        }
+        Ok(value)
     }
 
     /// One scalar subquery for each column of a query.

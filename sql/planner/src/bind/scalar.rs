@@ -3,6 +3,7 @@
 use sql_types::{Datum, Error, Result, Type, number_literal, sqlstate};
 use sqlparser::ast::{self, Expr as Ast};
 
+use super::query::check_width;
 use super::scope::Clause;
 use super::{Binder, bind_type, reject};
 use crate::{Expr, ExprKind, SubqueryKind, identifier, qualified_name};
@@ -52,7 +53,7 @@ fn trim_function(side: Option<&ast::TrimWhereField>) -> &'static str {
 pub(super) fn column_name(expr: &Ast, bound: &Expr) -> String {
     inherited_name(expr, bound).unwrap_or_else(|| match unparenthesized(expr) {
         Ast::Cast { .. } | Ast::TypedString(_) | Ast::Interval(_) => bound.ty.name().trim_start_matches('_').to_owned(),
-        Ast::Collate { expr, .. } => column_name(expr, bound),
+        Ast::Collate { expr, .. } | Ast::CompoundFieldAccess { root: expr, .. } => column_name(expr, bound),
         Ast::Case { .. } => "case".to_owned(),
         _ => "?column?".to_owned(),
     })
@@ -145,7 +146,7 @@ impl Binder<'_> {
                 let (elements, ty) = self.exprs(elem).and_then(|elements| self.unify("ARRAY", elements))?;
                 array(elements, ty)
             }
-            Ast::Tuple(fields) => self.exprs(fields).map(row),
+            Ast::Tuple(fields) => self.tuple(fields),
             Ast::CompoundFieldAccess { root, access_chain } => self.subscripts(root, access_chain),
             Ast::Subquery(query) => self.subquery(SubqueryKind::Scalar, query),
             Ast::Exists { subquery, negated } => Ok(negate_if(*negated, self.subquery(SubqueryKind::Exists, subquery)?)),
@@ -201,6 +202,18 @@ impl Binder<'_> {
         }
     }
 
+    fn tuple(&mut self, list: &[Ast]) -> Result<Expr> {
+        let mut fields = Vec::new();
+        for field in list {
+            match unparenthesized(field) {
+                Ast::QualifiedWildcard(name, _) => fields.extend(self.wildcard(Some(name))?.into_iter().map(|item| item.expr)),
+                _ => fields.push(self.expr(field)?),
+            }
+            check_width(fields.len())?;
+        }
+        Ok(row(fields))
+    }
+
     fn parameter(&mut self, name: &str) -> Result<Expr> {
         let number = name.strip_prefix('$').and_then(|digits| digits.parse::<usize>().ok());
         let number = number.ok_or_else(|| Error::syntax(format!("syntax error at or near \"{name}\"")))?;
@@ -223,12 +236,15 @@ impl Binder<'_> {
     }
 
     fn interval(&mut self, interval: &ast::Interval) -> Result<Expr> {
+        use ast::DateTimeField::{Day, Hour, Minute, Month, Second, Year};
         let ast::Interval { value, leading_field, leading_precision, last_field, fractional_seconds_precision } = interval;
         let value = self.expr(value)?;
         let qualified = leading_precision.is_some() || last_field.is_some() || fractional_seconds_precision.is_some();
         let text = match (value.as_literal().and_then(Datum::as_str), leading_field) {
             (Some(text), None) if !qualified => text.to_owned(),
-            (Some(text), Some(unit)) if !qualified && text.parse::<i64>().is_ok() => format!("{text} {unit}"),
+            (Some(text), Some(unit @ (Year | Month | Day | Hour | Minute | Second))) if !qualified && text.parse::<i64>().is_ok() => {
+                format!("{text} {unit}")
+            }
             _ => return Err(Error::unsupported("an interval literal with a field list or precision")),
         };
         self.coerce(Expr::literal(text, Type::Unknown), Type::Interval)

@@ -5,7 +5,9 @@ use sqlparser::ast;
 
 use super::{Binder, ColumnInfo, reject};
 use crate::schema::Table;
-use crate::{AccessKind, AggregateCall, ColumnId, Expr, ExprKind, OutputColumn, TableScan, WindowCall, identifier, qualified_name};
+use crate::{
+    AccessKind, AggregateCall, ColumnId, Expr, ExprKind, OutputColumn, SubqueryKind, TableScan, WindowCall, identifier, qualified_name,
+};
 
 const SYSTEM_COLUMNS: [&str; 6] = ["ctid", "xmin", "xmax", "cmin", "cmax", "tableoid"];
 
@@ -84,6 +86,8 @@ pub(super) struct Level {
     pub(super) clause: Clause,
     pub(super) aggregates: Vec<(ColumnId, AggregateCall)>,
     pub(super) windows: Vec<(ColumnId, WindowCall)>,
+    /// The subqueries of the select list. A repetition in `GROUP BY` or `ORDER BY` must be recognized as the same value.
+    pub(super) subqueries: Vec<(SubqueryKind, ast::Query, Expr)>,
     pub(super) named_windows: Vec<(String, ast::WindowSpec)>,
 }
 

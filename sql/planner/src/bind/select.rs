@@ -149,6 +149,13 @@ impl Binder<'_> {
         let plain = |options: &ast::WildcardAdditionalOptions| *options == ast::WildcardAdditionalOptions::default();
         let mut items = Vec::new();
         for item in list {
+            check_width(items.len())?;
+            if let ast::SelectItem::UnnamedExpr(expr) | ast::SelectItem::ExprWithAlias { expr, alias: _ } = item
+                && let ast::Expr::QualifiedWildcard(name, _) = unparenthesized(expr)
+            {
+                items.extend(self.wildcard(Some(name))?);
+                continue;
+            }
             match item {
                 ast::SelectItem::UnnamedExpr(expr) => items.push(self.expr(expr).map(|bound| Item::new(column_name(expr, &bound), bound))?),
                 ast::SelectItem::ExprWithAlias { expr: _, alias } if alias.quote_style == Some('\'') => {
@@ -161,8 +168,8 @@ impl Binder<'_> {
                 }
                 other => return Err(Error::unsupported(format_args!("the select item {other}"))),
             }
-            check_width(items.len())?;
         }
+        check_width(items.len())?;
         Ok(items)
     }
 

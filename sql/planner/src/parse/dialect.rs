@@ -115,6 +115,7 @@ impl Dialect for Postgres {
             (Token::LParen, Token::LParen) if matches!(&third.token, Token::Word(word) if word.keyword == Keyword::SELECT) => {
                 return parser.maybe_parse(parenthesized_query).transpose();
             }
+            (Token::Word(word), Token::LParen) if word.keyword == Keyword::VALUES => return Some(parser.parse_query().map(Expr::Subquery)),
             (Token::Minus, _) => (UnaryOperator::Minus, Precedence::AtTz),
             (Token::Plus, _) => (UnaryOperator::Plus, Precedence::AtTz),
             (Token::Tilde, _) => (UnaryOperator::BitwiseNot, Precedence::PgOther),
@@ -170,6 +171,11 @@ fn is_name(keyword: Keyword, next: &Token) -> bool {
     match keyword {
         Keyword::NoKeyword | Keyword::NAME | Keyword::CEIL | Keyword::FLOOR | Keyword::SUBSTR => true,
         Keyword::INTERVAL => !matches!(next, Token::SingleQuotedString(_) | Token::EscapedStringLiteral(_) | Token::LParen),
+        Keyword::EXISTS => *next != Token::LParen,
+        // The parser would take a quoted alias for the text of a literal.
+        Keyword::DATE | Keyword::JSON | Keyword::TEXT | Keyword::TIME | Keyword::TIMESTAMP | Keyword::UUID if matches!(next, Token::Word(word) if word.quote_style.is_some()) => {
+            true
+        }
         _ => *next == Token::Period,
     }
 }
