@@ -2,13 +2,24 @@
 
 use sql_executor::Context;
 use sql_planner::schema::{Column, Constraint, ConstraintKind, ForeignKey, Index, IndexKey, IndexValue, ReferentialAction, Table};
-use sql_types::quote_ident;
+use sql_types::{NO_TYPMOD, Type, quote_ident};
 
 use super::names;
 
 /// The default that the user declared. An identity column has none.
-pub(super) fn default(column: &Column) -> Option<&str> {
-    column.default.as_deref().filter(|_| column.identity.is_none())
+///
+/// A string constant is followed by a cast to the column's type, because schema tools recognize constants by that form.
+pub(super) fn default(column: &Column) -> Option<String> {
+    let text = column.default.as_deref().filter(|_| column.identity.is_none())?;
+    let cast = text.rsplit_once("::").filter(|(_, ty)| Type::parse(ty) == Ok((column.ty, NO_TYPMOD)));
+    let value = cast.map_or(text, |(value, _)| value);
+    let content = value.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\'')).filter(|inner| !inner.replace("''", "").contains('\''));
+    Some(match content {
+        None => text.into(),
+        Some(flag @ ("true" | "false")) if column.ty == Type::Bool => flag.into(),
+        Some(digits) if column.ty == Type::Int4 && digits.parse::<u32>().is_ok() => digits.into(),
+        Some(_) => format!("{value}::{}", column.ty.format(NO_TYPMOD)),
+    })
 }
 
 pub(super) fn view(table: &Table) -> Option<String> {

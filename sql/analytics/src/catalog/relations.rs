@@ -180,7 +180,7 @@ fn type_field(ty: Type, name: &str) -> Datum {
 
 /// What `pg_attrdef` holds for a column.
 fn expression(column: &Column) -> Option<String> {
-    column.generated.as_ref().map(|text| format!("({text})")).or_else(|| definitions::default(column).map(String::from))
+    column.generated.as_ref().map(|text| format!("({text})")).or_else(|| definitions::default(column))
 }
 
 fn defaults(_: &Context, table: &Table) -> Vec<Row> {
