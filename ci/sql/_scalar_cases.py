@@ -1,0 +1,232 @@
+"""Inputs for scalars.py. In a template, `<pool>` stands for a value from that pool."""
+
+
+def quote(text: str) -> str:
+    return "'" + text.replace("'", "''") + "'"
+
+
+def literals(texts: str, cast: str = "") -> list[str]:
+    return [quote(text) + cast for text in texts.split("|")]
+
+
+VALID = {
+    "bool": "t|no| ON ",
+    "int2": "0|1|-1|7|181|32767|-32768",
+    "int4": "0|1|-1|2|-7|33|46341|2147483647|-2147483648",
+    "int8": "0|-1|3|3037000500|9007199254740993|9223372036854775807|-9223372036854775808",
+    "float4": "0|-0|0.1|2.5|-1.5|1234567|3.4e38|1e-45|NaN|inf",
+    "float8": "0|-0|1|0.1|0.5|-2.5|1e-5|1e15|1e23|2147483647.5|9223372036854775807|1.7e308|5e-324|NaN|inf|-inf",
+    "numeric": "0|0.00|1|1.0|-1|0.5|-2.5|3|1.05|9999|10000|0.0001|99.995|1e-20|1e40|123456789012345678901234567890.123|NaN|inf|-inf",
+    "text": r"""|a|b|ab |abcabc|Hello wORLD|  a,b,,c |żółw é|it's|a\b"c|12|NULL|select""",
+    "varchar": "|ab|ab |1.5",
+    "char(4)": "|ab|12|é",
+    "name": "ab|7",
+    "bytea": r"|abc|\x00ff5c|\303\251",
+    "date": "2024-02-29|2023-01-31|2000-12-31|2021-01-03|1969-12-31|0001-01-01|0044-03-15 BC|12345-06-07|infinity|-infinity",
+    "time": "00:00|12:34:56.789|23:59:59.999999|24:00",
+    "timestamp": "2024-01-31 12:34:56.789|2024-03-10 02:30|2024-11-03 01:30|1999-12-31 23:59:59.5|0101-06-01 01:02 BC|infinity",
+    "timestamptz": "2024-03-09 07:30Z|2024-11-03 05:30:01.25Z|2024-11-03 06:30Z|1850-01-01 00:00+05:30|2500-07-01 12:00|-infinity",
+    "interval": "0|1 day|24:00|1 mon|-1 mon 1 day|1 year 2 mons -3 days 04:05:06.789|-0.000001|45 days -100:00|1234 years 7 mons",
+    "uuid": "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11|{00000000000000000000000000000ABC}",
+    "json": r'null|1.50|"a\n\u00e9"| [1, "a" ,[ 2 ],null]|{"b":1, "a": {"b": [1,2]},"b":null}|{}',
+    "jsonb": 'null|true|1|2.50|"a"|[]|{}|["a"]|[1, "a", [2], null]|{"b": 1}|{"aa": null, "b": 1.0, "a": {"b": [1, 2e2]}}',
+    "int4[]": "{}|{1}|{1,2,1}|{2,NULL}",
+    "text[]": '{}|{a}|{a,b}|{a,b,0}|{-1}|{2,5}|{"a b",NULL,"","null"}',
+    "numeric[]": "{1.0,2.5}",
+    "oid": "0|7|4294967295",
+}
+
+# Unusual and malformed input, by the types that parse it.
+SPELLINGS = {
+    "bool": "|o|of|tr|truee|2|Y",
+    "int2 int4 int8 float4 float8 numeric": "| 12 |+5|--5|-|1 2|1.|.5|.|1e3|1e|1E-2|1_000|32768|2147483648|9223372036854775808|1e39|1e309|"
+    "1e-400|0e999|1e131072|1e-16384|Infinity|-INF|nan|é",
+    "date timestamp timestamptz": "|x|epoch|2023-02-29|2024-13-01|0000-01-01|2024-1-2|2024/01/02|1/8/1999|13/1/1999|01-02-03|1.8.1999|"
+    "19990108|990108|19990108T040506|January 8, 1999|8 Jan 99|1999-Jan-08|08-Jan-1999|Fri Jan 8 04:05:06 1999 PST|2024-01|2024|"
+    "2024-01-02T03:04:05.1234565Z|2024-01-02 03:04+0530|2024-01-02 03:04 -8|2024-01-02 03:04+16|2024-01-02 24:00|2024-01-02 24:01|"
+    "2024-01-02 23:59:60|2024-01-02 12:05 am|2024-01-02 13:05 pm|2024-07-02 03:04 Europe/Paris|2024-07-02 03:04 CET|"
+    "2024-01-02 03:04 UTC+3|2024-01-02 03:04 No/Where|2024-01-02 +02|2024-01-02 03|4714-11-24 BC|4714-11-22 BC|294276-12-30|"
+    "294277-01-02|5874897-12-31|5874898-01-01",
+    "time": "|4:5|04:05 PM|040506|0405|04:05:06-08|2024-01-02 03:04|2024-01-02|25:00|12:60|05:06.5|allballs|12",
+    "interval": "|1|1.5 years|1.5 mons|-1.5 weeks|1d2h3m4s|@ 1 day 2 hours ago|1-2|-1-2 +3 -4:05:06|1-12|1 2:03|2:03.5|1:60|- 1 day|"
+    "1 day 1 day|1 fortnight|day|P1Y2M3DT4H5M6.5S|P1.5W|PT-1M|P|2147483648 days|178956971 years|9999999999999 hours|1.5 us|3 decades",
+    "uuid": "|a0ee-bc99-9c0b-4ef8-bb6d-6bb9-bd38-0a11|a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a1|g0eebc999c0b4ef8bb6d6bb9bd380a11",
+    "bytea": r"\x1|\xzz|\x01 02|\9|\\|é",
+    "json jsonb": r'|01|1.|-0|1E+2|[1,]|{"a"}|{a:1}|tru|[] []|"\u0000"|"\ud83d\ude00"|"\ud83d"|"\x"|"\u0001\/"|NaN',
+    "text[]": r'|a|{a|{a,}|{,}|{ }|{ a b , "c" }|{a\,b}|{"a"b}|{nUll,\NULL}|{a}}',
+}
+
+POOLS = {name: [*literals(texts, f"::{name}"), f"NULL::{name}"] for name, texts in VALID.items()}
+GROUPS = {
+    "int": "int2 int4 int8",
+    "number": "int2 int4 int8 float4 float8 numeric",
+    "string": "text varchar char(4) name",
+    "instant": "date timestamp timestamptz",
+    "temporal": "date time timestamp timestamptz interval",
+    "document": "json jsonb",
+    "array": "int4[] text[] numeric[]",
+    "any": " ".join(VALID),
+}
+POOLS |= {group: [value for name in names.split() for value in POOLS[name]] for group, names in GROUPS.items()}
+POOLS |= {
+    "n": ["0", "1", "2", "3", "12", "(-1)", "(-2)"],
+    # PostgreSQL's age() is meaningless for infinities, and within the hour that a clock change repeats.
+    "finite": [value for value in POOLS["instant"] if "infinity" not in value and "05:30:01" not in value],
+    "key": literals("a|b|,|bc|"),
+    "type": [*VALID, "numeric(4,2)", "numeric(3,-1)", "numeric(2,4)", "varchar(2)", "char", "time(1)", "timestamp(0)", "timestamptz(2)"],
+    "compare": ["=", "<>", "<", "<=", ">", ">="],
+    "arithmetic": list("+-*/%"),
+    "unit": literals("microseconds|milliseconds|second|minute|hour|day|week|month|quarter|year|decade|century|millennium"),
+    "field": literals("dow|isodow|doy|isoyear|epoch|timezone|timezone_hour|timezone_minute|nothing"),
+    "zone": literals("UTC|Asia/Kolkata|america/new_york|Australia/Lord_Howe|PST|UTC+3|-02:30"),
+    "like": literals(r"%|a%|%b_|_|%a%c|ab|h%D|a\\%|%\%|ż__w%|"),
+    "regex": [*literals(r"|b|^a.*c$|(a)(x)?|\s+|\w+|[^a-c]|[[:upper:]]{2,}|b*|a.*?c|\yw|(?i)HE|[],]|("), "'(bc|a)'"],
+    "date_mask": literals('YYYY-MM-DD"T"HH24:MI:SS.US OF|FMDay, FMDD Month YY BC|dy MON hh12 am MS TZ|IYYY IW ID Q W WW DDD D J SSSS'),
+    "number_mask": literals("999|0000|9,999,999.99|FM9G990D00|FM999.999|90.0|FM9909"),
+    "date_text": literals("2024-02-29 13:05:06.5|2023-02-29|2024/1/2|2024|2024-01-02 25|x"),
+}
+
+# `{a b}` stands for each of the listed words.
+TEMPLATES = """
+<any>
+(<int4> & 255)::"char"::int4
+(<any>)::<type>
+(<number>)::{int2 int4 int8 float4 float8 numeric numeric(4,2) text}
+(<temporal>)::{date time timestamp timestamptz interval time(1) timestamp(0)}
+(<decimal>)::{int4 float4 float8 numeric(12,3)}
+(<double>)::{text float4 numeric int8}
+<any> <compare> <any>
+<any> <arithmetic> <any>
+<any> || <any>
+<number> <compare> <number>
+<number> <compare> '1'
+<string> <compare> <string>
+<temporal> <compare> <temporal>
+<jsonb> <compare> <jsonb>
+<array> <compare> <array>
+<number> {+ - * / % ^} <number>
+<int> {+ - * / % & | # << >>} <int>
+<numeric> {+ - * / % ^} <numeric>
+<decimal> {+ - * / %} <decimal>
+<double> {+ * /} <double>
+<number> <arithmetic> '2'
+{- + @ ~} (<number>)
+{abs sign ceil floor round trunc sqrt exp ln log scale trim_scale to_hex}(<number>)
+{sqrt ln log exp}(<decimal>)
+{sin cos tan cot asin acos atan sinh cosh tanh degrees radians}(<float8>)
+cbrt(<float8>)::float4
+{round trunc}(<decimal>, <n>)
+power(round(<decimal> % 100, 3), {<n> 0.5 1.75 -2.1})
+{mod div log atan2}(<number>, <number>)
+{gcd lcm}(<int>, <int>)
+width_bucket(<decimal>{::numeric ::float8}, <n>, <decimal>, <n>)
+{greatest least coalesce nullif}(<number>, <number>)
+{greatest coalesce num_nulls concat}(<any>, <any>)
+{pg_typeof quote_literal quote_nullable to_json to_jsonb row}(<any>)
+pg_size_pretty(<int8>)
+{length octet_length bit_length lower upper initcap reverse ascii md5 quote_ident btrim ltrim rtrim}(<string>)
+{left right repeat lpad rpad substr}(<string>, <n>)
+{lpad rpad}(<text>, <n>, <key>)
+{strpos starts_with btrim ltrim rtrim string_to_array}(<text>, <key>)
+{replace translate concat_ws string_to_array}(<text>, <key>, <text>)
+split_part(<text>, <key>, <n>)
+substring({<text> <bytea>} FROM <n> FOR <n>)
+overlay(<text> PLACING <key> FROM <n> FOR <n>)
+position(<key> IN <text>)
+trim({LEADING TRAILING BOTH} <key> FROM <text>)
+chr(<int4>)
+format('%s %L %% %3$-6I|%1$8s', <any>, <any>, <text>)
+{length md5 sha256 sha512}(<bytea>)
+get_byte(<bytea>, <n>)
+encode(<bytea>, '{hex base64 escape}')
+decode(encode(convert_to(repeat(<text>, 19), 'UTF8'), 'base64'), '{base64 escape}')
+convert_from(<bytea>, 'UTF8')
+<string> {LIKE ILIKE !~~} <like>
+<text> LIKE <like> ESCAPE 'a'
+<text> SIMILAR TO <like>
+<string> {~ ~* !~} <regex>
+{regexp_match regexp_count regexp_split_to_array substring}(<text>, <regex>)
+regexp_replace(<text>, <regex>, '[\\1\\&]', '{c g gi}')
+<temporal> {+ -} <temporal>
+<instant> {+ -} <interval>
+<date> {+ -} <int4>
+<interval> {* /} {<n> <float8> 0.37 7.77}
+{date_part date_trunc pg_catalog.extract}(<unit>, <temporal>)
+{date_part pg_catalog.extract}(<field>, <temporal>)
+extract({year second epoch julian} FROM <temporal>)
+date_trunc(<unit>, <timestamptz>, <zone>)
+<instant> AT TIME ZONE <zone>
+age(<finite>, <finite>)
+date_part('{epoch second milliseconds}', <finite> + <decimal> % 1000 * interval '1 s')
+{justify_days justify_hours justify_interval isfinite}(<interval>)
+{isfinite date}(<instant>)
+date_bin(<interval>, <timestamp>, '2001-01-01')
+{make_date make_time make_interval}(<n>, <n>, <n>)
+{make_timestamp make_timestamptz}(2024, <n>, <n>, <n>, 30, 1.5)
+to_timestamp(<float8>)
+to_char(<instant>, <date_mask>)
+to_char({<decimal> <int4> <n>/8.0 <n>/8::float8}, <number_mask>)
+{to_date to_timestamp}(<date_text>, 'YYYY-MM-DD HH24:MI:SS.MS')
+to_timestamp('05 dec {99 07} 1205 {am PM}', 'DD Mon YY HHMI AM')
+<document> {-> ->>} {<key> <n>}
+<document> {#> #>>} <text[]>
+<jsonb> {@> <@ ||} <jsonb>
+<jsonb> {? -} <key>
+<jsonb> - <n>
+<jsonb> {?| ?& - #-} <text[]>
+(<jsonb>)[{<key> <n>}]
+{jsonb_set jsonb_insert}(<jsonb>, <text[]>, <jsonb>, <bool>)
+jsonb_{typeof array_length strip_nulls pretty}(<jsonb>)
+json_{typeof array_length}(<json>)
+{json jsonb}_build_{array object}(<any>, <any>)
+jsonb_extract_path_text(<jsonb>, <key>, <key>)
+row_to_json(ROW(<any>, <any>))
+ARRAY[<number>, <number>]
+(<array>)[{<n> <n>:<n>}]
+<array> {|| @> <@ &&} <array>
+<number> <compare> {ANY ALL}(<int4[]>)
+{cardinality array_ndims array_dims}(<array>)
+array_{length lower upper append remove position positions}(<array>, <n>)
+array_replace(<int4[]>, <int4>, <n>)
+array_to_string(<array>, <key>, <text>)
+""".strip().splitlines()
+
+# These need a query plan, so fewer of them run.
+QUERY_TEMPLATES = """
+{sum avg min max variance stddev_pop}(x) FROM (VALUES (<decimal>), (<decimal>), (<numeric>)) t (x)
+{sum avg var_pop stddev bit_and bit_or bit_xor}(x) FROM (VALUES (<int>), (<int>), (<int>)) t (x)
+{sum avg max variance stddev}(x) FROM (VALUES (<float4>), (<decimal>), (<decimal>)) t (x)
+{sum avg min}(x) FROM (VALUES (<interval>), (<interval>)) t (x)
+{bool_and bool_or count array_agg}(x) FROM (VALUES (<bool>), (<bool>)) t (x)
+{min json_agg jsonb_agg}(x) FROM (VALUES (<any>), (NULL)) t (x)
+{string_agg json_object_agg jsonb_object_agg}(x, y) FROM (VALUES (<text>, <text>), (<text>, <text>)) t (x, y)
+* FROM generate_series(<n>, <n>, {<n> 0.7})
+* FROM generate_series('2024-01-31'::{date timestamp}, '2024-05-01', '1 mon')
+* FROM {unnest(<array>) generate_subscripts(<array>,1)}
+* FROM json_{each each_text object_keys array_elements array_elements_text}(<json>)
+* FROM jsonb_{each each_text object_keys array_elements array_elements_text}(<jsonb>)
+* FROM regexp_matches(<text>, <regex>, 'g')
+* FROM regexp_split_to_table(<text>, <regex>)
+""".strip().splitlines()
+
+# PostgreSQL answers these. We must refuse them with 0A000.
+UNSUPPORTED = [
+    "'{{1},{2}}'::int[]",
+    "'[0:1]={1,2}'::int[]",
+    "'12:00+01'::timetz",
+    "'1'::money",
+    "substring('ab' FROM 'a|ab')",
+    r"'aa' ~ '(a)\1'",
+    "'ab' ~ 'a(?=b)'",
+    "to_char(now(), 'DDth')",
+    "to_char(1, 'RN')",
+    "to_tsvector('a')",
+    "jsonb_path_exists('1', '$')",
+]
+
+# Each of these calls would run for minutes or hours if it ignored the statement timeout.
+QUADRATIC = [
+    "repeat('a', 4000000) LIKE '%' || repeat('a', 2000000) || 'b'",
+    "regexp_count(repeat('a', 4000000), 'a(.*b)?')",
+    "('[' || repeat('true,', 300000) || 'null]')::jsonb @> ('[' || repeat('null,', 300000) || 'null]')::jsonb",
+]

@@ -1,0 +1,124 @@
+"""Compares psql's describe commands, the system catalogs and information_schema with PostgreSQL's."""
+
+import difflib
+
+from judge.sql import Endpoint, Postgres, SqlServer
+
+# Expressions are written as PostgreSQL prints them, because we show them as written.
+SCHEMA = """
+CREATE SCHEMA sales;
+CREATE TABLE customers (
+    id serial PRIMARY KEY, obsolete int, email varchar(80) NOT NULL UNIQUE, name text DEFAULT 'none'::text, country char(2),
+    age smallint CHECK (age > 0), balance numeric(12,2) DEFAULT 0, joined timestamptz(3) DEFAULT now(), tags text[], profile jsonb
+);
+ALTER TABLE customers DROP COLUMN obsolete;
+CREATE TABLE orders (
+    id bigint GENERATED ALWAYS AS IDENTITY, line int, "Placed On" date, weight real, token uuid, wait interval,
+    customer int REFERENCES customers ON DELETE CASCADE DEFERRABLE INITIALLY DEFERRED,
+    twice int GENERATED ALWAYS AS (line * 2) STORED, PRIMARY KEY (id, line)
+);
+CREATE TABLE sales."Returns" ("order" bigint, line int, FOREIGN KEY (line, "order") REFERENCES orders (line, id) MATCH FULL);
+CREATE TABLE sales.orders (photo bytea, note varchar(9) DEFAULT 'it''s', items int DEFAULT '0', paid bool DEFAULT 'false');
+CREATE INDEX recent ON orders (customer, "Placed On" DESC) WHERE line > 1;
+CREATE UNIQUE INDEX ON customers (lower(name));
+CREATE INDEX email_prefix ON customers (email varchar_pattern_ops NULLS FIRST);
+CREATE VIEW adults AS SELECT DISTINCT id, email FROM customers WHERE age > 17;
+CREATE MATERIALIZED VIEW totals AS SELECT customer, count(*) FROM orders GROUP BY customer;
+CREATE SEQUENCE tickets AS integer START 5 INCREMENT 2 MAXVALUE 99 CYCLE;
+SELECT setval('tickets', 7);
+COMMENT ON TABLE customers IS 'People';
+COMMENT ON COLUMN customers.email IS 'Login';
+GRANT SELECT, INSERT ON customers TO PUBLIC;
+"""
+
+COMMANDS = r"""
+\d
+\dt
+\dt sales.*
+\di
+\dv
+\dm
+\ds
+\dn
+\df
+\dT
+\dp
+\l shop
+\d+ customers
+\d orders
+\d sales."Returns"
+\d adults
+\d totals
+\d recent
+\d customers_lower_idx
+\d tickets
+\d *_id_seq
+SELECT 'orders'::regclass, 'sales.orders'::regclass, 'recent'::regclass, to_regclass('missing'), 'pg_class'::regclass::oid;
+SELECT pg_get_serial_sequence('orders', 'id'), obj_description('customers'::regclass), has_table_privilege('orders', 'select');
+SELECT conname, contype, conkey, confkey, confdeltype, pg_get_constraintdef(oid) FROM pg_constraint WHERE oid > 16383 ORDER BY 1;
+SELECT indexrelid::regclass::text, indkey, indkey[0], indoption, indcollation FROM pg_index WHERE indrelid = 'orders'::regclass ORDER BY 1;
+SELECT oid, typname, typlen, typelem::regtype, typinput FROM pg_type WHERE typname IN ('int4', '_text', 'jsonb') ORDER BY 1;
+SELECT rolname, rolsuper, usesuper FROM pg_roles JOIN pg_user ON usesysid = oid WHERE rolname = current_user;
+SELECT setting FROM pg_settings WHERE name = 'TimeZone';
+SET search_path = sales, public;
+\dt
+"""
+
+# Views whose every column is compared, by the column that holds the schema.
+VIEWS = {
+    "schemaname": "pg_tables pg_indexes pg_sequences pg_views pg_matviews",
+    "schema_name": "schemata",
+    "sequence_schema": "sequences",
+    "table_schema": "tables views columns key_column_usage constraint_column_usage",
+    "constraint_schema": "table_constraints check_constraints referential_constraints",
+}
+
+
+def view_queries(server: Endpoint) -> str:
+    """Leaves out the text of views, and the check constraints that PostgreSQL derives from NOT NULL."""
+    script = "SET search_path = public, information_schema;\n"
+    with server.connect() as connection:
+        connection.execute(script)
+        for schema, views in VIEWS.items():
+            for view in views.split():
+                description = connection.execute(f"SELECT * FROM {view}").description or []
+                columns = ", ".join(column.name for column in description if not column.name.endswith("definition"))
+                declared = "AND constraint_name NOT LIKE '%not_null'" if "constraint_name" in columns else ""
+                script += f"SELECT {columns} FROM {view} WHERE {schema} IN ('public', 'sales') {declared} ORDER BY {columns};\n"
+    return script
+
+
+def psql(server: Endpoint, script: str) -> list[str]:
+    return server.tool("psql", "--no-psqlrc", "--echo-all", "--set=ON_ERROR_STOP=1", "shop", stdin=script).splitlines()
+
+
+def check_index_definition(server: Endpoint) -> None:
+    """The definition of an expression index can be executed again."""
+    with server.connect() as connection:
+        connection.execute("CREATE TABLE t (a int, b jsonb); CREATE INDEX i ON t ((a + 1) DESC, (b ->> 'k')) WHERE a IN (1, 2)")
+        query = "SELECT pg_get_indexdef('i'::regclass)"
+        [(definition,)] = connection.execute(query)
+        connection.execute(f"DROP INDEX i; {definition}")
+        assert connection.execute(query).fetchall()[0][0].startswith("CREATE INDEX i ON public.t USING btree ((a + 1) DESC, (b ->> 'k'))")
+
+
+def main() -> None:
+    with SqlServer() as ours, Postgres() as postgres:
+        postgres.tool("createuser", "--superuser", ours.user)
+        reference = Endpoint(postgres.port, ours.user)
+        for server in (ours, reference):
+            server.tool("createdb", "shop")
+        psql(reference, "ALTER SCHEMA public OWNER TO CURRENT_USER")
+        script = SCHEMA + COMMANDS + view_queries(ours)
+        expected, actual = psql(reference, script), psql(ours, script)
+        assert actual == expected, "\n".join(difflib.unified_diff(expected, actual, "PostgreSQL", "ours", lineterm=""))
+
+        output = "\n".join(psql(ours, "\\l\n\\du\n\\d+ adults\nANALYZE;\n\\dt+"))
+        for text in (" postgres ", " shop ", "Superuser", "FROM customers WHERE age > 17;", "0 bytes | People"):
+            assert text in output, (text, output)
+        check_index_definition(ours)
+    print(f"{len(expected)} lines of psql output match PostgreSQL's")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,100 @@
+"""Compares generated scalar expressions with PostgreSQL: result types, text and binary values, and SQLSTATEs."""
+
+import argparse
+import random
+import re
+from collections.abc import Iterator
+
+from _scalar_cases import POOLS, QUADRATIC, QUERY_TEMPLATES, SPELLINGS, TEMPLATES, UNSUPPORTED, VALID, literals
+from judge.sql import Connection, Postgres, SqlServer
+from psycopg.pq import DiagnosticField, Format
+from psycopg.pq.abc import PGresult
+
+Answer = str | tuple[list[int], list[list[bytes | None]]]
+
+
+def answer(result: PGresult) -> Answer:
+    """The SQLSTATE, or the column types and the undecoded rows."""
+    if result.error_message:
+        return (result.error_field(DiagnosticField.SQLSTATE) or result.error_message).decode()
+    columns = range(result.nfields)
+    rows = [[result.get_value(row, column) for column in columns] for row in range(result.ntuples)]
+    return [result.ftype(column) for column in columns], rows
+
+
+def select(connection: Connection, expression: str, result_format: Format = Format.TEXT) -> Answer:
+    return answer(connection.pgconn.exec_params(f"SELECT {expression}".encode(), [], result_format=result_format))
+
+
+def alternatives(template: str) -> Iterator[str]:
+    if choice := re.search(r"\{(.*?)\}", template):
+        for word in choice[1].split():
+            yield from alternatives(template.replace(choice[0], word, 1))
+    else:
+        yield template
+
+
+def generate(templates: list[str], samples: int, rng: random.Random) -> Iterator[str]:
+    def value(pool: re.Match[str]) -> str:
+        bound = 10 ** rng.randint(1, 18)
+        if pool[1] == "decimal":
+            return f"({rng.randint(-bound // 3, bound)}e-{rng.randint(0, 12)})"
+        if pool[1] == "double":
+            return f"'{rng.randint(-bound, bound)}e{rng.randint(-25, 15)}'::float8"
+        return rng.choice(POOLS[pool[1]])
+
+    for template in templates:
+        for form in alternatives(template):
+            count = samples * (1 + 4 * form.count("<any>"))
+            yield from dict.fromkeys(re.sub(r"<([a-z][^ <>]*)>", value, form) for _ in range(count))
+
+
+def expressions(samples: int, rng: random.Random) -> Iterator[str]:
+    for names, texts in SPELLINGS.items():
+        for name in names.split():
+            yield from literals(texts, f"::{name}")
+    yield from generate(TEMPLATES, samples, rng)
+    yield from generate(QUERY_TEMPLATES, max(1, samples // 10), rng)
+
+
+def check_binary_formats(ours: Connection, reference: Connection) -> None:
+    for value in (value for name in VALID for value in POOLS[name]):
+        expected = select(reference, value, Format.BINARY)
+        assert not isinstance(expected, str), (value, expected)
+        assert select(ours, value, Format.BINARY) == expected, value
+        types, [row] = expected
+        assert answer(ours.pgconn.exec_params(b"SELECT $1", row, types, [Format.BINARY])) == select(reference, value), value
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--quick", action="store_true")
+    parser.add_argument("--seed", type=int, default=1)
+    options = parser.parse_args()
+    rng = random.Random(options.seed)
+    compared = errors = differences = 0
+    with SqlServer() as server, Postgres() as postgres, server.connect() as ours, postgres.connect() as reference:
+        for zone in ("UTC", "America/New_York"):
+            for connection in (ours, reference):
+                connection.execute("SELECT set_config('TimeZone', %s, false)", [zone])
+            for expression in expressions(8 if options.quick else 150, rng):
+                actual, expected = select(ours, expression), select(reference, expression)
+                compared += 1
+                errors += isinstance(expected, str)
+                if actual != expected:
+                    differences += 1
+                    print(f"{zone}: SELECT {expression}\n  ours:       {actual!s:.300}\n  PostgreSQL: {expected!s:.300}")
+        check_binary_formats(ours, reference)
+        for expression in UNSUPPORTED:
+            assert not isinstance(select(reference, expression), str), expression
+            assert select(ours, expression) == "0A000", expression
+        ours.execute("SET statement_timeout = 200")
+        for expression in QUADRATIC:
+            assert select(ours, expression) == "57014", expression
+    print(f"{compared} expressions, of which {errors} are errors in PostgreSQL: {differences} differences")
+    assert differences == 0
+    assert errors < compared / 2, "most generated expressions should be valid"
+
+
+if __name__ == "__main__":
+    main()
