@@ -60,6 +60,11 @@ SELECT indexrelid::regclass::text, indkey, indkey[0], indoption, indcollation FR
 SELECT oid, typname, typlen, typelem::regtype, typinput FROM pg_type WHERE typname IN ('int4', '_text', 'jsonb') ORDER BY 1;
 SELECT rolname, rolsuper, usesuper FROM pg_roles JOIN pg_user ON usesysid = oid WHERE rolname = current_user;
 SELECT setting FROM pg_settings WHERE name = 'TimeZone';
+SELECT set_config('TimeZone', 'Asia/Tokyo', false), set_config('TimeZone', NULL, false);
+CREATE INDEX next_line ON orders ((line + 1) DESC);
+SELECT pg_get_indexdef('next_line'::regclass, 0, true);
+\d next_line
+DROP INDEX next_line;
 SET search_path = sales, public;
 \dt
 """
@@ -92,16 +97,6 @@ def psql(server: Endpoint, script: str) -> list[str]:
     return server.tool("psql", "--no-psqlrc", "--echo-all", "--set=ON_ERROR_STOP=1", "shop", stdin=script).splitlines()
 
 
-def check_index_definition(server: Endpoint) -> None:
-    """The definition of an expression index can be executed again."""
-    with server.connect() as connection:
-        connection.execute("CREATE TABLE t (a int, b jsonb); CREATE INDEX i ON t ((a + 1) DESC, (b ->> 'k')) WHERE a IN (1, 2)")
-        query = "SELECT pg_get_indexdef('i'::regclass)"
-        [(definition,)] = connection.execute(query)
-        connection.execute(f"DROP INDEX i; {definition}")
-        assert connection.execute(query).fetchall()[0][0].startswith("CREATE INDEX i ON public.t USING btree ((a + 1) DESC, (b ->> 'k'))")
-
-
 def main() -> None:
     with SqlServer() as ours, Postgres() as postgres:
         postgres.tool("createuser", "--superuser", ours.user)
@@ -116,7 +111,6 @@ def main() -> None:
         output = "\n".join(psql(ours, "\\l\n\\du\n\\d+ adults\nANALYZE;\n\\dt+"))
         for text in (" postgres ", " shop ", "Superuser", "FROM customers WHERE age > 17;", "0 bytes | People"):
             assert text in output, (text, output)
-        check_index_definition(ours)
     print(f"{len(expected)} lines of psql output match PostgreSQL's")
 
 

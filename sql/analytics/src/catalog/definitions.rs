@@ -3,6 +3,7 @@
 use sql_executor::Context;
 use sql_planner::schema::{Column, Constraint, ConstraintKind, ForeignKey, Index, IndexKey, IndexValue, ReferentialAction, Table};
 use sql_types::{NO_TYPMOD, Type, quote_ident};
+use sqlparser::ast;
 
 use super::names;
 
@@ -48,8 +49,15 @@ pub(super) fn index(context: &Context, table: &Table, index: &Index, pretty: boo
 pub(super) fn key_value(table: &Table, key: &IndexKey) -> String {
     match &key.value {
         IndexValue::Column(position) => quote_ident(&table.columns[*position].name),
-        IndexValue::Expression(text) => text.clone(),
+        IndexValue::Expression(text) if called_function(text).is_some() => text.clone(),
+        IndexValue::Expression(text) => format!("({text})"),
     }
+}
+
+/// The name of the function, if the whole expression is a call.
+pub(super) fn called_function(text: &str) -> Option<String> {
+    let Ok(ast::Expr::Function(call)) = sql_planner::parse_expr(text) else { return None };
+    sql_planner::qualified_name(&call.name).ok().map(|(_, name)| name)
 }
 
 fn key_options(key: &IndexKey) -> String {

@@ -137,8 +137,7 @@ fn key_column(table: &Table, key: &IndexKey) -> Column {
         }
         IndexValue::Expression(text) => {
             let bound = sql_planner::parse_expr(text).and_then(|expr| sql_planner::bind_scalar(&expr, Some(table), None));
-            let function = text.split('(').next().filter(|name| sql_types::function_kind(name).is_some());
-            Column::new(function.unwrap_or("expr"), bound.map_or(Type::Unknown, |expr| expr.ty))
+            Column::new(definitions::called_function(text).as_deref().unwrap_or("expr"), bound.map_or(Type::Unknown, |expr| expr.ty))
         }
     }
 }

@@ -5,7 +5,7 @@ use crate::{Datum, NO_TYPMOD, Type, sqlstate};
 
 const SESSION_FUNCTIONS: &str = "
     current_database current_schema() name stable; current_schemas(bool) _name stable; version() text stable;
-    current_setting(text, bool?) text stable; set_config(text, text, bool) text volatile;
+    current_setting(text, bool?) text stable; set_config(text, text, bool) text nullable volatile;
     pg_backend_pid() int4 stable; txid_current() int8 stable; pg_sleep(float8) void volatile;
     nextval currval(regclass) int8 volatile; setval(regclass, int8, bool?) int8 volatile; lastval() int8 volatile";
 
