@@ -22,6 +22,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.etcd import process
 from judge.replica_set import LOOPBACK, Node, ReplicaSet, wait_for
 from judge.resp import encode
+from judge.sharded import ShardedCluster
 
 PYTHON = "venv/bin/python"
 EXAMPLES = {
@@ -51,6 +52,16 @@ def lossy_proxy(port: Callable[[], int]) -> type[socketserver.BaseRequestHandler
                         self.request.sendall(data)
 
     return Proxy
+
+
+class Sharded(unittest.TestCase):
+    def test_examples_follow_redirects(self) -> None:
+        """The clients know only a group that owns nothing."""
+        with ShardedCluster(os.environ["COREWHEEL"], groups=2, nodes=1, password="secret") as cluster:
+            url = f"redis://default:secret@{cluster.groups['g1'].leader().address}/1"
+            for command, expected in EXAMPLES.items():
+                with self.subTest(command):
+                    self.assertEqual(subprocess.check_output([*command.split(), url], text=True, timeout=120), expected)
 
 
 class Sdks(unittest.TestCase):

@@ -12,7 +12,8 @@ export type Integer = string;
 /** Long polls last this long, which bounds the time to notice an aborted signal. */
 export const POLL_MS = 1000;
 const CONNECTIONS_MAX = 64;
-const NOT_EXECUTED = ["READONLY", "CLUSTERDOWN", "LOADING", "MASTERDOWN"];
+const ROUTES_MAX = 10_000;
+const NOT_EXECUTED = ["READONLY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "MOVED"];
 const INTERRUPTED = ["DISCONNECTED", "TRYAGAIN", "UNBLOCKED"];
 export const OUTAGE = ["UNAVAILABLE", "UNKNOWN"];
 
@@ -45,6 +46,9 @@ export class Transport {
   private readonly idle = new Set<Redis>();
   private readonly subscribers = new Set<Redis>();
   private readonly waiting: (() => void)[] = [];
+  /** In a sharded cluster, the address that each store was last redirected to, and the connections to such addresses. */
+  private readonly owners = new Map<string, string>();
+  private readonly redirected = new WeakMap<Redis, string>();
   private running = 0;
   /** Selects the node. Concurrent failures on one node advance it only once. */
   private generation = 0;
@@ -90,13 +94,13 @@ export class Transport {
   /** Runs at once, for long polls and renewals. */
   request<T>(command: Argument[], idempotent: boolean, signal?: AbortSignal): Promise<T> {
     const [name, ...args] = command;
-    return this.retry(String(name), idempotent, signal, (connection) => connection.callBuffer(String(name), ...args) as Promise<T>);
+    return this.retry(command, idempotent, signal, (connection) => connection.callBuffer(String(name), ...args) as Promise<T>);
   }
 
   /** Subscribes, and returns a task that resubscribes until the signal aborts. It changes node whenever requests do. */
   async subscribe(channels: string[], deliver: (message: string) => void, signal: AbortSignal): Promise<() => Promise<void>> {
     const connect = () =>
-      this.retry("SUBSCRIBE", true, signal, async (connection) => {
+      this.retry(["SUBSCRIBE"], true, signal, async (connection) => {
         await connection.subscribe(...channels);
         this.subscribers.add(connection);
         return connection.on("message", (_, message) => deliver(message));
@@ -118,24 +122,31 @@ export class Transport {
   }
 
   private async retry<T>(
-    name: string,
+    [name, first]: Argument[],
     idempotent: boolean,
     signal: AbortSignal | undefined,
     send: (connection: Redis) => Promise<T>,
   ): Promise<T> {
     const deadline = performance.now() + (this.settings.retryMs ?? 30_000);
+    const [service, operation] = String(name).split(".");
+    const store = operation && service !== "JOB" ? service : `${service} ${first}`.slice(0, 1000);
     let uncertain = false;
     for (let backoffMs = 5; !this.closed; backoffMs = Math.min(backoffMs * 2, 400)) {
-      const generation = this.generation;
+      const [generation, owner] = [this.generation, this.owners.get(store)];
       let connection, error;
       try {
-        connection = this.reuse() ?? (await this.connect());
+        connection = this.reuse(owner) ?? (await this.connect(owner));
         return await send(connection);
       } catch (cause) {
         error = translate(cause as Error);
         if (!hasCode(error, ...NOT_EXECUTED, ...INTERRUPTED)) throw error;
         if (connection && hasCode(error, ...INTERRUPTED)) uncertain = true;
-        this.advance(generation);
+        connection?.disconnect();
+        connection = undefined;
+        this.owners.delete(store);
+        if (this.owners.size >= ROUTES_MAX) this.owners.clear();
+        if (error.code === "MOVED") this.owners.set(store, error.message.split(" ")[2]);
+        else if (!owner) this.advance(generation);
       } finally {
         if (connection) this.release(connection, generation);
       }
@@ -147,16 +158,20 @@ export class Transport {
     throw new CorewheelError("CLOSED", "the client is closed");
   }
 
-  private reuse(): Redis | undefined {
+  private reuse(owner?: string): Redis | undefined {
     for (const connection of this.idle) {
+      if (this.redirected.get(connection) !== owner) continue;
       this.idle.delete(connection);
       if (connection.status === "ready" && connection.stream.writable) return connection;
     }
   }
 
-  private async connect(): Promise<Redis> {
+  private async connect(owner?: string): Promise<Redis> {
     const { timeoutMs = 3000, tls } = this.settings;
-    const connection = new Redis(this.urls[this.generation % this.urls.length].trim(), {
+    const url = new URL(this.urls[this.generation % this.urls.length]);
+    // A redirect has no brackets around an IPv6 address.
+    if (owner) url.host = owner.replace(/^(.*:.*):/, "[$1]:");
+    const connection = new Redis(url.href, {
       ...(tls && { tls }),
       protocol: 2,
       stringNumbers: true,
@@ -173,6 +188,7 @@ export class Transport {
     connection.on("error", (error) => (failure ??= error));
     connection.once("end", () => [this.open, this.idle, this.subscribers].forEach((set) => set.delete(connection)));
     this.open.add(connection);
+    if (owner) this.redirected.set(connection, owner);
     try {
       await connection.connect();
       // A follower may be configured to serve stale reads. Unlike ROLE, HELLO needs no permission.
@@ -188,9 +204,11 @@ export class Transport {
 
   private release(connection: Redis, generation: number): void {
     if (generation !== this.generation) connection.disconnect();
-    else if (this.subscribers.has(connection)) return;
-    else if (this.idle.size < CONNECTIONS_MAX) this.idle.add(connection);
-    else connection.disconnect();
+    else if (!this.subscribers.has(connection) && this.idle.add(connection).size > CONNECTIONS_MAX) {
+      const [oldest] = this.idle;
+      this.idle.delete(oldest);
+      oldest.disconnect();
+    }
   }
 
   private advance(failedGeneration: number): void {

@@ -19,11 +19,13 @@ log = logging.getLogger("corewheel")
 # Long polls last this long, which bounds the time to notice a stop request.
 POLL_MS = 1000
 IDLE_CONNECTIONS_MAX = 64
-NOT_EXECUTED = {"READONLY", "CLUSTERDOWN", "LOADING", "MASTERDOWN"}
+ROUTES_MAX = 10_000
+NOT_EXECUTED = {"READONLY", "CLUSTERDOWN", "LOADING", "MASTERDOWN", "MOVED"}
 INTERRUPTED = {"DISCONNECTED", "TRYAGAIN", "UNBLOCKED"}
 # redis-py removes the codes that it knows from the message. Subclasses come first.
 ERROR_CODES: dict[type[Exception], str] = {
     exceptions.ReadOnlyError: "READONLY",
+    exceptions.MovedError: "MOVED",
     exceptions.ClusterDownError: "CLUSTERDOWN",
     exceptions.BusyLoadingError: "LOADING",
     exceptions.TryAgainError: "TRYAGAIN",
@@ -66,6 +68,8 @@ class Closing:
 class Link(NamedTuple):
     connection: redis.Connection
     generation: int
+    # The address from a redirect, or None for a configured node.
+    owner: str | None
 
 
 class Transport:
@@ -84,6 +88,8 @@ class Transport:
         # Selects the node. Concurrent failures on one node advance it only once.
         self._generation = 0
         self._closed = False
+        # In a sharded cluster, the address that each store was last redirected to.
+        self._owners: dict[str, str] = {}
 
     def call(self, *command: Argument, idempotent: bool = False, stop: threading.Event | None = None) -> Any:
         link, reply = self._request(command, idempotent, stop)
@@ -128,10 +134,11 @@ class Transport:
 
     def _request(self, command: Sequence[Argument], idempotent: bool, stop: threading.Event | None) -> tuple[Link, Any]:
         deadline, backoff_s, uncertain = time.monotonic() + self._retry_s, 0.005, False
+        store = store_of(command)
         while not self._closed:
-            generation, link = self._generation, None
+            generation, link, owner = self._generation, None, self._owners.get(store)
             try:
-                link = self._reuse() or self._connect(generation)
+                link = self._reuse(owner) or self._connect(generation, owner)
                 link.connection.send_command(*command)
                 return link, link.connection.read_response()
             except redis.RedisError as cause:
@@ -143,25 +150,36 @@ class Transport:
             if link:
                 link.connection.disconnect()
                 uncertain |= error.code in INTERRUPTED
-            self._advance(generation)
+            self._owners.pop(store, None)
+            if error.code == "MOVED":
+                if len(self._owners) >= ROUTES_MAX:
+                    self._owners.clear()
+                self._owners[store] = error.detail.split()[-1]
+            elif not owner:
+                self._advance(generation)
             time.sleep(random.uniform(backoff_s / 2, backoff_s))
             backoff_s = min(backoff_s * 2, 0.4)
             if (uncertain and not idempotent) or time.monotonic() >= deadline or (stop and stop.is_set()):
                 raise CorewheelError("UNKNOWN" if uncertain else "UNAVAILABLE", f"{command[0]!s}: {error}")
         raise CorewheelError("CLOSED", "the client is closed")
 
-    def _reuse(self) -> Link | None:
+    def _reuse(self, owner: str | None) -> Link | None:
         with self._mutex:
-            while self._idle:
-                link = self._idle.pop()
+            while link := next((idle for idle in reversed(self._idle) if idle.owner == owner), None):
+                self._idle.remove(link)
                 with contextlib.suppress(redis.RedisError):
                     if not link.connection.can_read():
                         return link
                 link.connection.disconnect()
         return None
 
-    def _connect(self, generation: int) -> Link:
+    def _connect(self, generation: int, owner: str | None) -> Link:
         settings = dict(self._nodes[generation % len(self._nodes)])
+        if owner:
+            host, _, port = owner.rpartition(":")
+            settings.update(host=host, port=int(port))
+            if settings.pop("path", None):
+                del settings["connection_class"]
         connection = settings.pop("connection_class", redis.Connection)(**settings)
         try:
             # A follower may be configured to serve stale reads. Unlike ROLE, HELLO needs no permission.
@@ -171,12 +189,14 @@ class Transport:
         except BaseException:
             connection.disconnect()
             raise
-        return Link(connection, generation)
+        return Link(connection, generation, owner)
 
     def _release(self, link: Link) -> None:
         with self._mutex:
-            if link.generation == self._generation and len(self._idle) < IDLE_CONNECTIONS_MAX:
+            if link.generation == self._generation:
                 self._idle.append(link)
+                if len(self._idle) > IDLE_CONNECTIONS_MAX:
+                    self._idle.pop(0).connection.disconnect()
             else:
                 link.connection.disconnect()
 
@@ -186,6 +206,12 @@ class Transport:
                 self._generation += 1
                 while self._idle:
                     self._idle.pop().connection.disconnect()
+
+
+def store_of(command: Sequence[Argument]) -> str:
+    """Commands with the same result are expected to have the same owner."""
+    service, dot, _ = str(command[0]).partition(".")
+    return service if dot and service != "JOB" else f"{service} {command[1:2]}"[:1000]
 
 
 def translate(error: redis.RedisError) -> CorewheelError:
