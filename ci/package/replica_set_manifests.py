@@ -1,4 +1,4 @@
-"""Validates the three-node Helm and Compose set-ups: Kubernetes schemas, the nodes' settings and the HAProxy configurations.
+"""Validates the replicated Helm and Compose set-ups: Kubernetes schemas, the nodes' settings and the HAProxy configurations.
 
     python3 ci/package/replica_set_manifests.py target/release/corewheel
 """
@@ -18,8 +18,9 @@ from package import chart
 def check_node(binary: str, variables: dict[str, str], proxy_config: str) -> None:
     """The server accepts the settings, and its peers and the proxy know it by its advertised name."""
     address = variables["COREWHEEL_PEER_ADVERTISE"]
-    assert address in variables["COREWHEEL_PEERS"].split(","), variables
-    assert f" {address.replace(':7379', ':6379')}\n" in proxy_config, proxy_config
+    is_first_group = "COREWHEEL_GROUP" not in variables
+    assert (address in variables["COREWHEEL_PEERS" if is_first_group else "COREWHEEL_JOIN"].split(",")) == is_first_group, variables
+    assert f" {address.replace(':7379', ':6379')}{'' if is_first_group else ' backup'}\n" in proxy_config, proxy_config
     with tempfile.TemporaryDirectory() as folder:
         secret, config = Path(folder, "secret"), Path(folder, "haproxy.cfg")
         secret.write_text("a sufficiently long secret\n")
@@ -36,13 +37,18 @@ def check_chart(binary: str, values: dict[str, Any]) -> None:
     for (kind, _), document in found.items():
         if kind != "ServiceMonitor":
             importlib.import_module("kubernetes_validate").validate(document, chart.VERSIONS[0], strict=True)
-    nodes, proxy = found["StatefulSet", "corewheel"]["spec"], found["Deployment", "corewheel-proxy"]["spec"]
+    proxy = found["Deployment", "corewheel-proxy"]["spec"]
     assert found["Service", "corewheel"]["spec"]["selector"] == proxy["template"]["metadata"]["labels"]
-    assert nodes["replicas"] == values["replicaSet"].get("nodes", 3)
-    entries = nodes["template"]["spec"]["containers"][0]["env"]
-    for index in range(nodes["replicas"]):
-        variables = {entry["name"]: entry["value"].replace("$(POD_NAME)", f"corewheel-{index}") for entry in entries if "value" in entry}
-        check_node(binary, variables, found["ConfigMap", "corewheel-proxy"]["data"]["haproxy.cfg"])
+    groups = {name: document["spec"] for (kind, name), document in found.items() if kind == "StatefulSet"}
+    assert len({str(nodes["selector"]) for nodes in groups.values()}) == values["replicaSet"].get("groups", 1)
+    for name, nodes in groups.items():
+        assert nodes["replicas"] == values["replicaSet"].get("nodes", 3)
+        assert nodes["selector"]["matchLabels"].items() <= nodes["template"]["metadata"]["labels"].items()
+        entries = nodes["template"]["spec"]["containers"][0]["env"]
+        for index in range(nodes["replicas"]):
+            variables = {entry["name"]: entry["value"].replace("$(POD_NAME)", f"{name}-{index}") for entry in entries if "value" in entry}
+            assert variables.get("COREWHEEL_GROUP", "") == name.partition("-")[2]
+            check_node(binary, variables, found["ConfigMap", "corewheel-proxy"]["data"]["haproxy.cfg"])
 
 
 def check_compose(binary: str) -> None:
@@ -58,5 +64,6 @@ if __name__ == "__main__":
     chart.provide()
     check_chart(sys.argv[1], {"replicaSet": {"enabled": True}})
     check_chart(sys.argv[1], chart.ALL | {"replicaSet": {"enabled": True, "nodes": 5, "existingSecret": "peers"}})
+    check_chart(sys.argv[1], {"replicaSet": {"enabled": True, "groups": 2}})
     check_compose(sys.argv[1])
     print("replica set: the Helm chart and the Compose file are valid")

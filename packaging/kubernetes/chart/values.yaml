@@ -1,4 +1,4 @@
-# The chart runs a single server, or a replica set with automatic failover. Values are validated by values.schema.json.
+# The chart runs a single server, a replica set with automatic failover, or a sharded cluster. Values are validated by values.schema.json.
 
 image:
   repository: corewheel
@@ -17,6 +17,9 @@ replicaSet:
   enabled: false
   # Before lowering this, remove the last pods with `corewheel cluster remove`.
   nodes: 3
+  # The number of replica sets in a sharded cluster: main, g1, g2 and so on. After raising it, run `corewheel cluster rebalance`.
+  # Before lowering it, run `corewheel cluster drain` for the last groups; delete their volumes afterwards.
+  groups: 1
   # A Secret whose key `peer-secret` authenticates the nodes to each other. Generated if empty.
   existingSecret: ""
   clusterDomain: cluster.local

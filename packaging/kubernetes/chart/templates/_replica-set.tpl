@@ -9,6 +9,12 @@
 {{- end -}}
 {{- end -}}
 
+{{/* The name of a group's StatefulSet, which is limited to 52 characters. Takes a list of the root context and the group's index. */}}
+{{- define "corewheel.statefulSet" -}}
+{{- $name := include "corewheel.name" (first .) -}}
+{{- if last . }}{{ $name | trunc 48 }}-g{{ last . }}{{ else }}{{ $name }}{{ end -}}
+{{- end -}}
+
 {{- define "corewheel.peerSecret" -}}
 {{- .Values.replicaSet.existingSecret | default (printf "%s-peers" (include "corewheel.name" .)) -}}
 {{- end -}}
@@ -46,6 +52,9 @@ listen leader-{{ $port }}
     default-server check port 8379 inter 250ms rise 1 fall 2 on-marked-down shutdown-sessions resolvers dns init-addr none
     {{- range $index := until (int $.Values.replicaSet.nodes) }}
     server node{{ $index }} {{ include "corewheel.name" $ }}-{{ $index }}.{{ include "corewheel.domain" $ }}:{{ $port }}
+    {{- range $group := untilStep 1 (int $.Values.replicaSet.groups) 1 }}
+    server g{{ $group }}-{{ $index }} {{ include "corewheel.statefulSet" (list $ $group) }}-{{ $index }}.{{ include "corewheel.domain" $ }}:{{ $port }} backup
+    {{- end }}
     {{- end }}
 {{- end }}
 {{- end -}}

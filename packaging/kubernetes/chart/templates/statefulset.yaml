@@ -1,7 +1,17 @@
+{{- if and (gt (int .Values.replicaSet.groups) 1) (not .Values.replicaSet.enabled) }}
+{{- fail "replicaSet.groups requires replicaSet.enabled" }}
+{{- end }}
+{{- range $group := until (int .Values.replicaSet.groups) }}
+{{- with $ }}
+{{- $groupLabel := ternary (printf "\napp.kubernetes.io/component: group-%d" $group) "" .Values.replicaSet.enabled }}
+{{- $selector := print (include "corewheel.selector" .) $groupLabel }}
+{{- if $group }}
+---
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ include "corewheel.name" . }}
+  name: {{ include "corewheel.statefulSet" (list . $group) }}
   labels: {{- include "corewheel.labels" . | nindent 4 }}
 spec:
   serviceName: {{ include "corewheel.name" . }}-nodes
@@ -13,10 +23,10 @@ spec:
   replicas: 1
   {{- end }}
   selector:
-    matchLabels: {{- include "corewheel.selector" . | nindent 6 }}
+    matchLabels: {{- $selector | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "corewheel.labels" . | nindent 8 }}
+      labels: {{- print (include "corewheel.labels" .) $groupLabel | nindent 8 }}
       annotations:
         prometheus.io/scrape: "true"
         prometheus.io/port: "8379"
@@ -60,7 +70,12 @@ spec:
             - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
             - {name: COREWHEEL_PEER_LISTEN, value: "0.0.0.0:7379"}
             - {name: COREWHEEL_PEER_ADVERTISE, value: "$(POD_NAME).{{ include "corewheel.domain" . }}:7379"}
+            {{- if $group }}
+            - {name: COREWHEEL_JOIN, value: {{ include "corewheel.peers" . | quote }}}
+            - {name: COREWHEEL_GROUP, value: g{{ $group }}}
+            {{- else }}
             - {name: COREWHEEL_PEERS, value: {{ include "corewheel.peers" . | quote }}}
+            {{- end }}
             - {name: COREWHEEL_PEER_SECRET_FILE, value: /run/secrets/peers/peer-secret}
             {{- end }}
             {{- range $name, $value := .Values.settings }}
@@ -100,7 +115,7 @@ spec:
             {{- end }}
             {{- if .Values.replicaSet.enabled }}
             - {name: peers, mountPath: /run/secrets/peers, readOnly: true}
-      topologySpreadConstraints: {{- include "corewheel.spread" (include "corewheel.selector" .) | nindent 8 }}
+      topologySpreadConstraints: {{- include "corewheel.spread" $selector | nindent 8 }}
             {{- end }}
       {{- with .Values.nodeSelector }}
       nodeSelector: {{- toYaml . | nindent 8 }}
@@ -140,3 +155,5 @@ spec:
         {{- end }}
         resources: {requests: {storage: {{ .Values.persistence.size }}}}
   {{- end }}
+{{- end }}
+{{- end }}
