@@ -32,6 +32,13 @@ type Replies = Result<Vec<Value>, PoolError>;
 pub(crate) struct PartitionMap {
     own: u16,
     owners: Vec<u16>,
+    groups: Vec<Group>,
+}
+
+#[derive(Deserialize)]
+struct Group {
+    id: u16,
+    leader: Option<String>,
 }
 
 impl PartitionMap {
@@ -41,6 +48,12 @@ impl PartitionMap {
 
     pub(crate) fn owner(&self, slot: Slot) -> Option<u16> {
         self.owners.get(self.partition(slot)).copied().filter(|group| *group != self.own)
+    }
+
+    /// Like [`PartitionMap::owner`], but prefers the address of a redirect: while the first group is down, the map misses a finished move.
+    fn destination(&self, slot: Slot, redirects: &BTreeMap<u16, String>) -> Option<u16> {
+        let named = redirects.get(&slot.0).and_then(|address| self.groups.iter().find(|group| group.leader.as_ref() == Some(address)));
+        named.map_or_else(|| self.owner(slot), |group| (group.id != self.own).then_some(group.id))
     }
 
     /// The groups that own any partition.
@@ -83,14 +96,18 @@ impl Router {
         let is_transaction = requests.first().and_then(|args| args.as_ref().first()).is_some_and(|name| name.as_ref() == b"MULTI");
         let mut slots: Vec<Option<Slot>> = requests.iter().map(|args| expected_slot(args.as_ref())).collect();
         let mut results: Vec<Option<Result<Value, PoolError>>> = vec![None; requests.len()];
+        let mut redirects = BTreeMap::new();
         for attempt in 0..REDIRECTS_MAX {
             let map = self.map(pool, if attempt == 0 { MAP_TTL } else { RETRY_DELAY }).await;
             let mut batches = BTreeMap::<Option<u16>, Vec<usize>>::new();
             for index in (0..requests.len()).filter(|index| results[*index].is_none()) {
                 let slot = if is_transaction { slots.iter().flatten().next().copied() } else { slots[index] };
-                batches.entry(slot.and_then(|slot| map.owner(slot))).or_default().push(index);
+                batches.entry(slot.and_then(|slot| map.destination(slot, &redirects))).or_default().push(index);
             }
-            if is_transaction && attempt > 0 && slots.iter().flatten().any(|slot| !batches.contains_key(&map.owner(*slot))) {
+            if is_transaction
+                && attempt > 0
+                && slots.iter().flatten().any(|slot| !batches.contains_key(&map.destination(*slot, &redirects)))
+            {
                 return Err(PoolError::Refused("CROSSSLOT the keys of a transaction belong to different groups".to_owned()));
             }
             let calls: Vec<F> = batches.iter().map(|(group, indexes)| send(*group, indexes.clone())).collect();
@@ -99,8 +116,11 @@ impl Router {
                 let mut answer = answer.map(Vec::into_iter);
                 for index in indexes {
                     let result = answer.as_mut().map_err(|error| error.clone()).and_then(|replies| replies.next().ok_or(PoolError::Lost));
-                    match moved_slot(&result).filter(|_| !forward::is_script(requests[index].as_ref())) {
-                        Some(slot) => slots[index] = Some(slot),
+                    match redirect(&result).filter(|_| !forward::is_script(requests[index].as_ref())) {
+                        Some((slot, address)) => {
+                            slots[index] = Some(slot);
+                            redirects.insert(slot.0, address);
+                        }
                         None => results[index] = Some(result),
                     }
                 }
@@ -145,7 +165,8 @@ fn expected_slot<W: AsRef<[u8]>>(args: &[W]) -> Option<Slot> {
     })
 }
 
-fn moved_slot(result: &Result<Value, PoolError>) -> Option<Slot> {
+fn redirect(result: &Result<Value, PoolError>) -> Option<(Slot, String)> {
     let Ok(Value::Error(error)) = result else { return None };
-    forward::cause(error).strip_prefix("MOVED ")?.split(' ').next()?.parse().ok().map(Slot)
+    let (slot, address) = forward::cause(error).strip_prefix("MOVED ")?.split_once(' ')?;
+    Some((Slot(slot.parse().ok()?), address.to_owned()))
 }

@@ -78,6 +78,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reach a leader"
           description: "If every node reports this, the replica set is unavailable. `corewheel cluster status` shows which members are missing."
+      - alert: CorewheelGroupDown
+        expr: corewheel_group_up == 0 and on (job, instance) corewheel_raft_is_leader == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach a leader of group {{ $labels.group }}"
+          description: "That group's partitions may be unavailable. Run `corewheel cluster status` on its nodes."
       - alert: CorewheelMemberDown
         expr: corewheel_raft_member_up == 0 and on (job, instance) corewheel_raft_is_leader == 1
         for: 2m

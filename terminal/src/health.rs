@@ -120,6 +120,14 @@ fn replica_set(info: &Info, found: &mut Vec<Problem>) {
     if field("voters") == "2" {
         report("with two voters, the failure of either stops the replica set".to_owned(), "add a third node with --join");
     }
+    for (_, group) in info.numbered("sharding_group") {
+        if group.get("up") == Some("0") {
+            report(
+                format!("group {} has no reachable leader", group.get("name").unwrap_or("?")),
+                "run `corewheel cluster status` on its nodes",
+            );
+        }
+    }
     for (_, member) in info.numbered("replica_set_member") {
         let (peer, lag) = (member.get("peer").unwrap_or("?"), member.number("lag_entries").unwrap_or(0.0));
         if let Some(health) = member.get("health").filter(|health| *health != "alive") {

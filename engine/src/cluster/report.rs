@@ -1,7 +1,7 @@
 //! Formats the replica set's status as JSON, `INFO` fields and metrics.
 
 use super::topology::{self, Address, CORES_KEY, PORT_KEY};
-use crate::groups::admin;
+use crate::groups;
 use crate::shared_state::SharedState;
 use crate::telemetry::prometheus::{Sample, Scrape, catalog};
 use replication::{Digest, Health, Member, MemberId, Role, Status};
@@ -28,7 +28,7 @@ pub(crate) fn status(shared: &SharedState, status: &Status) -> Value {
     report["members"] = status.members.iter().map(member).collect();
     if let Some(fields) = report.as_object_mut() {
         fields.remove("history");
-        fields.extend(shared.groups.view().map(|view| ("sharding".to_owned(), admin::summary(shared, &view.map))));
+        fields.extend(shared.groups.view().map(|view| ("sharding".to_owned(), groups::report::summary(shared, &view.map))));
     }
     report
 }
@@ -77,13 +77,14 @@ pub(crate) fn recovery(status: &Status, started: bool) -> Value {
 }
 
 /// A member's part of `INFO replication`. Offsets are log indexes.
-pub(crate) fn info(status: &Status, is_loading: bool, text: &mut Vec<u8>) {
+pub(crate) fn info(shared: &SharedState, status: &Status, text: &mut Vec<u8>) {
     if status.role == Role::Leader {
         text.extend(b"role:master\r\n");
     } else {
-        follower_info(status, is_loading, text);
+        follower_info(status, shared.replica_set.is_loading(), text);
     }
     raft_info(status, text);
+    groups::report::info(shared, text);
     for (index, follower) in topology::connected_followers(status).enumerate() {
         let Address { host, port } = Address::of_member(follower, false);
         let state = if follower.synced_index == 0 { "send_bulk" } else { "online" };

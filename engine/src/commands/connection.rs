@@ -96,6 +96,7 @@ pub(super) fn hello<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
         }
     }
     let server = ctx.settings().hello_server.clone();
+    let is_sharded = ctx.shared().groups.is_sharded();
     let is_follower = ctx.shared().replica_set.is_member() && !ctx.shared().replica_set.is_leading();
     let role: &[u8] = if is_follower || ctx.settings().origin.is_some() { b"replica" } else { b"master" };
     let Some(conn) = ctx.connection() else { return };
@@ -110,7 +111,7 @@ pub(super) fn hello<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
     }
     conn.proto = proto.unwrap_or(conn.proto);
     conn.mark_listener();
-    let mode = if conn.modes.has(Modes::CLUSTER_PORT) { "cluster" } else { "standalone" };
+    let mode = if is_sharded || conn.modes.has(Modes::CLUSTER_PORT) { "cluster" } else { "standalone" };
     let (client_id, proto) = (conn.client_id, conn.proto);
     let mut reply = Reply::new(out, proto);
     reply.map(7);

@@ -108,7 +108,7 @@ impl View {
             counts,
             usage: Usage::of(&cores),
             cores,
-            sees_cluster: ctx.sees_cluster(),
+            sees_cluster: ctx.sees_cluster() || ctx.shared().groups.is_sharded(),
             uptime_s: ctx.now().monotonic.since(ctx.started()) / 1_000_000_000,
             now_us: ctx.now().wall.0 * 1000 + u64::from(ctx.now().wall_us_part),
         }
@@ -420,7 +420,7 @@ impl View {
         let report = ctx.settings().origin.as_ref().map(|origin| tell_origin(ctx, origin, text));
         let status = ctx.shared().cluster_status();
         match &status {
-            Some(status) => cluster_report::info(status, ctx.shared().replica_set.is_loading(), text),
+            Some(status) => cluster_report::info(ctx.shared(), status, text),
             None if report.is_none() => fields!(text, "role": "master"),
             None => {}
         }

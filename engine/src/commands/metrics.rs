@@ -36,6 +36,7 @@ pub(super) fn exposition<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreSt
     collect_replication(ctx, cores, &mut out);
     if let Some(status) = ctx.shared().cluster_status() {
         crate::cluster::report::metrics(&status, &mut out);
+        crate::groups::report::metrics(ctx.shared(), &mut out);
     }
     ctx.shared().sql.collect(&mut out);
     out.into_text(format)

@@ -2,11 +2,12 @@
 
 use super::control::{Control, Usage};
 use super::map::{ClusterMap, Group, GroupState, Planned};
+use super::report::summary;
 use super::{plan, read_map, update_map};
 use crate::config::args::human_bytes;
 use crate::shared_state::SharedState;
 use futures_util::future::join_all;
-use replication::{CallError, GroupId, Member, Network};
+use replication::{CallError, GroupId, Network};
 use serde_json::{Value, json};
 use shards::key::PARTITION_COUNT;
 use std::collections::BTreeMap;
@@ -22,34 +23,6 @@ pub(crate) struct PlanRequest {
 }
 
 type Usages = BTreeMap<GroupId, Result<Usage, CallError>>;
-
-/// Describes `map` with what this node knows about the members.
-pub(crate) fn summary(shared: &SharedState, map: &ClusterMap) -> Value {
-    let member = |Member { id, info, role, health, .. }: &Member| json!({ "id": id, "client_address": info.client_address, "peer_address": info.peer_address, "role": role, "health": health });
-    let group = |group: &Group| {
-        let topology = shared.group_topology(group.id);
-        json!({
-            "id": group.id,
-            "name": group.name,
-            "state": if group.is_draining { json!("draining") } else { json!(group.state) },
-            "leader": topology.last_leader().filter(|_| topology.is_available).map(|leader| &leader.info.client_address),
-            "members": topology.members.iter().map(member).collect::<Value>(),
-            "partitions": map.partitions_of(group.id).count(),
-        })
-    };
-    json!({
-        "own": shared.groups.view().map(|view| view.own),
-        "epoch": map.epoch,
-        "groups": map.groups.iter().map(group).collect::<Value>(),
-        "owners": map.owners,
-        "active": map.active,
-        "pending": map.pending,
-        "planned": map.planned,
-        "remaining": map.pending.len() + map.active.len(),
-        "bytes_per_second": map.bytes_per_second,
-        "error": map.error,
-    })
-}
 
 /// The [`summary`] of the first group's map, or of this node's copy while that group is down, with the leaders' memory use.
 pub(crate) async fn groups(network: &Network, shared: &SharedState) -> Result<Value, CallError> {

@@ -67,24 +67,22 @@ pub(crate) async fn create(network: &Network, job: u64) -> Result<Value, CallErr
     if map.is_moving() {
         return Err(CallError::Refused("partitions are moving; wait until they have, or cancel the plan".to_owned()));
     }
+    Control::AwaitCopies.send::<()>(network, GroupId::FIRST).await?;
     let backups = map.groups.iter().map(|group| async {
-        match run(network, group.id, job, BackupStep::Group(group.name.clone())).await {
+        match run(network, group.id, job, map.epoch, BackupStep::Group(group.name.clone())).await {
             Ok(id) => Ok((group.name.clone(), id)),
             Err(error) => Err(CallError::Refused(format!("cannot back up group '{}': {error}", group.name))),
         }
     });
     let backups = join_all(backups).await.into_iter().collect::<Result<Vec<_>, _>>()?;
-    if read_map(network).await?.epoch != map.epoch {
-        return Err(CallError::Refused("the cluster changed during the backup; try again".to_owned()));
-    }
     let groups: Value = backups.iter().map(|(name, id)| json!({ "name": name, "backup": id })).collect();
-    let id = run(network, GroupId::FIRST, job, BackupStep::Manifest(backups)).await?;
+    let id = run(network, GroupId::FIRST, job, map.epoch, BackupStep::Manifest(backups)).await?;
     Ok(json!({ "id": id, "groups": groups }))
 }
 
-async fn run(network: &Network, group: GroupId, job: u64, step: BackupStep) -> Result<String, CallError> {
+async fn run(network: &Network, group: GroupId, job: u64, epoch: u64, step: BackupStep) -> Result<String, CallError> {
     loop {
-        let request = Control::Backup { job, step: step.clone() };
+        let request = Control::Backup { job, epoch, step: step.clone() };
         match request.send(network, group).await? {
             Some(id) => return Ok(id),
             None => network.sleep(POLL_INTERVAL).await,

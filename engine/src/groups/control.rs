@@ -26,8 +26,8 @@ pub(super) enum Control {
     Install { term: u64, group: GroupId, update: Update },
     /// Replies with the [`Usage`] of the receiving core's partitions.
     Usage,
-    /// Starts a job unless it has started. Replies with its result, or with `None` while it runs.
-    Backup { job: u64, step: BackupStep },
+    /// Starts a job unless it has started. Replies with its result, or with `None` while it runs. The map must be at `epoch`.
+    Backup { job: u64, epoch: u64, step: BackupStep },
 }
 
 /// The state of the first group's definitions. Within a term, the counters only increase.

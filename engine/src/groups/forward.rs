@@ -30,6 +30,8 @@ pub(crate) struct Client {
     pub(crate) user: Vec<u8>,
     pub(crate) address: String,
     pub(crate) db: Db,
+    /// Whether it uses a per-core port, and so sends changes of functions to every primary.
+    pub(crate) is_cluster_client: bool,
 }
 
 /// An encoded reply.
@@ -80,8 +82,28 @@ impl Client {
                 let reports = self.delete(network, shared, settled_epoch(network, shared).await?, &args).await?;
                 Ok(merge_erasures(&reports, request.proto))
             }
+            ("function|load" | "function|delete", _) if self.is_cluster_client => self.change_library(network, request.proto, &args).await,
             _ => self.define(network, request.proto, &args).await,
         }
+    }
+
+    /// Loads or deletes a library. Finding it already in that state counts as success.
+    async fn change_library(&self, network: &Network, proto: Proto, args: &[&[u8]]) -> Outcome {
+        let reply = self.define(network, proto, args).await?;
+        if reply == b"-ERR Library not found\r\n" {
+            return Ok(b"+OK\r\n".to_vec());
+        }
+        let Some(name) = reply.strip_prefix(b"-ERR Library '").and_then(|rest| rest.strip_suffix(b"' already exists\r\n")) else {
+            return Ok(reply);
+        };
+        let list = self.run(network, GroupId::FIRST, Proto::Resp2, &[b"FUNCTION", b"LIST", b"LIBRARYNAME", name, b"WITHCODE"]).await?;
+        let code = Value::Bulk(args[args.len() - 1].to_vec());
+        if !parse(&[list]).iter().flatten().flat_map(items).any(|library| items(library).contains(&code)) {
+            return Ok(reply);
+        }
+        let mut loaded = Vec::new();
+        Reply::new(&mut loaded, proto).bulk(name);
+        Ok(loaded)
     }
 
     /// Runs a command in the first group, and waits for the copies.

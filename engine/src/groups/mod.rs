@@ -10,6 +10,7 @@ mod driver;
 pub(crate) mod forward;
 pub mod map;
 mod plan;
+pub(crate) mod report;
 mod tasks;
 #[cfg(test)]
 mod tests;

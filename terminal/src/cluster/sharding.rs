@@ -110,6 +110,9 @@ fn follow(fetch: impl Fn() -> Result<Value, ToolError>) -> Result<Value, ToolErr
 
 fn progress(report: &Value) -> String {
     let planned = number(&report["planned"]);
+    if planned == 0 {
+        return "Finishing".to_owned();
+    }
     format!("Moved {} of {planned} partitions", planned.saturating_sub(number(&report["remaining"])))
 }
 

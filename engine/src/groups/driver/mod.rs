@@ -132,7 +132,10 @@ impl<K: Kernel> Core<K> {
             Ok(Control::Fetch { group, known }) => return self.queue_fetch(group, known, responder),
             Ok(Control::AwaitCopies) => return self.await_copies(responder),
             Ok(Control::Install { term, group, update }) => encoded(self.install_update(term, group, update)),
-            Ok(Control::Backup { job, step }) => encoded(self.shared.groups.backups.poll(job, step).map_err(CallError::Refused)),
+            Ok(Control::Backup { epoch, .. }) if self.shared.groups.view().is_none_or(|view| view.map.epoch != epoch) => {
+                Err(CallError::Refused("the cluster map changed during the backup; try again".to_owned()))
+            }
+            Ok(Control::Backup { job, step, .. }) => encoded(self.shared.groups.backups.poll(job, step).map_err(CallError::Refused)),
         };
         self.respond_when_committed(responder, outcome);
     }

@@ -110,6 +110,9 @@ metrics! {
     RAFT_MEMBER_UP: Gauge "corewheel_raft_member_up" [member, peer] "1 if a member is alive, 0 if it is suspect or dead.";
     RAFT_MEMBER_LAG_ENTRIES: Gauge "corewheel_raft_member_lag_entries" [member, peer] "Committed entries that a member lacks.";
     RAFT_MEMBER_SILENT_SECONDS: Gauge "corewheel_raft_member_silent_seconds" [member, peer] "Time since a member last answered.";
+    GROUP_UP: Gauge "corewheel_group_up" [group] "1 if this node can reach a group of its sharded cluster, and the group has a leader.";
+    GROUP_PARTITIONS: Gauge "corewheel_group_partitions" [group] "Partitions that a group owns.";
+    PARTITION_MOVES_REMAINING: Gauge "corewheel_partition_moves_remaining" [] "Partition moves that are planned or in progress.";
     SQL_CONNECTIONS: Gauge "corewheel_sql_connections" [] "Open SQL sessions.";
     SQL_STATEMENTS_TOTAL: Counter "corewheel_sql_statements_total" [] "SQL statements executed.";
     SQL_STATEMENT_SECONDS_TOTAL: Counter "corewheel_sql_statement_seconds_total" [] "Time spent on SQL statements, including lock waits.";

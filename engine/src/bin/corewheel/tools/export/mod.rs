@@ -96,7 +96,10 @@ pub(crate) fn run(options: ExportOptions) -> ExitCode {
         if options.file.exists() && !options.force {
             return Err(ToolError::usage(format!("{} exists; replace it with --force", options.file.display())));
         }
-        let peer = Peer::open("source", &address, password.as_ref(), tls.as_ref())?;
+        let mut peer = Peer::open("source", &address, password.as_ref(), tls.as_ref())?;
+        if peer.info("replication").is_ok_and(|info| info.contains("sharding_group1:")) {
+            eprintln!("warning: the source is one group of a sharded cluster; export each group's leader to get all keys");
+        }
         let draft = Draft::of(&options.file);
         let output = draft.open()?;
         let progress = Progress::new("export", None, options.quiet);

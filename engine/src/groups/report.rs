@@ -1,0 +1,54 @@
+//! Formats the cluster map as JSON, `INFO` fields and metrics.
+
+use super::map::{ClusterMap, Group};
+use crate::shared_state::SharedState;
+use crate::telemetry::prometheus::{Sample, Scrape, catalog};
+use replication::{GroupId, Member};
+use serde_json::{Value, json};
+use std::io::Write;
+
+/// Describes `map` with what this node knows about the members.
+pub(crate) fn summary(shared: &SharedState, map: &ClusterMap) -> Value {
+    let member = |Member { id, info, role, health, .. }: &Member| json!({ "id": id, "client_address": info.client_address, "peer_address": info.peer_address, "role": role, "health": health });
+    let group = |group: &Group| {
+        let topology = shared.group_topology(group.id);
+        json!({
+            "id": group.id,
+            "name": group.name,
+            "state": if group.is_draining { json!("draining") } else { json!(group.state) },
+            "leader": topology.last_leader().filter(|_| topology.is_available).map(|leader| &leader.info.client_address),
+            "members": topology.members.iter().map(member).collect::<Value>(),
+            "partitions": map.partitions_of(group.id).count(),
+        })
+    };
+    json!({
+        "own": shared.groups.view().map(|view| view.own),
+        "epoch": map.epoch,
+        "groups": map.groups.iter().map(group).collect::<Value>(),
+        "owners": map.owners,
+        "active": map.active,
+        "pending": map.pending,
+        "planned": map.planned,
+        "remaining": map.pending.len() + map.active.len(),
+        "bytes_per_second": map.bytes_per_second,
+        "error": map.error,
+    })
+}
+
+pub(crate) fn info(shared: &SharedState, text: &mut Vec<u8>) {
+    let Some(view) = shared.groups.view() else { return };
+    let _ = write!(text, "sharding_own_group:{}\r\n", view.map.name(view.own));
+    for (index, Group { id, name, .. }) in view.map.groups.iter().enumerate() {
+        let (up, partitions) = (u8::from(shared.group_topology(*id).is_available), view.map.partitions_of(*id).count());
+        let _ = write!(text, "sharding_group{index}:name={name},up={up},partitions={partitions}\r\n");
+    }
+}
+
+pub(crate) fn metrics(shared: &SharedState, out: &mut Scrape) {
+    let Some(view) = shared.groups.view() else { return };
+    let series =
+        |sample: &dyn Fn(GroupId) -> Sample| view.map.groups.iter().map(|group| (vec![group.name.clone()], sample(group.id))).collect();
+    out.add_series(catalog::GROUP_UP, series(&|group| shared.group_topology(group).is_available.into()));
+    out.add_series(catalog::GROUP_PARTITIONS, series(&|group| (view.map.partitions_of(group).count() as u64).into()));
+    out.add(catalog::PARTITION_MOVES_REMAINING, (view.map.pending.len() + view.map.active.len()) as u64);
+}
