@@ -105,7 +105,9 @@ class ShardedCluster:
 
         report = wait_for("the moves to end", ended, MOVES_TIMEOUT_S)
         assert report["error"] is None, report["error"]
-        wait_for("copies of the map", lambda: all(node.status().get("sharding", {}).get("epoch", 0) >= report["epoch"] for node in self.live()))
+        wait_for(
+            "copies of the map", lambda: all(node.status().get("sharding", {}).get("epoch", 0) >= report["epoch"] for node in self.live())
+        )
 
     def call(self, *arguments: object) -> Any:
         """Runs one command on the first live node that serves it."""

@@ -350,6 +350,16 @@ test("cluster and backups", async (context) => {
   await audit("backups");
 });
 
+test("the partition map", async (context) => {
+  const cluster = await startServer("demo", "--groups", "2", "--keys", "300");
+  context.after(cluster.stop);
+  await open("/cluster", cluster);
+  await page.getByRole("img", { name: "main owns 128 partitions, g1 owns 128 partitions" }).waitFor();
+  await audit("partitions");
+  await act("Drain", {}, row("g1"));
+  await page.getByRole("img", { name: "main owns 256 partitions", exact: true }).waitFor({ timeout: 120_000 });
+});
+
 test("login over TLS, and a server restart", async (context) => {
   const dir = mkdtempSync(`${tmpdir()}/console-`);
   context.after(() => rmSync(dir, { recursive: true }));

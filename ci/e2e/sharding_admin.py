@@ -1,0 +1,114 @@
+"""Operating a sharded cluster: joining, plans, backup and restore, and draining."""
+
+import json
+import os
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from judge import resp
+from judge.replica_set import wait_for
+from judge.sharded import ShardedCluster
+
+COREWHEEL = os.environ["COREWHEEL"]
+KEYS = [f"key:{number}" for number in range(1000)]
+VALUE = b"x" * 8000
+
+
+def run(cluster: ShardedCluster, arguments: str, status: int = 0) -> str:
+    done = cluster.cli("cluster", *arguments.split())
+    assert done.returncode == status, done
+    return done.stdout + done.stderr
+
+
+def partitions(cluster: ShardedCluster) -> dict[str, int]:
+    return {group["name"]: group["partitions"] for group in cluster.map()["groups"]}
+
+
+def check_data(cluster: ShardedCluster) -> None:
+    assert sum(group.call("DBSIZE") for group in cluster.groups.values()) == len(KEYS)
+    assert all(cluster.call("GET", key) == VALUE for key in KEYS[::25]) and cluster.call("KV.GET", "k")[1] == b"v"
+
+
+def join(cluster: ShardedCluster) -> None:
+    assert "the only group" in run(cluster, "rebalance --yes", 1)
+    for reason, flag in (("wrong cluster name", "--replica-set-name=other"), ("there is no group", "--learner")):
+        expect_refusal(cluster, reason, flag)
+    cluster.add_group("g1")
+    assert partitions(cluster) == {"main": 256, "g1": 0}
+
+
+def expect_refusal(cluster: ShardedCluster, reason: str, flag: str) -> None:
+    stranger = cluster.first.add("--group=g1", flag)
+    wait_for(reason, lambda: reason in (stranger.status()["problem"] or ""))
+    cluster.first.nodes.remove(stranger)
+    stranger.wipe()
+
+
+def plans(cluster: ShardedCluster) -> None:
+    target = cluster.groups["g1"].leader()
+    assert "move 128 partitions" in run(cluster, "rebalance --dry-run") and "--yes" in run(cluster, "rebalance", 2)
+    assert "no group 'g9'" in run(cluster, "drain g9 --yes", 1) and "size such as" in run(cluster, "rebalance --rate fast", 2)
+    target.call("CONFIG", "SET", "maxmemory", int(resp.info(target, "memory")["used_memory"]) + 1_000_000)
+    assert "would not fit in the memory of group 'g1'" in run(cluster, "rebalance --yes", 1)
+    assert partitions(cluster) == {"main": 256, "g1": 0} and cluster.map()["remaining"] == 0
+    target.call("CONFIG", "SET", "maxmemory", 0)
+
+    run(cluster, "rebalance --yes --no-wait --rate 50kb")
+    assert "partitions are moving" in run(cluster, "backup", 1)
+    assert json.loads(run(cluster, "cancel -o json"))["cancelled"] > 0
+    wait_for("the last move", lambda: cluster.map()["remaining"] == 0)
+    assert partitions(cluster)["g1"] < 128 and "cancelled" in run(cluster, "groups")
+
+    run(cluster, "rebalance --yes --no-wait --rate 4mb")
+    nodes = cluster.live()
+    for node in nodes:
+        node.kill()
+    for node in nodes:
+        node.start()
+    cluster.wait_moved()
+    assert partitions(cluster) == {"main": 128, "g1": 128} and "No partition needs to move" in run(cluster, "rebalance")
+    check_data(cluster)
+
+
+def backup_and_restore(cluster: ShardedCluster, folder: Path) -> None:
+    """The copy runs beside the original, and neither changes the other."""
+    backup = json.loads(run(cluster, "backup -o json"))["id"]
+    before = cluster.map()["epoch"]
+    assert backup in subprocess.check_output([COREWHEEL, "backup", "list", "--from", folder / "store"], text=True)
+    restore = [COREWHEEL, "restore", "--from", str(folder / "store"), "--dir", str(folder / "restored")]
+    assert "add --cluster" in subprocess.run(restore, capture_output=True, text=True, check=False).stderr
+    subprocess.run([*restore, "--cluster"], capture_output=True, check=True)
+    copy = ShardedCluster(COREWHEEL, nodes=1, password=cluster.first.password)
+    other = copy.create_group("g1", 2)
+    # The empty node starts first, and must wait for the one with the data.
+    copy.first.nodes[0].dir, other.nodes[1].dir = folder / "restored/main", folder / "restored/g1"
+    with copy:
+        copy.start_group("g1", other)
+        check_data(copy)
+        other.verify()
+        assert "Group g1 was removed" in run(copy, "drain g1 --yes")
+        assert partitions(copy) == {"main": 256} and "no other group" in run(copy, "drain main --yes", 1)
+        check_data(copy)
+    assert cluster.map()["epoch"] == before
+    check_data(cluster)
+
+
+def main() -> None:
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        ShardedCluster(COREWHEEL, nodes=1, flags=["--backup-to", f"{folder}/store"], password="secret") as cluster,
+    ):
+        cluster.call("MSET", *(argument for key in KEYS for argument in (key, VALUE)))
+        cluster.call("KV.PUT", "k", "v")
+        join(cluster)
+        plans(cluster)
+        backup_and_restore(cluster, Path(folder))
+    print("ok")
+
+
+if __name__ == "__main__":
+    main()
