@@ -84,7 +84,8 @@ UPDATE warehouse SET ytd = ytd + :amount WHERE w = :w RETURNING address;
 UPDATE district SET ytd = ytd + :amount WHERE w = :w AND d = :d RETURNING address;
 {BY_NAME}
 UPDATE customer SET balance = balance - :amount, ytd = ytd + :amount, payments = payments + 1,
-    data = CASE WHEN bad_credit THEN left(balance || data, 500) ELSE data END WHERE w = :cw AND d = :d AND c = :c RETURNING address, balance;
+    data = CASE WHEN bad_credit THEN left(balance || data, 500) ELSE data END WHERE w = :cw AND d = :d AND c = :c
+    RETURNING address, balance;
 INSERT INTO history VALUES (:w, :d, :cw, :c, now(), :amount, 'payment');
 """
 ORDER_STATUS = rf"""{BY_NAME}

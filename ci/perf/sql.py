@@ -1,6 +1,6 @@
 """Compares the SQL server with PostgreSQL 15, both syncing commits, and measures scaling, memory and interference with cache traffic.
 
-Servers and clients share the machine. Needs postgresql-15 and psycopg. Memory is the resident size of both processes after loading,
+Servers and clients share the machine. Needs postgresql-15 and psycopg. Memory is the resident size of both processes after the runs,
 against the size of PostgreSQL's tables and indexes.
 """
 
@@ -22,6 +22,7 @@ from judge.tpcc import Workload, throughput
 CLIENTS = ["-c16", "-j2"]
 POINT_QUERY = ["-S", "-M", "prepared"]
 ROWS_PER_SCALE = 100_000
+HISTORY_S = 10
 
 
 @dataclass
@@ -43,6 +44,7 @@ class Benchmark:
         with self.corewheel() as ours, postgres() as peer:
             for endpoint in (ours, peer):
                 endpoint.tool("pgbench", "-i", f"-s{self.scale}")
+            settle(ours)
             with peer.connect() as connection:
                 [(size,)] = connection.execute("SELECT sum(pg_total_relation_size(relid))::bigint FROM pg_stat_user_tables")
             for name, options in (("pgbench -S -M prepared", POINT_QUERY), ("pgbench", [])):
@@ -89,6 +91,15 @@ class Benchmark:
                     costs.append(1e6 / self.tps(server, *CLIENTS, *POINT_QUERY))
         large, small = (f"{scale * ROWS_PER_SCALE:,} rows" for scale in (self.large_scale, self.scale))
         report(f"Point query at {large}, µs", costs[1], costs[0], small, "<= 1.5")
+
+
+def settle(server: SqlServer) -> None:
+    """Waits while the engine deletes and compacts the copy of each table that ADD PRIMARY KEY leaves."""
+    idle_s = 0
+    while idle_s <= HISTORY_S:
+        before = server.engine.cpu_seconds()
+        time.sleep(1)
+        idle_s = idle_s + 1 if server.engine.cpu_seconds() - before < 0.1 else 0
 
 
 def postgres() -> Postgres:

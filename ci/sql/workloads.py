@@ -21,7 +21,7 @@ ROUNDS = 1 if QUICK else 10
 
 class Workloads(unittest.TestCase):
     def setUp(self) -> None:
-        self.server = self.enterContext(SqlServer())
+        self.server = self.enterContext(SqlServer("--cores", "1"))
         self.connection = self.enterContext(self.server.connect())
 
     def rows(self, sql: str) -> list[tuple[int, ...]]:
@@ -106,7 +106,8 @@ class Workloads(unittest.TestCase):
 
     def test_races_leave_no_orphan_or_duplicate(self) -> None:
         self.connection.execute("""CREATE TABLE p (id int PRIMARY KEY, u int UNIQUE);
-            CREATE TABLE c (id int PRIMARY KEY, p int REFERENCES p ON DELETE CASCADE ON UPDATE CASCADE, u int REFERENCES p (u) INITIALLY DEFERRED)""")
+            CREATE TABLE c (id int PRIMARY KEY, p int REFERENCES p ON DELETE CASCADE ON UPDATE CASCADE,
+                u int REFERENCES p (u) INITIALLY DEFERRED)""")
         statements = [
             "INSERT INTO p VALUES ({0}, {1}) ON CONFLICT DO NOTHING",
             "INSERT INTO p VALUES ({0}, {1}) ON CONFLICT (u) DO UPDATE SET id = {0}",
