@@ -1,7 +1,7 @@
 r"""DDL, DML, constraints and index lookups, compared with PostgreSQL: rows, column types, tags, SQLSTATEs and constraint names.
 
 In statements/*.sql, `;` ends a message and `\;` separates statements within one. A line that starts with `ann:` runs as that user.
-`--record` writes the fixture of a new storage format.
+Indented lines continue a statement. `--record` writes the fixture of a new storage format.
 """
 
 import contextlib
@@ -42,6 +42,8 @@ UNSUPPORTED = {
     "CREATE TRIGGER x BEFORE INSERT ON x EXECUTE FUNCTION f()": "TRIGGER",
     "ALTER TABLE x ENABLE ROW LEVEL SECURITY": "ENABLE",
     "GRANT SELECT (a) ON x TO ann": "column privilege",
+    "SET work_mem = 1000": "work_mem",
+    'CREATE VIEW x AS SELECT 1 AS "a""""b"': "double quote",
     "SET DateStyle = German": "DateStyle",
     "COPY x FROM 'rows.csv'": "server file",
 }

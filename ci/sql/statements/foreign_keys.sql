@@ -42,3 +42,5 @@ begin; insert into c values (2); savepoint s; insert into p values (2); set cons
 begin; insert into c values (1); alter table c add x int; rollback;
 begin; insert into c values (1); set constraints later immediate; alter table c drop constraint later; commit;
 begin; set constraints nosuch deferred; rollback; begin; set constraints p_pkey deferred; rollback;
+-- An equal key with another representation cascades
+create table n (k numeric primary key, r numeric references n on update cascade); insert into n values (1, 1); update n set k = 1.0; table n;

@@ -25,3 +25,8 @@ alter table i alter d add generated always as identity; alter table i alter d se
 alter table i alter b drop identity; alter table i alter b drop identity; alter table i alter b drop identity if exists;
 insert into i (b) values (0) returning *; create table bad (a text generated always as identity);
 begin read only; select nextval('i_c_seq'); rollback;
+-- Each row sees the sequence as the rows before it left it
+create table r (id serial, x int); insert into r (x) values (1), (2) returning id, lastval();
+insert into r (x) values (currval('r_id_seq')) returning *; insert into r (x) values (lastval()), (lastval()) returning *;
+alter table r add twin int default nextval('r_id_seq'); insert into r (x) values (1), (2) returning *; alter table r drop twin;
+alter table r add label text default 'n' || currval('r_id_seq'); insert into r (x) select generate_series(1, 3) returning *;

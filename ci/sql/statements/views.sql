@@ -19,3 +19,6 @@ drop view m; drop view v, w; drop table u cascade; select * from m; select * fro
 -- CREATE TABLE AS
 create table c (x, y) as select g, 'text', 1.5::numeric(3,1) as z from generate_series(1, 3000) g; select count(*), sum(x), max(y) from c;
 insert into c values (0, '', 1.55) returning *; create table if not exists c as select 1; create table d as select * from c with no data; table d;
+-- The stored text means what the original did
+create view q as select text 'a''''b' as a, 'c\''' as b, - -x as c from public.c where public.c.x = 1;
+create schema s; alter table c set schema s; table q;

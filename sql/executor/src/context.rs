@@ -251,6 +251,7 @@ impl sql_planner::Catalog for Context {
         };
         let mut table = Table::clone(self.catalog().table(source.oid)?);
         table.name.clone_from(&source.name);
+        table.schema = source.schema.clone().unwrap_or(table.schema);
         for (position, column) in table.columns.iter_mut().enumerate() {
             match source.columns.get(position) {
                 Some(Some(name)) => (column.name, column.dropped) = (name.clone(), false),

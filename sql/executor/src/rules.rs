@@ -1,10 +1,11 @@
 //! A table's stored expressions in bound form: defaults, checks and index keys.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use sql_planner::schema::{Column, ConstraintKind, Index, IndexValue, Table};
-use sql_planner::{Expr, bind_scalar, parse_expr};
+use sql_planner::{Expr, ExprKind, bind_scalar, parse_expr};
 use sql_types::{Datum, Error, NO_TYPMOD, Result, Type};
 
 use crate::dml::Link;
@@ -20,6 +21,8 @@ pub(crate) struct Rules {
     pub(crate) indexes: Vec<BoundIndex>,
     /// By column position.
     pub(crate) defaults: Vec<Option<ColumnDefault>>,
+    /// Several defaults may use one sequence, so they must be evaluated row by row.
+    pub(crate) defaults_interact: bool,
     /// The table's own foreign keys.
     pub(crate) outgoing: Vec<Arc<Link>>,
     /// The foreign keys that reference it.
@@ -63,10 +66,17 @@ impl Rules {
             }
         }
         checks.sort_by(|a, b| a.0.cmp(&b.0));
+        let defaults: Vec<_> = table.columns.iter().map(|column| bind_default(catalog, column)).collect::<Result<_>>()?;
+        let mut sequences = HashSet::new();
+        let defaults_interact = defaults.iter().flatten().any(|default| match default {
+            ColumnDefault::Sequence(sequence) => !sequences.insert(sequence.oid),
+            ColumnDefault::Expression(expr) => uses_sequence(expr),
+        });
         let incoming = catalog.references_to(table.oid).into_iter().map(|(child, constraint, _)| Link::new(catalog, child, constraint));
         Ok(Self {
             indexes: table.indexes.iter().map(|index| BoundIndex::new(&table, index)).collect::<Result<_>>()?,
-            defaults: table.columns.iter().map(|column| bind_default(catalog, column)).collect::<Result<_>>()?,
+            defaults,
+            defaults_interact,
             outgoing: table.foreign_keys().map(|(constraint, _)| Link::new(catalog, &table, constraint)).collect::<Result<_>>()?,
             incoming: incoming.collect::<Result<_>>()?,
             generated,
@@ -170,6 +180,11 @@ impl Context {
         let error = error.with_schema(&table.schema).with_table(&table.name);
         if self.has_privilege(self.user(), table, sql_planner::schema::Privilege::Select) { error.with_detail(detail) } else { error }
     }
+}
+
+pub(crate) fn uses_sequence(expr: &Expr) -> bool {
+    let is_sequence_function = |name| matches!(name, "nextval" | "currval" | "lastval" | "setval");
+    expr.descendants().any(|node| matches!(&node.kind, ExprKind::Call(function) if is_sequence_function(function.name)))
 }
 
 pub(crate) fn bind_stored(text: &str, table: &Table, target: Option<(Type, i32)>) -> Result<Expr> {

@@ -251,6 +251,11 @@ fn normalize(name: &str, value: &str) -> Result<String> {
 }
 
 fn unrecognized(name: &str) -> Error {
+    let is_tuning =
+        ["enable_", "max_", "log_"].iter().any(|prefix| name.starts_with(prefix)) || name.ends_with("_mem") || name.ends_with("_cost");
+    if is_tuning && !name.contains('.') {
+        return Error::unsupported(format!("the parameter {name}"));
+    }
     error!(UNDEFINED_OBJECT, "unrecognized configuration parameter \"{name}\"")
 }
 

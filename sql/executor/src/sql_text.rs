@@ -18,6 +18,11 @@ pub(crate) fn render(mut tree: impl VisitMut + Display) -> String {
     rewrite(&mut tree, |expr| match expr {
         // sqlparser does not double a quote that looks escaped already, and prints `- -1` as a comment.
         ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::SingleQuotedString(text), .. }) => *expr = verbatim(quote_string(text)),
+        ast::Expr::TypedString(ast::TypedString { value: literal, .. }) => {
+            if let Some(text) = literal.clone().into_string().filter(|text| text.contains('\'')) {
+                literal.value = ast::Value::EscapedStringLiteral(text);
+            }
+        }
         ast::Expr::UnaryOp { expr: operand, .. } if matches!(**operand, ast::Expr::UnaryOp { .. }) => {
             **operand = ast::Expr::Nested(operand.clone());
         }

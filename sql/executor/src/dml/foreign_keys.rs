@@ -11,6 +11,7 @@ use bytes::Bytes;
 use sql_planner::Expr;
 use sql_planner::schema::{Constraint, ConstraintKind, ForeignKey, Oid, ReferentialAction, Table};
 use sql_storage::{Isolation, LockMode, LockWait, View};
+use sql_types::encoding::encode_row;
 use sql_types::{Datum, Error, Result};
 
 use super::writer::Change;
@@ -86,7 +87,7 @@ impl KeyChanges {
         }
         for (position, link) in self.rules.incoming.iter().enumerate() {
             if let [Some(old), new] = values(&link.key.columns)
-                && new.as_ref() != Some(&old)
+                && new.as_ref().is_none_or(|new| !is_identical(new, &old))
                 && !old.iter().any(Datum::is_null)
             {
                 self.budget.charge(&old)?;
@@ -95,6 +96,14 @@ impl KeyChanges {
         }
         Ok(())
     }
+}
+
+/// Stricter than equality, so that a change from 1.0 to 1.00 cascades.
+fn is_identical(a: &[Datum], b: &[Datum]) -> bool {
+    let (mut left, mut right) = (Vec::new(), Vec::new());
+    encode_row(a, &mut left);
+    encode_row(b, &mut right);
+    left == right
 }
 
 /// Runs referential actions until no more keys change, then verifies or defers the checks.

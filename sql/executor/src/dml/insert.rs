@@ -14,7 +14,8 @@ use super::{Returning, Writer, assign, concurrent_update, default_values};
 use crate::context::restart;
 use crate::ddl::column_positions;
 use crate::plan::QueryPlan;
-use crate::rules::Rules;
+use crate::rules::{Rules, uses_sequence};
+use crate::scan::BATCH_ROWS;
 use crate::syntax::{Name, ObjectKind};
 use crate::{Catalog, Context, Field, Row, layout};
 
@@ -24,6 +25,8 @@ pub(crate) struct Insert {
     source: Source,
     upsert: Option<Upsert>,
     returning: Vec<Expr>,
+    /// One if an expression could observe that sequence values were taken for later rows.
+    batch_rows: usize,
 }
 
 enum Source {
@@ -40,14 +43,29 @@ struct Upsert {
 
 impl Insert {
     pub(crate) fn new(catalog: &Catalog, insert: sql_planner::Insert) -> Result<Self> {
-        let sql_planner::Insert { table, columns, source, on_conflict, returning } = insert;
+        let sql_planner::Insert { table, mut columns, source, on_conflict, returning } = insert;
         let rules = catalog.rules(table.oid)?;
+        let listed = if let InsertSource::Values(rows) = &source { &rows[..] } else { &[] };
+        let observes_sequences = listed.iter().flatten().flatten().chain(&returning).any(uses_sequence);
         let source = match source {
+            // PostgreSQL evaluates the values and defaults of a single row together, in column order.
+            InsertSource::Values(rows) if observes_sequences && rows.len() == 1 => {
+                let given = std::mem::replace(&mut columns, (0..table.columns.len()).collect());
+                let value = |column| rows[0][given.iter().position(|position| position == column)?].clone();
+                Source::Values(vec![columns.iter().map(value).collect()])
+            }
             InsertSource::Values(rows) => Source::Values(rows),
             InsertSource::Query(query) => Source::Query(QueryPlan::new(catalog, &query)?),
         };
         let upsert = on_conflict.map(|clause| arbiters(&rules, &clause.target).map(|arbiters| Upsert { arbiters, update: clause.update }));
-        Ok(Self { upsert: upsert.transpose()?, rules, columns, source, returning })
+        Ok(Self {
+            upsert: upsert.transpose()?,
+            rules,
+            columns,
+            source,
+            returning,
+            batch_rows: if observes_sequences { 1 } else { BATCH_ROWS },
+        })
     }
 
     /// The operators for `EXPLAIN`, and the query below them.
@@ -58,26 +76,39 @@ impl Insert {
     /// Returns the number of affected rows and the result of `RETURNING`.
     pub(crate) async fn run(&self, context: &Context) -> Result<(u64, Vec<Row>)> {
         let (mut writer, mut returning) = (Writer::new(context, self.rules.clone()), Returning::new(context, &self.returning));
-        let mut source = match &self.source {
-            Source::Values(rows) => crate::Rows::Ready(self.evaluate(context, rows).await?),
-            Source::Query(query) => Box::pin(query.run(context)).await?,
-        };
         let mut written = HashSet::new();
-        while let Some(rows) = source.next_batch().await? {
-            let changes = insertions(&writer, &self.columns, rows).await?;
-            if let Some(upsert) = &self.upsert {
-                Box::pin(upsert.apply(&mut writer, changes, &mut written, &mut returning)).await?;
-                continue;
+        match &self.source {
+            Source::Values(list) => {
+                for batch in list.chunks(self.batch_rows) {
+                    self.write(&mut writer, self.evaluate(context, batch).await?, &mut written, &mut returning).await?;
+                }
             }
-            writer.write_batch(&changes).await?;
-            for change in changes {
-                if let Some(new) = change.new {
-                    returning.add(context, &new.row).await?;
+            Source::Query(query) => {
+                let mut source = Box::pin(query.run(context)).await?;
+                while let Some(mut rows) = source.next_batch().await? {
+                    for batch in rows.chunks_mut(self.batch_rows) {
+                        let batch = batch.iter_mut().map(std::mem::take).collect();
+                        self.write(&mut writer, batch, &mut written, &mut returning).await?;
+                    }
                 }
             }
         }
         writer.finish().await?;
         Ok((returning.count, returning.rows))
+    }
+
+    async fn write(&self, writer: &mut Writer, rows: Vec<Row>, written: &mut HashSet<Bytes>, returning: &mut Returning<'_>) -> Result<()> {
+        let changes = insertions(writer, &self.columns, rows).await?;
+        if let Some(upsert) = &self.upsert {
+            return Box::pin(upsert.apply(writer, changes, written, returning)).await;
+        }
+        writer.write_batch(&changes).await?;
+        for change in changes {
+            if let Some(new) = change.new {
+                returning.add(&writer.context, &new.row).await?;
+            }
+        }
+        Ok(())
     }
 
     async fn evaluate(&self, context: &Context, list: &[Vec<Option<Expr>>]) -> Result<Vec<Row>> {
@@ -200,10 +231,12 @@ async fn insertions(writer: &Writer, columns: &[usize], mut rows: Vec<Row>) -> R
             row[*position] = value;
         }
     }
-    for position in 0..width {
-        if writer.rules.defaults[position].is_some() && !columns.contains(&position) {
-            let values = default_values(&writer.context, &writer.rules, position, rows.len()).await?;
-            rows.iter_mut().zip(values).for_each(|(row, value)| row[position] = value);
+    for rows in rows.chunks_mut(if writer.rules.defaults_interact { 1 } else { usize::MAX }) {
+        for position in 0..width {
+            if writer.rules.defaults[position].is_some() && !columns.contains(&position) {
+                let values = default_values(&writer.context, &writer.rules, position, rows.len()).await?;
+                rows.iter_mut().zip(values).for_each(|(row, value)| row[position] = value);
+            }
         }
     }
     writer.insertions(rows, |_| true).await

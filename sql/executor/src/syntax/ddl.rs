@@ -44,6 +44,12 @@ const OBJECTS: &[(&str, Object)] = objects! {
 impl Parser {
     /// Parses what follows `verb`, and returns it with its command tag.
     pub(super) fn ddl(&mut self, verb: &str) -> Result<Option<(Ddl, &'static str)>> {
+        // sqlparser prints such names wrongly, which would change the meaning of stored expressions.
+        for token in (self.0.index()..).map(|index| &self.0.token_at(index).token).take_while(|token| **token != Token::EOF) {
+            if matches!(token, Token::Word(word) if word.value.contains("\"\"") || word.value.contains("\\\"")) {
+                return Err(Error::unsupported("a name in which a double quote follows a double quote or backslash"));
+            }
+        }
         Ok(Some(match verb {
             "CREATE" => self.create()?,
             "ALTER" => {
