@@ -36,9 +36,11 @@ class Stream:
     def __init__(self, port: int, path: str, headers: dict[str, str], first: object, *, keep_open: bool) -> None:
         self.connection = http.client.HTTPConnection(LOOPBACK, port, timeout=TIMEOUT_S)
         self.connection.request("POST", f"/v3/{path}", headers={"Transfer-Encoding": "chunked", **headers})
-        self.send(first)
-        if not keep_open:
-            self.connection.send(b"0\r\n\r\n")
+        # The server may refuse the headers and close the connection. `next` then reads its error.
+        with contextlib.suppress(ConnectionError):
+            self.send(first)
+            if not keep_open:
+                self.connection.send(b"0\r\n\r\n")
         self.response: http.client.HTTPResponse | None = None
 
     def send(self, message: object) -> None:
