@@ -7,7 +7,7 @@ use simulation::{Client, Recipe, World};
 use std::time::Duration;
 
 /// Elements of each large value. Copying any of them exceeds [`SMALL_BYTES`].
-const ELEMENTS: usize = 600;
+const ELEMENTS: usize = 1100;
 const SMALL_BYTES: u64 = 1000;
 
 /// Commands whose cost on one shard does not depend on the size of the large values. `{a}` and `{b}` are on different shards.
@@ -30,11 +30,12 @@ const CHEAP: &str = "
     MSETNX {a}text 1 {b}set 2; MSETEX 2 {a}old3 1 {b}old3 2 XX KEEPTTL; LCS {a}s {b}s; LCS {a}set {b}s; BITOP AND {b}text {a}s {b}s
     PFCOUNT {a}none {b}set; PFADD {b}hll x y; PFMERGE {a}hll {b}hll; PFCOUNT {a}hll {b}hll
     RENAMENX {a}set {b}set; RENAMENX {a}text {b}s; COPY {a}zset {b}zset; COPY {a}s {b}old4 REPLACE; RENAME {b}s {a}old4
-    RENAME {a}list {b}list; RENAME {a}stream {b}stream; LRANGE {b}list 0 2; XINFO GROUPS {b}stream";
+    RENAME {a}list {b}list; RENAME {a}stream {b}stream; LRANGE {b}list 0 2; XINFO GROUPS {b}stream
+    RENAME {a}set {b}set; RENAMENX {a}zset {b}moved; RENAME {a}hashm7 {b}hashm7; ZPOPMAX {b}moved; HDEL {b}hashm7 9
+    EVAL \"return redis.call('RENAME', KEYS[1], KEYS[2])\" 2 {b}set {a}set; SREM {a}set m9";
 
-/// Commands that copy one large value, once.
-const COPYING: &str =
-    "RENAME {a}set {b}set; RENAME {a}zset {b}zset; RENAME {a}text {b}text; COPY {b}list {a}list DB 1; COPY {b}hashm7 {a}h";
+/// Commands that copy one large value, as they do on one shard.
+const COPYING: &str = "RENAME {a}text {b}text; COPY {b}list {a}list DB 1; COPY {b}hashm7 {a}h";
 
 fn lines(text: &str) -> impl Iterator<Item = &str> {
     text.split([';', '\n']).map(str::trim).filter(|line| !line.is_empty())

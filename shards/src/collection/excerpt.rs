@@ -5,7 +5,7 @@
 
 use super::list::{End, List};
 use super::pack::Packer;
-use super::{Large, LargeId, View};
+use super::{Large, LargeId, Larges, View};
 use crate::command::{Command, Keys, Spread, keys_of, sort, streams};
 use crate::key::{Db, Key};
 use crate::shard::{Deadline, Expiry, Kind, Shard};
@@ -70,6 +70,12 @@ fn elements<'a>(kind: Kind, elements: impl Iterator<Item = &'a [u8]>) -> Content
     let mut packer = Packer::default();
     elements.for_each(|element| packer.push(element));
     Content::Elements(kind, packer.finish())
+}
+
+impl Larges {
+    fn can_change_shard(&self, id: LargeId) -> bool {
+        !self.is_leaving(id) && !self.get(id).is_undo_active() && self.members(id).is_none_or(|members| members.store.is_detached())
+    }
 }
 
 impl Shard {
@@ -152,22 +158,28 @@ impl Shard {
 
     /// Stores the value of `from` in `source` under `to`, with the expiry time of the record `placeholder`. Returns the bytes copied.
     ///
-    /// With `is_move`, the caller must delete `from` next. A list or stream then changes owner in O(1), unless `source` is being
-    /// scanned for a snapshot. Other collections consist of handles into their shard's arena, and are rebuilt.
+    /// With `is_move`, the caller must delete `from` next. A list, a stream or a detached collection then changes owner in O(1),
+    /// unless a snapshot still has to write it.
     ///
     /// # Panics
     /// If `from` does not exist.
     pub fn carry_from(&mut self, source: &mut Shard, [from, to]: [(Db, Key<'_>); 2], placeholder: &[u8], is_move: bool, now: u64) -> usize {
         let expiry = Record::trusted(placeholder).deadline().map_or(Expiry::Never, Expiry::At);
+        if is_move {
+            source.leave_before_change(from.0, &from.1);
+        }
         let record = source.live_record(from.0, &from.1, now).expect("the source exists");
         let (tag, access, mut copied) = (record.tag(), record.access(), 0);
-        if is_move && tag.is_large() && matches!(tag.kind(), Kind::List | Kind::Stream) && source.walk.is_none() {
-            let id = LargeId::of(record);
+        if is_move && tag.is_large() && source.larges.can_change_shard(LargeId::of(record)) {
+            let (id, mut value) = (LargeId::of(record), record.value().to_vec());
+            if let Some(members) = source.larges.members(id) {
+                members.store.transfer_accounting(&mut source.heap, &mut self.heap);
+            }
             let large = std::mem::replace(source.larges.get_mut(id), Large::List(List::default()));
             source.heap.note_directory(large.directory_bytes(), 0);
             self.heap.note_directory(0, large.directory_bytes());
-            let id = self.larges.insert(large);
-            self.put_tagged(to.0, &to.1, tag, &id.bytes(), expiry, now);
+            *value.last_chunk_mut().expect("the value ends with the ID") = self.larges.insert(large).bytes();
+            self.put_tagged(to.0, &to.1, tag, &value, expiry, now);
         } else {
             let packed = source.flattened(record);
             let value = packed.as_deref().unwrap_or(record.value());

@@ -6,12 +6,12 @@
 //!
 //! [`Timed`] reads the hash at a given time and hides expired fields, whether or not they have been freed.
 
-use super::members::Members;
+use super::members::{Index, Members};
 use super::order::{Direction, Entry, Order};
 use super::pack::{Pack, Packer};
 use crate::key::KeySeed;
 use crate::rng::Rng;
-use crate::storage::heap::{Handle, Heap, Relocation};
+use crate::storage::heap::{Heap, Relocation};
 use crate::storage::record::{DEADLINE_BYTES, Deadline, FieldEnds, Kind, Record, put_field_deadline, take_field_deadline};
 
 /// Places drawn by chance until a field that is not over must be looked for. So many are only in vain while the wheel has yet to
@@ -223,8 +223,8 @@ impl TimedMembers {
     }
 
     /// A field, over or not.
-    pub(crate) fn get<'h>(&self, heap: &'h Heap, name: &[u8]) -> Option<Field<'h>> {
-        self.members.find(heap, name).map(|handle| field_of(record(heap, handle)))
+    pub(crate) fn get<'h>(&'h self, heap: &'h Heap, name: &[u8]) -> Option<Field<'h>> {
+        self.members.find(heap, name).map(|handle| field_of(self.members.store.record(heap, handle)))
     }
 
     /// Gives a field this value and this deadline. Whether it is new.
@@ -236,6 +236,7 @@ impl TimedMembers {
             let place = self.place(entry);
             self.change_order(heap, |order| order.insert(place, entry));
         }
+        self.members.detach_if_big(heap, Some(Index { order: &mut self.order, breaks_ties_by_handle: true }));
         is_new
     }
 
@@ -252,7 +253,7 @@ impl TimedMembers {
         for _ in 0..count {
             let entry = self.change_order(heap, |order| order.remove(0));
             name.clear();
-            name.extend_from_slice(record(heap, entry.handle).key());
+            name.extend_from_slice(self.members.store.record(heap, entry.handle).key());
             gone(&name);
             self.members.remove(heap, &name);
         }
@@ -261,8 +262,9 @@ impl TimedMembers {
 
     /// See [`Large::defrag`](crate::collection::Large::defrag).
     pub(super) fn defrag(&mut self, heap: &mut Heap, pass: &mut Relocation, cursor: u64) -> Option<u64> {
-        let next = self.members.defrag(heap, pass, cursor, |heap, old, handle| {
-            let Some(deadline) = record(heap, handle).deadline() else { return };
+        self.members.reattach_if_small(heap, pass, Some(Index { order: &mut self.order, breaks_ties_by_handle: true }));
+        let next = self.members.defrag(heap, pass, cursor, |store, heap, old, handle| {
+            let Some(deadline) = store.record(heap, handle).deadline() else { return };
             // Handles break ties, so the entry's position changes.
             let (score, before) = (deadline.0 as f64, self.order.bytes());
             self.order.remove_scored(score, |other| other.bits() <= old.bits());
@@ -313,7 +315,7 @@ impl TimedMembers {
         self.members.visit_records(heap, |record| timed += usize::from(record.deadline().is_some()));
         assert_eq!(timed, self.order.len(), "fields with a deadline");
         self.order.visit(0..timed, Direction::Up, &mut |entry| {
-            let deadline = record(heap, entry.handle).deadline().map(|deadline| deadline.0 as f64);
+            let deadline = self.members.store.record(heap, entry.handle).deadline().map(|deadline| deadline.0 as f64);
             assert_eq!(deadline, Some(entry.score), "a field with two deadlines");
         });
     }
@@ -321,7 +323,7 @@ impl TimedMembers {
     /// Takes a field's deadline out of the order, before its record changes.
     fn forget_deadline(&mut self, heap: &mut Heap, name: &[u8]) {
         let Some(handle) = self.members.find(heap, name) else { return };
-        if let Some(deadline) = record(heap, handle).deadline() {
+        if let Some(deadline) = self.members.store.record(heap, handle).deadline() {
             let place = self.place(Entry { score: deadline.0 as f64, handle });
             self.change_order(heap, |order| order.remove(place));
         }
@@ -350,11 +352,6 @@ fn key_of(entry: Entry) -> (f64, u32) {
 #[inline]
 fn field_of(record: Record<'_>) -> Field<'_> {
     Field { name: record.key(), value: record.value(), deadline: record.deadline() }
-}
-
-#[inline]
-fn record(heap: &Heap, handle: Handle) -> Record<'_> {
-    Record::trusted(heap.bytes(handle))
 }
 
 #[cfg(test)]

@@ -70,7 +70,7 @@ impl<'s, 'k> TimedEditor<'s, 'k> {
             State::Large(id) => match self.shard.large(*id) {
                 (Large::TimedHash(members), heap) => Timed::large(members, heap, self.now),
                 (large, heap) => {
-                    let record = Record::trusted(heap.bytes(large.members().find(heap, name)?));
+                    let record = large.members().store.record(heap, large.members().find(heap, name)?);
                     return Some(Field { name: record.key(), value: record.value(), deadline: None });
                 }
             },

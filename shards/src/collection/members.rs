@@ -5,18 +5,27 @@
 //! at random, and what is removed gives its memory back at once.
 
 use super::field_ttl;
+use super::order::{self, Direction, Order};
 use super::pack::Packer;
 use super::snapshot_cursor::{Budget, Early, MARK_MAX};
 use super::undo::{OldMember, UndoLog};
 use crate::key::KeySeed;
 use crate::shard::Shard;
-use crate::storage::heap::{Handle, Heap, Relocation};
+use crate::storage::heap::{ElementStore, Handle, Heap, LINE_BYTES, Relocation};
 use crate::storage::record::{self, Deadline, Kind, Record, Shape, Tag};
 use crate::storage::table::{Entry, Place, Table};
+
+/// A collection with this many elements or bytes is detached; see [`ElementStore`]. A smaller one is copied if it changes shards.
+const DETACHED_LEN_MIN: usize = 1024;
+const DETACHED_BYTES_MIN: usize = 256 * 1024;
+
+/// Defragmentation returns a collection to the shard's heap once it is this many times smaller than that.
+const REATTACH_RATIO: usize = 4;
 
 /// See the head of this file.
 pub(crate) struct Members {
     table: Table,
+    pub(super) store: ElementStore,
     seed: KeySeed,
     /// Of all elements' records.
     record_bytes: usize,
@@ -38,6 +47,30 @@ impl Seat {
     #[inline]
     pub(crate) fn record(self) -> Option<Handle> {
         self.found.map(|(_, handle)| handle)
+    }
+}
+
+/// An ordered index that refers to elements by handle.
+pub(super) struct Index<'a> {
+    pub(super) order: &'a mut Order,
+    /// Equal scores are ordered by handle rather than by member.
+    pub(super) breaks_ties_by_handle: bool,
+}
+
+impl Index<'_> {
+    /// `moves` pairs each old handle with the new one.
+    fn rebuild(self, heap: &mut Heap, mut moves: Vec<(u32, Handle)>) {
+        moves.sort_unstable_by_key(|(old, _)| *old);
+        let (old, mut entries) = (std::mem::take(self.order), Vec::new());
+        old.visit(0..old.len(), Direction::Up, &mut |entry| {
+            let at = moves.binary_search_by_key(&entry.handle.bits(), |(old, _)| *old).expect("every element has moved");
+            entries.push(order::Entry { handle: moves[at].1, ..entry });
+        });
+        if self.breaks_ties_by_handle {
+            entries.sort_unstable_by(|a, b| a.score.total_cmp(&b.score).then(a.handle.bits().cmp(&b.handle.bits())));
+        }
+        entries.into_iter().enumerate().for_each(|(place, entry)| self.order.insert(place, entry));
+        heap.note_directory(old.bytes(), self.order.bytes());
     }
 }
 
@@ -72,13 +105,24 @@ impl Members {
 
     /// None yet.
     pub(crate) fn new(seed: &KeySeed) -> Members {
-        Members { table: Table::of_elements(), seed: *seed, record_bytes: 0, mark: 0, leaving: None, undo: UndoLog::default() }
+        Members {
+            table: Table::of_elements(),
+            store: ElementStore::default(),
+            seed: *seed,
+            record_bytes: 0,
+            mark: 0,
+            leaving: None,
+            undo: UndoLog::default(),
+        }
     }
 
     /// An empty collection sized for `count` elements. Those of another collection come in hash order, and would all collide at the
     /// front of a table that is still growing.
     pub(crate) fn with_capacity(seed: &KeySeed, count: usize, heap: &mut Heap) -> Members {
         let mut members = Members::new(seed);
+        if count >= DETACHED_LEN_MIN {
+            members.switch_store(heap, None);
+        }
         members.grow(heap, |table, heap| table.reserve(heap, count));
         members
     }
@@ -95,8 +139,14 @@ impl Members {
 
     /// The value of a member.
     #[inline]
-    pub(crate) fn get<'h>(&self, heap: &'h Heap, member: &[u8]) -> Option<&'h [u8]> {
-        self.find(heap, member).map(|handle| record(heap, handle).value())
+    pub(crate) fn get<'h>(&'h self, heap: &'h Heap, member: &[u8]) -> Option<&'h [u8]> {
+        self.find(heap, member).map(|handle| self.store.record(heap, handle).value())
+    }
+
+    /// The member that a handle refers to.
+    #[inline]
+    pub(super) fn name<'h>(&'h self, heap: &'h Heap, handle: Handle) -> &'h [u8] {
+        self.store.record(heap, handle).key()
     }
 
     /// The record of a member.
@@ -114,28 +164,33 @@ impl Members {
     /// The same, later, for the record that seems to be that member's.
     #[inline]
     pub(super) fn prefetch_record(&self, heap: &Heap, hash: u32) {
-        self.table.prefetch_records(hash, heap);
+        self.table.visit_candidates(hash, |handle| self.store.prefetch(heap, handle));
     }
 
     /// Where a member is, or would be.
     #[inline]
     pub(crate) fn seek(&self, heap: &Heap, member: &[u8]) -> Seat {
         let hash = self.seed.hash(member);
-        Seat { hash, found: self.table.find(hash, |handle| record(heap, handle).key() == member) }
+        Seat { hash, found: self.table.find(hash, |handle| self.store.record(heap, handle).key() == member) }
     }
 
     /// Puts a member without a value. Whether it is new; if not, nothing changes.
     pub(crate) fn add(&mut self, heap: &mut Heap, member: &[u8]) -> bool {
         let seat = self.seek(heap, member);
-        seat.found.is_none() && self.put_at(heap, seat, member, b"", None).0
+        let is_new = seat.found.is_none() && self.put_at(heap, seat, member, b"", None).0;
+        self.detach_if_big(heap, None);
+        is_new
     }
 
     /// Puts a member, or gives it another value. Whether it is new.
     pub(crate) fn set(&mut self, heap: &mut Heap, member: &[u8], value: &[u8]) -> bool {
-        self.put(heap, member, value).0
+        let (is_new, _) = self.put(heap, member, value);
+        self.detach_if_big(heap, None);
+        is_new
     }
 
     /// The same, and its record's handle, which is good until the member gets a value of another length or is removed.
+    /// The caller must call [`Members::detach_if_big`] once it has indexed the handle.
     pub(crate) fn put(&mut self, heap: &mut Heap, member: &[u8], value: &[u8]) -> (bool, Handle) {
         self.put_until(heap, member, value, None)
     }
@@ -158,19 +213,19 @@ impl Members {
         deadline: Option<Deadline>,
     ) -> (bool, Handle) {
         let Seat { hash, found } = seat;
-        debug_assert!(found.is_none_or(|(_, handle)| record(heap, handle).key() == member), "the members have changed since");
+        debug_assert!(found.is_none_or(|(_, handle)| self.store.record(heap, handle).key() == member), "the members have changed since");
         let bytes = Shape::new(member.len(), value.len(), deadline).bytes();
-        self.undo.record(|| old_member(heap, member, seat.record()));
+        self.undo.record(|| old_member(&self.store, heap, member, seat.record()));
         let mark = if self.leaving.is_some() { self.leave_early(heap, hash, found.map(|(_, handle)| handle)) } else { 0 };
         if let Some((_, handle)) = found
-            && heap.fits_exactly(handle, bytes)
+            && self.store.fits_exactly(heap, handle, bytes)
         {
-            record::write(heap.bytes_mut(handle), Tag::of(Kind::String), mark, deadline, member, value);
+            record::write(self.store.bytes_mut(heap, handle), Tag::of(Kind::String), mark, deadline, member, value);
             return (false, handle);
         }
-        let new = heap.take(bytes);
-        record::write(heap.bytes_mut(new), Tag::of(Kind::String), mark, deadline, member, value);
-        self.record_bytes += heap.bytes_of(new);
+        let new = self.store.take(heap, bytes);
+        record::write(self.store.bytes_mut(heap, new), Tag::of(Kind::String), mark, deadline, member, value);
+        self.record_bytes += self.store.bytes_of(heap, new);
         match found {
             Some((place, old)) => {
                 self.table.replace(place, new);
@@ -184,8 +239,8 @@ impl Members {
     /// Whether it was there.
     pub(crate) fn remove(&mut self, heap: &mut Heap, member: &[u8]) -> bool {
         let hash = self.seed.hash(member);
-        let Some((place, handle)) = self.table.find(hash, |handle| record(heap, handle).key() == member) else { return false };
-        self.undo.record(|| old_member(heap, member, Some(handle)));
+        let Some((place, handle)) = self.table.find(hash, |handle| self.store.record(heap, handle).key() == member) else { return false };
+        self.undo.record(|| old_member(&self.store, heap, member, Some(handle)));
         if self.leaving.is_some() {
             self.leave_early(heap, hash, Some(handle));
         }
@@ -195,42 +250,42 @@ impl Members {
     }
 
     /// Some member, each as likely as the next, and its value. `None` if there are none. `chance` gives 64 random bits each time.
-    pub(crate) fn pick<'h>(&self, heap: &'h Heap, chance: impl FnMut() -> u64) -> Option<(&'h [u8], &'h [u8])> {
+    pub(crate) fn pick<'h>(&'h self, heap: &'h Heap, chance: impl FnMut() -> u64) -> Option<(&'h [u8], &'h [u8])> {
         self.pick_record(heap, chance).map(pair)
     }
 
     /// The same for its record.
-    pub(crate) fn pick_record<'h>(&self, heap: &'h Heap, mut chance: impl FnMut() -> u64) -> Option<Record<'h>> {
+    pub(crate) fn pick_record<'h>(&'h self, heap: &'h Heap, mut chance: impl FnMut() -> u64) -> Option<Record<'h>> {
         if self.table.len() == 0 {
             return None;
         }
         // An empty place is no answer: drawing again keeps every member as likely as the next.
         loop {
             if let Some(Entry { handle, .. }) = self.table.pick(chance()) {
-                return Some(record(heap, handle));
+                return Some(self.store.record(heap, handle));
             }
         }
     }
 
     /// Shows the members of some hashes, from `cursor` on. Returns where to go on, `None` at the end. A member that is there all
     /// the time is shown at least once, whatever happens between two calls.
-    pub(crate) fn scan<'h>(&self, heap: &'h Heap, cursor: u32, visit: &mut dyn FnMut(&'h [u8], &'h [u8])) -> Option<u32> {
+    pub(crate) fn scan<'h>(&'h self, heap: &'h Heap, cursor: u32, visit: &mut dyn FnMut(&'h [u8], &'h [u8])) -> Option<u32> {
         self.scan_records(heap, cursor, |record| visit(record.key(), record.value()))
     }
 
     /// The same for their records.
-    pub(crate) fn scan_records<'h>(&self, heap: &'h Heap, cursor: u32, mut visit: impl FnMut(Record<'h>)) -> Option<u32> {
-        self.table.visit_range(cursor, &mut |entry| visit(record(heap, entry.handle)))
+    pub(crate) fn scan_records<'h>(&'h self, heap: &'h Heap, cursor: u32, mut visit: impl FnMut(Record<'h>)) -> Option<u32> {
+        self.table.visit_range(cursor, &mut |entry| visit(self.store.record(heap, entry.handle)))
     }
 
     /// Shows every member and its value.
-    pub(crate) fn visit<'h>(&self, heap: &'h Heap, visit: &mut dyn FnMut(&'h [u8], &'h [u8])) {
+    pub(crate) fn visit<'h>(&'h self, heap: &'h Heap, visit: &mut dyn FnMut(&'h [u8], &'h [u8])) {
         self.visit_records(heap, |record| visit(record.key(), record.value()));
     }
 
     /// Shows every member's record.
-    pub(crate) fn visit_records<'h>(&self, heap: &'h Heap, mut visit: impl FnMut(Record<'h>)) {
-        self.table.visit(&mut |entry| visit(record(heap, entry.handle)));
+    pub(crate) fn visit_records<'h>(&'h self, heap: &'h Heap, mut visit: impl FnMut(Record<'h>)) {
+        self.table.visit(&mut |entry| visit(self.store.record(heap, entry.handle)));
     }
 
     /// Begins to leave as it is now, see [`super::snapshot_cursor`]. O(1).
@@ -258,9 +313,9 @@ impl Members {
                 entries.clear();
                 let next = self.table.visit_range(from, &mut |entry| entries.push(entry));
                 if let Some(next) = next {
-                    self.table.visit_range(next, &mut |entry| heap.prefetch(entry.handle));
+                    self.table.visit_range(next, &mut |entry| self.store.prefetch(heap, entry.handle));
                 }
-                if !leave_range(heap, &entries, self.mark, leaving.what, budget, out) {
+                if !leave_range(&mut self.store, heap, &entries, self.mark, leaving.what, budget, out) {
                     break;
                 }
                 leaving.from = next;
@@ -277,7 +332,7 @@ impl Members {
     #[cold]
     fn leave_early(&mut self, heap: &Heap, hash: u32, old: Option<Handle>) -> u32 {
         let Some(leaving) = self.leaving.as_mut().filter(|leaving| leaving.from.is_some_and(|from| hash >= from)) else { return 0 };
-        if let Some(old) = old.map(|old| record(heap, old)).filter(|old| old.access() != self.mark) {
+        if let Some(old) = old.map(|old| self.store.record(heap, old)).filter(|old| old.access() != self.mark) {
             push(leaving.early.pack(), old, leaving.what);
         }
         self.mark
@@ -290,10 +345,52 @@ impl Members {
         heap: &mut Heap,
         pass: &mut Relocation,
         cursor: u64,
-        mut moved: impl FnMut(&mut Heap, Handle, Handle),
+        mut moved: impl FnMut(&ElementStore, &mut Heap, Handle, Handle),
     ) -> Option<u64> {
         let from = u32::try_from(cursor).ok()?;
-        self.table.defrag(heap, pass, from, |heap, pass, old| heap.relocate(pass, old, |heap, new| moved(heap, old, new))).map(u64::from)
+        let relocate = |heap: &mut Heap, pass: &mut Relocation, old| {
+            self.store.relocate(heap, pass, old, |store, heap, new| moved(store, heap, old, new))
+        };
+        self.table.defrag(heap, pass, from, relocate).map(u64::from)
+    }
+
+    /// Detaches a collection that has reached the threshold. That changes all handles, including those in `index`.
+    #[inline]
+    pub(super) fn detach_if_big(&mut self, heap: &mut Heap, index: Option<Index<'_>>) {
+        if !self.store.is_detached() && (self.len() >= DETACHED_LEN_MIN || self.record_bytes >= DETACHED_BYTES_MIN) {
+            self.switch_store(heap, index);
+        }
+    }
+
+    /// Reverses [`Members::detach_if_big`], so that a few remaining elements do not keep whole pages.
+    pub(super) fn reattach_if_small(&mut self, heap: &mut Heap, pass: &mut Relocation, index: Option<Index<'_>>) {
+        let is_small = self.len() < DETACHED_LEN_MIN / REATTACH_RATIO && self.record_bytes < DETACHED_BYTES_MIN / REATTACH_RATIO;
+        if self.store.is_detached() && is_small && !heap.is_almost_full() {
+            pass.work += self.len();
+            self.switch_store(heap, index);
+        }
+    }
+
+    /// Copies the records unchanged and keeps the table's order, so scans and snapshots in progress are unaffected.
+    #[cold]
+    fn switch_store(&mut self, heap: &mut Heap, index: Option<Index<'_>>) {
+        let mut store = ElementStore::new(!self.store.is_detached());
+        let (mut moves, mut buffer) = (Vec::with_capacity(self.len()), Vec::new());
+        self.record_bytes = 0;
+        self.table.set_detached(heap, store.is_detached(), |heap, old| {
+            self.store.record(heap, old).bytes().clone_into(&mut buffer);
+            self.store.free(heap, old);
+            let new = store.take(heap, buffer.len());
+            store.bytes_mut(heap, new)[..buffer.len()].copy_from_slice(&buffer);
+            self.record_bytes += store.bytes_of(heap, new);
+            moves.push((old.bits(), new));
+            new
+        });
+        store.note_blocks(0, self.table.stats().buckets * LINE_BYTES);
+        self.store = store;
+        if let Some(index) = index {
+            index.rebuild(heap, moves);
+        }
     }
 
     /// Memory of the table that is outside of the heap.
@@ -309,7 +406,7 @@ impl Members {
     /// Memory of all elements and of the table.
     pub(crate) fn bytes(&self, _heap: &Heap) -> usize {
         let stats = self.table.stats();
-        self.record_bytes + stats.buckets * crate::storage::heap::LINE_BYTES + stats.directory_bytes
+        self.record_bytes + stats.buckets * LINE_BYTES + stats.directory_bytes
     }
 
     /// Proves what the rest relies on.
@@ -320,10 +417,11 @@ impl Members {
         self.table.check();
         let mut record_bytes = 0;
         self.table.visit(&mut |entry| {
-            assert_eq!(self.seed.hash(record(heap, entry.handle).key()), entry.hash, "an element filed under another");
-            record_bytes += heap.bytes_of(entry.handle);
+            assert_eq!(self.seed.hash(self.store.record(heap, entry.handle).key()), entry.hash, "an element filed under another");
+            record_bytes += self.store.bytes_of(heap, entry.handle);
         });
         assert_eq!(record_bytes, self.record_bytes);
+        self.store.check(record_bytes, self.table.stats().buckets * LINE_BYTES);
     }
 
     /// Removes about so many elements, all of one piece of the table. How many, or one if that was empty; zero when nothing is left.
@@ -346,20 +444,21 @@ impl Members {
     }
 
     fn let_go(&mut self, heap: &mut Heap, handle: Handle) {
-        self.record_bytes -= heap.bytes_of(handle);
-        heap.free(handle);
+        self.record_bytes -= self.store.bytes_of(heap, handle);
+        self.store.free(heap, handle);
     }
 
     /// Does something that may change how much memory the table has elsewhere.
     fn grow(&mut self, heap: &mut Heap, change: impl FnOnce(&mut Table, &mut Heap)) {
-        let before = self.table.directory_bytes();
+        let (before, blocks_before) = (self.table.directory_bytes(), heap.bytes_blocks());
         change(&mut self.table, heap);
+        self.store.note_blocks(blocks_before, heap.bytes_blocks());
         heap.note_directory(before, self.table.directory_bytes());
     }
 }
 
-fn old_member(heap: &Heap, name: &[u8], handle: Option<Handle>) -> OldMember {
-    OldMember { name: name.into(), value: handle.map(|handle| record(heap, handle)).map(|old| (old.value().into(), old.deadline())) }
+fn old_member(store: &ElementStore, heap: &Heap, name: &[u8], handle: Option<Handle>) -> OldMember {
+    OldMember { name: name.into(), value: handle.map(|handle| store.record(heap, handle)).map(|old| (old.value().into(), old.deadline())) }
 }
 
 #[inline]
@@ -367,28 +466,31 @@ fn pair(record: Record<'_>) -> (&[u8], &[u8]) {
     (record.key(), record.value())
 }
 
-#[inline]
-fn record(heap: &Heap, handle: Handle) -> Record<'_> {
-    Record::trusted(heap.bytes(handle))
-}
-
 /// Gives the elements of one range of hashes. `false` if the budget did not allow all: those that have left are marked then.
-fn leave_range(heap: &mut Heap, entries: &[Entry], mark: u32, what: Elements, budget: Budget, out: &mut Packer) -> bool {
+fn leave_range(
+    store: &mut ElementStore,
+    heap: &mut Heap,
+    entries: &[Entry],
+    mark: u32,
+    what: Elements,
+    budget: Budget,
+    out: &mut Packer,
+) -> bool {
     for (index, entry) in entries.iter().enumerate() {
-        let record = record(heap, entry.handle);
+        let record = store.record(heap, entry.handle);
         if record.access() == mark {
             continue;
         }
         if budget.is_spent(out) {
-            entries[..index].iter().for_each(|left| record::set_access(heap.bytes_mut(left.handle), mark));
+            entries[..index].iter().for_each(|left| record::set_access(store.bytes_mut(heap, left.handle), mark));
             return false;
         }
         push(out, record, what);
     }
     // Nobody asks for marks behind the walk, and so none stays when it is through.
     for entry in entries {
-        if record(heap, entry.handle).access() == mark {
-            record::set_access(heap.bytes_mut(entry.handle), 0);
+        if store.record(heap, entry.handle).access() == mark {
+            record::set_access(store.bytes_mut(heap, entry.handle), 0);
         }
     }
     true

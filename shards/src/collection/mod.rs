@@ -351,7 +351,10 @@ impl Large {
     /// Defragments a few elements and returns the next cursor, or `None` at the end. The first cursor is zero; any value is safe.
     pub(crate) fn defrag(&mut self, heap: &mut Heap, pass: &mut Relocation, cursor: u64) -> Option<u64> {
         match self {
-            Large::Set(members) | Large::Hash(members) => members.defrag(heap, pass, cursor, |_, _, _| {}),
+            Large::Set(members) | Large::Hash(members) => {
+                members.reattach_if_small(heap, pass, None);
+                members.defrag(heap, pass, cursor, |_, _, _, _| {})
+            }
             Large::TimedHash(members) => members.defrag(heap, pass, cursor),
             Large::List(list) => list.defrag(pass, cursor),
             Large::SortedSet(ranked) => ranked.defrag(heap, pass, cursor),

@@ -49,7 +49,7 @@ impl Shard {
 impl Larges {
     /// What a collection finds its elements by; `None` if it has none that are found by their bytes, or is gone.
     #[inline]
-    fn members(&self, id: LargeId) -> Option<&Members> {
+    pub(super) fn members(&self, id: LargeId) -> Option<&Members> {
         match self.slots.get(id.0 as usize)?.as_ref()? {
             Large::Set(members) | Large::Hash(members) => Some(members),
             Large::TimedHash(timed) => Some(timed.members()),

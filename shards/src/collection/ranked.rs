@@ -3,7 +3,7 @@
 //! Members are records whose value is their score ([`Members`]); the [`Order`] holds their handles. The same score is in both
 //! places, so that most steps of a search need no record.
 
-use super::members::{Members, Seat};
+use super::members::{Index, Members, Seat};
 use super::order::{Direction, Entry, Order};
 use super::pack::{Packer, SCORE_BYTES};
 use super::snapshot_cursor::{Budget, Early, MARK_MAX};
@@ -11,8 +11,8 @@ use super::sorted_set::Point;
 use super::undo::{OldMember, UndoLog};
 use crate::key::KeySeed;
 use crate::shard::Shard;
-use crate::storage::heap::{Handle, Heap, Relocation};
-use crate::storage::record::{self, Record};
+use crate::storage::heap::{Heap, Relocation};
+use crate::storage::record;
 use std::ops::Range;
 
 /// See the head of this file.
@@ -65,6 +65,7 @@ impl Ranked {
         for (place, (member, score)) in scored.enumerate() {
             let handle = ranked.members.put(&mut shard.heap, member, &score.to_le_bytes()).1;
             ranked.change_order(&mut shard.heap, |order| order.insert(place, Entry { score, handle }));
+            ranked.detach_if_big(&mut shard.heap);
         }
         ranked
     }
@@ -103,13 +104,13 @@ impl Ranked {
 
     /// How many members lie before a point.
     pub(crate) fn place(&self, heap: &Heap, point: &Point<'_>) -> usize {
-        self.order.place(|entry| point.is_past(entry.score, || member_of(heap, entry.handle)))
+        self.order.place(|entry| point.is_past(entry.score, || self.members.name(heap, entry.handle)))
     }
 
     /// The member at a place that there is, and its score.
-    pub(crate) fn at<'h>(&self, heap: &'h Heap, place: usize) -> (&'h [u8], f64) {
+    pub(crate) fn at<'h>(&'h self, heap: &'h Heap, place: usize) -> (&'h [u8], f64) {
         let entry = self.order.at(place);
-        (member_of(heap, entry.handle), entry.score)
+        (self.members.name(heap, entry.handle), entry.score)
     }
 
     /// Adds a member that is most likely the last one, and certainly new. Whether it was.
@@ -123,6 +124,7 @@ impl Ranked {
             self.set(heap, member, score);
         } else if let (true, handle) = self.members.put(heap, member, &score.to_le_bytes()) {
             self.change_order(heap, |order| order.insert(len, Entry { score, handle }));
+            self.detach_if_big(heap);
         }
         self.len() > len
     }
@@ -137,7 +139,7 @@ impl Ranked {
     #[inline]
     pub(crate) fn standing(&self, heap: &Heap, member: &[u8]) -> Standing {
         let seat = self.members.seek(heap, member);
-        Standing { seat, score: seat.record().map(|handle| score_of(Record::trusted(heap.bytes(handle)).value())) }
+        Standing { seat, score: seat.record().map(|handle| score_of(self.members.store.record(heap, handle).value())) }
     }
 
     /// Puts a member, or gives it another score, where it was found.
@@ -147,11 +149,16 @@ impl Ranked {
         }
         let handle = self.members.put_at(heap, standing.seat, member, &score.to_le_bytes(), None).1;
         if self.leaving.as_ref().is_some_and(|leaving| leaving.next.covers(score, member)) {
-            record::set_access(heap.bytes_mut(handle), self.mark);
+            record::set_access(self.members.store.bytes_mut(heap, handle), self.mark);
         }
         let before = self.order.bytes();
-        self.order.insert_scored(Entry { score, handle }, |other| member_of(heap, other) < member);
+        self.order.insert_scored(Entry { score, handle }, |other| self.members.name(heap, other) < member);
         heap.note_directory(before, self.order.bytes());
+        self.detach_if_big(heap);
+    }
+
+    fn detach_if_big(&mut self, heap: &mut Heap) {
+        self.members.detach_if_big(heap, Some(Index { order: &mut self.order, breaks_ties_by_handle: false }));
     }
 
     /// Whether it was there.
@@ -164,9 +171,9 @@ impl Ranked {
     /// Takes a member that is there out of the order, before it gets another place or goes.
     fn take_out(&mut self, heap: &mut Heap, member: &[u8], score: f64) {
         let before = self.order.bytes();
-        let entry = self.order.remove_scored(score, |other| member_of(heap, other) <= member);
+        let entry = self.order.remove_scored(score, |other| self.members.name(heap, other) <= member);
         heap.note_directory(before, self.order.bytes());
-        debug_assert_eq!(member_of(heap, entry.handle), member, "a member whose place is another's");
+        debug_assert_eq!(self.members.name(heap, entry.handle), member, "a member whose place is another's");
         self.leave_early(heap, entry);
     }
 
@@ -174,13 +181,13 @@ impl Ranked {
     pub(crate) fn remove_at(&mut self, heap: &mut Heap, place: usize) {
         let entry = self.change_order(heap, |order| order.remove(place));
         self.leave_early(heap, entry);
-        let member = member_of(heap, entry.handle).to_vec();
+        let member = self.members.name(heap, entry.handle).to_vec();
         self.members.remove(heap, &member);
     }
 
     /// Shows the members at some places, all of which there are, and their scores.
-    pub(crate) fn visit<'h>(&self, heap: &'h Heap, places: Range<usize>, direction: Direction, visit: &mut dyn FnMut(&'h [u8], f64)) {
-        self.order.visit(places, direction, &mut |entry| visit(member_of(heap, entry.handle), entry.score));
+    pub(crate) fn visit<'h>(&'h self, heap: &'h Heap, places: Range<usize>, direction: Direction, visit: &mut dyn FnMut(&'h [u8], f64)) {
+        self.order.visit(places, direction, &mut |entry| visit(self.members.name(heap, entry.handle), entry.score));
     }
 
     /// Shows the members of some hashes, as [`Members::scan`] does.
@@ -190,9 +197,11 @@ impl Ranked {
 
     /// See [`Large::defrag`](crate::collection::Large::defrag).
     pub(super) fn defrag(&mut self, heap: &mut Heap, pass: &mut Relocation, cursor: u64) -> Option<u64> {
-        let next = self.members.defrag(heap, pass, cursor, |heap, _, handle| {
-            let record = Record::trusted(heap.bytes(handle));
-            self.order.replace_scored(Entry { score: score_of(record.value()), handle }, |other| member_of(heap, other) <= record.key());
+        self.members.reattach_if_small(heap, pass, Some(Index { order: &mut self.order, breaks_ties_by_handle: false }));
+        let next = self.members.defrag(heap, pass, cursor, |store, heap, _, handle| {
+            let record = store.record(heap, handle);
+            self.order
+                .replace_scored(Entry { score: score_of(record.value()), handle }, |other| store.record(heap, other).key() <= record.key());
         });
         next.or_else(|| self.order.defrag(pass, cursor))
     }
@@ -227,7 +236,7 @@ impl Ranked {
             let mut entries = Vec::new();
             let end = self.len().min(place.saturating_add(budget.len.max(1)));
             self.order.visit(place..end, Direction::Up, &mut |entry| {
-                heap.prefetch(entry.handle);
+                self.members.store.prefetch(heap, entry.handle);
                 entries.push(entry);
             });
             let mut passed = 0;
@@ -235,10 +244,10 @@ impl Ranked {
                 if budget.is_spent(out) {
                     break;
                 }
-                let record = Record::trusted(heap.bytes(entry.handle));
+                let record = self.members.store.record(heap, entry.handle);
                 if record.access() == self.mark {
                     // Nobody asks for marks behind the walk, and so none stays when it is through.
-                    record::set_access(heap.bytes_mut(entry.handle), 0);
+                    record::set_access(self.members.store.bytes_mut(heap, entry.handle), 0);
                 } else {
                     out.push_scored(record.key(), entry.score);
                 }
@@ -260,7 +269,7 @@ impl Ranked {
     #[inline]
     fn leave_early(&mut self, heap: &Heap, entry: Entry) {
         let Some(leaving) = &mut self.leaving else { return };
-        let record = Record::trusted(heap.bytes(entry.handle));
+        let record = self.members.store.record(heap, entry.handle);
         if record.access() != self.mark && leaving.next.covers(entry.score, record.key()) {
             leaving.early.pack().push_scored(record.key(), entry.score);
         }
@@ -299,11 +308,12 @@ impl Ranked {
     /// # Panics
     /// If they do not.
     pub(crate) fn check(&self, heap: &Heap) {
+        self.members.check(heap);
         let mut count = 0;
-        let key = |entry: Entry| (entry.score, member_of(heap, entry.handle));
+        let key = |entry: Entry| (entry.score, self.members.name(heap, entry.handle));
         self.order.check(&mut |left, right| key(left) < key(right));
         self.order.visit(0..self.len(), Direction::Up, &mut |entry| {
-            let score = self.score(heap, member_of(heap, entry.handle)).map(f64::to_bits);
+            let score = self.score(heap, self.members.name(heap, entry.handle)).map(f64::to_bits);
             assert_eq!(score, Some(entry.score.to_bits()), "a member with two scores");
             count += 1;
         });
@@ -326,11 +336,6 @@ fn in_order(packer: &Packer) -> Packer {
     let mut sorted = Packer::default();
     scored.into_iter().for_each(|(score, member)| sorted.push_scored(member, score));
     sorted
-}
-
-#[inline]
-fn member_of(heap: &Heap, handle: Handle) -> &[u8] {
-    Record::trusted(heap.bytes(handle)).key()
 }
 
 #[inline]

@@ -8,6 +8,7 @@ mod bits; // bit commands and ranges against one bit at a time
 mod defrag; // defragmentation frees pages and changes no data
 mod fields; // hashes whose fields end, against a map
 mod lists; // list commands against a deque, whatever form a list has
+mod moves; // big collections change shards without being copied
 mod ranking; // sorted sets against a map, from few members to many
 mod replay; // a log of what commands did gives the same data again
 mod scan; // what SCAN promises while keys come and go

@@ -89,6 +89,11 @@ impl Arena {
         self.base.as_ptr()
     }
 
+    /// Whether an address is in the reserved range.
+    pub(crate) fn contains(&self, address: *const u8) -> bool {
+        address.addr().wrapping_sub(self.base().addr()) < self.reserved as usize * PAGE_BYTES
+    }
+
     /// Where this range is prepared ahead of need.
     pub(crate) fn ground(&self) -> Prefaulter {
         self.ground.clone()

@@ -9,6 +9,7 @@
 
 mod blocks;
 mod class;
+mod pool;
 mod relocate;
 
 use crate::storage::arena::{Arena, PAGE_BYTES, PageSize, Prefaulter};
@@ -16,6 +17,7 @@ pub(crate) use blocks::LINE_BYTES;
 use blocks::{BLOCK_LINES_MAX, Blocks};
 use class::{CLASS_COUNT, CLASS_DESCRIPTOR, DESCRIPTOR_BYTES, STRIDES, record_class, slots_per_page};
 pub(crate) use class::{RECORD_BYTES_MAX, RECORD_BYTES_MIN};
+pub(crate) use pool::ElementStore;
 pub(crate) use relocate::Relocation;
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error, realloc};
 use std::num::NonZeroU32;
@@ -82,8 +84,10 @@ pub(crate) struct Heap {
     bytes_block: usize,
     /// The part of `bytes_block` that is allocated outside the arena.
     bytes_block_large: usize,
-    /// Memory of large records and their descriptors.
+    /// Memory of large records and their descriptors, and of the elements of detached collections.
     bytes_large: usize,
+    /// Unused memory in the pools of detached collections.
+    bytes_pool_slack: usize,
     /// Memory of table directories, as reported by the tables.
     bytes_directory: usize,
 }
@@ -119,6 +123,7 @@ impl Heap {
             bytes_block: 0,
             bytes_block_large: 0,
             bytes_large: 0,
+            bytes_pool_slack: 0,
             bytes_directory: 0,
         }
     }
@@ -260,10 +265,10 @@ impl Heap {
         self.free_slot(handle.page(), handle.slot());
     }
 
-    /// A block of `lines` cache lines, all zero.
-    pub(crate) fn take_block(&mut self, lines: usize) -> NonNull<u8> {
+    /// A block of `lines` cache lines, all zero. A detached block is outside the arena.
+    pub(crate) fn take_block(&mut self, lines: usize, is_detached: bool) -> NonNull<u8> {
         self.bytes_block += lines * LINE_BYTES;
-        let start = if lines <= BLOCK_LINES_MAX {
+        let start = if lines <= BLOCK_LINES_MAX && !is_detached {
             let (page, start) = self.blocks.take(&mut self.arena, lines).expect(RANGE_USED_UP);
             self.arena.base().wrapping_add(page as usize * PAGE_BYTES + start * LINE_BYTES)
         } else {
@@ -280,10 +285,10 @@ impl Heap {
     /// Takes back a block.
     ///
     /// # Safety
-    /// `start` came from [`Heap::take_block`] of this heap with the same `lines`, and nobody refers to it.
+    /// `start` came from [`Heap::take_block`] with the same `lines`, it counts toward this heap, and nobody refers to it.
     pub(crate) unsafe fn free_block(&mut self, start: NonNull<u8>, lines: usize) {
         self.bytes_block -= lines * LINE_BYTES;
-        if lines <= BLOCK_LINES_MAX {
+        if self.arena.contains(start.as_ptr()) {
             let offset = start.as_ptr() as usize - self.arena.base() as usize;
             self.blocks.free(&mut self.arena, (offset / PAGE_BYTES) as u32, offset % PAGE_BYTES / LINE_BYTES, lines);
         } else {
@@ -320,7 +325,7 @@ impl Heap {
     /// Bytes of memory behind everything: pages in use or kept warm, bodies, and what describes the pages.
     pub(crate) fn bytes_resident(&self) -> usize {
         let described = self.pages.capacity() * size_of::<Page>() + self.strides.capacity() * size_of::<u16>() + self.blocks.bytes();
-        self.arena.bytes_resident() + self.bytes_large + self.bytes_block_large + self.bytes_directory + described
+        self.arena.bytes_resident() + self.bytes_large + self.bytes_block_large + self.bytes_pool_slack + self.bytes_directory + described
     }
 
     /// Proves that pages, their free slots and the sums agree.
@@ -514,7 +519,7 @@ fn large_layout(capacity: usize) -> Layout {
     Layout::from_size_align(capacity, 1).expect("a record is shorter than 4 GiB")
 }
 
-fn block_layout(lines: usize) -> Layout {
+pub(super) fn block_layout(lines: usize) -> Layout {
     Layout::from_size_align(lines * LINE_BYTES, LINE_BYTES).expect("a block is shorter than the address space")
 }
 

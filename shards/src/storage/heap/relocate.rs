@@ -1,13 +1,13 @@
 //! Decides which slots and blocks defragmentation moves, and allocates their copies. See [`crate::defrag`].
 
 use super::class::{CLASS_COUNT, slots_per_page};
-use super::{BLOCK_LINES_MAX, Descriptor, Handle, Heap, LARGE, LINE_BYTES, NONE, PAGE_BYTES, large_layout};
+use super::{Descriptor, Handle, Heap, LARGE, LINE_BYTES, NONE, PAGE_BYTES, large_layout};
 use std::alloc::{alloc, dealloc};
 use std::collections::VecDeque;
 use std::ptr::NonNull;
 
 /// Record pages filled to less than this are emptied.
-const DENSE_PERCENT: usize = 90;
+pub(super) const DENSE_PERCENT: usize = 90;
 
 /// The global allocator gives larger allocations their own pages, so they cause no fragmentation.
 const REALLOCATED_BYTES_MAX: usize = 512 << 10;
@@ -59,7 +59,7 @@ impl Relocation {
         Some(cursor + 1)
     }
 
-    fn count(&mut self, moves: bool, bytes: usize) -> bool {
+    pub(super) fn count(&mut self, moves: bool, bytes: usize) -> bool {
         self.work += 1 + if moves { bytes / WORK_UNIT_BYTES } else { 0 };
         self.hits += u64::from(moves);
         self.misses += u64::from(!moves);
@@ -121,7 +121,10 @@ impl Heap {
 
     /// Allocates a replacement for the block at `start`, if it should move. The caller copies the contents and frees the old block.
     pub(crate) fn take_replacement_block(&mut self, pass: &mut Relocation, start: *const u8, lines: usize) -> Option<NonNull<u8>> {
-        if lines > BLOCK_LINES_MAX || self.is_almost_full() {
+        if !self.arena.contains(start) {
+            return pass.reallocates(lines * LINE_BYTES).then(|| self.take_block(lines, true));
+        }
+        if self.is_almost_full() {
             return None;
         }
         let source = ((start.addr() - self.arena.base().addr()) / PAGE_BYTES) as u32;

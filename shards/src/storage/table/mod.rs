@@ -48,7 +48,18 @@ pub(crate) struct Table {
     deepest: u32,
     buckets_max: u32,
     /// A full segment grows by `1 / growth_parts`.
-    growth_parts: u32,
+    growth_parts: u16,
+    /// The segments are outside the arena; see [`crate::storage::heap::ElementStore`].
+    is_detached: bool,
+}
+
+impl Drop for Table {
+    fn drop(&mut self) {
+        if self.is_detached {
+            self.directory.dedup();
+            self.directory.drain(..).for_each(Segment::free_detached);
+        }
+    }
 }
 
 /// The position of an entry. Valid until the table changes.
@@ -84,13 +95,33 @@ impl Table {
             deepest: 0,
             buckets_max: (BUCKETS_MAX_LEAST + BUCKETS_MAX_LEAST * share / 256) as u32,
             growth_parts: 16,
+            is_detached: false,
         }
     }
 
     /// An empty table whose segments grow by four times as much each time: a quarter as many entries move for each that comes, and each
     /// takes about a byte more. For elements of collections, which come by the hundred thousand to one table.
     pub(crate) fn of_elements() -> Table {
-        Table { growth_parts: 4, ..Table::new(0) }
+        let mut table = Table::new(0);
+        table.growth_parts = 4;
+        table
+    }
+
+    /// Moves the segments out of the arena or back, and replaces every handle. The order of entries stays the same.
+    pub(crate) fn set_detached(&mut self, heap: &mut Heap, is_detached: bool, mut replace: impl FnMut(&mut Heap, Handle) -> Handle) {
+        let mut first = 0;
+        while let Some(&segment) = self.directory.get(first) {
+            let (mut copy, pointers) = (segment.copied(heap, is_detached), self.pointers(segment));
+            for at in 0..segment.bucket_count() {
+                for (index, entry) in segment.bucket(at).entries().enumerate() {
+                    copy.bucket_mut(at).set_handle(index, replace(heap, entry.handle));
+                }
+            }
+            self.point(first, pointers, copy, self.lens[first] as usize);
+            segment.free(heap);
+            first += pointers;
+        }
+        self.is_detached = is_detached;
     }
 
     #[inline]
@@ -109,6 +140,12 @@ impl Table {
     /// Asks the processor for the records that a lookup of `hash` will compare.
     #[inline]
     pub(crate) fn prefetch_records(&self, hash: u32, heap: &Heap) {
+        self.visit_candidates(hash, |handle| heap.prefetch(handle));
+    }
+
+    /// Visits the handles that a lookup of `hash` will compare.
+    #[inline]
+    pub(crate) fn visit_candidates(&self, hash: u32, visit: impl Fn(Handle)) {
         if let Some(segment) = self.directory.get(self.index(hash)) {
             let mut at = segment.home(hash);
             loop {
@@ -116,7 +153,7 @@ impl Table {
                 let mut bits = bucket.matches(hash);
                 while bits != 0 {
                     if let Some(handle) = bucket.handle(bits.trailing_zeros() as usize) {
-                        heap.prefetch(handle);
+                        visit(handle);
                     }
                     bits &= bits - 1;
                 }
@@ -167,7 +204,7 @@ impl Table {
         let share = |depth: u32| entries.div_ceil(1 << depth);
         let fits = |depth: &u32| buckets_for(share(*depth)) <= self.buckets_max as usize;
         let depth = (0..DEPTH_MAX).find(fits).unwrap_or(DEPTH_MAX);
-        self.directory = (0..1 << depth).map(|_| Segment::new(heap, buckets_for(share(depth)), depth)).collect();
+        self.directory = (0..1 << depth).map(|_| Segment::new(heap, buckets_for(share(depth)), depth, self.is_detached)).collect();
         self.lens = vec![0; 1 << depth];
         (self.shift, self.deepest) = (32 - depth, 1 << depth);
     }
@@ -182,7 +219,7 @@ impl Table {
         while let Some(segment) = self.directory.get(first) {
             let (segment, pointers, len) = (*segment, self.pointers(*segment), self.lens[first] as usize);
             if len < segment.bucket_count() * FILL_MIN.midpoint(FILL_MAX) && buckets_for(len) < segment.bucket_count() {
-                let shorter = segment.moved(heap, buckets_for(len));
+                let shorter = segment.moved(heap, buckets_for(len), self.is_detached);
                 self.point(first, pointers, shorter, len);
                 segment.free(heap);
             }
@@ -193,7 +230,7 @@ impl Table {
     /// Adds an entry. The caller has seen that its key is absent.
     pub(crate) fn insert(&mut self, heap: &mut Heap, hash: u32, handle: Handle) {
         if self.directory.is_empty() {
-            self.directory.push(Segment::new(heap, 1, 0));
+            self.directory.push(Segment::new(heap, 1, 0, self.is_detached));
             self.lens.push(0);
             self.deepest = 1;
         }
@@ -282,7 +319,9 @@ impl Table {
         }
         let mut entries = Vec::with_capacity(2 * BUCKET_ENTRIES);
         let next = self.visit_range(from, &mut |entry| {
-            heap.prefetch(entry.handle);
+            if !self.is_detached {
+                heap.prefetch(entry.handle);
+            }
             entries.push(entry);
         });
         for Entry { hash, handle } in entries {
@@ -382,7 +421,7 @@ impl Table {
                 }
             }
         }
-        let longer = segment.moved(heap, self.longer_than(segment.bucket_count()));
+        let longer = segment.moved(heap, self.longer_than(segment.bucket_count()), self.is_detached);
         let (pointers, len) = (self.pointers(segment), self.lens[first] as usize);
         self.point(first, pointers, longer, len);
         segment.free(heap);
@@ -400,8 +439,8 @@ impl Table {
             first *= 2;
         }
         let depth = segment.depth() + 1;
-        let mut lower = Segment::new(heap, buckets_for(lower_len), depth);
-        let mut upper = Segment::new(heap, buckets_for(upper_len), depth);
+        let mut lower = Segment::new(heap, buckets_for(lower_len), depth, self.is_detached);
+        let mut upper = Segment::new(heap, buckets_for(upper_len), depth, self.is_detached);
         for entry in segment.entries() {
             if entry.hash << (depth - 1) >> 31 == 0 { lower.insert(entry) } else { upper.insert(entry) }
         }
@@ -444,7 +483,7 @@ impl Table {
         }
         let buckets = buckets_for(len);
         if buckets < segment.bucket_count() {
-            let shorter = segment.moved(heap, buckets);
+            let shorter = segment.moved(heap, buckets, self.is_detached);
             self.point(first, pointers, shorter, len);
             segment.free(heap);
         }
@@ -452,7 +491,7 @@ impl Table {
 
     fn merge(&mut self, heap: &mut Heap, first: usize, pointers: usize, len: usize) {
         let (lower, upper) = (self.directory[first], self.directory[first + pointers / 2]);
-        let mut joined = Segment::new(heap, buckets_for(len), lower.depth() - 1);
+        let mut joined = Segment::new(heap, buckets_for(len), lower.depth() - 1, self.is_detached);
         lower.entries().chain(upper.entries()).for_each(|entry| joined.insert(entry));
         if lower.depth() == self.depth() {
             self.deepest -= 2;

@@ -4,7 +4,7 @@
 //! up to, but excluding, its actual bucket is full; and at least one bucket is not full, so every probe terminates.
 
 use super::bucket::{BUCKET_ENTRIES, Bucket, Entry};
-use crate::storage::heap::{Heap, Relocation};
+use crate::storage::heap::{Heap, Relocation, block_layout};
 use std::ptr::NonNull;
 
 /// The bucket address, bucket count and local depth (the number of top hash bits its entries share), packed into one word.
@@ -17,17 +17,26 @@ const COUNT_BITS: u32 = 64 - ADDRESS_BITS - DEPTH_BITS;
 
 impl Segment {
     /// An empty one.
-    pub(super) fn new(heap: &mut Heap, bucket_count: usize, depth: u32) -> Segment {
-        Segment::at(heap.take_block(bucket_count), bucket_count, depth)
+    pub(super) fn new(heap: &mut Heap, bucket_count: usize, depth: u32, is_detached: bool) -> Segment {
+        Segment::at(heap.take_block(bucket_count, is_detached), bucket_count, depth)
     }
 
     /// An identical copy, if defragmentation should move this segment.
     pub(super) fn relocated(self, heap: &mut Heap, pass: &mut Relocation) -> Option<Segment> {
         let block = heap.take_replacement_block(pass, self.address(0), self.bucket_count())?;
+        Some(self.copied_to(block))
+    }
+
+    /// An identical copy inside or outside the arena.
+    pub(super) fn copied(self, heap: &mut Heap, is_detached: bool) -> Segment {
+        self.copied_to(heap.take_block(self.bucket_count(), is_detached))
+    }
+
+    fn copied_to(self, block: NonNull<u8>) -> Segment {
         let copy = Segment::at(block, self.bucket_count(), self.depth());
         // SAFETY: both blocks hold `bucket_count` aligned buckets, and the new one was just allocated.
         unsafe { copy.start().copy_from_nonoverlapping(self.start(), self.bucket_count()) };
-        Some(copy)
+        copy
     }
 
     fn at(block: NonNull<u8>, bucket_count: usize, depth: u32) -> Segment {
@@ -36,6 +45,12 @@ impl Segment {
         // Two million entries whose hashes share more bits than a directory can split by: the hash is broken.
         assert!(bucket_count < 1 << COUNT_BITS && depth < 1 << DEPTH_BITS, "a segment of {bucket_count} buckets at depth {depth}");
         Segment(address >> 6 | u64::from(depth) << ADDRESS_BITS | (bucket_count as u64) << (ADDRESS_BITS + DEPTH_BITS))
+    }
+
+    /// Like [`Segment::free`], for a detached table that is dropped along with its heap.
+    pub(super) fn free_detached(self) {
+        // SAFETY: a detached table's blocks come from the global allocator with this layout, and the table is being dropped.
+        unsafe { std::alloc::dealloc(self.start().cast(), block_layout(self.bucket_count())) }
     }
 
     /// Gives the buckets back. This copy and all others must not be used again.
@@ -140,8 +155,8 @@ impl Segment {
     }
 
     /// A copy with another number of buckets.
-    pub(super) fn moved(self, heap: &mut Heap, bucket_count: usize) -> Segment {
-        let mut other = Segment::new(heap, bucket_count, self.depth());
+    pub(super) fn moved(self, heap: &mut Heap, bucket_count: usize, is_detached: bool) -> Segment {
+        let mut other = Segment::new(heap, bucket_count, self.depth(), is_detached);
         self.entries().for_each(|entry| other.insert(entry));
         other
     }
