@@ -16,7 +16,7 @@ from judge.replica_set import ReplicaSet
 def split_commands_are_logged_once(_: Path) -> None:
     with server() as target, connect(target) as client:
         call(client, "CONFIG SET slowlog-log-slower-than 0")
-        for line in ("MSET x 1 y 2 z 3 w 4", "MGET x y z w", "DEL x y z w", "SADD a 1 2", "SMOVE a b 1"):
+        for line in ("MSET x 1 y 2 z 3 w 4", "MGET x y z w", "DEL x y z w", "SADD a 1 2", "SMOVE a b 1", "KEYS *", "SCAN 0", "FLUSHALL"):
             call(client, "SLOWLOG RESET")
             call(client, line)
             logged = [b" ".join(entry[3]).decode() for entry in call(client, "SLOWLOG GET")]

@@ -51,6 +51,8 @@ pub struct SharedState {
     pub(crate) write_admission: WriteAdmission,
     /// The script cache.
     pub scripts: ScriptCache,
+    /// Held by scripts that have yielded to the event loop.
+    pub(crate) suspended_scripts: Condition,
     /// Held by scripts that have exceeded `busy-reply-threshold`.
     pub(crate) busy_scripts: Condition,
     /// Held by transactions that are about to run `CLIENT PAUSE`. Expiry and eviction already wait.
@@ -177,6 +179,7 @@ impl SharedState {
             scripts: ScriptCache::default(),
             snapshots: Snapshots::default(),
             final_save: FinalSave::default(),
+            suspended_scripts: Condition::default(),
             busy_scripts: Condition::default(),
             pending_pauses: Condition::default(),
             barrier: BarrierProgress::default(),

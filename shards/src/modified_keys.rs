@@ -53,7 +53,12 @@ pub struct ModifiedKeys {
     keys: Vec<u8>,
     /// Number of events already processed for keyspace notifications.
     named: usize,
+    /// The ranks of the first events; see [`Shard::rank_touched`].
+    ranks: Vec<Rank>,
 }
+
+/// Orders the events that one transaction causes on several shards: by command, then by the key's position in it.
+pub type Rank = (u64, u32);
 
 /// Bytes of keys that stay allocated between two commands.
 const KEYS_BYTES_KEPT: usize = 64 * 1024;
@@ -71,6 +76,11 @@ impl ModifiedKeys {
     /// Each thing that happened, in order.
     pub fn iter(&self) -> impl Iterator<Item = Touch<'_>> {
         self.iter_from(0)
+    }
+
+    /// Each event with its rank. Unranked events sort last.
+    pub fn ranked(&self) -> impl Iterator<Item = (Touch<'_>, Rank)> {
+        self.iter().zip(self.ranks.iter().copied().chain(std::iter::repeat((u64::MAX, 0))))
     }
 
     fn iter_from(&self, index: usize) -> impl Iterator<Item = Touch<'_>> {
@@ -140,6 +150,7 @@ impl Shard {
         if self.touched.is_empty() && touched.keys.capacity() <= KEYS_BYTES_KEPT {
             touched.marks.clear();
             touched.keys.clear();
+            touched.ranks.clear();
             touched.named = 0;
             self.touched = touched;
         }
@@ -166,6 +177,13 @@ impl Shard {
     pub fn touched_lately(&mut self) -> impl Iterator<Item = Touch<'_>> {
         let from = std::mem::replace(&mut self.touched.named, self.touched.marks.len());
         self.touched.iter_from(from)
+    }
+
+    /// Ranks the events recorded since the last call.
+    pub fn rank_touched(&mut self, rank: impl FnMut(Touch<'_>) -> Rank) {
+        let mut ranks = std::mem::take(&mut self.touched.ranks);
+        ranks.extend(self.touched.iter_from(ranks.len()).map(rank));
+        self.touched.ranks = ranks;
     }
 
     /// What became of a record that is over.

@@ -184,6 +184,7 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
 
     // Operations on behalf of the calling connection.
     forward!(conn {
+        fn report_gathered(&mut self, request: &Request, ns: u64, has_failed: bool);
         fn take_replica_ack(&mut self, offset: u64);
         fn admit_replica(&mut self, introduction: Handshake);
         fn log_in(&mut self, request: &Request, name: Option<&[u8]>, word: &[u8]) -> Option<Result<(), String>>;

@@ -23,15 +23,16 @@ impl<K: Kernel> CommandContext<'_, K> {
         }
         let proto = request.proto;
         self.scatter(
-            ShardQuery::Run(request, self.now_ms()),
+            ShardQuery::Run(request.clone(), self.now_ms()),
             Box::new(move |ctx, findings, reply| {
-                let parts = findings
+                let (parts, durations): (Vec<Part>, Vec<u64>) = findings
                     .into_iter()
                     .map(|finding| match finding {
-                        ShardResponse::Reply { bytes, keys } => (bytes, keys),
+                        ShardResponse::Part { bytes, keys, ns } => ((bytes, keys), ns),
                         _ => unreachable!("the question is for a reply"),
                     })
                     .collect();
+                ctx.report_gathered(&request, durations.iter().sum(), parts.iter().any(|(bytes, _)| bytes.starts_with(b"-")));
                 let chance = ctx.entropy();
                 join_everywhere(name, parts, proto, chance, reply);
             }),
@@ -41,27 +42,33 @@ impl<K: Kernel> CommandContext<'_, K> {
     /// Asks the core whose turn it is by the cursor. When that one has come to its end, the next is asked for what is left of `COUNT`: few keys
     /// are told in one answer, as a client of one core expects.
     fn ask_scan(&mut self, request: Request) {
-        self.scan_on(request, Found::default());
+        self.scan_on(request.clone(), request, Found::default());
     }
 
-    fn scan_on(&mut self, request: Request, mut found: Found) {
+    /// `step` is the client's `request` with the cursor reached so far.
+    fn scan_on(&mut self, request: Request, step: Request, mut found: Found) {
         let placement = self.slot_map();
-        let core = core_of_cursor(placement, number::parse_u64(request.args().get(1)).unwrap_or(0));
-        let question = ShardQuery::Run(request.clone(), self.now_ms());
+        let core = core_of_cursor(placement, number::parse_u64(step.args().get(1)).unwrap_or(0));
+        let question = ShardQuery::Run(step, self.now_ms());
         let then = move |ctx: &mut CommandContext<'_, K>, findings: Vec<ShardResponse>, reply: &mut Reply<'_>| {
-            let Some(ShardResponse::Reply { bytes, .. }) = findings.into_iter().next() else { unreachable!("the question is for a reply") };
+            let Some(ShardResponse::Part { bytes, ns, .. }) = findings.into_iter().next() else {
+                unreachable!("the question is for a reply")
+            };
+            found.ns += ns;
             let Some(elements) = bytes.strip_prefix(SCAN_ENDED).filter(|_| core.0 + 1 < placement.core_count()) else {
+                ctx.report_gathered(&request, found.ns, bytes.starts_with(b"-"));
                 return found.tell_before(&bytes, reply);
             };
             found.add(elements);
             let cursor = cursor_of_core(placement, CoreId(core.0 + 1)).to_string();
             if found.count >= count_wanted(request.args()) {
+                ctx.report_gathered(&request, found.ns, false);
                 return found.tell(cursor.as_bytes(), reply);
             }
             let args = request.args();
             let words = args.iter_from(0).enumerate().map(|(index, word)| if index == 1 { cursor.as_bytes() } else { word });
             let next = Request { no_touch: request.no_touch, ..Request::of(request.command, request.db, request.proto, words) };
-            ctx.scan_on(next, found);
+            ctx.scan_on(request, next, found);
         };
         self.scatter_to(&[core], question, Box::new(then));
     }
@@ -74,6 +81,8 @@ const SCAN_ENDED: &[u8] = b"*2\r\n$1\r\n0\r\n";
 #[derive(Default)]
 struct Found {
     count: usize,
+    /// Their execution time.
+    ns: u64,
     /// The keys, RESP-encoded.
     bytes: Vec<u8>,
 }

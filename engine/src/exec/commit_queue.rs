@@ -8,8 +8,9 @@ use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Pending};
 use crate::persistence::commit::CommitLog;
 use crate::pubsub::Publication;
+use crate::pubsub::group::{KeyPush, PushGroup};
 use crate::scripting::functions::Sources;
-use crate::txn::locks::TxnId;
+use crate::txn::locks::{DbKey, TxnId};
 use crate::txn::multi::Outcome;
 use netio::ConnId;
 use shards::wal::Lsn;
@@ -31,6 +32,10 @@ pub(crate) enum CommitWaiter {
     Finding(CoreId, ReplyHandle, Box<ShardResponse>),
     /// A pub/sub message that reveals a write. With a handle, the publisher awaits the receiver count.
     Publication(Option<ReplyHandle>, Publication),
+    /// Keyspace notifications, with their group if they are part of a cross-shard transaction.
+    Notifications(Option<std::sync::Arc<PushGroup>>, Vec<KeyPush>),
+    /// Keys whose held pushes must be sent before the next waiter.
+    HeldPushes(Vec<DbKey>),
     /// Changed users, which take effect then.
     Users(std::sync::Arc<crate::auth::Users>),
     /// Function libraries and their version.

@@ -110,6 +110,7 @@ impl<K: Kernel> Core<K> {
                 Route::Joint => self.begin_cross_shard(id, request),
                 Route::Wait(to) => self.begin_wait(id, to, request, hash, slot),
                 Route::Everywhere => CommandContext::new(self, id).ask_everywhere(request),
+                Route::Engine if self.waits_for_scripts(id, command) => self.serve_after_scripts(id, request),
                 Route::Engine => {
                     self.serve(id, request, &mut reply);
                     until = self.executor.take_depends();
@@ -453,7 +454,8 @@ impl<K: Kernel> Core<K> {
             MeshMessage::Fate(fate) => self.executor.slowlog.complete(*fate),
             MeshMessage::Hold(hold) => self.schedule(Waiter::Hold(hold)),
             MeshMessage::Held(held) => self.on_lock_reply(*held),
-            MeshMessage::Settle(settle) => self.on_commit(*settle),
+            MeshMessage::Settle(settle) => self.on_commit(*settle, None),
+            MeshMessage::Apply(commit, pushes) => self.on_commit(*commit, pushes),
             MeshMessage::Settled { joint, reply, .. } => self.on_committed(joint, from, reply),
             MeshMessage::Release(txn) => self.wake_waiters(txn),
             MeshMessage::Part(txn) => self.schedule(Waiter::Part(self.id, txn)),
@@ -483,6 +485,7 @@ impl<K: Kernel> Core<K> {
             MeshMessage::RedirectLost(conn) => self.take_redirect_lost(conn),
             MeshMessage::ScriptQuery(query) => self.on_script_query(from, &query),
             MeshMessage::ScriptResponse(response) => self.scripts.on_response(*response),
+            MeshMessage::TrimTracking => self.evict_tracked_keys(),
             MeshMessage::Emptied => self.invalidate_all(),
             MeshMessage::Relieve => self.evict_clients(),
         }

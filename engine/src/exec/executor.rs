@@ -407,7 +407,7 @@ impl Executor {
         let flags = COMMANDS_BY_NUMBER[usize::from(command)].flags;
         self.latency.note(if flags.has(Flags::FAST) { LatencyEventKind::FastCommand } else { LatencyEventKind::Command }, ns, now);
         let is_kept = self.slowlog.is_slow(ns) && !flags.has(Flags::SKIP_SLOWLOG);
-        is_kept.then(|| self.slowlog.note(args, ns, now))
+        is_kept.then(|| self.slowlog.record(args, ns, now))?
     }
 
     /// Applies the slow log, latency and sampling settings.

@@ -5,10 +5,14 @@
 
 use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
+use crate::pubsub::group::{KeyPush, PushGroup};
+use crate::pubsub::keyspace_events::KeyspaceEvent;
 use crate::pubsub::tracking::TrackingClient;
 use crate::runtime::core::Core;
 use netio::{ConnId, Kernel};
 use shards::events::Classes;
+use shards::modified_keys::Touch;
+use std::sync::Arc;
 
 impl<K: Kernel> Core<K> {
     /// Call when an observer is added or removed. Without observers, a command pays for one branch.
@@ -16,7 +20,8 @@ impl<K: Kernel> Core<K> {
         if !self.transfer.is_out() {
             let classes = self.executor.notices.classes();
             let tells = classes.tells();
-            self.executor.shard.note_touched(tells || !self.watches.is_empty() || self.blocked.listens() || !self.tracking.is_idle());
+            let has_pushes = tells || !self.tracking.is_idle() || self.pubsub.has_held_pushes();
+            self.executor.shard.note_touched(has_pushes || !self.watches.is_empty() || self.blocked.listens());
             self.executor.shard.note_news(tells && classes.has(Classes::NEW), tells && classes.has(Classes::MISSED));
         }
     }
@@ -47,24 +52,42 @@ impl<K: Kernel> Core<K> {
         }
     }
 
+    /// Like [`Core::run_key_hooks`], after this core's part of a cross-shard transaction. Every participant must call it once.
+    #[cold]
+    pub(crate) fn run_key_hooks_in(&mut self, group: Arc<PushGroup>, author: Option<TrackingClient>) {
+        self.executor.rank_touched(|key| (0, group.write_order.get(key).copied().unwrap_or(0)));
+        let mut invalidations = Vec::new();
+        let events = if self.executor.shard.has_touched() { self.deliver_changes(author, Some(&mut invalidations)) } else { Vec::new() };
+        self.deposit_part(group, invalidations, events);
+        self.update_key_hooks();
+        self.serve_blocked();
+    }
+
     #[cold]
     fn notify_key_observers(&mut self, author: Option<TrackingClient>) {
-        let now = self.now_ms();
         while self.executor.shard.has_touched() {
-            if self.executor.notices.is_on() {
-                // Changes not made by a command: expiry and eviction.
-                self.executor.name_events(None);
-            }
-            let notices = self.executor.notices.take();
-            let touched = self.executor.shard.take_touched();
-            for touch in touched.iter() {
-                self.watches.note(&self.executor.shard, touch, now);
-                self.blocked.note(touch);
-            }
-            self.invalidate_key(&touched, author);
-            self.executor.shard.recycle_touched(touched);
-            self.publish_keyspace_events(notices);
+            let events = self.deliver_changes(author, None);
+            self.publish_keyspace_events(events);
             self.serve_blocked();
         }
+    }
+
+    /// Returns the keyspace events to publish. With `held`, invalidations are collected instead of sent.
+    fn deliver_changes(&mut self, author: Option<TrackingClient>, held: Option<&mut Vec<KeyPush>>) -> Vec<KeyspaceEvent> {
+        if self.executor.notices.is_on() {
+            // Changes not made by a command: expiry and eviction.
+            self.executor.name_events(None);
+        }
+        let (events, touched, now) = (self.executor.notices.take(), self.executor.shard.take_touched(), self.now_ms());
+        for touch in touched.iter() {
+            self.watches.note(&self.executor.shard, touch, now);
+            self.blocked.note(touch);
+            if let Touch::Key(_, key, _) = touch {
+                self.flush_held_pushes(key);
+            }
+        }
+        self.invalidate_key(&touched, author, held);
+        self.executor.shard.recycle_touched(touched);
+        events
     }
 }

@@ -1,5 +1,6 @@
-//! Decides which engine commands wait during `CLIENT PAUSE`.
+//! Decides which engine commands wait during `CLIENT PAUSE` or a long script.
 
+use crate::mesh::scatter_gather::ShardQuery;
 use crate::net::clients::Pause;
 use crate::net::connection::Modes;
 use crate::runtime::core::Core;
@@ -7,6 +8,7 @@ use crate::txn::locks::Request;
 use crate::txn::multi::is_script;
 use netio::{ConnId, Kernel};
 use shards::command::{COMMANDS_BY_NUMBER, Flags};
+use shards::wire::Reply;
 
 impl<K: Kernel> Core<K> {
     /// Whether an engine command must wait for the pause to end. A write pause only delays commands that may write or propagate.
@@ -22,6 +24,24 @@ impl<K: Kernel> Core<K> {
         if writes_only { self.may_write(request) } else { !is_for_operators(request) }
     }
 
+    /// Whether the command is a `PING` that must wait until the running scripts end or count as busy.
+    #[inline]
+    pub(super) fn waits_for_scripts(&mut self, id: ConnId, command: u16) -> bool {
+        self.shared.suspended_scripts.is_held()
+            && COMMANDS_BY_NUMBER[usize::from(command)].full_name == "ping"
+            && self.connection(id).is_some_and(|conn| !conn.modes.has(Modes::SOURCE))
+    }
+
+    #[cold]
+    pub(super) fn serve_after_scripts(&mut self, id: ConnId, request: Request) {
+        let serve = |core: &mut Core<K>, id, _, reply: &mut Reply<'_>| {
+            let mut out = Vec::new();
+            core.serve(id, request, &mut out);
+            reply.raw(&out);
+        };
+        self.scatter(id, ShardQuery::Ping, Box::new(serve));
+    }
+
     /// Whether a request may modify keys or propagate to replicas.
     fn may_write(&mut self, request: &Request) -> bool {
         let flags = COMMANDS_BY_NUMBER[usize::from(request.command)].flags;
@@ -33,5 +53,8 @@ impl<K: Kernel> Core<K> {
 fn is_for_operators(request: &Request) -> bool {
     let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
     let flags = command.flags;
+    if command.full_name == "client|pause" {
+        return false;
+    }
     flags.has(Flags::ADMIN) || flags.has(Flags::NO_AUTH) || command.full_name == "info" || command.full_name.starts_with("client|")
 }

@@ -9,6 +9,7 @@ use crate::mesh::sequencer::Stamp;
 use crate::persistence::wal::barrier::BarrierStep;
 use crate::psync::primary::PsyncMessage;
 use crate::pubsub::Publication;
+use crate::pubsub::group::PushGroup;
 use crate::pubsub::tracking::{Concern, Invalidation, TrackingClient};
 use crate::telemetry::request_trace::{Departure, TraceCompletion, TraceSample};
 use crate::txn::locks::{Commit, LockReply, LockRequest, Request, TxnId};
@@ -70,7 +71,9 @@ pub enum MeshMessage {
     Held(Box<LockReply>),
     /// Executes the receiver's part of the operation and releases its locks.
     Settle(Box<Commit>),
-    /// The reply to an [`MeshMessage::Settle`].
+    /// Like [`MeshMessage::Settle`], with the group that orders the operation's pushes.
+    Apply(Box<Commit>, Option<Arc<PushGroup>>),
+    /// The reply to a [`MeshMessage::Apply`].
     Settled {
         /// The operation.
         joint: TxnId,
@@ -117,6 +120,8 @@ pub enum MeshMessage {
     Redirected(ConnId, TrackingClient, Invalidation),
     /// The client's redirect target has disconnected.
     RedirectLost(ConnId),
+    /// The server tracks too many keys, and the receiver has the most.
+    TrimTracking,
     /// A database was flushed on the sender's shard only.
     Emptied,
     /// Memory is over a limit, and the receiver has the largest client or the coldest keys.
@@ -254,11 +259,19 @@ impl MessageBatch {
 
     /// Clears the batch for reuse, dropping oversized allocations.
     pub fn recycle(mut self, items: Vec<MeshMessage>) -> MessageBatch {
+        self.reset(items);
+        self
+    }
+
+    /// [`MessageBatch::recycle`] in place.
+    pub(super) fn reset(&mut self, items: Vec<MeshMessage>) {
         self.items = items;
         self.items.clear();
         self.bytes.clear();
         self.spans.clear();
         (self.bytes_elsewhere, self.stamp) = (0, None);
-        if self.memory_bytes() > 2 * BATCH_BYTES_TARGET { MessageBatch::default() } else { self }
+        if self.memory_bytes() > 2 * BATCH_BYTES_TARGET {
+            *self = MessageBatch::default();
+        }
     }
 }

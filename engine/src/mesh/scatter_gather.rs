@@ -54,6 +54,8 @@ pub enum ShardQuery {
     },
     /// Returns the long-running script.
     RunningScript,
+    /// Responds once no script has the shard.
+    Ping,
     /// Responds once all logged writes are durable.
     Sync,
     /// Lists the matching clients.
@@ -188,6 +190,7 @@ impl ShardQuery {
             self,
             ShardQuery::Run(..)
                 | ShardQuery::Index(_)
+                | ShardQuery::Ping
                 | ShardQuery::Stats
                 | ShardQuery::Watch(_)
                 | ShardQuery::Pack { .. }
@@ -269,6 +272,15 @@ pub enum ShardResponse {
         bytes: Vec<u8>,
         /// How many keys this core has in the request's database.
         keys: u64,
+    },
+    /// The response to [`ShardQuery::Run`].
+    Part {
+        /// This shard's reply.
+        bytes: Vec<u8>,
+        /// How many keys it has in the request's database.
+        keys: u64,
+        /// The execution time.
+        ns: u64,
     },
     /// Statistics.
     Stats(Box<CoreStats>),

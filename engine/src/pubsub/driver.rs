@@ -40,11 +40,12 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn publish_on_node(&mut self, publication: Publication, ticket: Option<ReplyHandle>) -> u64 {
         let key = self.executor.shard.key(publication.channel());
         let bucket = subscriptions::bucket_of(publication.space(), &key);
-        let heard = self.deliver_locally(&publication);
+        let queued_here = self.pubsub.queues_local_pushes.then_some(self.id);
+        let heard = if queued_here.is_some() { 0 } else { self.deliver_locally(&publication) };
         let Core { shared, mesh, pubsub, id, .. } = self;
         let (bytes, patterned) = (publication.bytes.len(), !publication.is_shard);
         let (mut publication, mut travelling, mut cores) = (Some(publication), None, 0);
-        for core in shared.interest.cores(*id, bucket, patterned) {
+        for core in shared.interest.cores(*id, bucket, patterned).chain(queued_here) {
             if ticket.is_none() && mesh.push_bytes(core) > WAITING_BYTES_MAX {
                 pubsub.dropped += 1;
                 continue;
@@ -120,7 +121,11 @@ impl<K: Kernel> Core<K> {
 
     /// Sends a message through a core's push queue, or handles it directly if that is this core.
     pub(crate) fn send_push(&mut self, to: CoreId, message: MeshMessage, bytes: usize) {
-        if to == self.id { self.on_message(to, message, None) } else { self.mesh.push(to, message, self.pubsub.cause_on(to), bytes) }
+        if to == self.id && !self.pubsub.queues_local_pushes {
+            self.on_message(to, message, None)
+        } else {
+            self.mesh.push(to, message, self.pubsub.cause_on(to), bytes)
+        }
     }
 
     /// Sends the pushes that were held for a blocking request, because it stays blocked.

@@ -4,9 +4,10 @@
 //! own bits, and only for a bucket's first or last subscription, so the bitmap usually stays in every core's cache.
 
 use super::subscriptions::{ChannelKind, SharedSubscriptions};
+use super::tracking::TrackingRegistry;
 use crate::mesh::slot_map::CoreId;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Buckets that channels are spread over.
 pub(super) const BUCKET_COUNT: usize = 1 << 15;
@@ -19,8 +20,7 @@ pub struct Interest {
     /// Cores with pattern subscriptions, which may match any channel.
     patterns: Box<[AtomicU64]>,
     tables: Box<[Arc<SharedSubscriptions>]>,
-    /// Keys in the tracking tables of all cores, as of the end of their last iterations.
-    pub(super) tracked_keys: Box<AtomicUsize>,
+    pub(super) tracking: TrackingRegistry,
 }
 
 impl Interest {
@@ -33,7 +33,7 @@ impl Interest {
             buckets: silent(BUCKET_COUNT * words),
             patterns: silent(words),
             tables: (0..core_count).map(|_| Arc::default()).collect(),
-            tracked_keys: Box::default(),
+            tracking: TrackingRegistry::new(core_count.into()),
         }
     }
 

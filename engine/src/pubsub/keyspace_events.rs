@@ -10,6 +10,7 @@ use crate::exec::executor::Executor;
 use shards::Db;
 use shards::command::Command;
 use shards::events::{Classes, name_touches};
+use shards::modified_keys::{Rank, Touch};
 use shards::wire::Args;
 
 /// The enabled event classes and the pending events.
@@ -25,6 +26,7 @@ pub(crate) struct KeyspaceEvent {
     name: &'static str,
     db: Db,
     key: Box<[u8]>,
+    rank: Rank,
 }
 
 impl KeyspaceEvents {
@@ -44,6 +46,22 @@ impl KeyspaceEvents {
         self.classes.tells()
     }
 
+    /// The number of pending events.
+    #[inline]
+    pub(crate) fn pending(&self) -> usize {
+        self.named.len()
+    }
+
+    /// Ranks the pending events after the first `from` by their keys.
+    pub(crate) fn rank_from(&mut self, from: usize, rank: impl Fn(&[u8]) -> Rank) {
+        self.named[from..].iter_mut().for_each(|event| event.rank = rank(&event.key));
+    }
+
+    /// Sorts the pending events after the first `from` by rank.
+    pub(crate) fn sort_from(&mut self, from: usize) {
+        self.named[from..].sort_by_key(|event| event.rank);
+    }
+
     /// Exchanges the pending events.
     pub(crate) fn replace(&mut self, events: Vec<KeyspaceEvent>) -> Vec<KeyspaceEvent> {
         std::mem::replace(&mut self.named, events)
@@ -56,6 +74,11 @@ impl KeyspaceEvents {
 }
 
 impl Executor {
+    /// Ranks the shard's new key changes by their keys.
+    pub(crate) fn rank_touched(&mut self, rank: impl Fn(&[u8]) -> Rank) {
+        self.shard.rank_touched(|touch| if let Touch::Key(_, key, _) = touch { rank(key) } else { Rank::default() });
+    }
+
     /// Names what was touched since the last time: by a command, or by nobody.
     #[inline(never)]
     pub(crate) fn name_events(&mut self, by: Option<(&Command, Args<'_>)>) {
@@ -63,7 +86,7 @@ impl Executor {
         let KeyspaceEvents { classes, named } = notices;
         name_touches(by, shard.touched_lately(), |event| {
             if classes.has(event.class) {
-                named.push(KeyspaceEvent { name: event.name, db: event.db, key: event.key.into() });
+                named.push(KeyspaceEvent { name: event.name, db: event.db, key: event.key.into(), rank: Rank::default() });
             }
         });
     }

@@ -9,6 +9,7 @@
 //! Messages that accumulate meanwhile are sent together.
 
 mod driver;
+pub(crate) mod group;
 mod interest;
 pub mod keyspace_events;
 mod order;
@@ -52,6 +53,9 @@ pub(crate) struct Pubsub {
     audience: Arc<SharedSubscriptions>,
     /// The request whose side effects are being pushed, and the core of its connection.
     cause: Option<(CoreId, ReplyHandle)>,
+    held: group::HeldKeys,
+    /// Pushes for this core go through its push queue too.
+    queues_local_pushes: bool,
     /// Subscribers with unsent messages.
     listeners: VecDeque<ConnId>,
     /// Publishers awaiting receiver counts from other cores.
@@ -139,6 +143,8 @@ impl Pubsub {
             core,
             audience: interest.subscriptions(core).clone(),
             cause: None,
+            held: group::HeldKeys::new(),
+            queues_local_pushes: false,
             listeners: VecDeque::new(),
             tallies: HashMap::new(),
             message_bytes: Arc::default(),
@@ -156,6 +162,11 @@ impl Pubsub {
     /// The request that causes the current pushes, if its connection is on `core`.
     fn cause_on(&self, core: CoreId) -> Option<ReplyHandle> {
         self.cause.filter(|(home, _)| *home == core).map(|(_, ticket)| ticket)
+    }
+
+    /// Whether a [`group::PushGroup`] may hold pushes about this core's keys.
+    pub(crate) fn has_held_pushes(&self) -> bool {
+        !self.held.is_empty()
     }
 
     /// Wraps encoded bytes in a message that counts toward this core's pub/sub memory.

@@ -6,6 +6,7 @@ use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::scatter_gather::ShardResponse;
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::commit::CommitLog;
+use crate::pubsub::group::Stage;
 use crate::runtime::core::Core;
 use netio::{ConnId, Kernel};
 use shards::wal::Lsn;
@@ -66,6 +67,9 @@ impl<K: Kernel> Core<K> {
                 CommitWaiter::Publication(ticket, publication) => {
                     self.publish(publication, ticket);
                 }
+                CommitWaiter::Notifications(None, pushes) => self.send_notifications(pushes),
+                CommitWaiter::Notifications(Some(group), pushes) => self.deposit_pushes(&group, Stage::Committed, pushes),
+                CommitWaiter::HeldPushes(keys) => self.flush_pushes_of(&keys),
                 CommitWaiter::Users(users) => self.shared.system.commit_users(users),
                 CommitWaiter::Libraries(edition, sources) => self.shared.scripts.put_libraries(edition, sources),
                 CommitWaiter::Part(home, slot, output) => self.send_part_reply(home, slot, &output),

@@ -150,6 +150,8 @@ impl<K: Kernel> Core<K> {
     }
 
     fn publish_messages(&mut self) {
+        // Invalidations must be on their way before the write is acknowledged.
+        self.broadcast_invalidations();
         self.publish_write_admission();
         let arrival = self.executor.times_requests.then_some(Arrival { came_ns: self.turn_ns, ..self.arrival });
         self.mesh.publish(&mut self.kernel, arrival);
@@ -286,6 +288,7 @@ impl<K: Kernel> Core<K> {
         self.poll_cluster();
         self.expire_gathers();
         self.look_at_loan();
+        self.expire_held_pushes();
         if self.transfer.is_at_hand() {
             self.share_memory();
             self.share_quotas(elapsed_ns);

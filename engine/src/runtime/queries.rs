@@ -1,6 +1,6 @@
 //! Answers scatter-gather queries from this core's subsystems.
 
-use crate::exec::executor::{Executor, Job};
+use crate::exec::executor::Executor;
 use crate::mesh::scatter_gather::{CoreStats, DbStats, Population, ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Modes, Stalls};
@@ -63,8 +63,17 @@ impl<K: Kernel> Core<K> {
                 self.account_all_clients();
             }
             ShardQuery::Users => self.refresh_users(),
-            ShardQuery::Pause { until_ns, .. } if *until_ns <= self.now.monotonic.0 => self.unpause_clients(),
-            ShardQuery::Pause { until_ns, writes_only } => self.clients.extend_pause(MonotonicNs(*until_ns), *writes_only),
+            ShardQuery::Ping => {}
+            ShardQuery::Pause { until_ns: 0, .. } => self.unpause_clients(),
+            ShardQuery::Pause { until_ns, writes_only } => {
+                // Another core may have seen the previous pause end first.
+                if self.clients.pause().is_some_and(|pause| pause.until <= self.now.monotonic) {
+                    self.unpause_clients();
+                }
+                if *until_ns > self.now.monotonic.0 {
+                    self.clients.extend_pause(MonotonicNs(*until_ns), *writes_only);
+                }
+            }
             ShardQuery::Monitored => {
                 self.monitors.set_active(true);
                 self.flush_monitor_feed();
@@ -220,20 +229,9 @@ impl<K: Kernel> Core<K> {
 
     /// Runs this shard's part of a whole-keyspace request.
     fn run_everywhere(&mut self, request: &Request, now: u64) -> ShardResponse {
-        let mut bytes = Vec::new();
-        let key = self.executor.shard.key(b"");
-        let job = Job {
-            command: request.command,
-            args: request.args(),
-            key,
-            db: request.db,
-            proto: request.proto,
-            now: self.merge_clock(now),
-            no_touch: request.no_touch,
-        };
-        let Core { kernel, executor, .. } = self;
-        executor.run(&job, &mut bytes, kernel.stamp_ns(), || kernel.stamp_ns());
-        ShardResponse::Reply { bytes, keys: self.executor.shard.len(request.db) as u64 }
+        let (mut bytes, now) = (Vec::new(), self.merge_clock(now));
+        let ns = self.run_timed_part(request, false, now, &mut bytes);
+        ShardResponse::Part { bytes, keys: self.executor.shard.len(request.db) as u64, ns }
     }
 
     /// Creates this shard's keys for `DEBUG POPULATE` by running `SET NX`.

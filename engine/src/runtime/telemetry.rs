@@ -1,7 +1,6 @@
 //! Connects request traces, `MONITOR` and the audit log to this core's connections.
 
 use crate::auth::audit::events::record_event;
-use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::net::connection::Modes;
 use crate::runtime::core::{Core, context};
@@ -24,7 +23,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn finish_traces(&mut self, id: ConnId) {
         let Some(conn) = self.clients.get(id) else { return self.traces.forget(id) };
         for (core, completion) in self.traces.finish(&context!(self), conn, self.turn_ns) {
-            self.send_message(core, Channel::Answer, MeshMessage::Fate(Box::new(completion)));
+            self.send_push(core, MeshMessage::Fate(Box::new(completion)), 0);
         }
     }
 

@@ -30,6 +30,16 @@ pub struct SlowRequest {
     pub client_name: String,
 }
 
+impl SlowRequest {
+    fn new(args: Args<'_>, ns: u64, at_ms: u64) -> SlowRequest {
+        let times = Times { apply_ns: ns, ..Times::default() };
+        SlowRequest { id: 0, at_ms, ns, args: shorten_all(args), times, client_addr: String::new(), client_name: String::new() }
+    }
+}
+
+/// Entries that the connection's core has yet to log, the newest first.
+pub(crate) type Deferred = VecDeque<SlowRequest>;
+
 /// Identifies a slow log entry for later completion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SlowlogRef {
@@ -48,12 +58,15 @@ pub struct Slowlog {
     slower_than_ns: u64,
     /// The next ID. Shared by all cores, so that entries with equal timestamps are ordered.
     id_next: Arc<AtomicU64>,
+    /// Part of a cross-shard command is running.
+    is_muted: bool,
+    deferred: Option<Deferred>,
 }
 
 impl Slowlog {
     /// An empty log of one core, which takes its numbers from where the other cores' logs take theirs.
     pub fn new(core: CoreId, id_next: Arc<AtomicU64>) -> Slowlog {
-        Slowlog { core, requests: VecDeque::new(), entries_max: 0, slower_than_ns: u64::MAX, id_next }
+        Slowlog { core, requests: VecDeque::new(), entries_max: 0, slower_than_ns: u64::MAX, id_next, is_muted: false, deferred: None }
     }
 
     /// Takes new bounds; a negative threshold keeps nothing.
@@ -77,16 +90,14 @@ impl Slowlog {
     /// Keeps a request, and gives it a number.
     #[cold]
     pub fn note(&mut self, args: Args<'_>, ns: u64, at_ms: u64) -> SlowlogRef {
+        self.insert(SlowRequest::new(args, ns, at_ms))
+    }
+
+    fn insert(&mut self, entry: SlowRequest) -> SlowlogRef {
         let id = self.id_next.fetch_add(1, Ordering::Relaxed);
-        let at = SlowlogRef { core: self.core, id };
-        if self.entries_max == 0 {
-            return at;
-        }
-        let args = shorten_all(args);
-        self.requests.truncate(self.entries_max - 1);
-        let times = Times { apply_ns: ns, ..Times::default() };
-        self.requests.push_front(SlowRequest { id, at_ms, ns, args, times, client_addr: String::new(), client_name: String::new() });
-        at
+        self.requests.push_front(SlowRequest { id, ..entry });
+        self.requests.truncate(self.entries_max);
+        SlowlogRef { core: self.core, id }
     }
 
     /// Adds what has become of a request, if it is still kept.
@@ -101,17 +112,39 @@ impl Slowlog {
         self.requests.front_mut()
     }
 
-    /// The ID of the newest entry.
-    pub(crate) fn newest_id(&self) -> Option<u64> {
-        self.requests.front().map(|entry| entry.id)
+    /// Like [`Slowlog::note`], unless the log is muted or deferring.
+    pub(crate) fn record(&mut self, args: Args<'_>, ns: u64, at_ms: u64) -> Option<SlowlogRef> {
+        if self.is_muted {
+            return None;
+        }
+        let Some(entries) = &mut self.deferred else { return Some(self.note(args, ns, at_ms)) };
+        entries.push_front(SlowRequest::new(args, ns, at_ms));
+        entries.truncate(self.entries_max);
+        None
     }
 
-    /// If a part of a command was logged after the entry `previous`, shows `whole()` in its place, or removes it if that is `None`.
-    pub(crate) fn replace_part<'a>(&mut self, previous: Option<u64>, whole: impl FnOnce() -> Option<Args<'a>>) {
-        let Some(entry) = self.requests.front_mut().filter(|entry| Some(entry.id) != previous) else { return };
-        match whole() {
-            Some(args) => entry.args = shorten_all(args),
-            None => _ = self.requests.pop_front(),
+    /// Returns the previous setting.
+    #[inline]
+    pub(crate) fn set_muted(&mut self, is_muted: bool) -> bool {
+        std::mem::replace(&mut self.is_muted, is_muted)
+    }
+
+    /// Collects new entries in `entries`, which [`Slowlog::end_deferring`] gives back. Calls do not nest.
+    #[inline]
+    pub(crate) fn begin_deferring(&mut self, entries: &mut Deferred) {
+        self.deferred = Some(std::mem::take(entries));
+    }
+
+    #[inline]
+    pub(crate) fn end_deferring(&mut self, entries: &mut Deferred) {
+        *entries = self.deferred.take().unwrap_or_default();
+    }
+
+    /// Logs deferred entries for their client.
+    #[cold]
+    pub(crate) fn adopt(&mut self, entries: &Deferred, addr: &str, name: &str) {
+        for entry in entries.iter().rev() {
+            self.insert(SlowRequest { client_addr: addr.to_owned(), client_name: name.to_owned(), ..entry.clone() });
         }
     }
 

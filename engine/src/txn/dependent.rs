@@ -7,10 +7,11 @@ use crate::exec::executor::Executor;
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::persistence::wal::buffer::{COMMAND_BYTES_MAX, TOO_LARGE};
 use crate::persistence::wal::policy::Level;
+use crate::pubsub::group::WriteOrder;
 use crate::runtime::core::Core;
 use crate::txn::locks::{DbKey, Replacement, Request, Work};
 use crate::txn::scheduler::named_keys;
-use crate::txn::split::{SplitPlan, SplitReplies, bulk_of};
+use crate::txn::split::{SplitPlan, SplitReplies, bulk_of, frame_at, framed};
 use netio::Kernel;
 use shards::command::lists::MoveApart;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Keys, Spread, find, streams, validate};
@@ -28,6 +29,10 @@ pub(super) struct Decision {
     pub(super) work: BTreeMap<CoreId, Work>,
     reply: Vec<u8>,
     split: Option<(Arc<SplitPlan>, SplitReplies)>,
+    /// Empty unless the command can cause pushes.
+    pub(super) write_order: WriteOrder,
+    /// The execution time so far, except that of a split.
+    ns: u64,
 }
 
 impl Decision {
@@ -44,16 +49,24 @@ impl Decision {
     /// Each core runs its subcommands.
     pub(super) fn split(plan: Arc<SplitPlan>, as_group: bool, is_retry: bool) -> Decision {
         let work = plan.cores().iter().map(|core| (*core, Work::Split { plan: plan.clone(), as_group, is_retry })).collect();
-        Decision { work, reply: Vec::new(), split: Some((plan, SplitReplies::default())) }
+        Decision { work, split: Some((plan, SplitReplies::default())), ..Decision::default() }
     }
 
     /// Adds the output of [`Core::apply_work`].
-    pub(super) fn add_output(&mut self, core: CoreId, output: Vec<u8>) {
-        match &mut self.split {
-            Some((plan, replies)) => replies.add(plan, core, &output),
-            None if self.reply.is_empty() || output.starts_with(b"-") => self.reply = output,
-            None => {}
+    pub(super) fn add_output(&mut self, core: CoreId, output: &[u8]) {
+        if let Some((plan, replies)) = &mut self.split {
+            return replies.add(plan, core, output);
         }
+        let Some((range, ns)) = frame_at(output, 0) else { return };
+        self.ns += ns;
+        if self.reply.is_empty() || output[range.clone()].starts_with(b"-") {
+            self.reply = output[range].to_vec();
+        }
+    }
+
+    /// The execution time of the command at `index`, once all work is done.
+    pub(super) fn duration_ns(&self, index: usize) -> u64 {
+        self.split.as_ref().map_or(self.ns, |(plan, replies)| replies.duration_ns(plan, index))
     }
 
     /// Appends the reply to the command at `index`, once all work is done.
@@ -106,8 +119,8 @@ fn element_edit(request: &Request, key: &[u8], reply: &[u8]) -> Option<Request> 
 }
 
 impl<K: Kernel> Core<K> {
-    /// Determines the effects of a command from the excerpts of all its keys.
-    pub(super) fn decide(&mut self, request: &Request, excerpts: &Excerpts, now: u64) -> Decision {
+    /// Determines the effects of a command from the excerpts of all its keys. `rank` is its place in the transaction.
+    pub(super) fn decide(&mut self, request: &Request, excerpts: &Excerpts, rank: u64, now: u64) -> Decision {
         let (command, args, slots) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args(), self.placement);
         let owner = |key: &[u8]| slots.core_of(Slot::of(key));
         let existing = || excerpts.iter().filter(|(_, excerpt)| excerpt.is_some()).map(|((_, key), _)| &**key).collect::<HashSet<_>>();
@@ -115,7 +128,7 @@ impl<K: Kernel> Core<K> {
             let existing = existing();
             return match streams::first_rejected(args, |key| existing.contains(key)) {
                 Some((key, args)) => Decision::run([owner(key)], &request.replaced_by(&args)),
-                None => Decision::split(Arc::new(SplitPlan::of_validated(request, slots, &self.executor.shard)), false, false),
+                None => Decision::split(Arc::new(SplitPlan::of_validated(request, rank, slots, &self.executor.shard)), false, false),
             };
         }
         if command.spread == Spread::First {
@@ -125,12 +138,16 @@ impl<K: Kernel> Core<K> {
                 return Decision::run([owner(key)], request);
             }
         }
+        let started_ns = self.kernel.stamp_ns();
         let (reply, changed) = self.run_on_scratch(request, excerpts, now);
         if changed.iter().flat_map(|change| &change.record).map(Vec::len).sum::<usize>() > COMMAND_BYTES_MAX {
             self.executor.notices.take();
             return Decision::reply(TOO_LARGE.to_vec());
         }
-        let mut decision = Decision::reply(reply);
+        let mut decision = Decision { ns: self.kernel.stamp_ns().saturating_sub(started_ns), ..Decision::reply(reply) };
+        if self.may_cause_pushes(|| true) {
+            decision.write_order = changed.iter().map(|change| change.key.clone()).zip(0..).collect();
+        }
         for change in changed {
             let core = owner(&change.key);
             if let Some(edit) = element_edit(request, &change.key, &decision.reply) {
@@ -144,36 +161,36 @@ impl<K: Kernel> Core<K> {
 
     /// Executes the work of `core` on the executor's shard. Returns its output and the LSN that the reply must wait for.
     pub(super) fn apply_work(&mut self, core: CoreId, work: &Work, now: u64) -> (Vec<u8>, Lsn) {
-        let (Core { executor, kernel, txn, .. }, mut output) = (self, Vec::new());
-        let clock = || kernel.stamp_ns();
-        let until = match work {
-            Work::Nothing => Lsn(0),
-            Work::Store(records) => executor.store_records(records, now),
+        let (mut output, mut until) = (Vec::new(), Lsn(0));
+        match work {
+            Work::Nothing => {}
+            Work::Store(records) => framed(&mut output, |_| {
+                let started_ns = self.kernel.stamp_ns();
+                until = self.executor.store_records(records, now);
+                self.kernel.stamp_ns().saturating_sub(started_ns)
+            }),
             Work::Run(request) => {
-                executor.run_request(request, now, &mut output, clock(), clock);
-                executor.take_depends()
+                framed(&mut output, |out| self.run_timed_part(request, true, now, out));
+                until = self.executor.take_depends();
             }
             Work::Edit(request) => {
                 // The scratch shard has already produced the reply, the statistics and the keyspace events.
-                let events = std::mem::take(&mut executor.notices);
-                let previous = executor.slowlog.newest_id();
-                executor.uncounted(request.command, &mut txn.discarded_counts, |executor| {
-                    executor.run_request(request, now, &mut Vec::new(), clock(), clock)
-                });
-                executor.slowlog.replace_part(previous, || None);
-                executor.notices = events;
-                executor.take_depends()
+                let events = std::mem::take(&mut self.executor.notices);
+                framed(&mut output, |_| self.run_timed_part(request, false, now, &mut Vec::new()));
+                self.executor.notices = events;
+                until = self.executor.take_depends();
             }
             Work::Split { plan, as_group, is_retry } => {
+                let Core { executor, kernel, txn, .. } = self;
                 let paused = is_retry.then(|| executor.shard.pause_lookup_counts());
-                let until = executor
-                    .grouped(*as_group, now, |executor| plan.run(core, executor, &mut txn.discarded_counts, now, &mut output, clock));
+                until = executor.grouped(*as_group, now, |executor| {
+                    plan.run(core, executor, &mut txn.discarded_counts, now, &mut output, || kernel.stamp_ns())
+                });
                 paused.into_iter().for_each(|counts| executor.shard.resume_lookup_counts(counts));
-                until
             }
-        };
-        if executor.notices.is_on() {
-            executor.name_events(None);
+        }
+        if self.executor.notices.is_on() {
+            self.executor.name_events(None);
         }
         (output, until)
     }

@@ -11,6 +11,7 @@ pub(crate) mod scheduler;
 pub(crate) mod scratch_shard;
 pub mod shard_transfer;
 pub(crate) mod split;
+mod timing;
 pub mod watch;
 
 use crate::mesh::message::ReplyHandle;

@@ -12,7 +12,9 @@ use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
 use crate::persistence::wal::buffer::PartTag;
+use crate::pubsub::group::{PushGroup, WriteOrder};
 use crate::runtime::core::Core;
+use crate::telemetry::slowlog::Deferred;
 use crate::txn::lock_table::Footprint;
 use crate::txn::locks::{Request, TxnId};
 use crate::txn::multi::exec_abort;
@@ -49,6 +51,7 @@ pub struct OneHopTxn {
     /// The participants that write, ascending.
     writers: Vec<CoreId>,
     tag: Option<PartTag>,
+    pushes: Option<Arc<PushGroup>>,
     /// In the simulator, the last barrier before the parts. It must be the same on all shards.
     barrier: OnceLock<u64>,
     now: u64,
@@ -110,6 +113,7 @@ impl OneHopTxn {
             is_multi: false,
             writers: Vec::new(),
             tag: None,
+            pushes: None,
             barrier: OnceLock::new(),
             now: 0,
         }
@@ -144,6 +148,8 @@ impl<K: Kernel> Core<K> {
         txn.tag = if self.may_log(requests) { self.part_tag(txn_id, &txn.writers) } else { None };
         (txn.handle, txn.is_multi, txn.now, txn.barrier) = (handle, is_multi, self.now_ms(), OnceLock::new());
 
+        let is_grouped = txn.plan.cores().len() > 1 && self.may_cause_pushes(|| !txn.writers.is_empty());
+        txn.pushes = is_grouped.then(|| PushGroup::new(txn.plan.cores().len(), Some((self.id, handle)), WriteOrder::new()));
         let cores = shared.plan.cores();
         let conn = self.clients.get_mut(id).expect("checked above");
         conn.reserve_reply();
@@ -219,6 +225,9 @@ impl<K: Kernel> Core<K> {
         if is_tagged {
             self.executor.journal.end_part(now);
         }
+        if let Some(group) = &txn.pushes {
+            self.run_key_hooks_in(group.clone(), None);
+        }
         drop(txn);
         self.run_key_hooks_after(home, handle);
         if until > Lsn(0) {
@@ -250,9 +259,9 @@ impl<K: Kernel> Core<K> {
     }
 
     fn finish_one_hop(&mut self, slot: usize) {
-        let mut reply = self.txn.take_buffer();
+        let (mut reply, mut slow) = (self.txn.take_buffer(), Deferred::new());
         let InFlight { txn, replies, error, .. } = &mut self.txn.one_hop.slots[slot];
-        let OneHopTxn { ref plan, handle, is_multi, .. } = **txn.as_ref().expect("the slot is in use");
+        let OneHopTxn { ref plan, handle, is_multi, now, .. } = **txn.as_ref().expect("the slot is in use");
         match error.take() {
             Some(BUSY) if is_multi => exec_abort(BUSY, &mut Reply::new(&mut reply, Proto::Resp2)),
             Some(error) => {
@@ -263,10 +272,15 @@ impl<K: Kernel> Core<K> {
                 if is_multi {
                     Reply::new(&mut reply, Proto::Resp2).array(plan.command_count());
                 }
-                (0..plan.command_count()).for_each(|index| replies.merge(plan, index, &mut reply));
+                for index in 0..plan.command_count() {
+                    let (command, args) = plan.command(index);
+                    self.executor.defer_if_slow(&mut slow, command, args, replies.duration_ns(plan, index), now);
+                    replies.merge(plan, index, &mut reply);
+                }
             }
         }
         self.txn.one_hop.release(slot);
+        self.log_deferred(handle.conn, &slow);
         self.complete_reply(handle, &reply);
         self.txn.recycle_buffer(reply);
     }

@@ -3,14 +3,14 @@
 use crate::exec::executor::Executor;
 use crate::runtime::core::Core;
 use crate::txn::dependent::Excerpts;
-use crate::txn::locks::{DbKey, Replacement, Request};
+use crate::txn::locks::{Replacement, Request};
+use crate::txn::split::drop_repeats;
 use netio::Kernel;
 use shards::command::{COMMANDS_BY_NUMBER, Flags, keys_of};
 use shards::events::Classes;
 use shards::modified_keys::{Fate, Touch};
 use shards::wire::Args;
 use shards::{Db, Key, KeySeed, Shard, ShardConfig};
-use std::collections::HashSet;
 
 /// Created on first use, and kept empty between uses.
 #[derive(Default)]
@@ -33,7 +33,7 @@ impl ScratchShard {
 }
 
 impl<K: Kernel> Core<K> {
-    /// Returns the reply and the records written. That includes unchanged values, since `WATCH` must notice the write.
+    /// Returns the reply and the records written, in order. That includes unchanged values, since `WATCH` must notice the write.
     pub(super) fn run_on_scratch(&mut self, request: &Request, excerpts: &Excerpts, now: u64) -> (Vec<u8>, Vec<Replacement>) {
         let Core { executor, kernel, txn, shared, .. } = self;
         let scratch = txn.scratch.get(executor, shared.key_seed);
@@ -50,7 +50,7 @@ impl<K: Kernel> Core<K> {
         std::mem::swap(scratch, &mut executor.shard);
         executor.journal.mute(true);
         executor.effects.mute(true);
-        executor.run_request(request, now, &mut reply, kernel.stamp_ns(), || kernel.stamp_ns());
+        executor.unlogged(|executor| executor.run_request(request, now, &mut reply, kernel.stamp_ns(), || kernel.stamp_ns()));
         executor.journal.mute(false);
         executor.effects.mute(false);
         std::mem::swap(scratch, &mut executor.shard);
@@ -59,19 +59,19 @@ impl<K: Kernel> Core<K> {
         let touched = scratch.take_touched();
         scratch.note_touched(false);
         let writes = COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::WRITE);
-        let written: HashSet<(Db, &[u8])> = touched
+        let mut written: Vec<(Db, &[u8])> = touched
             .iter()
             .filter_map(|touch| if let Touch::Key(db, key, Fate::Written | Fate::Removed) = touch { Some((db, key)) } else { None })
             .collect();
-        let keys = || excerpts.iter().map(|(key, _)| key);
-        let export = |(db, key): &DbKey| Replacement {
-            db: *db,
-            key: key.clone(),
-            record: scratch.export(*db, &scratch.key(key), now),
+        drop_repeats(&mut written);
+        let export = |(db, key): (Db, &[u8])| Replacement {
+            db,
+            key: key.into(),
+            record: scratch.export(db, &scratch.key(key), now),
             is_kept: false,
         };
-        let changed = keys().filter(|(db, key)| writes && written.contains(&(*db, &**key))).map(export).collect();
-        keys().for_each(|(db, key)| _ = scratch.delete(*db, &scratch.key(key), now));
+        let changed = written.into_iter().filter(|_| writes).map(export).collect();
+        excerpts.iter().for_each(|((db, key), _)| _ = scratch.delete(*db, &scratch.key(key), now));
         // Nothing else frees this shard's deleted collections.
         scratch.tick(now, usize::MAX);
         (reply, changed)

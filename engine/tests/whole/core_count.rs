@@ -21,7 +21,10 @@ struct Session {
 
 impl Session {
     fn new(seed: u64, cores: u16) -> Session {
-        let mut world = World::new(Recipe::new(seed, cores));
+        Session::of(World::new(Recipe::new(seed, cores)))
+    }
+
+    fn of(mut world: World) -> Session {
         let mut clients: Vec<Client> = (0..3).map(|_| world.client()).collect();
         clients.iter_mut().for_each(|client| drop(world.ask(client, "HELLO 3")));
         Session { world, clients, transcript: Vec::new() }
@@ -61,9 +64,21 @@ impl Session {
 /// Asserts that a scenario has the same transcript on any number of cores.
 #[track_caller]
 fn compare(scenario: impl Fn(&mut Session, &mut Rng)) {
+    compare_on(Session::new, scenario);
+}
+
+/// A server whose replies and notifications wait for fsync.
+fn durable(seed: u64, cores: u16) -> Session {
+    let mut world = World::new(Recipe::new(seed, cores).with_directory("/data").set("durability", "batch"));
+    world.recover();
+    Session::of(world)
+}
+
+#[track_caller]
+fn compare_on(start: fn(u64, u16) -> Session, scenario: impl Fn(&mut Session, &mut Rng)) {
     for (seed, cores) in [(1, 2), (2, 2), (3, 3), (4, 5), (5, 8)] {
         let [one, several] = [1, cores].map(|cores| {
-            let mut session = Session::new(seed, cores);
+            let mut session = start(seed, cores);
             scenario(&mut session, &mut Rng::new(seed));
             session.transcript
         });
@@ -185,6 +200,186 @@ fn the_tracking_table_limit_is_for_the_whole_server() {
         KEYS.iter().for_each(|key| session.clients[0].send(&format!("GET {key}")));
         session.world.pass(Duration::from_millis(50));
         assert_eq!(session.counter("tracking_total_keys"), 1);
+    });
+}
+
+#[test]
+fn the_tracking_table_limit_holds_when_one_shard_has_most_keys() {
+    compare(|session, _| {
+        session.run(0, "CONFIG SET tracking-table-max-keys 64; CLIENT TRACKING ON");
+        (0..64).for_each(|key| session.run(0, &format!("GET {{a}}{key}")));
+        for key in 0..4 {
+            session.run(0, &format!("GET {{b}}{key}"));
+            assert_eq!(session.counter("tracking_total_keys"), 64);
+        }
+        session.transcript.clear();
+    });
+}
+
+/// One of each execution strategy. The digits keep the keys of a command distinct.
+const CROSS_SHARD_WRITES: &[&str] = &[
+    "MSET %1 v %2 v %3 v %4 v",
+    "DEL %4 %2 %3 %1",
+    "MSETEX 4 %3 v %1 v %4 v %2 v KEEPTTL",
+    "MULTI; SET %1 v; MSET %3 v %2 v; DEL %1 %4; APPEND %2 v; EXEC",
+    "WATCH %; MULTI; SET %2 v; DEL %3 %1; SET %4 v; EXEC",
+    "RENAME %1 %2",
+    "LMOVE %5 %6 LEFT LEFT",
+    "MULTI; RPUSH %5 v; RENAME %3 %2; MSET %4 v %1 v %3 v; RPUSH %5 v; EXEC",
+    r#"EVAL "redis.call('SET', '%2', 1) redis.call('DEL', '%3', '%1', '%4') redis.call('SET', '%1', 1)" 0"#,
+];
+
+fn read_all_keys() -> String {
+    KEYS.iter().flat_map(|key| (1..=6).map(move |digit| format!(" {key}{digit}"))).fold("EXISTS".to_owned(), |line, key| line + &key)
+}
+
+#[test]
+fn a_cross_shard_command_pushes_in_the_order_of_one_shard() {
+    for start in [Session::new, durable] {
+        compare_on(start, |session, rng| {
+            session.run(1, "CONFIG SET notify-keyspace-events KAn; CLIENT TRACKING ON; PSUBSCRIBE *");
+            session.run(2, "CLIENT TRACKING ON BCAST");
+            for template in CROSS_SHARD_WRITES.iter().cycle().take(36) {
+                session.run(1, &read_all_keys());
+                session.run(0, &pipeline(rng, &[template], 1));
+                session.run(2, "");
+            }
+        });
+    }
+}
+
+#[test]
+fn overlapping_cross_shard_commands_keep_the_order_of_each_keys_notifications() {
+    for start in [Session::new, durable] {
+        compare_on(start, |session, rng| {
+            session.run(1, "CONFIG SET notify-keyspace-events KA; PSUBSCRIBE *");
+            session.run(0, &pipeline(rng, &["MSET % 1 %1 1", "DEL % %1", "INCR %", "APPEND %1 1", "COPY %1 % REPLACE"], 150));
+            session.run(1, "");
+            let pushes = session.transcript.pop().unwrap();
+            let mut events: Vec<Vec<&str>> = pushes.split("__:").skip(1).map(|push| push.split('"').take(3).collect()).collect();
+            events.sort_by_key(|event| event[0]);
+            assert!(events.len() > 100, "{pushes}");
+            session.transcript.push(events.concat().concat());
+        });
+    }
+}
+
+#[test]
+fn a_redirected_invalidation_does_not_wait_for_the_tracking_clients_core() {
+    let mut cases = 0;
+    for seed in 1..=12 {
+        let mut session = Session::new(seed, 8);
+        let ids = [0, 1, 2].map(|client| session.world.ask(&mut session.clients[client], "CLIENT ID").integer());
+        let [stalled, target, writer] = ids.map(|id| (id as usize - 1) % 8);
+        if [target, writer, SlotMap::new(8).core_of(shards::Slot::of(b"a")).0.into()].contains(&stalled) {
+            continue;
+        }
+        session.run(0, &format!("CLIENT TRACKING ON REDIRECT {}; GET a", ids[1]));
+        session.clients[2].send("SET a 1");
+        for core in (0..8).cycle().take(800).filter(|core| *core != stalled) {
+            session.world.net.advance(Duration::from_millis(1));
+            session.world.cores[core].turn(netio::Wait::Poll).unwrap();
+            session.clients.iter_mut().for_each(|client| _ = client.pump());
+        }
+        assert!(session.clients[1].take_reply().is_some_and(|push| push.to_string().contains("invalidate")), "seed {seed}");
+        cases += 1;
+    }
+    assert!(cases > 0);
+}
+
+#[test]
+fn the_slow_log_and_statistics_show_each_command_once_with_its_client() {
+    const OTHERS: &[&str] = &[
+        "KEYS none",
+        "SCAN 0 MATCH none COUNT 9999",
+        "SCAN 0 COUNT x",
+        "DBSIZE",
+        "MGET a b c",
+        "RPUSH a 1 2 3",
+        "BLPOP a 0",
+        "BLPOP b a 0",
+        "LMPOP 2 b a LEFT",
+        "MULTI; INCR a; INCR a; EXEC",
+        "MULTI; DBSIZE; FLUSHDB; EXEC",
+        "FLUSHALL",
+        "FLUSHALL x",
+        "RANDOMKEY",
+        "SWAPDB 1 2",
+    ];
+    compare(|session, rng| {
+        session.run(0, "CLIENT SETNAME app; CONFIG SET slowlog-log-slower-than 0");
+        for template in CROSS_SHARD_WRITES.iter().chain(OTHERS) {
+            session.run(0, "SLOWLOG RESET");
+            session.run(0, &pipeline(rng, &[template], 1));
+            for entry in session.world.ask(&mut session.clients[0], "SLOWLOG GET -1").parts() {
+                let [.., command, addr, name] = entry.parts() else { panic!("{entry}") };
+                assert!(addr.text().contains(':') && name.text() == "app", "{entry}");
+                session.transcript.extend(Some(command.to_string()).filter(|command| !command.contains("ECHO")));
+            }
+        }
+        session.info(&[
+            "cmdstat_keys:",
+            "cmdstat_scan:",
+            "cmdstat_dbsize:",
+            "cmdstat_flushdb:",
+            "cmdstat_flushall:",
+            "total_error_replies",
+        ]);
+    });
+}
+
+#[test]
+fn a_second_pause_waits_for_a_pause_of_all_and_never_shortens_one() {
+    compare(|session, _| {
+        let start = session.world.net.now().monotonic;
+        let elapsed_s = |session: &Session| session.world.net.now().monotonic.since(start) / 1_000_000_000;
+        session.world.ask(&mut session.clients[0], "CLIENT PAUSE 2000 ALL");
+        session.run(1, "CLIENT PAUSE 4000 WRITE; CLIENT PAUSE 0 WRITE");
+        (0..3).for_each(|client| session.run(client, "GET a"));
+        assert_eq!(elapsed_s(session), 2);
+        session.run(2, "SET a 1");
+        assert_eq!(elapsed_s(session), 6);
+    });
+}
+
+#[test]
+fn a_blocked_command_is_authorized_again_when_it_is_served() {
+    compare(|session, _| {
+        session.run(0, "ACL SETUSER app on nopass +@all ~*; AUTH app x");
+        for (keys, key) in [("a", "a"), ("b", "b"), ("a b", "b")] {
+            for (rules, is_denied) in [("resetkeys", true), ("-blpop", true), ("resetkeys; ACL SETUSER app ~*", false)] {
+                session.run(1, "DEL a b; ACL SETUSER app resetkeys +@all ~*");
+                session.clients[0].send(&format!("BLPOP {keys} 0"));
+                while session.counter("blocked_clients") == 0 {
+                    session.clients[0].pump();
+                }
+                session.run(1, &format!("ACL SETUSER app {rules}; RPUSH {key} v"));
+                session.run(0, "");
+                assert_eq!(session.transcript.last().unwrap().contains("-NOPERM"), is_denied, "{:?}", session.transcript);
+                assert_eq!(session.world.ask(&mut session.clients[1], &format!("LLEN {key}")).integer(), i64::from(is_denied));
+            }
+        }
+        session.info(&["cmdstat_blpop:", "errorstat_NOPERM", "acl_access_denied_key"]);
+    });
+}
+
+#[test]
+fn ping_waits_for_a_long_script() {
+    compare(|session, _| {
+        session.run(0, "CONFIG SET busy-reply-threshold 2000");
+        let Session { world, clients, .. } = session;
+        for (line, ticks, expected) in [("SCRIPT KILL", 8, "+PONG"), ("ECHO x", 25, "-BUSY")] {
+            for (client, line, ticks) in [(0, "EVAL 'while true do end' 1 a", 6), (1, "PING", 6), (2, line, ticks)] {
+                assert_eq!(clients[1].take_reply(), None);
+                clients[client].send(line);
+                for _ in 0..ticks {
+                    world.turn_all();
+                    world.net.advance(Duration::from_millis(100));
+                    clients.iter_mut().for_each(|client| _ = client.pump());
+                }
+            }
+            assert!(world.reply(&mut clients[1]).to_string().starts_with(expected));
+        }
     });
 }
 

@@ -12,9 +12,9 @@ use netio::{ConnId, MonotonicNs};
 pub(crate) struct BlockedClient {
     ticket: ReplyHandle,
     place: WaitLocation,
-    /// A blocking service command, retained to check it again when permissions change.
-    service_call: Option<Request>,
-    /// Retained in a replica set, where its partition may move.
+    /// The error that the client gets instead of data, because it has lost a permission.
+    denial: Option<Box<[u8]>>,
+    /// Retained if it can block, since permissions may change, and always in a replica set, where its partition may move.
     request: Option<Request>,
     /// The wait is being cancelled, and the request then starts again.
     is_retrying: bool,

@@ -60,7 +60,7 @@ impl<K: Kernel> Core<K> {
     /// Runs the request once. Returns the reply and the LSN it must wait for, or `None` if there is no data.
     fn try_once(&mut self, request: &Request, hash: u32, slot: Slot) -> Option<(Vec<u8>, Lsn)> {
         let mut reply = Vec::new();
-        self.executor.may_wait = true;
+        (self.executor.may_wait, self.executor.noticed) = (true, None);
         let until = self.execute(request, hash, slot, &mut reply);
         self.executor.may_wait = false;
         (!is_nothing(&reply)).then_some((reply, until))
@@ -88,7 +88,13 @@ impl<K: Kernel> Core<K> {
     fn answer_served(&mut self, client: Client, request: &Request, reply: &[u8], until: Lsn) {
         self.send_push(client.home, MeshMessage::Wait(WaitStep::Served(client.ticket)), 0);
         self.end_tracked(client.home, client.ticket, || keys_read(request));
+        let sample = self.executor.noticed.take_if(|sample| sample.slow.is_some());
         self.answer(client, reply, until);
+        if let Some(mut sample) = sample {
+            // The home core adds the client to the slow log entry.
+            sample.is_syncing = until > Lsn(0);
+            self.send_message(client.home, Channel::Answer, MeshMessage::Noticed(client.ticket, sample));
+        }
     }
 
     /// Retries the clients that are blocked on changed keys.
@@ -130,6 +136,11 @@ impl<K: Kernel> Core<K> {
                 let (request, hash, slot) = (request.clone(), *hash, *slot);
                 if client.home != self.id && self.shared.waiting_sockets.has_left(client) {
                     self.end_wait(client, UnblockReason::Gone);
+                    continue;
+                }
+                if let Some(error) = self.blocked.denials.remove(&client) {
+                    self.blocked.list.leave(client);
+                    self.answer(client, &error, Lsn(0));
                     continue;
                 }
                 // As in Redis, only the first attempt counts as a keyspace hit or miss.
@@ -178,6 +189,8 @@ impl<K: Kernel> Core<K> {
             WaitStep::Leave(ticket, ending) => {
                 self.end_wait(Client { home: from, ticket }, ending);
             }
+            WaitStep::Deny(ticket, Some(error)) => return drop(self.blocked.denials.insert(Client { home: from, ticket }, error)),
+            WaitStep::Deny(ticket, None) => return drop(self.blocked.denials.remove(&Client { home: from, ticket })),
             WaitStep::Offer(ticket) => return self.take_offer(from, ticket),
             WaitStep::Served(ticket) => return self.hold_pushes(ticket),
         }

@@ -52,6 +52,8 @@ pub(crate) struct Blocked {
     chances: usize,
     /// Clients to unblock whose request has not run yet because it waits for a key lock.
     leaving: Vec<(Client, UnblockReason)>,
+    /// See [`WaitStep::Deny`].
+    denials: HashMap<Client, Box<[u8]>>,
     /// This core's blocked connections.
     vigils: HashMap<ConnId, BlockedClient>,
     /// Timeouts of the waits that this core coordinates.
@@ -126,6 +128,8 @@ pub enum WaitStep {
     Offer(ReplyHandle),
     /// To the client's home core, as a push: the reply is on its way, and later pushes must follow it.
     Served(ReplyHandle),
+    /// To the owner of all the keys, as a push: sets or clears the error that the client gets instead of data.
+    Deny(ReplyHandle, Option<Box<[u8]>>),
 }
 
 /// One core's share of a wait that spans several cores.

@@ -1,12 +1,13 @@
 //! Records the keys that tracking clients read, and delivers their invalidations.
 
-use super::table::TrackingClient;
+use super::table::{Broadcasts, TrackingClient};
 use super::{CHANNEL, Concern, Invalidation, TrackingOptions, invalidate, keys_read, names, split_read};
 use crate::config::settings::ClientClass;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
+use crate::pubsub::group::{Content, KeyPush};
 use crate::pubsub::order::PushKind;
 use crate::pubsub::{Message, Name, WAITING_BYTES_MAX};
 use crate::runtime::core::Core;
@@ -57,17 +58,28 @@ impl<K: Kernel> Core<K> {
     /// Enforces `tracking-table-max-keys` for the whole server, once per iteration.
     pub(crate) fn evict_tracked_keys(&mut self) {
         let (keys_max, cores) = (self.executor.settings.tracked_keys_max, usize::from(self.placement.core_count()));
-        for _ in 0..self.tracking.claim_excess(&self.shared.interest.tracked_keys, keys_max, cores) {
+        for _ in 0..self.tracking.claim_excess(&self.shared.interest.tracking.keys, keys_max, cores) {
             let (name, keepers) = self.tracking.evict_oldest();
             let keys: Arc<[Name]> = Arc::new([name]);
             keepers.into_iter().for_each(|cacher| self.send_invalidation(cacher, Some(keys.clone()), Concern::Read { is_own: false }));
         }
+        if let Some(largest) = self.shared.interest.tracking.publish_len(self.id, self.tracking.counts().0, keys_max) {
+            self.send_push(largest, MeshMessage::TrimTracking, 0);
+        }
     }
 
-    /// Tells those who listen to keys that begin in some way what has changed: once a turn, in one message for each way.
+    /// Sends the pending broadcast invalidations.
+    #[inline]
     pub(crate) fn broadcast_invalidations(&mut self) {
-        for news in self.tracking.take_news() {
-            self.send_invalidation(news.cacher, Some(news.keys.into_iter().collect()), Concern::Listens { is_own: news.is_own });
+        if self.tracking.has_news() {
+            let broadcasts = self.tracking.take_news();
+            self.send_broadcasts(broadcasts);
+        }
+    }
+
+    pub(crate) fn send_broadcasts(&mut self, broadcasts: Broadcasts) {
+        for (matched, keys) in broadcasts.0 {
+            self.send_invalidation(matched.cacher, Some(keys.into_iter().collect()), Concern::Listens { is_own: matched.is_own });
         }
     }
 
@@ -146,17 +158,24 @@ impl<K: Kernel> Core<K> {
         self.tracking.late.push((cacher, transaction.requests.iter().filter(reads).flat_map(keys_read).collect()));
     }
 
-    /// Tells those who have copies what was touched; `author` did it.
-    pub(crate) fn invalidate_key(&mut self, touched: &ModifiedKeys, author: Option<TrackingClient>) {
+    /// Invalidates the keys that `author` changed. With `held`, invalidations of single keys are collected instead of sent.
+    pub(crate) fn invalidate_key(&mut self, touched: &ModifiedKeys, author: Option<TrackingClient>, mut held: Option<&mut Vec<KeyPush>>) {
         if self.tracking.is_idle() {
             return;
         }
         let mut is_emptied = false;
-        for touch in touched.iter() {
+        for (touch, rank) in touched.ranked() {
             match touch {
                 Touch::Database(_) => is_emptied = true,
                 Touch::Key(_, _, Fate::Made | Fate::Missed | Fate::Joined | Fate::Kept | Fate::Trimmed | Fate::FieldsEnded) => {}
                 Touch::Key(_, key, _) => {
+                    if let Some(held) = &mut held {
+                        let readers = self.tracking.forget(key).into_iter().flat_map(|(_, clients)| clients);
+                        let contents = readers.map(|client| Content::Invalidation { client, is_own: author == Some(client) });
+                        let contents = contents.chain(self.tracking.prefix_matches(key, author).map(Content::Broadcast));
+                        held.extend(contents.map(|content| KeyPush { key: key.into(), rank, content }));
+                        continue;
+                    }
                     if let Some((name, keepers)) = self.tracking.forget(key) {
                         let keys: Arc<[Name]> = Arc::new([name]);
                         for cacher in keepers {
@@ -191,24 +210,27 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    fn send_invalidation(&mut self, cacher: TrackingClient, keys: Invalidation, concern: Concern) {
-        let bytes = bytes_of(&keys);
+    pub(crate) fn send_invalidation(&mut self, cacher: TrackingClient, keys: Invalidation, concern: Concern) {
+        let target = match self.shared.interest.tracking.redirect_of(cacher) {
+            Some((_, filter)) if !filter.accepts(&keys, concern) => return,
+            redirect => redirect.map(|(target, _)| target),
+        };
+        let core = target.unwrap_or(cacher).core;
         // Invalidations cannot be dropped. If the core is far behind, invalidate everything, which takes no memory for key names.
-        let (keys, bytes) = if self.mesh.push_bytes(cacher.core) > WAITING_BYTES_MAX { (None, 0) } else { (keys, bytes) };
-        self.send_push(cacher.core, MeshMessage::Stale(cacher.conn, keys, concern), bytes);
+        let keys = keys.filter(|_| self.mesh.push_bytes(core) <= WAITING_BYTES_MAX);
+        let bytes = bytes_of(&keys);
+        let message = match target {
+            Some(target) => MeshMessage::Redirected(target.conn, cacher, keys),
+            None => MeshMessage::Stale(cacher.conn, keys, concern),
+        };
+        self.send_push(core, message, bytes);
     }
 
     /// A client of this core has copies that are out of date.
     pub(crate) fn on_invalidation(&mut self, id: ConnId, keys: Invalidation, concern: Concern) {
         let me = TrackingClient { core: self.id, conn: id };
         let Some(conn) = self.connection(id) else { return };
-        let wants = |caching: &TrackingOptions| match concern {
-            _ if keys.is_none() => true,
-            // What it read before it began to listen is nothing to it now.
-            Concern::Read { is_own } => !(caching.is_broadcast || is_own && caching.no_loop),
-            Concern::Listens { is_own } => !(is_own && caching.no_loop),
-        };
-        let Some(caching) = conn.caching.as_deref().filter(|caching| wants(caching)) else { return };
+        let Some(caching) = conn.caching.as_deref().filter(|caching| caching.filter().accepts(&keys, concern)) else { return };
         let (redirect, proto) = (caching.redirect, conn.proto);
         match redirect {
             Some((_, target)) => {
@@ -224,7 +246,7 @@ impl<K: Kernel> Core<K> {
     /// A client of this core is told what is meant for another.
     pub(crate) fn take_redirected(&mut self, id: ConnId, from: TrackingClient, keys: Invalidation) {
         match self.connection(id).map(|conn| (conn.proto, conn.modes.has(Modes::LISTENER))) {
-            None => self.send_message(from.core, Channel::Ask, MeshMessage::RedirectLost(from.conn)),
+            None => self.send_push(from.core, MeshMessage::RedirectLost(from.conn), 0),
             Some((Proto::Resp3, _)) => self.push_to(id, |reply| invalidate(&keys, reply)),
             Some((Proto::Resp2, true)) => self.push_to(id, |reply| {
                 reply.push(3);
@@ -277,8 +299,9 @@ impl<K: Kernel> Core<K> {
         let Some(caching) = conn.caching.take() else { return };
         conn.modes.set(Modes::CACHES, false);
         self.tracking.clients -= 1;
+        let cacher = TrackingClient { core: self.id, conn: id };
+        self.shared.interest.tracking.set_redirect(cacher, None);
         if caching.is_broadcast {
-            let cacher = TrackingClient { core: self.id, conn: id };
             for core in self.placement.cores() {
                 self.send_message(core, Channel::Ask, MeshMessage::Listen(cacher, Vec::new()));
             }
@@ -288,8 +311,10 @@ impl<K: Kernel> Core<K> {
 
     /// Begins or changes a client's tracking. Clients that listen to beginnings of keys are made known by a question to every core.
     pub(crate) fn start_tracking(&mut self, id: ConnId, caching: TrackingOptions) {
-        let Some(conn) = self.connection(id) else { return };
-        let is_new = conn.caching.replace(Box::new(caching)).is_none();
+        let Some(conn) = self.clients.get_mut(id) else { return };
+        let shared = &self.shared.interest.tracking;
+        shared.set_redirect(TrackingClient { core: self.id, conn: id }, caching.redirect.map(|(_, target)| (target, caching.filter())));
+        let is_new = conn.caching.replace(Box::new(TrackingOptions { _in_use: Some(shared.in_use.clone()), ..caching })).is_none();
         conn.modes.set(Modes::CACHES, true);
         self.tracking.clients += usize::from(is_new);
         self.update_key_hooks();

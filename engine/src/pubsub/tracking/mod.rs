@@ -1,17 +1,20 @@
 //! Client-side caching (`CLIENT TRACKING`).
 //!
 //! A key's owner registers the reader when the read executes, so no change is missed. Invalidations use the push queue and
-//! follow the reply that they invalidate. The connection's core decides whether to deliver, redirect or drop them.
+//! follow the reply that they invalidate. They go straight to the core of the client, or of its `REDIRECT` target.
 //!
 //! Clients in broadcast mode are registered on every core.
 
 mod driver;
+mod registry;
 mod table;
 
-pub(crate) use table::TrackingTable;
+pub(crate) use registry::TrackingRegistry;
+pub(crate) use table::{Broadcasts, PrefixMatch, TrackingTable};
 pub use table::{KeysRead, TrackingClient};
 
 use crate::pubsub::Name;
+use crate::shared_state::Condition;
 use crate::txn::locks::Request;
 use crate::txn::multi::is_script;
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, Spread, keys_of};
@@ -61,9 +64,33 @@ pub struct TrackingOptions {
     pub(crate) next: Option<bool>,
     /// The `CLIENT CACHING` choice for the current command.
     now: Option<bool>,
+    /// Holds [`TrackingRegistry::in_use`].
+    _in_use: Option<Condition>,
+}
+
+/// The options that decide which invalidations a client gets.
+#[derive(Clone, Copy)]
+struct Filter {
+    is_broadcast: bool,
+    no_loop: bool,
+}
+
+impl Filter {
+    fn accepts(self, keys: &Invalidation, concern: Concern) -> bool {
+        match concern {
+            _ if keys.is_none() => true,
+            // Reads from before a switch to broadcast mode no longer count.
+            Concern::Read { is_own } => !(self.is_broadcast || is_own && self.no_loop),
+            Concern::Listens { is_own } => !(is_own && self.no_loop),
+        }
+    }
 }
 
 impl TrackingOptions {
+    fn filter(&self) -> Filter {
+        Filter { is_broadcast: self.is_broadcast, no_loop: self.no_loop }
+    }
+
     pub(crate) fn memory_bytes(&self) -> usize {
         size_of::<TrackingOptions>() + self.prefixes.iter().map(|prefix| size_of_val(prefix) + prefix.len()).sum::<usize>()
     }

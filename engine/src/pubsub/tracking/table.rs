@@ -37,7 +37,7 @@ pub(crate) struct TrackingTable {
     /// Pending requests whose keys are to be tracked when they run.
     marks: HashSet<(CoreId, ReplyHandle)>,
     /// Broadcast invalidations to send at the end of this iteration. Bounded by one iteration's writes.
-    news: Vec<PendingInvalidations>,
+    news: Broadcasts,
     /// A transaction's reads, to be tracked after the invalidations for its own writes.
     pub(super) late: Vec<KeysRead>,
     /// Clients of this core that track keys in any way.
@@ -57,14 +57,35 @@ struct BroadcastClient {
     prefixes: Vec<Box<[u8]>>,
 }
 
-/// Pending broadcast invalidations for one client and prefix.
-#[derive(Debug)]
-pub(super) struct PendingInvalidations {
+/// A change that matches one of a broadcast client's prefixes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PrefixMatch {
     pub(super) cacher: TrackingClient,
     prefix: usize,
-    /// The client made the changes itself.
+    /// The client made the change itself.
     pub(super) is_own: bool,
-    pub(super) keys: BTreeSet<Name>,
+}
+
+/// Changed keys, grouped into broadcast invalidation messages.
+#[derive(Debug, Default)]
+pub(crate) struct Broadcasts(pub(super) Vec<(PrefixMatch, BTreeSet<Name>)>);
+
+impl Broadcasts {
+    pub(crate) fn add(&mut self, matched: PrefixMatch, key: &[u8]) {
+        match self.0.iter_mut().find(|(known, _)| *known == matched) {
+            Some((_, keys)) if keys.contains(key) => {}
+            Some((_, keys)) => _ = keys.insert(key.into()),
+            None => self.0.push((matched, [key.into()].into())),
+        }
+    }
+}
+
+impl BroadcastClient {
+    /// A client's prefixes do not overlap, so at most one matches.
+    fn matches(&self, key: &[u8], author: Option<TrackingClient>) -> Option<PrefixMatch> {
+        let prefix = self.prefixes.iter().position(|prefix| key.starts_with(prefix))?;
+        Some(PrefixMatch { cacher: self.cacher, prefix, is_own: author == Some(self.cacher) })
+    }
 }
 
 impl TrackingTable {
@@ -177,26 +198,23 @@ impl TrackingTable {
         self.listeners.retain(|listener| listener.cacher != cacher);
     }
 
-    /// Adds a key that `author` changed to the news of those who listen to keys that begin like it. Each has at most one way that fits.
+    /// Adds a key that `author` changed to the pending broadcast invalidations.
     pub(super) fn match_prefixes(&mut self, key: &[u8], author: Option<TrackingClient>) {
-        for BroadcastClient { cacher, prefixes } in &self.listeners {
-            let Some(prefix) = prefixes.iter().position(|prefix| key.starts_with(prefix)) else { continue };
-            let is_own = author == Some(*cacher);
-            match self.news.iter_mut().find(|news| news.cacher == *cacher && news.prefix == prefix && news.is_own == is_own) {
-                Some(news) if news.keys.contains(key) => {}
-                Some(news) => drop(news.keys.insert(key.into())),
-                None => self.news.push(PendingInvalidations { cacher: *cacher, prefix, is_own, keys: [key.into()].into() }),
-            }
-        }
+        self.listeners.iter().filter_map(|client| client.matches(key, author)).for_each(|matched| self.news.add(matched, key));
+    }
+
+    /// The broadcast invalidations that such a key belongs in.
+    pub(super) fn prefix_matches(&self, key: &[u8], author: Option<TrackingClient>) -> impl Iterator<Item = PrefixMatch> {
+        self.listeners.iter().filter_map(move |client| client.matches(key, author))
     }
 
     /// Whether somebody who listens has to be told something.
     pub(crate) fn has_news(&self) -> bool {
-        !self.news.is_empty()
+        !self.news.0.is_empty()
     }
 
     /// What they have to be told.
-    pub(super) fn take_news(&mut self) -> Vec<PendingInvalidations> {
+    pub(super) fn take_news(&mut self) -> Broadcasts {
         std::mem::take(&mut self.news)
     }
 }
@@ -250,7 +268,7 @@ mod tests {
         }
         copies.match_prefixes(b"a1", Some(cacher(1)));
         let told: Vec<(u32, bool, usize)> =
-            copies.take_news().iter().map(|news| (news.cacher.conn.index, news.is_own, news.keys.len())).collect();
+            copies.take_news().0.iter().map(|(news, keys)| (news.cacher.conn.index, news.is_own, keys.len())).collect();
         assert_eq!((told, copies.prefix_count()), (vec![(1, false, 2), (2, false, 4), (1, false, 1), (1, true, 1)], 3));
         assert!(!copies.has_news());
         copies.listen_no_longer(cacher(2));

@@ -195,7 +195,7 @@ impl<K: Kernel> Core<K> {
         self.txn.abort_scripts();
         self.commit_queue.retain(|waiter| match waiter {
             CommitWaiter::Publication(publisher, _) => publisher.is_some_and(|handle| self.clients.get(handle.conn).is_some()),
-            CommitWaiter::Users(_) => false,
+            CommitWaiter::Notifications(..) | CommitWaiter::Users(_) => false,
             _ => true,
         });
         self.wal.replicated_mut().discard(&mut self.executor.journal);

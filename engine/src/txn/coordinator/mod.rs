@@ -6,12 +6,14 @@
 
 mod participant;
 
+use crate::exec::blocking::{is_nothing, may_wait};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
 use crate::namespaces::rules::adds_to;
 use crate::net::connection::{Modes, Stalls};
 use crate::persistence::wal::buffer::{TOO_LARGE, other_db};
+use crate::pubsub::group::PushGroup;
 use crate::pubsub::keyspace_events::KeyspaceEvent;
 use crate::pubsub::tracking::{KeysRead, TrackingClient};
 use crate::runtime::core::Core;
@@ -79,7 +81,7 @@ impl<K: Kernel> Core<K> {
             // A cluster client treats each core as a node and sends the command to all of them itself.
             Spread::Everywhere if conn.modes.has(Modes::CLUSTER_PORT) => Strategy::Broadcast(vec![self.id]),
             Spread::Everywhere => Strategy::Broadcast(self.placement.cores().collect()),
-            _ => self.split_plan(std::slice::from_ref(&request)).map_or(Strategy::Dependent, Strategy::Split),
+            _ => self.split_plan(std::slice::from_ref(&request), 0).map_or(Strategy::Dependent, Strategy::Split),
         };
         self.clients.stall(handle.conn, Stalls::JOINT);
         self.request_locks(handle, Transaction { requests: [request].into(), ..Transaction::default() }, true, strategy);
@@ -87,12 +89,12 @@ impl<K: Kernel> Core<K> {
 
     /// Starts a transaction on these cores, of which there is at least one. Its connection is already stalled.
     pub(crate) fn begin_cross_shard_multi(&mut self, handle: ReplyHandle, cores: Vec<CoreId>, transaction: Transaction) {
-        let strategy = self.split_plan(&transaction.requests).map_or(Strategy::Transfer(cores), Strategy::Split);
+        let strategy = self.split_plan(&transaction.requests, 0).map_or(Strategy::Transfer(cores), Strategy::Split);
         self.request_locks(handle, transaction, false, strategy);
     }
 
-    pub(super) fn split_plan(&self, requests: &[Request]) -> Option<Arc<SplitPlan>> {
-        let mut plan = SplitPlan::default();
+    pub(super) fn split_plan(&self, requests: &[Request], first_rank: u64) -> Option<Arc<SplitPlan>> {
+        let mut plan = SplitPlan::ranked(first_rank);
         plan.build(requests, self.placement, &self.executor.shard).then(|| Arc::new(plan))
     }
 
@@ -193,7 +195,7 @@ impl<K: Kernel> Core<K> {
                 let suspended = self.executor.notices.take();
                 let is_retry = self.has_looked(handle);
                 self.executor.may_wait = may_block;
-                let decision = self.decide(&requests[0], &std::mem::take(&mut op.excerpts), op.now);
+                let decision = self.decide(&requests[0], &std::mem::take(&mut op.excerpts), 0, op.now);
                 self.executor.may_wait = false;
                 op.events = self.executor.notices.replace(suspended);
                 self.txn.scratch.flush_counts((!is_retry).then_some(&mut self.executor.shard));
@@ -243,18 +245,20 @@ impl<K: Kernel> Core<K> {
         let (locked, mut works) = (std::mem::take(&mut op.locked), std::mem::take(&mut op.decision.work));
         let cores: Vec<CoreId> = locked.keys().copied().collect();
         let part = if is_logged { self.part_tag(joint, &cores) } else { None };
-        let mut read = self.tracked_keys(&op);
+        let mut read = self.tracked_keys(&op, &cores);
+        let is_grouped = cores.len() > 1 && self.may_cause_pushes(|| op.transaction.writes() || op.transaction.has_script());
+        let pushes = is_grouped.then(|| PushGroup::new(cores.len(), None, std::mem::take(&mut op.decision.write_order)));
         op.pending = cores.len();
         self.txn.operations.insert(number, op);
         for (core, loan) in locked {
             let work = works.remove(&core).unwrap_or(Work::Store(Vec::new()));
             let commit = Commit { joint, work, cores: cores.len(), part: part.clone(), now, loan, read: read.remove(&core) };
-            self.send_message(core, Channel::Ask, MeshMessage::Settle(Box::new(commit)));
+            self.send_message(core, Channel::Ask, MeshMessage::Apply(Box::new(commit), pushes.clone()));
         }
     }
 
     /// For a tracking client, the keys that it has read on each participant.
-    fn tracked_keys(&mut self, op: &CrossShardOp) -> HashMap<CoreId, KeysRead> {
+    fn tracked_keys(&mut self, op: &CrossShardOp, cores: &[CoreId]) -> HashMap<CoreId, KeysRead> {
         let (client, mut read) = (TrackingClient { core: self.id, conn: op.handle.conn }, HashMap::new());
         let script_reads = if let Some(Outcome::Done(replies)) = &op.outcome { replies.script_reads.keys() } else { Vec::new() };
         for key in self.keys_cached(client.conn, &op.transaction.requests).into_iter().chain(script_reads) {
@@ -262,7 +266,7 @@ impl<K: Kernel> Core<K> {
         }
         if self.connection(client.conn).is_some_and(|conn| conn.modes.has(Modes::CACHES)) {
             // `NOLOOP` needs the author of writes too.
-            self.placement.cores().for_each(|core| _ = read.entry(core).or_insert((client, Vec::new())));
+            cores.iter().for_each(|core| _ = read.entry(*core).or_insert((client, Vec::new())));
         }
         read
     }
@@ -270,7 +274,7 @@ impl<K: Kernel> Core<K> {
     /// A participant's work is committed.
     pub(crate) fn on_committed(&mut self, id: TxnId, from: CoreId, output: Vec<u8>) {
         let op = self.txn.operations.get_mut(&id.number).expect("an operation outlives its parts");
-        op.decision.add_output(from, output);
+        op.decision.add_output(from, &output);
         op.pending -= 1;
         if op.pending == 0 {
             let op = self.txn.operations.remove(&id.number).expect("found above");
@@ -290,10 +294,18 @@ impl<K: Kernel> Core<K> {
 
     /// Replies to the client and resumes it.
     fn finish(&mut self, op: CrossShardOp) {
-        let CrossShardOp { handle, transaction, is_command, mut decision, outcome, events, .. } = op;
+        let CrossShardOp { handle, transaction, is_command, mut decision, outcome, events, now, .. } = op;
         let outcome = outcome.unwrap_or_else(|| {
             let mut replies = Replies::default();
-            (0..transaction.requests.len()).for_each(|index| replies.push(|out| decision.write_reply(index, out)));
+            for (index, request) in transaction.requests.iter().enumerate() {
+                replies.push(|out| decision.write_reply(index, out));
+                let blocks = is_command
+                    && is_nothing(replies.get(index))
+                    && may_wait(COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
+                if !blocks {
+                    self.executor.defer_if_slow(&mut replies.slow, request.command, request.args(), decision.duration_ns(index), now);
+                }
+            }
             Outcome::Done(replies)
         });
         if is_command {
@@ -301,6 +313,7 @@ impl<K: Kernel> Core<K> {
                 self.executor.metrics.commands[usize::from(transaction.requests[0].command)].rejected += 1;
                 self.executor.metrics.count_error(error);
             }
+            self.log_slow_commands(handle.conn, &outcome);
             self.unstall(handle.conn, Stalls::JOINT);
             if !self.goes_on_waiting(handle, outcome.words_alone()) {
                 self.complete_reply(handle, outcome.words_alone());

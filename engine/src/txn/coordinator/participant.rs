@@ -4,11 +4,14 @@ use crate::exec::commit_queue::CommitWaiter;
 use crate::exec::executor::{Executor, OUT_OF_MEMORY};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
+use crate::pubsub::group::PushGroup;
 use crate::runtime::core::Core;
 use crate::txn::locks::{Commit, DbKey, KeyView, LockOutcome, LockReply, LockRequest, ReadKind, TxnId, Work};
+use crate::txn::split::framed;
 use netio::Kernel;
 use shards::Slot;
 use shards::wal::Lsn;
+use std::sync::Arc;
 
 impl<K: Kernel> Core<K> {
     /// Answers a lock request that conflicts with nothing. The answer never waits for a commit, because a barrier may be waiting for
@@ -56,7 +59,7 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Executes this shard's work and unlocks. Acknowledges once everything that the operation wrote or read here is committed.
-    pub(crate) fn on_commit(&mut self, commit: Commit) {
+    pub(crate) fn on_commit(&mut self, commit: Commit, pushes: Option<Arc<PushGroup>>) {
         let Commit { joint, work, cores, part, now, loan, read } = commit;
         let (merged, was_transferred) = (self.merge_clock(now), loan.is_some());
         // Commands on a transferred shard have already run, at the coordinator's time.
@@ -71,6 +74,13 @@ impl<K: Kernel> Core<K> {
         }
         let keys = self.executor.holds.unlock(joint);
         let until = written.max(if was_transferred { self.seen_until() } else { self.reply_lsn(&keys) });
+        if until > Lsn(0) && self.executor.notices.is_on() && matches!(work, Work::Store(_) | Work::Edit(_)) {
+            // The coordinator publishes these events, which must not overtake those of earlier transactions.
+            self.after_commit(until, CommitWaiter::HeldPushes(keys));
+        }
+        if let Some(group) = pushes {
+            self.run_key_hooks_in(group, read.as_ref().map(|(client, _)| *client));
+        }
         if let Some((client, keys)) = read {
             // The client's own writes must not invalidate what it read after them.
             self.run_key_hooks_for(client.core, client.conn);
@@ -93,14 +103,11 @@ impl<K: Kernel> Core<K> {
         let result = match work {
             Work::Run(request) if request.empties() => {
                 // Replicas and statistics see one command.
-                let Core { executor, kernel, txn: state, id, .. } = self;
                 let mut output = Vec::new();
-                let mut run =
-                    |executor: &mut Executor| executor.run_request(request, now, &mut output, kernel.stamp_ns(), || kernel.stamp_ns());
-                executor.effects.set_joint(Some((txn, core_count)));
-                _ = if *id == txn.core { run(executor) } else { executor.uncounted(request.command, &mut state.discarded_counts, run) };
-                executor.effects.set_joint(None);
-                (output, executor.take_depends())
+                self.executor.effects.set_joint(Some((txn, core_count)));
+                framed(&mut output, |out| self.run_timed_part(request, self.id == txn.core, now, out));
+                self.executor.effects.set_joint(None);
+                (output, self.executor.take_depends())
             }
             _ => self.apply_work(self.id, work, now),
         };

@@ -18,6 +18,7 @@ use crate::auth::Caller;
 use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY};
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::scripting::reads::ScriptReads;
+use crate::telemetry::slowlog::Deferred;
 use crate::txn::locks::Request;
 use crate::txn::scratch_shard::first_key_hashed;
 use crate::txn::shard_transfer::TransferredShard;
@@ -99,6 +100,8 @@ pub struct Replies {
     ends: Vec<usize>,
     /// What scripts read to produce them. Empty unless the client tracks keys.
     pub(crate) script_reads: ScriptReads,
+    /// The commands that were slow.
+    pub(super) slow: Deferred,
     /// Time spent in scripts.
     pub(crate) script_ns: u64,
     /// The last script's error was already counted, for the command that raised it.

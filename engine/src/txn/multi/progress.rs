@@ -54,6 +54,8 @@ pub(crate) struct Suspended {
     /// The lock on the local shard; `None` if a cross-shard operation holds the locks.
     hold: Option<TxnId>,
     teller: ReplyTarget,
+    /// Makes `PING` wait on all cores, once the script has yielded.
+    yielded: Option<Condition>,
     /// Makes all cores reply `BUSY`, once the script has exceeded the threshold.
     busy: Option<Condition>,
 }

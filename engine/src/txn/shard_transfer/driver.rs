@@ -123,12 +123,17 @@ impl<K: Kernel> Core<K> {
         granted: bool,
         out: &mut Vec<u8>,
     ) {
+        let (started_ns, rank) = (self.kernel.stamp_ns(), self.txn.next_number());
         self.executor.granted = granted;
-        self.run_on_loans(request, loans, now, out);
+        self.run_on_loans(request, rank, loans, now, out);
         self.executor.granted = false;
+        let ns = self.kernel.stamp_ns().saturating_sub(started_ns);
+        if self.executor.is_slow(ns) {
+            self.executor.note_slow(request.command, request.args(), ns, now);
+        }
     }
 
-    fn run_on_loans(&mut self, request: &Request, loans: &mut [(CoreId, Box<TransferredShard>)], now: u64, out: &mut Vec<u8>) {
+    fn run_on_loans(&mut self, request: &Request, rank: u64, loans: &mut [(CoreId, Box<TransferredShard>)], now: u64, out: &mut Vec<u8>) {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
         if command.spread == Spread::Everywhere {
             return self.run_on_all(request, loans, now, out);
@@ -137,7 +142,9 @@ impl<K: Kernel> Core<K> {
         let mut owners = named_keys(request.command, request.args()).map(|key| slots.core_of(Slot::of(key)));
         let first = owners.next().unwrap_or(loans[0].0);
         if owners.all(|owner| owner == first) && (slots.core_count() == 1 || !reaches_far(request)) {
-            return self.run_on_one(request, lent_by(loans, first), now, out);
+            let lent = lent_by(loans, first);
+            self.run_on_one(request, true, lent, now, out);
+            return lent.shard().rank_touched(|_| (rank, 0));
         }
         let mut keys = request.db_keys(self.executor.settings.db_count);
         if !self.executor.granted
@@ -151,17 +158,20 @@ impl<K: Kernel> Core<K> {
             keys.extend(named.into_iter().map(|key| (request.db, key.into())));
         }
         self.executor.granted = true;
-        let mut decision = match self.split_plan(slice::from_ref(request)) {
+        let mut decision = match self.split_plan(slice::from_ref(request), rank) {
             Some(plan) => Decision::split(plan, false, false),
-            None => self.decide_on_loans(request, keys, loans, now),
+            None => self.decide_on_loans(request, rank, keys, loans, now),
         };
+        let events_from = self.executor.notices.pending();
         for (core, work) in std::mem::take(&mut decision.work) {
             let lent = lent_by(loans, core);
             lent.has_moved |= matches!(work, Work::Store(_));
             lent.swap(&mut self.executor);
-            decision.add_output(core, self.apply_work(core, &work, now).0);
+            decision.add_output(core, &self.apply_work(core, &work, now).0);
+            self.executor.rank_touched(|key| (rank, decision.write_order.get(key).copied().unwrap_or(0)));
             lent.swap(&mut self.executor);
         }
+        self.executor.notices.sort_from(events_from);
         decision.write_reply(0, out);
     }
 
@@ -191,6 +201,7 @@ impl<K: Kernel> Core<K> {
     fn decide_on_loans(
         &mut self,
         request: &Request,
+        rank: u64,
         keys: Vec<DbKey>,
         loans: &mut [(CoreId, Box<TransferredShard>)],
         now: u64,
@@ -206,7 +217,7 @@ impl<K: Kernel> Core<K> {
         }
         let shards = guests.iter().filter_map(|core| lent_by(loans, *core).shard.take());
         self.txn.scratch.get(&self.executor, self.shared.key_seed).guests_mut().extend(shards);
-        let decision = self.decide(request, &excerpts, now);
+        let decision = self.decide(request, &excerpts, rank, now);
         for (core, shard) in guests.into_iter().zip(self.txn.scratch.get(&self.executor, self.shared.key_seed).guests_mut().drain(..)) {
             lent_by(loans, core).shard = Some(shard);
         }
@@ -228,7 +239,7 @@ impl<K: Kernel> Core<K> {
             self.executor.metrics.count_error(TOO_LONG);
             return Decision::reply(TOO_LONG.to_vec());
         }
-        let mut decision = self.decide(request, excerpts, now);
+        let mut decision = self.decide(request, excerpts, 0, now);
         self.txn.scratch.flush_counts(Some(loans[0].1.shard()));
         let is_move = decision.work.contains_key(&source_core);
         if let Some(Work::Store(records)) = decision.work.get_mut(&target_core)
@@ -247,13 +258,12 @@ impl<K: Kernel> Core<K> {
         decision
     }
 
-    fn run_on_one(&mut self, request: &Request, lent: &mut TransferredShard, now: u64, out: &mut Vec<u8>) {
-        let Core { executor, kernel, .. } = self;
-        lent.swap(executor);
-        executor.run_request(request, now, out, kernel.stamp_ns(), || kernel.stamp_ns());
-        // The owner knows what its log must have before anybody may be told.
-        executor.take_depends();
-        lent.swap(executor);
+    fn run_on_one(&mut self, request: &Request, is_counted: bool, lent: &mut TransferredShard, now: u64, out: &mut Vec<u8>) {
+        lent.swap(&mut self.executor);
+        self.run_timed_part(request, is_counted, now, out);
+        // The owner determines the LSN that the reply waits for.
+        self.executor.take_depends();
+        lent.swap(&mut self.executor);
     }
 
     /// Runs a command on everything, which is lent.
@@ -266,7 +276,7 @@ impl<K: Kernel> Core<K> {
         {
             // To the client, this core's keys are all that there are.
             lent.effects.set_joint(Some((joint, 1)));
-            self.run_on_one(request, lent, now, out);
+            self.run_on_one(request, true, lent, now, out);
             lent.effects.set_joint(None);
             return self.tell_others_emptied(request);
         }
@@ -274,7 +284,7 @@ impl<K: Kernel> Core<K> {
             let cursor = number::parse_u64(request.args().get(1)).unwrap_or(0);
             let owner = core_of_cursor(self.placement, cursor);
             let mut part = Vec::new();
-            self.run_on_one(request, lent_by(loans, owner), now, &mut part);
+            self.run_on_one(request, true, lent_by(loans, owner), now, &mut part);
             return pass_cursor_on(self.placement, owner, &part, &mut Reply::new(out, request.proto));
         }
         // For replicas it is one command: each core has a part of it, if there are several.
@@ -283,7 +293,7 @@ impl<K: Kernel> Core<K> {
         for (_, lent) in loans {
             lent.effects.set_joint(part);
             let mut part = Vec::new();
-            self.run_on_one(request, lent, now, &mut part);
+            self.run_on_one(request, parts.is_empty(), lent, now, &mut part);
             lent.effects.set_joint(None);
             parts.push((part, lent.shard().len(request.db) as u64));
         }

@@ -7,16 +7,22 @@ use shards::wire::{Proto, Reply};
 use shards::{EntryId, number};
 use std::ops::Range;
 
-const LENGTH_BYTES: usize = size_of::<usize>();
+/// A reply's length and execution time.
+const HEADER_BYTES: usize = size_of::<u128>();
 
-/// Appends what `write` produces, preceded by its length.
-pub(super) fn framed<R>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> R) -> R {
-    out.extend_from_slice(&[0; LENGTH_BYTES]);
+/// Appends a header and the reply that `write` produces. `write` returns its execution time in nanoseconds.
+pub(crate) fn framed(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> u64) {
+    out.extend_from_slice(&[0; HEADER_BYTES]);
     let from = out.len();
-    let result = write(out);
-    let length = out.len() - from;
-    out[from - LENGTH_BYTES..from].copy_from_slice(&length.to_ne_bytes());
-    result
+    let ns = write(out);
+    let header = u128::from(ns) << 64 | (out.len() - from) as u128;
+    out[from - HEADER_BYTES..from].copy_from_slice(&header.to_ne_bytes());
+}
+
+/// The reply's range and the execution time of the frame at offset `at`, if there is one.
+pub(crate) fn frame_at(bytes: &[u8], at: usize) -> Option<(Range<usize>, u64)> {
+    let (header, from) = (u128::from_ne_bytes(*bytes[at..].first_chunk()?), at + HEADER_BYTES);
+    Some((from..from + header as u64 as usize, (header >> 64) as u64))
 }
 
 /// The replies to a [`SplitPlan`].
@@ -36,10 +42,15 @@ impl SplitReplies {
         self.bytes.extend_from_slice(output);
         self.ranges.resize(plan.subcommands.len(), 0..0);
         for (range, _) in self.ranges.iter_mut().zip(&plan.subcommands).filter(|(_, sub)| sub.core == core) {
-            let length = usize::from_ne_bytes(*self.bytes[at..].first_chunk().expect("every subcommand has a reply"));
-            *range = at + LENGTH_BYTES..at + LENGTH_BYTES + length;
+            (*range, _) = frame_at(&self.bytes, at).expect("every subcommand has a reply");
             at = range.end;
         }
+    }
+
+    /// The execution time of the plan's command at `index`, over all shards.
+    pub(crate) fn duration_ns(&self, plan: &SplitPlan, index: usize) -> u64 {
+        let ranges = &self.ranges[plan.commands[index].subcommands.clone()];
+        ranges.iter().filter_map(|range| frame_at(&self.bytes, range.start - HEADER_BYTES)).map(|(_, ns)| ns).sum()
     }
 
     /// Discards the replies and returns their size.

@@ -5,7 +5,7 @@
 
 mod merge;
 
-pub(crate) use merge::{SplitReplies, bulk_of};
+pub(crate) use merge::{SplitReplies, bulk_of, frame_at, framed};
 
 use crate::exec::executor::{Executor, Job};
 use crate::mesh::slot_map::{CoreId, SlotMap};
@@ -17,10 +17,9 @@ use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, Keys, Spread,
 use shards::wal::Lsn;
 use shards::wire::{Args, Proto, Span};
 use shards::{Db, Key, Shard, Slot};
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Commands and their subcommands.
 #[derive(Debug, Default)]
@@ -33,6 +32,8 @@ pub struct SplitPlan {
     keys: Vec<PlannedKey>,
     /// The cores that have subcommands, ascending.
     cores: Vec<CoreId>,
+    /// The [`shards::modified_keys::Rank`] of the first command, if the plan is one step of a longer transaction.
+    first_rank: u64,
 }
 
 #[derive(Debug)]
@@ -45,8 +46,6 @@ struct PlannedCommand {
     /// The arguments as the client sent them.
     spans: Range<usize>,
     subcommands: Range<usize>,
-    /// Set by the first shard on which the command is slow, so that it is logged once.
-    is_in_slowlog: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -80,6 +79,11 @@ fn is_splittable(command: &Command) -> bool {
 }
 
 impl SplitPlan {
+    /// An empty plan.
+    pub(super) fn ranked(first_rank: u64) -> SplitPlan {
+        SplitPlan { first_rank, ..SplitPlan::default() }
+    }
+
     /// Plans `requests`, replacing the previous plan. Returns `false` if one of them needs several shards at once. `shard` only
     /// hashes keys.
     pub(crate) fn build(&mut self, requests: &[Request], slots: SlotMap, shard: &Shard) -> bool {
@@ -93,8 +97,8 @@ impl SplitPlan {
     }
 
     /// Plans an `XREADGROUP` that is known to fail on none of its streams.
-    pub(crate) fn of_validated(request: &Request, slots: SlotMap, shard: &Shard) -> SplitPlan {
-        let mut plan = SplitPlan::default();
+    pub(crate) fn of_validated(request: &Request, first_rank: u64, slots: SlotMap, shard: &Shard) -> SplitPlan {
+        let mut plan = SplitPlan::ranked(first_rank);
         assert!(plan.push(request, slots, shard, true), "the request names streams");
         plan
     }
@@ -142,16 +146,7 @@ impl SplitPlan {
             self.spans.extend_from_slice(&request.spans);
         }
         let spans = self.spans.len() - request.spans.len()..self.spans.len();
-        self.commands.push(PlannedCommand {
-            number,
-            db,
-            proto,
-            no_touch,
-            bytes,
-            spans,
-            subcommands,
-            is_in_slowlog: AtomicBool::new(false),
-        });
+        self.commands.push(PlannedCommand { number, db, proto, no_touch, bytes, spans, subcommands });
         true
     }
 
@@ -209,16 +204,39 @@ impl SplitPlan {
             let first = &self.keys[sub.keys.start];
             let key = Key { bytes: self.key_bytes(command, first), hash: first.hash, slot: first.slot };
             let job = Job { command: number, args: self.args(sub), key, db, proto, now, no_touch };
-            let mut run = |executor: &mut Executor| merge::framed(out, |out| executor.run(&job, out, stamp_ns, &clock));
-            let previous = executor.slowlog.newest_id();
-            stamp_ns = if first.position == 0 { run(executor) } else { executor.uncounted(number, discarded, run) };
-            executor.slowlog.replace_part(previous, || {
-                let is_first = !command.is_in_slowlog.swap(true, Ordering::Relaxed);
-                is_first.then(|| Args::new(&self.bytes[command.bytes.clone()], &self.spans[command.spans.clone()]))
-            });
+            let run = |executor: &mut Executor| {
+                framed(out, |out| {
+                    let started_ns = stamp_ns;
+                    stamp_ns = executor.run(&job, out, started_ns, &clock);
+                    stamp_ns.saturating_sub(started_ns)
+                })
+            };
+            let events_from = executor.notices.pending();
+            executor.unlogged(|executor| executor.counted_if(first.position == 0, number, discarded, run));
+            if executor.shard.has_touched() {
+                self.rank_changes(sub, executor, events_from);
+            }
             until = until.max(executor.take_depends());
         }
         until
+    }
+
+    /// Ranks the key changes and events of a subcommand that has just run; see [`crate::pubsub::group`].
+    #[cold]
+    fn rank_changes(&self, sub: &Subcommand, executor: &mut Executor, events_from: usize) {
+        let command = &self.commands[sub.command];
+        // A command that is not split may change its keys in any order, and keeps that order.
+        let keys = if command.subcommands.len() > 1 { &self.keys[sub.keys.clone()] } else { &[] };
+        let positions: HashMap<&[u8], u32> = keys.iter().rev().map(|key| (self.key_bytes(command, key), key.position)).collect();
+        let rank = |key: &[u8]| (self.first_rank + sub.command as u64, positions.get(key).copied().unwrap_or(0));
+        executor.rank_touched(rank);
+        executor.notices.rank_from(events_from, rank);
+    }
+
+    /// The number and arguments of the command at `index`.
+    pub(crate) fn command(&self, index: usize) -> (u16, Args<'_>) {
+        let command = &self.commands[index];
+        (command.number, Args::new(&self.bytes[command.bytes.clone()], &self.spans[command.spans.clone()]))
     }
 
     fn on(&self, core: CoreId) -> impl Iterator<Item = (&Subcommand, &PlannedCommand)> {
@@ -262,14 +280,6 @@ pub(crate) fn drop_repeats<K: Copy + Eq + Hash>(keys: &mut Vec<K>) {
 }
 
 impl Executor {
-    /// Runs a further part of a command that another shard counts. Its statistics go to `discarded`.
-    pub(super) fn uncounted<R>(&mut self, command: u16, discarded: &mut CommandCount, run: impl FnOnce(&mut Executor) -> R) -> R {
-        std::mem::swap(&mut self.metrics.commands[usize::from(command)], discarded);
-        let result = run(self);
-        std::mem::swap(&mut self.metrics.commands[usize::from(command)], discarded);
-        result
-    }
-
     /// With `as_group`, makes the writes of `run` atomic in the WAL and on replicas.
     pub(super) fn grouped(&mut self, as_group: bool, now: u64, run: impl FnOnce(&mut Executor) -> Lsn) -> Lsn {
         if as_group {

@@ -31,9 +31,7 @@ impl<K: Kernel> Core<K> {
         match to {
             None => self.begin_search(ticket, request),
             Some(to) => {
-                let service = ServiceCommand::of(COMMANDS_BY_NUMBER[usize::from(request.command)]);
-                let service_call = service.is_some_and(|service| service.may_block(request.args())).then(|| request.clone());
-                self.add_blocked(ticket, WaitLocation::Core(to), &request, service_call);
+                self.add_blocked(ticket, WaitLocation::Core(to), &request);
                 let request = self.append_caller(id, request);
                 if to == self.id { self.take_wait(ticket, request, hash, slot) } else { self.send_request(ticket, to, request, hash, slot) }
             }
@@ -43,9 +41,9 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    fn add_blocked(&mut self, ticket: ReplyHandle, place: WaitLocation, request: &Request, service_call: Option<Request>) {
-        let request = self.member.is_member().then(|| request.clone());
-        self.blocked.vigils.insert(ticket.conn, BlockedClient { ticket, place, service_call, request, is_retrying: false });
+    fn add_blocked(&mut self, ticket: ReplyHandle, place: WaitLocation, request: &Request) {
+        let request = (self.member.is_member() || can_block(request)).then(|| request.clone());
+        self.blocked.vigils.insert(ticket.conn, BlockedClient { ticket, place, denial: None, request, is_retrying: false });
     }
 
     /// Cancels a wait without a reply and puts its request back into the connection's input, unless it has already been served.
@@ -57,16 +55,38 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Disconnects the clients that are blocked in a service command which they may no longer run.
+    /// Checks blocked commands against new permissions. A forbidden service command disconnects its client. Any other fails when it
+    /// would have been served, as in Redis.
     pub(crate) fn end_forbidden_waits(&mut self) {
-        let settings = &self.executor.settings;
-        let forbidden = self.clients.iter().filter(|conn| {
-            self.blocked.vigils.get(&conn.id).and_then(|blocked| blocked.service_call.as_ref()).is_some_and(|call| {
-                !conn.authenticated || conn.check(call.command, call.args(), call.db, &|name| settings.db_meant(name)).is_err()
-            })
+        let mut waiting: Vec<ConnId> = self.blocked.vigils.keys().copied().collect();
+        waiting.sort_unstable();
+        waiting.into_iter().for_each(|id| self.recheck_wait(id));
+    }
+
+    fn recheck_wait(&mut self, id: ConnId) {
+        let (Some(conn), Some(blocked)) = (self.clients.get(id), self.blocked.vigils.get_mut(&id)) else { return };
+        let Some(call) = blocked.request.as_ref().filter(|request| can_block(request)) else { return };
+        let command = COMMANDS_BY_NUMBER[usize::from(call.command)];
+        let error = if conn.authenticated {
+            let denial = conn.check(call.command, call.args(), call.db, &|name| self.executor.settings.db_meant(name)).err();
+            denial.map(|denial| denial.error(conn.user_name(), command))
+        } else {
+            Some(b"NOAUTH Authentication required.".to_vec())
+        };
+        if error.is_some() && ServiceCommand::of(command).is_some() {
+            return self.leave_wait(id, UnblockReason::Gone);
+        }
+        let denial = error.map(|error| {
+            let mut reply = Vec::new();
+            Reply::new(&mut reply, call.proto).error_bytes(&error);
+            reply.into_boxed_slice()
         });
-        let forbidden: Vec<ConnId> = forbidden.map(|conn| conn.id).collect();
-        forbidden.into_iter().for_each(|id| self.leave_wait(id, UnblockReason::Gone));
+        if std::mem::replace(&mut blocked.denial, denial.clone()) != denial
+            && let WaitLocation::Core(owner) = blocked.place
+        {
+            let step = WaitStep::Deny(blocked.ticket, denial);
+            self.send_push(owner, MeshMessage::Wait(step), 0);
+        }
     }
 
     /// Resolves relative stream IDs such as `$` on all cores, then starts the blocking request.
@@ -117,7 +137,7 @@ impl<K: Kernel> Core<K> {
             tries_again: false,
             ending: None,
         };
-        self.add_blocked(ticket, WaitLocation::Here(Box::new(search)), &request, None);
+        self.add_blocked(ticket, WaitLocation::Here(Box::new(search)), &request);
         for (core, joining) in joining {
             self.send_message(core, Channel::Ask, MeshMessage::Wait(WaitStep::Join(Box::new(joining))));
         }
@@ -125,6 +145,9 @@ impl<K: Kernel> Core<K> {
     }
 
     fn begin_attempt(&mut self, ticket: ReplyHandle, request: Request) {
+        if let Some(error) = self.blocked.vigils.get(&ticket.conn).and_then(|blocked| blocked.denial.clone()) {
+            return self.complete_reply(ticket, &error);
+        }
         self.hold_pushes(ticket);
         self.begin_cross_shard_for(ticket, request);
     }
@@ -202,19 +225,24 @@ impl<K: Kernel> Core<K> {
 
     /// Unblocks the connection if `ticket` is the reply it was waiting for.
     pub(crate) fn end_blocked(&mut self, ticket: ReplyHandle, reply: &[u8]) {
-        if let Some(blocked) = self.blocked.vigils.get(&ticket.conn).filter(|blocked| blocked.ticket == ticket) {
-            if let Some(request) = blocked.request.as_ref().filter(|_| blocked.is_retrying && reply.is_empty())
-                && let Some(conn) = self.clients.get_mut(ticket.conn).filter(|conn| !conn.modes.has(Modes::CLOSE_AFTER_REPLY))
-            {
-                let mut input = Vec::new();
-                put_request(&mut input, &request.args().iter_from(0).collect::<Vec<_>>());
-                input.extend_from_slice(conn.input.as_slice());
-                (conn.input, conn.partial, conn.input_bytes_wanted) = (ReadBuffer::of(input), None, 0);
-                conn.input.came_ns = self.turn_ns;
-            }
-            self.forget_blocked(ticket.conn, false);
-            self.unstall(ticket.conn, Stalls::WAIT);
+        let Some(blocked) = self.blocked.vigils.get_mut(&ticket.conn).filter(|blocked| blocked.ticket == ticket) else { return };
+        if let Some(request) = blocked.request.as_ref().filter(|_| blocked.is_retrying && reply.is_empty())
+            && let Some(conn) = self.clients.get_mut(ticket.conn).filter(|conn| !conn.modes.has(Modes::CLOSE_AFTER_REPLY))
+        {
+            let mut input = Vec::new();
+            put_request(&mut input, &request.args().iter_from(0).collect::<Vec<_>>());
+            input.extend_from_slice(conn.input.as_slice());
+            (conn.input, conn.partial, conn.input_bytes_wanted) = (ReadBuffer::of(input), None, 0);
+            conn.input.came_ns = self.turn_ns;
         }
+        if let Some(call) = blocked.request.take_if(|_| blocked.denial.as_deref() == Some(reply)) {
+            // Records it in `ACL LOG`.
+            self.denial(ticket.conn, call.command, call.args());
+            self.executor.metrics.commands[usize::from(call.command)].rejected += 1;
+            self.executor.metrics.count_error(reply);
+        }
+        self.forget_blocked(ticket.conn, false);
+        self.unstall(ticket.conn, Stalls::WAIT);
     }
 
     /// Deregisters an unblocked or closed connection from all cores.
@@ -222,6 +250,9 @@ impl<K: Kernel> Core<K> {
         let Some(vigil) = self.blocked.vigils.remove(&id) else { return };
         if !matches!(vigil.place, WaitLocation::Core(core) if core == self.id) {
             self.shared.waiting_sockets.take_away(self.id, id);
+        }
+        if let (WaitLocation::Core(owner), Some(_)) = (&vigil.place, &vigil.denial) {
+            self.send_push(*owner, MeshMessage::Wait(WaitStep::Deny(vigil.ticket, None)), 0);
         }
         let cores = match vigil.place {
             WaitLocation::Core(core) if is_gone => vec![core],
@@ -285,4 +316,9 @@ impl<K: Kernel> Core<K> {
         waiting.sort_unstable();
         waiting.into_iter().for_each(|id| self.leave_wait(id, ending));
     }
+}
+
+/// Some service commands take the blocking path only to be authorized.
+fn can_block(request: &Request) -> bool {
+    ServiceCommand::of(COMMANDS_BY_NUMBER[usize::from(request.command)]).is_none_or(|service| service.may_block(request.args()))
 }

@@ -37,7 +37,7 @@ impl<K: Kernel> Core<K> {
                 let hold = TxnId { core: self.id, number: self.txn.next_number() };
                 self.executor.holds.hold(hold, &LockScope::Whole).expect("it was asked before whether anything is held");
                 progress.loans.push((self.id, self.lend_in_group()));
-                Ran::Partly(Box::new(Suspended { progress, hold: Some(hold), teller: ReplyTarget::Joint(0), busy: None }))
+                Ran::Partly(Box::new(Suspended { progress, hold: Some(hold), teller: ReplyTarget::Joint(0), yielded: None, busy: None }))
             }
         }
     }
@@ -53,12 +53,13 @@ impl<K: Kernel> Core<K> {
     ) {
         let mut progress = Progress::new(transaction, now, loans, self.read_tracker(conn).is_some());
         progress.loans.iter_mut().for_each(|(_, lent)| lent.begin_group());
-        self.go_on(Suspended { progress, hold: None, teller: ReplyTarget::Joint(number), busy: None });
+        self.go_on(Suspended { progress, hold: None, teller: ReplyTarget::Joint(number), yielded: None, busy: None });
     }
 
     /// A script that takes long goes on with the next turn.
     pub(crate) fn keep_suspended(&mut self, mut suspended: Suspended, teller: ReplyTarget) {
         suspended.teller = teller;
+        suspended.yielded.get_or_insert_with(|| self.shared.suspended_scripts.clone());
         self.txn.suspended.push(suspended);
     }
 
@@ -85,7 +86,8 @@ impl<K: Kernel> Core<K> {
             if self.transfer.is_busy() {
                 suspended.busy.get_or_insert_with(|| self.shared.busy_scripts.clone());
             }
-            return self.txn.suspended.push(suspended);
+            let teller = suspended.teller;
+            return self.keep_suspended(suspended, teller);
         }
         let Suspended { progress, hold, teller, .. } = suspended;
         let Progress { transaction, replies, now, until, mut loans, footing, .. } = progress;
@@ -125,6 +127,13 @@ impl<K: Kernel> Core<K> {
 
     /// Runs what is left of a transaction, as far as it comes.
     fn advance(&mut self, progress: &mut Progress) -> Pause {
+        self.executor.slowlog.begin_deferring(&mut progress.replies.slow);
+        let pause = self.run_remaining(progress);
+        self.executor.slowlog.end_deferring(&mut progress.replies.slow);
+        pause
+    }
+
+    fn run_remaining(&mut self, progress: &mut Progress) -> Pause {
         let requests = progress.transaction.requests.clone();
         let mut stamp_ns = self.kernel.stamp_ns();
         while let Some(request) = requests.get(progress.replies.count()) {

@@ -77,6 +77,7 @@ impl<K: Kernel> Core<K> {
 
         if has_run && let Some(Ran::Through(outcome, until)) = ran {
             self.invalidate_script_reads(id, &outcome);
+            self.log_slow_commands(id, &outcome);
             return self.tell_outcome(id, under_way, outcome, until, Some(out));
         }
         let owner = if ran.is_none() && under_way.steps.is_none() { self.script_owner(&requests[0]) } else { None };

@@ -79,6 +79,7 @@ impl<K: Kernel> Core<K> {
 
     /// Handles the result of a transaction that did not finish immediately. Results take effect in request order.
     pub(crate) fn on_outcome(&mut self, ticket: ReplyHandle, outcome: Outcome) {
+        self.log_slow_commands(ticket.conn, &outcome);
         let Some(multi) = self.connection(ticket.conn).and_then(|conn| conn.multi.as_mut()) else { return };
         multi.scripts.owner = None;
         let followers = &mut multi.scripts.followers;
