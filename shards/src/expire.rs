@@ -118,7 +118,9 @@ impl Shard {
             left = left.saturating_sub(self.free_doomed_larges(left));
             left = left.saturating_sub(self.free_doomed(left));
         }
-        self.sweep(left);
+        if self.wheel.is_sweeping() {
+            self.sweep(left);
+        }
         if self.is_over_budget() {
             self.make_room(now);
         }
@@ -128,6 +130,9 @@ impl Shard {
     /// What is left of the budget.
     fn expire_due(&mut self, now: u64, budget: usize) -> usize {
         self.wheel.advance(now);
+        if self.wheel.due_len() + self.wheel.opening_len() == 0 {
+            return budget;
+        }
         let mut left = budget;
         let mut batch = Batch::EMPTY;
         while left > 0 && self.wheel.take_due(&mut batch, left) {
@@ -155,7 +160,7 @@ impl Shard {
 
     /// A lower bound on the expiry times of the keys and fields that active expiry has yet to remove.
     pub fn next_expiry(&self) -> Option<u64> {
-        if self.keeps_expired { None } else { self.wheel.next_at() }
+        if self.keeps_expired || self.wheel.is_empty() { None } else { self.wheel.next_at() }
     }
 
     /// The earliest expiry time of a key or any of its fields, even if that time has passed.

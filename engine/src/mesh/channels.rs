@@ -198,10 +198,10 @@ impl<W: Wake> Mesh<W> {
             // That core has shut down, and has no clients left.
             inbox.push_bytes.store(0, Ordering::SeqCst);
         }
-        let link = self.link(core);
-        (link.wake, link.has_pushed) = (true, true);
+        let link = &mut self.links[usize::from(core.0)];
+        (link.wake, link.has_pushed) = (core != self.me, true);
         self.dirty.insert(core);
-        self.messages_sent += 1;
+        self.messages_sent += u64::from(core != self.me);
     }
 
     /// The size of the pushes that are queued for `core`.
@@ -241,7 +241,9 @@ impl<W: Wake> Mesh<W> {
     /// The next response batch and its sender, within the budget that [`Mesh::publish`] renews.
     pub fn next_answers(&mut self) -> Option<(CoreId, MessageBatch)> {
         let poll = &mut self.polls[Channel::Answer as usize];
-        self.inboxes[usize::from(self.me.0)].ready[Channel::Answer as usize].drain_into(&mut poll.ready);
+        if poll.bytes == 0 || poll.ready.is_empty() {
+            self.inboxes[usize::from(self.me.0)].ready[Channel::Answer as usize].drain_into(&mut poll.ready);
+        }
         while poll.bytes < POLL_BYTES_MAX && !poll.ready.is_empty() {
             let core = poll.ready.take_next(poll.cursor)?;
             let receiver = &mut self.links[usize::from(core.0)].queues[Channel::Answer as usize].receiver;
@@ -310,9 +312,11 @@ impl<W: Wake> Mesh<W> {
     }
 
     /// Keeps a batch for reuse.
+    #[inline]
     pub fn recycle(&mut self, parcel: MessageBatch, items: Vec<MeshMessage>) {
         if self.spare.len() < SPARE_MAX {
-            self.spare.push(parcel.recycle(items));
+            self.spare.push(parcel);
+            self.spare.last_mut().expect("just pushed").reset(items);
         }
     }
 
@@ -328,34 +332,39 @@ impl<W: Wake> Mesh<W> {
         if self.dirty.is_empty() {
             return;
         }
-        let dirty = self.dirty;
-        dirty.iter().for_each(|core| _ = self.send(core, Channel::Answer));
-        self.send_requests(|| arrival.map(|arrival| Departure { arrival, sent_ns: kernel.stamp_ns() }));
+        let (dirty, mut targets) = (self.dirty, CoreSet::default());
+        self.is_blocked = false;
         for core in dirty.iter() {
-            let is_sent = self.link(core).queues.iter().all(|queues| queues.outbox.is_empty());
-            if is_sent && !self.has_push_backlog(core) {
-                self.link(core).has_pushed = false;
-                self.dirty.remove(core);
+            let [asks, answers] = &mut self.links[usize::from(core.0)].queues;
+            if !asks.outbox.is_empty() {
+                targets.insert(core);
+                self.is_blocked |= asks.sender.is_full();
             }
+            if !answers.outbox.is_empty() {
+                self.send(core, Channel::Answer);
+            }
+        }
+        if !self.is_blocked && !targets.is_empty() {
+            self.send_requests(targets, arrival.map(|arrival| Departure { arrival, sent_ns: kernel.stamp_ns() }));
         }
         // Pairs with the fence in `may_sleep`: either we see that the core sleeps, or it sees what we sent.
         fence(Ordering::SeqCst);
         for core in dirty.iter() {
-            if std::mem::take(&mut self.link(core).wake) && self.inbox(core).sleeping.load(Ordering::Relaxed) {
-                kernel.wake(self.link(core).waker.as_ref().expect("wakers are set before the first iteration"));
+            let has_push_backlog = self.has_push_backlog(core);
+            let link = &mut self.links[usize::from(core.0)];
+            if !has_push_backlog && link.queues.iter().all(|queues| queues.outbox.is_empty()) {
+                link.has_pushed = false;
+                self.dirty.remove(core);
+            }
+            if std::mem::take(&mut link.wake) && self.inboxes[usize::from(core.0)].sleeping.load(Ordering::Relaxed) {
+                kernel.wake(link.waker.as_ref().expect("wakers are set before the first iteration"));
             }
         }
     }
 
-    /// Sends all request batches under one stamp, or none if one of their queues is full.
-    fn send_requests(&mut self, departure: impl FnOnce() -> Option<Departure>) {
-        let mut targets = CoreSet::default();
-        self.dirty.iter().filter(|core| !self.queues(*core, Channel::Ask).outbox.is_empty()).for_each(|core| targets.insert(core));
-        self.is_blocked = targets.iter().any(|core| self.queues(core, Channel::Ask).sender.is_full());
-        if self.is_blocked || targets.is_empty() {
-            return;
-        }
-        let (stamp, departure) = (Stamp::open(), departure());
+    /// Sends the request batches for `targets` under one stamp. None of their queues may be full.
+    fn send_requests(&mut self, targets: CoreSet, departure: Option<Departure>) {
+        let stamp = Stamp::open();
         for core in targets.iter() {
             let batch = &mut self.queues(core, Channel::Ask).outbox;
             (batch.stamp, batch.departure) = (Some(stamp.clone()), departure);

@@ -54,8 +54,18 @@ impl CoreSet {
     }
 
     /// The cores in ascending order.
-    pub(super) fn iter(mut self) -> impl Iterator<Item = CoreId> {
-        std::iter::from_fn(move || self.take_next(0))
+    #[inline]
+    pub(super) fn iter(self) -> impl Iterator<Item = CoreId> {
+        let (mut word, mut bits) = (0, self.0[0]);
+        std::iter::from_fn(move || {
+            while bits == 0 {
+                word += 1;
+                bits = *self.0.get(word)?;
+            }
+            let core = CoreId(word as u16 * 64 + bits.trailing_zeros() as u16);
+            bits &= bits - 1;
+            Some(core)
+        })
     }
 }
 
