@@ -87,6 +87,8 @@ impl<K: Kernel> Core<K> {
             }
         }
         self.invalidate_key(&touched, author, held);
+        // Before blocked clients are served, since they may change what the transaction read.
+        self.remember_late();
         self.executor.shard.recycle_touched(touched);
         events
     }

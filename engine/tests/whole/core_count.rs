@@ -166,6 +166,32 @@ fn invalidations_keep_their_place_among_replies() {
 }
 
 #[test]
+fn a_transaction_invalidates_only_the_reads_before_its_writes() {
+    const TEMPLATES: &[&str] = &[
+        "MULTI; INCR a; GET a; EXEC",
+        "MULTI; GET b; INCR b; EXEC",
+        "MULTI; GET %; INCR %; MGET % %; MSET % 1 % 1; GET %; EXEC",
+        "MULTI; GET %; COPY % % REPLACE; INCR %; GET %; EXEC",
+        r#"MULTI; GET a; EVAL "redis.call('INCR', '%')" 1 a; GET a; EXEC"#,
+    ];
+    compare(|session, rng| {
+        session.run(0, "CLIENT TRACKING ON");
+        for template in TEMPLATES.iter().cycle().take(30) {
+            session.run(0, &pipeline(rng, &[template], 1));
+            session.run(1, &pipeline(rng, &["MSET % 1 % 1 % 1"], 1));
+        }
+        for (list, other) in [("l{a}", "n{a}"), ("l{b}", "n{b}"), ("l{a}", "n{b}")] {
+            session.clients[1].send(&format!("BLPOP {list} 0"));
+            while session.counter("blocked_clients") == 0 {
+                session.clients[1].pump();
+            }
+            session.run(0, &format!("MULTI; RPUSH {list} v; INCR {other}; LLEN {list}; EXEC"));
+            assert!(session.transcript.last().unwrap().contains("invalidate"), "the pop follows the read");
+        }
+    });
+}
+
+#[test]
 fn notifications_precede_replies_to_later_requests() {
     compare(|session, rng| {
         session.run(0, "CONFIG SET notify-keyspace-events KA; PSUBSCRIBE *");

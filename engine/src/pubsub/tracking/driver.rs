@@ -1,7 +1,7 @@
 //! Records the keys that tracking clients read, and delivers their invalidations.
 
-use super::table::{Broadcasts, TrackingClient};
-use super::{CHANNEL, Concern, Invalidation, TrackingOptions, invalidate, keys_read, names, split_read};
+use super::table::{Broadcasts, KeysRead, TrackingClient};
+use super::{CHANNEL, Concern, Invalidation, TrackingOptions, invalidate, is_tracked_read, keys_read, names, split_read};
 use crate::config::settings::ClientClass;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, ReplyHandle};
@@ -12,10 +12,10 @@ use crate::pubsub::order::PushKind;
 use crate::pubsub::{Message, Name, WAITING_BYTES_MAX};
 use crate::runtime::core::Core;
 use crate::txn::locks::Request;
-use crate::txn::multi::{Outcome, Replies, Transaction, is_script};
+use crate::txn::multi::{Outcome, Replies};
 use netio::{ConnId, Kernel};
 use shards::Slot;
-use shards::command::{COMMANDS_BY_NUMBER, Flags};
+use shards::command::COMMANDS_BY_NUMBER;
 use shards::modified_keys::{Fate, ModifiedKeys, Touch};
 use shards::wire::{Proto, Reply};
 use std::collections::BTreeMap;
@@ -114,7 +114,7 @@ impl<K: Kernel> Core<K> {
         self.remember_on_owners(id, keys);
     }
 
-    fn remember_on_owners(&mut self, id: ConnId, keys: Vec<Box<[u8]>>) {
+    pub(crate) fn remember_on_owners(&mut self, id: ConnId, keys: Vec<Box<[u8]>>) {
         let cacher = TrackingClient { core: self.id, conn: id };
         let mut by_owner: BTreeMap<CoreId, Vec<Box<[u8]>>> = BTreeMap::new();
         for key in keys {
@@ -144,18 +144,17 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// The keys that a connection keeps copies of when these have run, apart from those that scripts read.
-    pub(crate) fn keys_cached(&mut self, id: ConnId, requests: &[Request]) -> Vec<Box<[u8]>> {
-        let Some(caching) = self.connection(id).and_then(|conn| conn.caching.as_ref()) else { return Vec::new() };
-        let counts = |request: &&Request| caching.counts(COMMANDS_BY_NUMBER[usize::from(request.command)]);
-        requests.iter().filter(counts).flat_map(keys_read).collect()
+    /// The keys to track before and after a connection's transaction, apart from those that scripts read. See [`split_read`].
+    pub(crate) fn tracked_reads(&mut self, id: ConnId, requests: &[Request]) -> [Vec<Box<[u8]>>; 2] {
+        let caching = self.connection(id).and_then(|conn| conn.caching.as_ref());
+        caching.map(|caching| split_read(requests, |command| caching.counts(command))).unwrap_or_default()
     }
 
-    /// A marked transaction of another core's connection has run here, as far as it comes now: what it read is remembered when it was told
-    /// what it wrote.
-    pub(crate) fn remember_transaction(&mut self, cacher: TrackingClient, transaction: &Transaction) {
-        let reads = |request: &&Request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::READONLY) && !is_script(request);
-        self.tracking.late.push((cacher, transaction.requests.iter().filter(reads).flat_map(keys_read).collect()));
+    /// Call before a tracking client's forwarded transaction runs. Returns the keys to track after its own invalidations.
+    pub(crate) fn remember_early(&mut self, client: TrackingClient, requests: &[Request]) -> KeysRead {
+        let [early, late] = split_read(requests, is_tracked_read);
+        self.remember_keys(client, &early);
+        (client, late)
     }
 
     /// Invalidates the keys that `author` changed. With `held`, invalidations of single keys are collected instead of sent.

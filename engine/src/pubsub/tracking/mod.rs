@@ -109,8 +109,12 @@ impl TrackingOptions {
 
     /// Whether the keys of this command are to be remembered. Of a script that is known when it has run.
     fn counts(&self, command: &Command) -> bool {
-        self.counts_reads() && command.flags.has(Flags::READONLY) && matches!(command.handler, Handler::Shard(_))
+        self.counts_reads() && is_tracked_read(command)
     }
+}
+
+fn is_tracked_read(command: &Command) -> bool {
+    command.flags.has(Flags::READONLY) && matches!(command.handler, Handler::Shard(_))
 }
 
 /// The keys that a transaction reads by the commands that count: those that a later request of it may change, and the others.

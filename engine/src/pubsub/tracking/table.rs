@@ -115,6 +115,11 @@ impl TrackingTable {
         !self.marks.is_empty() && self.marks.remove(&(from, ticket))
     }
 
+    /// Tracks a transaction's reads once its own writes have been invalidated.
+    pub(crate) fn defer_reads(&mut self, reads: Option<KeysRead>) {
+        self.late.extend(reads);
+    }
+
     /// A client has read this key.
     pub(super) fn remember(&mut self, key: &[u8], cacher: TrackingClient) {
         if let Some(copied) = self.keys.get_mut(key) {

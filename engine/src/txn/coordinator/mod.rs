@@ -111,7 +111,7 @@ impl<K: Kernel> Core<K> {
     fn request_locks(&mut self, handle: ReplyHandle, transaction: Transaction, is_command: bool, strategy: Strategy) {
         self.executor.metrics.joints += 1;
         self.executor.metrics.joints_ordered += 1;
-        self.track_reads(handle.conn, &transaction);
+        self.track_reads(handle.conn, &transaction, is_command);
         let scopes: Vec<(CoreId, LockScope)> = match &strategy {
             Strategy::Broadcast(cores) | Strategy::Transfer(cores) => cores.iter().map(|core| (*core, LockScope::Whole)).collect(),
             Strategy::Split(_) | Strategy::Dependent => {
@@ -139,11 +139,13 @@ impl<K: Kernel> Core<K> {
         self.txn.operations.insert(joint.number, op);
     }
 
-    /// Registers a tracking client's reads with the keys' owners.
-    fn track_reads(&mut self, id: ConnId, transaction: &Transaction) {
-        if self.connection(id).is_some_and(|conn| conn.modes.has(Modes::CACHES)) {
-            self.remember_held(id, &transaction.requests);
+    /// Registers a tracking client's reads with the keys' owners. A transaction's reads that follow its writes wait for the second round.
+    fn track_reads(&mut self, id: ConnId, transaction: &Transaction, is_command: bool) {
+        let [mut keys, late] = self.tracked_reads(id, &transaction.requests);
+        if is_command {
+            keys.extend(late);
         }
+        self.remember_on_owners(id, keys);
     }
 
     pub(crate) fn on_lock_reply(&mut self, reply: LockReply) {
@@ -180,7 +182,7 @@ impl<K: Kernel> Core<K> {
             return self.finish(op);
         }
         // A write may have invalidated the first registration before the keys were locked.
-        self.track_reads(handle.conn, &op.transaction);
+        self.track_reads(handle.conn, &op.transaction, op.is_command);
         op.decision = match op.strategy.clone() {
             Strategy::Transfer(_) => return self.execute_transferred(number, op),
             Strategy::Broadcast(cores) => Decision::run(cores, &requests[0]),
@@ -261,7 +263,8 @@ impl<K: Kernel> Core<K> {
     fn tracked_keys(&mut self, op: &CrossShardOp, cores: &[CoreId]) -> HashMap<CoreId, KeysRead> {
         let (client, mut read) = (TrackingClient { core: self.id, conn: op.handle.conn }, HashMap::new());
         let script_reads = if let Some(Outcome::Done(replies)) = &op.outcome { replies.script_reads.keys() } else { Vec::new() };
-        for key in self.keys_cached(client.conn, &op.transaction.requests).into_iter().chain(script_reads) {
+        let [_, late] = self.tracked_reads(client.conn, &op.transaction.requests);
+        for key in late.into_iter().chain(script_reads) {
             read.entry(self.placement.core_of(Slot::of(&key))).or_insert((client, Vec::new())).1.push(key);
         }
         if self.connection(client.conn).is_some_and(|conn| conn.modes.has(Modes::CACHES)) {

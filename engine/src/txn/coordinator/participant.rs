@@ -78,13 +78,15 @@ impl<K: Kernel> Core<K> {
             // The coordinator publishes these events, which must not overtake those of earlier transactions.
             self.after_commit(until, CommitWaiter::HeldPushes(keys));
         }
+        let author = read.as_ref().map(|(client, _)| *client);
+        self.tracking.defer_reads(read);
         if let Some(group) = pushes {
-            self.run_key_hooks_in(group, read.as_ref().map(|(client, _)| *client));
+            self.run_key_hooks_in(group, author);
         }
-        if let Some((client, keys)) = read {
+        if let Some(client) = author {
             // The client's own writes must not invalidate what it read after them.
             self.run_key_hooks_for(client.core, client.conn);
-            self.remember_keys(client, &keys);
+            self.remember_late();
         }
         if was_transferred {
             self.take_late();

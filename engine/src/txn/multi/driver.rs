@@ -52,14 +52,16 @@ impl<K: Kernel> Core<K> {
         if self.txn.interrupted.must_return(from, ticket.conn, transaction.start) {
             return self.tell_home(from, ticket, Outcome::RerunOn(self.id), Lsn(0));
         }
-        match self.run_transaction(transaction, tracker) {
+        let late = tracker.map(|tracker| self.remember_early(tracker, &transaction.requests));
+        let ran = self.run_transaction(transaction, tracker);
+        self.tracking.defer_reads(late.filter(|_| !matches!(&ran, Ran::Through(outcome, _) if outcome.needs_rerun())));
+        match ran {
             Ran::Through(outcome, until) => self.tell_home(from, ticket, outcome, until),
             Ran::Partly(suspended) => self.keep_suspended(*suspended, ReplyTarget::Home(from, ticket)),
         }
-        if let Some(tracker) = tracker {
-            self.remember_transaction(tracker, transaction);
-        }
+
         self.run_key_hooks_for(from, ticket.conn);
+
         self.remember_late();
     }
 

@@ -70,8 +70,7 @@ impl<K: Kernel> Core<K> {
         let has_run = matches!(&ran, Some(Ran::Through(outcome, _)) if !outcome.needs_rerun());
         if has_run {
             self.remember_ran(id, requests);
-        } else {
-            // Before it runs.
+        } else if matches!(ran, Some(Ran::Partly(_))) {
             self.remember_held(id, requests);
         }
 
