@@ -20,7 +20,7 @@ use store::{Command, Scope, Service};
 /// The SQL storage service.
 pub const SERVICE: Service = Service::new("sql", COMMANDS).on_deadline(maintenance::run);
 
-/// The most keys in one read, lock request or slice of background work.
+/// The most keys in one read or lock request.
 const BATCH_KEYS_MAX: usize = 512;
 /// The size at which a reply ends early.
 const REPLY_BYTES: usize = 256 * 1024;

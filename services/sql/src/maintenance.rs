@@ -3,8 +3,12 @@
 use crate::layout::{DROPPED, STAGED, TransactionId, applying, visible_revision};
 use crate::request::Request;
 use crate::state::{expire_leases, state};
-use crate::{BATCH_KEYS_MAX, REPLY_BYTES, commit};
+use crate::{REPLY_BYTES, commit};
 use store::{Args, Context, KeyRange, Result, Value};
+
+/// Nobody waits for a dropped range, so its deletion is paced to leave the core to clients.
+const DELETE_KEYS_MAX: usize = 256;
+const DELETE_INTERVAL_MS: u64 = 2;
 
 /// The discriminant is the deadline's ID on disk.
 #[derive(Clone, Copy)]
@@ -21,7 +25,7 @@ impl Task {
     pub(crate) fn schedule(self, ctx: &mut Context<'_>) -> Result<()> {
         let delay_ms = match self {
             Task::Apply => 0,
-            Task::Delete => 1,
+            Task::Delete => DELETE_INTERVAL_MS,
             Task::Compact => 1000,
         };
         if ctx.deadline(&[self as u8]).is_some() { Ok(()) } else { ctx.set_deadline(&[self as u8], ctx.now() + delay_ms) }
@@ -50,7 +54,7 @@ fn delete_slice(ctx: &mut Context<'_>) -> Result<()> {
     }
     let Some((row, end)) = ctx.rows(&KeyRange::prefix(DROPPED)).next() else { return Ok(()) };
     let (row, mut bytes) = (row.to_vec(), 0);
-    let entries = ctx.range(&KeyRange { start: row[DROPPED.len()..].to_vec(), end: Some(end.to_vec()) }).take(BATCH_KEYS_MAX);
+    let entries = ctx.range(&KeyRange { start: row[DROPPED.len()..].to_vec(), end: Some(end.to_vec()) }).take(DELETE_KEYS_MAX);
     let slice = entries.take_while(|entry| {
         let fits = bytes < REPLY_BYTES;
         bytes += entry.key.len() + entry.value.len();
