@@ -111,7 +111,7 @@ impl Database {
 
     /// Releases the locks taken since a savepoint, or all for zero.
     pub(crate) async fn release(&self, position: Position, savepoint: u64) -> Result<()> {
-        Box::pin(self.call("SQL.RELEASE", position, &Args::default().number(savepoint), Delivery::Exclusive)).await.map(drop)
+        Box::pin(self.call("SQL.RELEASE", position, &Args::default().number(savepoint), Delivery::AtMostOnce)).await.map(drop)
     }
 
     /// Sends a command. The snapshot in the response stays pinned until the transaction's next one.

@@ -82,6 +82,8 @@ struct State {
     needs_release: bool,
     /// The engine has granted locks, so the transaction must fail if the engine forgets it.
     is_registered: bool,
+    /// Such a request may still arrive and release locks that were taken after it, so the transaction must not write.
+    unanswered_releases: u32,
     used_sequence: bool,
 }
 

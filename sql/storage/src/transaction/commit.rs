@@ -2,10 +2,10 @@
 
 use super::{BLOCK, Transaction};
 use crate::database::Position;
-use crate::link::Delivery;
+use crate::link::{Delivery, serialization_failure};
 use crate::resp::Args;
 use crate::write_buffer::{Mark, WriteBuffer};
-use sql_types::Result;
+use sql_types::{Error, Result, sqlstate};
 use std::mem::take;
 use std::time::Duration;
 
@@ -29,13 +29,21 @@ impl Transaction {
 
     /// Discards the later writes and releases the later locks.
     pub async fn rollback_to(&self, savepoint: &Savepoint) -> Result<()> {
-        {
+        let position = {
             let mut state = self.state();
             state.writes.roll_back(savepoint.writes);
             state.forget_checks();
             state.held_guards.retain(|_, taken| *taken < savepoint.number);
-        }
-        self.release(savepoint.number).await
+            if !state.needs_release {
+                return Ok(());
+            }
+            state.unanswered_releases += 1;
+            state.position
+        };
+        let released = self.0.database.release(position, savepoint.number).await;
+        released.map_err(|error| if error.code == sqlstate::TRANSACTION_RESOLUTION_UNKNOWN { locks_in_doubt() } else { error })?;
+        self.state().unanswered_releases -= 1;
+        Ok(())
     }
 
     /// Commits atomically. The transaction ends even on failure, unless [`Transaction::finish_statement`] fails.
@@ -64,16 +72,9 @@ impl Transaction {
             !std::mem::replace(&mut state.is_finished, true) && state.needs_release
         };
         if needs_release {
-            _ = tokio::time::timeout(RELEASE_TIMEOUT, self.release(0)).await;
-        }
-    }
-
-    async fn release(&self, savepoint: u64) -> Result<()> {
-        if self.state().needs_release {
             let position = self.state().position;
-            self.0.database.release(position, savepoint).await?;
+            _ = tokio::time::timeout(RELEASE_TIMEOUT, self.0.database.release(position, 0)).await;
         }
-        Ok(())
     }
 
     async fn write(&self, writes: WriteBuffer) -> Result<()> {
@@ -81,6 +82,9 @@ impl Transaction {
         let (stage, commit) = if writes.frees_memory() { ("SQL.FORCESTAGE", "SQL.FORCECOMMIT") } else { ("SQL.STAGE", "SQL.COMMIT") };
         let (mut position, is_registered, reads) = {
             let mut state = self.state();
+            if state.unanswered_releases > 0 {
+                return Err(locks_in_doubt());
+            }
             state.needs_release = true;
             (state.position, state.is_registered, state.reads.take())
         };
@@ -111,4 +115,8 @@ impl Transaction {
         let position = Position { snapshot: 0, ..position };
         Box::pin(self.0.database.call("SQL.SYNC", position, &Args::of(&BLOCK), Delivery::Exclusive)).await.map(drop)
     }
+}
+
+fn locks_in_doubt() -> Error {
+    serialization_failure("a rollback to a savepoint was interrupted")
 }
