@@ -115,7 +115,8 @@ impl Decoder {
             }
             let names = self.layout.columns.iter().map(|column| Some(column.name.as_bytes()));
             if self.layout.header == Header::Match && !self.layout.split(&line)?.iter().map(Option::as_deref).eq(names) {
-                return Err(bad_format("the header line does not match the column names"));
+                let expected: Vec<_> = self.layout.columns.iter().map(|column| &column.name).collect();
+                return Err(bad_format(&format!("the header line {:?} does not match the columns {expected:?}", utf8(&line)?)));
             }
             self.line += 1;
         }
