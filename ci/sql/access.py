@@ -67,7 +67,8 @@ class Access(unittest.TestCase):
             self.assertIn("reserved", raw.call("GATEWAY", "SQL", "ATTACH", "x"))
 
         engine.call("ACL", "DELUSER", "writer")
-        wait_for("the session to end", lambda: outcome(writer, "SELECT 1") == "57P01")
+        self.assertIn(b"C57P01", wait_for("the session to end", lambda: os.read(writer.fileno(), 1000)))
+        writer.close()
         for text in ('"login","reader","sql"', "wrong password", '"GRANT ALL ON t TO reader"', "permission denied", "deluser"):
             wait_for(text, lambda: text.lower() in log.read_text().lower())  # noqa: B023 - called within the iteration
         self.assertNotIn("hidden", log.read_text())

@@ -17,10 +17,12 @@ import psycopg
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.replica_set import ReplicaSet, wait_for
+from judge.sharded import ShardedCluster
 from judge.sql import Connection, Endpoint, SqlServer, outcome, sql_process
 
 QUICK = "--quick" in sys.argv
 ACCOUNTS = 12
+POSTGRES_STORE = "sql/5"
 LEVELS = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
 ROLLED_BACK = {"40001", "40P01", "57P03"}
 # No SQLSTATE means that the connection broke.
@@ -121,6 +123,9 @@ class Failover(unittest.TestCase):
                     cluster.leader()
                     start()
                     progress()
+                    if not QUICK:
+                        wait_for("a leader transfer", lambda: cluster.call("REPLICASET", "TRANSFER-LEADER"))
+                        progress()
             cluster.verify()
 
     def test_a_large_commit_is_atomic(self) -> None:
@@ -147,6 +152,25 @@ class Failover(unittest.TestCase):
 
 
 class Slow(unittest.TestCase):
+    def test_bank_while_its_database_moves_between_groups(self) -> None:
+        cluster = ShardedCluster(os.environ["COREWHEEL"], nodes=1)
+        other = cluster.create_group("other")
+        bank = Bank([Endpoint.enable(group.nodes[0]) for group in (cluster.first, other)])
+        with cluster:
+            cluster.start_group("other", other)
+            with bank.running() as progress:
+                cluster.rebalance()
+                self.assertEqual(cluster.owner(POSTGRES_STORE), "other")
+                progress()
+
+    def test_bank_across_a_snapshot_and_a_crash(self) -> None:
+        with SqlServer() as server, Bank([server]).running() as progress:
+            with server.engine.client() as engine:
+                self.assertEqual(engine.call("SAVE"), b"OK")
+            progress()
+            server.restart()
+            progress()
+
     def test_locks_and_snapshots_outlive_the_lease_only_while_their_process_runs(self) -> None:
         cluster = ReplicaSet(os.environ["COREWHEEL"])
         first, second, _ = [Endpoint.enable(node) for node in cluster.nodes]

@@ -150,14 +150,14 @@ class Protocol(unittest.TestCase):
         for _ in range(CASES):
             options, values = rng.choice(COPY_OPTIONS), ["".join(rng.choices(pieces, k=rng.randrange(4))) for _ in range(3)]
             insert = "BEGIN; INSERT INTO c VALUES ('{}', '{}'), (NULL, '{}')".format(*values)
-            _, replies = self.compare(query(insert), query(f"COPY c TO STDOUT {options}"))
+            _, replies = self.compare(query(insert), query(f"COPY (SELECT * FROM c ORDER BY a, b) TO STDOUT {options}"))
             data = b"".join(body for kind, body in replies if kind == b"d")
             if options != "BINARY" and rng.random() < 0.6:
                 data = ("a,b\n" * ("HEADER" in options) + ("," if options else "\t").join(values[:2])).encode()
             size = rng.choice([1, 7, 1000])
             chunks = [message("d", data[start : start + size]) for start in range(0, len(data), size)]
             load = query(f"ROLLBACK; BEGIN; COPY c FROM STDIN {options}")
-            self.compare(load, *chunks, COPY_DONE, query("COPY c TO STDOUT"), query("ROLLBACK"))
+            self.compare(load, *chunks, COPY_DONE, query("COPY (SELECT * FROM c ORDER BY a, b) TO STDOUT"), query("ROLLBACK"))
 
     def test_damaged_messages_leave_the_session_usable(self) -> None:
         rng, client = random.Random(2), self.clients[0]
