@@ -20,29 +20,29 @@ def build() -> str:
     return str(next(each["executable"] for each in messages if each.get("executable") and each["target"]["name"] == "replica_set"))
 
 
-def measure(simulator: str, groups: int) -> tuple[float, int, float]:
+def measure(simulator: str, groups: int, rate: int) -> tuple[float, int, float]:
     """Returns the messages per request, those to other groups per second, and the instructions per request."""
     with tempfile.TemporaryDirectory() as folder:
         valgrind = f"valgrind -q --tool=callgrind --instr-atstart=no --toggle-collect=*measured_step* --callgrind-out-file={folder}/counts"
-        environment = dict(os.environ, COREWHEEL_SIM_GROUPS=str(groups), COREWHEEL_SIM_CALLGRIND="1")
+        environment = dict(os.environ, COREWHEEL_SIM_GROUPS=str(groups), COREWHEEL_SIM_RATE=str(rate), COREWHEEL_SIM_CALLGRIND="1")
         command = [*valgrind.split(), simulator, "requests_send_nothing_to_other_groups", "--nocapture"]
         output = subprocess.run(command, env=environment, check=True, stdout=subprocess.PIPE, text=True).stdout
         instructions = int(re.findall(r"^totals: (\d+)", Path(folder, "counts").read_text(), re.MULTILINE)[0])
-    requests, within, across = map(int, re.findall(r"requests: (\d+), messages_within: (\d+), messages_across: (\d+)", output)[0])
-    return (within + across) / requests, across, instructions / requests
+    seconds, requests, within, across = map(int, re.findall(r"\d+", re.findall(r"Cost \{.*\}", output)[0]))
+    return (within + across) / requests, across // seconds, instructions / requests
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--simulator", help="the replica_set test executable")
     parser.add_argument("--groups", type=int, nargs="+", default=[1, 2, 4, 8, 16])
-    parser.add_argument("--quick", dest="groups", action="store_const", const=[1, 2])
+    parser.add_argument("--quick", action="store_true")
     options = parser.parse_args()
     simulator, base = options.simulator or build(), None
     print("| Groups | Peer messages per request | Of these, to other groups, per second | Instructions per request |")
     print("| --- | --- | --- | --- |")
-    for groups in options.groups:
-        messages, across, instructions = measure(simulator, groups)
+    for groups in options.groups[:2] if options.quick else options.groups:
+        messages, across, instructions = measure(simulator, groups, 100 if options.quick else 20_000)
         base = base or (messages, instructions)
         cells = [groups, f"{messages:.4f} ({messages / base[0]:.3f})", across, f"{instructions:,.0f} ({instructions / base[1]:.3f})"]
         print("|", " | ".join(map(str, cells)), "|", flush=True)

@@ -7,13 +7,16 @@ use crate::{Client, MAIN};
 use shards::{PartitionId, Slot};
 
 const GROUP_SIZE: usize = 3;
-/// One pipeline per millisecond for a second, with one `SET` per nine `GET`s.
-const PIPELINES: u64 = 1000;
+/// The longest period of the background calls between groups.
+const SECONDS: u64 = 2;
+/// A pipeline has one `SET` per nine `GET`s.
 const PIPELINE_DEPTH: u64 = 20;
 
-/// The work of the first group's nodes in one simulated second.
+/// The work of the first group's nodes.
 #[derive(Clone, Copy, Debug)]
 pub struct Cost {
+    /// The simulated time.
+    pub seconds: u64,
     /// Requests answered.
     pub requests: u64,
     /// Socket writes to other members of the group.
@@ -23,7 +26,7 @@ pub struct Cost {
 }
 
 /// Builds a cluster of three-node groups, calls `on_start`, and runs the load.
-pub fn measure_cost(groups: u16, on_start: impl FnOnce()) -> Result<Cost, String> {
+pub fn measure_cost(groups: u16, requests_per_second: u64, on_start: impl FnOnce()) -> Result<Cost, String> {
     let mut cluster = Cluster::new(1, Report::default());
     cluster.world.is_uniform = true;
     (0..groups).try_for_each(|_| cluster.add_group(GROUP_SIZE, Mix::Idle))?;
@@ -36,17 +39,19 @@ pub fn measure_cost(groups: u16, on_start: impl FnOnce()) -> Result<Cost, String
     on_start();
     cluster.world.measured_nodes = GROUP_SIZE;
     cluster.world.network.writes.take();
-    for _ in 0..PIPELINES {
+    let (start_ns, pipelines_per_second) = (cluster.now_ns(), requests_per_second / PIPELINE_DEPTH);
+    for sent in 1..=SECONDS * pipelines_per_second {
         for (index, key) in (0..PIPELINE_DEPTH).zip(&mut keys) {
             client.send(&if index % 10 == 0 { format!("SET {key} {key}") } else { format!("GET {key}") });
         }
         client.pump();
         cluster.world.nodes[leader].process.as_mut().ok_or("the leader stopped")?.schedule();
-        cluster.run_for(MS)?;
+        cluster.run_for((start_ns + sent * 1000 * MS / pipelines_per_second).saturating_sub(cluster.now_ns()))?;
         requests += std::iter::from_fn(|| client.take_reply()).filter(|reply| !reply.to_string().starts_with('-')).count() as u64;
     }
     let writes = cluster.world.network.writes.take();
-    let sum =
-        |is_within| writes.iter().filter(|((from, to), _)| *from < GROUP_SIZE && (*to < GROUP_SIZE) == is_within).map(|(_, n)| n).sum();
-    Ok(Cost { requests, messages_within: sum(true), messages_across: sum(false) })
+    let sum = |is_within| {
+        writes.iter().filter(|((from, to), _)| *from < GROUP_SIZE && (*to < GROUP_SIZE) == is_within).map(|(_, n)| n).sum::<u64>()
+    };
+    Ok(Cost { seconds: SECONDS, requests, messages_within: sum(true), messages_across: sum(false) })
 }
