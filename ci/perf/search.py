@@ -1,7 +1,7 @@
 """Measures search: how selective queries scale, what an index adds to HSET, and vector queries against pgvector.
 
 Each server uses one core, and costs are its own CPU time. Needs `pip install numpy 'psycopg[binary]'`, and
-`micromamba create -p DIR -c conda-forge pgvector` with `--pgvector DIR`.
+`micromamba create -p DIR -c conda-forge pgvector postgresql` with `--pgvector DIR`.
 """
 
 # mypy: disable-error-code="import-not-found"

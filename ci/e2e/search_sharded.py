@@ -1,0 +1,64 @@
+"""Search in a sharded cluster: every query equals the brute-force model while documents change and partitions move."""
+
+import random
+import sys
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+from e2e.system_records import COREWHEEL
+from judge.replica_set import wait_for
+from judge.sharded import ShardedCluster
+from search import model
+
+rng = random.Random(1)
+
+
+def write(cluster: ShardedCluster, hashes: model.Hashes) -> None:
+    key = b"doc:%d" % rng.randrange(400)
+    if rng.random() < 0.2:
+        cluster.call("DEL", key)
+        hashes.pop(key, None)
+    else:
+        cluster.call("HSET", key, *model.random_fields(rng))
+        hashes[key] = model.pairs(cluster.call("HGETALL", key))
+
+
+def check_while_moving(cluster: ShardedCluster, hashes: model.Hashes, groups: list[str], until_remaining: int) -> None:
+    """Queries go directly to a leader and are not retried."""
+    is_moving, rounds = True, 0
+    while is_moving:
+        is_moving, rounds = cluster.map()["remaining"] > until_remaining, rounds + 1
+        write(cluster, hashes)
+        model.check(cluster.groups[rng.choice(groups)].leader().call, hashes, rng, 1)
+    print(f"{rounds} rounds of queries during the moves")
+
+
+def main() -> None:
+    with ShardedCluster(COREWHEEL, groups=2, nodes=1) as cluster:
+        first, second = (group.leader() for group in cluster.groups.values())
+        second.call(*model.CREATE)
+        assert first.call("FT._LIST") == second.call("FT._LIST") == [b"docs"]
+        with first.client() as client:
+            client.pipeline_raw([["HSET", f"doc:{number}", *model.random_fields(rng)] for number in range(300)])
+            hashes = model.read_hashes(client)
+        cluster.rebalance(wait=False)
+        check_while_moving(cluster, hashes, ["main", "g1"], 64)
+        cluster.wait_moved()
+        assert 0 < second.call("DBSIZE") < len(hashes)
+        wait_for("the counters", lambda: model.pairs(first.call("FT.INFO", "docs"))[b"num_docs"] == len(hashes))
+
+        first.call(*"ACL SETUSER tenant on nopass +@read ~doc:1*".split())
+        with second.client() as client:
+            assert client.call("AUTH", "tenant", "x") == b"OK"
+            model.check(client.call, {key: fields for key, fields in hashes.items() if key.startswith(b"doc:1")}, rng)
+
+        first.call(*"FT.CREATE some PREFIX 1 doc:2 SCHEMA tag TAG".split())
+        cluster.drain("g1", wait=False)
+        first.call("FT.DROPINDEX", "some", "DD")
+        hashes = {key: fields for key, fields in hashes.items() if not key.startswith(b"doc:2")}
+        check_while_moving(cluster, hashes, ["main"], 96)
+        assert first.call("FT._LIST") == [b"docs"]
+
+
+if __name__ == "__main__":
+    main()
