@@ -8,12 +8,12 @@
 
 /// Whether the whole of `text` matches `pattern`.
 pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
-    search::<false>(pattern, text)
+    match_pattern::<false>(pattern, text)
 }
 
 /// [`matches()`] that takes ASCII letters of both cases for the same.
 pub fn matches_in_any_case(pattern: &[u8], text: &[u8]) -> bool {
-    search::<true>(pattern, text)
+    match_pattern::<true>(pattern, text)
 }
 
 /// The text that a pattern matches if it matches one text only; `None` if it holds anything special.
@@ -28,7 +28,7 @@ pub fn covers(pattern: &[u8], prefix: &[u8]) -> bool {
     pattern.ends_with(b"*") && !pattern.iter().any(|byte| matches!(byte, b'[' | b'\\')) && matches(pattern, prefix)
 }
 
-fn search<const ANY_CASE: bool>(pattern: &[u8], text: &[u8]) -> bool {
+fn match_pattern<const ANY_CASE: bool>(pattern: &[u8], text: &[u8]) -> bool {
     let mut rest = pattern;
     let mut at = 0;
     // What follows the last `*`, and where in the text it was tried last.

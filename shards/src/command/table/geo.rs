@@ -1,6 +1,6 @@
 //! The table: commands on places on the earth.
 
-use crate::command::geo::{self, search};
+use crate::command::geo;
 use crate::command::spec::Handler::Shard;
 use crate::command::spec::{Category, Command, Flags, KeyAccess, Spread};
 
@@ -33,7 +33,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .says("key [member...]", "Returns the coordinates of members."),
-    Command::new("georadius", -6, Shard(search::georadius))
+    Command::new("georadius", -6, Shard(geo::search::georadius))
         .about("geo", "3.2.0", "O(n + log m) in the members near the circle and in the index")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS])
         .categories(&[Category::Geo])
@@ -45,7 +45,7 @@ pub(super) const COMMANDS: &[Command] = &[
              count [ANY]] [ASC | DESC] [STORE storekey:key | STOREDIST storedistkey:key]",
             "Returns or stores the members within a radius of a point. Superseded by GEOSEARCH.",
         ),
-    Command::new("georadius_ro", -6, Shard(search::georadius_ro))
+    Command::new("georadius_ro", -6, Shard(geo::search::georadius_ro))
         .about("geo", "3.2.10", "O(n + log m) in the members near the circle and in the index")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Geo])
@@ -55,7 +55,7 @@ pub(super) const COMMANDS: &[Command] = &[
              count [ANY]] [ASC | DESC]",
             "Returns the members within a radius of a point. Superseded by GEOSEARCH.",
         ),
-    Command::new("georadiusbymember", -5, Shard(search::georadiusbymember))
+    Command::new("georadiusbymember", -5, Shard(geo::search::georadiusbymember))
         .about("geo", "3.2.0", "O(n + log m) in the members near the circle and in the index")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS])
         .categories(&[Category::Geo])
@@ -67,7 +67,7 @@ pub(super) const COMMANDS: &[Command] = &[
              [STORE storekey:key | STOREDIST storedistkey:key]",
             "Returns or stores the members within a radius of another member. Superseded by GEOSEARCH.",
         ),
-    Command::new("georadiusbymember_ro", -5, Shard(search::georadiusbymember_ro))
+    Command::new("georadiusbymember_ro", -5, Shard(geo::search::georadiusbymember_ro))
         .about("geo", "3.2.10", "O(n + log m) in the members near the circle and in the index")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Geo])
@@ -76,7 +76,7 @@ pub(super) const COMMANDS: &[Command] = &[
             "key member radius:double (M | KM | FT | MI) [WITHCOORD] [WITHDIST] [WITHHASH] [COUNT count [ANY]] [ASC | DESC]",
             "Returns the members within a radius of another member. Superseded by GEOSEARCH.",
         ),
-    Command::new("geosearch", -7, Shard(search::geosearch))
+    Command::new("geosearch", -7, Shard(geo::search::geosearch))
         .about("geo", "6.2.0", "O(n + log m) in the members near the shape and in the index")
         .flags(&[Flags::READONLY])
         .categories(&[Category::Geo])
@@ -87,7 +87,7 @@ pub(super) const COMMANDS: &[Command] = &[
              [WITHDIST] [WITHHASH]",
             "Returns the members in a circle or box around a point or member.",
         ),
-    Command::new("geosearchstore", -8, Shard(search::geosearchstore))
+    Command::new("geosearchstore", -8, Shard(geo::search::geosearchstore))
         .about("geo", "6.2.0", "O(n + log m) in the members near the shape and in the index")
         .flags(&[Flags::WRITE, Flags::DENYOOM])
         .categories(&[Category::Geo])
