@@ -65,6 +65,28 @@ class Search(unittest.TestCase):
             write(client, 300)
             self.assertGreater(check(client), 0)
 
+    def test_expired_data_is_hidden_before_it_is_freed(self) -> None:
+        client = self.connect("--set", "enable-debug-command=yes")
+        client.call(*model.CREATE)
+        lines = "DEBUG SET-ACTIVE-EXPIRE 0;HSET doc:1 n 1 x y;HSET doc:2 n invalid x y;HSET doc:3 x y"
+        for line in f"{lines};HPEXPIRE doc:1 100 FIELDS 1 n;HPEXPIRE doc:2 100 FIELDS 1 n;PEXPIRE doc:3 100".split(";"):
+            call(client, line)
+        wait_for("the TTLs to pass", lambda: call(client, "FT.SEARCH docs -@n>0 NOCONTENT") == [2, b"doc:1", b"doc:2"])
+
+    def test_a_replica_indexes_what_it_receives(self) -> None:
+        primary, port = self.connect(cores=2), self.server.port
+        write(primary)
+        replica = self.connect()
+        replica.call(*model.CREATE)
+        fill(replica, 200)
+        call(replica, f"REPLICAOF 127.0.0.1 {port}")
+        wait_for("the sync", lambda: resp.info(replica, "replication")["master_link_status"] == "up")
+        write(primary)
+        hashes = model.read_hashes(primary)
+        call(primary, "SET done 1")
+        wait_for("the stream", lambda: replica.call("GET", "done") == b"1" and model.read_hashes(replica) == hashes)
+        model.check(replica.call, hashes, rng)
+
     def test_a_query_sees_earlier_writes(self) -> None:
         client = self.connect()
         reader = self.enterContext(connect(self.server))

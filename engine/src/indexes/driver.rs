@@ -47,13 +47,26 @@ impl<K: Kernel> Core<K> {
         self.sync_indexes();
         let Some(at) = self.indexes.next_busy() else { return };
         self.indexes.last_served = at;
-        if self.catch_up(at) {
-            let LocalIndex { index, running, .. } = &mut self.indexes.local[at];
-            index.link_vectors();
-            if !running.is_empty() {
-                let execution = running.remove(0);
-                self.run_query_slice(at, execution, ACTIVE_MAX - 1);
-            }
+        if !self.catch_up(at) {
+            return;
+        }
+        self.link_vectors(at);
+        if !self.indexes.local[at].running.is_empty() {
+            let execution = self.indexes.local[at].running.remove(0);
+            self.run_query_slice(at, execution, ACTIVE_MAX - 1);
+        }
+    }
+
+    /// Linking a vector takes far longer than an ordinary iteration, so it gets at most half the time while clients are active.
+    fn link_vectors(&mut self, at: usize) {
+        let (indexes, commands, started_ns) = (&mut self.indexes, self.executor.metrics.commands_total, self.kernel.stamp_ns());
+        let LocalIndex { index, running, .. } = &mut indexes.local[at];
+        if started_ns < indexes.link_after_ns || !index.has_work() {
+            return;
+        }
+        index.link_vectors();
+        if std::mem::replace(&mut indexes.commands_seen, commands) != commands || !running.is_empty() {
+            indexes.link_after_ns = started_ns + 2 * self.kernel.stamp_ns().saturating_sub(started_ns);
         }
     }
 

@@ -47,6 +47,10 @@ pub(crate) struct Indexes {
     partitions_version: u64,
     /// The position in `local` that got the last slice.
     last_served: usize,
+    /// Vectors are not linked before this time.
+    link_after_ns: u64,
+    /// The core's command count when vectors were last linked.
+    commands_seen: u64,
     garbage: Vec<Box<dyn Iterator<Item = ()> + Send>>,
 }
 

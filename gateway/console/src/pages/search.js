@@ -23,7 +23,7 @@ const EXAMPLES = { TAG: ":{a | b*}", TEXT: ":(word prefix*)", NUMERIC: ":[1 100]
 export const page = {
   id: "search",
   title: "Search",
-  icon: "M4 10.5a6.5 6.5 0 1 0 13 0a6.5 6.5 0 1 0-13 0M15.5 15.5L20 20",
+  icon: "M4 5h16l-6 7.5V20l-4-2v-5.5z",
   isNamespaced: true,
   tabs: [{ id: "indexes", title: "Indexes", render: browser }],
 };

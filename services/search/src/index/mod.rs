@@ -5,6 +5,7 @@
 
 pub(crate) mod documents;
 pub(crate) mod hnsw;
+mod retries;
 mod slots;
 pub(crate) mod terms;
 
@@ -15,6 +16,7 @@ use crate::schema::Kind;
 use crate::{Execution, KeyFilter, Partial, Partitions, Schema};
 use documents::{Documents, cells, number_of, push_cell};
 use hnsw::Vectors;
+use retries::Retries;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use store::{Error, Result};
@@ -61,6 +63,7 @@ pub struct Index {
     pub(crate) documents: Documents,
     fields: Vec<FieldIndex>,
     expiries: Ordered,
+    retries: Retries,
     /// The partitions left to backfill, each with its scan cursor.
     backfill: VecDeque<(u8, u32)>,
     /// Replaced partitions whose documents are being rechecked, and the next ID to visit.
@@ -95,6 +98,7 @@ impl Index {
             schema,
             documents: Documents::new(seed),
             expiries: Ordered::new(),
+            retries: Retries::default(),
             backfill: (0..=u8::MAX).map(|partition| (partition, 0)).collect(),
             sweep: None,
             failures: 0,
@@ -116,14 +120,17 @@ impl Index {
         let known = self.documents.find(key);
         let mut cells = std::mem::take(&mut self.scratch);
         let mut units = UPDATE_UNITS * (self.fields.len() + known.map_or(0, |id| self.documents[id].cost()));
+        let mut retry_at = None;
         let read = source.hash(key).and_then(|hash| match self.read(key, &hash, &mut cells) {
             Ok(extracted) => Some((hash.partition(), extracted)),
             Err(error) => {
+                retry_at = self.schema.fields.iter().filter_map(|field| hash.field(field.identifier.as_bytes())?.1).min();
                 self.failures += 1;
                 self.last_failure = (key.len() <= NAME_BYTES_MAX).then(|| (key.to_vec(), error.message));
                 None
             }
         });
+        self.retries.set(key, retry_at);
         if let Some((partition, Extracted { vectors, expires_at })) = read {
             units += (UPDATE_UNITS * cells.len() + vectors.iter().map(|vector| size_of_val(&**vector)).sum::<usize>()) / UNIT_BYTES;
             let id = known.unwrap_or_else(|| self.documents.insert(key, partition));
@@ -207,6 +214,9 @@ impl Index {
                 let id = self.documents.ids().range(next..).next();
                 self.sweep = id.map(|id| (stale, id + 1));
                 id.filter(|id| stale.contains(self.documents[*id].partition))
+            } else if let Some(key) = self.retries.first_due(source.now()) {
+                units += self.refresh(source, &key, running);
+                None
             } else {
                 // The shard reports an expiry only when it frees the data, which may be much later.
                 let Some((_, id)) = self.expiries.first().filter(|(time, _)| *time <= source.now()) else { return true };
@@ -253,7 +263,7 @@ impl Index {
             FieldIndex::Numbers(numbers) => numbers.len() * ORDERED_ENTRY_BYTES,
             FieldIndex::Vectors(vectors) => vectors.bytes(),
         });
-        self.documents.bytes() + self.expiries.len() * ORDERED_ENTRY_BYTES + fields.sum::<usize>()
+        self.documents.bytes() + self.retries.bytes() + self.expiries.len() * ORDERED_ENTRY_BYTES + fields.sum::<usize>()
     }
 
     /// This shard's input to [`crate::describe`].
@@ -272,13 +282,15 @@ impl Index {
     /// Frees about one allocation per step, so that dropping a large index does not stall its thread.
     pub fn into_garbage(self) -> Box<dyn Iterator<Item = ()> + Send> {
         let fields = self.fields.into_iter().chain([FieldIndex::Numbers(self.expiries)]);
-        Box::new(self.documents.into_garbage().chain(fields.flat_map(|field| -> Box<dyn Iterator<Item = ()> + Send> {
-            match field {
-                FieldIndex::Terms(terms) => Box::new(terms.into_garbage()),
-                FieldIndex::Numbers(numbers) => Box::new(numbers.into_iter().map(drop)),
-                FieldIndex::Vectors(vectors) => Box::new(vectors.into_garbage()),
-            }
-        })))
+        Box::new(self.documents.into_garbage().chain(self.retries.into_garbage()).chain(fields.flat_map(
+            |field| -> Box<dyn Iterator<Item = ()> + Send> {
+                match field {
+                    FieldIndex::Terms(terms) => Box::new(terms.into_garbage()),
+                    FieldIndex::Numbers(numbers) => Box::new(numbers.into_iter().map(drop)),
+                    FieldIndex::Vectors(vectors) => Box::new(vectors.into_garbage()),
+                }
+            },
+        )))
     }
 
     pub(crate) fn terms(&self, field: usize) -> &Terms {

@@ -129,7 +129,7 @@ impl Candidates {
     }
 
     /// Collects until `units` reaches a slice. `accept` tests a document for a KNN query, and adds its own cost.
-    pub(super) fn collect(&mut self, index: &Index, units: &mut usize, accept: impl Fn(DocId, &mut usize) -> bool) {
+    pub(super) fn collect(&mut self, index: &Index, units: &mut usize, accept: &dyn Fn(DocId, &mut usize) -> bool) {
         while *units < SLICE_UNITS
             && let Some(scan) = self.scans.pop()
         {
@@ -152,7 +152,7 @@ impl Candidates {
                     self.ids.extend(entries.by_ref().take(SLICE_UNITS).inspect(|_| *units += 1).map(|(_, id)| *id));
                     self.scans.extend(entries.next().map(|&next| Scan::Range { field, next, last }));
                 }
-                Scan::Graph(scan) => self.search_graph(index, scan, units, &accept),
+                Scan::Graph(scan) => self.search_graph(index, scan, units, accept),
             }
         }
     }
@@ -167,7 +167,7 @@ impl Candidates {
         1 + posting.len().min(512)
     }
 
-    fn search_graph(&mut self, index: &Index, mut scan: Box<GraphScan>, units: &mut usize, accept: &impl Fn(DocId, &mut usize) -> bool) {
+    fn search_graph(&mut self, index: &Index, mut scan: Box<GraphScan>, units: &mut usize, accept: &dyn Fn(DocId, &mut usize) -> bool) {
         let GraphScan { query, ef, radius, beam, fallback } = &mut *scan;
         let graph = index.vectors(query.field);
         let beam = beam.get_or_insert_with(|| {

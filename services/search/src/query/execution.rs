@@ -91,7 +91,7 @@ impl<T> Execution<T> {
             partitions.contains(document.partition) && readable.as_ref().is_none_or(|readable| readable(document.key()))
         };
         let (mut units, cost) = (0, 1 + filter.cost(index));
-        candidates.collect(index, &mut units, |id, units| {
+        candidates.collect(index, &mut units, &|id, units| {
             is_visible(id)
                 && (matches!(filter, Filter::All) || {
                     *units += cost * index.documents[id].cost();
