@@ -16,7 +16,7 @@ pub(super) const COMMANDS: &[Command] = &[
          [LIMIT offset count] [PARAMS count parameter...] [TIMEOUT milliseconds]",
         "Groups, reduces and sorts the hashes that match a query.",
     ),
-    Command::new("ft.create", -2, Engine)
+    Command::new("ft.create", -5, Engine)
         .about("search", "7.4.0", "O(1); existing keys are indexed in the background")
         .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::NOSCRIPT, Flags::NO_MULTI])
         .says(
@@ -30,7 +30,7 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::new("ft.info", -2, Engine)
         .about("search", "7.4.0", "O(n) in the fields")
         .flags(READS)
-        .says("name", "Returns the definition, size and progress of a search index."),
+        .says("name [_PARTIAL partitions]", "Returns the definition, size and progress of a search index. The option is internal."),
     Command::new("ft.search", -3, Engine).about("search", "7.4.0", "O(n) in the candidate documents, in slices").flags(READS).says(
         "name query [NOCONTENT] [RETURN count field...] [SORTBY field [ASC | DESC]] [LIMIT offset count] [PARAMS count parameter...] \
          [TIMEOUT milliseconds]",
