@@ -324,5 +324,7 @@ pub(crate) fn ordinal(number: f64) -> u64 {
 
 /// What the allocator takes for a request: it has four size classes per power of two.
 fn allocation_bytes(requested: usize) -> usize {
+    // Above 1 KiB, mimalloc adds room for alignment, so a vector of 384 dimensions spills into the next class.
+    let requested = requested + usize::from(requested > 1024 && !requested.is_power_of_two());
     requested.next_multiple_of((requested.next_power_of_two() / 8).max(16))
 }
