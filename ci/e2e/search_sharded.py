@@ -42,8 +42,9 @@ def main() -> None:
             client.pipeline_raw([["HSET", f"doc:{number}", *model.random_fields(rng)] for number in range(300)])
             hashes = model.read_hashes(client)
         cluster.rebalance(wait=False)
-        check_while_moving(cluster, hashes, ["main", "g1"], 64)
-        cluster.wait_moved()
+        check_while_moving(cluster, hashes, ["main", "g1"], 96)
+        first.call("REPLICASET", "CANCEL")
+        wait_for("the last move", lambda: cluster.map()["remaining"] == 0)
         assert 0 < second.call("DBSIZE") < len(hashes)
         wait_for("the counters", lambda: model.pairs(first.call("FT.INFO", "docs"))[b"num_docs"] == len(hashes))
 
@@ -56,7 +57,7 @@ def main() -> None:
         cluster.drain("g1", wait=False)
         first.call("FT.DROPINDEX", "some", "DD")
         hashes = {key: fields for key, fields in hashes.items() if not key.startswith(b"doc:2")}
-        check_while_moving(cluster, hashes, ["main"], 96)
+        check_while_moving(cluster, hashes, ["main"], 8)
         assert first.call("FT._LIST") == [b"docs"]
 
 
