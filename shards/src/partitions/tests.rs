@@ -1,3 +1,5 @@
+//! Tests of copying a partition between shards.
+
 use super::*;
 use crate::command::{COMMANDS_BY_NUMBER, Call, Handler, Resolved, resolve};
 use crate::rng::Rng;

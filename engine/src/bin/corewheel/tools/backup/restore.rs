@@ -555,6 +555,8 @@ pub(crate) mod tests {
                 to_lsn: entry.map(str::to_owned),
                 backup: None,
                 node: None,
+                cluster: false,
+                group: None,
                 encryption_key_file: None,
             };
             restore(&options).map_err(|trouble| trouble.to_string())?;
