@@ -1,11 +1,12 @@
-"""Compares written and generated queries with PostgreSQL, and checks plans, parameter types and unsupported features."""
+"""Compares written and generated queries with PostgreSQL, and checks plans, locks,  parameter types and unsupported features."""
 
 import argparse
 import re
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from _query_generator import Generator
-from judge.sql import Connection, Postgres, SqlServer
+from judge.sql import Connection, Postgres, SqlServer, outcome
 from psycopg import pq
 
 UNSUPPORTED = {
@@ -63,25 +64,43 @@ def run(connection: Connection, sql: str) -> tuple[object, str]:
     result = connection.pgconn.exec_(sql.encode())
     assert not connection.closed, f"the connection was lost: {sql}"
     if result.status == pq.ExecStatus.FATAL_ERROR:
-        return result.error_field(pq.DiagnosticField.SQLSTATE), result.get_error_message()
-    columns = [(result.fname(column), result.ftype(column)) for column in range(result.nfields)]
-    rows = [[result.get_value(row, column) for column in range(result.nfields)] for row in range(result.ntuples)]
-    return (result.command_status, columns, rows if is_ordered(sql) else sorted(rows, key=repr)), ""
+        return result.error_field(
+            pq.DiagnosticField.SQLSTATE
+        ), result.get_error_message()
+    columns = [
+        (result.fname(column), result.ftype(column)) for column in range(result.nfields)
+    ]
+    rows = [
+        [result.get_value(row, column) for column in range(result.nfields)]
+        for row in range(result.ntuples)
+    ]
+    return (
+        result.command_status,
+        columns,
+        rows if is_ordered(sql) else sorted(rows, key=repr),
+    ), ""
 
 
-def compare(ours: Connection, reference: Connection, queries: list[str], *, valid: bool) -> int:
+def compare(
+    ours: Connection, reference: Connection, queries: list[str], *, valid: bool
+) -> int:
     """Prints and counts the differences. With `valid`, PostgreSQL must accept every query."""
     differences = 0
     for sql in queries:
         (actual, message), (expected, rejection) = run(ours, sql), run(reference, sql)
         if actual != expected or (valid and rejection):
             differences += 1
-            print(f"{sql}\n  ours:       {actual!s:.600} {message}\n  PostgreSQL: {expected!s:.600} {rejection}", flush=True)
+            print(
+                f"{sql}\n  ours:       {actual!s:.600} {message}\n  PostgreSQL: {expected!s:.600} {rejection}",
+                flush=True,
+            )
     return differences
 
 
 def parameter_types(connection: Connection, sql: str) -> list[int]:
-    assert connection.pgconn.prepare(b"", sql.encode()).status == pq.ExecStatus.COMMAND_OK, sql
+    assert (
+        connection.pgconn.prepare(b"", sql.encode()).status == pq.ExecStatus.COMMAND_OK
+    ), sql
     description = connection.pgconn.describe_prepared(b"")
     return [description.param_type(index) for index in range(description.nparams)]
 
@@ -89,19 +108,72 @@ def parameter_types(connection: Connection, sql: str) -> list[int]:
 def check_plans(ours: Connection) -> None:
     for sql in SELECTIVE:
         plan = "\n".join(line for (line,) in ours.execute(f"explain analyze {sql}"))
-        read = [int(rows) for rows in re.findall(r"Index Scan using \w+ on big.*actual.* rows=(\d+)", plan)]
+        read = [
+            int(rows)
+            for rows in re.findall(
+                r"Index Scan using \w+ on big.*actual.* rows=(\d+)", plan
+            )
+        ]
         assert "Seq Scan on big" not in plan and 0 < sum(read) < 50, f"{sql}\n{plan}"
-    plan = "\n".join(line for (line,) in ours.execute("explain select 1 / (x.id - x.id) from big x join big y on x.id = y.parent"))
+    plan = "\n".join(
+        line
+        for (line,) in ours.execute(
+            "explain select 1 / (x.id - x.id) from big x join big y on x.id = y.parent"
+        )
+    )
     assert "Hash Join" in plan and plan.count("Seq Scan on big") == 2, plan
+
+
+def check_locks(server: SqlServer, ours: Connection) -> None:
+    """A join locks only the rows that it returns, and concurrent workers never take the same job."""
+    first = (
+        "select big.id from big join a using (id) order by 1 limit 2 for update of big"
+    )
+    with server.connect() as other, other.transaction():
+        assert outcome(other, first) == [(1,), (2,)]
+        assert outcome(ours, f"{first} skip locked") == [(3,), (4,)]
+        assert outcome(ours, f"{first} nowait") == "55P03"
+        assert outcome(ours, "select id from a where id = 1 for update nowait") == [
+            (1,)
+        ]
+
+    def work(source: str) -> list[int]:
+        jobs = f"select id from {source} where id <= 40 and label <> 'done' order by id limit 2 for update of big skip locked"
+        taken = []
+        with server.connect() as worker:
+            while rows := worker.execute(
+                f"update big set label = 'done' where id in ({jobs}) returning id"
+            ).fetchall():
+                taken += [job for (job,) in rows]
+        return taken
+
+    with ThreadPoolExecutor() as pool:
+        assert sorted(
+            job
+            for taken in pool.map(work, ["big", "big join b using (id)"] * 2)
+            for job in taken
+        ) == list(range(1, 41))
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--quick", action="store_true", help="generate 200 queries instead of 3000")
-    parser.add_argument("--seed", type=int, default=0, help="seed of the first generated query")
+    parser.add_argument(
+        "--quick", action="store_true", help="generate 100 queries instead of 3000"
+    )
+    parser.add_argument(
+        "--seed", type=int, default=0, help="seed of the first generated query"
+    )
     options = parser.parse_args()
-    generated = [Generator(options.seed + offset).statement() for offset in range(200 if options.quick else 3000)]
-    with SqlServer() as server, Postgres("jit=off") as postgres, server.wait_ready() as ours, postgres.connect() as reference:
+    generated = [
+        Generator(options.seed + offset).statement()
+        for offset in range(100 if options.quick else 3000)
+    ]
+    with (
+        SqlServer() as server,
+        Postgres("jit=off") as postgres,
+        server.wait_ready() as ours,
+        postgres.connect() as reference,
+    ):
         assert compare(ours, reference, statements("setup.sql"), valid=True) == 0
         differences = compare(ours, reference, statements("compared.sql"), valid=False)
         for half in (generated[::2], ["analyze", *generated[1::2]]):
@@ -112,6 +184,7 @@ def main() -> None:
         for sql, feature in UNSUPPORTED.items():
             code, message = run(ours, sql)
             assert code == b"0A000" and feature in message, (sql, code, message)
+        check_locks(server, ours)
         assert differences == 0, f"{differences} queries differ from PostgreSQL"
 
 

@@ -50,14 +50,32 @@ NESTED = [
 def nesting(connection: Connection) -> None:
     for prefix, opening, core, closing, depth in NESTED:
         for count, expected in ((depth, [(1,)]), (6000, "54001")):
-            actual = outcome(connection, prefix + opening * count + core + closing * count)
+            actual = outcome(
+                connection, prefix + opening * count + core + closing * count
+            )
             assert actual == expected, (opening, closing, count, actual)
-    assert outcome(connection, "select " + "nullif(" * 60 + "1" + ", 2)" * 60) == "54001"
-    assert outcome(connection, "select " + "position(" * 60 + "1 1" + ")" * 60) == "54001"
-    assert outcome(connection, "select 1" + " + 1" * 4990 + " is distinct from 1") == "54001"
-    assert outcome(connection, "select 1 from " + ", ".join(f"abs(1) t{n}" for n in range(101))) == "54001"
-    doubling = "".join(f", t{n + 1} as (select x.* from t{n} x, t{n} y)" for n in range(50))
-    assert outcome(connection, f"with t0 as (select 1){doubling} select * from t50") == [(1,)]
+    assert (
+        outcome(connection, "select " + "nullif(" * 60 + "1" + ", 2)" * 60) == "54001"
+    )
+    assert (
+        outcome(connection, "select " + "position(" * 60 + "1 1" + ")" * 60) == "54001"
+    )
+    assert (
+        outcome(connection, "select 1" + " + 1" * 4990 + " is distinct from 1")
+        == "54001"
+    )
+    assert (
+        outcome(
+            connection, "select 1 from " + ", ".join(f"abs(1) t{n}" for n in range(101))
+        )
+        == "54001"
+    )
+    doubling = "".join(
+        f", t{n + 1} as (select x.* from t{n} x, t{n} y)" for n in range(50)
+    )
+    assert outcome(
+        connection, f"with t0 as (select 1){doubling} select * from t50"
+    ) == [(1,)]
 
 
 def interruption(connection: Connection, other: Connection) -> None:
@@ -90,18 +108,37 @@ def files(connection: Connection) -> None:
             f"copy t from '{path}'",
             f"copy (select 2) to '{path}'",
         ):
-            assert outcome(connection, sql) in ("0A000", "42501", "42601", "42883", "42P01"), sql
+            assert outcome(connection, sql) in (
+                "0A000",
+                "42501",
+                "42601",
+                "42883",
+                "42P01",
+            ), sql
         assert path.read_text() == "1\n"
 
 
 def main() -> None:
-    with SqlServer("--sql-query-memory-mb", "32") as server, server.wait_ready() as connection, server.connect() as other:
+    with (
+        SqlServer("--sql-query-memory-mb", "32") as server,
+        server.wait_ready() as connection,
+        server.connect() as other,
+    ):
         for sql in TOO_LARGE:
             assert (actual := outcome(connection, sql)) == "53200", (sql, actual)
         copies = ", ".join("t" * 300)
-        assert outcome(connection, f"select cardinality(array[{copies}]) from repeat('x', 1000000) t") == "54000"
+        assert (
+            outcome(
+                connection,
+                f"select cardinality(array[{copies}]) from repeat('x', 1000000) t",
+            )
+            == "54000"
+        )
         # Streaming and top-N queries may read more than the limit.
-        assert outcome(connection, f"select g from (select * from {WIDE} s limit 20000) s order by t limit 1") == [(1,)]
+        assert outcome(
+            connection,
+            f"select g from (select * from {WIDE} s limit 20000) s order by t limit 1",
+        ) == [(1,)]
         grouped = "select g, count(*) from generate_series(1, 100000) g group by g order by g offset 99999"
         assert outcome(connection, grouped) == [(100000, 1)]
         nesting(connection)
