@@ -66,10 +66,10 @@ class Endpoint:
         options.setdefault("autocommit", True)
         return psycopg.connect(self.dsn(), **options)
 
-    def wait_ready(self) -> Connection:
+    def wait_ready(self, dbname: str = "postgres") -> Connection:
         def attempt() -> Connection:
             try:
-                return self.connect()
+                return self.connect(dbname=dbname)
             except psycopg.OperationalError as error:
                 raise Refused(error) from error
 

@@ -17,12 +17,11 @@ import psycopg
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.replica_set import ReplicaSet, wait_for
-from judge.sharded import ShardedCluster
+from judge.sharded import MOVES_TIMEOUT_S, ShardedCluster
 from judge.sql import Connection, Endpoint, SqlServer, outcome, sql_process
 
 QUICK = "--quick" in sys.argv
 ACCOUNTS = 12
-POSTGRES_STORE = "sql/5"
 LEVELS = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
 ROLLED_BACK = {"40001", "40P01", "57P03"}
 # No SQLSTATE means that the connection broke.
@@ -32,7 +31,8 @@ UNKNOWN = {None, "08007"}
 class Bank:
     """Each transfer also writes a ledger row, from which the balances can be recomputed."""
 
-    def __init__(self, endpoints: list[Endpoint]) -> None:
+    def __init__(self, endpoints: list[Endpoint], database: str = "postgres") -> None:
+        self.database = database
         self.endpoints, self.stopping, self.ids = endpoints, threading.Event(), itertools.count()
         self.acknowledged: dict[int, int] = {}
         self.unknown: set[int] = set()
@@ -66,7 +66,7 @@ class Bank:
         self.verify()
 
     def retry(self, sql: str) -> list[tuple[int, ...]]:
-        with self.endpoints[0].wait_ready() as connection:
+        with self.endpoints[0].wait_ready(self.database) as connection:
             while str(result := outcome(connection, sql)) in ROLLED_BACK | UNKNOWN:
                 time.sleep(0.1)
         return list(result)
@@ -75,7 +75,7 @@ class Bank:
         rng = random.Random(number)
         while not self.stopping.wait(0.05):
             try:
-                with contextlib.closing(self.endpoints[number % len(self.endpoints)].connect()) as connection:
+                with contextlib.closing(self.endpoints[number % len(self.endpoints)].connect(dbname=self.database)) as connection:
                     while not self.stopping.is_set():
                         self.acknowledged[self.transfer(connection, rng)] = number
             except psycopg.Error as error:
@@ -154,13 +154,18 @@ class Failover(unittest.TestCase):
 class Slow(unittest.TestCase):
     def test_bank_while_its_database_moves_between_groups(self) -> None:
         cluster = ShardedCluster(os.environ["COREWHEEL"], nodes=1)
-        other = cluster.create_group("other")
-        bank = Bank([Endpoint.enable(group.nodes[0]) for group in (cluster.first, other)])
+        endpoint = Endpoint.enable(cluster.first.nodes[0])
         with cluster:
-            cluster.start_group("other", other)
-            with bank.running() as progress:
-                cluster.rebalance()
-                self.assertEqual(cluster.owner(POSTGRES_STORE), "other")
+            cluster.add_group("other")
+            cluster.rebalance()
+            with endpoint.wait_ready() as admin:
+                for number in range(16):
+                    admin.execute(f"CREATE DATABASE bank{number}")
+                stores = admin.execute("SELECT datname, 'sql/' || oid::text FROM pg_database").fetchall()
+            database, store = next(row for row in stores if cluster.owner(row[1]) == "other")
+            with Bank([endpoint], database).running() as progress:
+                cluster.drain("other", wait=False)
+                wait_for("the database to move", lambda: cluster.owner(store) == "main", MOVES_TIMEOUT_S)
                 progress()
 
     def test_bank_across_a_snapshot_and_a_crash(self) -> None:
