@@ -1,5 +1,6 @@
 //! Replays committed batches on a follower's shard. An entry that does not replay is an error, never skipped.
 
+use crate::groups;
 use crate::persistence::wal::replicated::{Position, split_payload};
 use replication::{Batch, Payload};
 use shards::key::PARTITION_COUNT;
@@ -25,6 +26,8 @@ pub struct ApplyError {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Changed {
     pub(super) system_records: bool,
+    /// Apart from the other system records, because every partition move changes it.
+    pub(super) cluster_map: bool,
     pub(super) libraries: bool,
     /// A database was flushed or swapped.
     pub(super) databases: bool,
@@ -40,7 +43,10 @@ pub(crate) fn apply(
     changed: &mut Changed,
 ) -> Result<(), ApplyError> {
     let applied = visit_new_entries(batch, partitions, positions, |NewEntry { entry, is_new_to, hll_sparse_bytes }| {
-        changed.system_records |= entry.db == SYSTEM_DB;
+        let is_cluster_map =
+            entry.db == SYSTEM_DB && matches!(entry.body, Body::Store { key, .. } if key.starts_with(groups::map::RECORDS));
+        changed.cluster_map |= is_cluster_map;
+        changed.system_records |= entry.db == SYSTEM_DB && !is_cluster_map;
         changed.libraries |= entry.db == LIBRARIES;
         changed.databases |= entry.partition == PARTITION_ALL && entry.body != Body::Tick;
         shard.set_pack_limits(PackLimits { hyperloglog: hll_sparse_bytes, ..limits });

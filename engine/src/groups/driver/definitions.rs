@@ -172,7 +172,6 @@ impl<K: Kernel> Core<K> {
         let libraries = libraries.is_some_and(|libraries| self.replace_libraries(&libraries));
         self.executor.journal.end_group();
         self.publish_copied(changes > 0, libraries);
-        self.publish_stored_view();
         Ok(())
     }
 

@@ -55,7 +55,7 @@ impl<K: Kernel> Core<K> {
                 let log = self.wal.replicated_mut();
                 log.positions.borrow_mut().applied = Position::all_after(manifest.as_ref());
                 self.shared.snapshots.note_loaded(log.index, manifest.map_or(0, |manifest| manifest.created_ms));
-                self.member.changed = Changed { system_records: true, libraries: true, databases: true };
+                self.member.changed = Changed { system_records: true, cluster_map: true, libraries: true, databases: true };
                 self.member.progress_at = self.now.monotonic;
                 self.set_role(Role::CatchingUp);
                 self.send_to_raft(Request::Loaded);
@@ -193,13 +193,15 @@ impl<K: Kernel> Core<K> {
             if !self.executor.shard.system_records().is_empty() {
                 self.shared.replica_set.definitions_version.fetch_add(1, SeqCst);
             }
+        }
+        if changed.system_records || changed.cluster_map {
             self.publish_stored_view();
         }
     }
 
-    /// Puts definitions in force that this leader has copied from another group.
+    /// Puts the map and definitions in force that this leader has copied from another group.
     pub(crate) fn publish_copied(&mut self, system_records: bool, libraries: bool) {
-        self.member.changed = Changed { system_records, libraries, ..Changed::default() };
+        self.member.changed = Changed { system_records, cluster_map: true, libraries, databases: false };
         self.publish_changes();
     }
 
