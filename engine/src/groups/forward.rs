@@ -56,7 +56,7 @@ impl Client {
         proto: Proto,
         args: &[&[u8]],
     ) -> Result<Vec<Vec<u8>>, CallError> {
-        let groups: Vec<GroupId> = shared.groups.view().iter().flat_map(|view| &view.map.groups).map(|group| group.id).collect();
+        let groups: Vec<GroupId> = shared.groups.view().iter().flat_map(|view| view.map.joined_groups()).map(|group| group.id).collect();
         join_all(groups.into_iter().map(|group| self.run(network, group, proto, args))).await.into_iter().collect()
     }
 
@@ -132,7 +132,8 @@ impl Client {
 /// The map's epoch, provided that nothing moves and every group has a leader.
 async fn settled_epoch(network: &Network, shared: &SharedState) -> Result<u64, CallError> {
     let map = read_map(network).await?;
-    match map.groups.iter().find(|group| !shared.group_topology(group.id).is_available) {
+    let is_known = |id| shared.groups.view().is_some_and(|view| view.map.joined_groups().any(|group| group.id == id));
+    match map.joined_groups().find(|group| !is_known(group.id) || !shared.group_topology(group.id).is_available) {
         Some(group) => Err(CallError::Unavailable(format!("group '{}' has no reachable leader", group.name))),
         None if map.is_moving() => Err(CallError::Refused("partitions are moving; wait until they have, or cancel the plan".to_owned())),
         None => Ok(map.epoch),

@@ -135,6 +135,11 @@ impl ClusterMap {
         self.group(id).map_or("(removed)", |group| &group.name)
     }
 
+    /// The groups that may have data.
+    pub fn joined_groups(&self) -> impl Iterator<Item = &Group> {
+        self.groups.iter().filter(|group| group.state != GroupState::Joining)
+    }
+
     /// The partitions of a group, in order.
     pub fn partitions_of(&self, id: GroupId) -> impl Iterator<Item = u16> {
         (0..).zip(&self.owners).filter(move |(_, owner)| **owner == id).map(|(partition, _)| partition)

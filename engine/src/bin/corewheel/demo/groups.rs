@@ -6,16 +6,19 @@ use serde_json::Value;
 use shards::{PartitionId, Slot};
 
 impl Client {
-    /// Starts a rebalance once `count` groups have joined. Returns whether it has finished.
-    pub(super) fn balance(&mut self, count: u16) -> Result<bool, Error> {
+    /// Whether `count` groups serve.
+    pub(super) fn has_groups(&mut self, count: u16) -> bool {
+        let serves = |group: &Value| group["state"] == "serving" && group["leader"].is_string();
+        count == 1 || self.map().is_ok_and(|map| (0..usize::from(count)).all(|index| serves(&map["groups"][index])))
+    }
+
+    /// Starts a rebalance unless one has started. Returns whether it has finished.
+    pub(super) fn balance(&mut self) -> Result<bool, Error> {
         let map = self.map()?;
-        let groups = map["groups"].as_array().filter(|groups| groups.len() == usize::from(count) && map["remaining"] == 0);
-        match groups {
-            Some(groups) if groups.iter().any(|group| group["partitions"] == 0) => {
-                self.connection.call(&["REPLICASET", "REBALANCE"]).map(|_| false)
-            }
-            _ => Ok(groups.is_some()),
+        if map["planned"] == 0 {
+            return self.connection.call(&["REPLICASET", "REBALANCE"]).map(|_| false);
         }
+        Ok(map["remaining"] == 0)
     }
 
     /// This group's share of the load.

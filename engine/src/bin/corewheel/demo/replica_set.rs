@@ -40,12 +40,12 @@ pub(super) fn run(options: &DemoOptions, signals: Signals) -> Result<(), Box<dyn
     let stop = thread::spawn(move || while !matches!(signals.wait(), Ok(Signal::Stop(_)) | Err(_)) {});
     let mut demo = Demo::start(options)?;
     let first = |demo: &Demo| demo.leader(0).map(|(_, client)| client);
-    demo.wait_until(|demo| stop.is_finished() || first(demo).is_some_and(|mut client| client.fill(options.keys).is_ok()))?;
+    demo.wait_until(|demo| {
+        stop.is_finished() || first(demo).is_some_and(|mut client| client.has_groups(options.groups) && client.fill(options.keys).is_ok())
+    })?;
     if options.groups > 1 {
         println!("Spreading the sample data over {} groups...", options.groups);
-        demo.wait_until(|demo| {
-            stop.is_finished() || first(demo).is_some_and(|mut client| client.balance(options.groups).unwrap_or(false))
-        })?;
+        demo.wait_until(|demo| stop.is_finished() || first(demo).is_some_and(|mut client| client.balance().unwrap_or(false)))?;
     }
     demo.print_hints(options.keys);
     let mut leaders: Vec<(Option<Client>, u16)> = (0..options.groups).map(|_| (None, 0)).collect();
