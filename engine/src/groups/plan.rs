@@ -5,6 +5,7 @@
 use super::map::Planned;
 use replication::GroupId;
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 
 /// The fewest moves after which `targets`, which must not be empty, own equally many partitions and other groups none.
 pub(super) fn rebalance(owners: &[GroupId], targets: &[GroupId]) -> Vec<Planned> {
@@ -29,27 +30,27 @@ fn count(owners: &[GroupId], group: GroupId) -> usize {
 
 /// `quotas` must add up to the number of partitions.
 fn moves_to(owners: &[GroupId], quotas: &[(GroupId, usize)]) -> Vec<Planned> {
-    let donors: Vec<_> = quotas.iter().filter(|(group, quota)| count(owners, *group) > *quota).collect();
-    // A donor gives up evenly spaced partitions. Each has another offset, or all would give up neighbouring ones.
-    let is_given_up = |partition: &usize| {
-        let owner = owners[*partition];
-        let Some(rank) = donors.iter().position(|(group, _)| *group == owner) else {
-            return quotas.iter().all(|(group, _)| *group != owner);
-        };
-        let (owned, index) = (count(owners, owner), count(&owners[..*partition], owner));
-        let given_before = |index| (index * (owned - donors[rank].1) + rank * owned / donors.len()) / owned;
-        given_before(index + 1) > given_before(index)
-    };
-    // Likewise, each receiver takes evenly spaced places in that sequence.
-    let places = |(group, quota): &(GroupId, usize)| {
-        let (group, missing) = (*group, quota.saturating_sub(count(owners, *group)));
-        (0..missing).map(move |index| ((2 * index + 1) * owners.len() / missing, group))
-    };
-    let mut receivers: Vec<_> = quotas.iter().flat_map(places).collect();
-    receivers.sort_unstable();
-    let given_up = (0..owners.len()).filter(is_given_up);
-    let mut moves: Vec<_> = given_up.zip(receivers).map(|(partition, (_, to))| Planned { partition: partition as u16, to }).collect();
-    // Consecutive moves then involve different cores.
-    moves.sort_by_key(|step| step.partition.reverse_bits());
+    let (mut owners, mut moves, mut surplus) = (owners.to_vec(), Vec::new(), BTreeMap::<GroupId, isize>::new());
+    owners.iter().for_each(|owner| *surplus.entry(*owner).or_default() += 1);
+    quotas.iter().for_each(|(group, quota)| *surplus.entry(*group).or_default() -= *quota as isize);
+    while let Some((&from, 1..)) = surplus.iter().max_by_key(|(_, surplus)| **surplus)
+        && let Some((&to, _)) = surplus.iter().min_by_key(|(_, surplus)| **surplus)
+    {
+        let partition = choose(&owners, from, to);
+        owners[partition] = to;
+        surplus.extend([(from, surplus[&from] - 1), (to, surplus[&to] + 1)]);
+        moves.push(Planned { partition: partition as u16, to });
+    }
     moves
+}
+
+/// Picks a partition of `from` by bisection, in the half where it outnumbers `to` the most. That keeps both evenly spread.
+fn choose(owners: &[GroupId], from: GroupId, to: GroupId) -> usize {
+    let (low, high) = owners.split_at(owners.len() / 2);
+    let lead = |half: &[GroupId]| half.contains(&from).then(|| count(half, from) as isize - count(half, to) as isize);
+    match low.len() {
+        0 => 0,
+        _ if lead(low) > lead(high) => choose(low, from, to),
+        skipped => skipped + choose(high, from, to),
+    }
 }
