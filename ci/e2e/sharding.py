@@ -131,6 +131,12 @@ def users_and_functions(cluster: ShardedCluster) -> None:
     assert "Syntax error" in reply(other, "ACL", "SETUSER", "app", "nonsense")
     assert first.address in reply(other, "CONFIG", "SET", "requirepass", "x")
     wait_for("the caller in the audit log", lambda: "forwarded:127.0.0.1:" in first.dir.with_suffix(".audit").read_text())
+    with other.client() as client:
+        steps = [["ACL", verb, f"gone{number}"] for number in range(5) for verb in ("SETUSER", "DELUSER")]
+        client.pipeline_raw([["MULTI"], *steps, ["ACL", "SETUSER", "last"]])
+        client.send(resp.encode(["EXEC"]))
+    wait_for("the transaction of a closed connection", lambda: b"last" in first.call("ACL", "USERS"))
+    assert first.call("ACL", "USERS") == [b"app", b"default", b"last"]
     # Cluster clients send these to every primary.
     primaries = [resp.Client(node.cluster_port) for node in (first, other)]
     for command, expected in ((["LOAD", LIBRARY], b"lib"), (["DELETE", "lib"], b"OK"), (["LOAD", LIBRARY], b"lib")):

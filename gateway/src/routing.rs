@@ -96,9 +96,11 @@ impl Router {
         let is_transaction = requests.first().and_then(|args| args.as_ref().first()).is_some_and(|name| name.as_ref() == b"MULTI");
         let mut slots: Vec<Option<Slot>> = requests.iter().map(|args| expected_slot(args.as_ref())).collect();
         let mut results: Vec<Option<Result<Value, PoolError>>> = vec![None; requests.len()];
+        // A script is never sent again, so it needs the newest map.
+        let age_max = if requests.iter().any(|args| forward::is_script(args.as_ref())) { Duration::ZERO } else { MAP_TTL };
         let mut redirects = BTreeMap::new();
         for attempt in 0..REDIRECTS_MAX {
-            let map = self.map(pool, if attempt == 0 { MAP_TTL } else { RETRY_DELAY }).await;
+            let map = self.map(pool, if attempt == 0 { age_max } else { RETRY_DELAY }).await;
             let mut batches = BTreeMap::<Option<u16>, Vec<usize>>::new();
             for index in (0..requests.len()).filter(|index| results[*index].is_none()) {
                 let slot = if is_transaction { slots.iter().flatten().next().copied() } else { slots[index] };

@@ -105,7 +105,9 @@ impl<K: Kernel> CommandContext<'_, K> {
         self.wait_for_timeout(NEVER, b"-UNKNOWN the outcome is unknown: the server is stopping\r\n".to_vec());
         let (shared, core) = (self.shared().clone(), self.core_id());
         let Some((shard, handle)) = self.shared().replica_set.handle().zip(self.gather_of()) else { return };
+        let queued = shared.groups.enqueue_task(core, handle.conn);
         shard.spawn(move |network| async move {
+            let _running = queued.await;
             let reply = task(network.clone(), shared.clone()).await.unwrap_or_else(|error| {
                 let code = match error {
                     CallError::Unavailable(_) => "CLUSTERDOWN",

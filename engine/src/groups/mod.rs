@@ -19,8 +19,10 @@ pub use control::{read_map, update_map};
 pub(crate) use driver::GroupRequests;
 
 use crate::cluster::topology::{self, Address};
+use crate::mesh::slot_map::CoreId;
 use crate::shared_state::SharedState;
 use map::View;
+use netio::ConnId;
 use replication::{GroupId, Topology};
 use shards::Slot;
 use std::sync::atomic::Ordering::SeqCst;
@@ -34,6 +36,8 @@ pub struct Groups {
     /// Counts the changes of `view`.
     version: AtomicU64,
     is_sharded: AtomicBool,
+    /// The connections that have a task, each with a channel that closes when its latest one ends.
+    tasks: Mutex<Vec<(CoreId, ConnId, flume::Receiver<()>)>>,
     /// This node's part in cluster backups.
     pub backups: backup::Backups,
 }
@@ -47,6 +51,21 @@ impl Groups {
     /// Whether there is another group.
     pub fn is_sharded(&self) -> bool {
         self.is_sharded.load(SeqCst)
+    }
+
+    /// Orders a task after the connection's earlier ones, which `EXEC` starts all at once if its client has disconnected. The task
+    /// awaits the future, and holds its result until it ends.
+    pub(crate) fn enqueue_task(&self, core: CoreId, conn: ConnId) -> impl Future<Output = flume::Sender<()>> + use<> {
+        let (mut tasks, (running, ended)) = (self.tasks.lock().unwrap_or_else(PoisonError::into_inner), flume::bounded(0));
+        tasks.retain(|(.., ended)| !ended.is_disconnected());
+        let previous = tasks.iter().position(|task| (task.0, task.1) == (core, conn)).map(|position| tasks.swap_remove(position).2);
+        tasks.push((core, conn, ended));
+        async move {
+            if let Some(previous) = previous {
+                let _ = previous.recv_async().await;
+            }
+            running
+        }
     }
 
     /// Returns the previous view.
