@@ -176,6 +176,21 @@ class Slow(unittest.TestCase):
             server.restart()
             progress()
 
+    def test_an_idle_read_committed_transaction_keeps_no_history(self) -> None:
+        with SqlServer() as server, server.connect() as idle, server.connect() as writer, server.engine.client() as engine:
+
+            def used_bytes() -> int:
+                return int(engine.call("INFO", "memory").split(b"used_memory:")[1].split()[0])
+
+            writer.execute("CREATE TABLE t (k int, v text); INSERT INTO t VALUES (0, repeat('x', 1000000))")
+            idle.execute("BEGIN; INSERT INTO t VALUES (-1, '')")
+            before = used_bytes()
+            for _ in range(60):
+                writer.execute("UPDATE t SET k = k + 1")
+            wait_for("compaction", lambda: used_bytes() < before + 30_000_000)
+            idle.execute("COMMIT")
+            self.assertEqual(outcome(idle, "SELECT k FROM t ORDER BY k"), [(-1,), (60,)])
+
     def test_locks_and_snapshots_outlive_the_lease_only_while_their_process_runs(self) -> None:
         cluster = ReplicaSet(os.environ["COREWHEEL"])
         first, second, _ = [Endpoint.enable(node) for node in cluster.nodes]

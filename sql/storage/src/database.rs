@@ -1,8 +1,8 @@
 //! One database's link, and the lease that keeps this process's locks and snapshots alive.
 
 use crate::link::{Delivery, Link, Target};
-use crate::resp::{Args, Reply, malformed};
-use crate::{Config, Isolation, KeyRange, SequenceOptions, Transaction, lock};
+use crate::resp::{Args, Reply};
+use crate::{Config, Isolation, KeyRange, Transaction, lock};
 use sql_types::Result;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -14,7 +14,6 @@ use tokio::runtime::Handle;
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 /// Connections close after this many intervals without a transaction.
 const IDLE_INTERVALS: u64 = 30;
-const ID_BLOCK: u64 = 16_384;
 
 static NEXT_TRANSACTION: AtomicU64 = AtomicU64::new(1);
 
@@ -29,7 +28,7 @@ struct Shared {
     /// Belongs to the renewal thread.
     renewal_link: Link,
     state: Mutex<State>,
-    ids: tokio::sync::Mutex<Range<u64>>,
+    ids: tokio::sync::Mutex<IdBlock>,
 }
 
 #[derive(Default)]
@@ -40,6 +39,13 @@ struct State {
     /// The engine's last known epoch, and the newest revision known to be durable in it.
     epoch: u64,
     durable: u64,
+}
+
+/// Reserved IDs. They are valid only in their epoch, because a failover may lose the reservation.
+#[derive(Default)]
+pub(crate) struct IdBlock {
+    pub(crate) epoch: u64,
+    pub(crate) unused: Range<u64>,
 }
 
 /// What a request says about its transaction. Zero means none yet.
@@ -59,7 +65,8 @@ pub(crate) struct Response {
 impl Database {
     pub(crate) fn open(config: &Arc<Config>, name: &str, client: u64, renewals: &Handle) -> Database {
         let [link, renewal_link] = [(); 2].map(|()| Link::new(config, Target::Store(name.to_owned())));
-        let shared = Arc::new(Shared { name: name.to_owned(), client, link, renewal_link, state: Mutex::default(), ids: (0..0).into() });
+        let shared =
+            Arc::new(Shared { name: name.to_owned(), client, link, renewal_link, state: Mutex::default(), ids: Default::default() });
         renewals.spawn(keep_lease(Arc::downgrade(&shared)));
         Database(shared)
     }
@@ -72,20 +79,6 @@ impl Database {
         state.open.insert(number, 0);
         state.idle_intervals = 0;
         Transaction::new(self.clone(), number, isolation)
-    }
-
-    /// The first of `count` consecutive numbers that are never handed out again.
-    pub async fn unique_ids(&self, count: u64) -> Result<u64> {
-        let mut ids = self.0.ids.lock().await;
-        if ids.end - ids.start < count {
-            let transaction = self.begin(Isolation::ReadCommitted);
-            let options = SequenceOptions { start: 1, increment: 1, min: 1, max: i64::MAX, cycle: false };
-            let (first, reserved) = Box::pin(transaction.next_values(b"", &options, count + ID_BLOCK)).await?.ok_or_else(malformed)?;
-            Box::pin(transaction.commit()).await?;
-            *ids = first as u64..first as u64 + reserved;
-        }
-        ids.start += count;
-        Ok(ids.start - count)
     }
 
     /// Estimates the committed keys in a range. O(log n).
@@ -103,6 +96,14 @@ impl Database {
 
     pub(crate) fn is_in_use(&self) -> bool {
         Arc::strong_count(&self.0) > 1 || lock(&self.0.state).idle_intervals < IDLE_INTERVALS
+    }
+
+    pub(crate) async fn id_block(&self) -> tokio::sync::MutexGuard<'_, IdBlock> {
+        self.0.ids.lock().await
+    }
+
+    pub(crate) fn unpin(&self, transaction: u64) {
+        lock(&self.0.state).open.entry(transaction).and_modify(|pinned| *pinned = 0);
     }
 
     pub(crate) fn end(&self, transaction: u64) {

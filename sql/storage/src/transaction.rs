@@ -143,6 +143,15 @@ impl Transaction {
         }
     }
 
+    /// At READ COMMITTED, lets compaction pass the last statement's snapshot. Its rows must all have been read.
+    pub fn release_snapshot(&self) {
+        let mut state = self.state();
+        if state.isolation == Isolation::ReadCommitted {
+            (state.position.snapshot, state.expected_catalog) = (0, None);
+            self.0.database.unpin(state.position.transaction);
+        }
+    }
+
     /// Makes the writes so far visible to [`View::Statement`].
     pub fn publish_writes(&self) {
         self.state().writes.publish();

@@ -77,7 +77,7 @@ impl Writer {
         tokio::task::consume_budget().await;
         let table = &self.rules.table;
         let needs_numbers = table.primary_key().is_none() && !rows.is_empty();
-        let first = if needs_numbers { self.context.session().database.store.unique_ids(rows.len() as u64).await? } else { 0 };
+        let first = if needs_numbers { self.context.transaction().unique_ids(rows.len() as u64).await? } else { 0 };
         let changes = rows.into_iter().zip(first..).map(|(row, number)| {
             let numbered = || layout::key(table.storage, [&Datum::Int(number as i64)]).into();
             Ok(Change { old: None, new: Some(self.new_version(row, numbered, &checks)?) })

@@ -55,6 +55,9 @@ impl Session {
 
     /// Commits the implicit transaction, if there is one.
     pub async fn sync(&mut self) -> Result<()> {
+        if self.status() != Status::Idle {
+            self.scope.transaction.release_snapshot();
+        }
         if self.open.is_some() && self.status() == Status::Idle { self.commit().await } else { Ok(()) }
     }
 

@@ -1,10 +1,13 @@
 //! Sequences. Changes take effect at once, survive a rollback, and are durable when the transaction commits.
 
 use super::Transaction;
+use crate::database::IdBlock;
 use crate::link::Delivery;
-use crate::resp::{Args, Reply};
+use crate::resp::{Args, Reply, malformed};
 use crate::write_buffer::Operation;
 use sql_types::Result;
+
+const ID_BLOCK: u64 = 16_384;
 
 /// The definition of a sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +29,22 @@ impl Transaction {
     pub async fn next_values(&self, id: &[u8], options: &SequenceOptions, count: u64) -> Result<Option<(i64, u64)>> {
         let args = [options.start, options.increment, options.min, options.max].iter().fold(Args::of(&["NEXT"]), Args::number);
         self.call_sequence(id, args.flag(options.cycle).number(count)).await
+    }
+
+    /// The first of `count` consecutive numbers that no other committed transaction gets.
+    pub async fn unique_ids(&self, count: u64) -> Result<u64> {
+        self.take_guards().await?;
+        self.take_snapshot().await?;
+        // This ties the transaction to its epoch, in which its commit follows the reservation in the WAL.
+        self.state().used_sequence = true;
+        let mut block = self.0.database.id_block().await;
+        if block.epoch != self.state().position.epoch || block.unused.end - block.unused.start < count {
+            let options = SequenceOptions { start: 1, increment: 1, min: 1, max: i64::MAX, cycle: false };
+            let (first, reserved) = Box::pin(self.next_values(b"", &options, count + ID_BLOCK)).await?.ok_or_else(malformed)?;
+            *block = IdBlock { epoch: self.state().position.epoch, unused: first as u64..first as u64 + reserved };
+        }
+        block.unused.start += count;
+        Ok(block.unused.start - count)
     }
 
     /// As `setval`.
