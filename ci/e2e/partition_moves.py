@@ -58,7 +58,8 @@ def everything_moves(cluster: ShardedCluster, source: Node, target: Node) -> Non
         node.kill()
         node.start()
     wait_for("the target's data", lambda: contents(target) == before)
-    wait_for("the source to redirect", lambda: source.call("DBSIZE") == 0 and error_of(source, "GET", "a") == f"MOVED 15495 {target.address}")
+    wait_for("the source to lead", lambda: source.call("DBSIZE") == 0)
+    wait_for("the source to redirect", lambda: error_of(source, "GET", "a") == f"MOVED 15495 {target.address}")
 
 
 def a_full_target_refuses(cluster: ShardedCluster, source: Node, target: Node) -> None:

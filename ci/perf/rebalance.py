@@ -74,7 +74,7 @@ def latency(options: argparse.Namespace, seconds: float) -> None:
         def p99_us() -> float:
             command = f"bench --cluster --port {source.port} --rate {options.rate} --keys {2 * options.keys} --value-size 16 --spin 0"
             command += f" --warmup 100ms --duration {seconds * 800:.0f}ms --quiet --json -"
-            result = json.loads(subprocess.run([options.server, *command.split()], stdout=subprocess.PIPE, check=True).stdout)
+            result = json.loads(subprocess.run([options.server, *command.split()], capture_output=True, check=True).stdout)
             assert result["total"]["errors"] == 0, result["errors"]
             return float(result["total"]["response"]["latency_us"]["p99"])
 

@@ -38,8 +38,8 @@ pub enum Bug {
     BarrierOvertakesWrites,
     /// The source of a move keeps a frozen partition without asking the target.
     MoveAbortedInDoubt,
-    /// A partition is frozen while admitted requests are still in progress.
-    PartitionNotDrained,
+    /// Commands that run while their partition is copied do not reach the target.
+    MoveTailDropped,
 }
 
 impl Bug {

@@ -7,8 +7,10 @@ use crate::shared_state::SharedState;
 use replication::{CallError, GroupId, Network};
 use std::time::Duration;
 
-/// How often to look for a plan, and how long to wait after a failure.
+/// How often to look for a plan.
 const INTERVAL: Duration = Duration::from_millis(100);
+/// The pause after an aborted move. Each attempt changes the map twice.
+const BACKOFF: Duration = Duration::from_millis(500);
 
 pub(crate) async fn run(network: &Network, shared: &SharedState) {
     loop {
@@ -33,6 +35,9 @@ async fn run_plan(network: &Network) -> Result<(), CallError> {
         let call = Call::Move { to, epoch, bytes_per_second: map.bytes_per_second };
         let Some(outcome) = Endpoint { network, group: from, partition }.call(&call).await? else { continue };
         let has_next = update_map(network, |map| Ok(record(map, epoch, &outcome))).await?;
+        if outcome != Outcome::Moved {
+            network.sleep(BACKOFF).await;
+        }
         if !has_next {
             return Ok(());
         }

@@ -40,6 +40,11 @@ fn an_abort_without_asking_the_target_is_detected() {
     detects(Bug::MoveAbortedInDoubt, Faults::Crash(Victim::Source, Step::Adopt), "two owners");
 }
 
+#[test]
+fn a_lost_tail_is_detected() {
+    detects(Bug::MoveTailDropped, Faults::Crash(Victim::Coordinator, Step::Start), "not linearizable");
+}
+
 /// `ci/perf/group_scaling.py` runs this under callgrind for each `COREWHEEL_SIM_GROUPS`.
 #[test]
 fn requests_send_nothing_to_other_groups() {

@@ -3,7 +3,6 @@
 //! A request may take several round trips between cores, so the core waits for its reply. Those of closed connections have no reply
 //! to wait for, but the fence follows them in the request order.
 
-use crate::fault_injection::{Bug, planted};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
@@ -37,7 +36,7 @@ impl<K: Kernel> Core<K> {
             self.clients.get(handle.conn).is_some_and(|conn| conn.owes(handle.sequence) && !is_idle_wait(conn, handle.sequence))
                 || self.txn.operation_handles().any(|other| other == *handle)
         });
-        if (unfinished.is_empty() && !self.retry_unserved_waits()) || planted(Bug::PartitionNotDrained) {
+        if unfinished.is_empty() && !self.retry_unserved_waits() {
             self.mesh.put(drain.owner, Channel::Ask, MeshMessage::Move(MoveMessage::Fence(drain.token)));
         } else {
             self.moves.drain = Some(drain);

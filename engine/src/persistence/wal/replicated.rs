@@ -6,6 +6,7 @@
 
 use super::LogCounts;
 use super::buffer::WalBuffer;
+use crate::fault_injection::{Bug, planted};
 use crate::persistence::commit::CommitLog;
 use netio::MonotonicNs;
 use replication::{Handle, Payload, Request};
@@ -227,7 +228,10 @@ impl ReplicatedLog {
             if let Some((tail, lsns)) = &mut self.tail {
                 let entries = appended(&frame.bytes, frame.count, frame.clock_ms).zip(frame.first.0..);
                 for (entry, _) in entries.filter(|(_, lsn)| lsns.contains(lsn)) {
-                    tail.push(&entry.expect("this core encoded it").1, self.hll_sparse_bytes);
+                    let (_, entry) = entry.expect("this core encoded it");
+                    if !(planted(Bug::MoveTailDropped) && matches!(entry.body, Body::Command(_))) {
+                        tail.push(&entry, self.hll_sparse_bytes);
+                    }
                 }
             }
             self.in_flight.push_back((frame.last(), frame.bytes.len()));
