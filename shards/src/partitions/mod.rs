@@ -108,7 +108,7 @@ impl<'a> Change<'a> {
 pub struct Usage {
     /// Keys in all databases.
     pub keys: u64,
-    /// Estimated memory, including versioned stores.
+    /// Estimated memory, including versioned stores and its share of the search indexes.
     pub bytes: u64,
 }
 
@@ -220,7 +220,8 @@ impl Shard {
                 });
             }
             usage.keys += table.len() as u64;
-            usage.bytes += (bytes / samples.max(1) * table.len()) as u64;
+            let bytes_per_key = bytes / samples.max(1) + self.indexing.bytes_of(db) / self.len(db).max(1);
+            usage.bytes += (bytes_per_key * table.len()) as u64;
         }
         usage
     }
