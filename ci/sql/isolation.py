@@ -62,7 +62,13 @@ SCHEDULES = {
     "child deleted first": "c INSERT INTO child VALUES (1); c COMMIT; a DELETE FROM child; b! DELETE FROM t WHERE k = 1; a ROLLBACK",
     "key moved": "a UPDATE t SET k = 3 WHERE k = 1; b! UPDATE t SET v = v + 1 WHERE v = 10",
     "joined update": f"a {put(1, 11)}; b! UPDATE t SET v = t.v + x.v FROM t x WHERE x.k = t.k",
-    "DO NOTHING takes no lock": f"a INSERT INTO t VALUES (1, 0) ON CONFLICT DO NOTHING; b {put(1, 12)}",
+    "DO NOTHING waits for a delete": "a DELETE FROM t WHERE k = 1; b! INSERT INTO t VALUES (1, 0) ON CONFLICT DO NOTHING",
+    "second table lock": f"a {put(1, 11)}; b LOCK child; b! LOCK t; a COMMIT; b {get(1)}",
+    "upsert on a locked row": f"c CREATE UNIQUE INDEX ON t (v); c COMMIT; a {get(1)} FOR UPDATE; "
+    "b! INSERT INTO t VALUES (3, 10) ON CONFLICT (v) DO UPDATE SET k = 3; a DELETE FROM t WHERE k = 1; a ROLLBACK",
+    "parent locked by another key": "c CREATE UNIQUE INDEX ON t (v); c ALTER TABLE child ADD v int REFERENCES t (v); c COMMIT; "
+    f"a {get(1)} FOR UPDATE; b! INSERT INTO child (v) VALUES (10)",
+    "DO NOTHING blocks no update": f"a INSERT INTO t VALUES (1, 0) ON CONFLICT DO NOTHING; b {put(1, 12)}",
     "table lock": f"a {put(1, 11)}; b! LOCK t; a COMMIT; b {get(1)}",
     "index build waits for writers": "a INSERT INTO t VALUES (3, 10); b! CREATE UNIQUE INDEX ON t (v)",
 }

@@ -180,6 +180,24 @@ class Tables(unittest.TestCase):
             self.assertEqual(outcome(old, "SELECT k FROM seen WHERE k = 1"), [])
             self.assertIn("40001", [outcome(old, "DELETE FROM written"), outcome(old, "COMMIT")], change)
 
+    def test_ddl_on_rows_newer_than_the_snapshot(self) -> None:
+        old, new = self.enterContext(self.ours.connect()), self.enterContext(self.ours.connect())
+        new.execute("CREATE TABLE newer (a text); INSERT INTO newer VALUES ('1')")
+        old.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+        new.execute("UPDATE newer SET a = '2'")
+        self.assertEqual(outcome(old, "CREATE INDEX ON newer (a)"), "40001")
+        old.execute("ROLLBACK AND CHAIN; SELECT 1")
+        new.execute("DELETE FROM newer")
+        old.execute("ALTER TABLE newer ALTER a TYPE int USING a::int, ADD UNIQUE (a)")
+        self.assertEqual(outcome(old, "SELECT a + 1 FROM newer"), [])
+
+    def test_a_child_cannot_move_in_an_index_while_its_parent_is_being_removed(self) -> None:
+        holder, mover = self.enterContext(self.ours.connect()), self.enterContext(self.ours.connect())
+        holder.execute("""CREATE TABLE list (id int PRIMARY KEY); CREATE TABLE entry (list int REFERENCES list, place int);
+            CREATE INDEX ON entry (list, place); INSERT INTO list VALUES (1); INSERT INTO entry VALUES (1, 1)""")
+        holder.execute("BEGIN; SELECT * FROM list FOR UPDATE")
+        self.assertEqual(outcome(mover, "SET lock_timeout = 100; UPDATE entry SET place = 0"), "55P03")
+
     def test_unsupported_features_are_named(self) -> None:
         connection = self.enterContext(self.ours.connect())
         for sql, feature in UNSUPPORTED.items():

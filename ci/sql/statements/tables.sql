@@ -71,3 +71,6 @@ set time zone 'Asia/Tokyo'; create table z (at timestamptz default '2020-01-01' 
 create unique index on z (at) where made > '2000-01-01' and at > timestamptz '2020-01-01 01:00'; reset time zone;
 insert into z default values; insert into z default values returning at; select count(distinct made) from z;
 insert into z values ('2019-12-31 20:00'), ('2019-12-31 20:00'); create table bad (d date default 'never'); create index on z ((at::date));
+-- Widening a type rebuilds expression indexes
+create table w (f real); create index on w ((f::text)); insert into w values (0.1); alter table w alter f type float8;
+select * from w where f::text = '0.1'; select * from w where f::text > '0.1';

@@ -127,7 +127,10 @@ impl Editor {
         }
         (table.columns[position].ty, table.columns[position].typmod) = (ty, typmod);
         let only_widens = typmod == NO_TYPMOD || (ty == Type::Varchar && old.ty == ty && (0..=typmod).contains(&old.typmod));
-        if using.is_none() && only_widens && sql_types::cast_is_noop(old.ty, ty) {
+        // An expression may have another value for the new type, as a cast to text does.
+        let has_expressions = table.indexes.iter().any(|index| index.predicate.is_some() || index.columns().is_none())
+            || table.constraints.iter().any(|each| matches!(each.kind, ConstraintKind::Check(_)) && each.columns.contains(&position));
+        if using.is_none() && only_widens && (ty == old.ty || !has_expressions) && sql_types::cast_is_noop(old.ty, ty) {
             self.save(table).await?;
         } else {
             self.rewrite(table, Transform::Compute(position, conversion)).await?;

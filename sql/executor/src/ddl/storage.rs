@@ -1,9 +1,11 @@
 //! DDL that reads or replaces stored rows. Each scan follows the table lock and reads the newest data.
 
 use std::collections::{BTreeSet, HashSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use sql_planner::Expr;
 use sql_planner::schema::{Index, Oid, Privilege, Table};
+use sql_storage::{Isolation, ScanOptions, View};
 use sql_types::{Result, sqlstate};
 
 use super::Editor;
@@ -53,7 +55,8 @@ impl Editor {
         let (oid, width) = (table.oid, table.columns.len());
         let mut cursor = self.scan(oid).await?;
         let mut next = cursor.next(&self.context).await?;
-        if next.as_ref().is_none_or(Vec::is_empty) {
+        // An older snapshot may still have rows in the previous format.
+        if next.as_ref().is_none_or(Vec::is_empty) && self.transaction().isolation() == Isolation::ReadCommitted {
             return self.save(table).await;
         }
         self.replace_storage(table).await?;
@@ -93,6 +96,12 @@ impl Editor {
                 self.transaction().put(entry.key, key.slice(layout::PREFIX_BYTES..))?;
             }
         }
+        if self.transaction().isolation() != Isolation::ReadCommitted {
+            // The entries describe the newest rows, and this transaction will use them to find those of its snapshot.
+            self.transaction().publish_writes();
+            let is_unchanged = self.digest(table, View::Statement).await? == self.digest(table, View::Latest).await?;
+            ensure!(is_unchanged, SERIALIZATION_FAILURE, "could not serialize access: \"{}\" changed after the snapshot", table.name);
+        }
         Ok(())
     }
 
@@ -117,6 +126,15 @@ impl Editor {
             }
         }
         Ok(())
+    }
+
+    async fn digest(&self, table: &Table, view: View) -> Result<u64> {
+        let mut hasher = DefaultHasher::new();
+        let mut scan = self.transaction().scan(layout::range(table.storage), ScanOptions { view, ..ScanOptions::default() });
+        while let Some(page) = scan.next_page().await? {
+            page.iter().for_each(|row| row.hash(&mut hasher));
+        }
+        Ok(hasher.finish())
     }
 
     async fn scan(&mut self, oid: Oid) -> Result<Cursor> {

@@ -74,9 +74,13 @@ impl KeyChanges {
 
     pub(super) fn record(&mut self, change: &Change) -> Result<()> {
         let values = |columns| [&change.old, &change.new].map(|version| version.as_ref().map(|version| project(&version.row, columns)));
-        // A row that moves to another primary key could escape the scan of a transaction that is removing its parent.
-        let has_moved = change.has_moved();
         for (position, link) in self.rules.outgoing.iter().enumerate() {
+            // A row that moves in the table or in an index could escape the scan of a transaction that is removing its parent.
+            let has_moved = change.has_moved()
+                || self.rules.table.indexes.iter().enumerate().any(|(number, index)| {
+                    let [old, new] = change.entries(number);
+                    old != new && index.keys[0].column().is_some_and(|column| link.columns.contains(&column))
+                });
             if let [old, Some(new)] = values(&link.columns)
                 && (has_moved || old.as_ref() != Some(&new))
                 && link.needs_parent(&new)
@@ -173,6 +177,12 @@ impl Link {
 
     async fn verify(&self, context: &Context, event: Event, mut values: BTreeSet<Row>) -> Result<()> {
         let transaction = context.transaction();
+        if event == Event::Referenced && self.index_storage != self.parent.storage {
+            // FOR UPDATE locks only the parent's row, not its index entries.
+            let entries = transaction.get(&self.parent_keys(&values), View::Latest).await?;
+            let rows: Vec<_> = entries.iter().flatten().map(|entry| layout::referenced_key(&self.parent, entry)).collect();
+            transaction.lock_keys(&rows, LockMode::KeyShare, LockWait::Block).await?;
+        }
         if event != Event::Restricted {
             let parents = transaction.lock_keys(&self.parent_keys(&values), LockMode::KeyShare, LockWait::Block).await?;
             if transaction.isolation() != Isolation::ReadCommitted && parents.iter().any(|parent| parent.changed && parent.value.is_none())

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use sql_planner::schema::Privilege;
 use sql_planner::{ConflictTarget, ConflictUpdate, Expr, InsertSource};
-use sql_storage::{Isolation, View};
+use sql_storage::{Isolation, LockMode, LockWait, View};
 use sql_types::{Datum, Result};
 
 use super::writer::{Change, Version};
@@ -139,13 +139,26 @@ impl Upsert {
     ) -> Result<()> {
         let (context, rules) = (writer.context.clone(), writer.rules.clone());
         if self.update.is_none() && context.compound.get().is_none() {
-            // DO NOTHING must not lock the rows that it leaves alone.
+            // DO NOTHING waits for the removal of an existing key, but must not block updates of its row.
             let keys = self.keys(&changes);
-            let values = context.transaction().get(&keys, View::Statement).await?;
-            let existing: HashSet<_> = keys.into_iter().zip(values).filter_map(|(key, value)| value.and(Some(key))).collect();
+            let values = context.transaction().get(&keys, View::Latest).await?;
+            let keys: Vec<_> = keys.into_iter().zip(values).filter_map(|(key, value)| value.and(Some(key))).collect();
+            let locked = context.transaction().lock_keys(&keys, LockMode::KeyShare, LockWait::Block).await?;
+            if context.transaction().isolation() != Isolation::ReadCommitted && locked.iter().any(|key| key.changed && key.value.is_some())
+            {
+                return Err(concurrent_update());
+            }
+            let existing: HashSet<_> = keys.into_iter().zip(locked).filter_map(|(key, locked)| locked.value.and(Some(key))).collect();
             changes.retain(|change| !self.keys(std::slice::from_ref(change)).iter().any(|key| existing.contains(key)));
         }
         writer.claimed.clear();
+        let mut secondary = self.keys(&changes);
+        secondary.retain(|key| !key.starts_with(&rules.table.storage.to_be_bytes()));
+        if self.update.is_some() && !secondary.is_empty() {
+            // Rows are locked before their index entries, as UPDATE and DELETE do.
+            let entries = context.transaction().get(&secondary, View::Latest).await?;
+            writer.claim(entries.iter().flatten().map(|entry| layout::referenced_key(&rules.table, entry)).collect()).await?;
+        }
         writer.claim(self.keys(&changes)).await?;
         for mut change in changes {
             if let Some(proposed) = &mut change.new

@@ -42,7 +42,7 @@ impl Change {
         self.old.as_ref().map(|old| &old.key) != self.new.as_ref().map(|new| &new.key)
     }
 
-    fn entries(&self, index: usize) -> [Option<&IndexEntry>; 2] {
+    pub(super) fn entries(&self, index: usize) -> [Option<&IndexEntry>; 2] {
         [&self.old, &self.new].map(|version| version.as_ref()?.entries[index].as_ref())
     }
 }

@@ -135,7 +135,7 @@ impl Session {
             }
             keys.push(layout::catalog_key(record::TABLE, table.oid));
         }
-        let locked = context.transaction().lock_keys(&keys, mode, wait).await?;
+        let locked = context.transaction().lock_tables(&keys, mode, wait).await?;
         if locked.iter().any(|record| record.value.is_none()) { Err(restart()) } else { Ok(()) }
     }
 

@@ -79,6 +79,17 @@ impl Transaction {
         Ok(rows)
     }
 
+    /// Like [`Transaction::lock_keys`], but a transaction without a snapshot stays without one.
+    pub async fn lock_tables(&self, keys: &[Bytes], mode: LockMode, wait: LockWait) -> Result<Vec<Locked>> {
+        let had_snapshot = self.state().catalog_version.is_some();
+        let locked = self.lock_keys(keys, mode, wait).await?;
+        if !had_snapshot {
+            let mut state = self.state();
+            (state.position.snapshot, state.catalog_version) = (0, None);
+        }
+        Ok(locked)
+    }
+
     /// Locks keys, which need not exist, and reads them.
     pub async fn lock_keys(&self, keys: &[Bytes], mode: LockMode, wait: LockWait) -> Result<Vec<Locked>> {
         keys.iter().try_for_each(|key| check_key(key))?;
