@@ -42,7 +42,7 @@ def main() -> None:
     print("| Groups | Peer messages per request | Of these, to other groups, per second | Instructions per request |")
     print("| --- | --- | --- | --- |")
     for groups in options.groups[:2] if options.quick else options.groups:
-        messages, across, instructions = measure(simulator, groups, 100 if options.quick else 20_000)
+        messages, across, instructions = measure(simulator, groups, 200 if options.quick else 20_000)
         base = base or (messages, instructions)
         cells = [groups, f"{messages:.4f} ({messages / base[0]:.3f})", across, f"{instructions:,.0f} ({instructions / base[1]:.3f})"]
         print("|", " | ".join(map(str, cells)), "|", flush=True)
