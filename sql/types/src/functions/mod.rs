@@ -16,6 +16,7 @@ mod regex;
 mod registry;
 mod resolve;
 mod string;
+mod submatch;
 mod system;
 mod template;
 

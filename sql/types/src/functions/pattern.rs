@@ -2,11 +2,10 @@
 
 use std::rc::Rc;
 
-use regex_automata::util::captures::Captures;
-
 use super::Call;
 use super::regex::Regex;
 use super::registry::{Body, Registry};
+use super::submatch::Captures;
 use crate::env::Progress;
 use crate::error::{ensure, error};
 use crate::limits::check_size;
@@ -139,21 +138,21 @@ fn global(c: &Call) -> Result<Rc<Regex>> {
 
 /// The captured groups, or the whole match if the pattern has none.
 fn groups(text: &str, found: &Captures) -> impl Iterator<Item = Datum> {
-    found.iter().skip((found.group_len() > 1).into()).map(|span| span.map(|span| &text[span]).into())
+    found.iter().skip((found.len() > 1).into()).map(|span| span.clone().map(|span| &text[span]).into())
 }
 
 fn replace(c: &Call) -> Result<Datum> {
     let (text, mut out, mut copied) = (c.text(0)?, String::new(), 0);
     for found in Regex::cached(c.text(1)?, c.optional_text(3).unwrap_or(""))?.matches(text, c.env) {
         let found = found?;
-        let Some(whole) = found.get_group(0) else { continue };
+        let Some(whole) = &found[0] else { continue };
         out.push_str(&text[copied..whole.start]);
         copied = whole.end;
         let mut chars = c.text(2)?.chars().peekable();
         while let Some(next) = chars.next() {
             match chars.next_if(|escaped| next == '\\' && matches!(escaped, '1'..='9' | '&' | '\\')) {
                 None | Some('\\') => out.push(next),
-                Some(group) => out.extend(found.get_group(group.to_digit(10).unwrap_or(0) as usize).map(|span| &text[span])),
+                Some(group) => out.extend(found.get(group.to_digit(10).unwrap_or(0) as usize).cloned().flatten().map(|span| &text[span])),
             }
             check_size(out.len())?;
         }
@@ -165,7 +164,7 @@ fn replace(c: &Call) -> Result<Datum> {
 fn split(c: &Call) -> Result<Datum> {
     let (text, mut parts, mut start) = (c.text(0)?, Vec::<Datum>::new(), 0);
     for found in global(c)?.matches(text, c.env) {
-        if let Some(span) = found?.get_group(0).filter(|span| span.start < text.len() && span.end > start) {
+        if let Some(span) = found?[0].take().filter(|span| span.start < text.len() && span.end > start) {
             parts.push(text[start..span.start].into());
             start = span.end;
             check_size(size_of_val(&parts[..]))?;

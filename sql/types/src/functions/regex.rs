@@ -1,7 +1,7 @@
 //! PostgreSQL's regular expressions, translated for `regex-automata`, which searches in linear time.
 //!
-//! PostgreSQL picks the longest match, while the library picks the first alternative that matches. Where the extent of a match
-//! matters it is checked against the longest one, and a disagreement is an error instead of a different answer.
+//! PostgreSQL picks the longest match, while the library picks the first alternative that matches. So the library only finds where a
+//! match starts, and `submatch` does the rest.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -9,15 +9,15 @@ use std::fmt::Display;
 use std::rc::Rc;
 use std::str::Chars;
 
-use regex_automata::util::captures::Captures;
-use regex_automata::{Anchored, Input, MatchKind, meta};
+use regex_automata::{Input, meta};
 
+use super::submatch::{Captures, Submatcher};
 use crate::error::{ensure, error};
 use crate::{Env, Error, Result};
 
 const CACHED_PER_THREAD: usize = 16;
 const MAX_PATTERN_BYTES: usize = 32 << 10;
-const MAX_AUTOMATON_BYTES: usize = 2 << 20;
+pub(super) const MAX_AUTOMATON_BYTES: usize = 2 << 20;
 const MAX_GROUPS: usize = 100;
 
 thread_local! {
@@ -29,14 +29,18 @@ pub(super) struct Regex {
     flags: String,
     translation: Translation,
     first: meta::Regex,
-    longest: OnceCell<Result<meta::Regex>>,
+    submatcher: OnceCell<Result<Submatcher>>,
 }
 
-fn invalid(reason: impl Display) -> Error {
+pub(super) fn invalid(reason: impl Display) -> Error {
     error!(INVALID_REGULAR_EXPRESSION, "invalid regular expression: {reason}")
 }
 
-fn unsupported(feature: impl Display) -> Error {
+pub(super) fn too_complex() -> Error {
+    invalid("regular expression is too complex")
+}
+
+pub(super) fn unsupported(feature: impl Display) -> Error {
     Error::unsupported(format_args!("{feature} in a regular expression"))
 }
 
@@ -47,10 +51,16 @@ impl Regex {
                 return Ok(regex.clone());
             }
             let translation = Translation::new(pattern, flags)?;
-            let first = translation.compile(MatchKind::LeftmostFirst)?;
+            let first = translation.compile()?;
             ensure!(first.captures_len() <= MAX_GROUPS + 1, PROGRAM_LIMIT_EXCEEDED, "regular expression has more than {MAX_GROUPS} groups");
             cache.truncate(CACHED_PER_THREAD - 1);
-            cache.push_front(Rc::new(Regex { pattern: pattern.into(), flags: flags.into(), translation, first, longest: OnceCell::new() }));
+            cache.push_front(Rc::new(Regex {
+                pattern: pattern.into(),
+                flags: flags.into(),
+                translation,
+                first,
+                submatcher: OnceCell::new(),
+            }));
             Ok(cache[0].clone())
         })
     }
@@ -63,41 +73,31 @@ impl Regex {
     pub(super) fn matches(&self, text: &str, env: &dyn Env) -> impl Iterator<Item = Result<Captures>> {
         let mut next = Some(0);
         std::iter::from_fn(move || {
-            let mut found = self.first.create_captures();
-            self.first.search_captures(&Input::new(text).range(next?..), &mut found);
-            let span = found.get_group(0)?;
-            let skip = if span.is_empty() { text[span.end..].chars().next().map(char::len_utf8) } else { Some(0) };
-            next = skip.map(|skip| span.end + skip).filter(|_| self.flags.contains('g'));
-            Some(
-                self.check_end(Input::new(text).range(span.start..).anchored(Anchored::Yes), span.end)
-                    .and(env.check_interrupt())
-                    .map(|()| found),
-            )
+            let start = self.first.search(&Input::new(text).range(next.take()?..))?.start();
+            let found = self.captures(text, start, env);
+            if let Ok([Some(span), ..]) = found.as_deref()
+                && self.flags.contains('g')
+            {
+                next =
+                    if span.is_empty() { text[start..].chars().next().map(|skipped| start + skipped.len_utf8()) } else { Some(span.end) };
+            }
+            Some(found)
         })
     }
 
-    fn check_end(&self, input: Input, end: usize) -> Result<()> {
-        let longest = self.longest.get_or_init(|| self.translation.compile(MatchKind::All)).as_ref().map_err(Error::clone)?;
-        let agrees = if self.translation.prefers_shortest == Some(true) {
-            end == input.start() || !longest.is_match(input.clone().range(input.start()..end - 1))
-        } else {
-            longest.search_half(&input).is_some_and(|found| found.offset() == end)
-        };
-        if agrees {
-            Ok(())
-        } else {
-            Err(unsupported("a choice between matches of different lengths").with_hint("Put the longer alternative first."))
-        }
+    fn captures(&self, text: &str, start: usize, env: &dyn Env) -> Result<Captures> {
+        env.check_interrupt()?;
+        let submatcher = self.submatcher.get_or_init(|| Submatcher::new(self.translation.mode(), &self.translation.tokens));
+        submatcher.as_ref().map_err(Error::clone)?.captures(text, start, env)
     }
 }
 
 #[derive(Default)]
 struct Translation {
-    text: String,
+    /// Atoms, quantifiers, parentheses and bars in the library's syntax.
+    tokens: Vec<String>,
     ignore_case: bool,
     multiline: bool,
-    /// The first quantifier decides whether the whole match is the shortest or the longest one.
-    prefers_shortest: Option<bool>,
 }
 
 impl Translation {
@@ -116,25 +116,30 @@ impl Translation {
                 _ => return Err(error!(INVALID_PARAMETER_VALUE, "invalid regular expression option: \"{flag}\"")),
             }
         }
-        this.text.push_str(if this.multiline { "(?m)" } else { "(?s)" });
         let mut chars = pattern.chars();
         while let Some(next) = chars.next() {
             let piece = this.piece(next, &mut chars)?;
-            this.text.push_str(&piece);
+            this.tokens.push(piece);
         }
         Ok(this)
     }
 
-    fn compile(&self, kind: MatchKind) -> Result<meta::Regex> {
-        let config = meta::Config::new().match_kind(kind).nfa_size_limit(Some(MAX_AUTOMATON_BYTES));
-        meta::Builder::new().configure(config).build(&self.text).map_err(|cause| match cause.syntax_error() {
-            // The earlier lines quote the translation, which the user did not write.
-            Some(syntax) => invalid(syntax.to_string().lines().last().unwrap_or("").trim_start_matches("error: ")),
-            None => invalid("regular expression is too complex"),
+    fn mode(&self) -> &'static str {
+        if self.multiline { "(?m)" } else { "(?s)" }
+    }
+
+    fn compile(&self) -> Result<meta::Regex> {
+        let config = meta::Config::new().nfa_size_limit(Some(MAX_AUTOMATON_BYTES));
+        meta::Builder::new().configure(config).build(&[self.mode(), &self.tokens.concat()].concat()).map_err(|cause| {
+            match cause.syntax_error() {
+                // The earlier lines quote the translation, which the user did not write.
+                Some(syntax) => invalid(syntax.to_string().lines().last().unwrap_or("").trim_start_matches("error: ")),
+                None => too_complex(),
+            }
         })
     }
 
-    fn piece(&mut self, next: char, chars: &mut Chars) -> Result<String> {
+    fn piece(&self, next: char, chars: &mut Chars) -> Result<String> {
         Ok(match next {
             '\\' => self.escape(chars)?,
             '[' => self.bracket(chars)?,
@@ -146,24 +151,16 @@ impl Translation {
                 *chars = rest.chars();
                 self.quantifier(format!("{{{bounds}}}"), chars)?
             }
-            '|' => {
-                self.prefers_shortest = Some(false);
-                next.into()
-            }
-            '(' | ')' | '.' | '^' | '$' => next.into(),
+            '|' | '(' | ')' | '.' | '^' | '$' => next.into(),
             _ => self.range(next, next),
         })
     }
 
-    fn quantifier(&mut self, text: String, chars: &mut Chars) -> Result<String> {
-        if self.text.ends_with(['*', '+', '?', '}', '^', '$']) {
+    fn quantifier(&self, text: String, chars: &mut Chars) -> Result<String> {
+        if self.tokens.last().is_none_or(|last| last.ends_with(['*', '+', '?', '}', '^', '$'])) {
             return Err(invalid("quantifier operand invalid"));
         }
-        let is_lazy = eat(chars, "?");
-        if !text.starts_with('{') || text.contains(',') {
-            self.prefers_shortest.get_or_insert(is_lazy);
-        }
-        Ok(text + if is_lazy { "?" } else { "" })
+        Ok(text + if eat(chars, "?") { "?" } else { "" })
     }
 
     /// A class of characters. Case is folded here, because the library would fold non-ASCII letters too.
