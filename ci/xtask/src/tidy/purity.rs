@@ -97,6 +97,8 @@ const UNSAFE_PLACES: &[&str] = &[
     "shards/src/storage/heap",   // records in their own arena
     "shards/src/storage/record", // records read in place
     "shards/src/storage/table",  // cache-line buckets
+    // The C library's cube root, which PostgreSQL calls.
+    "sql/types/src/functions/cbrt.rs",
 ];
 
 pub(super) fn check(file: &File, found: &mut Vec<Finding>) {

@@ -5,6 +5,7 @@ use std::iter::successors;
 
 use bigdecimal::RoundingMode;
 
+use super::cbrt::cbrt;
 use super::registry::{Body, Registry, Scalar};
 use super::{Call, Rows, single_column};
 use crate::cast::{fit_float, fit_integer};
@@ -98,7 +99,7 @@ fn register_floats(r: &mut Registry) {
         ensure!(c.args[0] >= 0.0.into(), INVALID_ARGUMENT_FOR_POWER_FUNCTION, "cannot take square root of a negative number");
         unary(c, f64::sqrt)
     });
-    r.scalar("||/ cbrt(float8) float8", |c| unary(c, f64::cbrt));
+    r.scalar("||/ cbrt(float8) float8", |c| unary(c, cbrt));
     r.scalar("exp(float8) float8", |c| float_result(c, c.float(0)?.exp(), false));
     r.scalar("ln(float8) float8", |c| logarithm(c, f64::ln));
     r.scalar("log log10(float8) float8", |c| logarithm(c, f64::log10));

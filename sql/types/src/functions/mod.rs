@@ -5,6 +5,7 @@
 
 mod aggregate;
 mod array;
+mod cbrt;
 mod compare;
 mod datetime;
 mod extract;
