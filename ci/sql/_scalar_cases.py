@@ -49,7 +49,8 @@ SPELLINGS = {
     "294277-01-02|5874897-12-31|5874898-01-01",
     "time": "|4:5|04:05 PM|040506|0405|04:05:06-08|2024-01-02 03:04|2024-01-02|25:00|12:60|05:06.5|allballs|12",
     "interval": "|1|1.5 years|1.5 mons|-1.5 weeks|1d2h3m4s|@ 1 day 2 hours ago|1-2|-1-2 +3 -4:05:06|1-12|1 2:03|2:03.5|1:60|- 1 day|"
-    "1 day 1 day|1 fortnight|day|P1Y2M3DT4H5M6.5S|P1.5W|PT-1M|P|2147483648 days|178956971 years|9999999999999 hours|1.5 us|3 decades",
+    "1 day 1 day|1 fortnight|day|P1Y2M3DT4H5M6.5S|P1.5W|PT-1M|P|2147483648 days|178956971 years|9999999999999 hours|1.5 us|3 decades|"
+    "1:00 1.5 days|1.5 days 1:00|-1:00 1.5 weeks|1.5 s 3 ms|3 us 1.5 s|1.0 s 3 ms",
     "uuid": "|a0ee-bc99-9c0b-4ef8-bb6d-6bb9-bd38-0a11|a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a1|g0eebc999c0b4ef8bb6d6bb9bd380a11",
     "bytea": r"\x1|\xzz|\x01 02|\9|\\|é",
     "json jsonb": r'|01|1.|-0|1E+2|[1,]|{"a"}|{a:1}|tru|[] []|"\u0000"|"\ud83d\ude00"|"\ud83d"|"\x"|"\u0001\/"|NaN',
@@ -70,8 +71,8 @@ GROUPS = {
 POOLS |= {group: [value for name in names.split() for value in POOLS[name]] for group, names in GROUPS.items()}
 POOLS |= {
     "n": ["0", "1", "2", "3", "12", "(-1)", "(-2)"],
-    # PostgreSQL's age() is meaningless for infinities, and within the hour that a clock change repeats.
-    "finite": [value for value in POOLS["instant"] if "infinity" not in value and "05:30:01" not in value],
+    # PostgreSQL's age() is meaningless for infinities.
+    "finite": [value for value in POOLS["instant"] if "infinity" not in value],
     "key": literals("a|b|,|bc|"),
     "type": [*VALID, "numeric(4,2)", "numeric(3,-1)", "numeric(2,4)", "varchar(2)", "char", "time(1)", "timestamp(0)", "timestamptz(2)"],
     "compare": ["=", "<>", "<", "<=", ">", ">="],
@@ -114,7 +115,8 @@ TEMPLATES = """
 {abs sign ceil floor round trunc sqrt exp ln log scale trim_scale to_hex}(<number>)
 {sqrt ln log exp}(<decimal>)
 {sin cos tan cot asin acos atan sinh cosh tanh degrees radians}(<float8>)
-cbrt(<float8>)::float4
+cbrt({<float8> <double> 27})
+exp({1 -1 3 -3 -5 -7}e-{8 9 12}::numeric(30,{16 18 24}))
 {round trunc}(<decimal>, <n>)
 power(round(<decimal> % 100, 3), {<n> 0.5 1.75 -2.1})
 {mod div log atan2}(<number>, <number>)
@@ -124,6 +126,7 @@ width_bucket(<decimal>{::numeric ::float8}, <n>, <decimal>, <n>)
 {greatest coalesce num_nulls concat}(<any>, <any>)
 {pg_typeof quote_literal quote_nullable to_json to_jsonb row}(<any>)
 pg_size_pretty(<int8>)
+{pg_sleep(0) pg_sleep(NULL) 'a'::void} {v ISNULL ::text}
 {length octet_length bit_length lower upper initcap reverse ascii md5 quote_ident btrim ltrim rtrim}(<string>)
 {left right repeat lpad rpad substr}(<string>, <n>)
 {lpad rpad}(<text>, <n>, <key>)
@@ -146,6 +149,7 @@ convert_from(<bytea>, 'UTF8')
 <text> SIMILAR TO <like>
 <string> {~ ~* !~} <regex>
 {regexp_match regexp_count regexp_split_to_array substring}(<text>, <regex>)
+regexp_match('abcd', '{a|ab (a|ab)(c|bcd)(d*) (a|ab)(b?c) ((a)|b)* (.+)+ (.*?)(c|cd)}')
 regexp_replace(<text>, <regex>, '[\\1\\&]', '{c g gi}')
 <temporal> {+ -} <temporal>
 <instant> {+ -} <interval>
@@ -157,6 +161,7 @@ extract({year second epoch julian} FROM <temporal>)
 date_trunc(<unit>, <timestamptz>, <zone>)
 <instant> AT TIME ZONE <zone>
 age(<finite>, <finite>)
+age(timestamptz '2024-11-03 {05:30 06:10}Z', '2024-11-03 {05:10 05:30 06:10 06:30}Z')
 date_part('{epoch second milliseconds}', <finite> + <decimal> % 1000 * interval '1 s')
 {justify_days justify_hours justify_interval isfinite}(<interval>)
 {isfinite date}(<instant>)
@@ -215,7 +220,7 @@ UNSUPPORTED = [
     "'[0:1]={1,2}'::int[]",
     "'12:00+01'::timetz",
     "'1'::money",
-    "substring('ab' FROM 'a|ab')",
+    "substring('aaa' FROM '(a+?){0,2}')",
     r"'aa' ~ '(a)\1'",
     "'ab' ~ 'a(?=b)'",
     "to_char(now(), 'DDth')",

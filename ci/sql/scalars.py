@@ -49,12 +49,28 @@ def generate(templates: list[str], samples: int, rng: random.Random) -> Iterator
             yield from dict.fromkeys(re.sub(r"<([a-z][^ <>]*)>", value, form) for _ in range(count))
 
 
+def regex(rng: random.Random, depth: int) -> str:
+    """A pattern over few letters, so that a match can often be divided among its groups in several ways."""
+
+    def atom() -> str:
+        if rng.random() < 0.05:
+            return rng.choice(["^", "$", r"\y", r"\m"])
+        is_group = depth > 0 and rng.random() < 0.6
+        body = f"({rng.choice(['', '', '?:'])}{regex(rng, depth - 1)})" if is_group else rng.choice(["a", "b", ".", "[aé]"])
+        return body + rng.choice(["", "", "", "", "*", "+", "?", "*?", "+?", "??", "{2}", "{1,2}", "{1,1}?", "{0}"])
+
+    return "|".join("".join(atom() for _ in range(rng.randint(1, 3))) for _ in range(rng.choice([1, 1, 2])))
+
+
 def expressions(samples: int, rng: random.Random) -> Iterator[str]:
     for names, texts in SPELLINGS.items():
         for name in names.split():
             yield from literals(texts, f"::{name}")
     yield from generate(TEMPLATES, samples, rng)
     yield from generate(QUERY_TEMPLATES, max(1, samples // 10), rng)
+    for _ in range(samples * 10):
+        arguments = f"'{''.join(rng.choices('aaabbé ', k=rng.randint(0, 9)))}', '{regex(rng, rng.randint(1, 2))}'"
+        yield rf"regexp_match({arguments}), regexp_replace({arguments}, '<\&:\1>', 'g')"
 
 
 def check_binary_formats(ours: Connection, reference: Connection) -> None:

@@ -80,7 +80,7 @@ impl Runtime for Context {
             }
             ("pg_sleep", [Datum::Float(seconds)]) => {
                 tokio::time::sleep(Duration::try_from_secs_f64(seconds.max(0.0)).unwrap_or(Duration::MAX)).await;
-                Ok(Datum::Null)
+                Ok("".into())
             }
             _ => function.call(args, self),
         }

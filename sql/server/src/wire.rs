@@ -179,7 +179,7 @@ pub(crate) fn encode_row(row: &[Datum], columns: impl ExactSizeIterator<Item = (
     let mut text = String::new();
     out.put_u16(columns.len() as u16);
     for (value, (ty, is_binary)) in row.iter().zip(columns) {
-        out.put_i32(if ty == Type::Void { 0 } else { -1 });
+        out.put_i32(-1);
         let start = out.len();
         if value.is_null() {
             continue;

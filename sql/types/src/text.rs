@@ -39,7 +39,7 @@ impl Datum {
             Type::Bpchar => Datum::Bpchar(text.into()),
             Type::Name => truncate_name(text).into(),
             Type::Char => text.get(..text.len().min(1)).ok_or_else(|| Error::unsupported("a non-ASCII \"char\""))?.into(),
-            Type::Void => Datum::Null,
+            Type::Void => "".into(),
             Type::Bool => parse_bool(text).ok_or_else(|| invalid_input(ty, text))?.into(),
             Type::Int2 | Type::Int4 | Type::Int8 | Type::Oid => parse_integer(text, ty)?,
             Type::Float4 | Type::Float8 => parse_float(text, ty)?.into(),

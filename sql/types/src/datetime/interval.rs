@@ -161,7 +161,8 @@ impl Parts {
                     .into_iter()
                     .try_for_each(|unit| self.mark(unit))?;
                 self.overflowed |= minutes > 59 || micros > MINUTE + SECOND;
-                self.micros += sign * (i128::from(hours) * i128::from(HOUR) + i128::from(minutes * MINUTE + micros));
+                // As in PostgreSQL, this discards the fraction of a day that is written after the time.
+                self.micros = sign * (i128::from(hours) * i128::from(HOUR) + i128::from(minutes * MINUTE + micros));
                 unit = Unit::Day;
             } else if let Some((years, months)) = unsigned.split_once('-') {
                 let (years, months) = (years.parse::<u64>().ok()?, months.parse::<u64>().ok()?);
@@ -190,6 +191,10 @@ impl Parts {
         let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
         let fraction: f64 = format!("{sign}0.{fraction}").parse().ok()?;
         let whole = i128::from(format!("{sign}0{whole}").parse::<i64>().inspect_err(|_| self.overflowed = true).ok()?);
+        if unit == Unit::Second && fraction != 0.0 {
+            self.mark(Unit::Millisecond)?;
+            self.mark(Unit::Microsecond)?;
+        }
         match (unit, unit.micros()) {
             (_, Some(length)) => self.add_micros(whole * i128::from(length), fraction * length as f64),
             (Unit::Day, _) => self.add_days(whole, fraction),

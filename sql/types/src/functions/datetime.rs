@@ -35,9 +35,12 @@ pub(super) fn register(r: &mut Registry) {
     r.scalar("isfinite(T) bool for date timestamp timestamptz interval", |c| {
         Ok((!matches!(c.args[0], Datum::Date(i32::MIN | i32::MAX) | Datum::Timestamp(i64::MIN | i64::MAX))).into())
     });
-    r.scalar("age(timestamp, timestamp) interval; age(timestamptz, timestamptz) interval stable", |c| age(local(c, 0)?, local(c, 1)?));
+    r.scalar("age(timestamp, timestamp) interval; age(timestamptz, timestamptz) interval stable", |c| {
+        age(c.micros(0)?, c.micros(1)?, zone(c, 0))
+    });
     r.scalar("age(T) interval stable for timestamp timestamptz", |c| {
-        age(split(c.env.time_zone().to_local(c.env.transaction_time())).0 * DAY, local(c, 0)?)
+        let (today, _) = split(c.env.time_zone().to_local(c.env.transaction_time()));
+        age(zone(c, 0).to_utc(today * DAY)?, c.micros(0)?, zone(c, 0))
     });
     r.scalar("justify_hours(interval) interval", |c| Ok(justify_hours(c.interval(0)?)?.into()));
     r.scalar("justify_days(interval) interval", |c| {
@@ -148,9 +151,11 @@ fn justify_hours(interval: Interval) -> Result<Interval> {
 }
 
 /// Subtracts field by field. A borrowed month has the length of the earlier date's month.
-fn age(end: i64, start: i64) -> Result<Datum> {
+///
+/// The instants decide which is earlier, as in PostgreSQL, even where a clock change puts their local times in the other order.
+fn age(end: i64, start: i64, zone: TimeZone) -> Result<Datum> {
     ensure!(is_finite(end) && is_finite(start), DATETIME_FIELD_OVERFLOW, "timestamp out of range");
-    let ((later, later_time), (earlier, earlier_time)) = (split(end.max(start)), split(end.min(start)));
+    let ((later, later_time), (earlier, earlier_time)) = (split(zone.to_local(end.max(start))), split(zone.to_local(end.min(start))));
     let (later, earlier) = (Civil::from_days(later), Civil::from_days(earlier));
     let (borrowed_days, time) = split(later_time - earlier_time);
     let mut days = later.day - earlier.day + borrowed_days;

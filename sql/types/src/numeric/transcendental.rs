@@ -1,6 +1,6 @@
 //! Roots, logarithms and powers of numerics, computed in fixed point with guard digits and then rounded.
 
-use std::f64::consts::{LN_10, LOG10_E};
+use std::f64::consts::{LN_10, LOG10_2, LOG10_E};
 
 use bigdecimal::num_bigint::BigInt;
 use bigdecimal::{BigDecimal, RoundingMode, ToPrimitive, Zero};
@@ -17,7 +17,7 @@ const GUARD_DIGITS: i64 = 30;
 const MAX_EXP_ARGUMENT: f64 = 6000.0;
 /// Bounds the time that a series takes, since a function call cannot be cancelled.
 const MAX_WORKING_SCALE: i64 = 5000;
-/// Arguments are reduced by this many square roots or halvings, so that a series converges quickly.
+/// Arguments are reduced by this many square roots, so that a series converges quickly.
 const REDUCTIONS: u32 = 20;
 
 /// `ln(x)` to `scale` decimals, from `ln(m * 10^e) = ln(m) + e * ln(10)` and the series of `atanh`.
@@ -41,18 +41,24 @@ fn ln(x: &BigDecimal, scale: i64) -> Result<BigDecimal> {
     Ok(BigDecimal::new(series(scaled(x, scale - exponent)) + series(&one * 10u32) * exponent, scale))
 }
 
-/// `exp(x)` to `digits` significant digits, or to that many decimals if `x` is negative.
-fn exp(x: &BigDecimal, digits: i64) -> BigDecimal {
-    let scale = digits + GUARD_DIGITS;
-    let one = power_of_ten(scale);
-    let reduced = scaled(x, scale) >> REDUCTIONS;
-    let (mut sum, mut term, mut index) = (BigInt::ZERO, one.clone(), 1u32);
+/// `exp(x)` to `scale` decimals, from the Taylor series of `x / 2^n` squared `n` times.
+///
+/// Each step is rounded to the precision that PostgreSQL uses, which decides the last digit of a result near a tie.
+fn exp(x: &BigDecimal, estimate: f64, scale: i64) -> Result<Numeric> {
+    let round = |value: BigDecimal, scale: i64| value.with_scale_round(scale.max(0), RoundingMode::HalfUp);
+    let (mut reduced, mut halvings) = (x.clone(), 0);
+    while estimate.abs() > 0.01 * 2f64.powi(halvings) {
+        (reduced, halvings) = (reduced.half(), halvings + 1);
+    }
+    let digits = (1 + (estimate * LOG10_E) as i64 + scale + (f64::from(halvings) * LOG10_2) as i64).max(0) + 8;
+    let reduced = round(reduced, digits + GUARD_DIGITS);
+    let (mut sum, mut term, mut index) = (BigDecimal::from(1), reduced.clone(), 1u32);
     while !term.is_zero() {
         sum += &term;
-        term = term * &reduced / &one / index;
         index += 1;
+        term = round(quotient(&round(term * &reduced, digits - 1), &index.into(), digits)?, digits - 1);
     }
-    BigDecimal::new((0..REDUCTIONS).fold(sum, |value, _| &value * &value / &one), scale)
+    rounded(&(0..halvings).fold(sum, |value, _| round(value.square(), digits - 8 * leading_group(&value).0)), scale)
 }
 
 /// An estimate of `ln(x)` that also works beyond the range of floats.
@@ -103,7 +109,7 @@ fn real_power(base: &BigDecimal, power: &BigDecimal, input_scale: i64) -> Result
     let magnitude = (estimate * LOG10_E) as i64;
     let scale = inexact_scale(magnitude, input_scale);
     let digits = scale + magnitude.max(0);
-    rounded(&exp(&(ln(base, digits + exponent(power))? * power), digits), scale)
+    exp(&(ln(base, digits + exponent(power))? * power), estimate, scale)
 }
 
 impl Numeric {
@@ -128,7 +134,7 @@ impl Numeric {
         }
         let magnitude = (estimate * LOG10_E) as i64;
         let scale = inexact_scale(magnitude, self.scale());
-        rounded(&exp(value, scale + magnitude.max(0)), scale)
+        exp(value, estimate, scale)
     }
 
     fn check_logarithm(&self) -> Result<()> {
