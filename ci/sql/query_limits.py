@@ -78,6 +78,20 @@ def nesting(connection: Connection) -> None:
     ) == [(1,)]
 
 
+def shared_memory(connection: Connection) -> None:
+    """Subqueries share the limit while they are nested, and release their memory when they end."""
+    connection.execute("create table wide as select g, repeat('x', 2000) || g as t from generate_series(1, 3000) g")
+    for level in (
+        "select case when g = 1 then ({}) end from wide order by g + 0, t limit 1 for share",
+        "select max(case when g = 1 then ({}) end) from wide x join (select t from wide) y using (t)",
+    ):
+        nested = "select 1"
+        for _ in range(10):
+            nested = level.format(nested)
+        assert outcome(connection, nested) == "53200", level
+        assert outcome(connection, f"select sum(({level.format('n')})) from generate_series(1, 10) n") == [(55,)], level
+
+
 def interruption(connection: Connection, other: Connection) -> None:
     connection.execute("set statement_timeout = 200")
     for sql in ENDLESS:
@@ -141,6 +155,7 @@ def main() -> None:
         ) == [(1,)]
         grouped = "select g, count(*) from generate_series(1, 100000) g group by g order by g offset 99999"
         assert outcome(connection, grouped) == [(100000, 1)]
+        shared_memory(connection)
         nesting(connection)
         files(connection)
         interruption(connection, other)

@@ -193,3 +193,15 @@ with s as (select 3 k) delete from m using s, a where m.id = k and a.id = k retu
 select m.id from m join a using (id) join b using (id) order by 1 limit 2 for no key update of m, a, b nowait
 select m.id from m left join a using (id) for update
 select id, x, y from m
+-- Clauses after parentheses belong to the query inside
+(select id from a) order by i, id
+((select id from a limit 3) offset 1) order by id desc
+(with s as (select * from a) select i from s group by i) order by max(id)
+(select id from a order by id) limit 2 for update
+(select id from a order by i) order by id
+(select id from a limit 2) limit 1
+-- Functions without parentheses in FROM
+select "current_date" = current_date, u = user, n from current_date, user u, localtimestamp with ordinality t (t, n)
+select * from current_schema
+select * from "current_date"
+select count(v), min(v::text) from (select pg_sleep(0) v from a offset 0) s

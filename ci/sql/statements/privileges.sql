@@ -19,3 +19,7 @@ revoke all on t from ann;
 ann: execute q; insert into s.child values (1); insert into s.child values (99);
 alter table t owner to ann;
 ann: execute q; select setval('t_id_seq', 10); drop table t cascade;
+-- Looking up a relation by name needs USAGE on its schema. Stored definitions have looked it up already
+create schema hid; create sequence hid.s; grant usage on sequence hid.s to ann; create table numbered (n int default nextval('hid.s'));
+create view next_number as select nextval('hid.s'); grant all on numbered, next_number to ann;
+ann: select nextval('hid.s'); select to_regclass('hid.s'); insert into numbered default values returning n; table next_number;

@@ -22,3 +22,10 @@ insert into c values (0, '', 1.55) returning *; create table if not exists c as 
 -- The stored text means what the original did
 create view q as select text 'a''''b' as a, 'c\''' as b, - -x as c from public.c where public.c.x = 1;
 create schema s; alter table c set schema s; table q;
+create view signs as select @ -3 + 1 as a, ~ -3 * 2 as b, |/ +3 + 1 as c, - @ -2 as d, not not true as e; table signs;
+-- Literals are interpreted once, when the view is created
+set timezone = 'Asia/Tokyo'; create sequence counter; create view bad as select 'soon'::date;
+create view fixed as select 'now'::timestamptz < now() as past, 'now' as word, 'now'::text::timestamptz = now() as present,
+  timestamptz '2024-01-01' as instant, date '2024-01-01' as d, (select '{2024-01-01}'::timestamptz[]) as list, nextval('counter');
+create materialized view stored as select instant from fixed where instant in ('2024-01-01', '2025-01-01') union all select '2024-06-01';
+set timezone = 'UTC'; alter sequence counter rename to renamed; table fixed; refresh materialized view stored; table stored;

@@ -9,6 +9,7 @@ mod catalog;
 mod estimate;
 mod explain;
 mod lower;
+mod pool;
 mod rewrite;
 mod step;
 
@@ -17,7 +18,6 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use datafusion::execution::TaskContext;
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
-use datafusion::execution::memory_pool::GreedyMemoryPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use datafusion::prelude::SessionConfig;
 use futures::{StreamExt, TryStreamExt};
@@ -29,6 +29,7 @@ use sql_types::{Datum, Result};
 
 use crate::estimate::Estimates;
 use crate::lower::Execution;
+use crate::pool::StatementPool;
 use crate::step::{Operator, from_datafusion};
 
 /// Runs the queries that the executor's single-table path does not cover.
@@ -57,7 +58,7 @@ impl Analytics {
         let needs_estimates = explain || plan.nodes().any(|node| matches!(node, Node::Join(..)));
         let estimates = if needs_estimates { Estimates::collect(&plan, context).await? } else { Estimates::default() };
         let plan = rewrite::order_joins(plan, &estimates);
-        let runtime = RuntimeEnv { memory_pool: Arc::new(GreedyMemoryPool::new(context.memory_bytes())), ..self.runtime.clone() };
+        let runtime = RuntimeEnv { memory_pool: Arc::new(StatementPool(context.memory().clone())), ..self.runtime.clone() };
         let (session, scalar, higher_order, aggregate, window) = Default::default();
         let task =
             Arc::new(TaskContext::new(None, session, self.config.clone(), scalar, higher_order, aggregate, window, Arc::new(runtime)));

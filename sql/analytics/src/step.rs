@@ -16,7 +16,7 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use sql_executor::Context;
 use sql_planner::ColumnId;
-use sql_types::{Error, sqlstate};
+use sql_types::Error;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::batch::{self, Column};
@@ -148,9 +148,7 @@ pub(crate) fn unsupported<T>(feature: &str) -> Result<T> {
 pub(crate) fn from_datafusion(error: &DataFusionError, context: &Context) -> Error {
     match error.find_root() {
         DataFusionError::External(inner) => inner.downcast_ref::<Error>().cloned().unwrap_or_else(|| Error::internal(inner.to_string())),
-        DataFusionError::ResourcesExhausted(_) => {
-            Error::new(sqlstate::OUT_OF_MEMORY, format!("the statement exceeds its memory limit of {} bytes", context.memory_bytes()))
-        }
+        DataFusionError::ResourcesExhausted(_) => context.memory().exhausted(),
         other => Error::internal(other.to_string()),
     }
 }

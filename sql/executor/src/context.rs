@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 
 use bytes::Bytes;
 use sql_planner::schema::{Database, Oid, Privilege, Table};
-use sql_planner::{Expr, RowLock, SubqueryCache};
+use sql_planner::{Budget, Expr, Memory, RowLock, SubqueryCache};
 use sql_storage::{LockMode, LockWait, Transaction, User};
 use sql_types::{Datum, Error, Result};
 
@@ -80,6 +80,7 @@ pub struct Context {
     pub(crate) subqueries: SubqueryCache,
     /// Set if the statement has data-modifying `WITH` queries.
     pub(crate) compound: OnceLock<Compound>,
+    memory: Memory,
     parameters: Vec<Datum>,
     this: Weak<Self>,
 }
@@ -87,10 +88,12 @@ pub struct Context {
 impl Context {
     pub(crate) fn new(scope: Scope, parameters: Vec<Datum>) -> Arc<Self> {
         let settings = scope.session.settings();
+        let memory = Memory::new(scope.session.instance.limits.memory_bytes);
         Arc::new_cyclic(|this| Self {
             scope,
             settings,
-            subqueries: SubqueryCache::default(),
+            subqueries: SubqueryCache::new(memory.clone()),
+            memory,
             compound: OnceLock::new(),
             parameters,
             this: this.clone(),
@@ -134,9 +137,9 @@ impl Context {
         self.settings.all().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
-    /// The statement's memory limit.
-    pub fn memory_bytes(&self) -> usize {
-        self.session().instance.limits.memory_bytes
+    /// The statement's memory use and limit.
+    pub fn memory(&self) -> &Memory {
+        &self.memory
     }
 
     /// The server's databases.
@@ -178,6 +181,11 @@ impl Context {
         schemas.into_iter().find_map(|schema| {
             if is_system_schema(schema) { engine.system_table(schema, name) } else { self.catalog().table_named(schema, name).cloned() }
         })
+    }
+
+    /// Fails if a user schema exists and the user may not look up names in it.
+    pub fn check_schema_usage(&self, name: &str) -> Result<()> {
+        self.catalog().schema(name).map_or(Ok(()), |_| self.require_schema(name, Privilege::Usage).map(drop))
     }
 
     /// Looks up the user relation that a utility statement names.
@@ -235,7 +243,7 @@ impl Context {
     }
 
     pub(crate) fn budget(&self) -> Budget {
-        Budget { used: 0, limit: self.memory_bytes() }
+        self.memory.budget()
     }
 }
 
@@ -259,25 +267,6 @@ impl sql_planner::Catalog for Context {
             }
         }
         Some(Arc::new(table))
-    }
-}
-
-/// Counts the memory of a collection of rows against the statement's limit.
-#[derive(Clone, Copy)]
-pub(crate) struct Budget {
-    used: usize,
-    limit: usize,
-}
-
-impl Budget {
-    pub(crate) fn charge(&mut self, row: &[Datum]) -> Result<()> {
-        self.charge_bytes(size_of::<Row>() + row.iter().map(Datum::memory_size).sum::<usize>())
-    }
-
-    pub(crate) fn charge_bytes(&mut self, bytes: usize) -> Result<()> {
-        self.used += bytes;
-        ensure!(self.used <= self.limit, OUT_OF_MEMORY, "the statement exceeds its memory limit of {} bytes", self.limit);
-        Ok(())
     }
 }
 

@@ -78,8 +78,7 @@ impl Plan {
         for (operation, result) in &self.ctes {
             if let Some(result) = result {
                 let (.., rows) = operation.run(context).await?;
-                context.subqueries.provide(result, rows.collect(context).await?);
-                context.budget().charge_bytes(context.subqueries.memory_size())?;
+                context.subqueries.provide(result, rows.collect(context).await?)?;
             }
         }
         let (command, count, rows) = self.operation.run(context).await?;

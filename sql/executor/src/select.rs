@@ -5,12 +5,12 @@ use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
-use sql_planner::{Expr, SimpleSelect, SortKey, row_count};
+use sql_planner::{Budget, Expr, SimpleSelect, SortKey, row_count};
 use sql_storage::View;
 use sql_types::{Datum, Result};
 
 use crate::access::AccessPath;
-use crate::context::{Budget, lock_request};
+use crate::context::lock_request;
 use crate::scan::{BATCH_ROWS, Cursor, lock_and_recheck};
 use crate::{Catalog, Context, Row, Rows};
 
@@ -74,6 +74,7 @@ impl Select {
             select: self.clone(),
             cursor: None,
             pending: VecDeque::new(),
+            sorted: context.budget(),
             must_lock: false,
             skip: count(&self.query.offset, "OFFSET")?.unwrap_or(0),
             remaining: count(&self.query.limit, "LIMIT")?.unwrap_or(usize::MAX),
@@ -95,6 +96,7 @@ impl Select {
 
     async fn aggregate(&self, context: &Context, mut rows: Vec<Row>, mut cursor: Option<Cursor>) -> Result<Row> {
         let mut accumulators: Vec<_> = self.query.aggregates.iter().map(|call| call.function.accumulator()).collect();
+        let mut budget = context.budget();
         loop {
             for row in &rows {
                 for (call, accumulator) in self.query.aggregates.iter().zip(&mut accumulators) {
@@ -105,7 +107,8 @@ impl Select {
                     }
                 }
             }
-            context.budget().charge_bytes(accumulators.iter().map(|accumulator| accumulator.memory_size()).sum())?;
+            budget.clear();
+            budget.charge_bytes(accumulators.iter().map(|accumulator| accumulator.memory_size()).sum())?;
             match next_rows(&mut cursor, context).await? {
                 Some(next) => rows = next,
                 None => return accumulators.iter().map(|accumulator| accumulator.finish(context)).collect(),
@@ -114,13 +117,13 @@ impl Select {
     }
 
     /// Returns the first `keep` rows in order, holding at most about twice as many.
-    async fn sort(&self, context: &Context, mut cursor: Option<Cursor>, keep: usize) -> Result<VecDeque<Row>> {
+    async fn sort(&self, context: &Context, mut cursor: Option<Cursor>, keep: usize, budget: &mut Budget) -> Result<VecDeque<Row>> {
         let order = &self.query.order;
         let trim = |rows: &mut Vec<Row>| {
             rows.sort_by(|a, b| compare(order, &a[a.len() - order.len()..], &b[b.len() - order.len()..]));
             rows.truncate(keep);
         };
-        let (mut rows, mut budget) = (Vec::new(), context.budget());
+        let mut rows = Vec::new();
         while let Some(batch) = next_rows(&mut cursor, context).await? {
             for mut row in batch {
                 row.reserve_exact(order.len());
@@ -132,7 +135,7 @@ impl Select {
             }
             if rows.len() / 2 > keep {
                 trim(&mut rows);
-                budget = context.budget();
+                budget.clear();
                 rows.iter().try_for_each(|row| budget.charge(row))?;
             }
         }
@@ -146,6 +149,8 @@ struct Execution {
     cursor: Option<Cursor>,
     /// Input rows in their final order. The cursor supplies more.
     pending: VecDeque<Row>,
+    /// The memory of the pending rows, if they come from a sort.
+    sorted: Budget,
     must_lock: bool,
     skip: usize,
     /// Zero once the result is complete.
@@ -177,7 +182,7 @@ impl Execution {
                 [Box::pin(select.aggregate(context, std::mem::take(&mut self.pending).into(), self.cursor.take())).await?].into();
         } else if select.needs_sort() {
             let keep = if query.distinct || self.must_lock { usize::MAX } else { needed };
-            self.pending = Box::pin(select.sort(context, self.cursor.take(), keep)).await?;
+            self.pending = Box::pin(select.sort(context, self.cursor.take(), keep, &mut self.sorted)).await?;
         }
         Ok(())
     }
@@ -200,6 +205,7 @@ impl Execution {
                 rows = Box::pin(lock_and_recheck(context, table, query.filter.as_ref(), rows, lock_request(lock))).await?;
             }
             for row in rows {
+                self.sorted.release(&row);
                 let row = context.values(&query.output, &row).await?;
                 if let Some((seen, seen_budget)) = &mut self.seen {
                     if !seen.insert(row.clone()) {

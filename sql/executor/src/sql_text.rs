@@ -16,14 +16,14 @@ use crate::syntax::Name;
 /// Prints a syntax tree so that it parses to the same tree.
 pub(crate) fn render(mut tree: impl VisitMut + Display) -> String {
     rewrite(&mut tree, |expr| match expr {
-        // sqlparser does not double a quote that looks escaped already, and prints `- -1` as a comment.
+        // sqlparser does not double a quote that looks escaped already, and prints adjacent operators as one: `- -1`, `@ -1`.
         ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::SingleQuotedString(text), .. }) => *expr = verbatim(quote_string(text)),
         ast::Expr::TypedString(ast::TypedString { value: literal, .. }) => {
             if let Some(text) = literal.clone().into_string().filter(|text| text.contains('\'')) {
                 literal.value = ast::Value::EscapedStringLiteral(text);
             }
         }
-        ast::Expr::UnaryOp { expr: operand, .. } if matches!(**operand, ast::Expr::UnaryOp { .. }) => {
+        ast::Expr::UnaryOp { expr: operand, .. } if operand.to_string().starts_with(['+', '-', '~', '@', '|']) => {
             **operand = ast::Expr::Nested(operand.clone());
         }
         _ => {}
@@ -34,7 +34,7 @@ pub(crate) fn render(mut tree: impl VisitMut + Display) -> String {
 /// Prints an expression of a table definition so that it depends on neither the table's name nor the session that evaluates it.
 pub(crate) fn render_definition(context: &Context, expr: &ast::Expr, bound: &Expr) -> Result<String> {
     let mut expr = expr.clone();
-    fix_time_literals(context, &mut expr, bound)?;
+    fix_literals(context, &mut expr, bound.descendants().filter(|node| time_literal(node).is_some()))?;
     replace_nextval(&mut expr, |name| Ok(verbatim(nextval_call(&*context.require_relation(&name)?))))?;
     rewrite(&mut expr, |expr| {
         if let ast::Expr::CompoundIdentifier(parts) = expr
@@ -46,26 +46,26 @@ pub(crate) fn render_definition(context: &Context, expr: &ast::Expr, bound: &Exp
     Ok(render(expr))
 }
 
-/// Replaces literals that depend on the clock or the time zone with their present values.
-fn fix_time_literals(context: &Context, expr: &mut ast::Expr, bound: &Expr) -> Result<()> {
+/// Replaces the literals under `casts` that depend on the clock, the time zone or the search path with their present values.
+pub(crate) fn fix_literals<'a>(context: &Context, tree: &mut impl VisitMut, casts: impl Iterator<Item = &'a Expr>) -> Result<()> {
     let mut spellings = HashMap::new();
-    for node in bound.descendants() {
-        let (text, fixed) = match (time_literal(node), node.as_literal()) {
-            (Some(text), _) => {
-                let value = Datum::from_text(text, node.ty, context)?;
-                let varies = node.ty.element().unwrap_or(node.ty) == Type::TimestampTz || text.contains(char::is_alphabetic);
-                (text, if varies { value.to_text(node.ty, &DefaultEnv) } else { text.to_owned() })
-            }
-            (None, Some(value)) if node.ty.is_string() => value.as_str().map(|text| (text, text.to_owned())).unwrap_or_default(),
-            _ => continue,
+    for cast in casts {
+        let Some(text) = cast.args[0].as_literal().and_then(Datum::as_str) else { continue };
+        let varies = match cast.ty.element().unwrap_or(cast.ty) {
+            Type::TimestampTz | Type::RegClass => true,
+            Type::Date | Type::Time | Type::Timestamp => text.contains(char::is_alphabetic),
+            _ => false,
         };
-        if spellings.insert(text, fixed.clone()).is_some_and(|other| other != fixed) {
-            return Err(Error::unsupported(format!("using the literal '{text}' with two types in one definition")));
+        let value = Datum::from_text(text, cast.ty, context)?;
+        // Without a session, a time prints in UTC and a relation as its OID.
+        let fixed = if varies { value.to_text(cast.ty, &DefaultEnv) } else { text.to_owned() };
+        if spellings.insert(cast.args[0].location, fixed.clone()).is_some_and(|other| other != fixed) {
+            return Err(Error::unsupported(format!("comparing the literal '{text}' with two types in a definition")));
         }
     }
-    rewrite(expr, |expr| {
+    rewrite(tree, |expr| {
         if let ast::Expr::Value(literal) | ast::Expr::TypedString(ast::TypedString { value: literal, .. }) = expr
-            && let Some(fixed) = literal.clone().into_string().and_then(|text| spellings.get(text.as_str()))
+            && let Some(fixed) = spellings.get(&literal.span.start)
         {
             literal.value = ast::Value::SingleQuotedString(fixed.clone());
         }

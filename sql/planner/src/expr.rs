@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use sql_types::{Datum, Function, FunctionKind, Type, Volatility, cast_volatility};
+use sqlparser::tokenizer::Location;
 
 use crate::plan::Query;
 
@@ -20,6 +21,8 @@ pub struct Expr {
     pub args: Vec<Expr>,
     /// The result type.
     pub ty: Type,
+    /// Where a string literal starts in the statement. Empty for other expressions.
+    pub location: Location,
 }
 
 /// The operation of an [`Expr`].
@@ -202,7 +205,7 @@ impl std::ops::Not for Expr {
 impl Expr {
     /// An operation on operands.
     pub fn new(kind: ExprKind, args: Vec<Self>, ty: Type) -> Self {
-        Self { kind, args, ty }
+        Self { kind, args, ty, location: Location::empty() }
     }
 
     /// A constant.

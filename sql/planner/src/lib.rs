@@ -6,6 +6,7 @@
 mod bind;
 mod eval;
 mod expr;
+mod memory;
 mod parse;
 mod plan;
 pub mod schema;
@@ -16,11 +17,12 @@ mod subquery;
 pub use bind::{Catalog, bind, bind_query, bind_scalar, bind_type};
 pub use eval::{Context, Runtime, row_count};
 pub use expr::{ColumnId, Comparison, Expr, ExprKind, Subquery, SubqueryKind};
+pub use memory::{Budget, Memory};
 pub use parse::{RESERVED, identifier, parse_expr, parse_query, parse_tokens, parser, qualified_name, split, syntax_error};
 pub use plan::*;
 pub use simple::SimpleSelect;
 pub use statement::*;
-pub use subquery::SubqueryCache;
+pub use subquery::{SubqueryCache, SubqueryRows};
 
 /// The stack size of threads that parse, bind or run statements. The nesting limits keep an unoptimized build within it.
 pub const STACK_SIZE: usize = 256 << 20;

@@ -23,6 +23,8 @@ pub struct Bound {
     pub accesses: Vec<Access>,
     /// The data-modifying queries of the `WITH` clause, in order.
     pub modifying_ctes: Vec<ModifyingCte>,
+    /// The casts of the query's own string literals that are left for run time. Only [`crate::bind_query`] collects them.
+    pub literal_casts: Vec<Expr>,
 }
 
 /// An `INSERT`, `UPDATE` or `DELETE` in `WITH`.

@@ -1,48 +1,72 @@
 //! Runs subquery expressions, once for each combination of outer values.
 
 use std::collections::HashMap;
+use std::ops::Deref;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use sql_types::encoding::encode_row;
 use sql_types::{Datum, Error, Result, sqlstate};
 
 use crate::eval::any;
-use crate::{Context, Runtime, Subquery, SubqueryKind};
+use crate::memory::row_size;
+use crate::{Budget, Context, Memory, Runtime, Subquery, SubqueryKind};
 
-/// Results of correlated subqueries are no longer cached once they take this much memory.
+/// Results of correlated subqueries are no longer cached once they take this much memory, or an eighth of the statement's limit.
 const MAX_CORRELATED_BYTES: usize = 16 << 20;
 /// The approximate size of a cache entry without its key and rows.
 const ENTRY_BYTES: usize = 128;
 
-type Rows = Arc<Vec<Vec<Datum>>>;
+type Rows = Arc<SubqueryRows>;
+
+/// The result of a subquery. It counts against the statement's memory limit until it is dropped.
+pub struct SubqueryRows {
+    rows: Vec<Vec<Datum>>,
+    _budget: Budget,
+}
+
+impl Deref for SubqueryRows {
+    type Target = [Vec<Datum>];
+
+    fn deref(&self) -> &Self::Target {
+        &self.rows
+    }
+}
 
 /// The subquery results of one statement execution.
-#[derive(Default)]
-pub struct SubqueryCache(Mutex<Entries>);
+pub struct SubqueryCache {
+    entries: Mutex<Entries>,
+    memory: Memory,
+}
 
 #[derive(Default)]
 struct Entries {
     /// Keyed by the subquery's address and its encoded outer values. Holding the subquery keeps its address from being reused.
     results: HashMap<(usize, Vec<u8>), (Arc<Subquery>, Rows)>,
     correlated_bytes: usize,
-    bytes: usize,
 }
 
 impl SubqueryCache {
+    /// An empty cache, whose results are charged to `memory`.
+    pub fn new(memory: Memory) -> Self {
+        Self { entries: Mutex::default(), memory }
+    }
+
     /// Sets the result of an uncorrelated subquery, whose own query then never runs.
-    pub fn provide(&self, subquery: &Arc<Subquery>, rows: Vec<Vec<Datum>>) {
-        let mut entries = self.entries();
-        entries.bytes += rows.iter().flatten().map(Datum::memory_size).sum::<usize>();
-        entries.results.insert((Arc::as_ptr(subquery).addr(), Vec::new()), (subquery.clone(), Arc::new(rows)));
+    pub fn provide(&self, subquery: &Arc<Subquery>, rows: Vec<Vec<Datum>>) -> Result<()> {
+        let (rows, _) = self.charge(&[], rows)?;
+        self.entries().results.insert((Arc::as_ptr(subquery).addr(), Vec::new()), (subquery.clone(), rows));
+        Ok(())
     }
 
     fn entries(&self) -> MutexGuard<'_, Entries> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The memory that the cached results take.
-    pub fn memory_size(&self) -> usize {
-        self.entries().bytes
+    /// Reserves memory for a result, and also returns its size.
+    fn charge(&self, key: &[u8], rows: Vec<Vec<Datum>>) -> Result<(Rows, usize)> {
+        let (mut budget, bytes) = (self.memory.budget(), ENTRY_BYTES + key.len() + rows.iter().map(|row| row_size(row)).sum::<usize>());
+        budget.charge_bytes(bytes)?;
+        Ok((Arc::new(SubqueryRows { rows, _budget: budget }), bytes))
     }
 }
 
@@ -64,16 +88,16 @@ impl Subquery {
             rows.sort_unstable_by(|left, right| (has_null(left), left).cmp(&(has_null(right), right)));
             rows.dedup();
         }
-        let bytes = ENTRY_BYTES + key.1.len() + size_of_val(&rows[..]) + rows.iter().flatten().map(Datum::memory_size).sum::<usize>();
-        let mut entries = runtime.subqueries().entries();
+        let cache = runtime.subqueries();
+        let (rows, bytes) = cache.charge(&key.1, rows)?;
+        let mut entries = cache.entries();
         if !outer.is_empty() {
-            if self.is_volatile() || entries.correlated_bytes + bytes > MAX_CORRELATED_BYTES {
-                return Ok(Arc::new(rows));
+            if self.is_volatile() || entries.correlated_bytes + bytes > MAX_CORRELATED_BYTES.min(cache.memory.limit() / 8) {
+                return Ok(rows);
             }
             entries.correlated_bytes += bytes;
         }
-        entries.bytes += bytes;
-        Ok(entries.results.entry(key).or_insert((self.clone(), Arc::new(rows))).1.clone())
+        Ok(entries.results.entry(key).or_insert((self.clone(), rows)).1.clone())
     }
 
     pub(crate) async fn eval(self: &Arc<Self>, args: &[Datum], context: &Context<'_>, runtime: &dyn Runtime) -> Result<Datum> {

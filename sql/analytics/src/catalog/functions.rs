@@ -13,7 +13,10 @@ use super::{builtin, definitions, names, relation};
 pub(crate) fn call(name: &str, args: &[Datum], context: &Context) -> Result<Datum> {
     Ok(match (name, args) {
         ("regclassin", [Datum::Text(text)]) => names::parse_class(context, text)?.into(),
-        ("to_regclass", [Datum::Text(text)]) => names::parse_class(context, text).ok().into(),
+        ("to_regclass", [Datum::Text(text)]) => match names::parse_class(context, text) {
+            Err(error) if error.code == sqlstate::UNDEFINED_TABLE => Datum::Null,
+            found => found?.into(),
+        },
         ("regnamespacein", [Datum::Text(text)]) => names::parse_schema(context, text)?.into(),
         ("to_regnamespace", [Datum::Text(text)]) => names::parse_schema(context, text).ok().into(),
         ("regprocin", [Datum::Text(text)]) => builtin::parse_function(text)?,

@@ -81,6 +81,9 @@ pub(super) fn format_class(context: &Context, oid: Oid) -> Option<String> {
 
 pub(super) fn parse_class(context: &Context, text: &str) -> Result<Oid> {
     let parts = parse_qualified_name(text)?;
+    if let [.., schema, _] = &parts[..] {
+        context.check_schema_usage(schema)?;
+    }
     let oid = match &parts[..] {
         [name] => class_oid(context, None, name),
         [schema, name] => class_oid(context, Some(schema), name),

@@ -14,14 +14,14 @@ use std::sync::Arc;
 
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::compute::{SortOptions, cast};
-use datafusion::common::{Result, resources_err};
+use datafusion::common::Result;
 use datafusion::execution::TaskContext;
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::physical_expr::{LexOrdering, PhysicalSortExpr};
 use datafusion::physical_plan::sorts::sort::SortExec;
 use futures::{StreamExt, TryStreamExt, future, stream};
 use sql_executor::Context;
-use sql_planner::{ColumnId, Expr, Node, OutputColumn, Plan, Runtime, SortKey, row_count};
+use sql_planner::{ColumnId, Expr, Node, OutputColumn, Plan, SortKey, row_count};
 
 use crate::batch::{self, Column};
 use crate::estimate::{Estimates, as_scan};
@@ -124,10 +124,7 @@ impl Execution {
     /// Fails if the statement was interrupted, or has no memory for `bytes` more.
     fn check_limits(&self, bytes: usize) -> Result<()> {
         self.context.check_interrupt().map_err(external)?;
-        if bytes + self.task.memory_pool().reserved() + self.context.subqueries().memory_size() > self.context.memory_bytes() {
-            return resources_err!("no memory for {bytes} bytes");
-        }
-        Ok(())
+        self.context.memory().check(bytes).map_err(external)
     }
 
     fn reservation(&self) -> MemoryReservation {

@@ -60,7 +60,21 @@ impl Execution {
         T: Clone + Send + Sync + 'static,
         F: Future<Output = sql_types::Result<Vec<Row>>> + Send + 'static,
     {
-        self.source(label, columns, Box::new(move |context| stream::once(load(state.clone(), context)).boxed()))
+        self.source(
+            label,
+            columns,
+            Box::new(move |context| {
+                let mut budget = context.memory().budget();
+                let loading = load(state.clone(), context);
+                let batches = async move {
+                    let rows = loading.await?;
+                    rows.iter().try_for_each(|row| budget.charge(row))?;
+                    let rows = stream::iter(rows).inspect(move |row| budget.release(row));
+                    sql_types::Result::Ok(rows.chunks(batch::MAX_ROWS).map(Ok))
+                };
+                stream::once(batches).try_flatten().boxed()
+            }),
+        )
     }
 
     pub(super) fn scan(&self, scan: &TableScan, filter: Option<&Expr>, needed: &Needed, fetch: Option<usize>) -> Result<Operator> {
@@ -102,8 +116,16 @@ impl Execution {
 
     pub(super) fn shared(&self, columns: &[Column], expr: &Expr) -> Result<Operator> {
         let ExprKind::Subquery(subquery) = &expr.kind else { return internal_err!("a shared relation is not a subquery") };
-        Ok(self.loaded("CTE Scan", columns.to_vec(), (subquery.clone(), expr.args.clone()), |(subquery, outer), context| async move {
-            subquery.rows(&evaluate(&outer, &context).await?, &*context).await.map(Arc::unwrap_or_clone)
-        }))
+        let shared = (subquery.clone(), expr.args.clone());
+        let open = move |context: Arc<Context>| {
+            let (subquery, outer) = shared.clone();
+            let batches = async move {
+                let rows = subquery.rows(&evaluate(&outer, &context).await?, &*context).await?;
+                let copies = stream::iter(0..rows.len()).map(move |position| rows[position].clone());
+                sql_types::Result::Ok(copies.chunks(batch::MAX_ROWS).map(Ok))
+            };
+            stream::once(batches).try_flatten().boxed()
+        };
+        Ok(self.source("CTE Scan", columns.to_vec(), Box::new(open)))
     }
 }

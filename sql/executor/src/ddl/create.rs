@@ -95,7 +95,7 @@ impl Editor {
 
     /// `table` has columns already if it is a view being replaced.
     async fn create_from_query(&mut self, mut table: Table, definition: &QueryDefinition) -> Result<Option<u64>> {
-        let (bound, mut view) = bind_view(&self.context, sql_text::render(*definition.query.clone()))?;
+        let (bound, mut view) = bind_view(&self.context, &sql_text::render(*definition.query.clone()))?;
         ensure!(bound.parameters.is_empty(), FEATURE_NOT_SUPPORTED, "a parameter in the definition of a relation is not supported");
         ensure!(definition.columns.len() <= bound.columns.len(), SYNTAX_ERROR, "too many column names were specified");
         let is_recursive = bound.accesses.iter().any(|access| access.relation == table.oid);
@@ -145,9 +145,11 @@ impl Editor {
     }
 }
 
-fn bind_view(context: &Context, query: String) -> Result<(Bound, View)> {
+fn bind_view(context: &Context, text: &str) -> Result<(Bound, View)> {
     let resolver = Resolver { context, view: None, found: Mutex::default() };
-    let bound = bind_query(&parse_query(&query)?, &resolver)?;
+    let mut query = parse_query(text)?;
+    let bound = bind_query(&query, &resolver)?;
+    sql_text::fix_literals(context, &mut query, bound.literal_casts.iter())?;
     let mut sources = Vec::new();
     for ((schema, name), table) in std::mem::take(&mut *lock(&resolver.found)) {
         context.require_schema(&table.schema, Privilege::Usage)?;
@@ -156,7 +158,7 @@ fn bind_view(context: &Context, query: String) -> Result<(Bound, View)> {
         let columns = table.columns.iter().map(|column| (!column.dropped).then(|| column.name.clone())).collect();
         sources.push(ViewSource { schema, name, oid: table.oid, columns, used_columns });
     }
-    Ok((bound, View { query, sources, populated: false }))
+    Ok((bound, View { query: sql_text::render(query), sources, populated: false }))
 }
 
 type WrittenName = (Option<String>, String);

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sql_planner::Expr;
 use sql_planner::schema::{Constraint, ConstraintKind, ForeignKey, Oid, ReferentialAction, Table};
+use sql_planner::{Budget, Expr};
 use sql_storage::{Isolation, LockMode, LockWait, View};
 use sql_types::encoding::encode_row;
 use sql_types::{Datum, Error, Result};
@@ -17,7 +17,6 @@ use sql_types::{Datum, Error, Result};
 use super::writer::Change;
 use super::{Writer, concurrent_update, default_values};
 use crate::access::{AccessPath, column_in};
-use crate::context::Budget;
 use crate::rules::{Rules, format_values};
 use crate::scan::{Cursor, project};
 use crate::{Catalog, Context, Row, layout};

@@ -8,7 +8,7 @@ mod insert;
 mod modify;
 mod writer;
 
-use sql_planner::{Assignment, Expr};
+use sql_planner::{Assignment, Budget, Expr};
 use sql_types::{Datum, Error, Result};
 
 pub(crate) use self::compound::Compound;
@@ -17,7 +17,6 @@ pub use self::insert::CopyIn;
 pub(crate) use self::insert::Insert;
 pub(crate) use self::modify::Modify;
 pub(crate) use self::writer::{Writer, default_values};
-use crate::context::Budget;
 use crate::rules::Rules;
 use crate::{Context, Row};
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use sql_planner::Budget;
 use sql_types::{Datum, Error, Result};
 
-use crate::context::Budget;
 use crate::syntax::Direction;
 use crate::{Field, Row};
 

@@ -125,7 +125,8 @@ impl Binder<'_> {
     /// Casts the arguments to the types that the function takes.
     pub(super) fn apply(&mut self, function: Function, args: Vec<Expr>) -> Result<Expr> {
         let args = args.into_iter().zip(&function.args).map(|(arg, ty)| self.coerce(arg, *ty)).collect::<Result<_>>()?;
-        Ok(Expr { ty: function.ret, kind: ExprKind::Call(function), args })
+        let ty = function.ret;
+        Ok(Expr::new(ExprKind::Call(function), args, ty))
     }
 
     fn check_allowed(&self, kind: FunctionKind) -> Result<()> {

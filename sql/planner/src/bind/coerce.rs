@@ -30,6 +30,12 @@ impl Binder<'_> {
                 Err(_) => {}
             }
         }
+        if let Some(casts) = &mut self.literal_casts
+            && from == Type::Unknown
+            && self.view.is_none()
+        {
+            casts.push(cast.clone());
+        }
         Ok(cast)
     }
 

@@ -25,6 +25,14 @@ pub(super) fn rename(items: &mut [Item], alias: &ast::TableAlias) -> Result<()> 
     Ok(())
 }
 
+/// Whether a name is a reserved word that calls a function without parentheses.
+fn is_value_function(name: &ast::ObjectName) -> bool {
+    const NAMES: &str = "current_catalog current_date current_role current_schema current_time current_timestamp current_user \
+                         localtime localtimestamp session_user user";
+    let [ast::ObjectNamePart::Identifier(name)] = &name.0[..] else { return false };
+    name.quote_style.is_none() && NAMES.split(' ').any(|reserved| name.value.eq_ignore_ascii_case(reserved))
+}
+
 /// A `FROM` item that starts with a name.
 pub(super) struct NamedFactor<'a> {
     pub(super) name: &'a ast::ObjectName,
@@ -38,14 +46,15 @@ impl<'a> NamedFactor<'a> {
     pub(super) fn new(factor: &'a TableFactor) -> Result<Self> {
         match factor {
             TableFactor::Table { name, alias, args, with_hints, version, with_ordinality, partitions, json_path, sample, index_hints } => {
+                let arguments = args.as_ref().map(|args| &args.args[..]).or(is_value_function(name).then_some(&[]));
                 reject(&[
                     (sample.is_some(), "TABLESAMPLE"),
                     (!with_hints.is_empty() || !index_hints.is_empty(), "a table hint"),
                     (version.is_some() || !partitions.is_empty() || json_path.is_some(), "a version, partition or path after a table name"),
                     (args.as_ref().is_some_and(|args| args.settings.is_some()), "SETTINGS"),
-                    (*with_ordinality && args.is_none(), "WITH ORDINALITY on a table"),
+                    (*with_ordinality && arguments.is_none(), "WITH ORDINALITY on a table"),
                 ])?;
-                Ok(Self { name, alias: alias.as_ref(), args: args.as_ref().map(|args| &args.args[..]), ordinality: *with_ordinality })
+                Ok(Self { name, alias: alias.as_ref(), args: arguments, ordinality: *with_ordinality })
             }
             TableFactor::Function { lateral: _, name, args, with_ordinality, alias } => {
                 Ok(Self { name, alias: alias.as_ref(), args: Some(args), ordinality: *with_ordinality })

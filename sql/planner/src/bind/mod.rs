@@ -53,7 +53,7 @@ pub fn bind(statement: &ast::Statement, catalog: &dyn Catalog, declared: &[Optio
 
 /// Binds the query of a view, cursor or `CREATE TABLE AS`.
 pub fn bind_query(query: &ast::Query, catalog: &dyn Catalog) -> Result<Bound> {
-    let mut binder = Binder { catalog: Some(catalog), ..Binder::default() };
+    let mut binder = Binder { catalog: Some(catalog), literal_casts: Some(Vec::new()), ..Binder::default() };
     let query = binder.query(query)?;
     Ok(binder.into_bound(BoundStatement::Query(query.clone()), query.columns))
 }
@@ -106,6 +106,8 @@ struct Binder<'a> {
     parameters: Vec<Type>,
     accesses: Vec<Access>,
     modifying_ctes: Vec<ModifyingCte>,
+    /// Present if [`Bound::literal_casts`] is wanted.
+    literal_casts: Option<Vec<Expr>>,
     /// Set until the `WITH` clause of the outermost statement is bound. No other may modify data.
     at_top_level: bool,
     depth: usize,
@@ -116,7 +118,14 @@ struct Binder<'a> {
 impl Binder<'_> {
     fn into_bound(self, statement: BoundStatement, columns: Vec<OutputColumn>) -> Bound {
         let parameters = self.parameters.into_iter().map(|ty| if ty == Type::Unknown { Type::Text } else { ty }).collect();
-        Bound { statement, parameters, columns, accesses: self.accesses, modifying_ctes: self.modifying_ctes }
+        Bound {
+            statement,
+            parameters,
+            columns,
+            accesses: self.accesses,
+            modifying_ctes: self.modifying_ctes,
+            literal_casts: self.literal_casts.unwrap_or_default(),
+        }
     }
 
     fn new_column(&mut self) -> ColumnId {

@@ -170,7 +170,7 @@ impl Binder<'_> {
 
     fn like(&mut self, symbol: &str, value: &Ast, pattern: &Ast, escape: Option<&ast::ValueWithSpan>) -> Result<Expr> {
         let (value, pattern) = (self.expr(value)?, self.expr(pattern)?);
-        let pattern = match escape.map(|escape| self.value(&escape.value)).transpose()? {
+        let pattern = match escape.map(|escape| self.value(escape)).transpose()? {
             escape if symbol == "~" => self.call("similar_to_escape", [pattern].into_iter().chain(escape).collect())?,
             Some(escape) => self.call("like_escape", vec![pattern, escape])?,
             None => pattern,

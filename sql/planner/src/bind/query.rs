@@ -123,9 +123,13 @@ impl Binder<'_> {
     }
 
     pub(super) fn selection(&mut self, query: &ast::Query) -> Result<Selection> {
+        self.selection_with(query, &Tail::default())
+    }
+
+    fn selection_with(&mut self, query: &ast::Query, outer: &Tail) -> Result<Selection> {
         let visible = self.ctes.len();
         self.define_ctes(query)?;
-        let selection = self.body(&query.body, &Tail::new(query)?);
+        let selection = self.body(&query.body, &Tail::new(query)?.merge(outer)?);
         self.ctes.truncate(visible);
         selection
     }
@@ -163,7 +167,7 @@ impl Binder<'_> {
         self.count_operator()?;
         let selection = match body {
             ast::SetExpr::Select(select) => return self.select(select, tail),
-            ast::SetExpr::Query(query) => self.selection(query)?,
+            ast::SetExpr::Query(query) => return self.selection_with(query, tail),
             ast::SetExpr::Values(values) => self.values(values)?,
             ast::SetExpr::SetOperation { left, op, set_quantifier, right } => {
                 let kind = match op {

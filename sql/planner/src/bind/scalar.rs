@@ -122,13 +122,13 @@ impl Binder<'_> {
             Ast::Identifier(name) => self.column(std::slice::from_ref(name)),
             Ast::CompoundIdentifier(parts) => self.column(parts),
             Ast::QualifiedWildcard(name, _) => qualified_name(name).and_then(|(schema, name)| self.whole_row(schema.as_deref(), &name)),
-            Ast::Value(value) => self.value(&value.value),
+            Ast::Value(value) => self.value(value),
             Ast::Nested(inner) => self.expr(inner),
             Ast::Cast { kind: ast::CastKind::Cast | ast::CastKind::DoubleColon, expr, data_type, array: false, format: None } => {
                 self.cast(expr, bind_type(data_type)?)
             }
             Ast::TypedString(ast::TypedString { data_type, value, uses_odbc_syntax: false }) => {
-                let (value, (ty, typmod)) = (self.value(&value.value)?, bind_type(data_type)?);
+                let (value, (ty, typmod)) = (self.value(value)?, bind_type(data_type)?);
                 // Unlike a cast, `char 'abc'` implies no length.
                 let unlimited = matches!(data_type, ast::DataType::Char(None) | ast::DataType::Character(None));
                 self.explicit_cast(value, (ty, if unlimited { sql_types::NO_TYPMOD } else { typmod }))
@@ -184,14 +184,14 @@ impl Binder<'_> {
         }))
     }
 
-    pub(super) fn value(&mut self, value: &ast::Value) -> Result<Expr> {
+    pub(super) fn value(&mut self, ast::ValueWithSpan { value, span }: &ast::ValueWithSpan) -> Result<Expr> {
         use ast::Value;
         match value {
             Value::SingleQuotedString(text)
             | Value::EscapedStringLiteral(text)
             | Value::UnicodeStringLiteral(text)
             | Value::DollarQuotedString(ast::DollarQuotedString { value: text, tag: _ }) => {
-                Ok(Expr::literal(sql_types::utf8(text.as_bytes())?, Type::Unknown))
+                Ok(Expr { location: span.start, ..Expr::literal(sql_types::utf8(text.as_bytes())?, Type::Unknown) })
             }
             Value::NationalStringLiteral(text) => self.coerce(Expr::literal(text.as_str(), Type::Unknown), Type::Bpchar),
             Value::Boolean(value) => Ok(Expr::literal(*value, Type::Bool)),

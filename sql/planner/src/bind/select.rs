@@ -18,7 +18,7 @@ pub(super) struct Tail<'a> {
     order: &'a [ast::OrderByExpr],
     limit: Option<ast::Expr>,
     offset: Option<&'a ast::Expr>,
-    locks: &'a [ast::LockClause],
+    locks: Vec<ast::LockClause>,
 }
 
 impl<'a> Tail<'a> {
@@ -31,7 +31,7 @@ impl<'a> Tail<'a> {
             (format_clause.is_some(), "FORMAT"),
             (!pipe_operators.is_empty(), "the pipe operator"),
         ])?;
-        let mut tail = Self { locks, ..Self::default() };
+        let mut tail = Self { locks: locks.clone(), ..Self::default() };
         match order_by {
             Some(ast::OrderBy { kind: ast::OrderByKind::Expressions(order), interpolate: None }) => tail.order = order,
             Some(other) => return Err(Error::unsupported(other)),
@@ -52,6 +52,24 @@ impl<'a> Tail<'a> {
             }
         }
         Ok(tail)
+    }
+
+    /// Adds the clauses after a closing parenthesis, which mean the same as inside it: `(... LIMIT 1) ORDER BY x` sorts first.
+    pub(super) fn merge(self, outer: &Self) -> Result<Self> {
+        let clauses = [
+            (!self.order.is_empty() && !outer.order.is_empty(), "ORDER BY"),
+            (self.offset.is_some() && outer.offset.is_some(), "OFFSET"),
+            (self.limit.is_some() && outer.limit.is_some(), "LIMIT"),
+        ];
+        if let Some((_, clause)) = clauses.iter().find(|(is_repeated, _)| *is_repeated) {
+            return Err(Error::syntax(format!("multiple {clause} clauses not allowed")));
+        }
+        Ok(Self {
+            order: if self.order.is_empty() { outer.order } else { self.order },
+            limit: self.limit.or_else(|| outer.limit.clone()),
+            offset: self.offset.or(outer.offset),
+            locks: [self.locks, outer.locks.clone()].concat(),
+        })
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -314,7 +332,7 @@ impl Binder<'_> {
         if !keys.is_empty() {
             plan = plan.then(Node::Sort(keys));
         }
-        let locks = self.row_locks(tail.locks)?;
+        let locks = self.row_locks(&tail.locks)?;
         if !locks.is_empty() {
             plan = plan.then(Node::Lock(locks));
         }
