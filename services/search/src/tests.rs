@@ -308,6 +308,14 @@ fn writes_between_slices_neither_hide_nor_repeat_a_document() {
 }
 
 #[test]
+fn a_partition_move_does_not_visit_the_documents_of_other_partitions() {
+    let mut fixture = Fixture::new("n NUMERIC");
+    (0..2 * limits::SLICE_UNITS).for_each(|n| fixture.put(&n.to_string(), &[("n", b"1")]));
+    fixture.index.replace_partition(u8::MAX, &mut fixture.running);
+    assert!(fixture.index.catch_up(&fixture.hashes, &mut fixture.running));
+}
+
+#[test]
 fn a_selective_query_does_not_read_its_broad_clauses() {
     let mut fixture = Fixture::new("n NUMERIC t TAG");
     (0..5000).for_each(|n| fixture.put(&n.to_string(), &[("n", n.to_string().as_bytes()), ("t", format!("all,t{n}").as_bytes())]));

@@ -67,6 +67,7 @@ pub(crate) struct Documents {
     tables: Vec<HashTable<(u32, DocId)>>,
     hasher: FixedState,
     live: RoaringBitmap,
+    by_partition: Vec<RoaringBitmap>,
     /// Released IDs. The lowest is reused first, which keeps pages and bitmaps dense.
     free: RoaringBitmap,
     len: usize,
@@ -82,7 +83,7 @@ impl Documents {
     pub(super) fn new(seed: u64) -> Documents {
         let (live, free) = Default::default();
         let (tables, hasher) = (vec![HashTable::new(); 256], FixedState::with_seed(seed));
-        Documents { slots: Slots::new(), tables, hasher, live, free, len: 0, cell_bytes: 0 }
+        Documents { slots: Slots::new(), tables, hasher, live, by_partition: vec![RoaringBitmap::new(); 256], free, len: 0, cell_bytes: 0 }
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -91,6 +92,10 @@ impl Documents {
 
     pub(crate) fn ids(&self) -> &RoaringBitmap {
         &self.live
+    }
+
+    pub(super) fn ids_in(&self, partition: u8) -> &RoaringBitmap {
+        &self.by_partition[usize::from(partition)]
     }
 
     pub(crate) fn get(&self, id: DocId) -> Option<&Document> {
@@ -112,6 +117,7 @@ impl Documents {
         let id = self.free.min().unwrap_or(self.len as DocId);
         self.free.remove(id);
         self.live.insert(id);
+        self.by_partition[usize::from(partition)].insert(id);
         self.len += 1;
         let (table, hash) = self.locate(key);
         self.tables[table].insert_unique(spread(hash), (hash, id), |entry| spread(entry.0));
@@ -139,13 +145,15 @@ impl Documents {
             table.shrink_to_fit(|entry| spread(entry.0));
         }
         self.live.remove(id);
+        self.by_partition[usize::from(document.partition)].remove(id);
         self.free.insert(id);
         self.len -= 1;
         self.cell_bytes -= allocation_bytes(document.cells.len());
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.slots.bytes() + self.cell_bytes + size_of_val(&*self.tables) + self.len * TABLE_ENTRY_BYTES
+        let partition_bytes = size_of_val(&*self.by_partition) + self.len * size_of::<u16>();
+        self.slots.bytes() + self.cell_bytes + partition_bytes + size_of_val(&*self.tables) + self.len * TABLE_ENTRY_BYTES
     }
 
     pub(super) fn into_garbage(self) -> impl Iterator<Item = ()> {

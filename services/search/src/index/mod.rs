@@ -17,6 +17,7 @@ use crate::{Execution, KeyFilter, Partial, Partitions, Schema};
 use documents::{Documents, cells, number_of, push_cell};
 use hnsw::Vectors;
 use retries::Retries;
+use roaring::RoaringBitmap;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use store::{Error, Result};
@@ -66,8 +67,8 @@ pub struct Index {
     retries: Retries,
     /// The partitions left to backfill, each with its scan cursor.
     backfill: VecDeque<(u8, u32)>,
-    /// Replaced partitions whose documents are being rechecked, and the next ID to visit.
-    sweep: Option<(Partitions, DocId)>,
+    /// The documents of replaced partitions, which must be rechecked.
+    stale: RoaringBitmap,
     failures: u64,
     last_failure: Option<(Vec<u8>, String)>,
     scratch: Vec<u8>,
@@ -100,7 +101,7 @@ impl Index {
             expiries: Ordered::new(),
             retries: Retries::default(),
             backfill: (0..=u8::MAX).map(|partition| (partition, 0)).collect(),
-            sweep: None,
+            stale: RoaringBitmap::new(),
             failures: 0,
             last_failure: None,
             scratch: Vec::new(),
@@ -194,9 +195,7 @@ impl Index {
     pub fn replace_partition<T>(&mut self, partition: u8, running: &mut [Execution<T>]) {
         self.backfill.retain(|(other, _)| *other != partition);
         self.backfill.push_back((partition, 0));
-        let (stale, next) = self.sweep.get_or_insert_default();
-        stale.insert(partition);
-        *next = 0;
+        self.stale |= self.documents.ids_in(partition);
         running.iter_mut().for_each(|query| query.restrict(!Partitions::from_iter([partition])));
     }
 
@@ -205,15 +204,14 @@ impl Index {
         let mut units = 0;
         while units < SLICE_UNITS {
             units += 1;
-            let recheck = if let Some((partition, cursor)) = self.backfill.pop_front() {
+            let recheck = if let Some(id) = self.stale.max() {
+                self.stale.remove(id);
+                self.documents.get(id).map(|_| id)
+            } else if let Some((partition, cursor)) = self.backfill.pop_front() {
                 if let Some(next) = source.scan(partition, cursor, &mut |key| units += self.refresh(source, key, running)) {
                     self.backfill.push_front((partition, next));
                 }
                 None
-            } else if let Some((stale, next)) = self.sweep {
-                let id = self.documents.ids().range(next..).next();
-                self.sweep = id.map(|id| (stale, id + 1));
-                id.filter(|id| stale.contains(self.documents[*id].partition))
             } else if let Some(key) = self.retries.first_due(source.now()) {
                 units += self.refresh(source, &key, running);
                 None
@@ -244,12 +242,17 @@ impl Index {
 
     /// Whether [`Index::catch_up`] or [`Index::link_vectors`] has work, even without a query.
     pub fn has_work(&self) -> bool {
-        !self.backfill.is_empty() || self.sweep.is_some() || self.pending_vectors() > 0
+        !self.backfill.is_empty() || !self.stale.is_empty() || self.pending_vectors() > 0
+    }
+
+    /// Whether [`Index::catch_up`] will scan for documents next, and so may need more memory.
+    pub fn is_backfilling(&self) -> bool {
+        self.stale.is_empty() && !self.backfill.is_empty()
     }
 
     /// The completed fraction of the backfill.
     pub fn progress(&self) -> f64 {
-        1.0 - self.backfill.len().max(usize::from(self.sweep.is_some())) as f64 / 256.0
+        1.0 - self.backfill.len().max(usize::from(!self.stale.is_empty())) as f64 / 256.0
     }
 
     fn pending_vectors(&self) -> u64 {
