@@ -13,13 +13,15 @@ use search::{Error, Execution, Partial, Partitions, Verb};
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::partitions::State;
 use shards::wal::Lsn;
-use shards::{Db, PartitionId};
+use shards::{Db, Eviction, PartitionId};
 use std::sync::Arc;
 
 /// Unfinished queries per index and core.
 const RUNNING_MAX: usize = 1024;
 /// How many of them take turns. The others wait after their first slice, which bounds the memory of partial results.
 const ACTIVE_MAX: usize = 16;
+/// A backfill may exceed `maxmemory` by one part in this many, so that a full server can rebuild its indexes after a restart.
+const BACKFILL_MARGIN_DIVISOR: u64 = 10;
 
 impl<K: Kernel> Core<K> {
     /// Whether [`Core::poll_indexes`] should run again without sleeping.
@@ -82,6 +84,10 @@ impl<K: Kernel> Core<K> {
         if self.executor.shard.has_indexed_changes() {
             self.indexes.apply_changes(&mut self.executor.shard, seed, now);
         }
+        let (max, is_backfilling) =
+            (self.executor.settings.memory_bytes_max, self.indexes.local.iter().any(|local| local.index.is_backfilling()));
+        self.indexes.is_out_of_memory =
+            is_backfilling && max > 0 && self.publish_memory_usage().saturating_sub(max) > max / BACKFILL_MARGIN_DIVISOR;
         orphans.iter().for_each(|orphan| self.fail_without_index(&orphan.context));
     }
 
@@ -102,7 +108,7 @@ impl<K: Kernel> Core<K> {
         let pending = Pending { query: query.clone(), from, handle, deadline, busy_ns: 0, to_delete: Vec::new() };
         let found = self.indexes.local.iter().position(|local| local.db == request.db && *local.index.schema() == plan.schema);
         let Some(at) = found else { return self.fail_without_index(&pending) };
-        let is_current = self.catch_up(at);
+        let is_current = !self.indexes.is_paused(at) && self.catch_up(at);
         let partitions = self.searchable_partitions() & plan.partial.unwrap_or(Partitions::ALL);
         let LocalIndex { index, running, .. } = &mut self.indexes.local[at];
         if plan.verb == Verb::Info {
@@ -174,12 +180,16 @@ impl<K: Kernel> Core<K> {
         let (now, is_draining) = (self.now.monotonic, self.is_draining());
         let mut expired = Vec::new();
         for LocalIndex { index, running, .. } in &mut self.indexes.local {
-            let overdue = running.extract_if(.., |execution| is_draining || execution.context.deadline <= now);
-            expired.extend(overdue.map(|execution| (execution.context, index.progress())));
+            let is_paused = self.indexes.is_out_of_memory && index.is_backfilling();
+            let cannot_finish = is_draining || (is_paused && self.executor.settings.policy == Eviction::NoEviction);
+            let overdue = running.extract_if(.., |execution| cannot_finish || execution.context.deadline <= now);
+            expired.extend(overdue.map(|execution| (execution.context, index.progress(), is_paused)));
         }
-        for (pending, progress) in expired {
+        for (pending, progress, is_paused) in expired {
             let error = if is_draining {
                 Error::new("TRYAGAIN", "the server is shutting down")
+            } else if is_paused {
+                Error::new("OOM", "the index does not fit in 'maxmemory'; free memory, raise the limit or drop the index")
             } else if progress < 1.0 {
                 Error::new("TIMEOUT", "the index is still being built; FT.INFO shows the progress")
             } else {

@@ -51,6 +51,8 @@ pub(crate) struct Indexes {
     link_after_ns: u64,
     /// The core's command count when vectors were last linked.
     commands_seen: u64,
+    /// Backfills are paused until memory is freed.
+    is_out_of_memory: bool,
     garbage: Vec<Box<dyn Iterator<Item = ()> + Send>>,
 }
 
@@ -131,7 +133,11 @@ impl Indexes {
     /// The next index with queries or background work, in rotation.
     fn next_busy(&self) -> Option<usize> {
         let mut positions = (1..=self.local.len()).map(|step| (self.last_served + step) % self.local.len());
-        positions.find(|at| !self.local[*at].running.is_empty() || self.local[*at].index.has_work())
+        positions.find(|&at| !self.is_paused(at) && (!self.local[at].running.is_empty() || self.local[at].index.has_work()))
+    }
+
+    fn is_paused(&self, at: usize) -> bool {
+        self.is_out_of_memory && self.local[at].index.is_backfilling()
     }
 
     fn free_garbage(&mut self) {
