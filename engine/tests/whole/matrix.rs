@@ -97,6 +97,12 @@ fn a_stranger_may_only_say_who_it_is() {
     let mut stranger = world.client();
     for (_, command) in commands().into_iter().filter(|(_, command)| !command.flags.has(Flags::NO_AUTH)) {
         let told = world.ask(&mut stranger, &request(command));
+        // As in Redis, a longer request closes an unauthenticated connection.
+        if command.arity.unsigned_abs() > 10 {
+            assert_eq!(told.to_string(), "-ERR Protocol error: unauthenticated multibulk length");
+            stranger = world.client();
+            continue;
+        }
         assert!(matches!(&told, Value::Error(why) if why.contains("NOAUTH ")), "{}: {told}", command.full_name);
     }
 }

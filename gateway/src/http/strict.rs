@@ -76,13 +76,15 @@ mod tests {
     async fn send(method: &str, uri: &str, body: &str) -> (u16, String) {
         let socket = format!("@corewheel-test-strict-{}", std::process::id());
         let config = json!({"door": socket, "secret": "", "http": [], "grpc": [], "takes_over": false, "only_tls": false});
-        let pool = Pool::connect(&serde_json::from_value(config).unwrap());
+        let setup = crate::Setup::from(serde_json::from_value::<crate::Config>(config).unwrap());
+        let pool = Pool::connect(&setup.config);
         let request = Request::builder()
             .method(method.to_uppercase().as_str())
             .uri(uri)
             .header("host", "localhost")
             .header("content-type", "application/json")
             .header("content-length", body.len())
+            .extension(std::sync::Arc::new(setup))
             .extension(ConnectInfo(SocketAddr::from(([127, 0, 0, 1], 1))));
         let response = router(pool.clone(), crate::store::Stores::new(pool), Backups::new(None))
             .call(request.body(Body::from(body.to_owned())).unwrap())
