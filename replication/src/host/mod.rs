@@ -60,7 +60,7 @@ impl Shard {
                 self.run(Rc::new(platform), wake).await
             };
             let result = match &executor {
-                Some(executor) => executor.run(main),
+                Some(executor) => uring::run(executor, main).map_err(Error::runtime)?,
                 None => tokio.block_on(main),
             };
             tokio.shutdown_timeout(Duration::from_secs(1));

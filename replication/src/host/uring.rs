@@ -4,16 +4,48 @@ use crate::platform::{AsyncRead, AsyncWrite, File, Pending, ReadBuf, Socket};
 use glommio::io::{DmaFile, OpenOptions, PollState, PollableFd};
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 use socket2::{Domain, Type};
+use std::future::poll_fn;
 use std::io::{self, ErrorKind, Read};
 use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::path::Path;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
+use std::thread;
 use std::time::Duration;
+
+/// The longest that the executor can sleep while a task is runnable.
+const WATCHDOG_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) fn executor() -> Option<LocalExecutor> {
     let builder = LocalExecutorBuilder::new(Placement::Unbound).io_memory(256 << 10).preempt_timer(Duration::from_millis(10));
     builder.make().inspect_err(|error| tracing::warn!("replication uses epoll, because glommio cannot start: {error}")).ok()
+}
+
+/// Runs `main` while a watchdog thread wakes the executor periodically.
+///
+/// If the thread is descheduled until the preemption timer that it has just set expires, glommio 0.12 runs no task and then sleeps,
+/// although some are runnable. Without pending I/O, as during log recovery, it never wakes. A glommio timer cannot prevent this,
+/// because the task that would set it again may be among the runnable ones.
+pub(super) fn run<T>(executor: &LocalExecutor, main: impl Future<Output = T>) -> io::Result<T> {
+    let ((sender, wakers), (stop, stopped)) = (flume::bounded::<Waker>(1), flume::bounded::<()>(0));
+    let watchdog = thread::Builder::new().name("replication-wd".into()).spawn(move || {
+        let Ok(waker) = wakers.recv() else { return };
+        while stopped.recv_timeout(WATCHDOG_INTERVAL) == Err(flume::RecvTimeoutError::Timeout) {
+            waker.wake_by_ref();
+        }
+    })?;
+    // `spawn` polls the task at once, so the first poll of `main` is covered too.
+    let idle = executor.spawn(async move {
+        let _ = sender.send(poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
+        std::future::pending::<()>().await;
+    });
+    Ok(executor.run(async move {
+        let output = main.await;
+        drop(stop);
+        let _ = watchdog.join();
+        drop(idle);
+        output
+    }))
 }
 
 pub(super) struct Listener(PollableFd<TcpListener>);
