@@ -1,7 +1,9 @@
 """Partitions move between groups with all their data, and their clients are redirected."""
 
 import contextlib
+import itertools
 import os
+import socket
 import sys
 import threading
 from collections import Counter
@@ -13,8 +15,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
 from judge.replica_data import CORES, error_of, stale, write_every_type
-from judge.replica_set import Node, Refused, wait_for
-from judge.sharded import ShardedCluster
+from judge.replica_set import TIMEOUT_S, Node, Refused, wait_for
+from judge.sharded import PARTITION_SLOTS, ShardedCluster, slot_of
 
 BLOCKING = ["BLPOP queue 0", "BLMOVE {m}from {m}to LEFT LEFT 0", "XREAD BLOCK 0 STREAMS stream $", "KV.WATCH other BLOCK 0"]
 BLOCKING += ["JOB.CLAIM idle LEASE 1000 BLOCK 0"]
@@ -31,6 +33,45 @@ def contents(node: Node) -> list[Any]:
     return [node.call(*command.split()) for command in commands]
 
 
+def drain_with_requests_in_progress(cluster: ShardedCluster, source: Node) -> None:
+    """MIGRATE holds no lock while it waits for its target, so only the drain keeps the key that it will delete from moving."""
+    # Partition 255 moves first.
+    names = (name for name in map(str, itertools.count()) if slot_of(name) // PARTITION_SLOTS == 255)
+    key, stream = next(names), next(names)
+    source.call("SET", key, "value")
+    source.call("XADD", stream, "1-0", "field", "old")
+    with contextlib.ExitStack() as stack:
+        migrating, *readers = (stack.enter_context(source.client()) for _ in range(13))
+        writer = stack.enter_context(resp.Client(source.call("CLUSTER", "SLOTS")[-1][2][1], timeout=TIMEOUT_S))
+        blocked = info(source, "blocked_clients")
+        for reader in readers:
+            reader.send(resp.encode(["XREAD", "BLOCK", "0", "STREAMS", stream, "$"]))
+        wait_for("the readers to block", lambda: info(source, "blocked_clients") == blocked + len(readers))
+        listener = stack.enter_context(socket.create_server((source.host, 0)))
+        listener.settimeout(TIMEOUT_S)
+        migrating.send(resp.encode(["MIGRATE", *listener.getsockname(), key, 0, 600_000]))
+        peer = stack.enter_context(listener.accept()[0])
+
+        def attempts() -> int:
+            return info(source, "partition_moves_aborted") + info(source, "partitions_sent")
+
+        awaited = info(source, "total_blocking_keys")
+        cluster.drain("main", wait=False)
+        wait_for("the readers to be held", lambda: info(source, "total_blocking_keys") < awaited or attempts())
+        # After the abort, a write on the stream's own core overtakes the reads that other cores repeat.
+        assert writer.call("XADD", stream, "2-0", "field", "new") == b"2-0"
+        wait_for("the attempt to end", attempts)
+        assert info(source, "partitions_sent") == 0
+        for reader in readers:
+            assert reader.value() == [[stream.encode(), [[b"2-0", [b"field", b"new"]]]]]
+        source.call("DEL", stream)
+        # The replies to SELECT and RESTORE.
+        peer.sendall(b"+OK\r\n" * 2)
+        assert migrating.value() == b"OK"
+    cluster.wait_moved()
+    assert cluster.call("EXISTS", key) == 0
+
+
 def everything_moves(cluster: ShardedCluster, source: Node, target: Node) -> None:
     write_every_type(source)
     source.call("JOB.ADD", "mail", "payload")
@@ -44,7 +85,7 @@ def everything_moves(cluster: ShardedCluster, source: Node, target: Node) -> Non
             client.send(resp.encode(command.split()) + resp.encode(["PING"]))
         wait_for("the clients to block", lambda: info(source, "blocked_clients") == len(BLOCKING))
 
-        cluster.drain("main")
+        drain_with_requests_in_progress(cluster, source)
         for client in blocked:
             assert str(client.value()).startswith("MOVED ") and client.value() == b"PONG"
         assert tracking.raw() == b">2\r\n$10\r\ninvalidate\r\n*1\r\n$6\r\nstring\r\n"

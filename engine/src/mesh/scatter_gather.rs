@@ -179,9 +179,9 @@ pub enum ShardQuery {
 }
 
 impl ShardQuery {
-    /// Whether the query reads the whole keyspace, and so takes a position in the request order.
+    /// Whether the query takes a position in the request order: it reads the whole keyspace, or must follow its client's writes.
     pub(crate) fn is_ordered(&self) -> bool {
-        matches!(self, ShardQuery::Run(..) | ShardQuery::Index(_))
+        matches!(self, ShardQuery::Run(..) | ShardQuery::Index(_) | ShardQuery::Pin(_))
     }
 
     /// Whether the query can be rejected without losing a state change.

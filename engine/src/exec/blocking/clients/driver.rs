@@ -19,8 +19,9 @@ use shards::wire::{Reply, put_request};
 impl<K: Kernel> Core<K> {
     /// Starts a blocking request whose keys are on core `to`, or on several cores if `None`.
     pub(crate) fn begin_wait(&mut self, id: ConnId, to: Option<CoreId>, request: Request, hash: u32, slot: Slot) {
-        if to.is_none() && streams::floats(request.args()) {
-            return self.pin_and_wait(id, request);
+        // An aborted move repeats the request, which must then start from the same IDs.
+        if (to.is_none() || self.shared.groups.is_sharded()) && streams::floats(request.args()) {
+            return self.pin_and_wait(id, to, request, hash, slot);
         }
         let Some(conn) = self.connection(id) else { return };
         let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
@@ -89,8 +90,8 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// Resolves relative stream IDs such as `$` on all cores, then starts the blocking request.
-    fn pin_and_wait(&mut self, id: ConnId, request: Request) {
+    /// Resolves relative stream IDs such as `$` on core `to` or on all cores, then starts the blocking request.
+    fn pin_and_wait(&mut self, id: ConnId, to: Option<CoreId>, request: Request, hash: u32, slot: Slot) {
         let question = ShardQuery::Pin(request.clone());
         let then = move |core: &mut Core<K>, id: ConnId, findings: Vec<ShardResponse>, _: &mut Reply<'_>| {
             let args = request.args();
@@ -104,9 +105,16 @@ impl<K: Kernel> Core<K> {
             }
             let pinned = Request::of(request.command, request.db, request.proto, words.iter().map(|word| &word[..]));
             core.unstall(id, Stalls::JOINT);
-            core.begin_wait(id, None, Request { no_touch: request.no_touch, ..pinned }, 0, Slot(0));
+            core.begin_wait(id, to, Request { no_touch: request.no_touch, ..pinned }, hash, slot);
+            // A move may have begun since the request was admitted.
+            if !core.moves.admits(&request) {
+                core.retry_wait(id);
+            }
         };
-        self.scatter(id, question, Box::new(then));
+        match to {
+            Some(to) => self.scatter_to(id, &[to], question, Box::new(then)),
+            None => self.scatter(id, question, Box::new(then)),
+        }
     }
 
     fn begin_search(&mut self, ticket: ReplyHandle, request: Request) {
