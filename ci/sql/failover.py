@@ -17,7 +17,7 @@ import psycopg
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge.replica_set import ReplicaSet, wait_for
-from judge.sharded import MOVES_TIMEOUT_S, ShardedCluster
+from judge.sharded import MOVES_TIMEOUT_S, PARTITION_SLOTS, ShardedCluster, slot_of
 from judge.sql import Connection, Endpoint, SqlServer, outcome, sql_process
 
 QUICK = "--quick" in sys.argv
@@ -167,6 +167,35 @@ class Slow(unittest.TestCase):
                 cluster.drain("other", wait=False)
                 wait_for("the database to move", lambda: cluster.owner(store) == "main", MOVES_TIMEOUT_S)
                 progress()
+
+    def test_a_move_finishes_while_the_first_group_is_down(self) -> None:
+        with ShardedCluster(os.environ["COREWHEEL"], nodes=1) as cluster:
+            group = cluster.create_group("source")
+            endpoint = Endpoint.enable(group.nodes[0])
+            source = cluster.start_group("source", group).leader()
+            cluster.drain("main")
+            target = cluster.add_group("target").leader()
+            databases = {}
+            with endpoint.wait_ready() as admin:
+                for number in range(8):
+                    admin.execute(f"CREATE DATABASE d{number}")
+                for name, store in admin.execute("SELECT datname, 'sql/' || oid::text FROM pg_database WHERE datname LIKE 'd_'").fetchall():
+                    databases[slot_of(store) // PARTITION_SLOTS] = connection = self.enterContext(endpoint.connect(dbname=name))
+                    connection.execute("CREATE TABLE t (v text); INSERT INTO t VALUES (repeat('x', 300000))")
+            cluster.drain("source", "RATE", 100_000, wait=False)
+
+            def moving() -> list[int]:
+                return [move["partition"] for move in cluster.map()["active"] if move["to"] == 2 and move["partition"] in databases]
+
+            def sent_bytes() -> int:
+                return int(source.call("INFO", "cluster").split(b"partition_bytes_sent:")[1].split()[0])
+
+            [partition], before = wait_for("a database's move", moving, MOVES_TIMEOUT_S), sent_bytes()
+            key = next(key for key in map(str, itertools.count()) if slot_of(key) // PARTITION_SLOTS == partition)
+            wait_for("the copy to start", lambda: sent_bytes() > before or target.call("EXISTS", key) == 0)
+            cluster.first.nodes[0].kill()
+            wait_for("the move to finish", lambda: target.call("EXISTS", key) == 0)
+            self.assertEqual(outcome(databases[partition], "SELECT length(v) FROM t"), [(300000,)])
 
     def test_bank_across_a_snapshot_and_a_crash(self) -> None:
         with SqlServer() as server, Bank([server]).running() as progress:

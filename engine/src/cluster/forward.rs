@@ -71,7 +71,7 @@ fn route(mut stream: UnixStream, shared: &SharedState, gateway: &GatewaySocket, 
     if let Some(view) = shared.groups.view().filter(|_| is_routed) {
         let group = match (destination[0], u16::from_be_bytes([destination[1], destination[2]])) {
             (b'G', group) => GroupId(group),
-            (b'S', slot @ ..SLOT_COUNT) => view.map.owners[usize::from(PartitionId::of(Slot(slot)).0)],
+            (b'S', slot @ ..SLOT_COUNT) => shared.moves.owner(&view, PartitionId::of(Slot(slot))),
             _ => return Err(io::ErrorKind::InvalidInput.into()),
         };
         if group != view.own {

@@ -11,6 +11,8 @@ mod sender;
 pub(crate) use driver::Moves;
 pub(crate) use protocol::SERVICE;
 
+use crate::groups::map::View;
+use replication::GroupId;
 use shards::PartitionId;
 use shards::key::PARTITION_COUNT;
 use shards::partitions::{Ownership, State};
@@ -78,6 +80,16 @@ impl Status {
         })
     }
 
+    /// The map changes after a move, and not at all while the first group is down, so this group's own record takes precedence.
+    fn owner(self, view: &View, partition: PartitionId) -> GroupId {
+        let mapped = view.map.owners[usize::from(partition.0)];
+        match self {
+            Status::Owned | Status::Draining => view.own,
+            Status::Moved { to, epoch } if mapped == view.own || view.map.epoch <= epoch => GroupId(to),
+            Status::Initial | Status::Frozen | Status::Moved { .. } => mapped,
+        }
+    }
+
     fn to_bits(self) -> u64 {
         match self {
             Status::Initial => 0,
@@ -129,6 +141,11 @@ impl SharedMoves {
             ("partition_frozen_us_total", self.frozen_ns_total.load(Relaxed) / 1000),
             ("partition_frozen_us_max", self.frozen_ns_max.load(Relaxed) / 1000),
         ]
+    }
+
+    /// The group that serves a partition, as far as this node knows.
+    pub(crate) fn owner(&self, view: &View, partition: PartitionId) -> GroupId {
+        self.status(partition).owner(view, partition)
     }
 
     fn record(&self, step: Step) {

@@ -123,14 +123,12 @@ impl<K: Kernel> Core<K> {
         gate.is_first_group = view.own == GroupId::FIRST;
         gate.table.resize(usize::from(PARTITION_COUNT), Admission::Serve);
         let mut has_changed = false;
-        for ((admission, &mapped), partition) in gate.table.iter_mut().zip(&view.map.owners).zip(0..) {
-            let new = match self.shared.moves.status(PartitionId(partition)) {
+        for (admission, partition) in gate.table.iter_mut().zip((0..).map(PartitionId)) {
+            let new = match self.shared.moves.status(partition) {
                 Status::Initial if gate.is_first_group => Admission::Serve,
                 Status::Owned => Admission::Serve,
                 Status::Draining | Status::Frozen => Admission::Hold,
-                // The map changes after the move.
-                Status::Moved { to, epoch } if mapped == view.own || view.map.epoch <= epoch => Admission::Redirect(GroupId(to)),
-                Status::Initial | Status::Moved { .. } => Admission::Redirect(mapped),
+                status @ (Status::Initial | Status::Moved { .. }) => Admission::Redirect(status.owner(&view, partition)),
             };
             let old = std::mem::replace(admission, new);
             if new == Admission::Hold && old != new {
