@@ -305,7 +305,7 @@ fn a_redirected_invalidation_does_not_wait_for_the_tracking_clients_core() {
         for core in (0..8).cycle().take(800).filter(|core| *core != stalled) {
             session.world.net.advance(Duration::from_millis(1));
             session.world.cores[core].turn(netio::Wait::Poll).unwrap();
-            session.clients.iter_mut().for_each(|client| _ = client.pump());
+            session.clients.iter_mut().for_each(|client| client.pump());
         }
         assert!(session.clients[1].take_reply().is_some_and(|push| push.to_string().contains("invalidate")), "seed {seed}");
         cases += 1;
@@ -401,7 +401,7 @@ fn ping_waits_for_a_long_script() {
                 for _ in 0..ticks {
                     world.turn_all();
                     world.net.advance(Duration::from_millis(100));
-                    clients.iter_mut().for_each(|client| _ = client.pump());
+                    clients.iter_mut().for_each(|client| client.pump());
                 }
             }
             assert!(world.reply(&mut clients[1]).to_string().starts_with(expected));
