@@ -10,8 +10,13 @@ import json
 import os
 import re
 import subprocess
+import sys
 import tempfile
 from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from judge.valgrind import limit_mappings
 
 
 def build() -> str:
@@ -25,6 +30,7 @@ def measure(simulator: str, groups: int, rate: int) -> tuple[float, int, float]:
     with tempfile.TemporaryDirectory() as folder:
         valgrind = f"valgrind -q --tool=callgrind --instr-atstart=no --toggle-collect=*measured_step* --callgrind-out-file={folder}/counts"
         environment = dict(os.environ, COREWHEEL_SIM_GROUPS=str(groups), COREWHEEL_SIM_RATE=str(rate), COREWHEEL_SIM_CALLGRIND="1")
+        environment["LD_PRELOAD"] = limit_mappings(folder)
         command = [*valgrind.split(), simulator, "requests_send_nothing_to_other_groups", "--nocapture"]
         output = subprocess.run(command, env=environment, check=True, stdout=subprocess.PIPE, text=True).stdout
         instructions = int(re.findall(r"^totals: (\d+)", Path(folder, "counts").read_text(), re.MULTILINE)[0])

@@ -25,23 +25,12 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge import resp
 from judge.server import Server
+from judge.valgrind import limit_mappings
 
 SHARDS = (2, 8, 32)
 ZADD = "return redis.call('ZADD', KEYS[1], 1, 'm')"
 FAN_OUTS = (1, 2, 4, 8, 16)
 Pipeline = list[list[str]]
-
-# Valgrind has too little address space for 32 full-size arenas. A shard reserves less if a large mapping fails.
-LIMIT_MAPPINGS = """
-#include <errno.h>
-#include <sys/mman.h>
-#include <sys/syscall.h>
-#include <unistd.h>
-void *mmap(void *at, size_t bytes, int protection, int flags, int fd, off_t offset) {
-    if (bytes > 200 << 20) return errno = ENOMEM, MAP_FAILED;
-    return (void *)syscall(SYS_mmap, at, bytes, protection, flags, fd, offset);
-}
-"""
 
 
 def key_per_shard(shards: int) -> list[str]:
@@ -96,8 +85,7 @@ def measure(binary: str, shards: int, count: int) -> tuple[dict[str, str], list[
     """The cost of each workload and, on the largest server, of each fan-out."""
     cores = ",".join([str(min(os.sched_getaffinity(0)))] * shards)
     with tempfile.TemporaryDirectory() as folder:
-        library = f"{folder}/limit.so"
-        subprocess.run(["cc", "-shared", "-fPIC", "-o", library, "-xc", "-"], input=LIMIT_MAPPINGS, text=True, check=True)
+        library = limit_mappings(folder)
         valgrind = ["valgrind", "--quiet", "--tool=callgrind", "--fair-sched=yes", f"--callgrind-out-file={folder}/counts"]
         command = [*valgrind, binary, "server", "--http-port", "off", "--grpc-port", "off"]
         with Server(command, cores=cores, io="epoll", maxmemory="1gb", env={"LD_PRELOAD": library}) as server, server.client() as client:
