@@ -14,7 +14,7 @@ pub(crate) const SERVER_VERSION: &str = "15.0";
 const SETTINGS_MAX: usize = 1000;
 const VALUE_BYTES_MAX: usize = 64 << 10;
 
-/// The parameters that clients are told about whenever they change.
+/// The parameters whose changes are reported to the client.
 pub(crate) const REPORTED: &[&str] = &[
     "application_name",
     "client_encoding",
