@@ -4,6 +4,7 @@
 
 mod bind;
 mod defrag;
+pub(crate) mod extended;
 mod file;
 mod inert;
 mod kind;
@@ -581,7 +582,7 @@ impl Settings {
 
     /// Like [`Settings::set`], but also accepts settings that are immutable once the server runs.
     pub(super) fn set_at_startup(&mut self, name: &str, value: &str) -> Result<(), SettingError> {
-        let inert = self.inert.iter_mut().find(|(known, _)| *known == name);
+        let inert = self.inert.iter_mut().take(INERT.len()).find(|(known, _)| *known == name);
         let result = match (name, inert) {
             ("databases", _) => table::DATABASES.check(value).and_then(|value| put(&mut self.db_count, &value)),
             ("enable-debug-command", _) => table::DEBUG_ACCESS.check(value).map(|value| self.debug_command = value),
@@ -667,7 +668,7 @@ impl Settings {
             .iter()
             .map(|setting| (setting.name, (setting.get)(self)))
             .chain(self.fixed.iter().map(|(name, value)| (*name, value.clone())))
-            .chain(self.inert.iter().map(|(name, value)| (*name, value.clone())))
+            .chain(self.inert.iter().take(INERT.len()).map(|(name, value)| (*name, value.clone())))
             .chain(old)
     }
 

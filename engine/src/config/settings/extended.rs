@@ -1,0 +1,38 @@
+//! Settings without a field of their own, since a new field would break programs that construct [`Settings`].
+//!
+//! Declare a constant, and give it a row in [`SETTINGS`](super::SETTINGS) with `get: |s| NAME.text(s).to_owned()` and
+//! `set: Some(|s, text| NAME.store(s, text))`. A read searches and parses, so the request path must keep its own copy.
+
+#![allow(dead_code)]
+
+use super::{INERT, Settings};
+use std::str::FromStr;
+
+/// A setting whose validated text follows the inert parameters in [`Settings::inert`].
+#[derive(Clone, Copy)]
+pub(crate) struct Extended {
+    pub(crate) name: &'static str,
+    pub(crate) default: &'static str,
+}
+
+impl Extended {
+    pub(crate) fn text(self, settings: &Settings) -> &str {
+        settings.inert.iter().skip(INERT.len()).find(|(name, _)| *name == self.name).map_or(self.default, |(_, text)| text)
+    }
+
+    /// The value of a `Count` or `Bytes` setting.
+    pub(crate) fn get<T: FromStr>(self, settings: &Settings) -> T {
+        self.text(settings).parse().unwrap_or_else(|_| panic!("the kind of {} admits only values of its type", self.name))
+    }
+
+    /// The value of a `Switch`.
+    pub(crate) fn is_on(self, settings: &Settings) -> bool {
+        self.text(settings) == "yes"
+    }
+
+    pub(super) fn store(self, settings: &mut Settings, text: &str) -> Result<(), String> {
+        settings.inert.retain(|(name, _)| *name != self.name);
+        settings.inert.push((self.name, text.to_owned()));
+        Ok(())
+    }
+}
