@@ -125,6 +125,12 @@ impl Shard {
         &self.store_host.stores
     }
 
+    /// The newest format that commands on this shard may log.
+    #[doc(hidden)]
+    pub fn feature_level(&self) -> store::FeatureLevel {
+        self.stores().level().get()
+    }
+
     /// Changes the stores, and updates the shard's change count and memory total.
     pub fn change_stores<T>(&mut self, change: impl FnOnce(&mut Stores) -> T) -> T {
         let stores = &mut self.store_host.stores;

@@ -82,6 +82,7 @@ pub(crate) struct Shared {
     pub(crate) incoming: QueueBudget,
     pub(crate) dropped_broadcasts: AtomicU64,
     pub(crate) retain_files: AtomicBool,
+    pub(crate) levels: crate::node::levels::KnownLevels,
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -5,6 +5,7 @@ pub(crate) mod compaction;
 mod cores;
 pub(crate) mod discovery;
 pub(crate) mod leadership;
+pub(crate) mod levels;
 mod peers;
 mod proposer;
 mod replay;

@@ -9,6 +9,7 @@ use crate::platform::Socket;
 use crate::{BROADCAST_BYTES_MAX, CALL_BYTES_MAX};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce};
 use ring::hkdf;
+use shards::wal::FeatureLevel;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader, ReadHalf, WriteHalf};
 
 /// The limit until a peer has sent one valid frame.
@@ -123,13 +124,15 @@ impl Writer {
 pub(crate) struct Connection {
     pub(crate) reader: Reader,
     pub(crate) writer: Writer,
+    /// The highest feature level of the other node. A message of a higher level must not be sent to it.
+    pub(crate) level: FeatureLevel,
 }
 
 impl Connection {
     pub(super) fn new(socket: Box<dyn Socket>, incoming: Option<Cipher>, outgoing: Option<Cipher>) -> Connection {
         let (read, write) = tokio::io::split(socket);
         let reader = Reader { socket: BufReader::with_capacity(16 << 10, read), cipher: incoming, bytes_max: FIRST_FRAME_BYTES_MAX };
-        Connection { reader, writer: Writer { socket: write, cipher: outgoing } }
+        Connection { reader, writer: Writer { socket: write, cipher: outgoing }, level: FeatureLevel::OLDEST }
     }
 
     /// Raises the frame limit of an authenticated connection to that of calls between groups.

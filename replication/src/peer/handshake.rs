@@ -1,11 +1,14 @@
 //! Connection setup.
 //!
 //! Both sides send a plaintext greeting: `CWPEER | version u8 | flags u8 | 32 random bytes`. The flags only let a mismatch be
-//! reported by name; nothing is negotiated. TLS follows if it is configured, then a [`Hello`] and its answer.
+//! reported by name; nothing is negotiated. TLS follows if it is configured, then a [`Hello`] and its answer, each with the sender's
+//! [`Levels`].
 
 use super::frame::{Cipher, Connection};
+use super::levels::Levels;
 use super::message::{Hello, Purpose, Standing, Welcome};
 use super::{PeerError, within};
+use crate::encoding::Encoding;
 use crate::log::record::display_cluster;
 use crate::node::Node;
 use crate::platform::Socket;
@@ -77,7 +80,13 @@ pub(crate) async fn dial(
         let mut connection = secure(&node.config, socket, Some(name)).await?;
         let (cluster_name, address) = (node.config.cluster_name.clone(), node.config.node.peer_address.clone());
         let hello = Hello { cluster_name, cluster: node.cluster(), from: node.id, address, to, purpose };
-        let welcome = connection.call::<Result<Welcome, String>>(&hello).await?.map_err(PeerError::Refused)?;
+        send_with_levels(node, &mut connection, &hello).await?;
+        let (welcome, levels) = receive_with_levels::<Result<Welcome, String>>(&mut connection).await?;
+        let welcome = welcome.map_err(PeerError::Refused)?;
+        check_levels(node, levels, &welcome.info.peer_address).map_err(PeerError::Refused)?;
+        if to.is_some() {
+            node.learn_level(welcome.id, levels.highest);
+        }
         Ok((connection, welcome))
     };
     within(node.call_timeout(), Box::pin(connect)).await
@@ -86,6 +95,21 @@ pub(crate) async fn dial(
 pub(crate) async fn dial_member(node: &Node, id: MemberId, purpose: Purpose) -> Result<(Connection, Welcome), PeerError> {
     let address = node.address_of(id).ok_or_else(|| PeerError::Refused(format!("{id} is not a member")))?;
     dial(node, &address, &address, Some(id), purpose).await
+}
+
+async fn send_with_levels(node: &Node, connection: &mut Connection, message: &impl Encoding) -> Result<(), PeerError> {
+    connection.writer.send_bytes(&message.encode(Levels::starting_at(node.feature_level()).prefix())).await
+}
+
+async fn receive_with_levels<T: Encoding>(connection: &mut Connection) -> Result<(T, Levels), PeerError> {
+    let frame = connection.reader.receive_bytes().await?;
+    let levels = Levels::of_frame(&frame);
+    connection.level = levels.highest;
+    Ok((T::decode(&frame).ok_or(PeerError::Malformed("invalid message"))?, levels))
+}
+
+fn check_levels(node: &Node, theirs: Levels, address: &str) -> Result<(), String> {
+    Levels::starting_at(node.feature_level()).check(&node.config.node.peer_address, theirs, address)
 }
 
 fn admit(node: &Node, hello: &Hello) -> Result<(), String> {
@@ -111,16 +135,17 @@ fn admit(node: &Node, hello: &Hello) -> Result<(), String> {
 
 pub(super) async fn accept(node: &Node, socket: Box<dyn Socket>) -> Result<(Connection, Hello), PeerError> {
     let mut connection = secure(&node.config, socket, None).await?;
-    let hello = connection.reader.receive::<Hello>().await;
+    let hello = receive_with_levels::<Hello>(&mut connection).await;
     if matches!(hello, Err(PeerError::Authentication)) {
         connection.writer.reject().await;
     }
-    let hello = hello?;
-    let admitted = admit(node, &hello);
+    let (hello, levels) = hello?;
+    let admitted = admit(node, &hello).and_then(|()| check_levels(node, levels, &hello.address));
     if let (Ok(()), Some(_), Some(cluster)) = (&admitted, hello.to, hello.cluster) {
         node.adopt_cluster(cluster);
         node.learn_address(hello.from, &hello.address);
+        node.learn_level(hello.from, levels.highest);
     }
-    connection.writer.send(&admitted.clone().map(|()| node.welcome())).await?;
+    send_with_levels(node, &mut connection, &admitted.clone().map(|()| node.welcome())).await?;
     admitted.map(|()| (connection, hello)).map_err(PeerError::Refused)
 }

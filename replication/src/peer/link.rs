@@ -58,10 +58,14 @@ struct Session {
 impl Session {
     /// Returns `Ok` once the link is dropped.
     async fn run(&self, first: &mut Option<(Call, Responder)>, calls: &mut mpsc::Receiver<(Call, Responder)>) -> Result<(), PeerError> {
-        let (Connection { mut reader, mut writer }, welcome) = dial_member(&self.node, self.target, Purpose::Calls).await?;
+        let (Connection { mut reader, mut writer, level }, welcome) = dial_member(&self.node, self.target, Purpose::Calls).await?;
         let waiting_since = Cell::new(now());
         let send = async {
             while let Some((call, responder)) = if first.is_some() { first.take() } else { calls.recv().await } {
+                if call.level() > level {
+                    let _ = responder.send(Err(PeerError::OlderRelease));
+                    continue;
+                }
                 if self.sent.borrow().is_empty() {
                     waiting_since.set(now());
                 }

@@ -1,8 +1,10 @@
-//! Peer messages. Any change to their layout needs a new protocol version.
+//! Peer messages. Their layouts are fixed. A new call or reply is a last variant that leaves the enum's size unchanged, and
+//! [`Call::level`] keeps it from older peers.
 
 use crate::log::record::{Body, ClusterId, Entry, Position, StoredSnapshot, Vote};
 use crate::{AdminError, AdminReply, AdminRequest, Digest, MemberId, NodeInfo};
 use rkyv::{Archive, Deserialize, Serialize};
+use shards::wal::FeatureLevel;
 use std::rc::Rc;
 
 /// Terms and indexes above this are malformed, which keeps arithmetic on them from overflowing.
@@ -102,6 +104,14 @@ pub(crate) enum Call {
 }
 
 impl Call {
+    /// The lowest feature level whose builds understand the call.
+    pub(crate) fn level(&self) -> FeatureLevel {
+        match self {
+            Call::Append(_) | Call::Heartbeat(_) | Call::Vote(_) | Call::Transfer { .. } => FeatureLevel::V3,
+            Call::Ping | Call::Digest { .. } | Call::Broadcast(_) | Call::Admin { .. } => FeatureLevel::V3,
+        }
+    }
+
     /// Checks what openraft would assert.
     pub(crate) fn is_valid(&self, sender: MemberId) -> bool {
         match self {
@@ -138,6 +148,8 @@ pub(crate) enum Reply {
     Digest(Option<Digest>),
     Admin(Result<AdminReply, AdminError>),
 }
+
+const _: () = assert!(size_of::<ArchivedCall>() == 58 && size_of::<ArchivedReply>() == 35, "older peers could not decode any call");
 
 /// Precedes the files of a snapshot. The answer to them is the receiver's [`Vote`].
 #[derive(Debug, Archive, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 mod broadcast;
 mod frame;
 pub(crate) mod handshake;
+pub(crate) mod levels;
 mod link;
 pub(crate) mod message;
 pub(crate) mod server;
@@ -32,6 +33,8 @@ pub(crate) enum PeerError {
     NotAPeer,
     #[error("unsupported peer protocol version {0} (supported: {supported})", supported = handshake::VERSION)]
     Version(u8),
+    #[error("the other node runs an older release")]
+    OlderRelease,
     #[error("only one of the two nodes is configured with {0}")]
     Unconfigured(&'static str),
     #[error("TLS handshake failed: {0}")]

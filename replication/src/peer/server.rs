@@ -90,7 +90,7 @@ impl Server {
         if hello.purpose == Purpose::Snapshot {
             return Box::pin(snapshot::receive(node, connection, hello.from)).await;
         }
-        let Connection { reader, mut writer } = connection;
+        let Connection { reader, mut writer, .. } = connection;
         let calls = stream::try_unfold(reader, |mut reader| async { Ok(Some((reader.receive::<Call>().await?, reader))) });
         let mut replies = pin!(calls.map_ok(|call| answer(node, &hello, call)).try_buffered(CALLS_MAX));
         while let Some(reply) = replies.try_next().await? {

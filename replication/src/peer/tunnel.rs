@@ -35,7 +35,11 @@ pub(crate) async fn accept(node: &Node, connection: Connection) -> Result<(), Pe
     splice(node, connection, connect()?).await
 }
 
-pub(crate) async fn splice(node: &Node, Connection { mut reader, mut writer }: Connection, socket: UnixStream) -> Result<(), PeerError> {
+pub(crate) async fn splice(
+    node: &Node,
+    Connection { mut reader, mut writer, .. }: Connection,
+    socket: UnixStream,
+) -> Result<(), PeerError> {
     let (mut from_local, mut to_local) = tokio::io::split(node.platform.adopt(socket)?);
     let outgoing = async {
         let mut buffer = vec![0; 16 << 10];

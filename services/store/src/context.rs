@@ -2,7 +2,7 @@
 
 use crate::limits::{KEY_BYTES_MAX, ROW_KEY_BYTES_MAX, TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::transaction::{Op, Transaction};
-use crate::{Access, Error, KeyRange, Result, Retention, Revision, Store};
+use crate::{Access, Error, FeatureLevel, KeyRange, Result, Retention, Revision, Store};
 use std::any::Any;
 use std::ops::Deref;
 
@@ -53,6 +53,7 @@ pub struct Context<'a> {
     pub(crate) transaction: Transaction<'a>,
     pub(crate) name: &'a [u8],
     pub(crate) now: u64,
+    pub(crate) level: FeatureLevel,
     pub(crate) is_writable: bool,
     pub(crate) attempt: &'a Attempt,
     pub(crate) cache: &'a mut Cache,
@@ -73,6 +74,12 @@ impl Deref for Context<'_> {
 }
 
 impl<'a> Context<'a> {
+    /// The newest format that the transaction may log.
+    #[doc(hidden)]
+    pub fn feature_level(&self) -> FeatureLevel {
+        self.level
+    }
+
     /// The Unix time in milliseconds, rounded down.
     pub fn now(&self) -> u64 {
         self.now

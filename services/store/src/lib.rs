@@ -8,6 +8,7 @@ mod args;
 mod codec;
 mod context;
 mod error;
+mod level;
 pub mod limits;
 mod mvcc;
 mod range;
@@ -26,6 +27,8 @@ mod waiters;
 pub use args::Args;
 pub use context::{Attempt, Authorizer, Context, Wait, Wake};
 pub use error::{Corrupt, Error, Result};
+#[doc(hidden)]
+pub use level::{FeatureLevel, SharedLevel};
 pub use mvcc::{Change, ChangeKind, Entry, Retention, Revision, Stats, Store};
 pub use range::KeyRange;
 pub use service::{Access, Accesses, Command, DeadlineHook, Handler, KeyFinder, Scope, Service, first_key_read, first_key_written};

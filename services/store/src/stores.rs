@@ -5,7 +5,7 @@ use crate::context::Cache;
 use crate::limits::{NAME_BYTES_MAX, STORES_MAX};
 use crate::transaction::{self, Op, Transaction};
 use crate::tree::{Leaves, Tree, hash_numbers};
-use crate::{Args, Attempt, Command, Context, Corrupt, Error, Result, Scope, Service, Snapshot, Store, Value, Wait, snapshot};
+use crate::{Args, Attempt, Command, Context, Corrupt, Error, Result, Scope, Service, SharedLevel, Snapshot, Store, Value, Wait, snapshot};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -69,6 +69,7 @@ pub struct Stores {
     skips_wal_wait: bool,
     /// Tables of removed stores, which are freed in slices.
     garbage: Vec<Leaves>,
+    level: SharedLevel,
 }
 
 impl Stores {
@@ -85,7 +86,20 @@ impl Stores {
             effects: Vec::new(),
             skips_wal_wait: false,
             garbage: Vec::new(),
+            level: SharedLevel::default(),
         }
+    }
+
+    /// The feature level that transactions see. It is the latest unless it is replaced.
+    #[doc(hidden)]
+    pub fn level(&self) -> &SharedLevel {
+        &self.level
+    }
+
+    /// Replaces [`Stores::level`] with the server's.
+    #[doc(hidden)]
+    pub fn share_level(&mut self, level: SharedLevel) {
+        self.level = level;
     }
 
     /// Runs a command. `args` exclude its name. The caller must then log [`Stores::effects`], even after an error.
@@ -322,6 +336,7 @@ impl Stores {
             transaction,
             name,
             now,
+            level: self.level.get(),
             is_writable,
             attempt,
             cache,

@@ -26,6 +26,8 @@ pub use segment::{
     MANIFEST_NAME, SegmentHeader, SegmentKind, opening_generation, opening_name, segment_name, segment_of, snapshot_file_core,
     snapshot_file_name, snapshot_id, snapshot_name,
 };
+#[doc(hidden)]
+pub use store::{FeatureLevel, SharedLevel};
 
 use std::borrow::Cow;
 use std::fmt;

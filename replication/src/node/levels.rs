@@ -1,0 +1,67 @@
+//! The feature level in use, and the highest level that each member supports.
+
+use super::Node;
+use crate::api::handle::{Shared, lock};
+use crate::{Handle, Health, MEMBERS_MAX, Member, MemberId};
+use shards::wal::{FeatureLevel, SharedLevel};
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
+/// Shared with the engine.
+pub(crate) struct KnownLevels {
+    pub(crate) in_use: SharedLevel,
+    /// From each peer's latest handshake.
+    peers: Mutex<BTreeMap<MemberId, FeatureLevel>>,
+}
+
+impl Default for KnownLevels {
+    fn default() -> KnownLevels {
+        let in_use = SharedLevel::default();
+        in_use.set(FeatureLevel::OLDEST);
+        KnownLevels { in_use, peers: Mutex::default() }
+    }
+}
+
+impl Shared {
+    fn peer_level(&self, id: MemberId) -> Option<FeatureLevel> {
+        lock(&self.levels.peers).get(&id).copied()
+    }
+}
+
+impl Node {
+    /// The committed level, as far as this node has replayed the log.
+    pub(crate) fn feature_level(&self) -> FeatureLevel {
+        self.shared.levels.in_use.get()
+    }
+
+    /// The highest level of a peer, as of its latest handshake.
+    #[allow(dead_code)]
+    pub(crate) fn peer_level(&self, id: MemberId) -> FeatureLevel {
+        self.shared.peer_level(id).unwrap_or(self.feature_level())
+    }
+
+    pub(crate) fn learn_level(&self, id: MemberId, highest: FeatureLevel) {
+        let mut peers = lock(&self.shared.levels.peers);
+        if peers.len() >= 2 * MEMBERS_MAX {
+            peers.retain(|id, _| self.membership().nodes.contains_key(id));
+        }
+        peers.insert(id, highest);
+    }
+}
+
+impl Handle {
+    /// The level in use, which the engine sets as it commits or replays a change. It starts at [`FeatureLevel::OLDEST`].
+    #[doc(hidden)]
+    pub fn feature_level(&self) -> &SharedLevel {
+        &self.shared.levels.in_use
+    }
+
+    /// The highest level that a member supports. `None` if it is unreachable, since it may return as another release.
+    #[doc(hidden)]
+    pub fn highest_level(&self, member: &Member) -> Option<FeatureLevel> {
+        if member.id == self.status().id {
+            return Some(FeatureLevel::LATEST);
+        }
+        self.shared.peer_level(member.id).filter(|_| member.health == Health::Alive && member.error.is_none())
+    }
+}
