@@ -106,6 +106,7 @@ ROUTES = {
     "GET /v1/cluster/groups": ((*WHO_RUNS, OUTSIDE), None),
     "POST /v1/cluster/rebalance": ((*WHO_RUNS, OUTSIDE), {}),
     "POST /v1/cluster/cancel": ((*WHO_RUNS, OUTSIDE), None),
+    "POST /v1/cluster/finalize-upgrade": ((*WHO_RUNS, OUTSIDE), {}),
     "POST /v1/cluster/verify": ((*WHO_RUNS, OUTSIDE), None),
     "POST /v1/cluster/force-recover": (("admin", OUTSIDE), {}),
     "GET /v1/config": ((*WHO_RUNS, OUTSIDE), None),

@@ -117,6 +117,7 @@ fn described_routes() -> OpenApiRouter<Pool> {
         routes!(cluster::groups),
         routes!(cluster::rebalance),
         routes!(cluster::cancel),
+        routes!(cluster::finalize),
     ];
     routes
         .into_iter()

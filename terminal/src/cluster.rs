@@ -1,6 +1,7 @@
 //! `corewheel cluster`: inspects and changes a replica set or sharded cluster through the `REPLICASET` commands.
 
 mod sharding;
+mod upgrade;
 
 use crate::format::span;
 use crate::link::{Link, WaitPolicy};
@@ -68,6 +69,8 @@ enum Action {
     Cancel(Common),
     /// Back up all groups to the store in the nodes' --backup-to; see `corewheel restore --cluster`
     Backup(Common),
+    /// Enable the new release's features after every node was upgraded. Until then, nodes can be rolled back
+    FinalizeUpgrade(upgrade::UpgradeOptions),
     /// Restart one node as the only member, after a majority was permanently lost
     ForceRecover {
         /// The node's ID. Without it, nothing changes and the command lists what may be lost
@@ -113,6 +116,7 @@ pub fn run(options: ClusterOptions) -> ExitCode {
         Action::Drain { group, plan } => plan.run(&["DRAIN", &group]),
         Action::Cancel(common) => common.run("CANCEL", None, sharding::cancelled),
         Action::Backup(common) => common.run("BACKUP", None, sharding::backup),
+        Action::FinalizeUpgrade(options) => options.run(),
         Action::ForceRecover { confirm, common } => common.run("FORCE-RECOVER", confirm, recovery),
     })
 }
@@ -171,6 +175,7 @@ fn status(report: &Value) -> (String, bool) {
         ["id", "role", "health", "peer_address", "client_address", "lag_entries", "priority", "tags"].map(|field| cell(&member[field]))
     };
     text += &table(["ID", "ROLE", "HEALTH", "PEER", "CLIENT", "LAG", "PRIORITY", "TAGS"], members.iter().map(row));
+    text += &upgrade::notice(report);
     let mut problems = Vec::from_iter(report["problem"].as_str().map(str::to_owned));
     problems.extend(report["leader"].is_null().then(|| "this node knows no leader".to_owned()));
     for member in members.iter().filter(|member| member["health"] != "alive") {

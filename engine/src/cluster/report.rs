@@ -6,6 +6,7 @@ use crate::shared_state::SharedState;
 use crate::telemetry::prometheus::{Sample, Scrape, catalog};
 use replication::{Digest, Health, Member, MemberId, Role, Status};
 use serde_json::{Value, json};
+use shards::wal::FeatureLevel;
 use std::collections::BTreeMap;
 use std::io::Write;
 
@@ -26,6 +27,8 @@ pub(crate) fn not_ready(status: &Status) -> Option<&'static str> {
 pub(crate) fn status(shared: &SharedState, status: &Status) -> Value {
     let mut report = json!(status);
     report["members"] = status.members.iter().map(member).collect();
+    report["feature_level"] = shared.feature_level().0.into();
+    report["highest_feature_level"] = FeatureLevel::LATEST.0.into();
     if let Some(fields) = report.as_object_mut() {
         fields.remove("history");
         fields.extend(shared.groups.view().map(|view| ("sharding".to_owned(), groups::report::summary(shared, &view.map))));
@@ -84,6 +87,7 @@ pub(crate) fn info(shared: &SharedState, status: &Status, text: &mut Vec<u8>) {
         follower_info(status, shared.replica_set.is_loading(), text);
     }
     raft_info(status, text);
+    let _ = write!(text, "replica_set_feature_level:{}\r\n", shared.feature_level());
     groups::report::info(shared, text);
     for (index, follower) in topology::connected_followers(status).enumerate() {
         let Address { host, port } = Address::of_member(follower, false);

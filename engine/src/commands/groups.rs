@@ -5,7 +5,7 @@ use crate::commands::CommandContext;
 use crate::commands::keyspace::join_everywhere;
 use crate::groups::admin::{self, PlanRequest};
 use crate::groups::forward::{Client, FORWARDED, changes_definitions};
-use crate::groups::{backup, map};
+use crate::groups::{backup, map, upgrade};
 use crate::replica_set::sets_replicated_setting;
 use crate::shared_state::SharedState;
 use crate::txn::locks::Request;
@@ -16,10 +16,12 @@ use shards::wire::{Proto, Reply};
 use shards::{Slot, number};
 use std::sync::Arc;
 
-/// `REPLICASET GROUPS`, `CANCEL`, `BACKUP`, `REBALANCE [DRYRUN] [RATE bytes]` and `DRAIN group [DRYRUN] [RATE bytes]`
+/// `REPLICASET GROUPS`, `CANCEL`, `BACKUP`, `FINALIZE-UPGRADE [DRYRUN]`, `REBALANCE [DRYRUN] [RATE bytes]` and
+/// `DRAIN group [DRYRUN] [RATE bytes]`
 pub(super) fn administer<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, reply: &mut Reply<'_>) {
     let (subcommand, job) = (request.args().get(1).to_ascii_lowercase(), ctx.entropy());
     let plan = match plan_request(request, subcommand == b"drain") {
+        Ok(plan) if subcommand == b"finalize-upgrade" && plan.bytes_per_second.is_some() => return reply.error(errors::SYNTAX),
         Ok(plan) => plan,
         Err(why) => return reply.error(&why),
     };
@@ -28,6 +30,7 @@ pub(super) fn administer<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &R
             b"groups" => admin::groups(&network, &shared).await?,
             b"cancel" => admin::cancel(&network).await?,
             b"backup" => backup::create(&network, job).await?,
+            b"finalize-upgrade" => upgrade::finalize(&network, &shared, plan.is_dry_run).await?,
             _ => admin::plan(&network, &plan).await?,
         };
         let mut out = Vec::new();

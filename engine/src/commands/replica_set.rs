@@ -21,7 +21,10 @@ pub(super) fn replicaset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &R
     let Some(status) = ctx.shared().cluster_status() else {
         return reply.error("ERR this server is not part of a replica set; start it with --peer-listen");
     };
-    if matches!(args.get(1).to_ascii_lowercase().as_slice(), b"backup" | b"cancel" | b"drain" | b"groups" | b"rebalance") {
+    if matches!(
+        args.get(1).to_ascii_lowercase().as_slice(),
+        b"backup" | b"cancel" | b"drain" | b"finalize-upgrade" | b"groups" | b"rebalance"
+    ) {
         return super::groups::administer(ctx, request, &mut reply);
     }
     let member = args.iter_from(2).next();

@@ -14,6 +14,7 @@ pub(crate) mod report;
 mod tasks;
 #[cfg(test)]
 mod tests;
+pub(crate) mod upgrade;
 
 pub use control::{read_map, update_map};
 pub(crate) use driver::GroupRequests;

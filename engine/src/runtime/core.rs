@@ -159,7 +159,8 @@ impl<K: Kernel> Core<K> {
         shared: Arc<SharedState>,
         mesh: Mesh<K::Waker>,
     ) -> Core<K> {
-        let executor = Executor::new(id, placement, &settings, &shared, kernel.entropy());
+        let mut executor = Executor::new(id, placement, &settings, &shared, kernel.entropy());
+        executor.shard.change_stores(|stores| stores.share_level(shared.shared_level().clone()));
         let now = kernel.now();
         let pubsub = Pubsub::new(id, &shared.interest);
         let stream_id = shared.run_id.clone();

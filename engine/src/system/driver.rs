@@ -12,6 +12,7 @@ use crate::runtime::core::Core;
 use netio::{ConnId, Kernel};
 use shards::command::{Command, Flags};
 use shards::system::SYSTEM_DB;
+use shards::wal::FeatureLevel;
 
 /// The first worker owns the system partition, whatever the number of workers.
 const OWNER: CoreId = CoreId(0);
@@ -32,6 +33,9 @@ impl<K: Kernel> Core<K> {
         if self.member.is_following() && !self.member.is_demoting() {
             // Commands that change definitions are refused here.
             return true;
+        }
+        if self.transfer.is_at_hand() && !self.member.is_demoting() {
+            self.shared.choose_first_level(self.executor.shard.system_records(), self.executor.settings.joins_cluster());
         }
         let (current, now) = (self.shared.definitions(&self.executor.settings), self.now_ms());
         let mut state = self.shared.system.lock();
@@ -87,6 +91,14 @@ impl<K: Kernel> Core<K> {
         } else {
             self.shared.system.lock().deferred.push((from, handle));
         }
+    }
+
+    /// On a leader, logs a higher feature level. The caller puts it in force once it is committed. Returns whether it was logged.
+    pub(crate) fn log_feature_level(&mut self, level: FeatureLevel) -> bool {
+        let mut state = self.shared.system.lock();
+        state.level = state.level.max(Some(level));
+        drop(state);
+        self.log_system_records()
     }
 
     /// Logs outstanding changes and releases the responses that were deferred for them.

@@ -13,6 +13,7 @@
 //! | `namespace/NUMBER` | The definition, as in the `namespaces` setting |
 //! | `index/NUMBER/NAME` | A search index of that namespace: the length-prefixed arguments of `FT.CREATE` |
 //! | `setting/NAME` | In a replica set, a setting that affects replay |
+//! | `feature-level` | One byte, in format version 2; see `level` |
 //! | `cluster/...` | The [map](crate::groups::map) of a sharded cluster |
 //! | `configured/...` | The baseline: what the configuration declared when it was last read or written |
 //!
@@ -20,6 +21,7 @@
 
 mod configuration;
 mod driver;
+mod level;
 mod merge;
 mod replicated;
 
@@ -34,7 +36,7 @@ use crate::shared_state::SharedState;
 use merge::Baseline;
 use shards::snapshot::SnapshotItem;
 use shards::system::Records;
-use shards::wal::Lsn;
+use shards::wal::{FeatureLevel, Lsn, SharedLevel};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -65,12 +67,16 @@ pub(crate) struct SystemRecords {
     in_memory: OnceLock<Arc<Settings>>,
     /// The command line, which the next start is assumed to repeat.
     arguments: OnceLock<ServerArgs>,
+    /// Always the latest. A member's level is shared with its replication shard instead.
+    standalone_level: SharedLevel,
     state: Mutex<State>,
 }
 
 #[derive(Default)]
 struct State {
     baseline: Arc<Baseline>,
+    /// The feature level to log, which may not be committed yet. `None` without a data directory.
+    level: Option<FeatureLevel>,
     /// The definitions as last restored or logged.
     seen: Option<Definitions>,
     /// The users in force: the newest whose records are committed. `None` without a data directory.
@@ -91,6 +97,7 @@ struct Definitions {
     catalog: Arc<Catalog>,
     settings: Arc<Settings>,
     baseline: Arc<Baseline>,
+    level: Option<FeatureLevel>,
     is_replicated: bool,
 }
 
@@ -99,6 +106,7 @@ impl Definitions {
         Arc::ptr_eq(&self.users, &other.users)
             && Arc::ptr_eq(&self.catalog, &other.catalog)
             && Arc::ptr_eq(&self.baseline, &other.baseline)
+            && self.level == other.level
             && self.settings.namespaces == other.settings.namespaces
             && (!self.is_replicated || self.settings.pack_limits == other.settings.pack_limits)
     }
@@ -115,6 +123,7 @@ impl Definitions {
             records.extend(self.baseline.iter().map(|(name, value)| ([CONFIGURED, name].concat(), value.clone())));
         }
         records.values_mut().for_each(|value| value.insert(0, FORMAT_VERSION));
+        records.extend(self.level.and_then(level::encode).map(|value| (level::RECORD.to_vec(), value)));
         records
     }
 }
@@ -132,7 +141,8 @@ pub(crate) fn has_namespaces(stored: &Records) -> bool {
 /// Splits stored records into definitions and baseline, without version bytes.
 fn decode(stored: &Records) -> Result<(Records, Baseline), SystemRecordError> {
     let (mut definitions, mut baseline) = (Records::new(), Records::new());
-    for (name, value) in stored {
+    level::decode(stored)?;
+    for (name, value) in stored.iter().filter(|(name, _)| *name != level::RECORD) {
         let [FORMAT_VERSION, value @ ..] = value.as_slice() else { return Err(SystemRecordError::Version(name.clone())) };
         match name.strip_prefix(CONFIGURED) {
             Some(name) => baseline.insert(name.to_vec(), value.to_vec()),
@@ -200,11 +210,13 @@ impl SharedState {
     fn definitions(&self, known: &Arc<Settings>) -> Definitions {
         // Read first, so that it is never newer than the definitions it is logged with.
         let baseline = self.system.lock().baseline.clone();
+        let level = self.system.lock().level;
         Definitions {
             users: self.access.users(known),
             catalog: self.catalog.get(),
             settings: self.settings.get(known),
             baseline,
+            level,
             is_replicated: self.replica_set.is_member(),
         }
     }
@@ -228,6 +240,7 @@ impl SharedState {
         self.catalog.replace(Catalog::from_records(stored)?);
         self.access.replace(settings, users);
         self.system.lock().baseline = Arc::new(baseline);
+        self.system.lock().level = settings.dir.is_some().then(|| self.feature_level());
         let restored = self.definitions(settings);
         self.system.lock().committed_users = settings.dir.is_some().then(|| restored.users.clone());
         self.system.lock().seen = Some(restored);

@@ -24,10 +24,16 @@ fn stored_setting(stored: &Records, name: &[u8]) -> Option<u64> {
     parse_u64(stored.get(&[SETTING, name].concat())?.get(1..)?)
 }
 
+/// Whether a leader has logged these records, rather than a standalone server or nothing.
+pub(super) fn has_had_leader(stored: &Records) -> bool {
+    stored_setting(stored, DATABASES).is_some()
+}
+
 impl SharedState {
     /// Publishes the replicated definitions. `configured` holds the startup settings.
     pub(crate) fn follow_system_records(&self, stored: &Records, configured: &Arc<Settings>) -> Result<(), SystemRecordError> {
         self.system.lock().is_logged = false;
+        self.follow_level(stored)?;
         if stored.is_empty() {
             return if self.system.is_restored() { Ok(()) } else { self.restore_system_records(stored, configured) };
         }

@@ -53,6 +53,15 @@ pub(super) struct Rebalance {
     bytes_per_second: Option<u64>,
 }
 
+/// The end of a rolling upgrade.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Finalize {
+    /// Only report what each member supports.
+    #[serde(default)]
+    dry_run: bool,
+}
+
 /// Leader probe for load balancers. Returns 503 unless this node leads its replica set.
 #[utoipa::path(get, path = "/leaderz", tag = "health", responses((status = 200, description = "This node is the leader.", body = String)))]
 pub(super) async fn leader(State(pool): State<Pool>) -> Result<&'static str, ApiError> {
@@ -165,6 +174,19 @@ pub(super) async fn rebalance(
 )]
 pub(super) async fn cancel(State(pool): State<Pool>, caller: Caller) -> Result<Json<Value>, ApiError> {
     parse(run(&pool, &caller, "CANCEL", None).await?.as_bytes())
+}
+
+/// Raise the feature level after every node was upgraded. Nodes cannot be rolled back afterwards.
+#[utoipa::path(
+    post, path = "/v1/cluster/finalize-upgrade", tag = "operators", request_body = Finalize,
+    responses((status = 200, description = "The `level` in use, the `target`, the `members` and any `obstacles`.", body = Object))
+)]
+pub(super) async fn finalize(
+    State(pool): State<Pool>,
+    caller: Caller,
+    JsonBody(body): JsonBody<Finalize>,
+) -> Result<Json<Value>, ApiError> {
+    parse(run(&pool, &caller, "FINALIZE-UPGRADE", body.dry_run.then(|| "DRYRUN".to_owned())).await?.as_bytes())
 }
 
 async fn run(pool: &Pool, caller: &Caller, subcommand: &str, args: impl IntoIterator<Item = String>) -> Result<String, ApiError> {

@@ -69,7 +69,7 @@ impl PlanOptions {
     }
 }
 
-fn confirm() -> Result<(), ToolError> {
+pub(super) fn confirm() -> Result<(), ToolError> {
     if !stdin().is_terminal() {
         return Err(ToolError::Usage("nothing was changed; add --yes to proceed without a prompt".to_owned()));
     }

@@ -100,6 +100,7 @@ const TOLD_EXACTLY: &[&str] = &[
     "replicaset|backup",
     "replicaset|cancel",
     "replicaset|drain",
+    "replicaset|finalize-upgrade",
     "replicaset|force-recover",
     "replicaset|promote",
     "replicaset|rebalance",

@@ -5,6 +5,7 @@ mod definitions;
 use super::control::{self, Control, Usage};
 use super::map::View;
 use super::tasks;
+use super::upgrade::{self, Support, Upgrade};
 use crate::config::settings::Settings;
 use crate::persistence::commit::CommitLog;
 use crate::runtime::core::Core;
@@ -12,7 +13,7 @@ use netio::Kernel;
 use replication::{CallError, Encoding, GroupRequest, REGISTRATION_SERVICE, Responder};
 use shards::PartitionId;
 use shards::key::PARTITION_COUNT;
-use shards::wal::Lsn;
+use shards::wal::{FeatureLevel, Lsn};
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -38,6 +39,7 @@ pub(crate) struct GroupRequests {
 enum Effect {
     Respond(Responder, Outcome),
     Publish(View),
+    UseLevel(FeatureLevel),
 }
 
 impl GroupRequests {
@@ -114,6 +116,10 @@ impl<K: Kernel> Core<K> {
             _ if request.responder.is_abandoned() => {}
             control::SERVICE => self.on_control(request),
             crate::moves::SERVICE => self.on_move_request(request),
+            upgrade::SERVICE => {
+                let outcome = control::decode(&request.body).and_then(|upgrade| self.on_upgrade(upgrade));
+                self.respond_when_committed(request.responder, outcome);
+            }
             REGISTRATION_SERVICE => {
                 let outcome = encoded(control::decode(&request.body).and_then(|registration| self.register_node(&registration)));
                 self.respond_when_committed(request.responder, outcome);
@@ -138,6 +144,21 @@ impl<K: Kernel> Core<K> {
             Ok(Control::Backup { job, step, .. }) => encoded(self.shared.groups.backups.poll(job, step).map_err(CallError::Refused)),
         };
         self.respond_when_committed(responder, outcome);
+    }
+
+    fn on_upgrade(&mut self, request: Upgrade) -> Outcome {
+        let support = Support::of(self.raft());
+        let Upgrade::Raise(level) = request else { return encoded(Ok(support)) };
+        let level = FeatureLevel(level).max(self.shared.feature_level());
+        if let Some(obstacle) = support.obstacles(level).next() {
+            return Err(CallError::Refused(obstacle));
+        }
+        if !self.owns_system_records() || !self.log_feature_level(level) {
+            return Err(CallError::Unavailable("the leader cannot log the feature level now".to_owned()));
+        }
+        tracing::info!("raising the feature level to {level}");
+        self.when_committed(Effect::UseLevel(level));
+        encoded(Ok(()))
     }
 
     fn usage_from(&self, first: u16) -> Usage {
@@ -167,6 +188,7 @@ impl<K: Kernel> Core<K> {
             match effect {
                 Effect::Respond(responder, outcome) => responder.send(outcome),
                 Effect::Publish(view) => self.publish_view(view),
+                Effect::UseLevel(level) => self.shared.shared_level().set(level),
             }
         }
     }

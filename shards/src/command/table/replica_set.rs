@@ -27,6 +27,13 @@ const SUBCOMMANDS: &[Command] = &[
         "Starts to move all partitions out of a group, and remove it.",
     ),
     subcommand(
+        "replicaset|finalize-upgrade",
+        -2,
+        CHANGE,
+        "[DRYRUN]",
+        "Raises the feature level once every member supports it, which rules out a rollback. Returns a report as JSON.",
+    ),
+    subcommand(
         "replicaset|force-recover",
         -2,
         CHANGE,
