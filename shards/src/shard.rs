@@ -182,9 +182,10 @@ pub struct Shard {
     pub(crate) system_records: crate::system::Records,
     pub(crate) partitions: crate::partitions::Partitions,
     pub(crate) store_host: crate::stores::StoreHost,
-    /// The partition that is walked for a snapshot: what every change compares its own with.
-    pub(crate) walked: u16,
+    /// No snapshot or digest is scanning a lower partition. Every change compares its own with it.
+    pub(crate) scanned_from: u16,
     pub(crate) walk: Option<Box<Walk>>,
+    pub(crate) digests: Vec<crate::snapshot::digest::DigestScan>,
     /// What has come of a long record that is being loaded.
     pub(crate) victims: Victims,
     pub(crate) expired: Victims,
@@ -243,8 +244,9 @@ impl Shard {
             system_records: Default::default(),
             partitions: Default::default(),
             store_host: Default::default(),
-            walked: NOT_WALKING,
+            scanned_from: NOT_WALKING,
             walk: None,
+            digests: Vec::new(),
             victims: Victims::default(),
             expired: Victims::default(),
             expired_fields: Victims::default(),
@@ -375,8 +377,8 @@ impl Shard {
     pub(crate) fn put_tagged(&mut self, db: Db, key: &Key<'_>, tag: Tag, value: &[u8], expiry: Expiry, now: u64) {
         self.changes += 1;
         let located = self.locate(db, key);
-        if self.walked == key.partition().0 {
-            self.leave_before(db, key.hash, key.bytes, located.map(|(_, handle)| handle));
+        if self.is_scanned(key.partition()) {
+            self.leave_before(db, key, located.map(|(_, handle)| handle));
         }
         let old = located.map(|(_, handle)| self.record(handle)).filter(|record| !record.is_over(now));
         let deadline = match expiry {
@@ -488,8 +490,8 @@ impl Shard {
         let (place, old) = found;
         self.changes += 1;
         self.touch_key(db, key.bytes, Fate::Written);
-        if self.walked == key.partition().0 {
-            self.leave_before(db, key.hash, key.bytes, Some(old));
+        if self.is_scanned(key.partition()) {
+            self.leave_before(db, key, Some(old));
         }
         if !self.no_touch {
             self.mark_used(old, now);
@@ -551,8 +553,8 @@ impl Shard {
         }
         self.changes += 1;
         self.touch_key(db, key.bytes, Fate::Written);
-        if self.walked == key.partition().0 {
-            self.leave_before(db, key.hash, key.bytes, Some(old));
+        if self.is_scanned(key.partition()) {
+            self.leave_before(db, key, Some(old));
         }
         let bytes = Shape::new(key.bytes.len(), self.record(old).shape().value_bytes, deadline).bytes();
         self.dbs[usize::from(db.0)].note_deadline(old_deadline, deadline);
@@ -726,7 +728,7 @@ impl Shard {
 
     /// Removes a record. Its handle is over with.
     pub(crate) fn remove_at(&mut self, db: Db, partition: PartitionId, place: Place, handle: Handle) {
-        if self.walked == partition.0 {
+        if self.is_scanned(partition) {
             self.leave_before_removal(db, handle);
         }
         self.doom_large(handle);
@@ -753,9 +755,9 @@ impl Shard {
     /// Something is about to happen to what a record of this key names.
     #[inline]
     pub(crate) fn leave_before_change(&mut self, db: Db, key: &Key<'_>) {
-        if self.walked == key.partition().0 {
+        if self.is_scanned(key.partition()) {
             let old = self.locate(db, key).map(|(_, handle)| handle);
-            self.leave_before(db, key.hash, key.bytes, old);
+            self.leave_before(db, key, old);
         }
     }
 

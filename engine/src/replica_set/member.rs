@@ -1,7 +1,6 @@
 //! One core's state as a member of a replica set.
 
 use super::apply::Changed;
-use super::digest::Digest;
 use crate::config::settings::Settings;
 use crate::mesh::message::ReplyHandle;
 use crate::persistence::recovery::RecoveryError;
@@ -41,7 +40,8 @@ pub(super) enum Transition {
     /// Ending all use of the shard, before loading this snapshot.
     Unload(Option<Snapshot>),
     Load(Task<Result<Option<Manifest>, RecoveryError>>),
-    Digest(u64, Digest),
+    /// Waiting to start the digest for this log index and leader time.
+    Digest(u64, u64),
 }
 
 /// What happens to commands on replicated data during this iteration.
@@ -117,6 +117,7 @@ pub(crate) struct Member {
     /// The shard's count of expired keys and fields at the last periodic tick.
     pub(super) expired: u64,
     pub(super) has_expiry_work: bool,
+    pub(super) has_digest_work: bool,
     pub(super) has_held_clients: bool,
     pub(super) has_loaded: bool,
     pub(super) confirmations: Confirmations,
@@ -195,7 +196,7 @@ impl Member {
     pub(crate) fn wait_ns(&self, has_shard: bool) -> u64 {
         match &self.transition {
             Some(Transition::Load(task)) if task.rest() == Rest::Turn => 0,
-            Some(Transition::Digest(..)) if has_shard => 0,
+            _ if has_shard && self.has_digest_work => 0,
             Some(_) => POLL_NS,
             None if !self.events.is_empty() && self.batches_offered == self.batches_applied => 0,
             None if has_shard && self.has_expiry_work => 0,

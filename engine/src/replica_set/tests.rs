@@ -1,7 +1,6 @@
 //! Replay and digests, without a replication shard.
 
 use super::apply::{ApplyError, Changed, apply};
-use super::digest::Digest;
 use crate::mesh::slot_map::SlotMap;
 use crate::persistence::wal::replicated::Position;
 use crate::txn::locks::Request;
@@ -36,9 +35,8 @@ fn follow(cores: u16, batches: &[&Batch]) -> Result<u64, ApplyError> {
         for batch in batches {
             apply(batch, &mut shard, PackLimits::default(), &map.partitions_of(core), &mut positions, &mut Changed::default())?;
         }
-        let mut digest = Digest::new(NOW_MS);
-        while !digest.step(&shard) {}
-        sum = sum.wrapping_add(digest.sum);
+        shard.begin_digest(0, NOW_MS);
+        sum = sum.wrapping_add(shard.step_digests(usize::MAX).unwrap().sum);
     }
     Ok(sum)
 }

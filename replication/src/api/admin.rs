@@ -13,7 +13,7 @@ pub enum AdminRequest {
     Remove(String),
     /// Transfers leadership to this voter, or to the most suitable one.
     TransferLeader(Option<String>),
-    /// Compares the members' data at one log index. Writes pause while the leader computes its digest.
+    /// Compares the members' data at one log index. Writes pause while the request commits.
     Verify,
 }
 

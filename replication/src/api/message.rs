@@ -138,7 +138,7 @@ pub enum Event {
     SnapshotWanted,
     /// To the core that sent [`Request::SnapshotFinished`]: the log now refers to this snapshot or a newer one.
     SnapshotRecorded(Snapshot),
-    /// Compute a digest of the data before handling the next event, and answer [`Request::Digest`]. A leader is drained.
+    /// Compute a digest of the data as it is before the next event, and answer [`Request::Digest`]. A leader is drained.
     Digest {
         /// The log index of the request.
         index: u64,

@@ -209,7 +209,7 @@ impl Shard {
             return looked;
         }
         let (id, key) = (LargeId::of(record), record.key().to_vec());
-        if self.walked == partition.0 {
+        if self.is_scanned(partition) {
             self.leave_before_removal(db, found.1);
         }
         let Shard { larges, heap, expired_fields, .. } = self;
@@ -229,7 +229,7 @@ impl Shard {
         if record.field_ends().and_then(|ends| ends.first).is_none_or(|first| first.0 > now) {
             return found.1;
         }
-        if self.walked == partition.0 {
+        if self.is_scanned(partition) {
             self.leave_before_removal(db, found.1);
         }
         let value = self.record(found.1).value().to_vec();

@@ -69,7 +69,7 @@ impl Shard {
             swap(&mut shard.dbs, &mut copy.dbs);
             swap(&mut shard.store_host.stores, &mut copy.stores);
         };
-        let scan = (replace(&mut self.walked, NOT_WALKING), self.walk.take());
+        let scan = (replace(&mut self.scanned_from, NOT_WALKING), self.walk.take(), take(&mut self.digests));
         let expired: (Victims, Victims) = (take(&mut self.expired), take(&mut self.expired_fields));
         let saved = (take(&mut self.touches_noted), self.counts, self.pack_limits);
         self.heed_retold(false);
@@ -80,7 +80,7 @@ impl Shard {
         exchange(self);
         (self.touches_noted, self.counts, self.pack_limits) = saved;
         (self.expired, self.expired_fields) = expired;
-        (self.walked, self.walk) = scan;
+        (self.scanned_from, self.walk, self.digests) = scan;
         result
     }
 

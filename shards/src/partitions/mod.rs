@@ -235,7 +235,8 @@ impl Shard {
 
     /// Unlinks a partition's keys and stores, reading each key's header once. Later ticks free the memory.
     fn remove_partition(&mut self, partition: PartitionId) {
-        if self.walked == partition.0 {
+        self.digest_before_replacing(|scanned, _| scanned == partition);
+        if self.walked() == Some(partition) {
             self.snapshot_abort();
         }
         for db in 0..self.dbs.len() {

@@ -28,8 +28,8 @@ impl Shard {
                 self.touch_key(db, key.bytes, Fate::Made);
             }
             self.touch_key(db, key.bytes, Fate::Written);
-            if self.walked == key.partition().0 {
-                self.leave_before(db, key.hash, key.bytes, None);
+            if self.is_scanned(key.partition()) {
+                self.leave_before(db, key, None);
             }
             let handle = self.heap.take(record.bytes().len());
             self.heap.bytes_mut(handle)[..record.bytes().len()].copy_from_slice(record.bytes());

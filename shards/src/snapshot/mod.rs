@@ -4,6 +4,8 @@
 //! [`SnapshotItem::SectionEnd`] with their count and digest, or a [`SnapshotItem::Void`] if its scan restarted. The scan emits the
 //! records and the file writer adds the rest.
 
+#[doc(hidden)]
+pub mod digest;
 mod walk;
 
 pub use walk::Step;

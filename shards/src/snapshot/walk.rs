@@ -7,13 +7,14 @@
 //! Long records are emitted in slices, and large collections in parts by the same algorithm over their elements
 //! ([`crate::collection::snapshot_cursor`]). A collection modified before the scan reaches it starts its cursor then and is queued.
 
+use super::digest::DigestScan;
 use super::{RECORD_BYTES_WHOLE_MAX, SLICE_BYTES, SnapshotItem, digest_of_part, place_of, put_record};
 use crate::collection::LargeId;
 use crate::collection::field_ttl;
 use crate::collection::pack::Packer;
 use crate::collection::snapshot_cursor::Budget;
 use crate::collection::stream::Part;
-use crate::key::{Db, PartitionId};
+use crate::key::{Db, Key, PartitionId};
 use crate::scan::{RecordDigest, digest_of};
 use crate::shard::{Found, Shard};
 use crate::storage::heap::Handle;
@@ -161,7 +162,6 @@ impl Shard {
     /// over by `clock_ms`, the entry clock, are left out. Between two steps anything may happen to the shard. O(1).
     pub fn snapshot_begin(&mut self, partition: PartitionId, clock_ms: u64) {
         self.snapshot_abort();
-        self.walked = partition.0;
         self.walk = Some(Box::new(Walk {
             partition,
             clock_ms,
@@ -176,6 +176,7 @@ impl Shard {
             digest: 0,
             is_overturned: false,
         }));
+        self.update_scanned_from();
     }
 
     /// Appends whole items to `out`: those that commands made meanwhile, then about so many records or bytes, whichever
@@ -183,7 +184,7 @@ impl Shard {
     pub fn snapshot_step(&mut self, records: usize, bytes: usize, out: &mut Vec<u8>) -> Step {
         let Some(mut walk) = self.walk.take() else { return Step::Restart };
         if walk.is_overturned {
-            self.walked = NOT_WALKING;
+            self.update_scanned_from();
             return Step::Restart;
         }
         out.append(&mut walk.out);
@@ -210,7 +211,7 @@ impl Shard {
         };
         std::mem::swap(&mut walk.out, out);
         if is_done {
-            self.walked = NOT_WALKING;
+            self.update_scanned_from();
             return Step::Done { count: walk.count, digest: walk.digest };
         }
         self.walk = Some(walk);
@@ -219,10 +220,31 @@ impl Shard {
 
     /// Ends a walk, whatever has come of it.
     pub fn snapshot_abort(&mut self) {
-        self.walked = NOT_WALKING;
         if let Some(walk) = self.walk.take() {
             self.let_stay(walk.collections);
         }
+        self.update_scanned_from();
+    }
+
+    /// Whether a change in this partition must first call [`Shard::leave_before`]. One comparison while nothing is scanned.
+    #[inline]
+    pub(crate) fn is_scanned(&self, partition: PartitionId) -> bool {
+        partition.0 >= self.scanned_from && self.has_scan_of(partition)
+    }
+
+    #[cold]
+    fn has_scan_of(&self, partition: PartitionId) -> bool {
+        !self.digests.is_empty() || self.walked() == Some(partition)
+    }
+
+    /// The partition of the snapshot scan.
+    pub(crate) fn walked(&self) -> Option<PartitionId> {
+        self.walk.as_ref().filter(|walk| !walk.is_overturned).map(|walk| walk.partition)
+    }
+
+    pub(crate) fn update_scanned_from(&mut self) {
+        let partitions = self.digests.iter().filter_map(DigestScan::first_partition).chain(self.walked());
+        self.scanned_from = partitions.min().map_or(NOT_WALKING, |partition| partition.0);
     }
 
     /// Bytes that the walk under way keeps beside the shard: about what was changed since it began and has not left yet.
@@ -235,8 +257,10 @@ impl Shard {
     /// Something is about to happen to a key of the partition that is walked: what it was must leave first. `old` is its
     /// record, if there is one.
     #[cold]
-    pub(crate) fn leave_before(&mut self, db: Db, hash: u32, key: &[u8], old: Option<Handle>) {
-        let Some(mut walk) = self.walk.take() else { return };
+    pub(crate) fn leave_before(&mut self, db: Db, key: &Key<'_>, old: Option<Handle>) {
+        self.digest_before_change(db, key, old);
+        let Some(mut walk) = self.walk.take_if(|walk| walk.partition == key.partition() && !walk.is_overturned) else { return };
+        let (hash, key) = (key.hash, key.bytes);
         if (db.0, hash) < (walk.db, walk.hash) {
             if let Some(index) = walk.long.iter().position(|long| long.db == db && *long.key == *key) {
                 self.leave_long(&mut walk, index);
@@ -257,14 +281,14 @@ impl Shard {
     #[cold]
     pub(crate) fn leave_before_removal(&mut self, db: Db, handle: Handle) {
         let key = self.record(handle).key().to_vec();
-        let hash = self.key(&key).hash;
-        self.leave_before(db, hash, &key, Some(handle));
+        self.leave_before(db, &self.key(&key), Some(handle));
     }
 
     /// Databases are about to be emptied, or exchanged with each other, as a whole. Unless the walk has been through with
     /// all of them, or has nothing to find in any, it is over.
     pub(crate) fn overturn_before(&mut self, dbs: &[Db]) {
         self.indexing.note_databases(dbs);
+        self.digest_before_replacing(|_, db| dbs.contains(&db));
         let Some(walk) = &mut self.walk else { return };
         let is_walked = |db: &Db| db.0 < walk.db && walk.long.iter().all(|long| long.db != *db);
         // An empty one may have been full when the walk began, but all of that has left by now.
@@ -273,7 +297,7 @@ impl Shard {
             walk.is_overturned = true;
             (walk.met, walk.met_bytes, walk.out, walk.long) = Default::default();
             let collections = std::mem::take(&mut walk.collections);
-            self.walked = NOT_WALKING;
+            self.update_scanned_from();
             self.let_stay(collections);
         }
     }

@@ -40,6 +40,10 @@ impl<K: Kernel> Core<K> {
         if self.member.is_following() && !self.member.is_demoting() {
             self.poll_follower();
         }
+        if self.member.has_digest_work && self.transfer.is_at_hand() {
+            super::digest::step(&mut self.executor.shard).into_iter().for_each(|answer| self.send_to_raft(answer));
+            self.member.has_digest_work = self.executor.shard.digests_in_progress() > 0;
+        }
         self.poll_groups();
         self.adopt_definitions();
         self.update_gate();
@@ -92,7 +96,7 @@ impl<K: Kernel> Core<K> {
                 None
             }
             Event::Demote => Some(self.begin_demotion()),
-            Event::Digest { index, time_ms } => Some(Transition::Digest(index, super::digest::Digest::new(time_ms))),
+            Event::Digest { index, time_ms } => Some(Transition::Digest(index, time_ms)),
             other => unreachable!("{other:?} is not queued"),
         };
         true

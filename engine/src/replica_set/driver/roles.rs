@@ -6,6 +6,7 @@ use crate::exec::commit_queue::CommitWaiter;
 use crate::net::connection::{Connection, Modes, Pending, Stalls};
 use crate::persistence::commit::CommitLog;
 use crate::replica_set::access::Access;
+use crate::replica_set::digest;
 use crate::replica_set::member::{Role, Transition};
 use crate::runtime::core::Core;
 use netio::{ConnId, Kernel, MonotonicNs};
@@ -54,9 +55,9 @@ impl<K: Kernel> Core<K> {
                     }
                     Round::Pending
                 }
-                Transition::Digest(index, digest) => {
-                    if self.transfer.is_at_hand() && digest.step(&self.executor.shard) {
-                        self.send_to_raft(Request::Digest { index: *index, digest: digest.sum, keys: digest.keys });
+                Transition::Digest(index, time_ms) => {
+                    if self.transfer.is_at_hand() && digest::begin(&mut self.executor.shard, *index, *time_ms) {
+                        self.member.has_digest_work = true;
                         return true;
                     }
                     Round::Pending
