@@ -14,6 +14,8 @@ use services::SERVICES;
 use std::sync::LazyLock;
 use store::{Outcome, Service, Value};
 
+#[doc(hidden)]
+pub use store::limits::{Allocation, Allowance};
 pub use store::{Access, Accesses, Attempt, Authorizer, KeyRange, Revision, Snapshot, StoreId, Stores, Wait, Waiters};
 
 /// The stores, and what the engine exchanges with a handler beside the request and its reply.
@@ -59,6 +61,12 @@ impl ServiceCommand {
     /// The keys that the request names.
     pub fn accesses(self, args: Args<'_>) -> Accesses {
         self.command.accesses(&args.iter_from(1).collect::<Vec<_>>())
+    }
+
+    /// What the request needs when memory is exhausted.
+    #[doc(hidden)]
+    pub fn allocation(self, args: Args<'_>) -> Allocation {
+        self.command.allocation_of(&args.iter_from(1).collect::<Vec<_>>())
     }
 
     /// Whether the request may block. A key or value that reads `BLOCK` gives a harmless false positive.

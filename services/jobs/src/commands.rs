@@ -1,6 +1,6 @@
 //! The command table. ACLs treat the queue name as a key.
 
-use crate::{producer, queries, schedule, worker};
+use crate::{memory, producer, queries, schedule, worker};
 use store::{Access, Accesses, Args, Command, Handler, KeyRange, Result, Scope, first_key_read, first_key_written};
 
 const LOG: &str = "O(log N)";
@@ -24,8 +24,12 @@ pub(crate) const COMMANDS: &[Command] = &[
         "Renews a job's lease.",
         LOG,
     ),
-    write("job.ack", -4, worker::acknowledge).allow_oom().docs("queue id:integer token:integer [RESULT result]", "Completes a job.", LOG),
-    write("job.fail", -4, worker::fail).allow_oom().docs(
+    write("job.ack", -4, worker::acknowledge).allow_oom().allocation(memory::outcome_allocation).docs(
+        "queue id:integer token:integer [RESULT result]",
+        "Completes a job.",
+        LOG,
+    ),
+    write("job.fail", -4, worker::fail).allow_oom().allocation(memory::outcome_allocation).docs(
         "queue id:integer token:integer [ERROR error] [DELAY delay:integer | DEAD]",
         "Ends an attempt, and retries the job or moves it to the dead-letter queue.",
         LOG,

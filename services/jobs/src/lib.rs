@@ -8,6 +8,7 @@ mod cron;
 mod job;
 mod layout;
 mod limits;
+mod memory;
 mod policy;
 mod producer;
 mod queries;
@@ -20,4 +21,7 @@ mod worker;
 use store::Service;
 
 /// The service.
-pub const SERVICE: Service = Service::new("job", commands::COMMANDS).on_deadline(timers::fire).on_resume(timers::extend_leases);
+pub const SERVICE: Service = Service::new("job", commands::COMMANDS)
+    .on_deadline(timers::fire)
+    .deadline_allocates(memory::is_schedule)
+    .on_resume(timers::extend_leases);

@@ -14,8 +14,8 @@ use rkyv::rancor::{Panic, ResultExt};
 use rkyv::{Archive, Deserialize, Serialize};
 use store::{Args, Context, Error, KeyRange, Result, Value, record};
 
-/// Backpressure, because deadlines ignore the memory limit: a schedule starts its next window of this many jobs only after the first
-/// job of the current one has been claimed.
+/// Backpressure, so that a schedule without workers does not fill the memory: it starts its next window of this many jobs only after
+/// the first job of the current one has been claimed.
 const WINDOW_JOBS: u64 = 1000;
 const BACKPRESSURE_RETRY_MS: u64 = 1000;
 

@@ -5,7 +5,7 @@ use crate::layout::{APPLYING, CATALOG, DROPPED, SEQUENCES, STAGED, applying, pac
 use crate::maintenance::Task;
 use crate::request::{Request, list, timeout_ms};
 use crate::state::release_locks;
-use store::limits::{KEY_BYTES_MAX, SCAN_KEYS_MAX, VALUE_BYTES_MAX};
+use store::limits::{Allocation, KEY_BYTES_MAX, SCAN_KEYS_MAX, VALUE_BYTES_MAX};
 use store::{Args, Context, Error, KeyRange, Result, Revision, Store, Value, Wake};
 
 const OPERATIONS_MAX: usize = 8192;
@@ -59,6 +59,20 @@ pub(crate) fn stage(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value>
     ctx.put_row(&key, &packed)?;
     Task::Compact.schedule(ctx)?;
     request.reply(ctx, Value::Null)
+}
+
+pub(crate) fn forced_commit_allocation(args: &mut Args<'_>) -> Result<Allocation> {
+    forced_allocation(args, 10)
+}
+
+pub(crate) fn forced_stage_allocation(args: &mut Args<'_>) -> Result<Allocation> {
+    forced_allocation(args, 8)
+}
+
+/// A transaction that drops a table may also insert rows, and must not fill the server that way. Its operations follow `skip` arguments.
+fn forced_allocation(args: &mut Args<'_>, skip: usize) -> Result<Allocation> {
+    (0..skip).try_for_each(|_| args.bytes("argument").map(drop))?;
+    Ok(if parse(args)?.iter().any(|operation| matches!(operation, Operation::Put(..))) { Allocation::Reserve } else { Allocation::None })
 }
 
 pub(crate) fn sync(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {

@@ -46,13 +46,13 @@ const COMMANDS: &[Command] = &[
     command!(Command::read("sql.count", 9, reads::count), " start end", "Counts the keys in a range.", "O(log N)"),
     command!(Command::write("sql.destroy", 7, maintenance::destroy).allow_oom(), "", "Deletes a database.", "O(1)"),
     command!(
-        Command::write("sql.forcecommit", -11, commit::commit).blocking().allow_oom(),
+        Command::write("sql.forcecommit", -11, commit::commit).blocking().allow_oom().allocation(commit::forced_commit_allocation),
         " BLOCK ms registered staged [operation...]",
         "Commits a transaction even when memory is exhausted.",
         "O(log N) per operation"
     ),
     command!(
-        Command::write("sql.forcestage", -10, commit::stage).allow_oom(),
+        Command::write("sql.forcestage", -10, commit::stage).allow_oom().allocation(commit::forced_stage_allocation),
         " registered index operation...",
         "Stores part of a large transaction even when memory is exhausted.",
         "O(N) in the operations"

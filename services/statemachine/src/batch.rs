@@ -5,7 +5,8 @@ use crate::json::{Object, Page};
 use crate::limits::{BATCH_OPS_MAX, BATCH_REPLY_BYTES_MAX};
 use crate::request::bad_request;
 use crate::{instances, machines, queries};
-use store::{Accesses, Args, Context, Error, Result};
+use store::limits::Allocation;
+use store::{Accesses, Args, Command, Context, Error, Result};
 
 type Handler = fn(&mut Context<'_>, &mut Args<'_>) -> Result<Object>;
 
@@ -46,10 +47,19 @@ fn parse<'a>(args: &mut Args<'a>) -> Result<Vec<Operation<'a>>> {
 
 pub(crate) fn find_keys(args: &mut Args<'_>, accesses: &mut Accesses) -> Result<()> {
     for Operation { name, args, .. } in parse(args)? {
-        let command = COMMANDS.iter().find(|command| command.name.strip_prefix("sm.") == Some(name));
-        accesses.extend(command.into_iter().flat_map(|command| command.accesses(&args)));
+        accesses.extend(command_named(name).into_iter().flat_map(|command| command.accesses(&args)));
     }
     Ok(())
+}
+
+/// A batch needs memory like its most demanding operation.
+pub(crate) fn allocation(args: &mut Args<'_>) -> Result<Allocation> {
+    let each = parse(args)?.into_iter().filter_map(|Operation { name, args, .. }| Some(command_named(name)?.allocation_of(&args)));
+    Ok(each.max().unwrap_or(Allocation::None))
+}
+
+fn command_named(operation: &str) -> Option<&'static Command> {
+    COMMANDS.iter().find(|command| command.name.strip_prefix("sm.") == Some(operation))
 }
 
 pub(crate) fn run(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object> {

@@ -66,17 +66,17 @@ pub(crate) const COMMANDS: &[Command] = &[
         "Moves an instance to another version of its machine.",
         LOG,
     ),
-    Command::write("sm.delete", -2, json!(instances::delete)).keys(first_key_written).allow_oom().docs(
-        "id:string [IFSTATE state] [IFOFFSET offset:integer] [KEY idempotency-key:string]",
-        "Deletes an instance.",
-        LOG,
-    ),
+    Command::write("sm.delete", -2, json!(instances::delete))
+        .keys(first_key_written)
+        .allow_oom()
+        .allocation(instances::delete_allocation)
+        .docs("id:string [IFSTATE state] [IFOFFSET offset:integer] [KEY idempotency-key:string]", "Deletes an instance.", LOG),
     Command::write("sm.import", -6, json!(instances::import)).keys(first_key_written).docs(
         "id:string machine version:integer state json [CREATED created:integer] [UPDATED updated:integer] [EVENTID event-id] [REPLACE]",
         "Creates an instance in a given state.",
         LOG,
     ),
-    Command::write("sm.batch", -1, json!(batch::run)).keys(batch::find_keys).docs(
+    Command::write("sm.batch", -1, json!(batch::run)).keys(batch::find_keys).allocation(batch::allocation).docs(
         "[operation...]",
         "Runs state machine operations atomically, each preceded by its argument count.",
         PAGE,

@@ -3,9 +3,10 @@
 use crate::admin::KEY_TTL;
 use crate::idempotency::once;
 use crate::json::{self, Object};
-use crate::layout::{Cause, Instance, copy_instance, index_key, instance_key};
+use crate::layout::{Cause, INSTANCES, Instance, copy_instance, index_key, instance_key, text};
 use crate::machines::Machine;
 use crate::request::Request;
+use store::limits::Allocation;
 use store::{Args, Context, Error, Result, Revision, record};
 
 pub(crate) fn parse_create<'a>(args: &mut Args<'a>) -> Result<Request<'a>> {
@@ -122,8 +123,17 @@ pub(crate) fn migrate(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Obje
     })
 }
 
+fn parse_delete<'a>(args: &mut Args<'a>) -> Result<Request<'a>> {
+    Request::parse(args, &["ID"], &["IFSTATE", "IFOFFSET", "KEY"])
+}
+
+/// Every new idempotency key is stored, even if the instance is already deleted.
+pub(crate) fn delete_allocation(args: &mut Args<'_>) -> Result<Allocation> {
+    Ok(if parse_delete(args)?.has("KEY") { Allocation::Reserve } else { Allocation::None })
+}
+
 pub(crate) fn delete(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Object> {
-    let request = Request::parse(args, &["ID"], &["IFSTATE", "IFOFFSET", "KEY"])?;
+    let request = parse_delete(args)?;
     let id = request.text("ID");
     once(ctx, &request, Cause::Delete, |ctx| {
         let (bytes, mut offset) = copy_instance(ctx, id)?;
@@ -156,6 +166,14 @@ pub(crate) fn on_deadline(ctx: &mut Context<'_>, id: &str) -> Result<()> {
     let state = machine.target(&old, event, "null")?;
     let new = Instance { state, entered_at: ctx.now(), event, event_id: "", payload: "null", ..old.successor(Cause::Timeout, ctx.now()) };
     save(ctx, id, Some(&old), &new, machine.deadline(&new)?).map(drop)
+}
+
+/// Whether a deadline fires an event. All others remove something.
+pub(crate) fn is_timeout(ctx: &mut Context<'_>, key: &[u8]) -> Result<bool> {
+    let Some(id) = key.strip_prefix(INSTANCES) else { return Ok(false) };
+    let (bytes, _) = copy_instance(ctx, text(id)?)?;
+    let instance = Instance::read(&bytes)?;
+    Ok(!instance.is_deleted() && Machine::of(ctx, &instance)?.state(instance.state)?.timeout_event.is_some())
 }
 
 fn check_expectations(request: &Request<'_>, instance: &Instance<'_>, offset: Revision) -> Result<()> {

@@ -30,8 +30,10 @@ pub use validate::{Report, validate};
 use store::{Context, Result, Retention, Service};
 
 /// The service.
-pub const SERVICE: Service =
-    Service::new("sm", commands::COMMANDS).retention(Retention { revisions: 1_000_000, age_ms: 0 }).on_deadline(on_deadline);
+pub const SERVICE: Service = Service::new("sm", commands::COMMANDS)
+    .retention(Retention { revisions: 1_000_000, age_ms: 0 })
+    .on_deadline(on_deadline)
+    .deadline_allocates(instances::is_timeout);
 
 /// A deadline's ID is the key of an instance or of an idempotency row.
 fn on_deadline(ctx: &mut Context<'_>, key: &[u8]) -> Result<()> {

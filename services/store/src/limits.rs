@@ -1,4 +1,7 @@
-//! Size limits. They bound the time for which one operation occupies a core.
+//! Size limits, which bound the time for which one operation occupies a core, and the terms of the memory limits.
+
+#[doc(hidden)]
+pub use crate::stores::memory::{Allowance, StoreUsage};
 
 /// The longest versioned key.
 pub const KEY_BYTES_MAX: usize = 16 * 1024;
@@ -16,3 +19,16 @@ pub const PAGE_BYTES: usize = 4 * 1024 * 1024;
 pub const NAME_BYTES_MAX: usize = 256;
 /// The most stores that commands may create on one shard.
 pub const STORES_MAX: usize = 10_000;
+
+/// What a request needs of a server or namespace that has reached its memory limit.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Allocation {
+    /// It only reads, deletes or changes data in place, and always runs.
+    None,
+    /// It adds data but helps to free memory, and runs until a reserve above the limit is used up.
+    Reserve,
+    /// It adds data, and is refused.
+    Full,
+}

@@ -11,6 +11,10 @@ pub type Revision = u64;
 
 /// The memory charged for an empty store.
 const STORE_OVERHEAD_BYTES: usize = 1024;
+/// The size of a change without its key.
+const CHANGE_OVERHEAD_BYTES: usize = 25;
+/// The most changes that one compaction for lack of memory examines.
+const TRIM_CHANGES_MAX: usize = 256;
 
 /// A store's tables. Numbers in keys are big-endian. The discriminants are part of the snapshot format.
 #[derive(Clone, Copy)]
@@ -34,6 +38,7 @@ impl Table {
 }
 
 /// How much history automatic compaction keeps. History beyond either limit is discarded; zero disables a limit.
+/// Unless both are zero, history is also discarded when memory is short.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Retention {
     /// The number of past revisions.
@@ -354,9 +359,9 @@ impl Store {
         Some(u64::from_be_bytes(*self.table(Table::Deadlines).get(id)?.1.first_chunk()?))
     }
 
-    /// The earliest deadline's time and ID.
-    pub(crate) fn first_deadline(&self) -> Option<(u64, &[u8])> {
-        let (time, id) = self.table(Table::Schedule).iter().next()?.0.split_first_chunk()?;
+    /// The time and ID of the earliest deadline at or after a key of [`Table::Schedule`].
+    pub(crate) fn first_deadline_from(&self, position: &[u8]) -> Option<(u64, &[u8])> {
+        let (time, id) = self.table(Table::Schedule).iter_from(position).next()?.0.split_first_chunk()?;
         Some((u64::from_be_bytes(*time), id))
     }
 
@@ -364,6 +369,25 @@ impl Store {
     pub(crate) fn has_garbage(&self) -> bool {
         let revision = |rank| self.table(Table::Changes).iter().nth(rank).map_or(Revision::MAX, |row| Change::of(row).revision);
         revision(0) < self.compacted() || revision(self.header.purged as usize) <= self.compacted()
+    }
+
+    /// The memory of the history, or zero if the retention policy keeps all of it.
+    pub(crate) fn compactable_bytes(&self) -> usize {
+        if self.retention() == Retention::default() { 0 } else { self.table(Table::History).bytes() + self.table(Table::Changes).bytes() }
+    }
+
+    /// The revision to compact to in order to free about `bytes`, or less if that takes many changes.
+    pub(crate) fn revision_that_frees(&self, bytes: usize) -> Revision {
+        let mut freed = 0;
+        let changes = self.table(Table::Changes).iter().skip(self.header.purged as usize).map(Change::of);
+        for (index, change) in changes.enumerate() {
+            let replaced = self.table(Table::History).get(&history_key(change.key, change.revision));
+            freed += CHANGE_OVERHEAD_BYTES + change.key.len() + replaced.map_or(0, |(key, value)| key.len() + value.len());
+            if freed >= bytes || index == TRIM_CHANGES_MAX {
+                return change.revision;
+            }
+        }
+        self.revision()
     }
 
     /// When compaction next has work. History may exceed its retention by a sixteenth, so that the work is batched.

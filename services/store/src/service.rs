@@ -1,5 +1,6 @@
 //! How a service declares itself and its commands.
 
+use crate::limits::Allocation;
 use crate::{Args, Context, KeyRange, Result, Retention, Value};
 
 /// Runs a command. The arguments start after the command name.
@@ -10,6 +11,8 @@ pub type DeadlineHook = fn(&mut Context<'_>, &[u8]) -> Result<()>;
 pub type Accesses = Vec<(KeyRange, Access)>;
 /// Lists a request's keys for ACL checks and the access log. If it fails, the handler must fail too.
 pub type KeyFinder = fn(&mut Args<'_>, &mut Accesses) -> Result<()>;
+/// Classifies a request. If it fails, the handler must fail too.
+type AllocationFinder = fn(&mut Args<'_>) -> Result<Allocation>;
 
 /// The permission that an access needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,13 +45,15 @@ pub struct Service {
     pub commands: &'static [Command],
     pub(crate) retention: Retention,
     pub(crate) on_deadline: DeadlineHook,
+    pub(crate) deadline_allocates: fn(&mut Context<'_>, &[u8]) -> Result<bool>,
     pub(crate) on_resume: fn(&mut Context<'_>) -> Result<()>,
 }
 
 impl Service {
     /// A service without hooks that keeps all history.
     pub const fn new(name: &'static str, commands: &'static [Command]) -> Service {
-        Service { name, commands, retention: Retention { revisions: 0, age_ms: 0 }, on_deadline: |_, _| Ok(()), on_resume: |_| Ok(()) }
+        let retention = Retention { revisions: 0, age_ms: 0 };
+        Service { name, commands, retention, on_deadline: |_, _| Ok(()), deadline_allocates: |_, _| Ok(false), on_resume: |_| Ok(()) }
     }
 
     /// Sets the retention of new stores.
@@ -59,6 +64,12 @@ impl Service {
     /// Sets the hook that the leader runs for a due deadline, in the transaction that removes it. A failure is retried after a second.
     pub const fn on_deadline(self, on_deadline: DeadlineHook) -> Service {
         Service { on_deadline, ..self }
+    }
+
+    /// Declares which deadlines add data. Those wait while memory is exhausted; all others always fire. The function must not write.
+    #[doc(hidden)]
+    pub const fn deadline_allocates(self, deadline_allocates: fn(&mut Context<'_>, &[u8]) -> Result<bool>) -> Service {
+        Service { deadline_allocates, ..self }
     }
 
     /// Sets the hook that runs on each store after a restart or promotion, before any write or deadline. It should be O(1).
@@ -103,6 +114,7 @@ pub struct Command {
     pub(crate) handler: Handler,
     pub(crate) on_cancel: Handler,
     keys: KeyFinder,
+    allocation: Option<AllocationFinder>,
 }
 
 impl Command {
@@ -123,6 +135,7 @@ impl Command {
             handler,
             on_cancel: |_, _| Ok(Value::Ok),
             keys: |_, _| Ok(()),
+            allocation: None,
         }
     }
 
@@ -155,6 +168,28 @@ impl Command {
     /// Lets it run when `maxmemory` or the namespace's quota is exhausted.
     pub const fn allow_oom(self) -> Command {
         Command { allows_oom: true, ..self }
+    }
+
+    /// Lets the arguments decide whether it runs when memory is exhausted. [`Command::allow_oom`] then only names the usual case.
+    #[doc(hidden)]
+    pub const fn allocation(self, find: AllocationFinder) -> Command {
+        Command { allocation: Some(find), ..self }
+    }
+
+    /// Whether it was declared with [`Command::allocation`].
+    #[doc(hidden)]
+    pub const fn has_varying_allocation(&self) -> bool {
+        self.allocation.is_some()
+    }
+
+    /// What a request needs when memory is exhausted. A malformed one needs nothing, since its handler rejects it.
+    #[doc(hidden)]
+    pub fn allocation_of(&self, args: &[&[u8]]) -> Allocation {
+        match self.allocation {
+            Some(find) => find(&mut Args::new(args)).unwrap_or(Allocation::None),
+            None if self.writes && !self.allows_oom => Allocation::Full,
+            None => Allocation::None,
+        }
     }
 
     /// Lets it call [`Context::authorize`]. Later requests of the connection wait for its reply.

@@ -1,11 +1,14 @@
 //! A shard's stores: runs commands and background work on them, and collects the effects to log.
 
+pub(crate) mod memory;
+
 use crate::codec::put_numbers;
 use crate::context::Cache;
 use crate::limits::{NAME_BYTES_MAX, STORES_MAX};
 use crate::transaction::{self, Op, Transaction};
 use crate::tree::{Leaves, Tree, hash_numbers};
 use crate::{Args, Attempt, Command, Context, Corrupt, Error, Result, Scope, Service, SharedLevel, Snapshot, Store, Value, Wait, snapshot};
+use memory::{Accounts, StoreUsage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -49,9 +52,12 @@ struct Slot {
     store: Store,
     cache: Cache,
     needs_resume: bool,
-    /// The values last recorded in [`Stores::schedule`] and [`Stores::bytes_by_db`].
+    /// The values last recorded in [`Stores::schedule`] and [`Stores::accounts`].
     due: Option<u64>,
-    bytes: usize,
+    usage: StoreUsage,
+    is_tracked: bool,
+    /// A key of the store's schedule. The deadlines before it wait for memory.
+    deferred_before: Option<Vec<u8>>,
     /// [`Stores::version`] after the store's last change.
     version: u64,
 }
@@ -62,8 +68,7 @@ pub struct Stores {
     slots: BTreeMap<StoreId, Box<Slot>>,
     /// When each store next has background work.
     schedule: BTreeSet<(u64, StoreId)>,
-    bytes: usize,
-    bytes_by_db: BTreeMap<u16, usize>,
+    accounts: Accounts,
     version: u64,
     effects: Vec<(StoreId, Vec<u8>)>,
     skips_wal_wait: bool,
@@ -75,13 +80,12 @@ pub struct Stores {
 impl Stores {
     /// No stores yet.
     pub fn new(services: &'static [Service]) -> Stores {
-        let (slots, schedule, bytes_by_db) = Default::default();
+        let (slots, schedule, accounts) = Default::default();
         Stores {
             services,
             slots,
             schedule,
-            bytes: 0,
-            bytes_by_db,
+            accounts,
             version: 0,
             effects: Vec::new(),
             skips_wal_wait: false,
@@ -158,21 +162,16 @@ impl Stores {
     fn maintain_store(&mut self, id: &StoreId, now: u64) -> usize {
         self.resume_if_needed(id, now);
         let mut spent = 1;
-        let hook = self.service(id).on_deadline;
         while spent < MAINTENANCE_BUDGET / 4
-            && let Some((_, deadline)) = self.get(id).and_then(Store::first_deadline).filter(|(at, _)| *at <= now)
+            && let Some((at, deadline)) = self.slots.get(id).and_then(|slot| slot.next_deadline(self.accounts.allowance(id.db)))
+            && at <= now
         {
             let deadline = deadline.to_vec();
-            let fired = self.write(id, now, |ctx| {
-                ctx.clear_deadline(&deadline);
-                hook(ctx, &deadline)
-            });
-            if !fired {
-                self.write(id, now, |ctx| ctx.set_deadline(&deadline, now + DEADLINE_RETRY_MS));
-            }
-            spent += 1 + self.effects.last().map_or(0, |(_, effects)| effects.len() / EFFECT_BYTES_PER_UNIT);
+            let logged = self.fire_or_defer(id, at, &deadline, now).then(|| self.effects.last()).flatten();
+            spent += 1 + logged.map_or(0, |(_, effects)| effects.len() / EFFECT_BYTES_PER_UNIT);
         }
-        if self.get(id).and_then(Store::compaction_due).is_some_and(|due| due <= now) {
+        let allowance = self.accounts.allowance(id.db);
+        if self.get(id).is_some_and(|store| store.has_excess_history(allowance) || store.compaction_due().is_some_and(|due| due <= now)) {
             self.write(id, now, |ctx| {
                 ctx.apply(Op::Compact(ctx.oldest_to_keep(now)));
                 ctx.apply(Op::Purge(PURGE_SLICE_BYTES));
@@ -180,7 +179,20 @@ impl Stores {
             });
             spent += MAINTENANCE_BUDGET / 2;
         }
+        self.reschedule(id, false);
         spent
+    }
+
+    /// Runs a deadline's hook, and retries it later if it fails.
+    fn fire(&mut self, id: &StoreId, deadline: &[u8], now: u64) {
+        let hook = self.service(id).on_deadline;
+        let fired = self.write(id, now, |ctx| {
+            ctx.clear_deadline(deadline);
+            hook(ctx, deadline)
+        });
+        if !fired {
+            self.write(id, now, |ctx| ctx.set_deadline(deadline, now + DEADLINE_RETRY_MS));
+        }
     }
 
     /// Removes a namespace's stores. The caller must then log [`Stores::effects`].
@@ -233,7 +245,7 @@ impl Stores {
     pub fn merge(&mut self, other: Stores) {
         self.garbage.extend(other.garbage);
         for (id, slot) in other.slots {
-            self.slots.insert(id.clone(), Box::new(Slot { due: None, bytes: 0, ..*slot }));
+            self.slots.insert(id.clone(), Box::new(Slot { due: None, usage: StoreUsage::default(), is_tracked: false, ..*slot }));
             self.reindex(&id, false);
         }
     }
@@ -270,12 +282,12 @@ impl Stores {
 
     /// Estimated memory of all stores.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.accounts.total.bytes
     }
 
     /// Estimated memory of one namespace's stores.
     pub fn bytes_of(&self, db: u16) -> usize {
-        self.bytes_by_db.get(&db).copied().unwrap_or(0)
+        self.accounts.by_db.get(&db).map_or(0, |usage| usage.bytes)
     }
 
     /// A counter that advances whenever a store changes.
@@ -359,12 +371,21 @@ impl Stores {
             slot.cache = None;
             return result;
         }
+        if let Some(revision) = ctx.revision_to_trim(self.accounts.allowance(id.db)) {
+            ctx.apply(Op::Compact(revision));
+            self.accounts.trimmed.insert(id.clone());
+        }
         // A write pays for the compaction backlog in proportion to its size, so that heavy writers cannot outrun compaction.
         if ctx.has_garbage() {
             ctx.apply(Op::Purge(ctx.transaction.purge_share(ctx.ops.len())));
         }
         let Context { transaction, ops, destroys, .. } = ctx;
+        let deadline_min = transaction.deadline_min.to_be_bytes();
         transaction.commit(now);
+        // A new deadline must be considered even if it sorts before deferred ones.
+        if let Some(position) = slot.deferred_before.as_mut().filter(|position| position[..] > deadline_min[..]) {
+            *position = deadline_min.to_vec();
+        }
         let mut effects = Vec::with_capacity(32 + ops.len());
         put_numbers(&mut effects, [base, now]);
         if let Some(slot) = created {
@@ -381,7 +402,7 @@ impl Stores {
     fn restore(&mut self, id: &StoreId, change: impl FnOnce(&mut Store) -> Result<bool, Corrupt>) -> Result<(), Corrupt> {
         let slot = self.slots.entry(id.clone()).or_default();
         let is_new = slot.version == 0;
-        (slot.cache, slot.needs_resume) = (None, true);
+        (slot.cache, slot.needs_resume, slot.deferred_before) = (None, true, None);
         let result = change(&mut slot.store);
         self.reindex(id, result.unwrap_or(is_new));
         result.map(drop)
@@ -391,26 +412,26 @@ impl Stores {
     fn reindex(&mut self, id: &StoreId, remove: bool) {
         let Some(slot) = self.slots.get_mut(id) else { return };
         self.version += 1;
-        let store = &slot.store;
-        let (due, bytes) = match (remove, slot.needs_resume) {
-            (true, _) => (None, 0),
-            (false, true) => (Some(0), store.stats().bytes),
-            (false, false) => {
-                (store.first_deadline().map(|(at, _)| at).into_iter().chain(store.compaction_due()).min(), store.stats().bytes)
-            }
-        };
+        slot.version = self.version;
+        if remove {
+            self.accounts.record(id, slot, StoreUsage::default())
+        } else {
+            self.accounts.measure(id, slot)
+        }
+        self.reschedule(id, remove);
+        if remove && let Some(slot) = self.slots.remove(id) {
+            self.garbage.extend(slot.store.tables.map(Tree::into_leaves));
+        }
+    }
+
+    fn reschedule(&mut self, id: &StoreId, remove: bool) {
+        let Some(slot) = self.slots.get_mut(id) else { return };
+        let due = slot.next_work(self.accounts.allowance(id.db)).filter(|_| !remove);
         if due != slot.due {
-            if let Some(old) = slot.due {
+            if let Some(old) = std::mem::replace(&mut slot.due, due) {
                 self.schedule.remove(&(old, id.clone()));
             }
             self.schedule.extend(due.map(|due| (due, id.clone())));
-        }
-        for total in [&mut self.bytes, self.bytes_by_db.entry(id.db).or_default()] {
-            *total = *total + bytes - slot.bytes;
-        }
-        (slot.due, slot.bytes, slot.version) = (due, bytes, self.version);
-        if remove && let Some(slot) = self.slots.remove(id) {
-            self.garbage.extend(slot.store.tables.map(Tree::into_leaves));
         }
     }
 }

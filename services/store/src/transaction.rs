@@ -99,6 +99,8 @@ pub(crate) struct Transaction<'a> {
     written: BTreeMap<Vec<u8>, Written>,
     /// The writes of the transaction's earlier revisions.
     ended: Vec<BTreeMap<Vec<u8>, Written>>,
+    /// The earliest time for which a deadline was set.
+    pub(crate) deadline_min: u64,
 }
 
 struct Written {
@@ -112,7 +114,7 @@ const PURGE_COST_BYTES: usize = 1024;
 
 impl<'a> Transaction<'a> {
     pub(crate) fn begin(store: &'a mut Store) -> Transaction<'a> {
-        Transaction { base: store.header, store, undo: Vec::new(), written: BTreeMap::new(), ended: Vec::new() }
+        Transaction { base: store.header, store, undo: Vec::new(), written: BTreeMap::new(), ended: Vec::new(), deadline_min: u64::MAX }
     }
 
     pub(crate) fn next_revision(&self) -> Revision {
@@ -125,7 +127,10 @@ impl<'a> Transaction<'a> {
             Op::Delete(key) => self.write_version(key, None),
             Op::PutRow(key, value) => _ = self.set(Table::Rows, key.to_vec(), Some(value)),
             Op::DeleteRow(key) => _ = self.set(Table::Rows, key.to_vec(), None),
-            Op::SetDeadline(id, at) => self.schedule(id, Some(&at.to_be_bytes())),
+            Op::SetDeadline(id, at) => {
+                self.deadline_min = self.deadline_min.min(at);
+                self.schedule(id, Some(&at.to_be_bytes()));
+            }
             Op::ClearDeadline(id) => self.schedule(id, None),
             Op::Compact(revision) => self.store.header.compacted = revision.min(self.base.revision).max(self.store.compacted()),
             Op::Purge(bytes) => self.purge(bytes as usize),

@@ -89,7 +89,7 @@ impl Tree {
     }
 
     /// The number of keys below `key`.
-    fn rank(&self, key: &[u8]) -> usize {
+    pub(crate) fn rank(&self, key: &[u8]) -> usize {
         let (mut node, mut rank) = (&*self.root, 0);
         loop {
             match node {
