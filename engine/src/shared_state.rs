@@ -11,6 +11,7 @@ use crate::exec::blocking::Sockets;
 use crate::groups::Groups;
 use crate::indexes::catalog::SharedCatalog;
 use crate::memory::DefragSignals;
+use crate::memory::pressure::MemoryPressure;
 use crate::mesh::slot_map::{CoreId, SlotMap};
 use crate::migration::Idle;
 use crate::moves::SharedMoves;
@@ -72,6 +73,8 @@ pub struct SharedState {
     pub(crate) sql: SqlMetrics,
     /// Every shard's use of `maxmemory`.
     pub(crate) ledger: Arc<MemoryLedger>,
+    /// The memory of history and timers, and which namespaces are full.
+    pub(crate) memory_pressure: MemoryPressure,
     /// Measured fragmentation and `MEMORY PURGE` requests.
     pub(crate) defrag: DefragSignals,
     /// Users and authentication state.
@@ -192,6 +195,7 @@ impl SharedState {
             history: MetricsHistory::default(),
             sql: SqlMetrics::default(),
             ledger: Arc::new(MemoryLedger::new(usize::from(placement.core_count()))),
+            memory_pressure: MemoryPressure::default(),
             defrag: DefragSignals::default(),
             access: Access::default(),
             system: SystemRecords::default(),

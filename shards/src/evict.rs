@@ -359,10 +359,9 @@ impl Shard {
     }
 
     /// Whether what is removed already is room enough, once it is taken apart: a large collection is not in this call, and one that
-    /// leaves into a snapshot only after that. Others need not go for it.
+    /// leaves into a snapshot only after that. Others need not go for it, nor for the stores' uncharged memory.
     fn has_room_coming(&self) -> bool {
-        let coming_bytes = self.larges.removed_bytes();
-        self.budget_bytes.is_some_and(|budget| self.used_bytes().saturating_sub(coming_bytes) <= budget) && !self.heap.is_almost_full()
+        self.budget_bytes.is_some_and(|budget| self.retained_bytes() <= budget) && !self.heap.is_almost_full()
     }
 
     /// Nobody may go, but slots may be waiting for the wheel. Whether that was enough, or there are more of them.

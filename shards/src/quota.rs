@@ -2,6 +2,7 @@
 //!
 //! Quotas are checked before a command executes. Replay skips them, because a logged command has already been admitted.
 
+use crate::collection::LargeId;
 use crate::evict::Eviction;
 use crate::key::Db;
 use crate::shard::Shard;
@@ -72,11 +73,12 @@ impl Shard {
         }
     }
 
-    /// What a database holds, for its bound: records to the byte, large collections as they were last weighed.
+    /// What a database holds, for its bound: records to the byte, large collections as they were last weighed, and no
+    /// [uncharged](crate::stores::Stores::uncharged_bytes) memory of its stores.
     pub fn bytes_of_db(&self, db: Db) -> usize {
         let number = usize::from(db.0);
         self.dbs[number].record_bytes()
-            + self.stores().bytes_of(db.0)
+            + self.stores().charged_bytes_of(db.0)
             + self.indexing.bytes_of(db)
             + self.bounds.large_bytes.get(number).copied().unwrap_or(0)
     }
@@ -111,6 +113,33 @@ impl Shard {
     pub(crate) fn eviction_of(&self, db: Db) -> Eviction {
         let own = self.bounds.each.get(usize::from(db.0)).and_then(|bound| bound.eviction);
         own.map_or(self.eviction, |own| own.as_remembered_by(self.eviction))
+    }
+
+    /// Whether a database exceeds this shard's part of its memory quota.
+    #[doc(hidden)]
+    pub fn is_over_quota(&self, db: Db) -> bool {
+        self.bounds.each.get(usize::from(db.0)).is_some_and(|bound| self.full_of(db, *bound, 0).is_some())
+    }
+
+    /// Whether any key holds a large collection.
+    #[doc(hidden)]
+    pub fn has_larges(&self) -> bool {
+        !self.larges.is_empty()
+    }
+
+    /// The memory of a large collection's elements, or zero for any other key. O(1).
+    #[doc(hidden)]
+    pub fn large_bytes_of(&self, db: Db, key: &[u8], now: u64) -> usize {
+        let record = self.live_record(db, &self.key(key), now).filter(|record| record.tag().is_large());
+        record.map_or(0, |record| self.larges.get(LargeId::of(record)).element_bytes())
+    }
+
+    /// Corrects a database's usage for a change of [`Shard::large_bytes_of`], until [`Shard::weigh_larges`] measures it again.
+    #[doc(hidden)]
+    pub fn note_large_change(&mut self, db: Db, before: usize, after: usize) {
+        if let Some(held) = self.bounds.large_bytes.get_mut(usize::from(db.0)) {
+            *held = (*held + after).saturating_sub(before);
+        }
     }
 
     /// A large collection of so many bytes is about to go.

@@ -43,6 +43,7 @@ pub(crate) fn problems(info: &Info) -> Vec<Problem> {
     if let Some(problem) = memory(info) {
         found.push(problem);
     }
+    memory_pressure(info, &mut found);
     connections(info, &mut found);
     if info.get("replica_set_role").is_some() {
         replica_set(info, &mut found);
@@ -56,11 +57,26 @@ pub(crate) fn problems(info: &Info) -> Vec<Problem> {
 fn memory(info: &Info) -> Option<Problem> {
     let (used, max) = (info.count("used_memory")?, info.count("maxmemory")?);
     let share = used as f64 / max as f64;
+    if info.is("memory_full", "1") {
+        let what = format!("memory is full ({} of {}), so writes are rejected", bytes(used), bytes(max));
+        return Some(Problem { what, fix: "raise maxmemory, delete data, or choose a maxmemory-policy that can evict".to_owned() });
+    }
     if max == 0 || share < FULL || !info.is("maxmemory_policy", "noeviction") {
         return None;
     }
     let what = format!("memory is {} full ({} of {}) and eviction is disabled", percent(share), bytes(used), bytes(max));
     Some(Problem { what, fix: "raise maxmemory, set TTLs, or CONFIG SET maxmemory-policy allkeys-lfu".to_owned() })
+}
+
+fn memory_pressure(info: &Info, found: &mut Vec<Problem>) {
+    if let Some(count) = info.count("memory_full_namespaces").filter(|count| *count > 0) {
+        let what = format!("{count} namespace(s) reject writes at their memory quota");
+        found.push(Problem { what, fix: "find them with NAMESPACE LIST, then raise max-memory or delete data".to_owned() });
+    }
+    if let Some(count) = info.count("timers_deferred").filter(|count| *count > 0) {
+        let what = format!("{count} state machine timeout(s) or cron schedule(s) wait for memory");
+        found.push(Problem { what, fix: "raise the memory limit, drain job queues, or compact history".to_owned() });
+    }
 }
 
 fn connections(info: &Info, found: &mut Vec<Problem>) {
@@ -180,6 +196,14 @@ mod tests {
         check(
             "used_memory:95 maxmemory:100 maxmemory_policy:noeviction",
             &["memory is 95 % full (95 B of 100 B) and eviction is disabled"],
+        );
+        check(
+            "used_memory:101 maxmemory:100 maxmemory_policy:allkeys-lru memory_full:1",
+            &["memory is full (101 B of 100 B), so writes are rejected"],
+        );
+        check(
+            "memory_full_namespaces:2 timers_deferred:7",
+            &["2 namespace(s) reject writes at their memory quota", "7 state machine timeout(s) or cron schedule(s) wait for memory"],
         );
         check("connected_clients:9 maxclients:10", &["9 of 10 client connections are in use"]);
         check("core0:utilisation=0.99 core1:utilisation=0.1 core2:utilisation=1.0", &["CPU is saturated on core 0, 2"]);

@@ -209,7 +209,7 @@ impl View {
         let used = self.usage.used_bytes();
         let peak = ctx.shared().memory_bytes_peak().max(used);
         let percent = |part: u64, whole: u64| format!("{:.2}%", 100.0 * part as f64 / whole.max(1) as f64);
-        let beyond = resident as i64 - used as i64;
+        let (beyond, pressure) = (resident as i64 - used as i64, ctx.shared().memory_pressure.stats());
         fields!(text,
             "used_memory": used,
             "used_memory_human": human(used),
@@ -261,6 +261,9 @@ impl View {
             "mem_cluster_links": 0,
             "mem_aof_buffer": held.log,
             "memory_full_in_s": foretold(ctx.shared().outlook.memory_full_in_s(settings.memory_bytes_max.saturating_sub(self.usage.limited_bytes()))),
+            "mem_history": pressure.history_bytes,
+            "history_memory_compactions": pressure.history_compactions,
+            "timers_deferred": pressure.deferred_timers,
             "mem_allocator": "mimalloc",
             "mem_overhead_db_hashtable_rehashing": 0,
             "active_defrag_running": self.cores.iter().map(|core| core.defrag.cpu_percent).max().unwrap_or(0),

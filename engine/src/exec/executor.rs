@@ -103,6 +103,9 @@ pub struct Job<'a> {
     pub no_touch: bool,
 }
 
+/// A command with one of these flags checks the memory limit.
+pub(crate) const MAY_ALLOCATE: Flags = Flags::DENYOOM.and(Flags::MAY_GROW);
+
 /// The error for a command that may allocate when memory is exhausted.
 pub const OUT_OF_MEMORY: &[u8] = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n";
 
@@ -163,7 +166,7 @@ impl Executor {
         if logs && let Some(refusal) = self.refusal(job, command) {
             return self.reject(job, refusal, out, started_ns, clock);
         }
-        if command.flags.has(Flags::DENYOOM) && !self.shard.make_room(job.now) && !self.granted {
+        if command.flags.has_any(MAY_ALLOCATE) && !self.shard.make_room(job.now) && self.is_refused_when_full(job, command) {
             if logs || self.effects.is_on() {
                 self.tell_removed(job.now);
             }

@@ -20,7 +20,7 @@ use std::sync::Arc;
 const RUNNING_MAX: usize = 1024;
 /// How many of them take turns. The others wait after their first slice, which bounds the memory of partial results.
 const ACTIVE_MAX: usize = 16;
-/// A backfill may exceed `maxmemory` by one part in this many, so that a full server can rebuild its indexes after a restart.
+/// A backfill may exceed a memory limit by one part in this many, so that a full server can rebuild its indexes after a restart.
 const BACKFILL_MARGIN_DIVISOR: u64 = 10;
 
 impl<K: Kernel> Core<K> {
@@ -84,17 +84,27 @@ impl<K: Kernel> Core<K> {
         if self.executor.shard.has_indexed_changes() {
             self.indexes.apply_changes(&mut self.executor.shard, seed, now);
         }
-        let (max, is_backfilling) =
-            (self.executor.settings.memory_bytes_max, self.indexes.local.iter().any(|local| local.index.is_backfilling()));
-        self.indexes.is_out_of_memory =
-            is_backfilling && max > 0 && self.publish_memory_usage().saturating_sub(max) > max / BACKFILL_MARGIN_DIVISOR;
+        for at in 0..self.indexes.local.len() {
+            let (db, is_backfilling) = (self.indexes.local[at].db, self.indexes.local[at].index.is_backfilling());
+            self.indexes.local[at].paused_by = is_backfilling.then(|| self.limit_exceeded_by_backfill(db)).flatten();
+        }
         orphans.iter().for_each(|orphan| self.fail_without_index(&orphan.context));
+    }
+
+    /// The memory limit at which a backfill in `db` must pause, if any.
+    fn limit_exceeded_by_backfill(&self, db: Db) -> Option<&'static str> {
+        let Executor { shard, settings, quotas, .. } = &self.executor;
+        let (max, quota) = (settings.memory_bytes_max, settings.namespaces.get(db).map_or(0, |namespace| namespace.bytes_max));
+        if max > 0 && self.publish_memory_usage().saturating_sub(max) > max / BACKFILL_MARGIN_DIVISOR {
+            return Some("maxmemory");
+        }
+        (quotas.excess_bytes(shard, db, None) as u64 > quota / BACKFILL_MARGIN_DIVISOR).then_some("max-memory")
     }
 
     /// Does a slice of backfill. Returns whether the index may be queried now.
     fn catch_up(&mut self, at: usize) -> bool {
         let now = self.now_ms();
-        let LocalIndex { db, index, running } = &mut self.indexes.local[at];
+        let LocalIndex { db, index, running, .. } = &mut self.indexes.local[at];
         let is_current = index.catch_up(&Hashes { shard: &self.executor.shard, db: *db, now }, running);
         self.indexes.charge(&mut self.executor.shard);
         is_current
@@ -179,17 +189,18 @@ impl<K: Kernel> Core<K> {
     fn expire_index_queries(&mut self) {
         let (now, is_draining) = (self.now.monotonic, self.is_draining());
         let mut expired = Vec::new();
-        for LocalIndex { index, running, .. } in &mut self.indexes.local {
-            let is_paused = self.indexes.is_out_of_memory && index.is_backfilling();
-            let cannot_finish = is_draining || (is_paused && self.executor.settings.policy == Eviction::NoEviction);
+        for LocalIndex { index, running, paused_by, .. } in &mut self.indexes.local {
+            // Only the server's limit evicts without a write.
+            let may_evict = *paused_by == Some("maxmemory") && self.executor.settings.policy != Eviction::NoEviction;
+            let cannot_finish = is_draining || (paused_by.is_some() && !may_evict);
             let overdue = running.extract_if(.., |execution| cannot_finish || execution.context.deadline <= now);
-            expired.extend(overdue.map(|execution| (execution.context, index.progress(), is_paused)));
+            expired.extend(overdue.map(|execution| (execution.context, index.progress(), *paused_by)));
         }
-        for (pending, progress, is_paused) in expired {
+        for (pending, progress, paused_by) in expired {
             let error = if is_draining {
                 Error::new("TRYAGAIN", "the server is shutting down")
-            } else if is_paused {
-                Error::new("OOM", "the index does not fit in 'maxmemory'; free memory, raise the limit or drop the index")
+            } else if let Some(limit) = paused_by {
+                Error::new("OOM", format!("the index does not fit in '{limit}'; free memory, raise the limit or drop the index"))
             } else if progress < 1.0 {
                 Error::new("TIMEOUT", "the index is still being built; FT.INFO shows the progress")
             } else {

@@ -51,8 +51,6 @@ pub(crate) struct Indexes {
     link_after_ns: u64,
     /// The core's command count when vectors were last linked.
     commands_seen: u64,
-    /// Backfills are paused until memory is freed.
-    is_out_of_memory: bool,
     garbage: Vec<Box<dyn Iterator<Item = ()> + Send>>,
 }
 
@@ -60,6 +58,8 @@ struct LocalIndex {
     db: Db,
     index: Index,
     running: Vec<Execution<Pending>>,
+    /// The setting whose limit has paused the backfill until memory is freed.
+    paused_by: Option<&'static str>,
 }
 
 /// The engine's side of a running query.
@@ -79,12 +79,17 @@ impl Indexes {
         let (mut previous, mut prefixes) = (std::mem::take(&mut self.local), Vec::new());
         for (db, schema) in catalog.iter().filter(|(db, _)| db.0 < shard.db_count()) {
             let kept = previous.extract_if(.., |local| local.db == db && local.index.schema() == schema).next();
-            self.local.push(kept.unwrap_or_else(|| LocalIndex { db, index: Index::new(schema.clone(), seed), running: Vec::new() }));
+            self.local.push(kept.unwrap_or_else(|| LocalIndex {
+                db,
+                index: Index::new(schema.clone(), seed),
+                running: Vec::new(),
+                paused_by: None,
+            }));
             prefixes.extend(schema.prefixes().iter().map(|prefix| (db, prefix.clone())));
         }
         shard.set_indexed_prefixes(prefixes);
         let mut orphans = Vec::new();
-        for LocalIndex { db, index, running } in previous {
+        for LocalIndex { db, index, running, .. } in previous {
             shard.set_index_bytes(db, 0);
             self.garbage.push(index.into_garbage());
             orphans.extend(running);
@@ -137,7 +142,7 @@ impl Indexes {
     }
 
     fn is_paused(&self, at: usize) -> bool {
-        self.is_out_of_memory && self.local[at].index.is_backfilling()
+        self.local[at].paused_by.is_some()
     }
 
     fn free_garbage(&mut self) {

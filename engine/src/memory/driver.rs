@@ -1,6 +1,7 @@
 //! Sums this core's memory, evicts on behalf of other cores, and runs defragmentation steps.
 
 use super::{CLIENT_BYTES_LARGE, MemoryUsage};
+use crate::exec::executor::Executor;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::MeshMessage;
 use crate::mesh::slot_map::CoreId;
@@ -14,6 +15,15 @@ impl<K: Kernel> Core<K> {
         self.mesh.trim_spare();
         self.memory.overhead_bytes = self.memory_usage().limited() as usize;
         self.apply_memory_settings();
+    }
+
+    /// Publishes this core's usage and renews the allowances of its stores. `is_urgent` after a change of settings.
+    pub(crate) fn update_memory_pressure(&mut self, is_urgent: bool) {
+        if self.transfer.is_at_hand() {
+            let (Executor { shard, settings, quotas, .. }, pressure) = (&mut self.executor, &self.shared.memory_pressure);
+            pressure.update(self.id, shard, self.memory.overhead_bytes, settings, self.now.monotonic, is_urgent);
+            quotas.reserves().retain(|scope| pressure.is_over_limit(scope, settings));
+        }
     }
 
     /// What this core holds beside its shard.

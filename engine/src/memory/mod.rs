@@ -5,6 +5,8 @@ pub(crate) mod clients;
 mod defrag;
 mod driver;
 pub(crate) mod prefault;
+pub(crate) mod pressure;
+pub(crate) mod reserve;
 
 #[doc(hidden)]
 pub use crate::compat::in_memory::*;

@@ -25,6 +25,7 @@ impl<K: Kernel> Core<K> {
         self.executor.quotas.set_rules(!follows && settings.namespaces.iter().any(|namespace| namespace.rules_writes()));
         free.into_iter().for_each(|id| self.unstall(id, Stalls::RATE));
         self.share_quotas(0);
+        self.update_memory_pressure(true);
     }
 
     /// Tells the others what namespaces use here, and takes this core's part of what they may.

@@ -5,6 +5,7 @@
 //! writes can exceed the key and memory limits, and the rate limit can be exceeded for 100 ms after another worker becomes active.
 
 use super::Namespace;
+use crate::memory::reserve::Reserves;
 use crate::mesh::slot_map::CoreId;
 use netio::{ConnId, MonotonicNs};
 use shards::{Bound, Db, Full, Shard};
@@ -53,6 +54,7 @@ pub struct Quotas {
     is_abroad: bool,
     /// Times that clients had to wait, and writes that were refused, by namespace.
     counts: Vec<Counts>,
+    reserves: Reserves,
 }
 
 /// How often requests were throttled or rejected.
@@ -100,6 +102,7 @@ impl Default for Quotas {
             waiting: 0,
             is_abroad: false,
             counts: Vec::new(),
+            reserves: Reserves::default(),
         }
     }
 }
@@ -309,6 +312,25 @@ impl Quotas {
             return Ok(());
         }
         Err(full)
+    }
+
+    /// The reserves of the server and the namespaces.
+    pub(crate) fn reserves(&mut self) -> &mut Reserves {
+        &mut self.reserves
+    }
+
+    /// The memory left under a namespace's quota on all cores, negative above it. `None` if no quota is enforced.
+    pub(crate) fn free_bytes(&self, db: Db) -> Option<isize> {
+        let max = Some(self.each.get(usize::from(db.0))?.as_ref()?.limits.bytes_max).filter(|max| *max > 0)?;
+        Some(max as isize - self.uses.with(db, self.core_count, |uses| uses.iter().map(|one| one.bytes).sum::<u64>()) as isize)
+    }
+
+    /// Publishes a shard's usage of a namespace, and returns the excess over the quota on all cores. A transferred shard needs its
+    /// `owner`. Zero while the shard is within its own part.
+    pub(crate) fn excess_bytes(&self, shard: &Shard, db: Db, owner: Option<CoreId>) -> usize {
+        let Some(owner) = owner.or((!self.is_abroad).then_some(self.core)).filter(|_| shard.is_over_quota(db)) else { return 0 };
+        self.uses.with(db, self.core_count, |uses| uses[usize::from(owner.0)].bytes = shard.bytes_of_db(db) as u64);
+        self.free_bytes(db).map_or(0, |free| free.min(0).unsigned_abs())
     }
 
     /// Takes this core's part of a namespace anew, if that is `due`. Whether it was.

@@ -3,9 +3,12 @@
 use super::Namespace;
 use super::ttl::Before;
 use crate::exec::executor::{Executor, Job};
+use crate::memory::reserve::allocation_of;
+use crate::mesh::slot_map::CoreId;
 use crate::persistence::wal::buffer::{other_db, written};
 use crate::txn::locks::{DbKey, Request};
 use shards::command::{COMMANDS_BY_NUMBER, Command, Flags, Handler, find, keys_of};
+use shards::stores::Allocation;
 use shards::wire::{Args, Proto, Span};
 use shards::{Db, Deadline, Full, number};
 use std::collections::HashMap;
@@ -21,7 +24,7 @@ fn adds(command: &Command) -> bool {
 
 /// The same where the command has only these keys on a core.
 pub(crate) fn adds_to(command: &Command, args: Args<'_>, keys: &[DbKey]) -> bool {
-    adds(command) && (command.name != "smove" || keys.iter().any(|(_, key)| **key == *args.get(2)))
+    (adds(command) || command.flags.has(Flags::MAY_GROW)) && (command.name != "smove" || keys.iter().any(|(_, key)| **key == *args.get(2)))
 }
 
 /// A database and a key borrowed from a request.
@@ -49,32 +52,75 @@ impl Executor {
         if !command.flags.has(Flags::WRITE) {
             return self.run_plainly(job, out, started_ns, clock);
         }
-        if !self.granted
-            && let Some(why) = self.refusal_by_rules(command, job.args, job.db, job.now)
-        {
+        let refusal = match self.granted {
+            false => self.refusal_by_rules(command, job.args, job.db, job.now),
+            true if command.flags.has(Flags::AMPLIFIES) => {
+                self.namespace_reserve_error(other_db(command, job.args).unwrap_or(job.db), None, job.now)
+            }
+            true => None,
+        };
+        if let Some(why) = refusal {
             return self.reject(job, why, out, started_ns, clock);
         }
         let (ruled, changes_before) = (self.keys_ruled(job, command), self.shard.changes());
+        let large_bytes = self.large_bytes_written(job, command);
         let ended_ns = self.run_plainly(job, out, started_ns, clock);
-        if !ruled.is_empty() && self.shard.changes() != changes_before {
-            self.time_keys(&ruled, job, command.name == "persist");
+        if self.shard.changes() != changes_before {
+            let large_bytes_after = self.large_bytes_written(job, command);
+            self.shard.note_large_change(job.db, large_bytes, large_bytes_after);
+            if !ruled.is_empty() {
+                self.time_keys(&ruled, job, command.name == "persist");
+            }
         }
         ended_ns
     }
 
+    /// The memory of the large collections that a command may write in its own namespace, if that has a memory quota.
+    fn large_bytes_written(&self, job: &Job<'_>, command: &Command) -> usize {
+        if !self.shard.has_larges() || self.settings.namespaces.get(job.db).is_none_or(|namespace| namespace.bytes_max == 0) {
+            return 0;
+        }
+        let keys = written(command, job.args, job.db, other_db(command, job.args)).into_iter().filter(|(db, _)| *db == job.db);
+        keys.map(|(db, key)| self.shard.large_bytes_of(db, key, job.now)).sum()
+    }
+
+    /// Why a write that may use its namespace's [reserve](crate::memory::reserve) is refused.
+    pub(crate) fn namespace_reserve_error(&mut self, db: Db, owner: Option<CoreId>, now: u64) -> Option<&'static [u8]> {
+        let excess = Some(self.quotas.excess_bytes(&self.shard, db, owner)).filter(|excess| *excess > 0)?;
+        let settings = self.settings.clone();
+        let namespace = settings.namespaces.get(db)?;
+        if !self.quotas.reserves().is_exhausted(Some(db), namespace.bytes_max as usize, excess) {
+            return None;
+        }
+        let room = self.shard.make_room_in(db, 0, now);
+        if self.journal.is_on() || self.effects.is_on() {
+            self.tell_removed(now);
+        }
+        room.is_err().then(|| self.refuse(namespace, TOO_MUCH_MEMORY))
+    }
+
     /// Why a command may not write what it wants to, as far as its namespace is concerned. Makes room first, where that may be.
     pub(crate) fn refusal_by_rules(&mut self, command: &Command, args: Args<'_>, db: Db, now: u64) -> Option<&'static [u8]> {
-        if !self.quotas.rule_writes() || !adds(command) {
+        if !self.quotas.rule_writes() {
             return None;
         }
         if let Some(why) = self.refusal_of_size(command, args, db, now) {
             return Some(why);
+        }
+        match allocation_of(command, args) {
+            Allocation::None => return None,
+            Allocation::Reserve if !matches!(command.name, "move" | "smove") => return self.namespace_reserve_error(db, None, now),
+            _ => {}
         }
         self.refusal_of_keys(other_db(command, args).unwrap_or(db), made(command, args, db).into_iter(), now)
     }
 
     /// The same of all commands of a transaction, as far as their keys are `mine`: once it has begun, nothing is refused any more.
     pub(crate) fn refusal_of_requests(&mut self, requests: &[Request], mine: impl Fn(&[u8]) -> bool, now: u64) -> Option<&'static [u8]> {
+        let mut growing = requests.iter().filter(|request| COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::MAY_GROW));
+        if let Some(why) = growing.find_map(|request| self.reserve_error(request.db, None, now)) {
+            return Some(why);
+        }
         if !self.quotas.rule_writes() {
             return None;
         }

@@ -292,6 +292,7 @@ impl<K: Kernel> Core<K> {
         if self.transfer.is_at_hand() {
             self.share_memory();
             self.share_quotas(elapsed_ns);
+            self.update_memory_pressure(false);
             self.key_stats_tick();
             self.history_tick();
             self.snapshot_tick();

@@ -174,7 +174,8 @@ impl<K: Kernel> Core<K> {
         }
         let may_fail =
             self.executor.quotas.rule_writes() || self.rejects_writes() || self.shared.write_admission.0.load(Ordering::Acquire) > 0;
-        !may_fail && (!plan.has(Flags::DENYOOM) || (!self.transfer.is_out() && self.executor.has_room(self.now.wall.0)))
+        let may_allocate = plan.has(Flags::DENYOOM) || plan.has(Flags::MAY_GROW);
+        !may_fail && (!may_allocate || (!self.transfer.is_out() && self.executor.has_room(self.now.wall.0)))
     }
 
     fn rejects_writes(&self) -> bool {

@@ -638,6 +638,12 @@ impl Flags {
     pub const NO_MULTI: Flags = Flags(1 << 19);
     /// Touches keys that no argument names.
     pub const TOUCHES_ARBITRARY_KEYS: Flags = Flags(1 << 20);
+    /// Runs when memory is exhausted although it may allocate, so it draws on a reserve.
+    #[doc(hidden)]
+    pub const MAY_GROW: Flags = Flags(1 << 28);
+    /// May allocate far more than the size of its arguments, so admitting its transaction does not bound it.
+    #[doc(hidden)]
+    pub const AMPLIFIES: Flags = Flags(1 << 29);
     /// Belongs to a service and runs on a versioned store; see [`crate::stores`].
     pub const SERVICE: Flags = Flags(1 << 30);
 
@@ -668,6 +674,13 @@ impl Flags {
     #[inline]
     pub const fn has(self, other: Flags) -> bool {
         self.0 & other.0 == other.0
+    }
+
+    /// Whether any of `other` is set.
+    #[doc(hidden)]
+    #[inline]
+    pub const fn has_any(self, other: Flags) -> bool {
+        self.0 & other.0 != 0
     }
 
     /// Both sets together; `|` for constants.

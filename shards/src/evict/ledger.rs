@@ -262,9 +262,25 @@ impl Shard {
         }
     }
 
-    /// Used memory without deleted collections that are still being freed.
-    fn retained_bytes(&self) -> usize {
-        self.used_bytes().saturating_sub(self.larges.removed_bytes())
+    /// The memory left under the limit of all shards, negative above it. `None` without a limit.
+    #[doc(hidden)]
+    pub fn free_bytes_under_limit(&self) -> Option<isize> {
+        let Some(member) = &self.membership else { return Some(self.budget_bytes? as isize - self.retained_bytes() as isize) };
+        let others = member.total_bytes().saturating_sub(member.account().used_bytes.load(Relaxed));
+        Some(member.limit_bytes as isize - (others + member.overhead_bytes + self.retained_bytes()) as isize)
+    }
+
+    /// Whether a key may be evicted at the quota of a database or, given `None`, at the server's limit.
+    #[doc(hidden)]
+    pub fn can_evict(&self, db: Option<Db>) -> bool {
+        let Some(db) = db else { return self.evictable_keys() > 0 };
+        let (keyspace, eviction) = (&self.dbs[usize::from(db.0)], self.eviction_of(db));
+        eviction != Eviction::NoEviction && if eviction.spares_lasting() { keyspace.timed() > 0 } else { keyspace.len() > 0 }
+    }
+
+    /// Used memory without deleted collections that are still being freed, and without the stores' uncharged memory.
+    pub(super) fn retained_bytes(&self) -> usize {
+        self.used_bytes().saturating_sub(self.larges.removed_bytes() + self.stores().uncharged_bytes())
     }
 
     /// The same, also without dead slots.

@@ -5,7 +5,7 @@ use crate::commands::keyspace::{core_of_cursor, join_everywhere, pass_cursor_on}
 use crate::exec::executor::OUT_OF_MEMORY;
 use crate::mesh::scatter_gather::ShardResponse;
 use crate::mesh::slot_map::CoreId;
-use crate::persistence::wal::buffer::WalBuffer;
+use crate::persistence::wal::buffer::{WalBuffer, other_db};
 use crate::runtime::core::Core;
 use crate::txn::dependent::{Decision, Excerpts, keys_by_core};
 use crate::txn::locks::{DbKey, Request, TxnId, Work};
@@ -173,6 +173,27 @@ impl<K: Kernel> Core<K> {
         }
         self.executor.notices.sort_from(events_from);
         decision.write_reply(0, out);
+    }
+
+    /// Why a command of an admitted transaction is refused after all: one of its shards has used up a
+    /// [reserve](crate::memory::reserve). Without `loans`, it runs on this core's shard.
+    pub(crate) fn reserve_error(
+        &mut self,
+        request: &Request,
+        loans: &mut [(CoreId, Box<TransferredShard>)],
+        now: u64,
+    ) -> Option<&'static [u8]> {
+        let (command, slots) = (COMMANDS_BY_NUMBER[usize::from(request.command)], self.placement);
+        let db = other_db(command, request.args()).unwrap_or(request.db);
+        let error = if loans.is_empty() {
+            self.executor.reserve_error(db, None, now)
+        } else {
+            let mut owners = named_keys(request.command, request.args()).map(|key| slots.core_of(Slot::of(key)));
+            owners.find_map(|core| lent_by(loans, core).with(&mut self.executor, |executor| executor.reserve_error(db, Some(core), now)))
+        }?;
+        self.executor.metrics.commands[usize::from(request.command)].rejected += 1;
+        self.executor.metrics.count_error(error);
+        Some(error)
     }
 
     /// Why one of the keys' shards rejects a script's command.

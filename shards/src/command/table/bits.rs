@@ -14,7 +14,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("key [start end [BYTE | BIT]]", "Counts the set bits in a string or a range of it."),
     Command::new("bitfield", -2, Shard(bits::bitfield))
         .about("bitmap", "3.2.0", "O(1) for each operation")
-        .flags(&[Flags::WRITE, Flags::DENYOOM])
+        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::Bitmap])
         .key(1, &[KeyAccess::RW, KeyAccess::Update, KeyAccess::Access, KeyAccess::VariableFlags])
         .says(
@@ -30,7 +30,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("key [GET encoding offset]...", "Reads integers of a given bit width from a string."),
     Command::new("bitop", -4, Shard(bits::bitop))
         .about("bitmap", "2.6.0", "O(n) in the longest string")
-        .flags(&[Flags::WRITE, Flags::DENYOOM])
+        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::Bitmap])
         .key(2, &[KeyAccess::OW, KeyAccess::Update])
         .keys(3, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
@@ -53,7 +53,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("key offset", "Reads one bit of a string."),
     Command::new("setbit", 4, Shard(bits::setbit))
         .about("bitmap", "2.2.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::DENYOOM])
+        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::Bitmap])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
         .says("key offset value:integer", "Writes one bit of a string and returns its previous value."),

@@ -35,7 +35,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("key [member...]", "Returns the coordinates of members."),
     Command::new("georadius", -6, Shard(geo::search::georadius))
         .about("geo", "3.2.0", "O(n + log m) in the members near the circle and in the index")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS])
+        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
         .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .announced(&["STORE", "STOREDIST"], &[], 6, &[KeyAccess::OW, KeyAccess::Update])
@@ -57,7 +57,7 @@ pub(super) const COMMANDS: &[Command] = &[
         ),
     Command::new("georadiusbymember", -5, Shard(geo::search::georadiusbymember))
         .about("geo", "3.2.0", "O(n + log m) in the members near the circle and in the index")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS])
+        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
         .categories(&[Category::Geo])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .announced(&["STORE", "STOREDIST"], &[], 5, &[KeyAccess::OW, KeyAccess::Update])
@@ -89,7 +89,7 @@ pub(super) const COMMANDS: &[Command] = &[
         ),
     Command::new("geosearchstore", -8, Shard(geo::search::geosearchstore))
         .about("geo", "6.2.0", "O(n + log m) in the members near the shape and in the index")
-        .flags(&[Flags::WRITE, Flags::DENYOOM])
+        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::Geo])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .key(2, &[KeyAccess::RO, KeyAccess::Access])

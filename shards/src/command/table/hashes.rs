@@ -60,7 +60,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("key FIELDS numfields:integer field...", "Reads fields of a hash and removes them."),
     Command::new("hgetex", -5, Shard(hash_expire::hgetex))
         .about("hash", "8.0.0", "O(n) in the fields")
-        .flags(&[Flags::WRITE, Flags::FAST])
+        .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .categories(&[Category::Hash])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
         .says("key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST] FIELDS numfields:integer field...", "Reads hash fields and optionally changes their TTL."),

@@ -27,7 +27,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("(GETREG | DECODE | ENCODING | TODENSE) key", "Shows the internal representation of a HyperLogLog, for testing."),
     Command::new("pfmerge", -2, Shard(hyperloglog::pfmerge))
         .about("hyperloglog", "2.8.9", "O(n) in the keys, with a large constant")
-        .flags(&[Flags::WRITE, Flags::DENYOOM])
+        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::Hyperloglog])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Insert])
         .keys(2, -1, 1, &[KeyAccess::RO, KeyAccess::Access])

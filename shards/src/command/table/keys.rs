@@ -8,7 +8,7 @@ use crate::command::{dump, expire, keys, object, scan, sort};
 pub(super) const COMMANDS: &[Command] = &[
     Command::new("copy", -3, Shard(keys::copy))
         .about("generic", "6.2.0", "O(n) in the size of the value")
-        .flags(&[Flags::WRITE, Flags::DENYOOM])
+        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .key(2, &[KeyAccess::OW, KeyAccess::Update])
@@ -39,13 +39,13 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("key...", "Counts how many of the given keys exist, including repeats."),
     Command::new("expire", -3, Shard(expire::expire))
         .about("generic", "1.0.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::FAST])
+        .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .says("key seconds [NX | XX | GT | LT]", "Sets a key's TTL, in seconds."),
     Command::new("expireat", -3, Shard(expire::expireat))
         .about("generic", "1.2.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::FAST])
+        .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .says("key unix-time-seconds [NX | XX | GT | LT]", "Sets a key's expiry time, in Unix seconds."),
@@ -76,7 +76,7 @@ pub(super) const COMMANDS: &[Command] = &[
         ),
     Command::new("move", 3, Shard(keys::r#move))
         .about("generic", "1.0.0", "O(n) in the size of the value")
-        .flags(&[Flags::WRITE, Flags::FAST])
+        .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
         .says("key db", "Moves a key to another database."),
@@ -92,13 +92,13 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("key", "Clears a key's TTL."),
     Command::new("pexpire", -3, Shard(expire::pexpire))
         .about("generic", "2.6.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::FAST])
+        .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .says("key milliseconds [NX | XX | GT | LT]", "Sets a key's TTL, in milliseconds."),
     Command::new("pexpireat", -3, Shard(expire::pexpireat))
         .about("generic", "2.6.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::FAST])
+        .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .says("key unix-time-milliseconds [NX | XX | GT | LT]", "Sets a key's expiry time, in Unix milliseconds."),
@@ -124,7 +124,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("", "Returns a random key."),
     Command::new("rename", 3, Shard(keys::rename))
         .about("generic", "1.0.0", "O(1) on one core, O(n) in the size of the value between cores")
-        .flags(&[Flags::WRITE])
+        .flags(&[Flags::WRITE, Flags::MAY_GROW])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .key(2, &[KeyAccess::OW, KeyAccess::Update])
@@ -132,7 +132,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("key newkey:key", "Renames a key, replacing any key with the new name."),
     Command::new("renamenx", 3, Shard(keys::renamenx))
         .about("generic", "1.0.0", "O(1) on one core, O(n) in the size of the value between cores")
-        .flags(&[Flags::WRITE, Flags::FAST])
+        .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .categories(&[Category::Keyspace])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .key(2, &[KeyAccess::OW, KeyAccess::Insert])
@@ -140,7 +140,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("key newkey:key", "Renames a key unless the new name exists."),
     Command::new("restore", -4, Shard(dump::restore))
         .about("generic", "2.6.0", "O(n) in the size of the value")
-        .flags(&[Flags::WRITE, Flags::DENYOOM])
+        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .says("key ttl serialized-value [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]", "Creates a key from a DUMP payload."),
@@ -153,7 +153,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("cursor [MATCH pattern] [COUNT count] [TYPE type]", "Scans the keys of the database with a cursor."),
     Command::new("sort", -2, Shard(sort::sort))
         .about("generic", "1.0.0", "O(n + m log m) in all elements and those that are returned")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::TOUCHES_ARBITRARY_KEYS])
+        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::TOUCHES_ARBITRARY_KEYS, Flags::AMPLIFIES])
         .categories(&[Category::Set, Category::Sortedset, Category::List, Category::Dangerous])
         .key(1, &[KeyAccess::RO, KeyAccess::Access])
         .announced(&["STORE"], SORT_PASSED, 2, &[KeyAccess::OW, KeyAccess::Update])

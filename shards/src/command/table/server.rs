@@ -114,7 +114,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("(host port | NO ONE)", "Replicates from another server, or stops replicating with NO ONE."),
     Command::new("restore-asking", -4, Shard(dump::restore))
         .about("server", "3.0.0", "O(n) in the size of the value")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::ASKING])
+        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::ASKING, Flags::AMPLIFIES])
         .categories(&[Category::Keyspace, Category::Dangerous])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .says(

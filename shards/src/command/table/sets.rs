@@ -29,7 +29,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("key...", "Returns the members of the first set that are in none of the others."),
     Command::new("sdiffstore", -3, Shard(sets::sdiffstore))
         .about("set", "1.0.0", "O(n) in the members of all sets")
-        .flags(&[Flags::WRITE, Flags::DENYOOM])
+        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::Set])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .keys(2, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
@@ -52,7 +52,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("numkeys:integer key... [LIMIT limit:integer]", "Counts the members common to all given sets, up to an optional limit."),
     Command::new("sinterstore", -3, Shard(sets::sinterstore))
         .about("set", "1.0.0", "O(n*m) in the members of the smallest set and the sets")
-        .flags(&[Flags::WRITE, Flags::DENYOOM])
+        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::Set])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .keys(2, -1, 1, &[KeyAccess::RO, KeyAccess::Access])
@@ -81,7 +81,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("key member...", "Checks several values for membership in a set."),
     Command::new("smove", 4, Shard(sets::smove))
         .about("set", "1.0.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::FAST])
+        .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .categories(&[Category::Set])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Delete])
         .key(2, &[KeyAccess::RW, KeyAccess::Insert])
@@ -125,7 +125,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("key...", "Returns the members that are in any of the given sets."),
     Command::new("sunionstore", -3, Shard(sets::sunionstore))
         .about("set", "1.0.0", "O(n) in the members of all sets")
-        .flags(&[Flags::WRITE, Flags::DENYOOM])
+        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::Set])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .keys(2, -1, 1, &[KeyAccess::RO, KeyAccess::Access])

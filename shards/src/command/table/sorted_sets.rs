@@ -63,7 +63,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("numkeys:integer key... [WITHSCORES]", "Returns the members of the first sorted set that are in none of the others."),
     Command::new("zdiffstore", -4, Shard(algebra::zdiffstore))
         .about("sorted-set", "6.2.0", "O(n*k) in the members of the first and the number of keys")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS])
+        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .counted(2, &[KeyAccess::RO, KeyAccess::Access])
@@ -98,7 +98,7 @@ pub(super) const COMMANDS: &[Command] = &[
         ),
     Command::new("zinterstore", -4, Shard(algebra::zinterstore))
         .about("sorted-set", "2.0.0", "O(n*k) + O(m log m) in the members of the smallest, the number of keys and the members stored")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS])
+        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .counted(2, &[KeyAccess::RO, KeyAccess::Access])
@@ -172,7 +172,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("key min:double max:double [WITHSCORES] [LIMIT offset count]", "Returns the members whose scores lie in a range."),
     Command::new("zrangestore", -5, Shard(range::zrangestore))
         .about("sorted-set", "6.2.0", "O(log n + m) in the members stored")
-        .flags(&[Flags::WRITE, Flags::DENYOOM])
+        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .key(2, &[KeyAccess::RO, KeyAccess::Access])
@@ -267,7 +267,7 @@ pub(super) const COMMANDS: &[Command] = &[
         ),
     Command::new("zunionstore", -4, Shard(algebra::zunionstore))
         .about("sorted-set", "2.0.0", "O(n log n) in the members of all inputs")
-        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS])
+        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::MOVABLE_KEYS, Flags::AMPLIFIES])
         .categories(&[Category::Sortedset])
         .key(1, &[KeyAccess::OW, KeyAccess::Update])
         .counted(2, &[KeyAccess::RO, KeyAccess::Access])

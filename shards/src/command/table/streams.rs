@@ -35,7 +35,7 @@ pub(super) const COMMANDS: &[Command] = &[
         ),
     Command::new("xautoclaim", -6, Shard(streams::xautoclaim))
         .about("stream", "6.2.0", "O(log n) for each entry examined, of which there are ten times COUNT at most")
-        .flags(&[Flags::WRITE, Flags::FAST])
+        .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Delete])
         .tips(&["nondeterministic_output"])
@@ -45,7 +45,7 @@ pub(super) const COMMANDS: &[Command] = &[
         ),
     Command::new("xclaim", -6, Shard(streams::xclaim))
         .about("stream", "5.0.0", "O(log n) for each entry")
-        .flags(&[Flags::WRITE, Flags::FAST])
+        .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .categories(&[Category::Stream])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .tips(&["nondeterministic_output"])
@@ -109,7 +109,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("[COUNT count] [BLOCK milliseconds] STREAMS key... id...", "Reads stream entries after the given IDs, optionally blocking."),
     Command::new("xreadgroup", -7, Shard(streams::xreadgroup))
         .about("stream", "5.0.0", "O(log n) for each stream and each entry returned")
-        .flags(&[Flags::WRITE])
+        .flags(&[Flags::WRITE, Flags::MAY_GROW])
         .waits(Kind::Stream, Limit::Block)
         .minds_removal()
         .categories(&[Category::Stream])

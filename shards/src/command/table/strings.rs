@@ -59,7 +59,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("key", "Reads a string and removes its key."),
     Command::new("getex", -2, Shard(strings::getex))
         .about("string", "6.2.0", "O(1)")
-        .flags(&[Flags::WRITE, Flags::FAST])
+        .flags(&[Flags::WRITE, Flags::FAST, Flags::MAY_GROW])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Access, KeyAccess::Update])
         .says(
@@ -171,7 +171,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .says("key value", "Sets a string unless the key exists."),
     Command::new("setrange", 4, Shard(strings::setrange))
         .about("string", "2.2.0", "O(n) in the bytes written")
-        .flags(&[Flags::WRITE, Flags::DENYOOM])
+        .flags(&[Flags::WRITE, Flags::DENYOOM, Flags::AMPLIFIES])
         .categories(&[Category::String])
         .key(1, &[KeyAccess::RW, KeyAccess::Update])
         .says("key offset value", "Overwrites a string from an offset, padding with zeros if needed."),

@@ -11,6 +11,7 @@ use crate::txn::multi::{Outcome, Ran, Transaction, Undo, counters, is_script, se
 use crate::txn::shard_transfer::TransferredShard;
 use netio::{ConnId, Kernel};
 use shards::Shard;
+use shards::command::{COMMANDS_BY_NUMBER, Flags};
 use shards::wal::Lsn;
 
 impl<K: Kernel> Core<K> {
@@ -157,6 +158,10 @@ impl<K: Kernel> Core<K> {
                 stamp_ns = progress.replies.push(|out| executor.run_request(request, progress.now, out, stamp_ns, || kernel.stamp_ns()));
                 executor.granted = false;
                 progress.until = progress.until.max(executor.take_depends());
+            } else if COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::AMPLIFIES)
+                && let Some(why) = self.reserve_error(request, &mut progress.loans, progress.now)
+            {
+                progress.replies.push(|out| out.extend_from_slice(why));
             } else {
                 let loans = seen_of(progress.transaction.node, request, &mut progress.loans);
                 progress.replies.push(|out| self.run_on_lent(request, loans, progress.now, true, out));

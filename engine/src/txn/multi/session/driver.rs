@@ -2,6 +2,7 @@
 
 use super::{Multi, NEVER_QUEUED, Rest, RunningExec, Step, impatient};
 use crate::exec::executor::OUT_OF_MEMORY;
+use crate::memory::reserve::reserve_bytes;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::net::connection::{Modes, Stalls};
@@ -105,7 +106,6 @@ impl<K: Kernel> Core<K> {
             return false;
         }
         let settings = self.executor.settings.clone();
-        // What is queued takes memory, whatever it is.
         let now = self.now_ms();
         let has_room = self.executor.has_room(now);
         let Some(conn) = self.connection(id) else { return false };
@@ -115,12 +115,14 @@ impl<K: Kernel> Core<K> {
             reply.error("ERR Command not allowed inside a transaction");
             return true;
         }
-        if !has_room {
-            multi.is_spoiled = true;
+        multi.queued_bytes += request.bytes.len() + request.spans.len() * size_of::<shards::wire::Span>();
+        // A full server still queues what reads or deletes, but the queue itself takes memory.
+        if !has_room && (command.flags.has(Flags::DENYOOM) || multi.queued_bytes > reserve_bytes(None, settings.memory_bytes_max as usize))
+        {
+            (multi.is_spoiled, multi.queued, multi.queued_bytes) = (true, Vec::new(), 0);
             reply.raw(OUT_OF_MEMORY);
             return true;
         }
-        multi.queued_bytes += request.bytes.len() + request.spans.len() * size_of::<shards::wire::Span>();
         if multi.queued_bytes > settings.query_bytes_max {
             (multi.is_spoiled, multi.queued, multi.queued_bytes) = (true, Vec::new(), 0);
             reply.error("ERR the transaction is larger than client-query-buffer-limit");

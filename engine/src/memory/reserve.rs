@@ -1,0 +1,81 @@
+//! Bounds the writes that a full server or namespace still accepts although they allocate.
+//!
+//! Examples are `EXPIRE`, `RENAME`, `XREADGROUP` and the commands of a script after its first write. Together they may add a
+//! *reserve* of a sixteenth of the limit, and then fail with `OOM`. The reserve counts from the smallest excess seen while the scope
+//! has been full, so it is also available after a limit was lowered.
+
+use super::pressure::Scope;
+use crate::exec::executor::{Executor, Job, OUT_OF_MEMORY};
+use crate::mesh::slot_map::CoreId;
+use shards::Db;
+use shards::command::{Command, Flags};
+use shards::stores::{Allocation, ServiceCommand};
+use shards::wire::Args;
+use std::collections::BTreeMap;
+
+const RESERVE_DIVISOR: usize = 16;
+/// The server's usage includes buffers, which vary by more than a small limit's reserve.
+const SERVER_RESERVE_BYTES_MIN: usize = 1 << 20;
+const NAMESPACE_RESERVE_BYTES_MIN: usize = 64 << 10;
+
+/// The limit and the smallest excess of each scope that is over its limit.
+#[derive(Debug, Default)]
+pub(crate) struct Reserves(BTreeMap<Scope, (usize, usize)>);
+
+impl Reserves {
+    /// Whether a scope that exceeds `limit` by `excess` bytes has used up its reserve.
+    pub(crate) fn is_exhausted(&mut self, scope: Scope, limit: usize, excess: usize) -> bool {
+        let (known_limit, excess_min) = self.0.entry(scope).or_insert((limit, excess));
+        *excess_min = if std::mem::replace(known_limit, limit) == limit { excess.min(*excess_min) } else { excess };
+        excess - *excess_min > reserve_bytes(scope, limit)
+    }
+
+    /// Forgets the scopes that are within their limit again.
+    pub(crate) fn retain(&mut self, is_over_limit: impl Fn(Scope) -> bool) {
+        self.0.retain(|scope, _| is_over_limit(*scope));
+    }
+}
+
+/// The size of a scope's reserve.
+pub(crate) fn reserve_bytes(scope: Scope, limit: usize) -> usize {
+    (limit / RESERVE_DIVISOR).max(if scope.is_some() { NAMESPACE_RESERVE_BYTES_MIN } else { SERVER_RESERVE_BYTES_MIN })
+}
+
+/// What a request needs of a full server or namespace.
+pub(crate) fn allocation_of(command: &Command, args: Args<'_>) -> Allocation {
+    match ServiceCommand::of(command) {
+        Some(service) => service.allocation(args),
+        None if command.flags.has(Flags::DENYOOM) => Allocation::Full,
+        None if command.flags.has(Flags::MAY_GROW) => Allocation::Reserve,
+        None => Allocation::None,
+    }
+}
+
+impl Executor {
+    /// Whether a request is refused now that the server is full.
+    #[cold]
+    pub(crate) fn is_refused_when_full(&mut self, job: &Job<'_>, command: &Command) -> bool {
+        if self.granted {
+            // A transaction was admitted as a whole, by the size of its arguments.
+            return command.flags.has(Flags::AMPLIFIES) && self.is_reserve_exhausted();
+        }
+        match allocation_of(command, job.args) {
+            Allocation::None => false,
+            Allocation::Reserve => self.is_reserve_exhausted(),
+            _ => true,
+        }
+    }
+
+    /// Why a write that may use the reserves is refused. `owner` is the shard's core, if it has been transferred.
+    pub(crate) fn reserve_error(&mut self, db: Db, owner: Option<CoreId>, now: u64) -> Option<&'static [u8]> {
+        if self.shard.is_over_budget() && !self.has_room(now) && self.is_reserve_exhausted() {
+            return Some(OUT_OF_MEMORY);
+        }
+        self.namespace_reserve_error(db, owner, now)
+    }
+
+    fn is_reserve_exhausted(&mut self) -> bool {
+        let excess = self.shard.free_bytes_under_limit().map_or(0, |free| free.min(0).unsigned_abs());
+        self.quotas.reserves().is_exhausted(None, self.settings.memory_bytes_max as usize, excess)
+    }
+}
