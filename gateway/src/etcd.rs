@@ -5,8 +5,10 @@ mod authority;
 mod concurrency;
 mod error;
 mod json;
+mod leader;
 mod lease;
 mod members;
+mod probes;
 mod token;
 mod transport;
 mod watch;
@@ -29,12 +31,14 @@ use transport::{Call, Format};
 pub(crate) const CONNECTIONS_MAX: usize = 4096;
 pub(crate) const STREAMS_MAX: u32 = 4096;
 
-/// The etcd release whose behavior is served. Kubernetes uses watch progress requests only from 3.5.13 on.
-const VERSION: &str = "3.5.13";
+/// The etcd release whose behavior is served. kubeadm accepts no older one.
+const VERSION: &str = "3.5.24";
 
 /// State shared by all calls.
 struct Api {
+    pool: Pool,
     stores: Arc<Stores>,
+    leader: leader::Leader,
     auth: auth::Authenticator,
     members: members::Members,
     schema: json::Schema,
@@ -44,7 +48,9 @@ struct Api {
 /// Builds the router of the etcd port.
 pub(crate) fn router(pool: &Pool, stores: Arc<Stores>, token_secret: Option<&[u8]>) -> Router {
     let api = Api {
+        pool: pool.clone(),
         stores,
+        leader: leader::Leader::new(pool.clone()),
         auth: auth::Authenticator::new(pool.clone(), token_secret),
         members: members::Members::new(pool.clone()),
         schema: json::Schema::load(),
@@ -53,6 +59,10 @@ pub(crate) fn router(pool: &Pool, stores: Arc<Stores>, token_secret: Option<&[u8
     Router::new()
         .route("/version", get(async || Json(json!({"etcdserver": VERSION, "etcdcluster": "3.5.0"}))))
         .route("/health", get(health))
+        .route("/livez", get(probes::probe))
+        .route("/livez/{check}", get(probes::probe))
+        .route("/readyz", get(probes::probe))
+        .route("/readyz/{check}", get(probes::probe))
         .route_service("/grpc.health.v1.Health/{method}", crate::grpc::health_service(pool.clone()))
         .fallback(post(serve))
         .with_state(Arc::new(api))
@@ -81,6 +91,9 @@ async fn dispatch(api: &Arc<Api>, format: Format, request: Request) -> Result<Re
     let unimplemented = || Status::unimplemented(format!("{} is not implemented by Corewheel", parts.uri.path()));
     let method = api.schema.method(parts.uri.path()).ok_or_else(unimplemented)?;
     let mut call = Call::new(api.clone(), method.clone(), format, &parts, body)?;
+    if call.requires_leader {
+        api.leader.require().await?;
+    }
     let store = || async { api.auth.caller(&parts).await.map(|caller| api.stores.open(caller)) };
 
     macro_rules! unary {

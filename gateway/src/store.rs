@@ -5,6 +5,7 @@
 mod command;
 mod fanout;
 mod key_range;
+mod paging;
 pub(crate) mod pb;
 mod reply;
 mod watch;
@@ -14,11 +15,10 @@ pub(crate) use key_range::KeyRange;
 pub(crate) use reply::FromReply;
 pub(crate) use watch::{Watcher, compacted_revision};
 
-use crate::answer;
 use crate::caller::Caller;
 use crate::pool::{Pool, PoolError, TIMEOUT};
+use crate::{answer, forward};
 use bytes::Bytes;
-use prost::Message;
 use reply::RangePage;
 use shards::wire::Value;
 use std::sync::Arc;
@@ -26,9 +26,6 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-
-/// Size limit for a range that is assembled from several pages.
-const RANGE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// The stores of all namespaces.
 pub(crate) struct Stores {
@@ -108,14 +105,53 @@ impl Store {
         replies.map(|reply| if let Value::Error(why) = reply { Err(PoolError::Refused(why)) } else { T::from_reply(reply) }).collect()
     }
 
+    /// Runs commands that are safe to repeat in one round trip, and returns each one's result.
+    pub(crate) async fn pipeline_idempotent<T: FromReply>(&self, commands: Vec<Command>) -> Result<Vec<Result<T, PoolError>>, PoolError> {
+        let commands: Vec<_> = commands.into_iter().map(|command| command.0).collect();
+        loop {
+            let replies = self.stores.pool.ask_all(&self.caller, &commands).await;
+            // Leadership can end in the middle of the pipeline.
+            let results = if forward::is_from_follower(&replies) { Err(PoolError::Away) } else { replies };
+            let results = results.and_then(|replies| {
+                let results = replies.into_iter().map(|reply| match reply {
+                    Value::Error(why) => Err(PoolError::Refused(why)),
+                    reply => T::from_reply(reply),
+                });
+                results
+                    .map(|result| match result {
+                        Err(error) if error.is_transient() => Err(error),
+                        result => Ok(result),
+                    })
+                    .collect()
+            });
+            match results {
+                Err(error) if self.may_retry(&error) => sleep(RETRY_DELAY).await,
+                results => return results,
+            }
+        }
+    }
+
     async fn send(&self, command: Command, is_idempotent: bool) -> Result<Value, PoolError> {
+        match self.retry(&command, is_idempotent).await {
+            Err(error) => Box::pin(self.read_large_revision(&command, error)).await,
+            reply => reply,
+        }
+    }
+
+    async fn retry(&self, command: &Command, is_idempotent: bool) -> Result<Value, PoolError> {
         loop {
             match self.stores.pool.ask(&self.caller, &command.0).await {
                 Err(error @ (PoolError::Lost | PoolError::Late)) if !is_idempotent => return Err(error),
-                Err(error) if error.is_transient() && Instant::now() + RETRY_DELAY < self.caller.until => sleep(RETRY_DELAY).await,
+                // Each attempt checks a further part of a large comparison.
+                Err(error) if error.code() == "INCOMPLETE" && Instant::now() < self.caller.until => {}
+                Err(error) if self.may_retry(&error) => sleep(RETRY_DELAY).await,
                 result => return result,
             }
         }
+    }
+
+    fn may_retry(&self, error: &PoolError) -> bool {
+        error.is_transient() && Instant::now() + RETRY_DELAY < self.caller.until
     }
 
     /// Runs an idempotent command that blocks for up to `wait`. Fails if the server stays unavailable for the request timeout.
@@ -133,7 +169,8 @@ impl Store {
                         return Err(error);
                     }
                 }
-                result => return T::from_reply(result?),
+                Err(error) => return T::from_reply(Box::pin(self.read_large_revision(&command, error)).await?),
+                Ok(reply) => return T::from_reply(reply),
             }
         }
     }
@@ -150,41 +187,9 @@ impl Store {
         })
     }
 
-    /// Reads a range at one revision. The server returns a large range in pages, so that it does not stall a core.
-    pub(crate) async fn range(&self, mut request: pb::RangeRequest) -> Result<pb::RangeResponse, PoolError> {
-        let RangePage { mut response, mut cursor } = self.call_idempotent(Command::new("KV.RANGE").range(&request)).await?;
-        if request.revision <= 0 {
-            request.revision = pb::revision(response.header);
-        }
-        let (limit, mut bytes) = (request.limit, 0);
-        while let Some(key) = cursor {
-            let remaining = limit.saturating_sub(response.kvs.len() as i64);
-            let is_full = limit > 0 && remaining == 0;
-            // Once the limit is reached, look for one further match to set `more`, and then only count.
-            request = pb::RangeRequest {
-                key,
-                limit: if is_full { 1 } else { remaining },
-                count_only: request.count_only || response.more,
-                ..request
-            };
-            let page: RangePage = self.renewed().call_idempotent(Command::new("KV.RANGE").range(&request)).await?;
-            bytes += page.response.encoded_len();
-            if bytes > RANGE_BYTES_MAX {
-                return Err(PoolError::Large);
-            }
-            response.count += page.response.count;
-            response.more |= page.response.more || (is_full && !page.response.kvs.is_empty());
-            if !is_full {
-                response.kvs.extend(page.response.kvs);
-            }
-            cursor = page.cursor;
-        }
-        Ok(response)
-    }
-
     /// Reads one bounded page of a range in key order.
     pub(crate) async fn page(&self, request: &pb::RangeRequest) -> Result<Page, PoolError> {
-        let RangePage { response, cursor } = self.call_idempotent(Command::new("KV.RANGE").range(request)).await?;
+        let RangePage { response, cursor } = self.call_idempotent(Command::new("KV.RANGE").range(request, false)).await?;
         let after_last = response.kvs.last().filter(|_| response.more).map(|last| [&last.key[..], b"\0"].concat().into());
         let revision = if request.revision > 0 { request.revision } else { pb::revision(response.header) };
         Ok(Page { revision, entries: response.kvs, next: after_last.or(cursor) })
@@ -192,16 +197,6 @@ impl Store {
 
     pub(crate) async fn put(&self, request: pb::PutRequest) -> Result<pb::PutResponse, PoolError> {
         self.call(Command::new("KV.PUT").put(&request)).await
-    }
-
-    pub(crate) async fn delete(&self, request: pb::DeleteRangeRequest) -> Result<pb::DeleteRangeResponse, PoolError> {
-        self.call(Command::new("KV.DEL").delete(&request)).await
-    }
-
-    pub(crate) async fn txn(&self, request: pb::TxnRequest) -> Result<pb::TxnResponse, PoolError> {
-        let is_read_only = command::is_read_only(&request);
-        let command = Command::new(if is_read_only { "KV.TXN_RO" } else { "KV.TXN" }).txn(&request)?;
-        reply::txn(&request, self.send(command, is_read_only).await?)
     }
 
     pub(crate) async fn compact(&self, request: pb::CompactionRequest) -> Result<pb::CompactionResponse, PoolError> {

@@ -14,8 +14,15 @@ pub(crate) struct BodySender(mpsc::Sender<Frame<Bytes>>);
 
 impl BodySender {
     pub(crate) async fn send(&self, frame: Frame<Bytes>) {
+        self.send_with(|| frame).await;
+    }
+
+    /// Makes the frame once there is space for it, so that nothing is lost if the call is cancelled.
+    pub(crate) async fn send_with(&self, frame: impl FnOnce() -> Frame<Bytes>) {
         // If the body is gone, this task is about to be aborted.
-        let _ = self.0.send(frame).await;
+        if let Ok(space) = self.0.reserve().await {
+            space.send(frame());
+        }
     }
 }
 

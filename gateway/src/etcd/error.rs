@@ -52,7 +52,7 @@ impl IntoStatus for PoolError {
             ("OOM" | "MISCONF", _) => (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded"),
             ("LIMIT", _) | (_, PoolError::Busy) => (Code::ResourceExhausted, TOO_MANY_REQUESTS),
             ("CLUSTERDOWN", _) | (_, PoolError::Away) => (Code::Unavailable, NO_LEADER),
-            (_, PoolError::Late) => (Code::Unavailable, TIMED_OUT),
+            ("INCOMPLETE", _) | (_, PoolError::Late) => (Code::Unavailable, TIMED_OUT),
             (_, PoolError::Lost) => (Code::Unavailable, "etcdserver: request timed out, possibly due to previous leader failure"),
             _ => return self.into(),
         };

@@ -4,9 +4,16 @@ use super::error::Error;
 use super::transport::{Input, Output};
 use crate::store::pb::{self, header};
 use crate::store::{Command, Store};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesOrdered;
 
 /// etcd raises shorter TTLs to this, so that a lease outlasts an election.
 const TTL_SECONDS_MIN: i64 = 2;
+
+/// The renewals in one round trip, and a stream's round trips in progress. With several, a reply that waits for another client's
+/// commit does not delay the next renewals.
+const BATCH_RENEWALS_MAX: usize = 1024;
+const BATCHES_MAX: usize = 4;
 
 pub(super) async fn grant(store: Store, request: pb::LeaseGrantRequest) -> Result<pb::LeaseGrantResponse, Error> {
     let ttl = request.ttl.max(TTL_SECONDS_MIN);
@@ -21,17 +28,39 @@ pub(super) async fn revoke(store: Store, request: pb::LeaseRevokeRequest) -> Res
 }
 
 pub(super) async fn keep_alive(store: &Store, input: &mut Input, output: &mut Output) -> Result<(), Error> {
-    while let Some(pb::LeaseKeepAliveRequest { id }) = input.next().await? {
-        let store = store.renewed();
-        let (revision, ttl_ms) = match store.call_idempotent(Command::new("LEASE.RENEW").number(id)).await {
-            Err(error) if error.code() == "NOLEASE" => (store.status().await?.revision, 0),
+    let (mut batches, mut is_input_open) = (FuturesOrdered::new(), true);
+    loop {
+        tokio::select! {
+            requests = input.batch(BATCH_RENEWALS_MAX), if is_input_open && batches.len() < BATCHES_MAX => match requests? {
+                requests if requests.is_empty() => is_input_open = false,
+                requests => batches.push_back(renew(store.renewed(), requests)),
+            },
+            Some(renewed) = batches.next() => {
+                let (revision, responses) = renewed?;
+                let header = output.header(revision).await;
+                for response in responses {
+                    output.push(&pb::LeaseKeepAliveResponse { header, ..response }).await?;
+                }
+                output.flush().await;
+            }
+            else => return Ok(()),
+        }
+    }
+}
+
+/// Returns a revision, and responses without a header.
+async fn renew(store: Store, requests: Vec<pb::LeaseKeepAliveRequest>) -> Result<(i64, Vec<pb::LeaseKeepAliveResponse>), Error> {
+    let commands = requests.iter().map(|request| Command::new("LEASE.RENEW").number(request.id)).collect();
+    let (mut revision, mut responses) = (0, Vec::with_capacity(requests.len()));
+    for (request, result) in requests.iter().zip(store.pipeline_idempotent(commands).await?) {
+        let ttl_ms;
+        (revision, ttl_ms) = match result {
+            Err(error) if error.code() == "NOLEASE" => (revision, 0),
             result => result?,
         };
-        let header = output.header(revision).await;
-        output.push(&pb::LeaseKeepAliveResponse { header, id, ttl: granted_seconds(ttl_ms) }).await?;
-        output.flush().await;
+        responses.push(pb::LeaseKeepAliveResponse { header: None, id: request.id, ttl: granted_seconds(ttl_ms) });
     }
-    Ok(())
+    Ok((if revision == 0 { store.renewed().status().await?.revision } else { revision }, responses))
 }
 
 pub(super) async fn time_to_live(store: Store, request: pb::LeaseTimeToLiveRequest) -> Result<pb::LeaseTimeToLiveResponse, Error> {

@@ -128,6 +128,11 @@ impl Members {
         })
     }
 
+    pub(super) async fn check_voter(&self) -> Result<(), String> {
+        let set = self.fetch().await.map_err(|error| error.to_string())?;
+        if set.is_some_and(|set| set.role == "learner") { Err("this member is a learner".to_owned()) } else { Ok(()) }
+    }
+
     /// Fails with the reason unless this node is ready and knows a leader.
     pub(super) async fn check_health(&self) -> Result<(), String> {
         if self.fetch().await.map_err(|error| error.to_string())?.is_some_and(|set| set.leader.is_none()) {

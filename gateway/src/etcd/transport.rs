@@ -3,6 +3,7 @@
 use super::Api;
 use super::error::{Error, IntoStatus, NO_LEADER, TIMED_OUT, TOO_MANY_REQUESTS, http_status};
 use super::json::ObjectScanner;
+use super::leader;
 use crate::store::{Store, pb};
 use crate::streaming::{self, BodySender};
 use axum::Json;
@@ -13,6 +14,8 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Version};
 use axum::response::{IntoResponse, Response};
 use bytes::{Buf, Bytes, BytesMut};
+use futures_util::FutureExt;
+use futures_util::stream::Fuse;
 use hyper::body::Frame;
 use prost::Message;
 use prost_types::MethodDescriptorProto;
@@ -36,6 +39,9 @@ const CALLS_MAX: usize = 32_768;
 /// Total size of the requests in progress, not counting the small ones.
 const BUDGET_BYTES: usize = 256 * 1024 * 1024;
 const SMALL_REQUEST_BYTES: usize = 8 * 1024;
+
+/// The size at which a batch of a stream's requests ends.
+const BATCH_BYTES: usize = 32 * 1024;
 
 /// How long a message may take to arrive.
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -122,8 +128,8 @@ impl Codec {
 /// A call that has not been answered.
 pub(super) struct Call {
     pub(super) input: Input,
-    /// Whether the client wants its stream to fail for good when there is no leader.
-    requires_leader: bool,
+    /// Whether the client wants its call to fail when there is no leader.
+    pub(super) requires_leader: bool,
 }
 
 type StreamHandler = for<'a> fn(&'a Store, &'a mut Input, &'a mut Output) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send + 'a>>;
@@ -140,12 +146,13 @@ impl Call {
             _call: reserve(&api.limits.calls, 1)?,
             budget: None,
             codec: Codec { api, method, format },
-            body: body.into_data_stream(),
+            body: futures_util::StreamExt::fuse(body.into_data_stream()),
             buffer: BytesMut::new(),
             scanner: ObjectScanner::default(),
             deadline: None,
+            error: None,
         };
-        Ok(Call { input, requires_leader: parts.headers.contains_key("hasleader") })
+        Ok(Call { input, requires_leader: leader::is_required(&parts.headers) })
     }
 
     pub(super) fn reply(self, message: &impl Message) -> Result<Response, Status> {
@@ -162,8 +169,13 @@ impl Call {
         let Call { mut input, requires_leader } = self;
         let codec = input.codec.clone();
         codec.format.response(streaming::spawn(move |sender| async move {
+            let api = codec.api.clone();
             let mut output = Output { codec, sender, buffer: Vec::new() };
-            let result = match handler(&store, &mut input, &mut output).await.map_err(Error::into_status) {
+            let result = tokio::select! {
+                result = handler(&store, &mut input, &mut output) => result.map_err(Error::into_status),
+                status = api.leader.lost(), if requires_leader => Err(status),
+            };
+            let result = match result {
                 // Go clients give up on "no leader", and reconnect after any other `Unavailable`.
                 Err(status) if status.code() == tonic::Code::Unavailable => {
                     Err(Status::unavailable(if requires_leader { NO_LEADER } else { TIMED_OUT }))
@@ -178,11 +190,13 @@ impl Call {
 /// The request messages of a call.
 pub(super) struct Input {
     codec: Codec,
-    body: BodyDataStream,
+    body: Fuse<BodyDataStream>,
     buffer: BytesMut,
     scanner: ObjectScanner,
     /// When the current message must be complete. A stream may be idle between messages.
     deadline: Option<Instant>,
+    /// An error that follows the messages of the last batch.
+    error: Option<Status>,
     budget: Option<OwnedSemaphorePermit>,
     _call: OwnedSemaphorePermit,
 }
@@ -193,9 +207,25 @@ impl Input {
         decode(self.only_message().await?)
     }
 
-    /// The next request of a stream. Cancel-safe.
-    pub(super) async fn next<M: Message + Default>(&mut self) -> Result<Option<M>, Status> {
-        self.next_message().await?.map(decode).transpose()
+    /// Waits for the next request of a stream, and adds those that have already arrived. Empty at the end. Cancel-safe.
+    pub(super) async fn batch<M: Message + Default>(&mut self, count_max: usize) -> Result<Vec<M>, Status> {
+        self.error.take().map_or(Ok(()), Err)?;
+        let Some(first) = self.next_message().await? else { return Ok(Vec::new()) };
+        let (mut bytes, mut requests) = (first.len(), vec![decode(first)?]);
+        while requests.len() < count_max
+            && bytes < BATCH_BYTES
+            && let Some(message) = self.next_message().now_or_never().and_then(Result::transpose)
+        {
+            bytes += message.as_ref().map_or(0, Bytes::len);
+            match message.and_then(decode) {
+                Ok(request) => requests.push(request),
+                Err(error) => {
+                    self.error = Some(error);
+                    break;
+                }
+            }
+        }
+        Ok(requests)
     }
 
     async fn only_message(&mut self) -> Result<Bytes, Status> {
@@ -287,7 +317,7 @@ impl Output {
 
     pub(super) async fn flush(&mut self) {
         if !self.buffer.is_empty() {
-            self.sender.send(Frame::data(std::mem::take(&mut self.buffer).into())).await;
+            self.sender.send_with(|| Frame::data(std::mem::take(&mut self.buffer).into())).await;
         }
     }
 

@@ -4,19 +4,28 @@ use super::error::{Error, IntoStatus};
 use super::transport::{Input, MESSAGE_BYTES_MAX, Output};
 use crate::pool::PoolError;
 use crate::store::pb::watch_request::RequestUnion;
-use crate::store::pb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use crate::store::pb::{Event, WatchCreateRequest, WatchRequest, WatchResponse};
 use crate::store::{KeyRange, Store, Watcher, compacted_revision};
+use futures_util::future::join_all;
 use prost::Message;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
-use tokio::time::{Instant, MissedTickBehavior, interval_at};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
 /// How often an idle watcher with `progress_notify` is sent the current revision.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
+const CATCH_UP_DELAY: Duration = Duration::from_millis(20);
+
 /// The watch ID of a response that concerns the whole stream, or a watcher that was not created.
 const NO_WATCH_ID: i64 = -1;
+
+/// The requests that are handled together, so that they share round trips to the server.
+const BATCH_REQUESTS_MAX: usize = 128;
+
+/// The watchers whose events are read at the same time. Each read can return a page.
+const CONCURRENT_READS_MAX: usize = 4;
 
 struct Stream<'a> {
     store: &'a Store,
@@ -42,16 +51,15 @@ pub(super) async fn serve(store: &Store, input: &mut Input, output: &mut Output)
     let mut is_input_open = true;
     while is_input_open || !stream.watches.is_empty() {
         tokio::select! {
-            request = input.next::<WatchRequest>(), if is_input_open => match request? {
-                Some(request) => stream.handle(request).await?,
-                None => is_input_open = false,
-            },
+            requests = input.batch::<WatchRequest>(BATCH_REQUESTS_MAX), if is_input_open => {
+                let requests = requests?;
+                is_input_open = !requests.is_empty();
+                stream.handle(requests).await?;
+            }
             Some(id) = ready.recv() => {
-                stream.deliver(id, None).await?;
-                for _ in 0..ready.len() {
-                    let Ok(id) = ready.try_recv() else { break };
-                    stream.deliver(id, None).await?;
-                }
+                let others = ready.len();
+                let ids: BTreeSet<i64> = std::iter::from_fn(|| ready.try_recv().ok()).take(others).chain([id]).collect();
+                stream.deliver_all(&Vec::from_iter(ids)).await?;
             }
             _ = progress.tick() => stream.notify_idle().await?,
         }
@@ -61,49 +69,79 @@ pub(super) async fn serve(store: &Store, input: &mut Input, output: &mut Output)
 }
 
 impl Stream<'_> {
-    async fn handle(&mut self, request: WatchRequest) -> Result<(), Error> {
-        match request.request_union {
-            Some(RequestUnion::CreateRequest(options)) => self.create(options).await,
-            Some(RequestUnion::CancelRequest(cancel)) if self.watches.remove(&cancel.watch_id).is_some() => {
-                self.send(self.revision().await?, WatchResponse { canceled: true, ..response(cancel.watch_id) }).await
+    /// Handles requests in order. Consecutive requests of one kind share their round trips.
+    async fn handle(&mut self, requests: Vec<WatchRequest>) -> Result<(), Error> {
+        let mut requests = requests.into_iter().filter_map(|request| request.request_union).peekable();
+        let mut known_revision = None;
+        while let Some(request) = requests.next() {
+            match request {
+                RequestUnion::CreateRequest(options) => {
+                    let mut all = vec![options];
+                    while let Some(RequestUnion::CreateRequest(options)) =
+                        requests.next_if(|next| matches!(next, RequestUnion::CreateRequest(_)))
+                    {
+                        all.push(options);
+                    }
+                    self.create_all(all).await?;
+                    known_revision = None;
+                }
+                RequestUnion::CancelRequest(cancel) if self.watches.remove(&cancel.watch_id).is_some() => {
+                    let revision = self.shared_revision(&mut known_revision).await?;
+                    self.send(revision, WatchResponse { canceled: true, ..response(cancel.watch_id) }).await?;
+                }
+                RequestUnion::CancelRequest(_) => {}
+                RequestUnion::ProgressRequest(_) => {
+                    let revision = self.shared_revision(&mut known_revision).await?;
+                    self.report_progress(revision).await?;
+                }
             }
-            Some(RequestUnion::ProgressRequest(_)) => self.report_progress().await,
-            _ => Ok(()),
         }
+        Ok(())
     }
 
-    async fn create(&mut self, options: WatchCreateRequest) -> Result<(), Error> {
-        let range = KeyRange::new(options.key.clone(), options.range_end.clone());
-        if range.is_empty() {
-            return self.reject("mvcc: watcher range is empty".to_owned()).await;
+    async fn create_all(&mut self, requests: Vec<WatchCreateRequest>) -> Result<(), Error> {
+        let (store, mut taken, mut known_revision) = (self.store.renewed(), BTreeSet::new(), None);
+        let starts = requests.into_iter().map(|options| {
+            let range = KeyRange::new(options.key.clone(), options.range_end.clone());
+            let id = if range.is_empty() { Err("mvcc: watcher range is empty") } else { self.assign_id(options.watch_id, &mut taken) };
+            let (store, notifier) = (&store, self.notifier.clone());
+            async move { Ok::<_, &str>((id?, store.watch(range, options.start_revision, id?, notifier).await, options)) }
+        });
+        for started in join_all(starts.collect::<Vec<_>>()).await {
+            let cancel_reason = match started {
+                Ok((id, Ok((watcher, revision)), options)) => {
+                    self.watches.insert(id, Watch { watcher, options, is_idle: true });
+                    self.send(revision, WatchResponse { created: true, ..response(id) }).await?;
+                    continue;
+                }
+                Ok((id, Err(error), _)) if error.code() == "COMPACTED" => {
+                    let revision = self.shared_revision(&mut known_revision).await?;
+                    self.send(revision, WatchResponse { created: true, ..response(id) }).await?;
+                    self.abort(id, error).await?;
+                    continue;
+                }
+                Ok((_, Err(error), _)) if error.is_transient() => return Err(error.into()),
+                Ok((_, Err(error), _)) => cancel_reason(error),
+                Err(reason) => reason.to_owned(),
+            };
+            // A client that may not read does not learn the revision.
+            let revision = self.shared_revision(&mut known_revision).await.unwrap_or_default();
+            self.send(revision, WatchResponse { created: true, canceled: true, cancel_reason, ..response(NO_WATCH_ID) }).await?;
         }
-        while self.watches.contains_key(&self.next_id) {
+        Ok(())
+    }
+
+    /// Picks an ID if `wanted` is zero. `taken` has those of the watchers that are being created.
+    fn assign_id(&mut self, wanted: i64, taken: &mut BTreeSet<i64>) -> Result<i64, &'static str> {
+        while self.watches.contains_key(&self.next_id) || taken.contains(&self.next_id) {
             self.next_id += 1;
         }
-        let id = if options.watch_id == 0 { self.next_id } else { options.watch_id };
-        if self.watches.contains_key(&id) {
-            return self.reject("mvcc: duplicate watch ID provided on the WatchStream".to_owned()).await;
+        let id = if wanted == 0 { self.next_id } else { wanted };
+        if self.watches.contains_key(&id) || !taken.insert(id) {
+            return Err("mvcc: duplicate watch ID provided on the WatchStream");
         }
-        self.next_id += i64::from(options.watch_id == 0);
-        let created = WatchResponse { created: true, ..response(id) };
-        match self.store.renewed().watch(range, options.start_revision, id, self.notifier.clone()).await {
-            Ok((watcher, revision)) => {
-                self.watches.insert(id, Watch { watcher, options, is_idle: true });
-                self.send(revision, created).await
-            }
-            Err(error) if error.code() == "COMPACTED" => {
-                self.send(self.revision().await?, created).await?;
-                self.abort(id, error).await
-            }
-            Err(error) if error.is_transient() => Err(error.into()),
-            Err(error) => self.reject(cancel_reason(error)).await,
-        }
-    }
-
-    async fn reject(&mut self, cancel_reason: String) -> Result<(), Error> {
-        // A client that may not read does not learn the revision.
-        let revision = self.revision().await.unwrap_or_default();
-        self.send(revision, WatchResponse { created: true, canceled: true, cancel_reason, ..response(NO_WATCH_ID) }).await
+        self.next_id += i64::from(wanted == 0);
+        Ok(id)
     }
 
     /// Cancels one watcher. A transient error ends the stream instead, so that the client resumes on another node.
@@ -117,10 +155,22 @@ impl Stream<'_> {
         self.send(0, WatchResponse { canceled: true, ..response }).await
     }
 
-    /// Sends one batch of a watcher's events.
-    async fn deliver(&mut self, id: i64, through: Option<i64>) -> Result<(), Error> {
+    /// Sends one batch of each watcher's events.
+    async fn deliver_all(&mut self, ids: &[i64]) -> Result<(), Error> {
+        for ids in ids.chunks(CONCURRENT_READS_MAX) {
+            let (store, watchers) = (self.store, ids.iter().filter_map(|id| Some((*id, &self.watches.get(id)?.watcher))));
+            let reads: Vec<_> = watchers.map(|(id, watcher)| async move { (id, watcher.read(store, None).await) }).collect();
+            for (id, events) in join_all(reads).await {
+                self.deliver(id, events).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends what was just read from a watcher.
+    async fn deliver(&mut self, id: i64, events: Result<Vec<Event>, PoolError>) -> Result<(), Error> {
         let Some(Watch { watcher, options, is_idle }) = self.watches.get_mut(&id) else { return Ok(()) };
-        let mut events = match watcher.read(self.store, through).await {
+        let mut events = match events {
             Ok(events) => events,
             Err(error) => return self.abort(id, error).await,
         };
@@ -149,15 +199,20 @@ impl Stream<'_> {
 
     /// Sends a watcher's events through `revision`. Returns false if it was cancelled or starts after that.
     async fn catch_up(&mut self, id: i64, revision: i64) -> Result<bool, Error> {
-        while self.watches.get(&id).is_some_and(|watch| watch.watcher.revision() < revision) {
-            self.deliver(id, Some(revision)).await?;
+        while let Some(Watch { watcher, .. }) = self.watches.get(&id).filter(|watch| watch.watcher.revision() < revision) {
+            let before = watcher.revision();
+            let events = watcher.read(self.store, Some(revision)).await;
+            if events.as_ref().is_ok_and(Vec::is_empty) && watcher.revision() == before {
+                // A large delete is being applied.
+                sleep(CATCH_UP_DELAY).await;
+            }
+            self.deliver(id, events).await?;
         }
         Ok(self.watches.get(&id).is_some_and(|watch| watch.options.start_revision <= revision + 1))
     }
 
     /// Answers a progress request. The client resumes every watcher after the reported revision, so all must be exactly there.
-    async fn report_progress(&mut self) -> Result<(), Error> {
-        let revision = self.revision().await?;
+    async fn report_progress(&mut self, revision: i64) -> Result<(), Error> {
         for id in self.watches.keys().copied().collect::<Vec<_>>() {
             if !self.catch_up(id, revision).await? && self.watches.contains_key(&id) {
                 return Ok(());
@@ -183,6 +238,14 @@ impl Stream<'_> {
 
     async fn revision(&self) -> Result<i64, PoolError> {
         Ok(self.store.renewed().status().await?.revision)
+    }
+
+    /// Reads the revision once for several requests that had all arrived before.
+    async fn shared_revision(&self, known: &mut Option<i64>) -> Result<i64, PoolError> {
+        match *known {
+            Some(revision) => Ok(revision),
+            None => Ok(*known.insert(self.revision().await?)),
+        }
     }
 
     async fn send(&mut self, revision: i64, response: WatchResponse) -> Result<(), Error> {

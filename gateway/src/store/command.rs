@@ -55,7 +55,7 @@ impl Command {
         if key.is_empty() || end.is_empty() { command } else { command.arg("TO").arg(end.clone()) }
     }
 
-    pub(super) fn range(self, request: &RangeRequest) -> Command {
+    pub(super) fn range(self, request: &RangeRequest, is_paged: bool) -> Command {
         let command = self
             .keys(&request.key, &request.range_end)
             .positive("REV", request.revision)
@@ -66,6 +66,7 @@ impl Command {
             .positive("MAXCREATE", request.max_create_revision)
             .flag("KEYSONLY", request.keys_only)
             .flag("COUNTONLY", request.count_only)
+            .flag("PAGED", is_paged && !request.range_end.is_empty())
             .flag("DESC", request.sort_order() == SortOrder::Descend);
         match request.sort_target() {
             SortTarget::Key => command,
@@ -82,12 +83,13 @@ impl Command {
             .flag("KEEPLEASE", request.ignore_lease)
     }
 
-    pub(super) fn delete(self, request: &DeleteRangeRequest) -> Command {
-        self.keys(&request.key, &request.range_end).flag("PREV", request.prev_kv)
+    pub(super) fn delete(self, request: &DeleteRangeRequest, is_paged: bool) -> Command {
+        let is_paged = is_paged && request.prev_kv && !request.range_end.is_empty();
+        self.keys(&request.key, &request.range_end).flag("PREV", request.prev_kv).flag("PAGED", is_paged)
     }
 
     /// The protobuf decoder has already limited the depth of `request`.
-    pub(super) fn txn(mut self, request: &TxnRequest) -> Result<Command, PoolError> {
+    pub(super) fn txn(mut self, request: &TxnRequest, is_paged: bool) -> Result<Command, PoolError> {
         for (index, compare) in request.compare.iter().enumerate() {
             self = self.arg(if index == 0 { "IF" } else { "AND" }).compare(compare)?;
         }
@@ -95,10 +97,10 @@ impl Command {
             self = self.flag(keyword, !operations.is_empty());
             for operation in operations {
                 self = match &operation.request {
-                    Some(Request::RequestRange(range)) => self.arg("RANGE").range(range),
+                    Some(Request::RequestRange(range)) => self.arg("RANGE").range(range, is_paged),
                     Some(Request::RequestPut(put)) => self.arg("PUT").put(put),
-                    Some(Request::RequestDeleteRange(delete)) => self.arg("DEL").delete(delete),
-                    Some(Request::RequestTxn(txn)) => self.arg("TXN").txn(txn)?.arg("END"),
+                    Some(Request::RequestDeleteRange(delete)) => self.arg("DEL").delete(delete, is_paged),
+                    Some(Request::RequestTxn(txn)) => self.arg("TXN").txn(txn, is_paged)?.arg("END"),
                     None => return Err(PoolError::Refused("NOKEY empty operation in a transaction".to_owned())),
                 };
             }

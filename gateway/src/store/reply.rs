@@ -105,16 +105,20 @@ impl FromReply for RangePage {
     }
 }
 
-/// Decodes the reply to a transaction, whose shape depends on the request.
-pub(super) fn txn(request: &pb::TxnRequest, reply: Value) -> Result<pb::TxnResponse, PoolError> {
+/// Decodes the reply to a transaction, whose shape depends on the request. Appends the cursor of each range to `cursors`.
+pub(super) fn txn(request: &pb::TxnRequest, reply: Value, cursors: &mut Vec<Option<Bytes>>) -> Result<pb::TxnResponse, PoolError> {
     let (revision, succeeded, replies): (_, _, Vec<Value>) = FromReply::from_reply(reply)?;
     let executed = if succeeded { &request.success } else { &request.failure };
     let responses = executed.iter().zip(replies).map(|(operation, reply)| {
         let response = match operation.request.as_ref().ok_or(PoolError::Odd)? {
-            Request::RequestRange(_) => Response::ResponseRange(RangePage::from_reply(reply)?.response),
+            Request::RequestRange(_) => {
+                let RangePage { response, cursor } = RangePage::from_reply(reply)?;
+                cursors.push(cursor);
+                Response::ResponseRange(response)
+            }
             Request::RequestPut(_) => Response::ResponsePut(FromReply::from_reply(reply)?),
             Request::RequestDeleteRange(_) => Response::ResponseDeleteRange(FromReply::from_reply(reply)?),
-            Request::RequestTxn(nested) => Response::ResponseTxn(pb::TxnResponse { header: header(0), ..txn(nested, reply)? }),
+            Request::RequestTxn(nested) => Response::ResponseTxn(pb::TxnResponse { header: header(0), ..txn(nested, reply, cursors)? }),
         };
         Ok(pb::ResponseOp { response: Some(response) })
     });
