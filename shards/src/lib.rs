@@ -30,6 +30,8 @@ mod rng;
 pub mod savepoint;
 mod scan;
 pub mod shard;
+#[doc(hidden)]
+pub mod share;
 pub mod slot;
 pub mod snapshot;
 mod storage;

@@ -14,6 +14,8 @@ mod mvcc;
 mod range;
 pub mod record;
 mod service;
+#[doc(hidden)]
+pub mod share;
 mod snapshot;
 mod stores;
 pub mod testing;

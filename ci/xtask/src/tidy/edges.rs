@@ -56,7 +56,11 @@ const MEMBERS: &[Member] = &[
     Member { name: "replication", folder: "replication/", may_name: &[module("shards", "wal"), module("shards", "wire")] },
     Member { name: "objects", folder: "objects/", may_name: &[] },
     Member { name: "client", folder: "client/", may_name: &[module("shards", "wire")] },
-    Member { name: "gateway", folder: "gateway/", may_name: &[free("client"), module("shards", "slot"), module("shards", "wire")] },
+    Member {
+        name: "gateway",
+        folder: "gateway/",
+        may_name: &[free("client"), module("shards", "share"), module("shards", "slot"), module("shards", "wire")],
+    },
     Member { name: "terminal", folder: "terminal/", may_name: &[free("client"), free("statemachine"), module("shards", "wire")] },
     Member { name: "loadgen", folder: "loadgen/", may_name: &[free("client"), module("shards", "wire")] },
     Member {
