@@ -26,6 +26,7 @@ pub mod replica_set;
 pub mod runtime;
 pub mod scripting;
 pub mod shared_state;
+mod shares;
 pub mod system;
 pub mod telemetry;
 pub mod txn;

@@ -25,6 +25,7 @@ use crate::psync::replica::ReplicaControl;
 use crate::pubsub::Interest;
 use crate::replica_set::ReplicaSet;
 use crate::scripting::host::ScriptCache;
+use crate::shares::ServerShares;
 use crate::system::SystemRecords;
 use crate::telemetry::capacity_forecast::CapacityForecast;
 use crate::telemetry::history::MetricsHistory;
@@ -71,6 +72,8 @@ pub struct SharedState {
     /// The last hour of the main metrics.
     pub(crate) history: MetricsHistory,
     pub(crate) sql: SqlMetrics,
+    /// Who holds how much of the resources that tenants share.
+    pub(crate) shares: ServerShares,
     /// Every shard's use of `maxmemory`.
     pub(crate) ledger: Arc<MemoryLedger>,
     /// The memory of history and timers, and which namespaces are full.
@@ -194,6 +197,7 @@ impl SharedState {
             outlook: CapacityForecast::default(),
             history: MetricsHistory::default(),
             sql: SqlMetrics::default(),
+            shares: ServerShares::default(),
             ledger: Arc::new(MemoryLedger::new(usize::from(placement.core_count()))),
             memory_pressure: MemoryPressure::default(),
             defrag: DefragSignals::default(),

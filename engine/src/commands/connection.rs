@@ -50,11 +50,16 @@ pub(super) fn auth<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
         3 => (Some(args.get(1)), args.get(2)),
         _ => return reply.error(errors::SYNTAX),
     };
-    match ctx.log_in(request, user, password) {
+    match log_in(ctx, request, user, password) {
         Some(Ok(())) => reply.ok(),
         Some(Err(why)) => reply.error(&why),
         None => {}
     }
+}
+
+/// Authenticates the connection, and charges it to its new user. Returns `None` while verification continues in the background.
+fn log_in<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, user: Option<&[u8]>, secret: &[u8]) -> Option<Result<(), String>> {
+    Some(ctx.log_in(request, user, secret)?.and_then(|()| ctx.admit().map_err(|error| error.to_string())))
 }
 
 /// `HELLO [protover [AUTH username password] [SETNAME clientname]]`
@@ -89,7 +94,7 @@ pub(super) fn hello<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
         }
     }
     if let Some((user, password)) = login {
-        match ctx.log_in(request, Some(user), password) {
+        match log_in(ctx, request, Some(user), password) {
             Some(Ok(())) => {}
             Some(Err(why)) => return reply.error(&why),
             None => return,
@@ -173,10 +178,13 @@ pub(super) fn reset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
     ctx.unsubscribe_all();
     ctx.stop_tracking();
     ctx.forget_multi();
-    if !ctx.enter_namespace(Db(0)) {
+    let default = ctx.users().default_user().clone();
+    if !default.is_open() {
+        // The client will be unauthenticated, which namespace 0 is not charged for.
+        ctx.leave_namespace();
+    } else if !ctx.enter_namespace(Db(0)) {
         return Reply::new(out, request.proto).error("ERR max number of clients reached for namespace 0");
     }
-    let default = ctx.users().default_user().clone();
     let Some(conn) = ctx.connection() else { return };
     conn.proto = Proto::Resp2;
     conn.belong_to_anybody(default);
@@ -188,7 +196,10 @@ pub(super) fn reset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
     if let Some(names) = &mut conn.names {
         **names = Names { name: String::new(), ..std::mem::take(&mut **names) };
     }
-    Reply::new(out, Proto::Resp2).status("RESET");
+    match ctx.admit() {
+        Ok(()) => Reply::new(out, Proto::Resp2).status("RESET"),
+        Err(error) => Reply::new(out, Proto::Resp2).error(&error.to_string()),
+    }
 }
 
 /// `ASKING`, `READONLY`, `READWRITE`

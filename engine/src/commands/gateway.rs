@@ -7,12 +7,16 @@ use crate::commands::{CommandContext, config, metrics, stats_of};
 use crate::config::settings::SETTINGS;
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::net::connection::Modes;
+use crate::shares::ShareReport;
 use crate::telemetry::prometheus::Format;
 use crate::telemetry::request_trace::Trace;
 use crate::txn::locks::Request;
 use netio::Kernel;
 use ring::hmac;
+use shards::Db;
+use shards::acl::by_number;
 use shards::command::{COMMANDS_BY_NUMBER, errors, find};
+use shards::number::parse_u64;
 use shards::wire::Reply;
 
 pub(super) const NOT_THE_GATEWAY: &str = "ERR this command is reserved for the server's gateway";
@@ -31,60 +35,96 @@ pub(super) fn open<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
     }
 }
 
-/// `GATEWAY AS db origin [user [password]]`: the requests behind it are those of a client at `origin`; of the default user, of one that the
-/// gateway knows, or of one whose password has to be right. Without a name the password is a token, which says whose it is. Whoever was asked for before is forgotten, whatever comes of this.
+/// `GATEWAY AS namespace origin [user [password]]`: runs the following requests for the client at `origin`.
+///
+/// Without a user, that is the default user. Without a password, the gateway vouches for the user. With an empty user, the password is
+/// a token. With an empty namespace, the command only verifies the credentials and returns the user's name. After that, or after any
+/// error, the connection is unauthenticated.
 pub(super) fn act_as<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
-    let args = request.args();
-    let mut reply = Reply::new(out, request.proto);
-    if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
-        return reply.error(NOT_THE_GATEWAY);
-    }
+    let (args, mut reply) = (request.args(), Reply::new(out, request.proto));
+    let Some(conn) = ctx.connection().filter(|conn| conn.is_gateway()) else { return reply.error(NOT_THE_GATEWAY) };
+    (conn.db, conn.share) = (Db(0), None);
+    conn.names.get_or_insert_default().origin = String::from_utf8_lossy(args.get(3)).into_owned();
     ctx.forget_caller();
     set_trace(ctx, String::new());
+    let Some(result) = authenticate(ctx, request) else { return };
+    if let Err(why) = result {
+        return reply.error(&why);
+    }
+    // An anonymous client learns nothing here. Its commands fail with `NOAUTH`.
+    let Some(conn) = ctx.connection().filter(|conn| conn.authenticated) else { return reply.ok() };
+    if args.get(2).is_empty() {
+        reply.bulk(conn.user_name());
+    } else if let Err(why) = select_namespace(ctx, args.get(2)) {
+        reply.error(&why);
+    } else {
+        return reply.ok();
+    }
+    ctx.forget_caller();
+}
+
+/// Checks the credentials of `GATEWAY AS`. Returns `None` while verification continues in the background.
+fn authenticate<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request) -> Option<Result<(), String>> {
+    let args = request.args();
     if !ctx.knows_users() {
-        return reply.error("LOADING Corewheel is loading the dataset in memory");
+        return Some(Err("LOADING Corewheel is loading the dataset in memory".to_owned()));
     }
-    let settings = ctx.settings();
-    let Some(db) = settings.db_meant(args.get(2)) else {
-        return reply.error(&format!("ERR there is no namespace '{}'", String::from_utf8_lossy(args.get(2)).escape_debug()));
-    };
-    // A gateway that waits would hold up all that it asks for. What it asks for now is one request, or a batch of them.
-    if !ctx.take_rate_token(db) {
-        return reply.error("LIMIT namespace rate limit exceeded; try again");
+    // A user without a password accepts any.
+    let is_default = args.len() == 4 || (args.len() == 6 && args.get(4) == crate::auth::DEFAULT_USER);
+    if is_default && ctx.is_shut_to_origin(&String::from_utf8_lossy(args.get(3))) {
+        return Some(Err(String::from_utf8_lossy(PROTECTED[1..].trim_ascii_end()).into_owned()));
     }
-    let origin = String::from_utf8_lossy(args.get(3)).into_owned();
-    if let Some(conn) = ctx.connection() {
-        conn.db = db;
-        conn.names.get_or_insert_default().origin.clone_from(&origin);
-    }
-    let is_in = match args.len() {
-        4 if ctx.is_shut_to_origin(&origin) => return reply.raw(PROTECTED),
-        // A user without a password accepts any.
-        6 if args.get(4) == crate::auth::DEFAULT_USER && ctx.is_shut_to_origin(&origin) => return reply.raw(PROTECTED),
+    match args.len() {
         4 => {
             let default = ctx.users().default_user().clone();
-            if let Some(conn) = ctx.connection() {
-                conn.belong_to_anybody(default);
-            }
-            true
+            ctx.connection()?.belong_to_anybody(default);
         }
         5 => {
-            let user = ctx.users().get(args.get(4)).filter(|user| user.is_on).cloned();
-            let conn = ctx.connection();
-            user.zip(conn).is_some_and(|(user, conn)| {
-                conn.authenticated = true;
-                conn.belong_to(user);
-                true
-            })
+            let Some(user) = ctx.users().get(args.get(4)).filter(|user| user.is_on).cloned() else {
+                return Some(Err(WRONG_PASS.to_owned()));
+            };
+            let conn = ctx.connection()?;
+            conn.authenticated = true;
+            conn.belong_to(user);
         }
-        6 => match ctx.log_in(request, Some(args.get(4)).filter(|name| !name.is_empty()), args.get(5)) {
-            Some(Ok(())) => true,
-            Some(Err(why)) => return reply.error(&why),
-            None => return,
-        },
-        _ => return reply.error(errors::SYNTAX),
-    };
-    if is_in { reply.ok() } else { reply.error(WRONG_PASS) }
+        6 => return ctx.log_in(request, Some(args.get(4)).filter(|name| !name.is_empty()), args.get(5)),
+        _ => return Some(Err(errors::SYNTAX.to_owned())),
+    }
+    Some(Ok(()))
+}
+
+/// Selects an authenticated caller's namespace, and charges its rate limit if the caller may use it.
+fn select_namespace<K: Kernel>(ctx: &mut CommandContext<'_, K>, name: &[u8]) -> Result<(), String> {
+    let found = ctx.settings().db_meant(name);
+    let conn = ctx.connection().expect("the gateway is connected");
+    // No database has the last number, so only users without a `db=` rule may use it.
+    let is_permitted = conn.may_use(found.unwrap_or(Db(u16::MAX)));
+    // A restricted user cannot tell another tenant's name from an unused one. Numbers are no secret, and commands that touch no
+    // database must work in the default one.
+    if !is_permitted && by_number(name).is_none() {
+        return Err("NOPERM No permissions to access database".to_owned());
+    }
+    let db = found.ok_or_else(|| format!("ERR there is no namespace '{}'", String::from_utf8_lossy(name).escape_debug()))?;
+    conn.db = db;
+    // Waiting would hold up the calls behind this one. A batch counts as one request.
+    if is_permitted && !ctx.take_rate_token(db) {
+        return Err("LIMIT namespace rate limit exceeded; try again".to_owned());
+    }
+    Ok(())
+}
+
+/// `GATEWAY RESERVE`: charges this connection to the caller's share of `maxclients`, until the next `GATEWAY AS`. After an error, the
+/// connection is unauthenticated.
+pub(super) fn reserve<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    let mut reply = Reply::new(out, request.proto);
+    let Some(conn) = ctx.connection().filter(|conn| conn.is_gateway()) else { return reply.error(NOT_THE_GATEWAY) };
+    if conn.authenticated
+        && let Err(refusal) = ctx.charge_connection()
+    {
+        ctx.forget_caller();
+        return reply.error(&refusal.to_string());
+    }
+    reply.ok();
 }
 
 /// `GATEWAY TOKENKEY`: the key for etcd tokens when the nodes share no secret. It lasts as long as this process.
@@ -232,13 +272,19 @@ pub(super) fn tell_tls<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Req
     }
 }
 
-/// `GATEWAY METRICS [OPENMETRICS]`: all metrics, in Prometheus text format by default.
+/// `GATEWAY METRICS [OPENMETRICS] [SHARE name used limited ...]`: all metrics, with those of the gateway's shared resources, in
+/// Prometheus text format by default.
 /// `GATEWAY METRICS HISTORY after-ms`: a page of the metrics history, in JSON.
 pub(super) fn tell_metrics<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
         return Reply::new(out, request.proto).error(NOT_THE_GATEWAY);
     }
-    let format = match request.args().len() {
+    let args: Vec<&[u8]> = request.args().iter_from(0).collect();
+    let (options, shares) = args.split_at(args.iter().position(|arg| *arg == b"SHARE").unwrap_or(args.len()));
+    let Some(shares) = shares.chunks(4).map(parse_share).collect::<Option<Vec<_>>>() else {
+        return Reply::new(out, request.proto).error(errors::SYNTAX);
+    };
+    let format = match options.len() {
         2 => Format::Prometheus,
         3 if request.args().get(2).eq_ignore_ascii_case(b"openmetrics") => Format::OpenMetrics,
         4 if request.args().get(2).eq_ignore_ascii_case(b"history") => {
@@ -251,8 +297,13 @@ pub(super) fn tell_metrics<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: 
     ctx.scatter(
         ShardQuery::Stats,
         Box::new(move |ctx, findings, reply| {
-            let text = metrics::exposition(ctx, &stats_of(findings), format);
+            let text = metrics::exposition(ctx, &stats_of(findings), shares, format);
             reply.bulk(text.as_bytes());
         }),
     );
+}
+
+fn parse_share(args: &[&[u8]]) -> Option<ShareReport> {
+    let [b"SHARE", name, used, limited] = args else { return None };
+    Some((str::from_utf8(name).ok()?.to_owned(), parse_u64(used)?, parse_u64(limited)?))
 }

@@ -96,9 +96,15 @@ impl<K: Kernel> CommandContext<'_, K> {
 
     pub(super) fn client(&mut self, request: &Request) -> Client {
         let peer = self.kernel().peer_addr(self.conn_id()).map_or_else(|| "unix".to_owned(), |address| address.to_string());
-        let is_cluster_client = self.sees_cluster();
+        let (is_cluster_client, calls) = (self.sees_cluster(), self.shared().shares.group_calls.clone());
         let conn = self.connection().expect("the command spans groups");
-        Client { user: conn.user_name().to_vec(), address: conn.origin().map_or(peer, str::to_owned), db: request.db, is_cluster_client }
+        Client {
+            user: conn.user_name().to_vec(),
+            address: conn.origin().map_or(peer, str::to_owned),
+            db: request.db,
+            is_cluster_client,
+            calls,
+        }
     }
 
     pub(super) fn reply_from_task<F>(&mut self, task: impl FnOnce(Network, Arc<SharedState>) -> F + Send + 'static)

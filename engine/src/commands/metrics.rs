@@ -7,6 +7,7 @@ use crate::commands::merged_dbs;
 use crate::mesh::scatter_gather::{CoreStats, DbStats, LogStats};
 use crate::namespaces::Namespace;
 use crate::psync::primary::ReplicaStatus;
+use crate::shares::ShareReport;
 use crate::telemetry::metrics::{Latency, Metrics};
 use crate::telemetry::prometheus::{Format, Sample, Scrape, catalog};
 use netio::Kernel;
@@ -22,7 +23,7 @@ fn forecast(seconds: Option<u64>) -> Sample {
 }
 
 /// Encodes all metrics.
-pub(super) fn exposition<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreStats], format: Format) -> String {
+pub(super) fn exposition<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreStats], gateway: Vec<ShareReport>, format: Format) -> String {
     let mut out = Scrape::default();
     let mut metrics = Metrics::default();
     cores.iter().for_each(|stats| metrics.merge(&stats.metrics));
@@ -39,6 +40,7 @@ pub(super) fn exposition<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreSt
         crate::groups::report::metrics(ctx.shared(), &mut out);
     }
     ctx.shared().sql.collect(&mut out);
+    ctx.shared().shares.collect(gateway, &mut out);
     out.into_text(format)
 }
 

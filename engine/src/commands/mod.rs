@@ -135,6 +135,7 @@ fn serve_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         "gateway|metrics" => gateway::tell_metrics,
         "gateway|open" => gateway::open,
         "gateway|replicaset" => gateway::replica_set,
+        "gateway|reserve" => gateway::reserve,
         "gateway|sql" => sql::serve,
         "gateway|state" => gateway::state,
         "gateway|tls" => gateway::tell_tls,

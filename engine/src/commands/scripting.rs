@@ -41,7 +41,7 @@ pub(super) fn eval<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
 /// `SCRIPT LOAD script`
 pub(super) fn load<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
-    match ctx.learn_script(request.args().get(2), true) {
+    match ctx.load_script(request.args().get(2)) {
         Ok(digest) => reply.bulk(&digest),
         Err(why) => reply.error(&why),
     }

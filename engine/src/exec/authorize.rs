@@ -259,6 +259,7 @@ impl<K: Kernel> Core<K> {
         for id in orphans {
             self.close_orphan(id);
         }
+        self.admit_newly_permitted();
     }
 
     /// Closes a connection that lost its user. A command in progress, such as deleting that user, gets its reply first.

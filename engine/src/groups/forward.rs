@@ -4,16 +4,21 @@ use super::control::Control;
 use super::read_map;
 use crate::config::settings::Settings;
 use crate::shared_state::SharedState;
+use crate::shares::GroupCalls;
 use crate::txn::locks::Request;
 use futures_util::future::join_all;
 use replication::{CallError, GroupId, Network};
 use shards::Db;
 use shards::command::COMMANDS_BY_NUMBER;
+use shards::share::{Limit, Tenant};
 use shards::wire::{Proto, Reply, Value, put_request};
 use std::collections::BTreeSet;
 
 /// Precedes the client's address on the connection that runs a forwarded command, which is not forwarded again.
 pub(crate) const FORWARDED: &str = "forwarded:";
+
+/// Clients' concurrent calls to one group. The replication shard runs 64, so some remain for the cluster's own.
+const CALLS: Limit = Limit::with_reserve(48, 12);
 
 /// Whether a command must start in the first group, because it changes what the others copy from there.
 pub(crate) fn changes_definitions(request: &Request) -> bool {
@@ -32,6 +37,7 @@ pub(crate) struct Client {
     pub(crate) db: Db,
     /// Whether it uses a per-core port, and so sends changes of functions to every primary.
     pub(crate) is_cluster_client: bool,
+    pub(crate) calls: GroupCalls,
 }
 
 /// An encoded reply.
@@ -45,6 +51,7 @@ impl Client {
             put_request(&mut commands, &[b"HELLO", b"3"]);
         }
         put_request(&mut commands, args);
+        let _permit = self.calls.of(group).take(CALLS, &Tenant::User(self.user[..].into()), 1).await;
         network.run_commands(group, commands, 2 + u8::from(proto == Proto::Resp3)).await
     }
 

@@ -9,9 +9,14 @@ use netio::{ConnId, Kernel};
 use shards::Db;
 
 impl Connection {
-    /// Whether it counts as a client of its namespace: the gateway asks for many, and the followed server is none.
-    pub(crate) fn is_tenant(&self) -> bool {
+    /// Whether it is one client's own connection: the gateway's serve many, and the link to a primary serves none.
+    pub(crate) fn is_client(&self) -> bool {
         !self.modes.has(Modes::DOOR) && !self.modes.has(Modes::SOURCE)
+    }
+
+    /// Whether it is charged to its namespace's connection and rate quotas.
+    pub(crate) fn is_tenant(&self) -> bool {
+        self.is_client() && !self.modes.has(Modes::UNCOUNTED)
     }
 }
 
@@ -43,20 +48,33 @@ impl<K: Kernel> Core<K> {
         }
     }
 
+    /// Returns a connection to database 0 without charging it there.
+    pub(crate) fn leave_namespace(&mut self, id: ConnId) {
+        let Some(conn) = self.clients.get_mut(id) else { return };
+        if conn.is_tenant() {
+            self.executor.quotas.leave(conn.db);
+            conn.modes.set(Modes::UNCOUNTED, true);
+        }
+        conn.db = Db(0);
+    }
+
     /// A connection selects a namespace. `false`, and it stays where it is, if that has as many clients as it may.
     pub(crate) fn enter_namespace(&mut self, id: ConnId, db: Db) -> bool {
         let quotas = &mut self.executor.quotas;
         let Some(conn) = self.clients.get_mut(id) else {
             return false;
         };
-        if conn.db == db || !conn.is_tenant() {
+        if conn.db == db || !conn.is_client() {
             conn.db = db;
             return true;
         }
         if !quotas.enter(db) {
             return false;
         }
-        quotas.leave(conn.db);
+        if conn.is_tenant() {
+            quotas.leave(conn.db);
+        }
+        conn.modes.set(Modes::UNCOUNTED, false);
         conn.db = db;
         if quotas.is_metered(db) {
             // What stands behind this was counted for the other one. It is read again.

@@ -9,6 +9,7 @@ use crate::pubsub::{Message, Subscriber};
 use crate::txn::multi::session::Multi;
 use netio::{ConnId, Kernel, ListenerId, MonotonicNs};
 use shards::Db;
+use shards::share::Permit;
 use shards::wal::Lsn;
 use shards::wire::{Partial, Proto};
 use std::collections::VecDeque;
@@ -91,6 +92,8 @@ pub struct Connection {
     pub ear: Option<Box<Subscriber>>,
     /// `CLIENT TRACKING` options.
     pub caching: Option<Box<TrackingOptions>>,
+    /// Its part of a tenant's share of `maxclients`.
+    pub(crate) share: Option<Box<Permit>>,
 }
 
 /// Optional client metadata.
@@ -188,6 +191,8 @@ modes! {
     TRACED = 21;
     /// A reply is being built. Push messages are held back, so that they cannot split a multi-part `EXEC` reply.
     ANSWERING = 22;
+    /// Not charged to the selected namespace, because the client is not authenticated or may not use it.
+    UNCOUNTED = 28;
     /// The user is restricted, so every request needs an ACL check.
     CHECKED = 30;
     /// Authenticated only because the default user needs no password. Revoked when that changes.
@@ -215,7 +220,8 @@ impl Modes {
     pub const LISTENS: Modes = Modes(Self::MONITOR.0 | Self::REPLICA.0 | Self::LISTENER.0);
 
     /// Modes that survive a hot restart: they are either transferred or derived from the user.
-    pub const PASSED_ON: Modes = Modes(Self::UNIX.0 | Self::CLUSTER_PORT.0 | Self::READONLY.0 | Self::CHECKED.0 | Self::GUEST.0);
+    pub const PASSED_ON: Modes =
+        Modes(Self::UNIX.0 | Self::CLUSTER_PORT.0 | Self::READONLY.0 | Self::CHECKED.0 | Self::GUEST.0 | Self::UNCOUNTED.0);
 
     /// Whether these flags are a subset of `modes`.
     pub fn is_within(self, modes: Modes) -> bool {
@@ -361,6 +367,7 @@ impl Connection {
             totals: Totals::default(),
             ear: None,
             caching: None,
+            share: None,
         }
     }
 

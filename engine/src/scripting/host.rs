@@ -16,6 +16,7 @@ use crate::txn::multi::{Progress, Undo};
 use scripts::{Answer, Digest, Function, Host, Level, Pulse, Runtime, Script};
 use shards::Db;
 use shards::command::COMMANDS_BY_NUMBER;
+use shards::share::Permit;
 use shards::wire::Span;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -50,13 +51,15 @@ struct Texts {
     by_digest: HashMap<Digest, (Arc<[u8]>, bool)>,
     /// Evictable scripts, oldest first.
     passing: std::collections::VecDeque<Digest>,
+    /// What the scripts from `SCRIPT LOAD` cost the tenants that loaded them first.
+    charges: HashMap<Digest, Permit>,
 }
 
 impl ScriptCache {
     /// Puts a script there; `stays` if nothing but `SCRIPT FLUSH` is to remove it.
     pub(crate) fn put(&self, digest: Digest, text: &[u8], stays: bool) {
         let mut texts = self.texts.lock().expect("nobody panics with it");
-        let Texts { by_digest, passing } = &mut *texts;
+        let Texts { by_digest, passing, .. } = &mut *texts;
         let entry = by_digest.entry(digest).or_insert_with(|| {
             passing.push_back(digest);
             (text.into(), false)
@@ -75,6 +78,16 @@ impl ScriptCache {
     /// The same for a script that another process had.
     pub fn keep(&self, text: &[u8], stays: bool) {
         self.put(scripts::digest_of(text), text, stays);
+    }
+
+    /// Whether `SCRIPT LOAD` has loaded this script.
+    fn is_pinned(&self, digest: &Digest) -> bool {
+        self.texts.lock().expect("nobody panics with it").by_digest.get(digest).is_some_and(|(_, stays)| *stays)
+    }
+
+    /// Keeps `permit` until the cache is flushed.
+    fn charge(&self, digest: Digest, permit: Permit) {
+        self.texts.lock().expect("nobody panics with it").charges.insert(digest, permit);
     }
 
     /// All texts, and which of them stay.

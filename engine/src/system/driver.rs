@@ -135,6 +135,7 @@ impl<K: Kernel> Core<K> {
             } else if let Some(conn) = self.connection(id) {
                 conn.belong_to_anybody(users.default_user().clone());
                 self.log_in_by_certificate(id);
+                self.admit_or_close(id);
             }
         }
         if self.clients.pause().is_none() {

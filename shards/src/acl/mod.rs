@@ -163,6 +163,12 @@ impl Permissions {
         self.selectors().any(|selector| selector.allows_key_range(command, db, range, access))
     }
 
+    /// Whether any command may run in `db`.
+    #[doc(hidden)]
+    pub fn allows_db(&self, db: Db) -> bool {
+        self.selectors().any(|selector| selector.allows_db(db))
+    }
+
     /// Whether a client may go on listening to this channel; a pattern only if it is allowed by its very words.
     pub fn may_listen(&self, channel: &[u8], is_pattern: bool) -> bool {
         self.selectors().any(|selector| selector.allows_channel(channel, is_pattern))

@@ -234,6 +234,11 @@ impl Selector {
         self.rules.push(rule.into(), allow);
     }
 
+    pub(super) fn allows_db(&self, db: Db) -> bool {
+        let has_commands = self.commands.0.iter().any(|word| *word != 0) || !self.first_args.is_empty();
+        has_commands && self.dbs.as_ref().is_none_or(|dbs| dbs.contains(&db))
+    }
+
     pub(super) fn check(&self, number: u16, args: Args<'_>, db: Db, find: Find<'_>) -> Result<(), Denial> {
         let command = COMMANDS_BY_NUMBER[usize::from(number)];
         if let Some(dbs) = &self.dbs

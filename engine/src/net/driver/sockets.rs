@@ -11,11 +11,12 @@ use crate::net::read_buffer::ReadBuffer;
 use crate::net::tls::Opened;
 use crate::runtime::core::{Core, Stop, context};
 use netio::{BufferId, ConnId, Event, Kernel, ListenerId};
-use shards::Db;
+use shards::share::Limit;
+use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 
-/// Connections allowed on the gateway socket beyond `maxclients`.
-const DOOR_CLIENTS_MAX: u64 = 32;
+/// Connections allowed on the gateway socket beyond `maxclients`. Each active user of the gateway needs at least one.
+const DOOR_CLIENTS_MAX: u64 = 256;
 
 /// Capacity reserved for TLS record overhead.
 const SEAL_BYTES: usize = 64;
@@ -23,11 +24,9 @@ const SEAL_BYTES: usize = 64;
 /// How long a send must be stalled before the client enters [`Modes::AHEAD`].
 const AHEAD_AFTER_NS: u64 = 50_000_000;
 
-/// Such clients may buffer `maxmemory / AHEAD_SHARE` in total, but each core allows at least `AHEAD_CLIENTS_MIN` of them.
+/// Such clients may buffer `maxmemory / AHEAD_SHARE` in total, but each core allows a user at least `AHEAD_CLIENTS_MIN`.
 const AHEAD_SHARE: u64 = 16;
 const AHEAD_CLIENTS_MIN: usize = 2;
-/// The error for a new connection when namespace 0, where all clients start, is at its client limit.
-const NAMESPACE_FULL: &[u8] = b"-ERR max number of clients reached for namespace 0\r\n";
 
 /// The largest send buffer kept for reuse.
 const OUTPUT_BYTES_KEPT: usize = 64 * 1024;
@@ -71,15 +70,20 @@ impl<K: Kernel> Core<K> {
             return self.reject_connection(id, modes, b"");
         }
 
-        if !modes.has(Modes::DOOR) && !self.executor.quotas.enter(Db(0)) {
-            return self.reject_connection(id, modes, NAMESPACE_FULL);
-        }
         let client_id = self.clients.next_id(self.id, self.placement.core_count());
         let mut conn = Connection::new(id, client_id, listener, self.now.monotonic);
         conn.tls = tls.map(Box::new);
         conn.modes = modes;
+        conn.modes.set(Modes::UNCOUNTED, conn.is_client());
         conn.belong_to_anybody(self.auth.users().default_user().clone());
         self.keep_connection(conn);
+        if let Err(error) = self.admit(id) {
+            // A TLS client could not read a plaintext error.
+            if !is_sealed {
+                let _ = self.kernel.send(id, format!("-{error}\r\n").as_bytes());
+            }
+            self.close(id);
+        }
     }
 
     /// Adopts the unrestricted connection that carries the primary's stream, if one is waiting.
@@ -160,6 +164,7 @@ impl<K: Kernel> Core<K> {
         if self.shared.audit.is_on() {
             self.audit_event(id, vec!["login".to_owned(), name, "by certificate".to_owned()], b"+OK");
         }
+        self.admit_or_close(id);
     }
 
     /// Decrypts TLS input and buffers the plaintext.
@@ -489,13 +494,13 @@ impl<K: Kernel> Core<K> {
     /// before reading, and would otherwise deadlock.
     pub(crate) fn let_ahead(&mut self) {
         let share_bytes = self.executor.settings.memory_bytes_max / AHEAD_SHARE / u64::from(self.placement.core_count());
-        let clients_max = (share_bytes as usize / (2 * AHEAD_BYTES_MAX)).max(AHEAD_CLIENTS_MIN);
-        let (mut ahead, mut waiting) = (0, Vec::new());
+        let limit = Limit::per_tenant((share_bytes as usize / (2 * AHEAD_BYTES_MAX)).max(AHEAD_CLIENTS_MIN));
+        let (mut ahead, mut waiting) = (BTreeMap::<Vec<u8>, usize>::new(), Vec::new());
         for conn in self.clients.iter_mut() {
             if conn.modes.has(Modes::AHEAD) {
                 let is_done = !conn.sending && conn.output.is_empty();
                 conn.modes.set(Modes::AHEAD, !is_done);
-                ahead += usize::from(!is_done);
+                *ahead.entry(conn.user_name().into()).or_default() += usize::from(!is_done);
             } else if conn.stalls.has(Stalls::OUTPUT)
                 && self.now.monotonic.since(conn.progress) > AHEAD_AFTER_NS
                 && conn.is_known()
@@ -504,8 +509,14 @@ impl<K: Kernel> Core<K> {
                 waiting.push(conn.id);
             }
         }
-        for id in waiting.into_iter().take(clients_max.saturating_sub(ahead)) {
-            let conn = self.connection(id).expect("it was seen a moment ago");
+        let mut used = ahead.values().sum();
+        for id in waiting {
+            let Some(conn) = self.connection(id) else { continue };
+            let held = ahead.entry(conn.user_name().into()).or_default();
+            if !limit.admits(*held, used, 1) {
+                continue;
+            }
+            (*held, used) = (*held + 1, used + 1);
             conn.modes.set(Modes::AHEAD, true);
             let (has_room, hears_more) =
                 (conn.output_bytes() < AHEAD_BYTES_MAX, conn.paused && conn.input.len() <= conn.input_bytes_piled_max());

@@ -60,7 +60,10 @@ impl<K: Kernel> Core<K> {
                 conn.belong_to(user);
             }
             guest.describe(&mut conn);
+            conn.modes.set(Modes::UNCOUNTED, true);
+            let id = conn.id;
             self.keep_connection(conn);
+            self.admit_or_close(id);
         }
     }
 

@@ -15,14 +15,20 @@ use crate::runtime::core::Core;
 use crate::txn::locks::Request;
 use crate::txn::multi::{Pause, Progress, counters, reaches_far, seen_of};
 use crate::txn::shard_transfer::TransferredShard;
-use netio::Kernel;
+use netio::{ConnId, Kernel};
 use scripts::{Answer, Call, Digest, Host, Level, Library, Pulse, Runtime, Script, Step};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Resolved, Spread, keys_of, resolve, validate};
+use shards::share::Limit;
 use shards::wal::Lsn;
 use shards::wire::{Args, Proto, Reply};
 use shards::{Db, Slot};
 use std::borrow::Cow;
 use std::sync::atomic::Ordering;
+
+/// The scripts that a tenant may keep with `SCRIPT LOAD`.
+const SCRIPT_BYTES: Limit = Limit::per_tenant(64 << 20);
+/// The approximate memory of a compiled script beyond its source.
+const SCRIPT_OVERHEAD_BYTES: usize = 512;
 
 impl<K: Kernel> Core<K> {
     /// Validates an `EVAL` or `FCALL` request without running it, and returns the script's flags.
@@ -33,12 +39,19 @@ impl<K: Kernel> Core<K> {
         resolved.map(|_| self.script_flags(request))
     }
 
-    /// Compiles a script and puts it on the shelf. The error is a reply's line without its `-`.
-    pub(crate) fn learn_script(&mut self, text: &[u8], stays: bool) -> Result<Digest, String> {
+    /// `SCRIPT LOAD`: compiles and caches a script, at the expense of the connection's tenant. The error is a reply without its `-`.
+    pub(crate) fn load_script(&mut self, id: ConnId, text: &[u8]) -> Result<Digest, String> {
+        let tenant = self.tenant_of(id).filter(|_| !self.shared.scripts.is_pinned(&scripts::digest_of(text)));
+        let take = |tenant| self.shared.shares.script_bytes.try_take(SCRIPT_BYTES, &tenant, text.len() + SCRIPT_OVERHEAD_BYTES);
+        let permit = tenant.map(take).transpose().map_err(|refusal| refusal.to_string())?;
         let mut runtime = self.take_runtime();
-        let learnt = self.learn_script_with(&mut runtime, text, stays);
+        let loaded = self.learn_script_with(&mut runtime, text, true);
         self.scripts.runtime = Some(runtime);
-        learnt.map(|script| *script.digest())
+        let digest = *loaded?.digest();
+        if let Some(permit) = permit {
+            self.shared.scripts.charge(digest, permit);
+        }
+        Ok(digest)
     }
 
     fn learn_script_with(&mut self, runtime: &mut Runtime, text: &[u8], stays: bool) -> Result<Script, String> {

@@ -74,6 +74,8 @@ metrics! {
     NAMESPACE_MEMORY_MAX_BYTES: Gauge "corewheel_namespace_memory_max_bytes" [namespace] "Memory quota, if set.";
     NAMESPACE_KEYS_MAX: Gauge "corewheel_namespace_keys_max" [namespace] "Key quota, if set.";
     NAMESPACE_COMMANDS_MAX_RATE: Gauge "corewheel_namespace_commands_max_rate" [namespace] "Limit on commands per second, if set.";
+    SHARE_USED: Gauge "corewheel_share_used" [resource] "Units of a shared resource that are charged to tenants.";
+    SHARE_LIMITED_TOTAL: Counter "corewheel_share_limited_total" [resource] "Requests refused or delayed at a tenant's share.";
     KEYSPACE_HITS_TOTAL: Counter "corewheel_keyspace_hits_total" [] "Lookups that found the key.";
     KEYSPACE_MISSES_TOTAL: Counter "corewheel_keyspace_misses_total" [] "Lookups of missing keys.";
     KEYS_EXPIRED_TOTAL: Counter "corewheel_keys_expired_total" [] "Keys deleted by expiry.";

@@ -105,6 +105,11 @@ const GATEWAY: &[Command] = &[
         .flags(FOR_GATEWAY)
         .categories(&[Category::Connection])
         .says("", "Returns the status of the replica set, if there is one."),
+    Command::new("gateway|reserve", 2, Engine)
+        .about("connection", "7.4.0", "O(1)")
+        .flags(FOR_GATEWAY)
+        .categories(&[Category::Connection])
+        .says("", "Charges the connection to the share of the gateway's client."),
     Command::new("gateway|sql", -3, Engine)
         .about("connection", "7.4.0", "O(n) in the users")
         .flags(FOR_GATEWAY)

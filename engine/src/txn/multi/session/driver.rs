@@ -39,7 +39,7 @@ impl<K: Kernel> Core<K> {
                 steps.push(Step::Denied(why));
             } else if COMMANDS_BY_NUMBER[usize::from(request.command)].full_name == "script|load" {
                 // It is answered with the engine's commands, after all scripts have run: those behind it may name what it loads.
-                let _ = self.learn_script(request.args().get(2), true);
+                let _ = self.load_script(id, request.args().get(2));
                 steps.push(Step::Engine(request));
             } else if is_of_shard(&request) {
                 steps.push(Step::Shard);
