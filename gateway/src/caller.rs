@@ -91,10 +91,10 @@ impl Caller {
         Caller { until: Instant::now() + timeout, ..self.clone() }
     }
 
-    /// Appends the `GATEWAY AS` command that identifies this caller.
-    pub(crate) fn introduce(&self, out: &mut Vec<u8>) {
+    /// Appends the `GATEWAY AS` command that identifies this caller. With an empty `namespace`, it only asks for the user's name.
+    pub(crate) fn introduce(&self, namespace: &str, out: &mut Vec<u8>) {
         let origin = self.origin.to_string();
-        let mut words: Vec<&[u8]> = vec![b"GATEWAY", b"AS", self.namespace.as_bytes(), origin.as_bytes()];
+        let mut words: Vec<&[u8]> = vec![b"GATEWAY", b"AS", namespace.as_bytes(), origin.as_bytes()];
         match &self.proof {
             Proof::None => {}
             Proof::Password { user, password } => {

@@ -1,4 +1,4 @@
-//! Connections to the server, and the task that pipelines a queue of calls over a shared one.
+//! Connections to the server, and the task that pipelines a queue of calls over one of them.
 
 use crate::config::Config;
 use crate::forward;
@@ -183,6 +183,8 @@ pub(crate) struct ReplyReader {
     /// The replies to the current call so far, and their encoded size.
     replies: Vec<Value>,
     reply_bytes: usize,
+    /// Why one of them was not decoded.
+    error: Option<PoolError>,
 }
 
 impl ReplyReader {
@@ -196,7 +198,8 @@ impl ReplyReader {
         if from.read_buf(&mut self.buffer).await? == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) }
     }
 
-    /// The next `count` replies, or `None` if more input is needed.
+    /// The next `count` replies, or `None` if more input is needed. A reply that cannot be decoded fails only its own call, as long as
+    /// its end can be found.
     pub(crate) fn take(&mut self, count: usize) -> io::Result<Option<Result<Vec<Value>, PoolError>>> {
         let malformed = |error| io::Error::new(io::ErrorKind::InvalidData, error);
         while self.replies.len() < count {
@@ -205,13 +208,16 @@ impl ReplyReader {
             self.extent = Extent::default();
             self.consumed += length;
             self.reply_bytes += length;
-            // Oversized replies are consumed without being decoded.
-            self.replies.push(match self.reply_bytes {
-                ..=REPLY_BYTES_MAX => Value::take(&input[..length]).map_err(malformed)?.ok_or(io::ErrorKind::InvalidData)?.0,
-                _ => Value::Null,
-            });
+            match (self.reply_bytes <= REPLY_BYTES_MAX).then(|| Value::take(&input[..length])) {
+                Some(Ok(Some((value, _)))) => self.replies.push(value),
+                undecoded => {
+                    self.error = Some(if undecoded.is_none() { PoolError::Large } else { PoolError::Odd });
+                    self.replies.push(Value::Null);
+                }
+            }
         }
+        self.reply_bytes = 0;
         let replies = std::mem::take(&mut self.replies);
-        Ok(Some(if std::mem::take(&mut self.reply_bytes) > REPLY_BYTES_MAX { Err(PoolError::Large) } else { Ok(replies) }))
+        Ok(Some(self.error.take().map_or(Ok(replies), Err)))
     }
 }

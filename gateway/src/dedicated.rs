@@ -1,4 +1,4 @@
-//! Dedicated connections for blocking commands, which would stall every other call on a shared connection.
+//! Dedicated connections for calls that would stall or break a shared one: blocking or slow commands, and large requests.
 //!
 //! A call owns its connection. Dropping the call closes it, which cancels the command in the server.
 
@@ -10,47 +10,34 @@ use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;
-use tokio::sync::Semaphore;
-
-/// Maximum concurrent blocking calls.
-const CALLS_MAX: usize = 4096;
 
 /// Maximum idle connections kept for reuse.
 const IDLE_MAX: usize = 64;
 
 /// The pool of dedicated connections.
+#[derive(Default)]
 pub(crate) struct Dedicated {
-    permits: Semaphore,
     idle: Mutex<VecDeque<(Route, UnixStream)>>,
 }
 
 impl Dedicated {
-    pub(crate) fn new() -> Dedicated {
-        Dedicated { permits: Semaphore::new(CALLS_MAX), idle: Mutex::default() }
-    }
-
     /// Sends encoded commands and waits for `count` replies.
     pub(crate) async fn call(&self, target: &Target, commands: &[u8], count: usize, is_reusable: bool) -> Result<Vec<Value>, PoolError> {
-        let _permit = self.permits.try_acquire().map_err(|_| PoolError::Busy)?;
         let mut stream = match self.take_idle(target.route) {
             Some(stream) => stream,
             None => connect(target).await?,
         };
-        stream.write_all(commands).await.map_err(|_| PoolError::Lost)?;
-        let mut reader = ReplyReader::default();
-        loop {
-            reader.fill(&mut stream).await.map_err(|_| PoolError::Lost)?;
-            if let Some(replies) = reader.take(count).map_err(|_| PoolError::Lost)? {
-                let mut idle = self.idle();
-                if target.is_stale(&replies) {
-                    idle.clear();
-                } else if is_reusable {
-                    idle.push_front((target.route, stream));
-                    idle.truncate(IDLE_MAX);
-                }
-                return replies;
-            }
+        let replies = exchange(&mut stream, commands, count).await.map_err(|_| PoolError::Lost)?;
+        // The server closes the connection after this error.
+        let is_closed = matches!(replies.as_deref(), Ok([.., Value::Error(why)]) if why.starts_with("ERR Protocol error"));
+        let mut idle = self.idle();
+        if target.is_stale(&replies) {
+            idle.clear();
+        } else if is_reusable && !is_closed {
+            idle.push_front((target.route, stream));
+            idle.truncate(IDLE_MAX);
         }
+        replies
     }
 
     /// An idle connection that the server has not closed.
@@ -67,5 +54,22 @@ impl Dedicated {
 
     fn idle(&self) -> MutexGuard<'_, VecDeque<(Route, UnixStream)>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Reads while it writes, because the server stops reading while its replies are unread.
+async fn exchange(stream: &mut UnixStream, mut commands: &[u8], count: usize) -> io::Result<Result<Vec<Value>, PoolError>> {
+    let ((mut from, mut to), mut reader) = (stream.split(), ReplyReader::default());
+    loop {
+        tokio::select! {
+            filled = reader.fill(&mut from) => {
+                filled?;
+                if let Some(replies) = reader.take(count)? {
+                    return Ok(replies);
+                }
+            }
+            // If the server rejected the request half-way, its error is still to be read.
+            _ = to.write_all_buf(&mut commands), if !commands.is_empty() => commands = &[],
+        }
     }
 }

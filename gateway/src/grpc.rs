@@ -6,19 +6,19 @@ mod store;
 use crate::body_timeout::{Late, pace};
 use crate::caller::{Caller, Proof, TlsInfo};
 use crate::pool::{Pool, PoolError, TIMEOUT};
+use crate::tenants::Resource;
 use crate::traces::parent_of;
 use axum::Router;
 use axum::extract::{ConnectInfo, State};
+use axum::http::{Extensions, HeaderMap};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use health::HealthService;
+use shards::share::{Limit, Tenant};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 use store::{Store, wire};
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
-use tonic::metadata::MetadataMap;
 use tonic::service::Routes;
 use tonic::{Code, Request, Status};
 use tonic_health::pb::health_server::{Health, HealthServer};
@@ -26,8 +26,8 @@ use tonic_health::pb::health_server::{Health, HealthServer};
 /// Size limit for a request message.
 const MESSAGE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Maximum requests in flight. Further requests wait.
-const REQUESTS_MAX: usize = 128;
+/// Requests in flight. Further requests wait.
+const REQUESTS: Limit = Limit::per_tenant(128);
 
 /// How long a request may take to arrive and begin to be answered.
 const REQUEST_WITHIN: Duration = Duration::from_secs(60);
@@ -40,13 +40,14 @@ pub(crate) fn router(pool: Pool) -> Router {
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
     };
     let store = wire::kv_store_server::KvStoreServer::new(Store(pool.clone())).max_decoding_message_size(MESSAGE_BYTES_MAX);
+    let limiter = (pool.clone(), pool.tenants().resource("grpc-requests", REQUESTS));
     Routes::new(store)
         .add_service(health_service(pool))
         .add_service(describe().build_v1().expect("the built-in descriptors are valid"))
         // Most tools still use v1alpha.
         .add_service(describe().build_v1alpha().expect("the built-in descriptors are valid"))
         .into_axum_router()
-        .layer(from_fn_with_state(Arc::new(Semaphore::new(REQUESTS_MAX)), enforce_limits))
+        .layer(from_fn_with_state(limiter, enforce_limits))
 }
 
 /// The `grpc.health.v1` service.
@@ -55,12 +56,16 @@ pub(crate) fn health_service(pool: Pool) -> HealthServer<impl Health> {
 }
 
 /// Middleware that enforces the concurrency limit and timeouts.
-async fn enforce_limits(State(places): State<Arc<Semaphore>>, request: axum::extract::Request, next: Next) -> Response {
+async fn enforce_limits(State((pool, requests)): State<(Pool, Resource)>, request: axum::extract::Request, next: Next) -> Response {
+    // The handler reports malformed credentials.
+    let caller = read_caller(request.headers(), request.extensions());
+    let origin = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|peer| peer.0.ip());
+    let tenant = caller.map_or_else(|_| Tenant::at(origin), |caller| pool.tenants().of(&caller));
     // Reflection streams may stay idle.
     let is_store = request.uri().path().starts_with("/kvstore.");
     let (request, late) = if is_store { pace(request) } else { (request, Late::default()) };
     let served = timeout(REQUEST_WITHIN, async {
-        let _place = places.acquire().await;
+        let _permit = requests.take(&tenant, 1).await;
         next.run(request).await
     });
     match served.await {
@@ -71,10 +76,14 @@ async fn enforce_limits(State(places): State<Arc<Semaphore>>, request: axum::ext
 
 /// Reads credentials, namespace and deadline from the request metadata.
 fn caller_of<T>(request: &Request<T>) -> Result<Caller, Status> {
-    let Some(ConnectInfo(origin)) = request.extensions().get::<ConnectInfo<SocketAddr>>() else { return Err(PoolError::Odd.into()) };
-    let said = |name| said(request.metadata(), name);
+    read_caller(request.metadata().as_ref(), request.extensions())
+}
+
+fn read_caller(metadata: &HeaderMap, extensions: &Extensions) -> Result<Caller, Status> {
+    let Some(ConnectInfo(origin)) = extensions.get::<ConnectInfo<SocketAddr>>() else { return Err(PoolError::Odd.into()) };
+    let said = |name| said(metadata, name);
     let proof = match said("authorization")? {
-        None => request.extensions().get::<TlsInfo>().map_or(Proof::None, TlsInfo::proof),
+        None => extensions.get::<TlsInfo>().map_or(Proof::None, TlsInfo::proof),
         Some(word) => Proof::read(word)
             .ok_or_else(|| Status::unauthenticated("authorization: expected Bearer with a token, or Basic with base64 of user:password"))?,
     };
@@ -87,7 +96,7 @@ fn caller_of<T>(request: &Request<T>) -> Result<Caller, Status> {
     Ok(Caller { origin: *origin, namespace, proof, trace, until: Instant::now() + time_limit.min(REQUEST_WITHIN) })
 }
 
-fn said<'a>(metadata: &'a MetadataMap, name: &'static str) -> Result<Option<&'a str>, Status> {
+fn said<'a>(metadata: &'a HeaderMap, name: &'static str) -> Result<Option<&'a str>, Status> {
     metadata.get(name).map(|value| value.to_str().map_err(|_| Status::invalid_argument(format!("{name}: expected ASCII text")))).transpose()
 }
 

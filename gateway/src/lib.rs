@@ -21,11 +21,13 @@ mod http;
 mod listener;
 mod machines;
 pub mod pool;
+mod queue;
 mod rcp;
 mod routing;
 mod scan;
 mod store;
 mod streaming;
+mod tenants;
 mod traces;
 
 #[doc(hidden)]

@@ -1,12 +1,15 @@
-//! Connection pool: for each route, a bounded queue of calls with deadlines, drained by a fixed number of connections.
+//! Connection pool: encodes a client's commands, and chooses their route and the kind of connection.
 
 use crate::answer;
-use crate::caller::Caller;
+use crate::caller::{Caller, Proof};
 use crate::config::Config;
-use crate::connection::{self, Route, Target};
+use crate::connection::{Route, Target};
 use crate::dedicated::Dedicated;
 use crate::forward;
+use crate::queue::Queue;
 use crate::routing::{COORDINATION_STORE, MAP_TTL, PartitionMap, Router};
+use crate::tenants::{Resource, Tenants};
+use shards::share::{Limit, Permit, REFUSAL_PREFIX, Tenant};
 use shards::slot::Slot;
 use shards::wire::{Value, put_request};
 use std::collections::HashMap;
@@ -16,13 +19,17 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-/// Queue capacity. Further calls wait for space until their deadline.
-const CALLS_WAITING_MAX: usize = 1024;
+/// Calls on dedicated connections.
+const DEDICATED_CALLS: Limit = Limit::per_tenant(4096);
 
-/// Connections to any core. A slow command delays only the calls behind it on the same connection.
+/// A larger call takes a dedicated connection. It could exceed `proto-max-bulk-len` or `client-query-buffer-limit`, which are at least
+/// 1 MiB, and the server would then close the connection.
+const SHARED_CALL_BYTES_MAX: usize = 256 * 1024;
+
+/// A tenant's connections to any core. A slow command delays only the calls behind it on the same connection.
 const CONNECTIONS: usize = 8;
 
-/// Connections to a particular core.
+/// A tenant's connections to a particular core.
 const CORE_CONNECTIONS: usize = 2;
 
 /// Default request timeout.
@@ -33,12 +40,8 @@ pub const TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Pool {
     queue: Arc<Queue>,
     shared: Arc<Shared>,
-}
-
-/// The calls that wait for one route.
-struct Queue {
-    target: Target,
-    calls: flume::Sender<Call>,
+    /// A dedicated connection that is paid for; see [`Pool::reserve_dedicated`].
+    reserved: Option<Arc<Permit>>,
 }
 
 /// State common to all routes.
@@ -51,6 +54,15 @@ struct Shared {
     routes: Mutex<HashMap<Route, Arc<Queue>>>,
     router: Router,
     dedicated: Dedicated,
+    dedicated_calls: Resource,
+    tenants: Tenants,
+}
+
+/// A client's commands, behind the `preamble` commands that identify it.
+struct Encoded {
+    bytes: Vec<u8>,
+    preamble: usize,
+    preamble_bytes: usize,
 }
 
 /// Encoded commands from one client, and the number of replies to expect.
@@ -113,16 +125,6 @@ impl PoolError {
     }
 }
 
-impl Queue {
-    fn start(target: Target, connections: usize) -> Queue {
-        let (calls, receiver) = flume::bounded(CALLS_WAITING_MAX);
-        for _ in 0..connections {
-            tokio::spawn(connection::run(target.clone(), receiver.clone()));
-        }
-        Queue { target, calls }
-    }
-}
-
 impl Pool {
     /// Starts the pool. Must be called inside the Tokio runtime.
     pub fn connect(config: &Config) -> Pool {
@@ -133,8 +135,20 @@ impl Pool {
         let target = Target { config: Arc::new(config.clone()), route: Route::Any, follows_leader };
         let this_node = |connections| Queue::start(Target { route: Route::Local, follows_leader: false, ..target.clone() }, connections);
         let (own, local) = (this_node(1), follows_leader.then(|| this_node(CORE_CONNECTIONS)));
-        let shared = Arc::new(Shared { own, local, routes: Mutex::default(), router: Router::default(), dedicated: Dedicated::new() });
-        Pool { queue: Arc::new(Queue::start(target, CONNECTIONS)), shared }
+        let (routes, router, dedicated, tenants): (_, _, _, Tenants) = Default::default();
+        let dedicated_calls = tenants.resource("dedicated-connections", DEDICATED_CALLS);
+        let shared = Arc::new(Shared { own, local, routes, router, dedicated, dedicated_calls, tenants });
+        Pool { queue: Arc::new(Queue::start(target, CONNECTIONS)), shared, reserved: None }
+    }
+
+    pub(crate) fn tenants(&self) -> &Tenants {
+        &self.shared.tenants
+    }
+
+    /// A handle for one blocking call at a time, which keeps its part of the caller's share between calls.
+    pub(crate) fn reserve_dedicated(&self, caller: &Caller) -> Result<Pool, PoolError> {
+        let permit = self.shared.dedicated_calls.try_take(&self.tenants().of(caller), 1)?;
+        Ok(Pool { reserved: Some(Arc::new(permit)), ..self.clone() })
     }
 
     /// A handle whose calls go to one of the server's cores, which saves a hop if that core owns the data.
@@ -150,7 +164,7 @@ impl Pool {
     fn on_route(&self, route: Route, connections: usize) -> Pool {
         let start = || Arc::new(Queue::start(Target { route, ..self.queue.target.clone() }, connections));
         let queue = self.shared.routes.lock().unwrap_or_else(PoisonError::into_inner).entry(route).or_insert_with(start).clone();
-        Pool { queue, shared: self.shared.clone() }
+        Pool { queue, ..self.clone() }
     }
 
     /// This node's partition map, as of at most `age_max` ago.
@@ -173,19 +187,49 @@ impl Pool {
     pub async fn ask_all<W: AsRef<[u8]>, R: AsRef<[W]>>(&self, caller: &Caller, requests: &[R]) -> Result<Vec<Value>, PoolError> {
         let queue = self.queue_for(requests);
         if !queue.target.follows_leader {
-            return Pool::pipeline(queue, caller, self.encode(caller, requests), requests.len()).await;
+            return self.pipeline(queue, caller, self.encode(caller, requests), requests.len()).await;
         }
         let send = |group, indexes: Vec<usize>| {
             let encoded = self.encode(caller, &indexes.iter().map(|index| requests[*index].as_ref()).collect::<Vec<_>>());
-            async move { Pool::pipeline(&self.in_group(group).queue, caller, encoded, indexes.len()).await }
+            async move { self.pipeline(&self.in_group(group).queue, caller, encoded, indexes.len()).await }
         };
         Box::pin(self.shared.router.run(self, requests, send)).await
     }
 
-    async fn pipeline(queue: &Queue, caller: &Caller, (bytes, preamble): (Vec<u8>, usize), count: usize) -> Result<Vec<Value>, PoolError> {
-        let replies = preamble + count;
-        let attempt = |bytes| async move { skip_preamble(send(&queue.calls, bytes, replies, caller.until).await?, preamble) };
+    async fn pipeline(&self, queue: &Queue, caller: &Caller, call: Encoded, count: usize) -> Result<Vec<Value>, PoolError> {
+        let Encoded { bytes, preamble, .. } = match call.bytes.len() {
+            ..=SHARED_CALL_BYTES_MAX => call,
+            _ => return Box::pin(self.call_dedicated(queue, caller, call, count, true, true)).await,
+        };
+        let tenant = self.identify(queue, caller).await?;
+        let tenant = tenant.as_ref();
+        let attempt =
+            |bytes| async move { self.skip_preamble(caller, queue.send(tenant, bytes, preamble + count, caller.until).await?, preamble) };
         if queue.target.follows_leader { forward::on_leader(caller.until, || attempt(bytes.clone())).await } else { attempt(bytes).await }
+    }
+
+    /// The tenant of a caller with credentials. Unknown ones are verified first, on the queue of the caller's address, so that a slow
+    /// password check delays no user's calls.
+    async fn identify(&self, queue: &Queue, caller: &Caller) -> Result<Option<Tenant>, PoolError> {
+        let tenant = match self.tenants().of(caller) {
+            _ if caller.proof == Proof::None => return Ok(None),
+            user @ Tenant::User(_) => return Ok(Some(user)),
+            address => address,
+        };
+        let mut bytes = Vec::new();
+        caller.introduce("", &mut bytes);
+        match Box::pin(queue.send(Some(&tenant), bytes, 1, caller.until)).await.and_then(only) {
+            Ok(Value::Bulk(name)) => {
+                let user = Tenant::User(name.into());
+                self.tenants().remember(&caller.proof, user.clone());
+                Ok(Some(user))
+            }
+            Err(PoolError::Busy | PoolError::Late) => Err(PoolError::Busy),
+            // Sending the call would count as a second failed login.
+            Err(error) if ["WRONGPASS", "LOCKED"].contains(&error.code()) => Err(error),
+            // The server is unavailable, which the call will find out too, or it is a leader of an earlier release.
+            _ => Ok(Some(tenant)),
+        }
     }
 
     /// Runs a blocking command on a dedicated connection. Dropping the future or reaching the caller's deadline cancels it.
@@ -202,40 +246,75 @@ impl Pool {
     }
 
     async fn ask_dedicated<W: AsRef<[u8]>>(&self, caller: &Caller, args: &[W], is_reusable: bool) -> Result<Value, PoolError> {
-        if !self.queue_for(&[args]).target.follows_leader {
-            return only(self.call_dedicated(caller, args, is_reusable).await?);
+        let may_repeat = !forward::is_script(args);
+        let (queue, encode) = (self.queue_for(&[args]), || self.encode(caller, &[args]));
+        if !queue.target.follows_leader {
+            return only(self.call_dedicated(queue, caller, encode(), 1, is_reusable, may_repeat).await?);
         }
-        let send = |group, _| async move { self.in_group(group).call_dedicated(caller, args, is_reusable).await };
+        let send = |group, _| {
+            let call = encode();
+            async move { self.call_dedicated(&self.in_group(group).queue, caller, call, 1, is_reusable, may_repeat).await }
+        };
         only(Box::pin(self.shared.router.run(self, &[args], send)).await?)
     }
 
-    async fn call_dedicated<W: AsRef<[u8]>>(&self, caller: &Caller, args: &[W], is_reusable: bool) -> Result<Vec<Value>, PoolError> {
-        let (bytes, preamble) = self.encode(caller, &[args]);
-        let target = &self.queue_for(&[args]).target;
+    async fn call_dedicated(
+        &self,
+        queue: &Queue,
+        caller: &Caller,
+        Encoded { mut bytes, preamble, preamble_bytes }: Encoded,
+        count: usize,
+        is_reusable: bool,
+        may_repeat: bool,
+    ) -> Result<Vec<Value>, PoolError> {
+        let tenant = self.identify(queue, caller).await?.unwrap_or_else(|| self.tenants().of(caller));
+        let _permit = self.reserved.is_none().then(|| self.shared.dedicated_calls.try_take(&tenant, 1)).transpose()?;
+        // The connection counts toward `maxclients`, so the server charges it to the caller too.
+        let mut reserve = Vec::new();
+        put_request(&mut reserve, &[b"GATEWAY", b"RESERVE"]);
+        bytes.splice(preamble_bytes..preamble_bytes, reserve);
         let attempt = || async {
-            let call = self.shared.dedicated.call(target, &bytes, preamble + 1, is_reusable);
-            skip_preamble(timeout_at(caller.until, call).await.map_err(|_| PoolError::Late)??, preamble)
+            let call = self.shared.dedicated.call(&queue.target, &bytes, preamble + 1 + count, is_reusable);
+            self.skip_preamble(caller, timeout_at(caller.until, call).await.map_err(|_| PoolError::Late)??, preamble + 1)
         };
-        let may_repeat = target.follows_leader && !forward::is_script(args);
-        if may_repeat { forward::on_leader(caller.until, attempt).await } else { attempt().await }
+        if may_repeat && queue.target.follows_leader { forward::on_leader(caller.until, attempt).await } else { attempt().await }
+    }
+
+    /// Removes the replies to the preamble, or fails if the caller was not admitted.
+    fn skip_preamble(&self, caller: &Caller, mut replies: Vec<Value>, preamble: usize) -> Result<Vec<Value>, PoolError> {
+        for (index, reply) in replies.drain(..preamble).enumerate() {
+            match reply {
+                // Other errors come from a leader of an earlier release, which does not know `GATEWAY RESERVE`.
+                Value::Error(why) if index == 0 || why.starts_with(REFUSAL_PREFIX) => {
+                    if why.starts_with("WRONGPASS") {
+                        self.tenants().forget(&caller.proof);
+                    }
+                    return Err(PoolError::Refused(why));
+                }
+                Value::Bulk(_) => return Err(PoolError::Refused("ERR there is no namespace ''".to_owned())),
+                _ => {}
+            }
+        }
+        Ok(replies)
     }
 
     fn queue_for<W: AsRef<[u8]>, R: AsRef<[W]>>(&self, requests: &[R]) -> &Queue {
         self.shared.local.as_ref().filter(|_| requests.iter().all(|args| forward::is_local(args.as_ref()))).unwrap_or(&self.queue)
     }
 
-    /// Encodes `requests` after a preamble that identifies the caller. Also returns the number of commands in the preamble.
-    fn encode<W: AsRef<[u8]>, R: AsRef<[W]>>(&self, caller: &Caller, requests: &[R]) -> (Vec<u8>, usize) {
+    /// Encodes `requests` after a preamble that identifies the caller.
+    fn encode<W: AsRef<[u8]>, R: AsRef<[W]>>(&self, caller: &Caller, requests: &[R]) -> Encoded {
         let mut bytes = Vec::with_capacity(512);
-        caller.introduce(&mut bytes);
+        caller.introduce(&caller.namespace, &mut bytes);
         let trace = caller.trace.as_ref().filter(|_| self.queue.target.config.collector.is_some());
         if let Some(parent) = trace {
             put_request(&mut bytes, &[b"GATEWAY", b"TRACE", parent.as_bytes()]);
         }
+        let preamble_bytes = bytes.len();
         for words in requests {
             put_request(&mut bytes, &words.as_ref().iter().map(AsRef::as_ref).collect::<Vec<_>>());
         }
-        (bytes, 1 + usize::from(trace.is_some()))
+        Encoded { bytes, preamble: 1 + usize::from(trace.is_some()), preamble_bytes }
     }
 
     /// Runs commands in `MULTI`/`EXEC`.
@@ -262,7 +341,7 @@ impl Pool {
         put_request(&mut bytes, args);
         // All groups must agree on that leader, so it is the one with the coordination stores.
         let pool = self.in_group(self.partition_map(MAP_TTL).await.owner(Slot::of(COORDINATION_STORE)));
-        let attempt = || async { Dedicated::new().call(&pool.queue.target, &bytes, 1, false).await };
+        let attempt = || async { Dedicated::default().call(&pool.queue.target, &bytes, 1, false).await };
         only(timeout_at(until, forward::on_leader(until, attempt)).await.map_err(|_| PoolError::Late)??)
     }
 
@@ -273,30 +352,8 @@ impl Pool {
     pub async fn ask_as_gateway(&self, words: &[&str]) -> Result<Value, PoolError> {
         let mut bytes = Vec::new();
         put_request(&mut bytes, &words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>());
-        only(send(&self.shared.own.calls, bytes, 1, Instant::now() + TIMEOUT).await?)
+        only(self.shared.own.send(None, bytes, 1, Instant::now() + TIMEOUT).await?)
     }
-}
-
-async fn send(calls: &flume::Sender<Call>, bytes: Vec<u8>, replies: usize, until: Instant) -> Result<Vec<Value>, PoolError> {
-    let (answer, answered) = oneshot::channel();
-    match timeout_at(until, calls.send_async(Call { bytes, replies, answer })).await {
-        Ok(Ok(())) => {}
-        Ok(Err(_)) => return Err(PoolError::Away),
-        Err(_) => return Err(PoolError::Busy),
-    }
-    match timeout_at(until, answered).await {
-        Ok(Ok(replies)) => replies,
-        Ok(Err(_)) => Err(PoolError::Lost),
-        Err(_) => Err(PoolError::Late),
-    }
-}
-
-/// Removes the replies to the preamble, or fails if the caller was not authenticated.
-fn skip_preamble(mut replies: Vec<Value>, preamble: usize) -> Result<Vec<Value>, PoolError> {
-    if let Some(Value::Error(why)) = replies.drain(..preamble).next() {
-        return Err(PoolError::Refused(why));
-    }
-    Ok(replies)
 }
 
 /// The reply to a single request.

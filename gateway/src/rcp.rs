@@ -10,19 +10,20 @@ use crate::config::RcpConfig;
 use crate::listener::{Client, Handler, Transport};
 use crate::machines::bad_request;
 use crate::pool::{Pool, PoolError};
+use crate::tenants::Resource;
 use session::Session;
+use shards::share::Limit;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout};
 use watch::Subscriptions;
 use wire::Decoder;
 
-/// A larger request needs authentication and one of the [`LARGE_REQUESTS_MAX`] permits, which bounds the buffered input.
+/// A larger request needs authentication and one of the [`LARGE_REQUESTS`] permits, which bounds the buffered input.
 const SMALL_REQUEST_BYTES: usize = 64 * 1024;
-const LARGE_REQUESTS_MAX: usize = 16;
+const LARGE_REQUESTS: Limit = Limit::with_reserve(16, 4);
 const LARGE_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const READ_BYTES: usize = 8 * 1024;
 /// How long input is discarded before closing. Closing with unread input would reset the connection and lose the last response.
@@ -31,16 +32,16 @@ const LINGER: Duration = Duration::from_secs(1);
 struct Shared {
     pool: Pool,
     config: RcpConfig,
-    large_requests: Semaphore,
-    subscriptions: Arc<Semaphore>,
+    large_requests: Resource,
+    subscriptions: Resource,
 }
 
 pub(crate) fn handler(pool: &Pool, config: &RcpConfig) -> Handler {
     let shared = Arc::new(Shared {
         pool: pool.on_core(config.core),
         config: config.clone(),
-        large_requests: Semaphore::new(LARGE_REQUESTS_MAX),
-        subscriptions: Arc::new(Semaphore::new(watch::SUBSCRIPTIONS_MAX)),
+        large_requests: pool.tenants().resource("rcp-large-requests", LARGE_REQUESTS),
+        subscriptions: pool.tenants().resource("rcp-subscriptions", watch::SUBSCRIPTIONS),
     });
     Arc::new(move |client| Box::pin(serve(shared.clone(), client)))
 }
@@ -94,7 +95,7 @@ impl Connection {
             let buffer = self.decoder.buffer();
             if large.is_none() && buffer.len() > SMALL_REQUEST_BYTES {
                 self.session.check_login().await?;
-                large = Some((shared.large_requests.acquire().await, Instant::now() + LARGE_REQUEST_TIMEOUT));
+                large = Some((shared.large_requests.take(&self.session.tenant(), 1).await, Instant::now() + LARGE_REQUEST_TIMEOUT));
             } else if large.is_none() {
                 buffer.shrink_to(SMALL_REQUEST_BYTES);
             }

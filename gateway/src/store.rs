@@ -74,7 +74,7 @@ pub(crate) struct Ownership {
 impl Stores {
     /// `pool` should lead to the core that owns the stores.
     pub(crate) fn new(pool: Pool) -> Arc<Stores> {
-        Arc::new(Stores { pool, feeds: watch::Feeds::new() })
+        Arc::new(Stores { feeds: watch::Feeds::new(&pool), pool })
     }
 
     pub(crate) fn open(self: &Arc<Self>, caller: Caller) -> Store {

@@ -72,7 +72,11 @@ impl Connection {
     /// Answers a client's request with its own last word.
     async fn echo(&mut self) {
         assert!(self.request().await.starts_with("GATEWAY AS 0 127.0.0.1:1"));
-        let word = self.request().await;
+        let mut word = self.request().await;
+        if word == "GATEWAY RESERVE" {
+            self.reply("+OK").await;
+            word = self.request().await;
+        }
         self.reply(&format!("+OK\r\n+{}", word.rsplit(' ').next().unwrap())).await;
     }
 }
@@ -144,10 +148,11 @@ async fn a_server_that_does_not_read_holds_up_one_connection() {
     });
     let mut first = server.accept().await;
     first.request().await;
+    assert_eq!(first.request().await, "GATEWAY RESERVE");
     let (answered, ()) = tokio::join!(get(shards.clone(), "b"), async { server.accept().await.echo().await });
     assert_eq!(answered, said("b"));
     assert_eq!(first.request().await.len(), "ECHO ".len() + large.len());
-    first.reply("+OK\r\n+read").await;
+    first.reply("+OK\r\n+OK\r\n+read").await;
     assert_eq!(stuck.await.unwrap(), said("read"));
 }
 
@@ -215,6 +220,7 @@ async fn a_blocking_call_has_its_own_connection_and_closes_it_when_cancelled() {
 
     let second = block("b");
     dedicated.request().await;
+    assert_eq!(dedicated.request().await, "GATEWAY RESERVE");
     assert_eq!(dedicated.request().await, "BLPOP b", "the idle connection is reused");
     let (answered, ()) = tokio::join!(get(pool.clone(), "c"), async { server.accept().await.echo().await });
     assert_eq!(answered, said("c"));

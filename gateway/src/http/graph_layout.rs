@@ -4,6 +4,7 @@ use super::error::ApiError;
 use super::input::JsonBody;
 use crate::caller::Caller;
 use crate::pool::Pool;
+use crate::tenants::Resource;
 use axum::Json;
 use axum::extract::State;
 use layout::core::base::Orientation;
@@ -13,7 +14,8 @@ use layout::core::style::StyleAttr;
 use layout::std_shapes::shapes::{Arrow, Element, ShapeKind};
 use layout::topo::layout::VisualGraph;
 use serde::{Deserialize, Serialize};
-use tokio::sync::Semaphore;
+use shards::share::Limit;
+use std::sync::OnceLock;
 use utoipa::ToSchema;
 
 const NODES_MAX: usize = 50;
@@ -26,8 +28,9 @@ const LABEL_CHARS_MAX: usize = 64;
 const CHAR_WIDTH: usize = 8;
 const NODE_HEIGHT: f64 = 52.0;
 
-/// One layout runs at a time.
-static RUNNING: Semaphore = Semaphore::const_new(1);
+/// Layouts that run at a time.
+const LAYOUTS: Limit = Limit::per_tenant(1);
+static RUNNING: OnceLock<Resource> = OnceLock::new();
 
 /// A directed graph. Labels have at most 64 characters.
 #[derive(Deserialize, ToSchema)]
@@ -81,7 +84,8 @@ pub(super) async fn compute(
         return Err(error.into());
     }
     graph.validate()?;
-    let permit = RUNNING.acquire().await;
+    let running = RUNNING.get_or_init(|| pool.tenants().resource("graph-layouts", LAYOUTS));
+    let permit = running.take(&pool.tenants().of(&caller), 1).await;
     let task = tokio::task::spawn_blocking(move || {
         let _permit = permit;
         graph.place()

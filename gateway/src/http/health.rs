@@ -37,5 +37,7 @@ pub(super) async fn metrics(State(pool): State<Pool>, headers: HeaderMap) -> Res
     } else {
         (&["GATEWAY", "METRICS"], "text/plain; version=0.0.4; charset=utf-8")
     };
-    Ok(([(CONTENT_TYPE, content_type)], crate::answer::text(pool.ask_as_gateway(command).await?)?))
+    let shares = pool.tenants().metrics();
+    let command: Vec<&str> = command.iter().copied().chain(shares.iter().map(String::as_str)).collect();
+    Ok(([(CONTENT_TYPE, content_type)], crate::answer::text(pool.ask_as_gateway(&command).await?)?))
 }

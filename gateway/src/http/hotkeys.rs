@@ -97,7 +97,7 @@ async fn list<T>(
     if !(1..=KEYS_MAX).contains(&wanted.limit) {
         return Err(ApiError::malformed(format!("limit: expected a number from 1 to {KEYS_MAX}")));
     }
-    let found = answer::parts(pool.ask(caller, &[command, "COUNT", &wanted.limit.to_string()]).await?)?;
+    let found = answer::parts(pool.ask_blocking(caller, &[command, "COUNT", &wanted.limit.to_string()]).await?)?;
     let values = |told| answer::pairs(told).map(|pairs| pairs.into_iter().map(|(_, value)| value).collect::<Vec<_>>());
     let each = found.into_iter().map(|told| read(values(told)?.try_into().map_err(|_| PoolError::Odd)?));
     Ok(each.collect::<Result<_, PoolError>>()?)

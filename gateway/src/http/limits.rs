@@ -4,70 +4,61 @@ use super::error::ApiError;
 use crate::body_timeout::pace;
 use crate::caller::{Caller, TlsInfo};
 use crate::pool::{Pool, PoolError};
+use crate::tenants::Resource;
 use axum::body::HttpBody;
 use axum::extract::{ConnectInfo, FromRequestParts, Request, State};
 use axum::http::header::{AUTHORIZATION, CONTENT_LENGTH, HOST, ORIGIN};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use shards::share::{Limit, Tenant};
 use shards::wire::Value;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_stream::StreamExt;
 
 /// Size limit for one request body.
 pub(super) const BODY_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Total size of the bodies in flight. Further requests wait.
-const BODIES_BYTES_MAX: usize = 256 * 1024 * 1024;
-const _: () = assert!(BODY_BYTES_MAX <= BODIES_BYTES_MAX);
+/// Total size of the bodies in flight. Further requests wait. The reserve lets another tenant send a body of any size.
+const BODY_BYTES: Limit = Limit::with_reserve(4 * BODY_BYTES_MAX, 2 * BODY_BYTES_MAX);
 
-/// Larger bodies require authentication first, so that anonymous clients cannot exhaust the shared budget.
-const ANONYMOUS_BODY_BYTES_MAX: usize = 64 * KIB;
+/// Larger bodies require authentication first, so that they are charged to their user.
+const ANONYMOUS_BODY_BYTES_MAX: usize = 64 * 1024;
 
 /// How long a request may take, its body included.
 const REQUEST_WITHIN: Duration = Duration::from_secs(60);
 
-const KIB: usize = 1024;
-
 /// State of the limiting middleware.
 #[derive(Clone)]
 pub(super) struct Limiter {
-    /// Remaining body budget, in KiB.
-    body_budget: Arc<Semaphore>,
+    body_bytes: Resource,
     pool: Pool,
 }
 
 impl Limiter {
     pub(super) fn new(pool: Pool) -> Limiter {
-        Limiter { body_budget: Arc::new(Semaphore::new(BODIES_BYTES_MAX / KIB)), pool }
+        Limiter { body_bytes: pool.tenants().resource("http-body-bytes", BODY_BYTES), pool }
     }
 
-    /// Admits a small or authenticated request. A rejected body is drained so that the client receives the error.
-    async fn admit(&self, request: Request, bytes: usize) -> Result<Request, ApiError> {
-        if bytes <= ANONYMOUS_BODY_BYTES_MAX {
-            return Ok(request);
-        }
-        let (mut parts, body) = request.into_parts();
-        let asked = async {
-            let caller = Caller::from_request_parts(&mut parts, &()).await?;
-            // Only authentication matters here. Permissions are checked when the command runs.
-            match self.pool.ask_all(&caller, &[["PING"]]).await?.pop() {
-                Some(Value::Error(why)) if why.starts_with("NOAUTH") => Err(ApiError::from(PoolError::Refused(why))),
-                _ => Ok(()),
-            }
+    /// Admits a small or authenticated request, and returns its tenant.
+    async fn admit(&self, parts: &mut Parts, bytes: usize) -> Result<Tenant, ApiError> {
+        let caller = match Caller::from_request_parts(parts, &()).await {
+            Ok(caller) => caller,
+            Err(rejection) if bytes > ANONYMOUS_BODY_BYTES_MAX => return Err(rejection),
+            // The handler reports it, unless its route ignores credentials.
+            Err(_) => return Ok(Tenant::at(parts.extensions.get::<ConnectInfo<SocketAddr>>().map(|peer| peer.0.ip()))),
         };
-        match asked.await {
-            Ok(()) => Ok(Request::from_parts(parts, body)),
-            Err(rejection) => {
-                let mut unread = body.into_data_stream();
-                while let Some(Ok(_)) = unread.next().await {}
-                Err(rejection)
-            }
+        // Only authentication matters here. Permissions are checked when the command runs.
+        if bytes > ANONYMOUS_BODY_BYTES_MAX
+            && let Some(Value::Error(why)) = self.pool.ask_all(&caller, &[["PING"]]).await?.pop()
+            && why.starts_with("NOAUTH")
+        {
+            return Err(PoolError::Refused(why).into());
         }
+        Ok(self.pool.tenants().of(&caller))
     }
 }
 
@@ -92,12 +83,18 @@ pub(super) async fn enforce_limits(State(limiter): State<Limiter>, mut request: 
     }
     let (request, late) = pace(request);
     let served = timeout(REQUEST_WITHIN, async {
-        let request = match limiter.admit(request, bytes).await {
-            Ok(request) => request,
-            Err(rejection) => return rejection.into_response(),
+        let (mut parts, body) = request.into_parts();
+        let tenant = match limiter.admit(&mut parts, bytes).await {
+            Ok(tenant) => tenant,
+            Err(rejection) => {
+                // Drained, so that the client receives the error.
+                let mut unread = body.into_data_stream();
+                while let Some(Ok(_)) = unread.next().await {}
+                return rejection.into_response();
+            }
         };
-        let _taken = limiter.body_budget.acquire_many(bytes.div_ceil(KIB) as u32).await;
-        next.run(request).await
+        let _permit = if bytes > 0 { Some(limiter.body_bytes.take(&tenant, bytes).await) } else { None };
+        next.run(Request::from_parts(parts, body)).await
     });
     match served.await {
         Ok(response) if !late.is_set() => response,

@@ -176,7 +176,7 @@ pub(super) struct Erased {
     responses((status = 200, description = "The keys were erased, at the namespace's durability level.", body = Erased))
 )]
 pub(super) async fn erase(State(pool): State<Pool>, caller: Caller, JsonBody(wanted): JsonBody<Erasure>) -> Result<Json<Erased>, ApiError> {
-    let told = pool.ask(&caller, &["NAMESPACE", "ERASE", &caller.namespace, &wanted.prefix]).await?;
+    let told = pool.ask_blocking(&caller, &["NAMESPACE", "ERASE", &caller.namespace, &wanted.prefix]).await?;
     let mut erased = Erased::default();
     for (name, value) in answer::pairs(told)? {
         let Value::Integer(count) = value else { continue };

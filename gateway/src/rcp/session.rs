@@ -10,6 +10,7 @@ use crate::pool::{Pool, PoolError, TIMEOUT};
 use client::rcp::{FrameError, PAYLOAD_BYTES_MAX, VERSION};
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
+use shards::share::Tenant;
 use shards::wire::Value;
 use zeroize::Zeroizing;
 
@@ -48,6 +49,10 @@ pub(super) struct Session {
 impl Session {
     pub(super) fn new(pool: Pool, caller: Caller, subscriptions: Subscriptions) -> Session {
         Session { pool, caller, batch_depth: 0, subscriptions, uses_lines: false, is_closing: false }
+    }
+
+    pub(super) fn tenant(&self) -> Tenant {
+        self.pool.tenants().of(&self.caller)
     }
 
     /// Runs operations in order. Consecutive commands share one round trip.

@@ -8,18 +8,19 @@ use crate::answer;
 use crate::caller::Caller;
 use crate::machines::{self, Command, Dialect, Params};
 use crate::pool::{Pool, PoolError, TIMEOUT};
+use crate::tenants::Resource;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
+use shards::share::Limit;
 use std::collections::HashMap;
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
 /// The limit for a node: half of the pool's dedicated connections.
-pub(super) const SUBSCRIPTIONS_MAX: usize = 2048;
+pub(super) const SUBSCRIPTIONS: Limit = Limit::per_tenant(2048);
 const CONNECTION_SUBSCRIPTIONS_MAX: usize = 256;
 /// Each poll authenticates again, so this also bounds how long a revoked token keeps a subscription.
 const POLL_MS: &str = "5000";
@@ -30,7 +31,7 @@ type Delivery = (String, Result<Vec<String>, PoolError>);
 
 /// One connection's subscriptions.
 pub(super) struct Subscriptions {
-    permits: Arc<Semaphore>,
+    permits: Resource,
     tasks: HashMap<String, AbortHandle>,
     created: u64,
     sender: mpsc::Sender<Delivery>,
@@ -38,7 +39,7 @@ pub(super) struct Subscriptions {
 }
 
 impl Subscriptions {
-    pub(super) fn new(permits: Arc<Semaphore>) -> Subscriptions {
+    pub(super) fn new(permits: Resource) -> Subscriptions {
         let (sender, receiver) = mpsc::channel(1);
         Subscriptions { permits, tasks: HashMap::new(), created: 0, sender, receiver }
     }
@@ -78,10 +79,9 @@ impl Subscriptions {
 
     /// Returns the subscription's ID and first offset.
     async fn start(&mut self, pool: &Pool, caller: &Caller, mut params: Params, from: Option<u64>) -> Result<(String, u64), PoolError> {
-        let Some(permit) = self.permits.clone().try_acquire_owned().ok().filter(|_| self.tasks.len() < CONNECTION_SUBSCRIPTIONS_MAX) else {
-            let limits = format!("{CONNECTION_SUBSCRIPTIONS_MAX} per connection, {SUBSCRIPTIONS_MAX} per node");
-            return Err(PoolError::Refused(format!("LIMIT too many subscriptions ({limits})")));
-        };
+        if self.tasks.len() >= CONNECTION_SUBSCRIPTIONS_MAX {
+            return Err(PoolError::Refused(format!("LIMIT too many subscriptions ({CONNECTION_SUBSCRIPTIONS_MAX} per connection)")));
+        }
         let includes_context = params.take("include_ctx")?.unwrap_or(true);
         let mut command = machines::command("READ_EVENTS", params, Dialect::Rcp)?;
         command.extend((!includes_context).then(|| "NOCTX".to_owned()));
@@ -89,9 +89,11 @@ impl Subscriptions {
         let mut probe = [&command[..], &["LIMIT", "0"].map(String::from)].concat();
         probe.extend(from.into_iter().flat_map(|from| ["FROM".to_owned(), from.to_string()]));
         let from = query(pool, caller, &probe).await?["next_offset"].as_u64().ok_or(PoolError::Odd)?;
+        let permit = self.permits.try_take(&pool.tenants().of(caller), 1)?;
+        let pool = pool.reserve_dedicated(caller)?;
         self.created += 1;
         let id = format!("sub-{}", self.created);
-        let poller = Poller { id: id.clone(), pool: pool.clone(), caller: caller.clone(), command, sender: self.sender.clone() };
+        let poller = Poller { id: id.clone(), pool, caller: caller.clone(), command, sender: self.sender.clone() };
         let task = tokio::spawn(async move {
             let Err(error) = poller.run(from).await;
             drop(permit);
@@ -128,7 +130,7 @@ impl Poller {
         loop {
             let command = [&self.command[..], &["BLOCK", POLL_MS, "FROM", &from.to_string()].map(String::from)].concat();
             let page: Page = match self.pool.ask_blocking(&self.caller.renewed(TIMEOUT), &command).await {
-                Err(error) if error.is_transient() || error.to_string().starts_with("LIMIT") => {
+                Err(error) if error.is_transient() || error.is_throttled() => {
                     tokio::time::sleep(RETRY_DELAY).await;
                     continue;
                 }

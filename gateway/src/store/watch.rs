@@ -5,20 +5,21 @@
 
 use super::fanout::{Buffered, Fanout};
 use super::pb::Event;
-use super::{Command, KeyRange, RETRY_DELAY, Store};
+use super::{Command, KeyRange, RETRY_DELAY, Store, Stores};
 use crate::caller::Caller;
-use crate::pool::PoolError;
+use crate::pool::{Pool, PoolError};
+use crate::tenants::Resource;
+use shards::share::{Limit, Permit};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::mpsc::UnboundedSender;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
-/// Maximum watchers in this process.
-const WATCHERS_MAX: usize = 100_000;
+/// Watchers in this process.
+const WATCHERS: Limit = Limit::per_tenant(100_000);
 
-/// With this many feeds, a user who may read every key gets one feed of all changes for further watchers.
+/// With this many feeds, a client's further feeds cover the widest prefix that it may read.
 const NARROW_FEEDS_MAX: usize = 8;
 
 /// Length of one poll, which is how long a revoked credential can keep a watch open.
@@ -28,9 +29,10 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 type Changes = (i64, i64, Vec<Event>);
 
 /// The running feeds.
+#[derive(Clone)]
 pub(super) struct Feeds {
-    running: Mutex<Vec<Weak<Feed>>>,
-    watchers: Arc<Semaphore>,
+    running: Arc<Mutex<Vec<Weak<Feed>>>>,
+    watchers: Resource,
 }
 
 /// A polling task, which stops with its last watcher.
@@ -46,7 +48,7 @@ pub(crate) struct Watcher {
     feed: Arc<Feed>,
     handle: u64,
     range: KeyRange,
-    _permit: OwnedSemaphorePermit,
+    _permit: Permit,
 }
 
 impl Store {
@@ -71,49 +73,69 @@ impl Store {
         ready: UnboundedSender<i64>,
     ) -> Result<(Watcher, i64), PoolError> {
         let feeds = &self.stores.feeds;
-        let too_many = |_| PoolError::Refused(format!("LIMIT at most {WATCHERS_MAX} watchers are allowed"));
-        let permit = feeds.watchers.clone().try_acquire_owned().map_err(too_many)?;
         // Checks the permissions, and that `from` is not compacted.
         let (revision,): (i64,) = self.call_idempotent(changes(&range, from).positive("LIMIT", 1)).await?;
-        let feed = match feeds.join(self, &range, revision + 1, NARROW_FEEDS_MAX) {
+        let permit = feeds.watchers.try_take(&self.stores.pool.tenants().of(&self.caller), 1)?;
+        let feed = match feeds.join(self, &range, revision + 1, NARROW_FEEDS_MAX)? {
             Some(feed) => feed,
-            None => {
-                let all = KeyRange::prefix("");
-                let may_read_all = self.call_idempotent::<Changes>(changes(&all, 0)).await.is_ok();
-                feeds.join(self, if may_read_all { &all } else { &range }, revision + 1, usize::MAX).ok_or(PoolError::Busy)?
-            }
+            None => feeds.join(self, &self.widen(&range).await, revision + 1, usize::MAX)?.ok_or(PoolError::Busy)?,
         };
         let handle = lock(&feed.fanout).subscribe(range.clone(), if from > 0 { from } else { revision + 1 }, id, ready);
         Ok((Watcher { feed, handle, range, _permit: permit }, revision))
     }
+
+    /// The widest prefix around `range` that the caller may watch, or `range` itself if there is none.
+    async fn widen(&self, range: &KeyRange) -> KeyRange {
+        let prefix = |length| KeyRange::prefix(range.key.slice(..length));
+        let lengths: Vec<usize> = (0..=range.key.len()).collect();
+        let longest = lengths.partition_point(|length| prefix(*length).covers(range)).saturating_sub(1);
+        if self.may_watch(&prefix(0)).await {
+            return prefix(0);
+        }
+        if longest == 0 || !self.may_watch(&prefix(longest)).await {
+            return range.clone();
+        }
+        let (mut denied, mut allowed) = (0_usize, longest);
+        while allowed - denied > 1 {
+            let middle = denied.midpoint(allowed);
+            if self.may_watch(&prefix(middle)).await { allowed = middle } else { denied = middle }
+        }
+        prefix(allowed)
+    }
+
+    async fn may_watch(&self, range: &KeyRange) -> bool {
+        self.call_idempotent::<Changes>(changes(range, 0)).await.is_ok()
+    }
 }
 
 impl Feeds {
-    pub(super) fn new() -> Feeds {
-        Feeds { running: Mutex::default(), watchers: Arc::new(Semaphore::new(WATCHERS_MAX)) }
+    pub(super) fn new(pool: &Pool) -> Feeds {
+        Feeds { running: Arc::default(), watchers: pool.tenants().resource("watchers", WATCHERS) }
     }
 
     /// Finds a feed that covers `range`, or starts one unless these credentials already have `feeds_max`.
-    fn join(&self, store: &Store, range: &KeyRange, from: i64, feeds_max: usize) -> Option<Arc<Feed>> {
+    fn join(&self, store: &Store, range: &KeyRange, from: i64, feeds_max: usize) -> Result<Option<Arc<Feed>>, PoolError> {
         let mut running = lock(&self.running);
         running.retain(|feed| feed.strong_count() > 0);
         let mut count = 0;
         for feed in running.iter().filter_map(Weak::upgrade) {
             if feed.caller.namespace == store.caller.namespace && feed.caller.proof == store.caller.proof {
                 if feed.range.covers(range) && !lock(&feed.fanout).has_failed() {
-                    return Some(feed);
+                    return Ok(Some(feed));
                 }
                 count += 1;
             }
         }
-        (count < feeds_max).then(|| {
-            let caller = Caller { trace: None, ..store.caller.clone() };
-            let fanout = Arc::new(Mutex::new(Fanout::new(from)));
-            let task = tokio::spawn(poll(store.stores.open(caller.clone()), range.clone(), from, fanout.clone())).abort_handle();
-            let feed = Arc::new(Feed { caller, range: range.clone(), fanout, task });
-            running.push(Arc::downgrade(&feed));
-            feed
-        })
+        if count >= feeds_max {
+            return Ok(None);
+        }
+        let caller = Caller { trace: None, ..store.caller.clone() };
+        let stores = Arc::new(Stores { pool: store.stores.pool.reserve_dedicated(&caller)?, feeds: self.clone() });
+        let fanout = Arc::new(Mutex::new(Fanout::new(from)));
+        let task = tokio::spawn(poll(stores.open(caller.clone()), range.clone(), from, fanout.clone())).abort_handle();
+        let feed = Arc::new(Feed { caller, range: range.clone(), fanout, task });
+        running.push(Arc::downgrade(&feed));
+        Ok(Some(feed))
     }
 }
 
@@ -128,7 +150,7 @@ async fn poll(store: Store, range: KeyRange, mut from: i64, fanout: Arc<Mutex<Fa
                 from = next;
                 lock(&fanout).publish(events, next);
             }
-            Err(error) if error.code() == "LIMIT" => sleep(RETRY_DELAY).await,
+            Err(error) if error.is_throttled() => sleep(RETRY_DELAY).await,
             Err(error) => {
                 let Some(compacted) = compacted_revision(&error) else { return lock(&fanout).fail(error) };
                 from = compacted;
@@ -154,7 +176,7 @@ impl Watcher {
             Buffered::Nothing | Buffered::Evicted => match store.renewed().call_idempotent::<Changes>(changes(&self.range, from)).await {
                 Ok((_, next, events)) => (events, next),
                 // Compaction does not harm a watcher that is up to date: the feed's pending poll accounts for those revisions.
-                Err(error) if error.code() == "LIMIT" || (error.code() == "COMPACTED" && matches!(buffered, Buffered::Nothing)) => {
+                Err(error) if error.is_throttled() || (error.code() == "COMPACTED" && matches!(buffered, Buffered::Nothing)) => {
                     sleep(RETRY_DELAY).await;
                     (Vec::new(), from)
                 }

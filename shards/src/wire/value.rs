@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-/// Values within values.
-const DEPTH_MAX: usize = 32;
+/// Nesting of aggregates. A `KV.TXN` reply needs two levels for each of its 16, and `EXEC` and its entries add a few.
+const DEPTH_MAX: usize = 128;
 /// Bytes of a line: a number, an error, or a status, which is also what `MONITOR` shows of a whole request.
 const LINE_BYTES_MAX: usize = 64 << 20;
 /// Room for parts that is made before they have come.
