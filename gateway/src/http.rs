@@ -118,6 +118,7 @@ fn described_routes() -> OpenApiRouter<Pool> {
         routes!(cluster::rebalance),
         routes!(cluster::cancel),
         routes!(cluster::finalize),
+        routes!(cluster::reset_clock),
     ];
     routes
         .into_iter()

@@ -29,6 +29,8 @@ pub use api::groups::{
 pub use api::handle::{BROADCAST_BYTES_MAX, Handle, Synced, WakeCore};
 pub use api::message::{Batch, Event, Payload, Request, Snapshot};
 pub use api::status::{Counters, Election, Health, Member, MemberId, Role, Status};
+#[doc(hidden)]
+pub use api::supervision::{Diagnosis, Intervention, Problem, Supervision};
 pub use encoding::{Bytes, Encoding};
 pub use error::Error;
 pub use groups::Network;

@@ -127,6 +127,35 @@ impl Shard {
         if self.keeps_expired { 0 } else { self.wheel.due_len() }
     }
 
+    /// Removes every key and field of a partition that has expired by `now`, so that the clock may go back afterwards. It scans the
+    /// whole partition.
+    #[doc(hidden)]
+    pub fn expire_partition(&mut self, partition: PartitionId, now: u64) {
+        for db in (0..self.db_count()).map(Db) {
+            let mut due = Vec::new();
+            if let Some(table) = self.dbs[usize::from(db.0)].table(partition) {
+                table.visit(&mut |entry| {
+                    let record = self.record(entry.handle);
+                    due.extend(record.wakes_at().filter(|at| at.0 <= now).map(|_| record.key().to_vec()));
+                });
+            }
+            for key in due {
+                match self.locate(db, &self.key(&key)) {
+                    Some((place, handle)) if self.record(handle).is_over(now) => self.expire_at(db, partition, place, handle),
+                    Some(found) => _ = self.expire_fields(db, partition, found, usize::MAX, now),
+                    None => {}
+                }
+            }
+        }
+        self.rewind_expiry();
+    }
+
+    /// Lets [`Shard::tick`] continue from an earlier time than it has seen.
+    #[doc(hidden)]
+    pub fn rewind_expiry(&mut self) {
+        self.wheel.rewind();
+    }
+
     /// What is left of the budget.
     fn expire_due(&mut self, now: u64, budget: usize) -> usize {
         self.wheel.advance(now);

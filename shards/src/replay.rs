@@ -112,7 +112,11 @@ impl Shard {
                 in_partition(entry, Slot::of(name))?;
                 self.replay_store(entry.db, name, effects)
             }
-            Body::Tick => Ok(()),
+            // Only the reset of a replica set's clock logs a tick for a single partition.
+            Body::Tick => {
+                self.expire_partition(crate::PartitionId(entry.partition), entry.clock_ms);
+                Ok(())
+            }
         }
     }
 

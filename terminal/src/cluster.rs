@@ -45,9 +45,14 @@ enum Action {
     TransferLeader {
         /// The new leader [default: the most suitable voter]
         member: Option<String>,
+        /// Do not wait for running commands. The outcome of uncommitted writes is then unknown
+        #[arg(long)]
+        force: bool,
         #[command(flatten)]
         common: Common,
     },
+    /// Set the clock that decides expiry back to the leader's system clock; writes pause while every key is scanned
+    ResetClock(Common),
     /// Make a learner a voter
     Promote(OnMember),
     /// Remove a member
@@ -107,7 +112,11 @@ pub fn run(options: ClusterOptions) -> ExitCode {
     ended(match options.action {
         Action::Status(common) => common.run("STATUS", None, status),
         Action::History(common) => common.run("HISTORY", None, history),
-        Action::TransferLeader { member, common } => common.run("TRANSFER-LEADER", member, |reply| changed(reply, "is now the leader")),
+        Action::TransferLeader { member, force, common } => {
+            let arguments = member.into_iter().chain(force.then(|| "FORCE".to_owned()));
+            common.run("TRANSFER-LEADER", arguments, |reply| changed(reply, "is now the leader"))
+        }
+        Action::ResetClock(common) => common.run("RESET-CLOCK", None, |reply| changed(reply, "now leads by its system clock")),
         Action::Promote(OnMember { member, common }) => common.run("PROMOTE", Some(member), |reply| changed(reply, "is now a voter")),
         Action::Remove(OnMember { member, common }) => common.run("REMOVE", Some(member), |reply| changed(reply, "was removed")),
         Action::Verify(common) => common.run("VERIFY", None, digests),
@@ -122,8 +131,9 @@ pub fn run(options: ClusterOptions) -> ExitCode {
 }
 
 impl Common {
-    fn run(&self, subcommand: &str, argument: Option<String>, render: Render) -> Result<u8, ToolError> {
-        let args: Vec<&str> = [subcommand].into_iter().chain(argument.as_deref()).collect();
+    fn run(&self, subcommand: &str, arguments: impl IntoIterator<Item = String>, render: Render) -> Result<u8, ToolError> {
+        let arguments = Vec::from_iter(arguments);
+        let args: Vec<&str> = [subcommand].into_iter().chain(arguments.iter().map(String::as_str)).collect();
         Ok(if self.print(&self.server()?.ask(&args)?, render) { 0 } else { EXIT_WRONG })
     }
 
@@ -161,7 +171,7 @@ impl Server {
             reply => reply::text(&reply).unwrap_or_default(),
         };
         match args[0] {
-            "TRANSFER-LEADER" | "PROMOTE" | "REMOVE" => Ok(json!({ "member": reply })),
+            "TRANSFER-LEADER" | "PROMOTE" | "REMOVE" | "RESET-CLOCK" => Ok(json!({ "member": reply })),
             _ => serde_json::from_str(&reply).map_err(|error| ToolError::Refused(format!("invalid reply from {endpoint}: {error}"))),
         }
     }
@@ -176,7 +186,11 @@ fn status(report: &Value) -> (String, bool) {
     };
     text += &table(["ID", "ROLE", "HEALTH", "PEER", "CLIENT", "LAG", "PRIORITY", "TAGS"], members.iter().map(row));
     text += &upgrade::notice(report);
-    let mut problems = Vec::from_iter(report["problem"].as_str().map(str::to_owned));
+    let is_listed = members.iter().any(|member| member["id"] == report["id"] && member["problem"] == report["problem"]);
+    let mut problems = Vec::from_iter(report["problem"].as_str().filter(|_| !is_listed).map(str::to_owned));
+    for member in members.iter().filter(|member| member["problem"].is_string()) {
+        problems.push(format!("{}: {}", cell(&member["peer_address"]), cell(&member["problem"])));
+    }
     problems.extend(report["leader"].is_null().then(|| "this node knows no leader".to_owned()));
     for member in members.iter().filter(|member| member["health"] != "alive") {
         let cause = member["error"].as_str().unwrap_or("no answer");

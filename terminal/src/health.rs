@@ -124,7 +124,10 @@ fn replica_set(info: &Info, found: &mut Vec<Problem>) {
     if field("role") == "removed" {
         return report("this node was removed from its replica set".to_owned(), "stop it; to rejoin, start it with an empty directory");
     }
-    if !field("problem").is_empty() {
+    let members = || info.numbered("replica_set_member").map(|(_, member)| member);
+    let is_listed =
+        members().any(|member| member.get("id") == Some(field("node_id")) && member.get("problem").is_some_and(|code| code != "none"));
+    if !field("problem").is_empty() && !is_listed {
         report(format!("replication is blocked: {}", field("problem")), "check the server log");
     }
     if field("leader").is_empty() {
@@ -144,14 +147,35 @@ fn replica_set(info: &Info, found: &mut Vec<Problem>) {
             );
         }
     }
-    for (_, member) in info.numbered("replica_set_member") {
+    for member in members() {
         let (peer, lag) = (member.get("peer").unwrap_or("?"), member.number("lag_entries").unwrap_or(0.0));
         if let Some(health) = member.get("health").filter(|health| *health != "alive") {
             report(format!("the member at {peer} is {health}"), "restart it, or replace it and run `corewheel cluster remove`");
+        } else if let Some((what, fix)) = member.get("problem").and_then(member_problem) {
+            report(format!("the member at {peer} {what}"), fix);
         } else if lag > MEMBER_LAG_ENTRIES_MAX {
             report(format!("the member at {peer} is {lag} log entries behind"), "check its disk and its network");
         }
     }
+}
+
+/// The symptom and the remedy for a member's `problem` field.
+fn member_problem(code: &str) -> Option<(&'static str, &'static str)> {
+    Some(match code {
+        "none" => return None,
+        "second_set" => ("has founded a second replica set", "stop it, empty its data directory and start it with --join"),
+        "disk_full" => ("has a full disk", "free space on its data volume"),
+        "disk_stalled" => ("has a disk that does not complete writes", "check its data volume, or replace the node"),
+        "core_stalled" => ("has a core that is stuck or busy with one command", "run SCRIPT KILL on it, or restart it"),
+        "replay_stalled" => ("does not replay the log", "run SCRIPT KILL on it, or restart it"),
+        "commit_stalled" => ("leads but does not commit writes", "check the other members and the network between them"),
+        "wrong_clock" => ("has a clock that is far from the others", "correct its system clock; it cannot lead until then"),
+        "shifted_clock" => ("expires keys by a clock that is ahead", "correct all system clocks, then run `corewheel cluster reset-clock`"),
+        "damaged_snapshot" => ("has a damaged snapshot", "check its disk, and its log for why no new snapshot was written"),
+        "lagging" => ("is catching up with the leader", "wait; if it lasts, check its disk, its CPU and its network"),
+        "learner" => ("is not a voter yet", "wait until it has caught up before you restart another node"),
+        _ => ("cannot serve", "check its log"),
+    })
 }
 
 #[cfg(test)]
@@ -170,6 +194,12 @@ mod tests {
         let healthy = "replica_set_role:follower replica_set_leader:1";
         check(&format!("{healthy} replica_set_voters:3 replica_set_member0:peer=a:1,health=alive,lag_entries=9"), &[]);
         check(&format!("{healthy} replica_set_voters:2"), &["with two voters, the failure of either stops the replica set"]);
+        check(&format!("{healthy} replica_set_member0:peer=a:1,health=alive,problem=none"), &[]);
+        check(
+            &format!("{healthy} replica_set_node_id:7 replica_set_problem:full replica_set_member0:id=7,peer=a:1,problem=disk_full"),
+            &["the member at a:1 has a full disk"],
+        );
+        check(&format!("{healthy} replica_set_member0:peer=a:1,problem=from_a_later_release"), &["the member at a:1 cannot serve"]);
         check(&format!("{healthy} replica_set_member0:peer=a:1,health=dead"), &["the member at a:1 is dead"]);
         check(&format!("{healthy} replica_set_member0:peer=a:1,lag_entries=10001"), &["the member at a:1 is 10001 log entries behind"]);
         check(

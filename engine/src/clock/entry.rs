@@ -2,6 +2,8 @@
 //!
 //! It decides expiry, so a backward step would resurrect expired keys. If the system clock steps back, this clock advances by
 //! monotonic time until the system clock catches up. After a restart, it starts no earlier than the newest timestamp on disk.
+//!
+//! In a replica set, a forward step is not followed either until the peers' clocks have confirmed it.
 
 use netio::{MonotonicNs, Now, WallMs};
 
@@ -17,12 +19,14 @@ pub struct EntryClock {
     last: MonotonicNs,
     /// The latest timestamp received from another core.
     observed: WallMs,
+    /// Later readings of the system clock are ignored.
+    ceiling_us: u64,
 }
 
 impl EntryClock {
     /// A clock that says what the machine says.
     pub fn new(now: Now) -> EntryClock {
-        EntryClock { last_us: micros(now), ahead_from: None, ahead_us: 0, last: now.monotonic, observed: WallMs(0) }
+        EntryClock { last_us: micros(now), ahead_from: None, ahead_us: 0, last: now.monotonic, observed: WallMs(0), ceiling_us: u64::MAX }
     }
 
     /// The machine's moment with this clock's wall time.
@@ -43,7 +47,7 @@ impl EntryClock {
     #[inline]
     fn advance_local(&mut self, now: Now) -> Now {
         let wall_us = micros(now);
-        if self.ahead_from.is_none() && wall_us >= self.last_us {
+        if self.ahead_from.is_none() && (self.last_us..=self.ceiling_us).contains(&wall_us) {
             self.last_us = wall_us;
             self.last = now.monotonic;
             return now;
@@ -56,11 +60,11 @@ impl EntryClock {
         let (from_us, since) = *self.ahead_from.get_or_insert((self.last_us, self.last));
         let us = from_us + now.monotonic.since(since) / 1000;
         self.last = now.monotonic;
-        if wall_us >= us {
+        if (us..=self.ceiling_us).contains(&wall_us) {
             (self.ahead_from, self.ahead_us, self.last_us) = (None, 0, wall_us);
             return now;
         }
-        (self.ahead_us, self.last_us) = (us - wall_us, us);
+        (self.ahead_us, self.last_us) = (us.saturating_sub(wall_us), us);
         Now { wall: WallMs(us / 1000), wall_us_part: (us % 1000) as u16, ..now }
     }
 
@@ -71,6 +75,16 @@ impl EntryClock {
             self.last = now.monotonic;
             self.ahead_from = Some((self.last_us, now.monotonic));
         }
+    }
+
+    /// While the system clock is past `ceiling_ms`, this clock advances by monotonic time.
+    pub(crate) fn set_ceiling(&mut self, ceiling_ms: u64) {
+        self.ceiling_us = ceiling_ms.saturating_mul(1000);
+    }
+
+    /// Returns to the system clock. The caller ensures that no expired key comes back.
+    pub(crate) fn rewind(&mut self, now: Now) {
+        *self = EntryClock { ceiling_us: self.ceiling_us, ..EntryClock::new(now) };
     }
 
     /// By how many milliseconds it is ahead of the machine's clock.
@@ -112,6 +126,19 @@ mod tests {
         // The other has caught up: from here on they agree again.
         assert_eq!(clock.advance(at(1_000_100, 60_000_000)), at(1_000_100, 60_000_000));
         assert_eq!(clock.ahead_ms(), 0);
+    }
+
+    #[test]
+    fn a_forward_step_waits_for_the_ceiling() {
+        let mut clock = EntryClock::new(at(0, 1_000_000));
+        clock.set_ceiling(6_000);
+        assert_eq!(micros(clock.advance(at(2_000, 3_601_002_000))), 1_002_000);
+        assert_eq!(clock.advance(at(3_000, 1_003_000)), at(3_000, 1_003_000), "a step that is undone leaves no trace");
+        assert_eq!(micros(clock.advance(at(4_000, 3_601_004_000))), 1_004_000);
+        clock.set_ceiling(3_606_000);
+        assert_eq!(clock.advance(at(5_000, 3_601_005_000)), at(5_000, 3_601_005_000));
+        clock.rewind(at(6_000, 1_006_000));
+        assert_eq!(clock.advance(at(7_000, 1_007_000)), at(7_000, 1_007_000));
     }
 
     #[test]

@@ -5,14 +5,19 @@ use crate::mesh::slot_map::CoreId;
 use crate::net::connection::{Connection, Modes};
 use crate::pubsub::Publication;
 use crate::runtime::core::Core;
-use netio::Kernel;
-use replication::Member;
+use netio::{ConnId, Kernel};
+use replication::{Member, Status};
 use shards::command::COMMANDS_BY_NUMBER;
+
+/// How long a former leader waits to learn of a successor. A transfer takes far less.
+const ISOLATED_NS: u64 = 1_000_000_000;
 
 impl<K: Kernel> Core<K> {
     /// Runs on every periodic tick and change of the replica set's status.
     pub(crate) fn poll_cluster(&mut self) {
         let Some(status) = self.shared.cluster_status() else { return };
+        self.report_health();
+        self.detect_isolation(&status);
         let (replies, previous) = self.shared.cluster.with_core(self.id, |state| {
             let new_leader = status.leader().filter(|leader| state.leader.as_ref().is_none_or(|known| known.id != leader.id));
             (std::mem::take(&mut state.replies), new_leader.and_then(|leader| state.leader.replace(leader.clone())))
@@ -25,7 +30,30 @@ impl<K: Kernel> Core<K> {
             self.announce_leader(&previous, leader);
         }
         if previous.id == status.id {
-            self.disconnect_leader_clients();
+            self.disconnect_clients(expects_leader);
+        }
+    }
+
+    /// A former leader that knows no successor can neither redirect clients nor deliver messages to subscribers.
+    fn detect_isolation(&mut self, status: &Status) {
+        let now = self.now.monotonic;
+        let has_begun = self.shared.cluster.with_core(self.id, |state| {
+            let is_deposed = status.leader.is_none() && state.leader.as_ref().is_some_and(|leader| leader.id == status.id);
+            state.leaderless_since = is_deposed.then(|| state.leaderless_since.unwrap_or(now));
+            let is_isolated = state.leaderless_since.is_some_and(|since| now.since(since) >= ISOLATED_NS);
+            !std::mem::replace(&mut state.is_isolated, is_isolated) && is_isolated
+        });
+        if has_begun {
+            self.disconnect_clients(needs_majority);
+        }
+    }
+
+    /// Closes a connection after the error that it is about to get, so that a client which has come back looks elsewhere again.
+    pub(crate) fn disconnect_if_isolated(&mut self, id: ConnId) {
+        if self.shared.cluster.with_core(self.id, |state| state.is_isolated)
+            && let Some(conn) = self.clients.get_mut(id).filter(|conn| !conn.modes.has(Modes::DOOR) && !conn.modes.has(Modes::READONLY))
+        {
+            conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
         }
     }
 
@@ -39,9 +67,9 @@ impl<K: Kernel> Core<K> {
     }
 
     /// Many clients and proxies look for the leader only when they reconnect, which is why Sentinel also disconnects them.
-    fn disconnect_leader_clients(&mut self) {
+    fn disconnect_clients(&mut self, is_affected: fn(&Connection) -> bool) {
         let mut closing = Vec::new();
-        for conn in self.clients.iter_mut().filter(|conn| expects_leader(conn)) {
+        for conn in self.clients.iter_mut().filter(|conn| is_affected(conn)) {
             conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
             closing.push(conn.id);
         }
@@ -49,9 +77,14 @@ impl<K: Kernel> Core<K> {
     }
 }
 
-/// False for connections that are new, work on a follower, or follow redirects.
+/// False for subscribers and for clients that follow redirects too.
 fn expects_leader(conn: &Connection) -> bool {
-    let is_exempt = [Modes::READONLY, Modes::LISTENS, Modes::DOOR, Modes::CLUSTER_PORT].into_iter().any(|mode| conn.modes.has(mode));
+    needs_majority(conn) && !conn.modes.has(Modes::LISTENS) && !conn.modes.has(Modes::CLUSTER_PORT)
+}
+
+/// False for connections that are new, accept stale data, or administer the replica set.
+fn needs_majority(conn: &Connection) -> bool {
+    let is_exempt = conn.modes.has(Modes::READONLY) || conn.modes.has(Modes::DOOR);
     let last_command = conn.last_command.and_then(|command| COMMANDS_BY_NUMBER[usize::from(command)].full_name.split('|').next());
     !is_exempt && !matches!(last_command, None | Some("sentinel" | "replicaset" | "failover"))
 }

@@ -10,8 +10,10 @@ pub mod topology;
 use crate::mesh::message::ReplyHandle;
 use crate::mesh::slot_map::CoreId;
 use crate::shared_state::SharedState;
-use replication::{Member, Role, Status};
+use netio::MonotonicNs;
+use replication::{Diagnosis, Member, Problem, Role, Status};
 use std::collections::BTreeMap;
+use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -26,6 +28,10 @@ pub struct ClusterState {
 struct PerCore {
     /// The last leader that this core has seen.
     leader: Option<Member>,
+    /// Since when this node, which led last, has known no leader.
+    leaderless_since: Option<MonotonicNs>,
+    /// Whether that has lasted longer than an election, so that it is probably cut off from its successor.
+    is_isolated: bool,
     /// Replies to administrative commands, which the core has yet to send.
     replies: Vec<(ReplyHandle, Vec<u8>)>,
 }
@@ -50,13 +56,34 @@ impl ClusterState {
     }
 }
 
+/// One node's view of its replica set: the status, and the members' health.
+pub(crate) struct ClusterView {
+    status: Arc<Status>,
+    pub(crate) diagnosis: Arc<Diagnosis>,
+}
+
+impl ClusterView {
+    /// Whether this node leads and can complete writes.
+    pub(crate) fn is_serving(&self) -> bool {
+        self.role == Role::Leader && !self.diagnosis.problem.is_some_and(Problem::stops_writes)
+    }
+}
+
+impl Deref for ClusterView {
+    type Target = Status;
+
+    fn deref(&self) -> &Status {
+        &self.status
+    }
+}
+
 impl SharedState {
     /// This node's view of its replica set, or `None` if it is standalone. The role is `Leader` only once all cores serve.
-    pub(crate) fn cluster_status(&self) -> Option<Arc<Status>> {
+    pub(crate) fn cluster_status(&self) -> Option<ClusterView> {
         let mut status = self.replica_set.handle()?.status();
         if status.role == Role::Leader && !self.replica_set.is_leading() {
             Arc::make_mut(&mut status).role = Role::Candidate;
         }
-        Some(status)
+        Some(ClusterView { status, diagnosis: self.replica_set.diagnosis()? })
     }
 }

@@ -1,32 +1,27 @@
 //! Formats the replica set's status as JSON, `INFO` fields and metrics.
 
+use super::ClusterView;
 use super::topology::{self, Address, CORES_KEY, PORT_KEY};
 use crate::groups;
 use crate::shared_state::SharedState;
 use crate::telemetry::prometheus::{Sample, Scrape, catalog};
-use replication::{Digest, Health, Member, MemberId, Role, Status};
+use replication::{Diagnosis, Digest, Health, Member, MemberId, Problem, Role, Status};
 use serde_json::{Value, json};
 use shards::wal::FeatureLevel;
 use std::collections::BTreeMap;
 use std::io::Write;
 
-/// A follower that is further behind is not ready, so a rolling restart waits for it.
-const READY_LAG_ENTRIES_MAX: u64 = 10_000;
-
 /// Why the readiness probe should fail.
-pub(crate) fn not_ready(status: &Status) -> Option<&'static str> {
-    match status.leader() {
-        _ if matches!(status.role, Role::Joining | Role::Removed) => Some("this node is not a member of the replica set"),
-        None => Some("the replica set has no reachable leader"),
-        Some(leader) if leader.applied_index > status.applied_index + READY_LAG_ENTRIES_MAX => Some("catching up with the leader"),
-        Some(_) => None,
-    }
+pub(crate) fn not_ready(view: &ClusterView) -> Option<&'static str> {
+    view.diagnosis.not_ready
 }
 
 /// The reply to `REPLICASET STATUS`.
-pub(crate) fn status(shared: &SharedState, status: &Status) -> Value {
-    let mut report = json!(status);
-    report["members"] = status.members.iter().map(member).collect();
+pub(crate) fn status(shared: &SharedState, status: &ClusterView) -> Value {
+    let mut report = json!(**status);
+    report["members"] = status.members.iter().map(|each| member(each, &status.diagnosis)).collect();
+    report["serving"] = status.is_serving().into();
+    report["not_ready"] = not_ready(status).into();
     report["feature_level"] = shared.feature_level().0.into();
     report["highest_feature_level"] = FeatureLevel::LATEST.0.into();
     if let Some(fields) = report.as_object_mut() {
@@ -37,10 +32,12 @@ pub(crate) fn status(shared: &SharedState, status: &Status) -> Value {
 }
 
 /// Replaces the metadata with typed fields.
-fn member(member: &Member) -> Value {
+fn member(member: &Member, diagnosis: &Diagnosis) -> Value {
     let (mut report, metadata) = (json!(member), &member.info.metadata);
     let ports = metadata.iter().filter_map(|(name, port)| Some((name.strip_prefix(PORT_KEY)?, port.parse::<u16>().ok()?)));
     report["ports"] = json!(BTreeMap::from_iter(ports));
+    report["problem"] = diagnosis.problems.get(&member.id).copied().map(Problem::description).into();
+    report["clock_offset_ms"] = diagnosis.clock_offsets_ms.get(&member.id).copied().into();
     report["cores"] = json!(metadata.get(CORES_KEY).and_then(|cores| cores.parse::<u16>().ok()));
     if let Some(fields) = report.as_object_mut() {
         fields.remove("metadata");
@@ -80,7 +77,7 @@ pub(crate) fn recovery(status: &Status, started: bool) -> Value {
 }
 
 /// A member's part of `INFO replication`. Offsets are log indexes.
-pub(crate) fn info(shared: &SharedState, status: &Status, text: &mut Vec<u8>) {
+pub(crate) fn info(shared: &SharedState, status: &ClusterView, text: &mut Vec<u8>) {
     if status.role == Role::Leader {
         text.extend(b"role:master\r\n");
     } else {
@@ -114,7 +111,7 @@ fn follower_info(status: &Status, is_loading: bool, text: &mut Vec<u8>) {
     );
 }
 
-fn raft_info(status: &Status, text: &mut Vec<u8>) {
+fn raft_info(status: &ClusterView, text: &mut Vec<u8>) {
     let (alive, voters) = topology::voters(status);
     let fields = [
         ("id", status.cluster_id.clone()),
@@ -133,7 +130,9 @@ fn raft_info(status: &Status, text: &mut Vec<u8>) {
     }
     for (index, Member { id, info, role, health, lag_entries, .. }) in status.members.iter().enumerate() {
         let (peer, role, health) = (&info.peer_address, name(role), name(health));
-        let _ = write!(text, "replica_set_member{index}:id={id},peer={peer},role={role},health={health},lag_entries={lag_entries}\r\n");
+        let problem = status.diagnosis.problems.get(id).map_or_else(|| "none".to_owned(), name);
+        let fields = format!("id={id},peer={peer},role={role},health={health},lag_entries={lag_entries},problem={problem}");
+        let _ = write!(text, "replica_set_member{index}:{fields}\r\n");
     }
 }
 

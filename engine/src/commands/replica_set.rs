@@ -6,13 +6,19 @@ use crate::cluster::topology::{self, Address};
 use crate::commands::CommandContext;
 use crate::txn::locks::Request;
 use netio::Kernel;
-use replication::{AdminError, AdminReply, AdminRequest, MemberId, Role, Status};
+use replication::{AdminError, AdminReply, AdminRequest, Intervention, MemberId, Role, Status};
 use serde_json::json;
 use shards::command::errors;
 use shards::wire::{Proto, Reply};
 
 /// The limit on a member's ID or address.
 const MEMBER_BYTES_MAX: usize = 300;
+
+/// A request for the replication shard.
+enum Order {
+    Admin(AdminRequest),
+    Intervention(Intervention),
+}
 
 /// `REPLICASET` and its subcommands.
 pub(super) fn replicaset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
@@ -27,19 +33,23 @@ pub(super) fn replicaset<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &R
     ) {
         return super::groups::administer(ctx, request, &mut reply);
     }
-    let member = args.iter_from(2).next();
+    let is_forced = args.get(1).eq_ignore_ascii_case(b"transfer-leader") && args.get(args.len() - 1).eq_ignore_ascii_case(b"force");
+    let count = args.len() - usize::from(is_forced);
+    let member = (count > 2).then(|| args.get(2));
     if member.is_some_and(|member| member.len() > MEMBER_BYTES_MAX || !member.iter().all(u8::is_ascii_graphic)) {
         return reply.error("ERR expected a member's ID or address");
     }
     let request = match (args.get(1).to_ascii_lowercase().as_slice(), member.map(|member| String::from_utf8_lossy(member).into_owned())) {
-        _ if args.len() > 3 => return reply.error(errors::SYNTAX),
+        _ if count > 3 => return reply.error(errors::SYNTAX),
         (b"status", _) => return reply.bulk(report::status(ctx.shared(), &status).to_string().as_bytes()),
         (b"history", _) => return reply.bulk(json!(status.history).to_string().as_bytes()),
         (b"force-recover", confirmation) => return force_recover(ctx, &status, confirmation, &mut reply),
-        (b"promote", Some(member)) => AdminRequest::Promote(member),
-        (b"remove", Some(member)) => AdminRequest::Remove(member),
-        (b"transfer-leader", member) => AdminRequest::TransferLeader(member),
-        (b"verify", _) => AdminRequest::Verify,
+        (b"promote", Some(member)) => Order::Admin(AdminRequest::Promote(member)),
+        (b"remove", Some(member)) => Order::Admin(AdminRequest::Remove(member)),
+        (b"reset-clock", _) => Order::Intervention(Intervention::ResetClock),
+        (b"transfer-leader", member) if is_forced => Order::Intervention(Intervention::ForceTransfer(member)),
+        (b"transfer-leader", member) => Order::Admin(AdminRequest::TransferLeader(member)),
+        (b"verify", _) => Order::Admin(AdminRequest::Verify),
         _ => return reply.error(errors::SYNTAX),
     };
     submit(ctx, request, |member, reply| reply.bulk(member.to_string().as_bytes()));
@@ -51,16 +61,16 @@ pub(super) fn failover<K: Kernel>(ctx: &mut CommandContext<'_, K>, target: Optio
     if ctx.connection().is_none() {
         return reply.error("ERR leadership cannot be transferred from a script");
     }
-    submit(ctx, AdminRequest::TransferLeader(target), |_, reply| reply.ok());
+    submit(ctx, Order::Admin(AdminRequest::TransferLeader(target)), |_, reply| reply.ok());
 }
 
 /// Stalls the connection until the replication shard, which enforces the timeouts, has answered.
-fn submit<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: AdminRequest, on_done: fn(MemberId, &mut Reply<'_>)) {
+fn submit<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: Order, on_done: fn(MemberId, &mut Reply<'_>)) {
     ctx.wait_for_timeout(NEVER, b"-UNKNOWN the outcome is unknown: the server is stopping\r\n".to_vec());
     let (shared, core) = (ctx.shared().clone(), ctx.core_id());
     let Some((shard, handle)) = ctx.shared().replica_set.handle().zip(ctx.gather_of()) else { return };
     let status = shard.status();
-    shard.admin(request, move |result| {
+    let done = move |result| {
         let mut out = Vec::new();
         let mut reply = Reply::new(&mut out, Proto::Resp2);
         match result {
@@ -77,7 +87,11 @@ fn submit<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: AdminRequest, on_
             }
         }
         shared.cluster.complete(core, handle, out);
-    });
+    };
+    match request {
+        Order::Admin(request) => shard.admin(request, done),
+        Order::Intervention(request) => shard.intervene(request, done),
+    }
 }
 
 /// The confirmation is the node's ID, so that a load balancer cannot send it to another node than the preview.

@@ -54,7 +54,7 @@ async fn copy_next(network: &Network, term: u64, known: Version) -> Result<Versi
 /// Keeps this group's entry current. The first group also removes drained groups.
 async fn maintain_map(network: &Network, shared: &SharedState) {
     loop {
-        network.sleep(POLL_INTERVAL).await;
+        network.next_tick().await;
         let Some((view, status)) = shared.groups.view().zip(shared.cluster_status()) else { continue };
         let (is_first, peers) = (view.own == GroupId::FIRST, peers(&status));
         let has_joined = view.own == network.group().unwrap_or(GroupId::FIRST) && (is_first || view.map.id != 0);

@@ -7,8 +7,6 @@ use crate::shared_state::SharedState;
 use replication::{CallError, GroupId, Network};
 use std::time::Duration;
 
-/// How often to look for a plan.
-const INTERVAL: Duration = Duration::from_millis(100);
 /// The pause after an aborted move. Each attempt changes the map twice.
 const BACKOFF: Duration = Duration::from_millis(500);
 
@@ -18,7 +16,7 @@ pub(crate) async fn run(network: &Network, shared: &SharedState) {
         if has_work && let Err(error) = run_plan(network).await {
             tracing::debug!("the rebalance is waiting: {error}");
         }
-        network.sleep(INTERVAL).await;
+        network.next_tick().await;
     }
 }
 

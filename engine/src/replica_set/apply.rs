@@ -31,6 +31,8 @@ pub(crate) struct Changed {
     pub(super) libraries: bool,
     /// A database was flushed or swapped.
     pub(super) databases: bool,
+    /// The logged clock was reset.
+    pub(super) clock: bool,
 }
 
 /// Replays the entries of a batch that `partitions` do not contain yet. `limits` are this node's own.
@@ -49,11 +51,17 @@ pub(crate) fn apply(
         changed.system_records |= entry.db == SYSTEM_DB && !is_cluster_map;
         changed.libraries |= entry.db == LIBRARIES;
         changed.databases |= entry.partition == PARTITION_ALL && entry.body != Body::Tick;
+        changed.clock |= resets_clock(entry) && is_new_to(entry.partition);
         shard.set_pack_limits(PackLimits { hyperloglog: hll_sparse_bytes, ..limits });
         shard.replay(entry, is_new_to).map_err(|error| error.why.into_owned())
     });
     shard.set_pack_limits(limits);
     applied
+}
+
+/// Whether later entries of the partition may have earlier timestamps.
+fn resets_clock(entry: &Entry<'_>) -> bool {
+    entry.body == Body::Tick && entry.partition != PARTITION_ALL
 }
 
 /// An entry that some partitions may lack.
@@ -99,14 +107,18 @@ fn visit_payload(
     let mut clock_ms = 0;
     for (entry, lsn) in appended(entries, count, payload.clock_ms).zip(payload.first_lsn.0..=end) {
         let (_, entry) = entry.map_err(|error| format!("LSN {lsn}: {}", error.why))?;
-        clock_ms = clock_ms.max(entry.clock_ms);
+        clock_ms = if resets_clock(&entry) { 0 } else { clock_ms.max(entry.clock_ms) };
         let is_new_to = |partition: u16| partitions.contains(&partition) && positions[usize::from(partition)].next <= (term, Lsn(lsn));
         if entry.partition == PARTITION_ALL || is_new_to(entry.partition) {
             visit(NewEntry { entry: &entry, is_new_to: &is_new_to, hll_sparse_bytes }).map_err(|why| format!("LSN {lsn}: {why}"))?;
+            if resets_clock(&entry) {
+                positions[usize::from(entry.partition)].clock_ms = 0;
+            }
         }
     }
-    for position in &mut positions[indexes] {
-        *position = Position { next: position.next.max((term, Lsn(end))), clock_ms: position.clock_ms.max(clock_ms) };
+    // A partition that has the whole payload may be past a reset.
+    for position in positions[indexes].iter_mut().filter(|position| position.next < (term, Lsn(end))) {
+        *position = Position { next: (term, Lsn(end)), clock_ms: position.clock_ms.max(clock_ms) };
     }
     Ok(())
 }

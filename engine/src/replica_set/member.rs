@@ -1,6 +1,7 @@
 //! One core's state as a member of a replica set.
 
 use super::apply::Changed;
+use super::driver::Obstacle;
 use crate::config::settings::Settings;
 use crate::mesh::message::ReplyHandle;
 use crate::persistence::recovery::RecoveryError;
@@ -112,6 +113,10 @@ pub(crate) struct Member {
     pub(super) progress_at: MonotonicNs,
     /// Until then, a former leader holds commands while it knows no successor.
     pub(super) handover_until: MonotonicNs,
+    /// Until then, commands wait for the end of a demotion.
+    pub(super) demotion_holds_until: MonotonicNs,
+    /// What the core was busy with at the last periodic tick.
+    pub(super) obstacle: Option<Obstacle>,
     pub(super) changed: Changed,
     pub(super) definitions_version: u64,
     /// The shard's count of expired keys and fields at the last periodic tick.

@@ -21,7 +21,7 @@ pub(crate) use member::{Member, WaitTarget};
 pub use standalone_wal::StandaloneWal;
 
 use crate::mesh::slot_map::CoreId;
-use replication::Handle;
+use replication::{Diagnosis, Handle};
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, OnceLock};
@@ -35,8 +35,6 @@ pub struct ReplicaSet {
     codec: Arc<LogCodec>,
     initial_snapshot: OnceLock<String>,
     cores: Box<[CoreProgress]>,
-    /// The latest timestamp in the log, collected at promotion.
-    clock_floor_ms: AtomicU64,
     /// When a key last expired on any core of this leader.
     expired_ms: AtomicU64,
     /// The number of the last transition in which a core had uncommitted changes.
@@ -60,6 +58,8 @@ struct CoreProgress {
     /// How many batches it has replayed or is ready to replay.
     batches_offered: AtomicU64,
     is_leading: AtomicBool,
+    /// The latest timestamp in its partitions' log, as of the last promotion.
+    logged_ms: AtomicU64,
 }
 
 impl ReplicaSet {
@@ -69,7 +69,6 @@ impl ReplicaSet {
             codec: Arc::default(),
             initial_snapshot: OnceLock::new(),
             cores: (0..core_count).map(|_| CoreProgress::default()).collect(),
-            clock_floor_ms: AtomicU64::new(0),
             expired_ms: AtomicU64::new(0),
             dirty_transition: AtomicU64::new(0),
             definitions_version: AtomicU64::new(0),
@@ -131,6 +130,16 @@ impl ReplicaSet {
     /// Whether every core has reached this rendezvous or a later one.
     fn all_reached(&self, rendezvous: u64) -> bool {
         self.cores.iter().all(|core| core.rendezvous.load(SeqCst) >= rendezvous)
+    }
+
+    /// The members' health, or `None` on a standalone server.
+    pub(crate) fn diagnosis(&self) -> Option<Arc<Diagnosis>> {
+        self.link.get().map(|(handle, clock)| handle.diagnosis(clock.map(|now_ns| now_ns())))
+    }
+
+    /// The latest timestamp in the log, once every core has begun its promotion.
+    fn logged_ms(&self) -> u64 {
+        self.cores.iter().map(|core| core.logged_ms.load(SeqCst)).max().unwrap_or(0)
     }
 
     /// The highest log index that any core knows to be committed.

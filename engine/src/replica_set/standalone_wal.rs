@@ -49,7 +49,8 @@ impl StandaloneWal {
         let mut positions = std::mem::take(&mut self.positions);
         let appended = visit_new_entries(batch, &(0..PARTITION_COUNT), &mut positions, |NewEntry { entry, is_new_to, .. }| {
             let partitions = if entry.partition == PARTITION_ALL { 0..PARTITION_COUNT } else { entry.partition..entry.partition + 1 };
-            let mut partitions = partitions.filter(|partition| entry.body != Body::Tick && is_new_to(*partition));
+            let has_effect = entry.body != Body::Tick || entry.partition != PARTITION_ALL;
+            let mut partitions = partitions.filter(|partition| has_effect && is_new_to(*partition));
             let written = partitions.try_for_each(|partition| self.segment(partition)?.append(entry));
             written.map_err(|error| format!("cannot write to {}: {error}", self.directory.log().display()))
         });

@@ -10,6 +10,17 @@ use crate::runtime::core::Core;
 use netio::Kernel;
 
 impl<K: Kernel> Core<K> {
+    /// Ignores the system clock while it is past `ceiling_ms`.
+    pub(crate) fn limit_clock(&mut self, ceiling_ms: u64) {
+        self.entry_clock.set_ceiling(ceiling_ms);
+    }
+
+    /// Returns to the system clock. The caller ensures that no expired key comes back.
+    pub(crate) fn rewind_clock(&mut self) {
+        self.now = self.kernel.now();
+        self.entry_clock.rewind(self.now);
+    }
+
     /// Advances this core's clock to at least `remote_ms` and returns the time to execute with.
     pub(crate) fn merge_clock(&mut self, remote_ms: u64) -> u64 {
         if planted(Bug::ClocksNotMerged) {

@@ -25,6 +25,7 @@ pub(super) struct MemberSetup {
     config: replication::Config,
     initial_snapshot: Option<u64>,
     listener: TcpListener,
+    supervision: replication::Supervision,
 }
 
 impl MemberSetup {
@@ -57,12 +58,13 @@ impl MemberSetup {
             save_standalone()?;
         }
         let initial_snapshot = newest_snapshot()?.filter(|_| is_standalone || has_wal);
-        Ok(Some(MemberSetup { config, initial_snapshot, listener }))
+        Ok(Some(MemberSetup { config, initial_snapshot, listener, supervision: settings.supervision() }))
     }
 
     /// Creates the shard. Call it before the cores start.
     pub(super) fn attach(self, shared: &SharedState) -> Result<IdleShard, ServerError> {
         let (handle, shard) = Shard::new(replication::Config { codec: shared.replica_set.codec(), ..self.config }).map_err(refused)?;
+        handle.supervise(self.supervision);
         shared.replica_set.attach(handle, Some(netio::boottime_ns));
         if let Some(id) = self.initial_snapshot {
             shared.replica_set.set_initial_snapshot(format!("snap/{}", snapshot_name(id)));

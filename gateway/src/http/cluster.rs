@@ -30,6 +30,9 @@ pub(super) struct Member {
 pub(super) struct Transfer {
     /// The ID or address of a voter. By default, the most suitable one.
     member: Option<String>,
+    /// Do not wait for running commands. The outcome of uncommitted writes is then unknown.
+    #[serde(default)]
+    force: bool,
 }
 
 /// A forced recovery.
@@ -62,17 +65,19 @@ pub(super) struct Finalize {
     dry_run: bool,
 }
 
-/// Leader probe for load balancers. Returns 503 unless this node leads its replica set.
+/// Leader probe for load balancers. Returns 503 unless this node leads its replica set and can complete writes.
 #[utoipa::path(get, path = "/leaderz", tag = "health", responses((status = 200, description = "This node is the leader.", body = String)))]
 pub(super) async fn leader(State(pool): State<Pool>) -> Result<&'static str, ApiError> {
     let Some(status) = answer::bytes(pool.ask_as_gateway(&["GATEWAY", "REPLICASET"]).await?)? else {
         return Err(ApiError::not_found("replica set"));
     };
-    if parse(&status)?["role"] == "leader" {
-        Ok("ok\n")
-    } else {
-        Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "not_leader", "this node is not the leader"))
-    }
+    let status = parse(&status)?;
+    let why = match status["not_ready"].as_str() {
+        _ if status["serving"] == true => return Ok("ok\n"),
+        Some(cause) if status["role"] == "leader" => format!("this node leads but cannot serve: {cause}"),
+        _ => "this node is not the leader".to_owned(),
+    };
+    Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "not_leader", why))
 }
 
 /// Get this node's view of the replica set.
@@ -103,7 +108,17 @@ pub(super) async fn transfer(
     caller: Caller,
     JsonBody(body): JsonBody<Transfer>,
 ) -> Result<Json<Member>, ApiError> {
-    Ok(Json(Member { member: run(&pool, &caller, "TRANSFER-LEADER", body.member).await? }))
+    let args = body.member.into_iter().chain(body.force.then(|| "FORCE".to_owned()));
+    Ok(Json(Member { member: run(&pool, &caller, "TRANSFER-LEADER", args).await? }))
+}
+
+/// Set the clock that decides expiry back to the leader's system clock. Writes pause while every key is scanned.
+#[utoipa::path(
+    post, path = "/v1/cluster/reset-clock", tag = "operators",
+    responses((status = 200, description = "The leader.", body = Member))
+)]
+pub(super) async fn reset_clock(State(pool): State<Pool>, caller: Caller) -> Result<Json<Member>, ApiError> {
+    Ok(Json(Member { member: run(&pool, &caller, "RESET-CLOCK", None).await? }))
 }
 
 /// Make a learner a voter.

@@ -1,6 +1,6 @@
 //! The engine's ends of the channels to the replication shard.
 
-use crate::{AdminError, AdminReply, AdminRequest, Directory, Event, GroupId, MemberId, Network, Request, Status, Topology};
+use crate::{AdminError, AdminReply, AdminRequest, Directory, Event, GroupId, Intervention, MemberId, Network, Request, Status, Topology};
 use std::collections::BTreeMap;
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
@@ -18,6 +18,7 @@ pub(crate) type AdminCallback = Box<dyn FnOnce(Result<AdminReply, AdminError>) +
 pub(crate) enum Input {
     Core(u16, Request),
     Admin(AdminRequest, AdminCallback),
+    Intervene(Intervention, AdminCallback),
     Broadcast(Vec<u8>),
     Resign(AdminCallback),
     Tunnel(MemberId, UnixStream),
@@ -83,6 +84,7 @@ pub(crate) struct Shared {
     pub(crate) dropped_broadcasts: AtomicU64,
     pub(crate) retain_files: AtomicBool,
     pub(crate) levels: crate::node::levels::KnownLevels,
+    pub(crate) vitals: super::supervision::Vitals,
 }
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

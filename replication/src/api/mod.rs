@@ -7,3 +7,4 @@ pub(crate) mod groups;
 pub(crate) mod handle;
 pub(crate) mod message;
 pub(crate) mod status;
+pub(crate) mod supervision;

@@ -67,6 +67,12 @@ impl Network {
         sleep(duration).await;
     }
 
+    /// Waits for about a heartbeat interval, without waking the thread for it.
+    #[doc(hidden)]
+    pub async fn next_tick(&self) {
+        self.0.next_tick().await;
+    }
+
     /// The monotonic clock.
     pub fn now_ns(&self) -> u64 {
         self.0.platform.now_ns()

@@ -8,30 +8,45 @@ use std::future::poll_fn;
 use std::io::{self, ErrorKind, Read};
 use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::path::Path;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Poll, Waker, ready};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// The longest that the executor can sleep while a task is runnable.
 const WATCHDOG_INTERVAL: Duration = Duration::from_millis(100);
+/// The same while it is nearly idle. This exceeds the usual gap between heartbeats, so the watchdog then rarely has to act.
+const IDLE_WATCHDOG_INTERVAL: Duration = Duration::from_millis(400);
+/// An executor that is polled more often in one interval is not idle.
+const IDLE_POLLS_MAX: u64 = 40;
 
 pub(super) fn executor() -> Option<LocalExecutor> {
     let builder = LocalExecutorBuilder::new(Placement::Unbound).io_memory(256 << 10).preempt_timer(Duration::from_millis(10));
     builder.make().inspect_err(|error| tracing::warn!("replication uses epoll, because glommio cannot start: {error}")).ok()
 }
 
-/// Runs `main` while a watchdog thread wakes the executor periodically.
+/// Runs `main` while a watchdog thread wakes the executor whenever it has slept for an interval.
 ///
 /// If the thread is descheduled until the preemption timer that it has just set expires, glommio 0.12 runs no task and then sleeps,
 /// although some are runnable. Without pending I/O, as during log recovery, it never wakes. A glommio timer cannot prevent this,
 /// because the task that would set it again may be among the runnable ones.
 pub(super) fn run<T>(executor: &LocalExecutor, main: impl Future<Output = T>) -> io::Result<T> {
     let ((sender, wakers), (stop, stopped)) = (flume::bounded::<Waker>(1), flume::bounded::<()>(0));
+    // When `main` was last polled, in microseconds since `start`, and how often since the watchdog looked.
+    let (start, activity) = (Instant::now(), Arc::new((AtomicU64::new(0), AtomicU64::new(0))));
+    let watched = activity.clone();
     let watchdog = thread::Builder::new().name("replication-wd".into()).spawn(move || {
         let Ok(waker) = wakers.recv() else { return };
-        while stopped.recv_timeout(WATCHDOG_INTERVAL) == Err(flume::RecvTimeoutError::Timeout) {
-            waker.wake_by_ref();
+        let ((polled_us, polls), mut wait) = (&*watched, WATCHDOG_INTERVAL);
+        while stopped.recv_timeout(wait) == Err(flume::RecvTimeoutError::Timeout) {
+            let interval = if polls.swap(0, Relaxed) > IDLE_POLLS_MAX { WATCHDOG_INTERVAL } else { IDLE_WATCHDOG_INTERVAL };
+            let slept = start.elapsed().saturating_sub(Duration::from_micros(polled_us.load(Relaxed)));
+            wait = interval.checked_sub(slept).unwrap_or_else(|| {
+                waker.wake_by_ref();
+                WATCHDOG_INTERVAL
+            });
         }
     })?;
     // `spawn` polls the task at once, so the first poll of `main` is covered too.
@@ -40,7 +55,13 @@ pub(super) fn run<T>(executor: &LocalExecutor, main: impl Future<Output = T>) ->
         std::future::pending::<()>().await;
     });
     Ok(executor.run(async move {
-        let output = main.await;
+        let mut main = pin!(main);
+        let observed = poll_fn(|cx| {
+            activity.0.store(start.elapsed().as_micros() as u64, Relaxed);
+            activity.1.fetch_add(1, Relaxed);
+            main.as_mut().poll(cx)
+        });
+        let output = observed.await;
         drop(stop);
         let _ = watchdog.join();
         drop(idle);

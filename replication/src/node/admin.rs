@@ -7,10 +7,12 @@ use crate::peer::message::{Call, Purpose, Reply};
 use crate::peer::{PeerError, within};
 use crate::raft::MembershipChange;
 use crate::runtime::{now, race, sleep, timeout};
-use crate::{AdminError, AdminReply, AdminRequest, Digest, Event, Health, MEMBERS_MAX, MemberId, NodeInfo};
+use crate::{AdminError, AdminReply, AdminRequest, Digest, Event, Health, Intervention, MEMBERS_MAX, MemberId, NodeInfo};
 use futures_util::future::{FutureExt, join_all};
+use shards::wal::FeatureLevel;
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard, Semaphore};
 
@@ -18,9 +20,9 @@ const REQUESTS_MAX: usize = 64;
 const HOPS_MAX: u8 = 3;
 const DIGEST_TIMEOUT: Duration = Duration::from_secs(600);
 
-type Outcome<T> = Result<T, AdminError>;
+pub(super) type Outcome<T> = Result<T, AdminError>;
 
-fn refuse<T>(reason: impl Into<String>) -> Outcome<T> {
+pub(super) fn refuse<T>(reason: impl Into<String>) -> Outcome<T> {
     Err(AdminError::Refused(reason.into()))
 }
 
@@ -47,6 +49,29 @@ impl Node {
         reply
     }
 
+    pub(crate) async fn intervene(self: &Rc<Self>, request: Intervention, hops: u8) -> Outcome<AdminReply> {
+        let _permit = self.admin.requests.try_acquire().map_err(|_| AdminError::Busy)?;
+        timeout(self.config.timeouts.election, self.changed.wait_until(|| self.leader().is_some() || self.active_term().is_some())).await;
+        let member = match (&request, self.active_term()) {
+            (_, None) => {
+                return self
+                    .ask_leader(Call::Intervene { request: Box::new(request), hops: hops.saturating_add(1) }, hops, Duration::ZERO)
+                    .await;
+            }
+            // This waits neither for the cores nor for another operation, either of which may be stuck.
+            (Intervention::ForceTransfer(name), Some(term)) => match name.as_deref().map(|name| self.find(name)).transpose()? {
+                Some(id) if id == self.id => Ok(id),
+                wanted => self.force_transfer(term, wanted, "a transfer was forced").await,
+            },
+            (Intervention::ResetClock, Some(_)) => {
+                let (leader, _running) = self.begin().await?.ok_or(AdminError::NoLeader)?;
+                leader.reset_clock().await
+            }
+        };
+        self.publish_status();
+        member.map(AdminReply::Done)
+    }
+
     /// Waits for the operation in progress. Returns `None` if this node does not lead.
     async fn begin(self: &Rc<Self>) -> Outcome<Option<(Leader<'_>, MutexGuard<'_, ()>)>> {
         let running = timeout(self.bulk_timeout(), self.admin.running.lock()).await.ok_or(AdminError::Busy)?;
@@ -54,13 +79,32 @@ impl Node {
     }
 
     async fn forward(&self, request: AdminRequest, hops: u8) -> Outcome<AdminReply> {
+        let extra_time = if request == AdminRequest::Verify { DIGEST_TIMEOUT } else { Duration::ZERO };
+        self.ask_leader(Call::Admin { request, hops: hops.saturating_add(1) }, hops, extra_time).await
+    }
+
+    async fn ask_leader(&self, call: Call, hops: u8, extra_time: Duration) -> Outcome<AdminReply> {
         let leader = self.leader().filter(|_| hops < HOPS_MAX).ok_or(AdminError::NoLeader)?;
         let (mut connection, _) = dial_member(self, leader, Purpose::Calls).await.map_err(|_| AdminError::NoLeader)?;
-        let limit = self.bulk_timeout() * 3 + if request == AdminRequest::Verify { DIGEST_TIMEOUT } else { Duration::ZERO };
+        if call.level() > connection.level {
+            return refuse("the leader runs an older release, which does not support this request");
+        }
         let died = self.changed.wait_until(|| self.health(leader) == Health::Dead).map(|()| Err(PeerError::TimedOut));
-        match race(within(limit, connection.call(&Call::Admin { request, hops: hops + 1 })), died).await {
+        match race(within(self.bulk_timeout() * 3 + extra_time, connection.call(&call)), died).await {
             Ok(Reply::Admin(reply)) => reply,
             other => Err(AdminError::Unknown(format!("no reply from the leader: {}", other.err().unwrap_or(PeerError::Unexpected)))),
+        }
+    }
+
+    fn find(&self, name: &str) -> Outcome<MemberId> {
+        let membership = self.membership();
+        let mut matches = membership.nodes.iter().filter(|(id, info)| {
+            !name.is_empty() && (id.to_string().eq_ignore_ascii_case(name) || info.peer_address == name || info.client_address == name)
+        });
+        match (matches.next(), matches.next()) {
+            (Some((&id, _)), None) => Ok(id),
+            (Some(_), Some(_)) => refuse(format!("several members have the address {name}; use an ID")),
+            (None, _) => Err(AdminError::UnknownMember(name.to_owned())),
         }
     }
 
@@ -74,7 +118,7 @@ impl Node {
 
     pub(super) async fn maintain_membership(self: Rc<Self>) {
         loop {
-            sleep(self.config.timeouts.heartbeat).await;
+            self.next_tick().await;
             let Ok(Some((leader, running))) = self.begin().await else { continue };
             if let Err(error) = leader.maintain().await {
                 drop(running);
@@ -95,14 +139,14 @@ impl Leader<'_> {
     async fn execute(&self, request: AdminRequest, hops: u8, running: MutexGuard<'_, ()>) -> Outcome<AdminReply> {
         let member = match &request {
             AdminRequest::Join(id, info) => self.join(*id, info).await,
-            AdminRequest::Promote(name) => self.promote(self.find(name)?).await,
-            AdminRequest::Remove(name) if self.find(name)? == self.node.id => {
+            AdminRequest::Promote(name) => self.promote(self.node.find(name)?).await,
+            AdminRequest::Remove(name) if self.node.find(name)? == self.node.id => {
                 self.voters_without(self.node.id)?;
                 self.transfer(None).await?;
                 return self.node.forward(request, hops).await;
             }
-            AdminRequest::Remove(name) => self.remove(self.find(name)?).await,
-            AdminRequest::TransferLeader(name) => self.transfer(name.as_deref().map(|name| self.find(name)).transpose()?).await,
+            AdminRequest::Remove(name) => self.remove(self.node.find(name)?).await,
+            AdminRequest::TransferLeader(name) => self.transfer(name.as_deref().map(|name| self.node.find(name)).transpose()?).await,
             AdminRequest::Verify => {
                 let index = self.request_digests().await?;
                 drop(running);
@@ -113,18 +157,6 @@ impl Leader<'_> {
             }
         };
         member.map(AdminReply::Done)
-    }
-
-    fn find(&self, name: &str) -> Outcome<MemberId> {
-        let membership = self.node.membership();
-        let mut matches = membership.nodes.iter().filter(|(id, info)| {
-            !name.is_empty() && (id.to_string().eq_ignore_ascii_case(name) || info.peer_address == name || info.client_address == name)
-        });
-        match (matches.next(), matches.next()) {
-            (Some((&id, _)), None) => Ok(id),
-            (Some(_), Some(_)) => refuse(format!("several members have the address {name}; use an ID")),
-            (None, _) => Err(AdminError::UnknownMember(name.to_owned())),
-        }
     }
 
     fn voters(&self) -> BTreeSet<MemberId> {
@@ -235,15 +267,15 @@ impl Leader<'_> {
             }
         }
         let stable = node.config.timeouts.suspect;
-        let preferred = self.voters().into_iter().filter(|&id| self.is_current(id, stable)).max_by_key(|&id| self.priority(id));
-        match preferred.filter(|&id| self.priority(id) > node.config.node.priority && node.leadership.term_age() >= stable) {
+        let is_recovering = |id| node.peers.observed(id).and_then(|seen| seen.condition).is_some_and(|condition| condition.is_recovering);
+        let reliable = self.voters().into_iter().filter(|&id| self.is_current(id, stable) && !is_recovering(id));
+        match reliable
+            .max_by_key(|&id| node.priority(id))
+            .filter(|&id| node.priority(id) > node.config.node.priority && node.leadership.term_age() >= stable)
+        {
             Some(id) => self.transfer(Some(id)).await.map(drop),
             None => Ok(()),
         }
-    }
-
-    fn priority(&self, id: MemberId) -> u32 {
-        self.node.membership().nodes.get(&id).map_or(0, |info| info.priority)
     }
 
     /// Runs `action` once writes are paused and all earlier ones are committed.
@@ -265,32 +297,15 @@ impl Leader<'_> {
         outcome
     }
 
-    /// The voters among `wanted` that report, now, that they can lead.
-    async fn successors(&self, wanted: Option<MemberId>) -> Vec<MemberId> {
-        let node = self.node;
-        let others =
-            self.voters().into_iter().filter(|&id| id != node.id && wanted.map_or(node.health(id) == Health::Alive, |to| to == id));
-        let pings = others.map(|id| async move {
-            let pong = timeout(node.config.timeouts.election, node.call(id, Call::Ping)).await;
-            matches!(pong, Some(Ok(Reply::Pong { progress, .. })) if progress.can_lead).then_some(id)
-        });
-        join_all(pings).await.into_iter().flatten().collect()
-    }
-
     async fn transfer(&self, wanted: Option<MemberId>) -> Outcome<MemberId> {
         let node = self.node;
-        let candidates = self.successors(wanted).await;
-        match wanted {
-            Some(id) if id == node.id => return Ok(id),
-            Some(id) if !self.voters().contains(&id) => return refuse(format!("{id} is a learner and cannot lead")),
-            Some(id) if candidates.is_empty() => return refuse(format!("{id} is unreachable, loading or shutting down")),
-            None if candidates.is_empty() => return refuse("no other voter is ready to lead"),
-            _ => {}
+        if wanted == Some(node.id) {
+            return Ok(node.id);
         }
-        let has_log = |id: &MemberId| node.leadership.matched(*id) == node.log.state().last_index();
+        let candidates = node.successors(wanted).await?;
         let hand_over = async {
-            timeout(node.config.timeouts.heartbeat / 2, node.changed.wait_until(|| candidates.iter().all(has_log))).await;
-            let best = node.changed.wait_for(|| candidates.iter().copied().filter(has_log).max_by_key(|&id| self.priority(id)));
+            timeout(node.config.timeouts.heartbeat / 2, node.changed.wait_until(|| candidates.iter().all(|&id| node.has_log(id)))).await;
+            let best = node.changed.wait_for(|| node.best_successor(&candidates));
             let target = self.while_serving(node.call_timeout(), "the successor to catch up", best).await?;
             tracing::info!("transferring leadership to {target}");
             // The message may arrive at any later time, so this term must never have a lease again.
@@ -299,19 +314,31 @@ impl Leader<'_> {
             Ok(())
         };
         self.while_drained(hand_over).await?;
-        let successor = timeout(node.call_timeout(), node.changed.wait_for(|| node.leader())).await;
-        if node.vote().term == self.term {
-            node.step_down("the transfer timed out");
+        node.await_successor(self.term, &candidates).await
+    }
+
+    /// The cores reset their clocks at the end of a drain, when no message carries the old time.
+    async fn reset_clock(&self) -> Outcome<MemberId> {
+        let (node, is_requested) = (self.node, &self.node.shared.vitals.resets_clock);
+        if node.feature_level() < FeatureLevel::V4 {
+            return refuse("older releases cannot replay a clock reset; run `corewheel cluster finalize-upgrade` first");
         }
-        let successor = successor.filter(|id| candidates.contains(id));
-        successor.ok_or_else(|| AdminError::Unknown("the successor was not elected in time".into()))
+        if !node.is_clock_confirmed() {
+            return refuse("the leader's system clock is far from those of the other voters; correct it first");
+        }
+        is_requested.store(true, SeqCst);
+        let drained = self.while_drained(async { Ok(()) }).await;
+        match is_requested.swap(false, SeqCst) {
+            true => drained.map(|()| node.id),
+            false => refuse("a snapshot or partition move is in progress; repeat the reset when it has finished"),
+        }
     }
 
     /// Logs a digest request while the cores' data equals the committed log, and returns its index.
     async fn request_digests(&self) -> Outcome<u64> {
         let node = self.node;
         let request = async {
-            let time_ms = node.platform.wall_ms();
+            let time_ms = node.platform.wall_ms().max(node.shared.vitals.core_clock_ms());
             let proposal = node.raft().propose(self.term, Command::Digest { time_ms }).await;
             let index = self.while_serving(node.bulk_timeout(), "the request to commit", proposal).await?.ok_or(AdminError::NoLeader)?;
             node.cores.request_digest(index, time_ms);

@@ -3,7 +3,7 @@
 use super::Node;
 use crate::log::record::StoredSnapshot;
 use crate::platform::File;
-use crate::runtime::{now, sleep};
+use crate::runtime::now;
 use crate::{Error, Event, Health, LOG_DIR, Snapshot};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -19,6 +19,8 @@ pub(crate) struct Compaction {
     purge_target: Cell<u64>,
     /// Snapshot directories to delete.
     garbage: RefCell<BTreeSet<String>>,
+    /// The directory of a snapshot that could not be sent.
+    damaged: RefCell<Option<String>>,
 }
 
 impl Compaction {
@@ -39,6 +41,18 @@ impl Node {
             files.push((name, file, length));
         }
         Ok(files)
+    }
+
+    /// Has the cores replace a snapshot. Their data does not depend on it.
+    pub(crate) fn note_damage(&self, snapshot: &StoredSnapshot, why: &str) {
+        if snapshot.dir == self.snapshot().dir && self.compaction.damaged.replace(snapshot.dir.clone()) != snapshot.dir {
+            tracing::error!("replacing the damaged snapshot {}: {why}", snapshot.dir.as_deref().unwrap_or_default());
+        }
+    }
+
+    pub(crate) fn has_damaged_snapshot(&self) -> bool {
+        let damaged = self.compaction.damaged.borrow();
+        damaged.is_some() && *damaged == self.log.state().hard.snapshot.dir
     }
 
     /// Schedules a directory for deletion, unless it holds the current snapshot.
@@ -101,7 +115,7 @@ impl Node {
     pub(super) async fn compact(&self) -> Result<(), Error> {
         let (mut measured, mut snapshot_bytes, mut next_request) = (None, 0, now());
         loop {
-            sleep(self.config.timeouts.heartbeat).await;
+            self.next_tick().await;
             let purgeable = self.purgeable_index();
             if purgeable > self.log.state().base().index && self.raft().purge(purgeable).await {
                 self.compaction.purge_target.update(|target| target.max(purgeable));
@@ -122,7 +136,7 @@ impl Node {
                 measured.clone_from(&snapshot.dir);
             }
             let is_due = self.log.bytes_after(snapshot.index()) > self.config.limits.snapshot_after_bytes.max(snapshot_bytes);
-            if is_due && now() >= next_request && self.cores.are_ready() {
+            if (is_due || self.has_damaged_snapshot()) && now() >= next_request && self.cores.are_ready() {
                 self.cores.send(0, Event::SnapshotWanted);
                 next_request = now() + self.call_timeout();
             }

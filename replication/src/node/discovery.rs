@@ -3,22 +3,27 @@
 //! A replica set is founded only when every listed peer answers and none belongs to one. All of them then choose the same founder.
 //! A node adopts the cluster ID of the first member that connects to it by its ID, and never another, so two founders cannot both
 //! get a majority of the same peers.
+//!
+//! A first node lists no peers, so after losing its disk it would found a second replica set. Its former peers keep calling its
+//! address, so it listens for them before it founds one alone, and then counts them as listed peers.
 
 use super::Node;
 use crate::log::record::{Checkpoint, ClusterId, Membership, Position, StoredSnapshot, Vote};
 use crate::peer::handshake::dial;
 use crate::peer::message::{Call, Purpose, Reply, Standing, Welcome};
 use crate::peer::{PeerError, within};
-use crate::runtime::{race, random, random_bytes, sleep};
+use crate::runtime::{now, race, random, random_bytes, sleep};
 use crate::{AdminRequest, Admission, Error, MEMBERS_MAX, MemberId, PeerSource};
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
 const PEERS_FILE_BYTES_MAX: usize = 64 << 10;
+/// How many heartbeat intervals a node listens for former peers before it founds a replica set alone.
+const LISTEN_HEARTBEATS: u32 = 10;
 
 pub(crate) fn check_address(address: &str) -> Result<(), String> {
     let is_host =
@@ -50,11 +55,19 @@ pub fn parse_peers(text: &str) -> Result<Vec<String>, Error> {
 pub(super) struct Joining {
     initial_snapshot: Option<String>,
     problem: RefCell<Option<String>>,
+    /// The addresses of nodes that expected another member at this node's address.
+    former_peers: RefCell<BTreeSet<String>>,
+    is_second_set: Cell<bool>,
 }
 
 impl Joining {
     pub(super) fn new(initial_snapshot: Option<String>) -> Joining {
-        Joining { initial_snapshot, problem: RefCell::default() }
+        Joining { initial_snapshot, problem: RefCell::default(), former_peers: RefCell::default(), is_second_set: Cell::new(false) }
+    }
+
+    /// Whether this node founded a replica set while its former peers could not reach it.
+    pub(super) fn is_second_set(&self) -> bool {
+        self.is_second_set.get()
     }
 
     pub(super) fn problem(&self) -> Option<String> {
@@ -113,6 +126,22 @@ impl Node {
         if self.cluster().is_none() {
             self.log.update(|hard| hard.cluster = Some(cluster));
             self.changed.notify();
+        }
+    }
+
+    /// Notes that an authenticated member of `cluster`, at `address`, expected another node at this one's address.
+    pub(crate) fn note_former_peer(&self, cluster: ClusterId, address: &str) {
+        let (discovery, mut former_peers) = (&self.config.discovery, self.joining.former_peers.borrow_mut());
+        if discovery.group.is_some() || check_address(address).is_err() {
+            return;
+        }
+        match self.cluster() {
+            None if former_peers.len() < MEMBERS_MAX => drop(former_peers.insert(address.to_owned())),
+            // A replica set with several voters has merely inherited the address.
+            Some(own) if own != cluster && self.is_only_voter() && !self.joining.is_second_set.replace(true) => {
+                tracing::error!("{address} belongs to a replica set that has a member at this address, so this node stops serving");
+            }
+            _ => {}
         }
     }
 
@@ -180,6 +209,11 @@ impl Node {
         let membership = self.membership();
         let members = membership.nodes.keys().filter(|&&id| id != self.id).filter_map(|&id| self.address_of(id));
         addresses.extend(members.map(|address| (address.clone(), address)));
+        if self.cluster().is_none() {
+            for address in self.joining.former_peers.borrow().iter() {
+                addresses.entry(address.clone()).or_insert_with(|| address.clone());
+            }
+        }
         addresses.remove(&self.config.node.peer_address);
         let contacts = addresses.iter().map(|(address, name)| self.contact(address, name).map(move |contacted| (address, contacted)));
         let mut contacts: FuturesUnordered<_> = contacts.collect();
@@ -197,10 +231,15 @@ impl Node {
     pub(super) async fn discover(self: &Rc<Self>) -> Result<bool, Error> {
         let adopted = self.changed.wait_until(|| self.cluster().is_some()).map(|()| Ok(false));
         let founded = async {
-            while !self.try_to_found(self.probe().await)? {
+            let listens_until = now() + self.config.timeouts.heartbeat * LISTEN_HEARTBEATS;
+            loop {
+                let probe = self.probe().await;
+                let is_alone = probe.nodes.len() == 1 && probe.problems.is_empty() && !probe.is_founder;
+                if (!is_alone || now() >= listens_until) && self.try_to_found(probe)? {
+                    return Ok(true);
+                }
                 sleep(self.config.timeouts.heartbeat).await;
             }
-            Ok(true)
         };
         race(adopted, founded).await.inspect(|_| self.joining.report(None))
     }
@@ -246,7 +285,7 @@ impl Node {
         let is_listed = || self.membership().nodes.get(&self.id) == Some(&self.config.node);
         let is_settled = || self.is_removed() || is_listed() && self.leader().is_some() && !self.awaits_directory();
         loop {
-            sleep(if is_listed() { self.call_timeout() } else { self.config.timeouts.election / 2 }).await;
+            self.pause(if is_listed() { self.call_timeout() } else { self.config.timeouts.election / 2 }).await;
             if !is_settled() && (self.serving_term().is_none() || self.awaits_directory()) {
                 self.joining.report(self.probe().await.problem());
                 crate::runtime::timeout(self.config.timeouts.election, self.changed.wait_until(is_settled)).await;

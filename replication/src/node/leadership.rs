@@ -13,6 +13,7 @@ use crate::{InjectedBug, MemberId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 /// The lease as a share of the election timeout. The rest allows for clocks that run at different rates.
@@ -128,10 +129,16 @@ impl Node {
         self.quorum(1, |_| 0) == 1
     }
 
-    pub(super) fn can_lead(&self) -> bool {
+    pub(super) fn has_heard_leader_within(&self, duration: Duration) -> bool {
+        self.leadership.contact.get().is_some_and(|(vote, at)| vote == self.vote() && now() - at < duration)
+    }
+
+    /// Whether this node has loaded its data, is not stopping, and could store its vote.
+    pub(super) fn can_win(&self) -> bool {
         // Replay cannot pass the known commit index until there is a leader.
         let replayable = self.cores.ready_index.get().min(self.log.state().last_boundary());
-        !self.cores.any(|core| core.loading || core.applied < replayable) && !self.leadership.resigned.get() && !self.log.stats().disk_full
+        let is_loaded = !self.cores.any(|core| core.loading || core.applied < replayable);
+        is_loaded && !self.leadership.resigned.get() && self.can_store() && !self.joining.is_second_set()
     }
 
     /// Whether openraft will accept a proposal. Waiting out a short silence avoids a refusal, and with it a reload.
@@ -147,6 +154,10 @@ impl Node {
         self.counters.borrow_mut().elections += u64::from(vote.candidate == self.id && !vote.elected);
         self.counters.borrow_mut().leader_changes += u64::from(vote.elected);
         self.changed.notify();
+        if vote.elected && vote.candidate == self.id {
+            // The winner compares clocks before it serves.
+            self.ping_all();
+        }
         self.log.update(|hard| hard.vote = vote);
         self.log.sync().await;
     }
@@ -157,7 +168,9 @@ impl Node {
             return;
         }
         self.leadership.contact.set(Some((vote, now())));
+        self.tick_with_leader();
         if is_new {
+            self.ping_all();
             tracing::info!("following {} in term {}", vote.candidate, vote.term);
             self.publish_status();
             self.changed.notify();
@@ -232,7 +245,8 @@ impl Node {
     }
 
     pub(super) fn check_leadership(self: &Rc<Self>) {
-        self.raft().allow_campaigning(self.can_lead() && !self.leadership.abstains() && !self.is_removed());
+        self.shared.vitals.is_elected.store(self.active_term().is_some(), Relaxed);
+        self.raft().allow_campaigning(self.may_campaign() && !self.leadership.abstains() && !self.is_removed());
         if self.elected_term().is_none() {
             return;
         }
@@ -241,8 +255,8 @@ impl Node {
             self.step_down("a majority does not answer");
         } else if self.is_removed() {
             self.step_down("this node was removed");
-        } else if self.log.stats().disk_full {
-            self.step_down("the disk is full");
+        } else if self.joining.is_second_set() {
+            self.step_down("another replica set has a member at this address");
         }
         self.extend_lease();
     }

@@ -1,6 +1,7 @@
 //! One member of a replica set: the state that its tasks share. Each submodule keeps its own part private.
 
 mod admin;
+mod clocks;
 pub(crate) mod compaction;
 mod cores;
 pub(crate) mod discovery;
@@ -11,6 +12,9 @@ mod proposer;
 mod replay;
 pub(crate) mod shard;
 mod status;
+mod succession;
+mod supervisor;
+mod ticker;
 
 use crate::api::handle::Shared;
 use crate::log::Log;
@@ -40,6 +44,10 @@ pub(crate) struct Node {
     pub(crate) tunnels: Semaphore,
     /// Notified after any change that a task may wait for, and at every tick.
     pub(crate) changed: Signal,
+    /// Notified at every tick.
+    pub(crate) ticked: Signal,
+    ticker: ticker::Ticker,
+    supervisor: supervisor::Supervisor,
     /// Set once the node has a cluster ID.
     raft: OnceCell<Raft>,
     /// Present while the cores lead.

@@ -1,7 +1,8 @@
 //! Failure detection and broadcast. Every node pings every other member.
 
 use super::Node;
-use crate::peer::message::{Call, Progress, Reply};
+use super::clocks::PeerClock;
+use crate::peer::message::{Call, Condition, Progress, Reply};
 use crate::peer::{BroadcastQueue, Link, PeerError};
 use crate::runtime::{Instant, now, race, sleep, spawn};
 use crate::{Event, Health, MEMBERS_MAX, MemberId};
@@ -14,6 +15,10 @@ use std::time::Duration;
 #[derive(Clone)]
 pub(super) struct Observed {
     pub(super) progress: Progress,
+    /// `None` for an older release.
+    pub(super) condition: Option<Condition>,
+    pub(super) clock: Option<PeerClock>,
+    pub(super) has_answered: bool,
     /// Its last answer, or when this node first knew of it.
     pub(super) answered: Instant,
     pub(super) error: Option<PeerError>,
@@ -37,6 +42,8 @@ pub(crate) struct Peers {
     addresses: RefCell<BTreeMap<MemberId, String>>,
     /// Whether another member has reported this node's removal.
     removed: Cell<bool>,
+    /// Counts the requests to ping all members at once.
+    rounds: Cell<u64>,
 }
 
 impl Peers {
@@ -49,7 +56,16 @@ impl Peers {
 
     fn get_or_start(&self, node: &Rc<Node>, id: MemberId) -> Rc<Peer> {
         let start = || {
-            let observed = Observed { progress: Progress::default(), answered: now(), error: None, current_since: None, snapshot_index: 0 };
+            let observed = Observed {
+                progress: Progress::default(),
+                condition: None,
+                clock: None,
+                has_answered: false,
+                answered: now(),
+                error: None,
+                current_since: None,
+                snapshot_index: 0,
+            };
             let peer = Rc::new(Peer {
                 link: Link::open(node, id, node.call_timeout()),
                 observed: RefCell::new(observed),
@@ -57,7 +73,7 @@ impl Peers {
             });
             let (node, monitored) = (node.clone(), peer.clone());
             spawn(async move {
-                race(monitored.ping(&node, id), monitored.send_broadcasts(&node, id)).await;
+                race(monitored.monitor(&node, id), monitored.send_broadcasts(&node, id)).await;
                 node.peers.peers.borrow_mut().remove(&id);
             });
             peer
@@ -78,28 +94,48 @@ impl Peers {
 
 impl Peer {
     /// Returns when the peer is no longer a member.
-    async fn ping(&self, node: &Node, id: MemberId) {
-        let mut earlier_commit = node.log.state().last_boundary();
+    async fn monitor(&self, node: &Node, id: MemberId) {
+        let (timeouts, mut earlier_commit) = (node.config.timeouts, node.log.state().last_boundary());
         while node.membership().nodes.contains_key(&id) {
-            let expected = std::mem::replace(&mut earlier_commit, node.log.state().last_boundary());
-            let reply = self.link.call(Call::Ping).await;
-            self.observe(node, id, reply, expected);
-            sleep(node.config.timeouts.heartbeat.max(node.config.timeouts.suspect / 8).min(Duration::from_secs(1))).await;
+            let (expected, round) = (std::mem::replace(&mut earlier_commit, node.log.state().last_boundary()), node.peers.rounds.get());
+            self.ping(node, id).await;
+            let is_steady = {
+                let observed = &mut *self.observed.borrow_mut();
+                let is_current = observed.error.is_none() && observed.progress.can_lead && observed.progress.applied_index >= expected;
+                observed.current_since = is_current.then(|| observed.current_since.unwrap_or_else(now));
+                observed.current_since.is_some_and(|since| now() - since >= timeouts.suspect)
+            };
+            let interval = (timeouts.suspect * if is_steady { 3 } else { 1 } / 8).max(timeouts.heartbeat).min(Duration::from_secs(1));
+            // A node that has just lost its disk waits only briefly for its former peers to call.
+            let interval = if self.observed.borrow().error.is_some() { interval.min(timeouts.heartbeat * 3) } else { interval };
+            race(node.pause(interval), node.ticked.wait_until(|| node.peers.rounds.get() != round)).await;
         }
     }
 
-    fn observe(&self, node: &Node, id: MemberId, reply: Result<Reply, PeerError>, expected: u64) {
-        let mut observed = self.observed.borrow_mut();
-        if let Ok(Reply::Pong { progress, you_were_removed }) = reply {
-            let is_current = progress.can_lead && progress.applied_index >= expected;
-            let current_since = is_current.then(|| observed.current_since.unwrap_or_else(now));
-            *observed = Observed { progress, answered: now(), error: None, current_since, ..*observed };
-            if you_were_removed && !node.peers.removed.replace(true) {
-                tracing::warn!("this node was removed from the replica set; empty its data directory to join again");
-            }
-            return;
+    async fn ping(&self, node: &Node, id: MemberId) {
+        let sent = now();
+        let reply = match self.link.call(Call::Examine).await {
+            Err(PeerError::OlderRelease) => self.link.call(Call::Ping).await,
+            reply => reply,
+        };
+        let (progress, condition, was_removed) = match reply {
+            Ok(Reply::Pong { progress, you_were_removed }) => (progress, None, you_were_removed),
+            Ok(Reply::Examined { progress, you_were_removed, condition }) => (progress, Some(*condition), you_were_removed),
+            other => return self.note_error(node, id, other.err().unwrap_or(PeerError::Unexpected)),
+        };
+        let observed = &mut *self.observed.borrow_mut();
+        // The longer the round trip, the less it says about the clock.
+        let is_precise = now() - sent <= node.supervision().clock_skew / 2;
+        let clock = condition.and_then(|condition| is_precise.then(|| PeerClock::new(condition.wall_ms, sent)).or(observed.clock));
+        *observed = Observed { progress, condition, clock, has_answered: true, answered: now(), error: None, ..*observed };
+        if was_removed && !node.peers.removed.replace(true) {
+            tracing::warn!("this node was removed from the replica set; empty its data directory to join again");
         }
-        let error = reply.err().unwrap_or(PeerError::Unexpected);
+        node.changed.notify();
+    }
+
+    fn note_error(&self, node: &Node, id: MemberId, error: PeerError) {
+        let mut observed = self.observed.borrow_mut();
         if observed.error.as_ref() != Some(&error) {
             tracing::warn!("cannot reach member {id} at {}: {error}", node.address_of(id).unwrap_or_default());
         }
@@ -122,6 +158,19 @@ impl Peer {
 impl Node {
     pub(crate) async fn call(self: &Rc<Self>, id: MemberId, call: Call) -> Result<Reply, PeerError> {
         self.peers.get_or_start(self, id).link.call(call).await
+    }
+
+    /// Pings a member now. Returns `None` if it does not answer.
+    pub(super) async fn ping(self: &Rc<Self>, id: MemberId) -> Option<Observed> {
+        let peer = self.peers.get_or_start(self, id);
+        peer.ping(self, id).await;
+        Some(peer.observed.borrow().clone()).filter(|observed| observed.error.is_none())
+    }
+
+    /// Ends the wait before every member's next ping.
+    pub(super) fn ping_all(&self) {
+        self.peers.rounds.update(|rounds| rounds + 1);
+        self.ticked.notify();
     }
 
     pub(crate) fn address_of(&self, id: MemberId) -> Option<String> {
@@ -154,10 +203,13 @@ impl Node {
         self.health(id) == Health::Alive && self.peers.observed(id).is_none_or(|observed| observed.error.is_none())
     }
 
+    /// A leader's cores are ahead of the log, and are not told about Raft's own entries.
+    pub(super) fn applied_index(&self) -> u64 {
+        if self.serving_term().is_some() { self.log.state().commit } else { self.cores.applied() }
+    }
+
     pub(crate) fn progress(&self) -> Progress {
-        // A leader's cores are ahead of the log, and are not told about Raft's own entries.
-        let applied_index = if self.serving_term().is_some() { self.log.state().commit } else { self.cores.applied() };
-        Progress { synced_index: self.log.stats().synced_index, applied_index, can_lead: self.can_lead() }
+        Progress { synced_index: self.log.stats().synced_index, applied_index: self.applied_index(), can_lead: self.can_lead() }
     }
 
     pub(super) fn broadcast(&self, message: Vec<u8>) {

@@ -55,7 +55,8 @@ impl Node {
                 } else if assembler.index() < state.commit {
                     (window_bytes < self.config.limits.apply_window_bytes).then_some(Step::Apply)
                 } else {
-                    self.active_term().filter(|&term| window.is_empty() && state.committed().position.term == term).map(Step::Lead)
+                    let has_replayed = |&term: &u64| window.is_empty() && state.committed().position.term == term;
+                    self.active_term().filter(has_replayed).filter(|_| self.is_clock_confirmed()).map(Step::Lead)
                 }
             };
             match self.changed.wait_for(next_step).await {

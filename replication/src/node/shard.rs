@@ -1,16 +1,18 @@
-//! Startup, shutdown, the inbox and the periodic tick.
+//! Startup, shutdown and the inbox.
 
 use super::Node;
 use super::cores::Cores;
 use super::discovery::Joining;
 use super::leadership::Leadership;
+use super::ticker::Ticker;
 use crate::api::handle::{Input, Shared};
+use crate::api::supervision::Vitals;
 use crate::log::Log;
 use crate::peer::message::Standing;
 use crate::peer::{server, tunnel};
 use crate::platform::Platform;
 use crate::raft::Raft;
-use crate::runtime::{self, sleep, spawn, timeout};
+use crate::runtime::{self, spawn, timeout};
 use crate::{AdminError, Config, Error, Event, Handle, Network, Request, WakeCore};
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -33,7 +35,7 @@ impl Shard {
         // The channels are bounded in bytes by their senders, which must never block.
         let (sender, inbox) = flume::unbounded();
         let (events, receivers): (Vec<_>, Vec<_>) = (0..config.cores).map(|_| flume::unbounded()).unzip();
-        let shared = Arc::<Shared>::default();
+        let shared = Arc::new(Shared { vitals: Vitals::new(config.cores), ..Shared::default() });
         Ok((Handle { shared: shared.clone(), inbox: sender, events: receivers.into() }, Shard { config, shared, inbox, events }))
     }
 
@@ -54,7 +56,7 @@ impl Shard {
             match inbox.recv_async().await {
                 Ok(Input::Start(initial_snapshot)) => break initial_snapshot,
                 Ok(Input::Stop) | Err(_) => return Ok(()),
-                Ok(Input::Admin(_, done) | Input::Resign(done)) => done(Err(AdminError::NoLeader)),
+                Ok(Input::Admin(_, done) | Input::Intervene(_, done) | Input::Resign(done)) => done(Err(AdminError::NoLeader)),
                 Ok(Input::Broadcast(message)) => shared.outgoing.release(&message),
                 Ok(Input::Core(..) | Input::Tunnel(..) | Input::GroupTunnel(..) | Input::Directory(..) | Input::Spawn(_)) => {}
             }
@@ -76,6 +78,9 @@ impl Shard {
             compaction: Default::default(),
             counters: Default::default(),
             changed: Default::default(),
+            ticked: Default::default(),
+            ticker: Ticker::new(),
+            supervisor: Default::default(),
             raft: Default::default(),
             proposer: Default::default(),
             admin: Default::default(),
@@ -119,20 +124,8 @@ impl Node {
         }
         spawn(self.clone().announce());
         spawn(self.clone().maintain_membership());
+        spawn(self.clone().give_way_when_impaired());
         self.compact().await
-    }
-
-    async fn tick(self: &Rc<Self>) -> Result<(), Error> {
-        loop {
-            if let Some(raft) = self.raft.get() {
-                raft.check()?;
-                self.peers.reconcile(self);
-                self.check_leadership();
-            }
-            self.publish_status();
-            self.changed.notify();
-            sleep(self.config.timeouts.heartbeat).await;
-        }
     }
 
     async fn read_inbox(self: &Rc<Self>, inbox: flume::Receiver<Input>) -> Result<(), Error> {
@@ -143,6 +136,7 @@ impl Node {
                 match input {
                     Input::Core(core, request) => self.handle_request(core, request),
                     Input::Admin(request, done) => spawn(async move { done(node.admin(request, 0).await) }),
+                    Input::Intervene(request, done) => spawn(async move { done(node.intervene(request, 0).await) }),
                     Input::Resign(done) => spawn(async move { done(node.resign().await) }),
                     Input::Broadcast(message) => self.broadcast(message),
                     Input::GroupTunnel(group, socket) => spawn(node.tunnel_to_group(group, socket)),

@@ -1,10 +1,10 @@
-//! Publishes the node's [`Status`].
+//! Publishes the node's [`Status`] and [`Diagnosis`].
 
 use super::Node;
 use crate::api::handle::lock;
 use crate::log::record::display_cluster;
 use crate::runtime::now;
-use crate::{Event, Member, MemberId, NodeInfo, Role, Status};
+use crate::{Diagnosis, Event, Member, MemberId, NodeInfo, Problem, Role, Status};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -17,7 +17,7 @@ impl Node {
         }
     }
 
-    fn own_role(&self) -> Role {
+    pub(super) fn own_role(&self) -> Role {
         match self.role_of(self.id) {
             _ if self.is_removed() => Role::Removed,
             Role::Learner if !self.membership().nodes.contains_key(&self.id) => Role::Joining,
@@ -43,7 +43,21 @@ impl Node {
         }
     }
 
+    fn diagnose(&self) -> Diagnosis {
+        let (membership, wall_ms) = (self.membership(), self.platform.wall_ms());
+        Diagnosis {
+            problem: self.problem_of(self.id),
+            problems: membership.nodes.keys().filter_map(|&id| Some((id, self.problem_of(id)?))).collect(),
+            clock_offsets_ms: membership.nodes.keys().filter_map(|&id| Some((id, self.clock_offset_ms(id, wall_ms)?))).collect(),
+            not_ready: self.not_ready(),
+            expires_ns: Some((now() + self.supervision().stall.max(self.call_timeout())).0),
+        }
+    }
+
     pub(super) fn publish_status(&self) {
+        let diagnosis = self.diagnose();
+        let problem = diagnosis.problem.filter(|&problem| problem != Problem::Learner).map(|problem| problem.description().to_owned());
+        *lock(&self.shared.vitals.diagnosis) = Arc::new(diagnosis);
         let (state, writer, mut counters) = (self.log.state(), self.log.stats(), *self.counters.borrow());
         (counters.log_syncs, counters.log_written_bytes) = (writer.syncs, writer.written_bytes);
         counters.dropped_broadcasts += self.shared.dropped_broadcasts.load(Relaxed);
@@ -56,13 +70,13 @@ impl Node {
             leader: self.leader(),
             last_index: state.last_index(),
             commit_index: state.commit,
-            applied_index: self.progress().applied_index,
+            applied_index: self.applied_index(),
             log_bytes: self.log.disk_bytes(),
             snapshot: state.hard.snapshot.files(),
             members: state.tail.membership.nodes.iter().map(|(&id, info)| self.member(id, info)).collect(),
             history: state.committed().elections.to_vec(),
             counters,
-            problem: writer.disk_full.then(|| "the disk is full".to_owned()).or_else(|| self.joining.problem()),
+            problem: problem.or_else(|| self.joining.problem()),
         });
         let previous = std::mem::replace(&mut *lock(&self.shared.status), status.clone());
         let [before, after] = [&previous, &status].map(|status| status.members.iter().map(|m| (m.id, &m.info, m.role, m.health)));

@@ -121,6 +121,9 @@ fn admit(node: &Node, hello: &Hello) -> Result<(), String> {
         // Each call names the cluster and group that it is for.
         return Ok(());
     }
+    if let Some(cluster) = hello.cluster.filter(|_| hello.to.is_some_and(|to| to != node.id)) {
+        node.note_former_peer(cluster, &hello.address);
+    }
     if let Some((ours, theirs)) = node.cluster().zip(hello.cluster).filter(|(ours, theirs)| ours != theirs) {
         return Err(format!("wrong cluster ID: {address} is in {}, not {}", display_cluster(&ours), display_cluster(&theirs)));
     }

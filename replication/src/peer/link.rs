@@ -7,7 +7,7 @@ use super::message::{Appended, Call, Purpose, Reply};
 use crate::MemberId;
 use crate::node::Node;
 use crate::node::leadership::Stamp;
-use crate::runtime::{Signal, now, race, sleep_until, spawn};
+use crate::runtime::{Signal, now, race, spawn};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -89,12 +89,7 @@ impl Session {
             }
         };
         let watchdog = async {
-            while now() < waiting_since.get() + self.limit {
-                sleep_until(waiting_since.get() + self.limit).await;
-                if self.sent.borrow().is_empty() {
-                    waiting_since.set(now());
-                }
-            }
+            self.node.ticked.wait_until(|| !self.sent.borrow().is_empty() && now() >= waiting_since.get() + self.limit).await;
             Err(PeerError::TimedOut)
         };
         race(receive, race(send, watchdog)).await

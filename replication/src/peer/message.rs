@@ -2,7 +2,7 @@
 //! [`Call::level`] keeps it from older peers.
 
 use crate::log::record::{Body, ClusterId, Entry, Position, StoredSnapshot, Vote};
-use crate::{AdminError, AdminReply, AdminRequest, Digest, MemberId, NodeInfo};
+use crate::{AdminError, AdminReply, AdminRequest, Digest, Intervention, MemberId, NodeInfo, Problem};
 use rkyv::{Archive, Deserialize, Serialize};
 use shards::wal::FeatureLevel;
 use std::rc::Rc;
@@ -96,11 +96,26 @@ pub(crate) enum Call {
     Append(Append),
     Heartbeat(Append),
     Vote(Ballot),
-    Transfer { from: Vote, to: MemberId, last: Position },
+    Transfer {
+        from: Vote,
+        to: MemberId,
+        last: Position,
+    },
     Ping,
-    Digest { index: u64 },
+    Digest {
+        index: u64,
+    },
     Broadcast(Vec<Rc<Vec<u8>>>),
-    Admin { request: AdminRequest, hops: u8 },
+    Admin {
+        request: AdminRequest,
+        hops: u8,
+    },
+    /// A ping whose reply includes the node's [`Condition`].
+    Examine,
+    Intervene {
+        request: Box<Intervention>,
+        hops: u8,
+    },
 }
 
 impl Call {
@@ -109,6 +124,7 @@ impl Call {
         match self {
             Call::Append(_) | Call::Heartbeat(_) | Call::Vote(_) | Call::Transfer { .. } => FeatureLevel::V3,
             Call::Ping | Call::Digest { .. } | Call::Broadcast(_) | Call::Admin { .. } => FeatureLevel::V3,
+            Call::Examine | Call::Intervene { .. } => FeatureLevel::V4,
         }
     }
 
@@ -119,7 +135,7 @@ impl Call {
             Call::Heartbeat(append) => append.entries.is_empty() && append.is_valid(sender),
             Call::Vote(ballot) => !ballot.vote.elected && is_own_vote(ballot.vote, sender, ballot.last),
             Call::Transfer { from, last, .. } => from.elected && is_own_vote(*from, sender, *last),
-            Call::Ping | Call::Digest { .. } | Call::Broadcast(_) | Call::Admin { .. } => true,
+            Call::Ping | Call::Digest { .. } | Call::Broadcast(_) | Call::Admin { .. } | Call::Examine | Call::Intervene { .. } => true,
         }
     }
 }
@@ -135,8 +151,21 @@ pub(crate) enum Appended {
 pub(crate) struct Progress {
     pub(crate) synced_index: u64,
     pub(crate) applied_index: u64,
-    /// The node has loaded its data, has disk space and is not shutting down.
+    /// The node could serve right after an election.
     pub(crate) can_lead: bool,
+}
+
+/// A node's own view of its health.
+#[derive(Clone, Copy, Debug, Archive, Serialize, Deserialize)]
+pub(crate) struct Condition {
+    pub(crate) problem: Option<Problem>,
+    /// For how long its disk, a core or replay has made no progress.
+    pub(crate) stalled_ms: u64,
+    pub(crate) can_store: bool,
+    /// It was recently unable to serve.
+    pub(crate) is_recovering: bool,
+    pub(crate) serving_term: Option<u64>,
+    pub(crate) wall_ms: u64,
 }
 
 #[derive(Debug, Archive, Serialize, Deserialize)]
@@ -147,6 +176,7 @@ pub(crate) enum Reply {
     Pong { progress: Progress, you_were_removed: bool },
     Digest(Option<Digest>),
     Admin(Result<AdminReply, AdminError>),
+    Examined { progress: Progress, you_were_removed: bool, condition: Box<Condition> },
 }
 
 const _: () = assert!(size_of::<ArchivedCall>() == 58 && size_of::<ArchivedReply>() == 35, "older peers could not decode any call");

@@ -8,6 +8,7 @@ mod link;
 pub(crate) mod message;
 pub(crate) mod server;
 pub(crate) mod snapshot;
+mod snapshot_check;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tunnel;

@@ -6,7 +6,7 @@ use super::message::{Appended, Call, Hello, Purpose, Reply};
 use super::{PeerError, handshake, snapshot, tunnel, within};
 use crate::node::Node;
 use crate::runtime::{Instant, now, race, sleep, spawn};
-use crate::{AdminError, AdminRequest};
+use crate::{AdminError, AdminReply, AdminRequest};
 use futures_util::FutureExt;
 use futures_util::stream::{self, TryStreamExt};
 use std::cell::Cell;
@@ -117,16 +117,23 @@ async fn answer(node: &Rc<Node>, hello: &Hello, call: Call) -> Result<Reply, Pee
             }
             Reply::Appended(appended)
         }
-        Call::Vote(ballot) if !ballot.transfer && node.leadership.abstains() => {
+        // A vote that waited for a stalled disk would hold up the pings behind it.
+        Call::Vote(ballot) if !ballot.transfer && node.leadership.abstains() || !node.can_store() => {
             Reply::Voted { vote: node.vote(), granted: false, last: node.log.state().tail.position }
         }
         Call::Vote(ballot) => node.raft().vote(ballot).await.ok_or(PeerError::Closed)?,
+        Call::Transfer { to, .. } if to == node.id && !node.can_lead() => Reply::Done,
         Call::Transfer { from, to, last } => {
             node.leadership.note_transfer(from.term);
             node.raft().accept_transfer(from, to, last).await;
             Reply::Done
         }
         Call::Ping => Reply::Pong { progress: node.progress(), you_were_removed: node.was_removed(hello.from) },
+        Call::Examine => Reply::Examined {
+            progress: node.progress(),
+            you_were_removed: node.was_removed(hello.from),
+            condition: Box::new(node.condition()),
+        },
         Call::Digest { index } if node.cores.expects_digest(index) => Reply::Digest(node.cores.digest(index)),
         Call::Digest { .. } => Reply::Done,
         Call::Broadcast(messages) => {
@@ -139,11 +146,17 @@ async fn answer(node: &Rc<Node>, hello: &Hello, call: Call) -> Result<Reply, Pee
             Reply::Done
         }
         Call::Admin { .. } if is_own_join && node.awaits_directory() => Reply::Admin(Err(AdminError::Busy)),
-        Call::Admin { request, hops } => {
-            // A task finishes the request even if the connection closes.
-            let ((responder, reply), node) = (oneshot::channel(), node.clone());
-            spawn(async move { drop(responder.send(node.admin(request, hops).await)) });
-            Reply::Admin(reply.await.map_err(|_| PeerError::Closed)?)
-        }
+        Call::Admin { request, hops } => detached(node, move |node| async move { node.admin(request, hops).await }).await?,
+        Call::Intervene { request, hops } => detached(node, move |node| async move { node.intervene(*request, hops).await }).await?,
     })
+}
+
+/// Runs an administrative request in a task, which finishes it even if the connection closes.
+async fn detached<F>(node: &Rc<Node>, run: impl FnOnce(Rc<Node>) -> F) -> Result<Reply, PeerError>
+where
+    F: Future<Output = Result<AdminReply, AdminError>> + 'static,
+{
+    let (responder, reply) = oneshot::channel();
+    spawn(run(node.clone()).map(|outcome| drop(responder.send(outcome))));
+    reply.await.map(Reply::Admin).map_err(|_| PeerError::Closed)
 }

@@ -78,6 +78,16 @@ impl Raft {
         self.0.runtime_config().elect(allow);
     }
 
+    /// Starts or stops openraft's timer, which triggers elections and, on a leader, heartbeats.
+    pub(crate) fn allow_ticks(&self, allow: bool) {
+        self.0.runtime_config().tick(allow);
+    }
+
+    /// Sends heartbeats unless openraft's queue is full.
+    pub(crate) fn try_heartbeat(&self) {
+        self.send_heartbeat().now_or_never();
+    }
+
     pub(crate) async fn campaign(&self) {
         let _ = self.0.trigger().elect(true).await;
     }

@@ -11,6 +11,9 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+/// While the log is being written, some timer is always due within this time.
+const BUSY_HORIZON: Duration = Duration::from_millis(50);
+
 /// Nanoseconds on [`Platform::now_ns`]. Arithmetic saturates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Instant(pub(crate) u64);
@@ -72,7 +75,9 @@ impl Timers {
     /// Makes the platform wake `cx` no later than the earliest deadline.
     pub(super) fn arm(&self, alarm: &mut Option<(Instant, LocalBoxFuture<'static, ()>)>, platform: &dyn Platform, cx: &mut Context<'_>) {
         let Some(&(earliest, _)) = self.waiting.borrow().keys().next() else { return };
-        if alarm.as_mut().is_some_and(|(deadline, sleep)| *deadline <= earliest && sleep.poll_unpin(cx).is_pending()) {
+        // The alarm of a cancelled timer would wake an idle thread for nothing. A busy one wakes sooner anyway, and keeps it.
+        let is_adequate = |deadline: Instant| deadline == earliest || deadline < earliest && earliest - now() <= BUSY_HORIZON;
+        if alarm.as_mut().is_some_and(|(deadline, sleep)| is_adequate(*deadline) && sleep.poll_unpin(cx).is_pending()) {
             return;
         }
         let mut sleep = platform.sleep(earliest - now());

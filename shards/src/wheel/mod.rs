@@ -170,6 +170,17 @@ impl Wheel {
         self.opened[0] = now + 1;
     }
 
+    /// Goes back to time zero. Every id comes up through [`Wheel::take_opening`] or [`Wheel::take_due`], to be filed again.
+    pub(crate) fn rewind(&mut self) {
+        for slot in 0..SLOTS_ALL {
+            if self.slot_lens[slot] > 0 {
+                self.opening_len += self.slot_lens[slot] as usize;
+                self.empty_slot(slot, |wheel| &mut wheel.opening[1]);
+            }
+        }
+        self.turn_to(0);
+    }
+
     /// Takes ids whose time has come, if the owner's clock agrees; else it files them again. Whether there were any.
     pub fn take_due(&mut self, batch: &mut Batch, most: usize) -> bool {
         let mut due = self.due;

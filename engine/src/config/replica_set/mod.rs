@@ -9,7 +9,7 @@ use crate::cluster::forward::accept_tunnel;
 use crate::cluster::topology::{Address, CORES_KEY, PORT_KEY};
 use crate::groups::map::{DEFAULT_NAME, check_name};
 use options::OPTIONS;
-use replication::{Discovery, NodeInfo, PeerSource, Timeouts};
+use replication::{Discovery, NodeInfo, PeerSource, Supervision, Timeouts};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -88,6 +88,11 @@ impl Settings {
     /// Whether the leader confirms reads with a majority instead of its lease.
     pub fn uses_read_index(&self) -> bool {
         self.peer_option("read-mode") == "read-index"
+    }
+
+    pub(crate) fn supervision(&self) -> Supervision {
+        let ms = |name| Duration::from_millis(self.peer_number(name));
+        Supervision::new(ms("peer-stall-ms"), ms("peer-clock-skew-ms"))
     }
 
     /// Whether this node asks an existing cluster for a place in a named group.

@@ -55,6 +55,20 @@ pub(in crate::config) const OPTIONS: &[PeerOption] = &[
     option("peer-tls-ca-cert-file", "FILE", PATH, "", "CA certificates (PEM). Any holder of a certificate that they issued may join"),
     option("peer-heartbeat-ms", "MS", TIMEOUT, "100", "Interval between heartbeats"),
     option("peer-election-ms", "MS", TIMEOUT, "750", "Silence of the leader after which an election may start. The same on all nodes"),
+    option(
+        "peer-stall-ms",
+        "MS",
+        Count(500, 3_600_000, "milliseconds"),
+        "6000",
+        "Time without progress of its disk, a core or commits after which a leader gives way to a healthy voter",
+    ),
+    option(
+        "peer-clock-skew-ms",
+        "MS",
+        Count(1000, U32_MAX, "milliseconds"),
+        "5000",
+        "A node whose clock is further from those of the other voters cannot lead",
+    ),
     option("peer-suspect-ms", "MS", TIMEOUT, "2000", "Silence after which a node is reported as suspect"),
     option("peer-dead-ms", "MS", TIMEOUT, "10000", "Silence after which a node is reported as dead"),
     option(

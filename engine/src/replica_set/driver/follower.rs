@@ -55,7 +55,9 @@ impl<K: Kernel> Core<K> {
                 let log = self.wal.replicated_mut();
                 log.positions.borrow_mut().applied = Position::all_after(manifest.as_ref());
                 self.shared.snapshots.note_loaded(log.index, manifest.map_or(0, |manifest| manifest.created_ms));
-                self.member.changed = Changed { system_records: true, cluster_map: true, libraries: true, databases: true };
+                self.member.changed = Changed { system_records: true, cluster_map: true, libraries: true, databases: true, clock: false };
+                // The snapshot may be from after a reset of the clock.
+                self.executor.shard.rewind_expiry();
                 self.member.progress_at = self.now.monotonic;
                 self.set_role(Role::CatchingUp);
                 self.send_to_raft(Request::Loaded);
@@ -127,6 +129,7 @@ impl<K: Kernel> Core<K> {
             return self.wal.fail("a follower executed a write; restart it to reload the replicated data".to_owned());
         }
         self.release_committed();
+        self.abort_scripts_if_elected();
         if self.member.role == Role::Unloaded || !self.transfer.is_at_hand() {
             self.member.has_expiry_work &= self.member.role != Role::Unloaded;
             return;
@@ -182,6 +185,9 @@ impl<K: Kernel> Core<K> {
         if changed.databases {
             self.invalidate_all();
         }
+        if changed.clock {
+            self.shared.snapshots.request_compaction();
+        }
         if changed.libraries {
             self.open_libraries();
         }
@@ -201,7 +207,7 @@ impl<K: Kernel> Core<K> {
 
     /// Puts the map and definitions in force that this leader has copied from another group.
     pub(crate) fn publish_copied(&mut self, system_records: bool, libraries: bool) {
-        self.member.changed = Changed { system_records, cluster_map: true, libraries, databases: false };
+        self.member.changed = Changed { system_records, cluster_map: true, libraries, ..Changed::default() };
         self.publish_changes();
     }
 

@@ -40,6 +40,8 @@ impl<K: Kernel> Core<K> {
             Role::Draining if matches!(member.transition, Some(Transition::Digest(..))) && !member.uses_read_index && self.has_lease() => {
                 Gate::HoldWrites
             }
+            // A demotion waits for every core, and one may be stuck.
+            Role::Demoting if now >= member.demotion_holds_until => Gate::Follower,
             Role::Draining | Role::Demoting => Gate::Hold,
             _ if now < member.handover_until && !self.knows_other_leader() => Gate::Hold,
             _ => Gate::Follower,
@@ -130,9 +132,11 @@ impl<K: Kernel> Core<K> {
         // A cluster client sends only read-only scripts to replicas on purpose.
         if accepts_stale && access <= if is_cluster_client { Access::Read } else { Access::MayWrite } {
             // A new member shows nothing before it has the replica set's users.
-            return (self.member.is_loading() || self.member.definitions_version == 0).then_some(LOADING.into());
+            let is_unusable = self.member.is_loading() || self.member.is_demoting() || self.member.definitions_version == 0;
+            return is_unusable.then_some(LOADING.into());
         }
         if !self.knows_other_leader() {
+            self.disconnect_if_isolated(id);
             return Some(if self.member.is_loading() { LOADING } else { NO_LEADER }.into());
         }
         if is_cluster_client

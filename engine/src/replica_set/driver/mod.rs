@@ -1,9 +1,13 @@
 //! Handles the replication shard's events on one core.
 
+mod clock;
 mod follower;
 mod gate;
+mod health;
 mod roles;
 mod wait;
+
+pub(super) use health::Obstacle;
 
 use super::member::{Role, Transition};
 use crate::config::settings::Settings;
@@ -32,6 +36,7 @@ impl<K: Kernel> Core<K> {
     /// Runs after this iteration's input has arrived and before any of it executes.
     #[inline(never)]
     pub(crate) fn poll_replica_set(&mut self) {
+        self.guard_clock();
         if !self.wal.exists() {
             return;
         }

@@ -19,6 +19,8 @@ use std::sync::atomic::Ordering::SeqCst;
 const IDLE_ROUNDS: u8 = 4;
 /// How long a drained leader holds commands after its demotion, so that it can redirect them.
 const HANDOVER_NS: u64 = 500_000_000;
+/// How long commands wait for a demotion to end, before they are refused.
+const DEMOTION_HOLD_NS: u64 = 1_000_000_000;
 
 /// The result of one attempt at a round.
 enum Round {
@@ -89,12 +91,12 @@ impl<K: Kernel> Core<K> {
                 self.publish_changes();
                 self.publish_index();
                 let (_, latest_ms) = self.replayed_clocks();
-                self.shared.replica_set.clock_floor_ms.fetch_max(latest_ms, SeqCst);
+                self.shared.replica_set.progress(self.id).logged_ms.store(latest_ms, SeqCst);
                 // Replay does not report every change to watched keys.
                 self.close_where(|conn| conn.multi.as_ref().is_some_and(|multi| multi.watched_count() > 0));
             }
             1 => {
-                self.raise_clock(self.shared.replica_set.clock_floor_ms.load(SeqCst));
+                self.begin_term_clock(self.shared.replica_set.logged_ms());
                 self.wal.replicated_mut().begin_term(self.member.term, &mut self.executor.journal);
                 self.set_role(Role::Promoting);
                 self.member.has_expiry_work = false;
@@ -130,7 +132,11 @@ impl<K: Kernel> Core<K> {
         if !is_cancelled && (journal.committed() < journal.last() || !self.is_idle()) {
             return Round::Pending;
         }
-        if round < IDLE_ROUNDS {
+        // The second attempt undoes a timestamp that came from a core which had yet to make its first.
+        if (IDLE_ROUNDS..IDLE_ROUNDS + 2).contains(&round) && !is_cancelled && self.raft().resets_clock() {
+            self.reset_clock();
+        }
+        if round < IDLE_ROUNDS + 2 {
             return Round::Finished;
         }
         self.send_to_raft(Request::Drained);
@@ -141,6 +147,7 @@ impl<K: Kernel> Core<K> {
         if self.member.role == Role::Draining {
             self.member.handover_until = MonotonicNs(self.now.monotonic.0 + HANDOVER_NS);
         }
+        self.member.demotion_holds_until = MonotonicNs(self.now.monotonic.0 + DEMOTION_HOLD_NS);
         self.set_role(Role::Demoting);
         self.wal.replicated_mut().depose(&mut self.executor.journal);
         Transition::Demote

@@ -46,8 +46,19 @@ const SUBCOMMANDS: &[Command] = &[
     subcommand("replicaset|promote", 3, CHANGE, "member", "Makes a learner a voter."),
     subcommand("replicaset|rebalance", -2, CHANGE, "[DRYRUN] [RATE bytes]", "Starts to spread the partitions evenly over the groups."),
     subcommand("replicaset|remove", 3, CHANGE, "member", "Removes a member."),
+    subcommand("replicaset|reset-clock", 2, CHANGE, "", "Sets the clock that decides expiry back to the leader's system clock.").about(
+        "server",
+        "7.4.0",
+        "O(n) in the keys",
+    ),
     subcommand("replicaset|status", 2, INSPECT, "", "Returns this node's view of the replica set, as JSON."),
-    subcommand("replicaset|transfer-leader", -2, CHANGE, "[member]", "Transfers leadership to this voter, or to the most suitable one."),
+    subcommand(
+        "replicaset|transfer-leader",
+        -2,
+        CHANGE,
+        "[member] [FORCE]",
+        "Transfers leadership to this voter, or to the most suitable one. FORCE does not wait for running commands.",
+    ),
     subcommand("replicaset|verify", 2, CHANGE, "", "Compares the members' data digests, and returns them as JSON.").about(
         "server",
         "7.4.0",

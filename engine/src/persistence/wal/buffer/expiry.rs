@@ -9,7 +9,7 @@ use super::{FRESH_PLACES, WalBuffer};
 use crate::exec::executor::Job;
 use shards::command::{Command, Flags, Keys, keys_of};
 use shards::wal::{Body, Lsn, PARTITION_ALL};
-use shards::{Db, Key, Shard};
+use shards::{Db, Key, PartitionId, Shard};
 
 /// How far the WAL's clock covers the expiry on its shard.
 #[derive(Debug, Default)]
@@ -86,6 +86,16 @@ impl WalBuffer {
     /// Makes the WAL's clock cover every key that has been found expired.
     pub(crate) fn log_expiry_clock(&mut self) {
         self.log_clock(self.expiry.latest_ms);
+    }
+
+    /// Logs that [`Shard::expire_partition`] ran.
+    pub(crate) fn log_partition_expiry(&mut self, partition: PartitionId, now: u64) {
+        self.append(partition.0, Db(0), now, Body::Tick, false);
+    }
+
+    /// Forgets the timestamps logged so far, after a replica set's clock was reset.
+    pub(crate) fn rewind_clock(&mut self) {
+        (self.clock_ms, self.expiry) = (0, Expiry::default());
     }
 
     /// Appends a `Tick` unless the WAL's clock has reached `now`. It belongs to no cross-shard command and is not a write.

@@ -269,6 +269,11 @@ impl WalBuffer {
         (self.refuses, self.is_replicated) = (is_follower, true);
     }
 
+    /// Refuses a leader's writes, with the error of a standalone server, while its Raft log has no space.
+    pub(crate) fn set_raft_log_full(&mut self, is_full: bool) {
+        (self.refuses, self.is_replicated) = (is_full, !is_full);
+    }
+
     /// The error reply while [`WalBuffer::refuses_all`].
     pub(crate) fn write_error(&self) -> &'static [u8] {
         if self.is_replicated { b"-READONLY You can't write against a read only replica.\r\n" } else { DISK_FULL }

@@ -1,0 +1,221 @@
+//! What the engine and the replication shard tell each other about the health of a node.
+
+use super::handle::{Input, lock};
+use crate::{AdminError, AdminReply, Handle, MemberId};
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::{Relaxed, SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+/// When a node counts as unable to serve.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Supervision {
+    /// How long its disk, a core, replay or commits may make no progress.
+    pub stall: Duration,
+    /// How far its clock may be from those of the voters.
+    pub clock_skew: Duration,
+}
+
+impl Supervision {
+    /// Limits other than the defaults.
+    pub fn new(stall: Duration, clock_skew: Duration) -> Supervision {
+        Supervision { stall, clock_skew }
+    }
+}
+
+impl Default for Supervision {
+    fn default() -> Supervision {
+        Supervision::new(Duration::from_secs(6), Duration::from_secs(5))
+    }
+}
+
+/// What is wrong with a member that answers. The order is part of the peer protocol.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Problem {
+    /// The node founded a replica set at an address that another one still uses.
+    SecondSet,
+    /// There is no space for the next log segment.
+    DiskFull,
+    /// A log write does not complete.
+    DiskStalled,
+    /// A core does not return to its event loop, or stays in one script or role change.
+    CoreStalled,
+    /// The cores do not apply committed entries.
+    ReplayStalled,
+    /// The node has won an election, and does not commit writes.
+    CommitStalled,
+    /// Its system clock is far from those of the voters.
+    WrongClock,
+    /// The leader's logged timestamps are far ahead of its system clock.
+    ShiftedClock,
+    /// Its snapshot cannot be read or fails a checksum.
+    DamagedSnapshot,
+    /// It applies entries long after they have committed.
+    Lagging,
+    /// It has yet to become a voter.
+    Learner,
+    /// It runs an older release, which reports no cause.
+    CannotLead,
+    /// The replication shard does not run.
+    ThreadStalled,
+}
+
+impl Problem {
+    /// A clause that describes the node.
+    pub fn description(self) -> &'static str {
+        match self {
+            Problem::SecondSet => "another replica set has a member at this address; empty the data directory to rejoin it",
+            Problem::DiskFull => "the disk is full",
+            Problem::DiskStalled => "the disk does not complete writes",
+            Problem::CoreStalled => "a core is stuck, or busy with one command or script",
+            Problem::ReplayStalled => "the log is not being replayed",
+            Problem::CommitStalled => "writes do not commit",
+            Problem::WrongClock => "the system clock is far from those of the other voters",
+            Problem::ShiftedClock => "the replica set's clock is far ahead of the system clock, so keys expire early",
+            Problem::DamagedSnapshot => "the snapshot is damaged and has not been replaced yet",
+            Problem::Lagging => "catching up with the leader",
+            Problem::Learner => "it is a learner that has yet to become a voter",
+            Problem::CannotLead => "it is loading, stopping or out of disk space",
+            Problem::ThreadStalled => "the replication thread does not run",
+        }
+    }
+
+    /// Whether a leader with this problem cannot complete writes.
+    pub fn stops_writes(self) -> bool {
+        use Problem::{CommitStalled, CoreStalled, DiskFull, DiskStalled, ReplayStalled, SecondSet, ThreadStalled};
+        matches!(self, SecondSet | DiskFull | DiskStalled | CoreStalled | ReplayStalled | CommitStalled | ThreadStalled)
+    }
+}
+
+/// One node's view of the members' health. It is published together with the status.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Diagnosis {
+    /// This node's most serious problem.
+    pub problem: Option<Problem>,
+    /// That of each member that has one, including this node.
+    pub problems: BTreeMap<MemberId, Problem>,
+    /// How far each member's system clock is ahead of this node's, if that is known.
+    pub clock_offsets_ms: BTreeMap<MemberId, i64>,
+    /// Why it is not safe to restart another member.
+    pub not_ready: Option<&'static str>,
+    /// When this is out of date, on the shard's clock.
+    pub(crate) expires_ns: Option<u64>,
+}
+
+impl Default for Diagnosis {
+    fn default() -> Diagnosis {
+        let (problems, clock_offsets_ms) = Default::default();
+        Diagnosis { problem: None, problems, clock_offsets_ms, not_ready: Some("the Raft log is being opened"), expires_ns: None }
+    }
+}
+
+/// An administrative request that only peers at feature level 4 understand.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[non_exhaustive]
+pub enum Intervention {
+    /// Transfers leadership without waiting for running commands or uncommitted writes.
+    ForceTransfer(Option<String>),
+    /// Sets the logged clock back to the leader's system clock.
+    ResetClock,
+}
+
+/// What one core publishes.
+#[derive(Default)]
+#[repr(align(64))]
+pub(crate) struct CoreVitals {
+    /// Advances while the core can serve. A core that has never reported is not supervised.
+    pub(crate) progress: AtomicU64,
+    /// Its clock at its last report.
+    pub(crate) clock_ms: AtomicU64,
+}
+
+#[derive(Default)]
+pub(crate) struct Vitals {
+    pub(crate) limits: OnceLock<Supervision>,
+    pub(crate) cores: Box<[CoreVitals]>,
+    pub(crate) diagnosis: Mutex<Arc<Diagnosis>>,
+    /// The last reading of the system clock that agreed with the voters'.
+    pub(crate) trusted_ms: AtomicU64,
+    pub(crate) is_elected: AtomicBool,
+    pub(crate) resets_clock: AtomicBool,
+}
+
+impl Vitals {
+    pub(crate) fn new(cores: u16) -> Vitals {
+        Vitals { cores: (0..cores).map(|_| CoreVitals::default()).collect(), ..Vitals::default() }
+    }
+
+    /// A recent reading of the clock that decides expiry.
+    pub(crate) fn core_clock_ms(&self) -> u64 {
+        self.cores.iter().map(|core| core.clock_ms.load(Relaxed)).max().unwrap_or(0)
+    }
+
+    pub(crate) fn limits(&self) -> Supervision {
+        self.limits.get().copied().unwrap_or_default()
+    }
+}
+
+#[doc(hidden)]
+impl Handle {
+    /// Replaces the default limits. Only the first call has an effect.
+    pub fn supervise(&self, limits: Supervision) {
+        self.shared.vitals.limits.get_or_init(|| limits);
+    }
+
+    /// How far clocks may differ.
+    pub fn clock_skew_ms(&self) -> u64 {
+        self.shared.vitals.limits().clock_skew.as_millis() as u64
+    }
+
+    /// Reports that `core` can serve, and what its clock reads. Call it about ten times a second.
+    pub fn report_progress(&self, core: u16, clock_ms: u64) {
+        let vitals = &self.shared.vitals.cores[usize::from(core)];
+        vitals.progress.fetch_add(1, Relaxed);
+        vitals.clock_ms.store(clock_ms, Relaxed);
+    }
+
+    /// The latest diagnosis. Given the time on the shard's clock, it also reports a shard that has stopped publishing.
+    pub fn diagnosis(&self, now_ns: Option<u64>) -> Arc<Diagnosis> {
+        let mut diagnosis = lock(&self.shared.vitals.diagnosis).clone();
+        if diagnosis.expires_ns.zip(now_ns).is_some_and(|(expires_ns, now_ns)| now_ns > expires_ns) {
+            let stale = Arc::make_mut(&mut diagnosis);
+            (stale.problem, stale.not_ready) = (Some(Problem::ThreadStalled), Some(Problem::ThreadStalled.description()));
+            stale.problems.insert(self.status().id, Problem::ThreadStalled);
+        }
+        diagnosis
+    }
+
+    /// The highest reading of the system clock that a core may use. A later one has not been compared with the peers' clocks.
+    pub fn clock_ceiling_ms(&self) -> u64 {
+        self.shared.vitals.trusted_ms.load(Relaxed) + self.clock_skew_ms()
+    }
+
+    /// Whether this node has won an election, so that no other node can serve until it does.
+    pub fn is_elected(&self) -> bool {
+        self.shared.vitals.is_elected.load(Relaxed)
+    }
+
+    /// Whether the drain in progress is for [`Intervention::ResetClock`].
+    pub fn resets_clock(&self) -> bool {
+        self.shared.vitals.resets_clock.load(SeqCst)
+    }
+
+    /// Makes the reset in progress fail, because a snapshot or partition move depends on the clock.
+    pub fn refuse_clock_reset(&self) {
+        self.shared.vitals.resets_clock.store(false, SeqCst);
+    }
+
+    /// Like [`Handle::admin`].
+    pub fn intervene(&self, request: Intervention, done: impl FnOnce(Result<AdminReply, AdminError>) + Send + 'static) {
+        let _ = self.inbox.send(Input::Intervene(request, Box::new(done)));
+    }
+}

@@ -1,0 +1,296 @@
+//! Decides whether this node can serve, and whether it is safe to restart another.
+//!
+//! Every tick samples counters of the disk, the cores, replay and commits. One that has work and does not advance is stalled, so a
+//! slow node is never mistaken for a stuck one. A node is *busy* after a third of the stall limit: it neither campaigns nor accepts a
+//! transfer. At the limit it has a [`Problem`], and a leader gives way.
+
+use super::Node;
+use crate::peer::message::Condition;
+use crate::runtime::{Instant, now};
+use crate::{MemberId, Problem, Role, Supervision};
+use std::cell::{Cell, RefCell};
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// For this many stall limits after a problem, a node's priority does not bring leadership back to it.
+const RECOVERY_STALLS: u32 = 10;
+
+/// Measures for how long a counter has not advanced although there is work.
+#[derive(Clone, Copy, Default)]
+struct Watch {
+    counter: Option<u64>,
+    stalled: Duration,
+}
+
+impl Watch {
+    /// `counter` is `None` while there is no work.
+    fn sample(&mut self, counter: Option<u64>, elapsed: Duration) {
+        let is_stalled = counter.is_some() && counter == self.counter;
+        *self = Watch { counter, stalled: if is_stalled { self.stalled + elapsed } else { Duration::ZERO } };
+    }
+}
+
+/// Measures how long a follower takes to apply what the leader has committed.
+#[derive(Default)]
+struct Lag {
+    /// The index that it is approaching, and for how long.
+    target: Option<(u64, Duration)>,
+    /// How long it took to reach the previous target.
+    last: Option<Duration>,
+}
+
+impl Lag {
+    fn sample(&mut self, applied: u64, leader_commit: Option<u64>, elapsed: Duration) {
+        let previous = self.target.map(|(index, time)| (index, time + elapsed));
+        let fresh = leader_commit.map(|index| (index, Duration::ZERO));
+        self.target = None;
+        for (index, time) in previous.into_iter().chain(fresh) {
+            if applied < index {
+                // Without a leader, the index may be out of reach.
+                self.target = leader_commit.map(|_| (index, time));
+                return;
+            }
+            self.last = Some(time);
+        }
+    }
+
+    fn exceeds(&self, limit: Duration) -> bool {
+        self.last.max(self.target.map(|(_, time)| time)) > Some(limit)
+    }
+}
+
+#[derive(Default)]
+struct Watches {
+    disk: Watch,
+    cores: Vec<Watch>,
+    replay: Watch,
+    commit: Watch,
+    wrong_clock: Watch,
+    leaderless: Watch,
+    lag: Lag,
+}
+
+impl Watches {
+    fn slowest_core(&self) -> Duration {
+        self.cores.iter().map(|core| core.stalled).max().unwrap_or_default()
+    }
+
+    fn longest_stall(&self) -> Duration {
+        self.disk.stalled.max(self.slowest_core()).max(self.replay.stalled)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Supervisor {
+    watches: RefCell<Watches>,
+    sampled_at: Cell<Option<Instant>>,
+    problem: Cell<Option<Problem>>,
+    /// When this node last had a problem that makes a leader give way.
+    impaired_at: Cell<Option<Instant>>,
+    /// Whether it has caught up since it started, in a replica set that could lose a voter.
+    has_settled: Cell<bool>,
+}
+
+impl Node {
+    pub(super) fn supervision(&self) -> Supervision {
+        self.shared.vitals.limits()
+    }
+
+    fn busy_limit(&self) -> Duration {
+        (self.supervision().stall / 3).max(self.config.timeouts.election)
+    }
+
+    /// Runs at every tick.
+    pub(super) fn supervise(&self) {
+        // Time in which this thread did not run proves nothing about the others.
+        let since = self.supervisor.sampled_at.replace(Some(now()));
+        self.sample_progress(since.map_or(Duration::ZERO, |since| now() - since).min(self.config.timeouts.election));
+        let problem = self.find_problem();
+        match (self.supervisor.problem.replace(problem), problem) {
+            (before, Some(problem)) if before != Some(problem) && problem != Problem::Learner => {
+                tracing::warn!("this node is unhealthy: {}", problem.description());
+            }
+            (Some(before), None) if before != Problem::Learner => tracing::info!("this node is healthy again"),
+            _ => {}
+        }
+        if self.impairment().is_some() {
+            self.supervisor.impaired_at.set(Some(now()));
+        }
+        self.supervisor.has_settled.update(|settled| settled || !self.awaits_promotion(self.id) && self.unsettled().is_none());
+    }
+
+    fn sample_progress(&self, elapsed: Duration) {
+        let (watches, vitals) = (&mut *self.supervisor.watches.borrow_mut(), &self.shared.vitals);
+        let (applied, commit, is_elected) = (self.cores.applied(), self.log.state().commit, self.active_term().is_some());
+        let is_serving = self.serving_term().is_some();
+        watches.disk.sample((self.log.unsynced_bytes() > 0).then_some(self.log.stats().syncs), elapsed);
+        watches.cores.resize(vitals.cores.len(), Watch::default());
+        for (watch, core) in watches.cores.iter_mut().zip(&vitals.cores) {
+            watch.sample(Some(core.progress.load(Relaxed)).filter(|&progress| progress > 0), elapsed);
+        }
+        let is_replaying = !is_serving && !self.cores.any(|core| core.loading) && applied < self.log.state().last_boundary();
+        watches.replay.sample(is_replaying.then_some(applied), elapsed);
+        // Until a winner serves, nothing counts as progress. A founder or an only voter may still be loading.
+        let is_starting = is_elected && self.cores.are_ready();
+        let commits = if is_serving { (!self.has_committed_everything()).then_some(commit) } else { is_starting.then_some(0) };
+        watches.commit.sample(commits, elapsed);
+        watches.leaderless.sample((!is_elected && self.leader().is_none()).then_some(0), elapsed);
+        watches.lag.sample(self.applied_index(), if is_serving { Some(commit) } else { self.leader_commit() }, elapsed);
+        let wall_ms = self.platform.wall_ms();
+        let is_wrong = self.is_clock_wrong_at(wall_ms);
+        watches.wrong_clock.sample(is_wrong.then_some(0), elapsed);
+        if !is_wrong {
+            vitals.trusted_ms.store(wall_ms, Relaxed);
+        }
+    }
+
+    /// What the leader had committed when it last answered a ping.
+    fn leader_commit(&self) -> Option<u64> {
+        let leader = self.peers.observed(self.leader()?).filter(|leader| leader.has_answered)?;
+        let was_serving = leader.condition.is_none_or(|condition| condition.serving_term.is_some());
+        was_serving.then(|| leader.progress.applied_index.max(self.log.state().last_boundary()))
+    }
+
+    fn find_problem(&self) -> Option<Problem> {
+        let (watches, Supervision { stall, clock_skew }) = (self.supervisor.watches.borrow(), self.supervision());
+        let is_serving = self.serving_term().is_some();
+        // If all clocks were stepped together, the next pings show it. Meanwhile a leader's cores ignore the system clock.
+        let has_wrong_clock = watches.wrong_clock.counter.is_some() && (!is_serving || watches.wrong_clock.stalled >= self.busy_limit());
+        let clock_lead_ms = self.shared.vitals.core_clock_ms().saturating_sub(self.platform.wall_ms());
+        let is_shifted = is_serving && watches.wrong_clock.counter.is_none() && Duration::from_millis(clock_lead_ms) > clock_skew;
+        let problems = [
+            (Problem::SecondSet, self.joining.is_second_set()),
+            (Problem::DiskFull, self.log.stats().disk_full),
+            (Problem::DiskStalled, watches.disk.stalled >= stall),
+            (Problem::CoreStalled, watches.slowest_core() >= stall),
+            (Problem::ReplayStalled, watches.replay.stalled >= stall),
+            (Problem::WrongClock, has_wrong_clock),
+            (Problem::CommitStalled, watches.commit.stalled >= stall),
+            (Problem::DamagedSnapshot, self.has_damaged_snapshot()),
+            (Problem::ShiftedClock, is_shifted),
+            (Problem::Learner, self.awaits_promotion(self.id)),
+            (Problem::Lagging, watches.lag.exceeds(stall)),
+        ];
+        problems.into_iter().find_map(|(problem, is_present)| is_present.then_some(problem))
+    }
+
+    /// Whether a member that is meant to vote does not count in every majority yet.
+    fn awaits_promotion(&self, id: MemberId) -> bool {
+        let is_meant_to_vote = self.membership().nodes.get(&id).is_some_and(|info| !info.permanent_learner);
+        let committed = self.log.state().committed().membership;
+        is_meant_to_vote && !(committed.is_voter(id) && committed.voters.iter().all(|voters| voters.contains(&id)))
+    }
+
+    /// A member's most serious problem, as it last reported.
+    pub(super) fn problem_of(&self, id: MemberId) -> Option<Problem> {
+        let Some(observed) = self.peers.observed(id) else { return self.supervisor.problem.get().filter(|_| id == self.id) };
+        let reported = match observed.condition {
+            _ if !observed.has_answered || !self.is_reachable(id) => None,
+            Some(condition) => condition.problem.filter(|&problem| problem != Problem::Learner),
+            None => (!observed.progress.can_lead).then_some(Problem::CannotLead),
+        };
+        reported.or_else(|| self.awaits_promotion(id).then_some(Problem::Learner))
+    }
+
+    /// The problem for which this node would give way if it led.
+    pub(super) fn impairment(&self) -> Option<Problem> {
+        self.supervisor.problem.get().filter(|&problem| problem.stops_writes() || problem == Problem::WrongClock)
+    }
+
+    fn was_impaired_within(&self, duration: Duration) -> bool {
+        self.supervisor.impaired_at.get().is_some_and(|at| now() - at < duration)
+    }
+
+    /// Whether log writes complete.
+    pub(crate) fn can_store(&self) -> bool {
+        !self.log.stats().disk_full && self.supervisor.watches.borrow().disk.stalled < self.busy_limit()
+    }
+
+    /// Whether this node could serve right after an election.
+    pub(crate) fn can_lead(&self) -> bool {
+        let watches = self.supervisor.watches.borrow();
+        self.can_win() && watches.longest_stall() < self.busy_limit() && watches.wrong_clock.counter.is_none()
+    }
+
+    /// An unfit node campaigns as a last resort, because it may have entries that the others lack. If it wins, it replicates them
+    /// and gives way.
+    pub(super) fn may_campaign(&self) -> bool {
+        let is_last_resort = self.supervisor.watches.borrow().leaderless.stalled >= self.call_timeout();
+        self.can_lead() && !self.was_impaired_within(self.call_timeout() * 2) || self.can_win() && is_last_resort
+    }
+
+    pub(crate) fn condition(&self) -> Condition {
+        Condition {
+            problem: self.supervisor.problem.get(),
+            stalled_ms: self.supervisor.watches.borrow().longest_stall().as_millis() as u64,
+            can_store: self.can_store(),
+            is_recovering: self.was_impaired_within(self.supervision().stall * RECOVERY_STALLS),
+            serving_term: self.serving_term(),
+            wall_ms: self.platform.wall_ms(),
+        }
+    }
+
+    /// Whether a member acknowledges entries, as far as this node knows.
+    pub(super) fn is_storing(&self, id: MemberId) -> bool {
+        let Some(observed) = self.peers.observed(id) else { return id == self.id && self.can_store() };
+        let can_store = observed.condition.map_or(observed.progress.can_lead, |condition| condition.can_store);
+        observed.has_answered && self.is_reachable(id) && can_store
+    }
+
+    /// Why it is not safe to restart another member.
+    pub(super) fn not_ready(&self) -> Option<&'static str> {
+        match self.supervisor.problem.get() {
+            _ if matches!(self.own_role(), Role::Joining | Role::Removed) => Some("this node is not a member of the replica set"),
+            Some(problem) if problem != Problem::ShiftedClock => Some(problem.description()),
+            _ if self.leader().is_none() => Some("the replica set has no reachable leader"),
+            _ if self.supervisor.has_settled.get() => None,
+            _ => self.unsettled(),
+        }
+    }
+
+    /// What a node that has just started waits for. Later, the failure of another member must not take it out of service.
+    fn unsettled(&self) -> Option<&'static str> {
+        let membership = self.log.state().committed().membership;
+        let lag = &self.supervisor.watches.borrow().lag;
+        if self.leader().is_none() || lag.last.is_none() || lag.exceeds(self.busy_limit()) || !membership.nodes.contains_key(&self.id) {
+            return Some(Problem::Lagging.description());
+        }
+        let [voters] = &membership.voters[..] else { return Some("a membership change is in progress") };
+        let storing = voters.iter().filter(|&&id| self.is_storing(id)).count();
+        let is_exposed = voters.contains(&self.id) && voters.len() >= 3 && storing <= voters.len() / 2 + 1;
+        is_exposed.then_some("restarting another voter would cost the majority; restore or remove the failed members")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn only_work_without_progress_is_a_stall() {
+        let mut watch = Watch::default();
+        let samples = [(None, 0), (None, 0), (Some(1), 0), (Some(1), 1), (Some(1), 2), (Some(2), 0), (Some(2), 1), (None, 0)];
+        for (counter, stalled_s) in samples {
+            watch.sample(counter, SECOND);
+            assert_eq!(watch.stalled.as_secs(), stalled_s, "{counter:?}");
+        }
+    }
+
+    #[test]
+    fn lag_is_the_time_to_reach_an_earlier_commit_index() {
+        let mut lag = Lag::default();
+        // The follower advances steadily, but the leader is faster.
+        for second in 0..5 {
+            lag.sample(second * 10, Some(100 + second * 50), SECOND);
+        }
+        assert!(lag.last.is_none() && lag.exceeds(3 * SECOND));
+        lag.sample(100, Some(400), SECOND);
+        assert_eq!((lag.last, lag.target), (Some(5 * SECOND), Some((400, Duration::ZERO))));
+        lag.sample(400, Some(450), SECOND);
+        assert!(!lag.exceeds(SECOND));
+        lag.sample(400, None, SECOND);
+        assert_eq!(lag.target, None);
+    }
+}
