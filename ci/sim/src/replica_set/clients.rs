@@ -42,6 +42,8 @@ pub(super) struct History {
     pub(super) is_ending: bool,
     /// Clients that get replies make only short pauses.
     pub(super) is_busy: bool,
+    /// Clients send no `FLUSHALL`, which would remove the keys of a check.
+    pub(super) spares_databases: bool,
 }
 
 pub(super) fn split(line: &str) -> Vec<String> {
@@ -76,7 +78,9 @@ impl History {
             21..24 => return atomic("MULTI"),
             24 => return atomic("EVAL"),
             25 => return atomic("EVAL UNDECLARED"),
-            26 => (db, ["SWAPDB 0 1", "SWAPDB 0 1", "FLUSHDB", "FLUSHALL"][rng.below(4) as usize].into()),
+            26 => {
+                (db, ["SWAPDB 0 1", "SWAPDB 0 1", "FLUSHDB", "FLUSHALL"][rng.below(4 - u64::from(self.spares_databases)) as usize].into())
+            }
             27..29 => (db, format!("RPUSH list{} e{n}", n % 2)),
             29 => (db, "BLPOP list0 list1 0.05".into()),
             30 => (db, "LMOVE list0 list1 LEFT RIGHT".into()),

@@ -2,7 +2,7 @@
 
 use super::platform::peer_address;
 use super::process::Pause;
-use super::{DELAY_NS_MAX, MS, World};
+use super::{DELAY_NS_MAX, HOUR_MS, MS, World};
 use crate::{Client, MAIN};
 use netio::sim::{DiskOptions, SimDisk};
 use replication::{AdminRequest, Role};
@@ -24,6 +24,8 @@ enum Fault {
     FailingDisk,
     FullDisk,
     WallClockJump,
+    WrongClock,
+    AllClocksAhead,
     Command(&'static str),
     Transfer,
     Verify,
@@ -44,6 +46,7 @@ const FAULTS: &[Fault] = &[
     Fault::Pause(Pause::Cores),
     Fault::Pause(Pause::Core(0)),
     Fault::Pause(Pause::Core(1)),
+    Fault::Pause(Pause::Disk),
     Fault::Crash,
     Fault::CrashInDiskRequest,
     Fault::CrashInDiskRequest,
@@ -52,6 +55,10 @@ const FAULTS: &[Fault] = &[
     Fault::FailingDisk,
     Fault::FullDisk,
     Fault::WallClockJump,
+    Fault::WrongClock,
+    Fault::AllClocksAhead,
+    Fault::Command("REPLICASET RESET-CLOCK"),
+    Fault::Command("REPLICASET TRANSFER-LEADER FORCE"),
     Fault::Command("BGSAVE"),
     Fault::Command("BGSAVE"),
     Fault::Command("SHUTDOWN"),
@@ -70,7 +77,11 @@ impl World {
     }
 
     pub(super) fn inject_any_fault(&mut self, target: usize) {
-        let fault = FAULTS[self.rng.below(FAULTS.len() as u64) as usize];
+        // Groups whose clocks differ by an hour refuse to move partitions until an operator resets them.
+        let fault = match FAULTS[self.rng.below(FAULTS.len() as u64) as usize] {
+            Fault::WrongClock | Fault::AllClocksAhead => Fault::WallClockJump,
+            fault => fault,
+        };
         self.inject(fault, target);
     }
 
@@ -98,6 +109,8 @@ impl World {
             (Fault::FailingDisk, _) => node.disk.set_options(DiskOptions { write_error_one_in: 12, sync_error_one_in: 12, ..healthy }),
             (Fault::FullDisk, _) => node.disk.set_options(DiskOptions { full_one_in: 1, ..healthy }),
             (Fault::CrashInDiskRequest, _) => node.disk.crash_at(1 + self.rng.below(60)),
+            (Fault::WrongClock, _) => self.set_clock_error(target, if other.is_multiple_of(2) { HOUR_MS } else { -HOUR_MS }),
+            (Fault::AllClocksAhead, _) => (0..count).for_each(|node| self.set_clock_error(node, HOUR_MS)),
             (_, None) => {}
             (Fault::Crash, _) => self.crash(target, other.is_multiple_of(2)),
             (Fault::Pause(pause), Some(process)) => process.set_pause(Some(pause)),
@@ -120,6 +133,14 @@ impl World {
         }
     }
 
+    /// Sets how far a node's system clock is off. The error outlasts a restart.
+    pub(super) fn set_clock_error(&mut self, node: usize, error_ms: i64) {
+        let change_ms = error_ms - self.clock_errors_ms.insert(node, error_ms).unwrap_or(0);
+        if let Some(process) = self.nodes[node].process.as_ref().filter(|_| change_ms != 0) {
+            process.machine.move_wall_clock(change_ms);
+        }
+    }
+
     fn wipe(&mut self, node: usize) {
         self.crash(node, true);
         self.note(format!("node {node} gets an empty disk"));
@@ -132,6 +153,7 @@ impl World {
         self.network.partition(BTreeSet::new());
         self.network.delay_ns_max.set(DELAY_NS_MAX);
         for index in 0..self.nodes.len() {
+            self.set_clock_error(index, 0);
             let node = &mut self.nodes[index];
             node.disk.set_options(DiskOptions::default());
             let Some(process) = &mut node.process else { continue };

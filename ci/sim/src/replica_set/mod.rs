@@ -6,6 +6,7 @@
 mod clients;
 mod faults;
 mod linearizability;
+pub mod liveness;
 mod network;
 mod platform;
 mod process;
@@ -21,12 +22,14 @@ use network::Network;
 use platform::peer_address;
 use process::Process;
 use replication::{AdminReply, AdminRequest, Config, Health, InjectedBug, Limits, PeerSource, Role, Status, Timeouts};
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 const MS: u64 = 1_000_000;
+const HOUR_MS: i64 = 3_600_000;
 /// The least time between steps.
 const STEP_NS: u64 = 50_000;
 const DELAY_NS_MAX: u64 = MS / 2;
@@ -91,6 +94,8 @@ struct World {
     measured_nodes: usize,
     nodes: Vec<Node>,
     has_lost_member: bool,
+    /// How far each node's system clock is off, if it is.
+    clock_errors_ms: BTreeMap<usize, i64>,
     history: History,
     verifications: (mpsc::Sender<AdminReply>, mpsc::Receiver<AdminReply>),
     trace: Vec<String>,
@@ -99,8 +104,25 @@ struct World {
 
 /// Runs one seed and adds to `report`. An error describes the violation and the faults before it.
 pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>, report: &mut Report) -> Result<(), String> {
+    run_world(seed, bug, report, |world| match scenario {
+        Scenario::Random => world.run_random_faults(),
+        Scenario::LostLeader => {
+            world.run_until(300 * MS)?;
+            world.cut_off_leader();
+            world.run_until(1100 * MS)
+        }
+    })
+}
+
+fn run_world(
+    seed: u64,
+    bug: Option<InjectedBug>,
+    report: &mut Report,
+    faults: impl FnOnce(&mut World) -> Result<(), String>,
+) -> Result<(), String> {
     let mut world = World::new(seed, bug, *report);
-    let result = catch_unwind(AssertUnwindSafe(|| world.run(scenario))).unwrap_or_else(|_| Err("panicked".into()));
+    let result =
+        catch_unwind(AssertUnwindSafe(|| faults(&mut world).and_then(|()| world.finish()))).unwrap_or_else(|_| Err("panicked".into()));
     let result = result.map_err(|why| format!("COREWHEEL_SIM_SEED={seed}: {why}\n{}", world.describe()));
     (0..world.nodes.len()).for_each(|node| world.stop(node));
     *report = world.report;
@@ -160,6 +182,7 @@ impl World {
             is_uniform: false,
             measured_nodes: 0,
             has_lost_member: false,
+            clock_errors_ms: BTreeMap::new(),
             history: History::default(),
             verifications: mpsc::channel(),
             trace: vec![format!("{options:?}, {read_mode}")],
@@ -182,15 +205,8 @@ impl World {
         self.run_until(self.network.now_ns() + 400 * MS)
     }
 
-    fn run(&mut self, scenario: Scenario) -> Result<(), String> {
-        match scenario {
-            Scenario::Random => self.run_random_faults()?,
-            Scenario::LostLeader => {
-                self.run_until(300 * MS)?;
-                self.cut_off_leader();
-                self.run_until(1100 * MS)?;
-            }
-        }
+    /// Ends the faults, and checks the outcome.
+    fn finish(&mut self) -> Result<(), String> {
         self.recover()?;
         self.report.leaders += self.statuses().map(|status| status.history.len() as u64).max().unwrap_or(0);
         (0..self.nodes.len()).for_each(|node| self.stop(node));
@@ -303,7 +319,8 @@ impl World {
             settings.fixed.extend([("join", peer_address(0)), ("group", group.clone())]);
         }
         self.network.set_listening(index, true);
-        node.process = Some(Process::start(index, &self.network, &node.disk, settings, config, &mut self.rng));
+        let clock_error_ms = self.clock_errors_ms.get(&index).copied().unwrap_or(0);
+        node.process = Some(Process::start(index, &self.network, &node.disk, settings, config, clock_error_ms, &mut self.rng));
     }
 
     fn stop(&mut self, index: usize) {

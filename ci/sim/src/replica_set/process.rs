@@ -9,7 +9,7 @@ use engine::runtime::core::Core;
 use engine::shared_state::SharedState;
 use netio::sim::{Rng, Sim, SimDisk, SimNet, SimOptions, SimWaker};
 use netio::{Kernel, Options};
-use replication::{Config, Error, Handle, Shard};
+use replication::{Config, Error, Handle, Shard, Supervision};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -20,6 +20,9 @@ use std::time::Duration;
 /// Clocks run up to this much fast or slow, which is within the lease's margin.
 const DRIFT_PERCENT: u64 = 9;
 const WALL_SKEW_MS: u64 = 600;
+pub(super) const SUPERVISION_STALL_NS: u64 = 1_200_000_000;
+/// Drift alone never reaches this.
+const SUPERVISION_SKEW: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pause {
@@ -27,6 +30,8 @@ pub(super) enum Pause {
     Shard,
     Cores,
     Core(usize),
+    /// The replication shard's file operations do not complete.
+    Disk,
 }
 
 struct Woken(AtomicBool);
@@ -59,10 +64,12 @@ impl Process {
         disk: &SimDisk,
         mut settings: Settings,
         mut config: Config,
+        clock_error_ms: i64,
         rng: &mut Rng,
     ) -> Process {
         let rate_percent = 100 - DRIFT_PERCENT + rng.below(3) * DRIFT_PERCENT;
         let wall_start_ms = SimOptions::default().wall_start_ms + network.now_ns() / 1_000_000 + rng.below(WALL_SKEW_MS);
+        let wall_start_ms = wall_start_ms.saturating_add_signed(clock_error_ms);
         let machine = SimNet::new(rng.bits(), SimOptions { wall_start_ms, short_one_in: 16, ..SimOptions::default() });
         machine.insert_disk(0, disk.clone());
         let (slots, now) = (SlotMap::new(config.cores), machine.now());
@@ -71,6 +78,7 @@ impl Process {
         let (settings, shared) = (Arc::new(settings), Arc::new(SharedState::new(slots, now.wall, now.monotonic, || rng.bits())));
         config.codec = shared.replica_set.codec();
         let (handle, shard) = Shard::new(config).expect("a valid configuration");
+        handle.supervise(Supervision::new(Duration::from_nanos(SUPERVISION_STALL_NS), SUPERVISION_SKEW));
         shared.replica_set.attach(handle.clone(), None);
 
         let kernel = || machine.kernel(Options { receive_buffers: 16, ..Options::default() });
@@ -147,7 +155,7 @@ impl Process {
     /// Runs whatever is due. An error ends the process.
     pub(super) fn step(&mut self, now_ns: u64, cores_first: bool) -> Result<(), String> {
         self.machine.advance(Duration::from_nanos(self.clock.local_ns(now_ns) - self.machine.now().monotonic.0));
-        if self.machine.has_input(&self.files.1) {
+        if self.pause != Some(Pause::Disk) && self.machine.has_input(&self.files.1) {
             self.files.0.poll();
         }
         let cores_are_due = self.next_ns <= now_ns;
