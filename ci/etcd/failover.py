@@ -13,8 +13,8 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from judge.etcd import Etcd, EtcdError, b64, prefix, process, replicated
-from judge.replica_set import ReplicaSet, wait_for
+from judge.etcd import Etcd, EtcdError, Stream, b64, prefix, process, replicated
+from judge.replica_set import Refused, ReplicaSet, wait_for
 
 
 def write_until(stop: threading.Event, etcd: Etcd, name: bytes, acknowledged: dict[str, int]) -> None:
@@ -99,11 +99,20 @@ def main() -> None:
         cluster.verify()
         leader = cluster.leader()
         watch = Etcd(leader.spare_port, hasleader="true").watch(key=b"k")
+        strict = Etcd(leader.spare_port, hasleader="true")
+        lease = strict.grant()
+        renewals = Stream(strict.port, "lease/keepalive", strict.headers, {"ID": lease}, keep_open=True)
+        assert renewals.next()["TTL"] == "600"
         for node in cluster.followers():
             node.kill()
         wait_for("a minority to report ill health", lambda: Etcd(leader.spare_port).get("/health")["health"] == "false")
-        with contextlib.closing(watch), unittest.TestCase().assertRaisesRegex(EtcdError, "etcdserver: no leader"):
-            watch.next()
+        assert (strict.fetch("/livez")[0], strict.fetch("/readyz")[0]) == (200, 503)
+        for stream in (watch, renewals, strict.start("kv/put", key=b"k")):
+            with contextlib.closing(stream), unittest.TestCase().assertRaisesRegex(EtcdError, "etcdserver: no leader"):
+                stream.next()
+        # A leader without a majority must not confirm a renewal, although it needs no commit.
+        with unittest.TestCase().assertRaisesRegex(Refused, "CLUSTERDOWN"):
+            leader.call("LEASE.RENEW", lease)
     print(f"failover: {options.rounds} leaders killed")
 
 

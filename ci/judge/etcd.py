@@ -100,10 +100,14 @@ class Etcd:
     def login(self, name: str, password: str) -> "Etcd":
         return Etcd(self.port, Authorization=self.call("auth/authenticate", name=name, password=password)["token"])
 
-    def get(self, path: str) -> Any:
+    def fetch(self, path: str) -> tuple[int, str]:
         with contextlib.closing(http.client.HTTPConnection(LOOPBACK, self.port, timeout=TIMEOUT_S)) as connection:
             connection.request("GET", path)
-            return json.load(connection.getresponse())
+            response = connection.getresponse()
+            return response.status, response.read().decode()
+
+    def get(self, path: str) -> Any:
+        return json.loads(self.fetch(path)[1])
 
     def wait_healthy(self) -> None:
         wait_for(f"{self.url}/health", lambda: self.get("/health")["health"] == "true")
@@ -126,11 +130,11 @@ def process(command: Sequence[object], **options: Any) -> Iterator["subprocess.P
 
 
 @contextlib.contextmanager
-def standalone(binary: str, *flags: str) -> Iterator[tuple[Server, Etcd]]:
+def standalone(binary: str, *flags: str, directory: str = "") -> Iterator[tuple[Server, Etcd]]:
     """A durable server with two cores. Its HTTP port follows its main port."""
     port, cpus = reserve_ports(), sorted(os.sched_getaffinity(0))
-    with tempfile.TemporaryDirectory() as directory:
-        extra = f"--dir {directory} --http-port {port + 1} --etcd-port {port + 2} --grpc-port off --cluster-ports off".split()
+    with tempfile.TemporaryDirectory() as temporary:
+        extra = f"--dir {directory or temporary} --http-port {port + 1} --etcd-port {port + 2} --grpc-port off --cluster-ports off".split()
         with Server([binary, "server"], port=port, cores=f"{cpus[0]},{cpus[-1]}", extra=[*extra, *flags]) as server:
             etcd = Etcd(port + 2)
             etcd.wait_healthy()

@@ -83,6 +83,12 @@ impl ServiceCommand {
     pub fn needs_authorizer(self) -> bool {
         self.command.needs_authorizer
     }
+
+    /// Whether it may do so for this request.
+    #[doc(hidden)]
+    pub fn checks_keys(self, args: Args<'_>) -> bool {
+        self.command.authorizes(args.iter_from(1))
+    }
 }
 
 /// The partition that a store belongs to.
@@ -174,6 +180,12 @@ impl Shard {
     /// Schedules the services' resume hooks. Call it on promotion to leader.
     pub fn resume_stores(&mut self) {
         self.change_stores(Stores::resume);
+    }
+
+    /// Stops the deadlines of a partition's stores until [`Stores::end_suspension`].
+    #[doc(hidden)]
+    pub fn suspend_stores(&mut self, partition: PartitionId) {
+        self.change_stores(|stores| stores.suspend(|id| partition_of(id) == partition));
     }
 
     /// Loads a [`crate::snapshot::SnapshotItem::Store`].

@@ -1,5 +1,7 @@
 //! Compaction and status.
 
+use crate::deletion::View;
+use crate::lease;
 use store::{Access, Accesses, Args, Context, KeyRange, Result, Retention, Value};
 
 pub(crate) fn compact(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
@@ -25,9 +27,9 @@ pub(crate) fn status(ctx: &mut Context<'_>, _: &mut Args<'_>) -> Result<Value> {
     Ok(Value::Map(vec![
         ("revision", ctx.revision().into()),
         ("compacted", ctx.compacted().into()),
-        ("keys", stats.keys.into()),
+        ("keys", View::of(ctx)?.count(&KeyRange::ALL).into()),
         ("changes", stats.changes.into()),
-        ("leases", stats.deadlines.into()),
+        ("leases", lease::count(ctx).into()),
         ("bytes", stats.bytes.into()),
         ("retention-revisions", retention.revisions.into()),
         ("retention-age", retention.age_ms.into()),

@@ -18,33 +18,36 @@ pub(crate) const COMMANDS: &[Command] = &[
         "Returns a versioned key with its revisions and lease.",
         LOG,
     ),
-    Command::write("kv.put", -3, |ctx, args| Put::handle(ctx, args)).keys(|args, accesses| Put::find_keys(args, accesses)).docs(
-        "key:string value [LEASE id:integer] [PREV] [KEEPVALUE] [KEEPLEASE]",
-        "Writes a versioned key.",
-        LOG,
-    ),
+    Command::write("kv.put", -3, |ctx, args| Put::handle(ctx, args))
+        .checks_keys_with("LEASE")
+        .keys(|args, accesses| Put::find_keys(args, accesses))
+        .docs("key:string value [LEASE id:integer] [PREV] [KEEPVALUE] [KEEPLEASE]", "Writes a versioned key.", LOG),
     Command::write("kv.del", -2, |ctx, args| Delete::handle(ctx, args))
         .keys(|args, accesses| Delete::find_keys(args, accesses))
         .allow_oom()
-        .docs("key:string [PREFIX | TO end:string] [PREV] [LIMIT count]", "Deletes a range of versioned keys in one revision.", SCAN),
+        .docs(
+            "key:string [PREFIX | TO end:string] [PREV] [PAGED] [LIMIT count]",
+            "Deletes a range of versioned keys in one revision.",
+            SCAN,
+        ),
     Command::read("kv.range", -2, |ctx, args| Range::handle(ctx, args)).keys(crate::range::first_range_read).docs(
         "key:string [PREFIX | TO end:string] [REV revision:integer] [LIMIT count] [KEYSONLY] [COUNTONLY] [SORT field] [DESC] \
-         [MINMOD min-mod:integer] [MAXMOD max-mod:integer] [MINCREATE min-create:integer] [MAXCREATE max-create:integer]",
+         [MINMOD min-mod:integer] [MAXMOD max-mod:integer] [MINCREATE min-create:integer] [MAXCREATE max-create:integer] [PAGED]",
         "Returns a range of versioned keys at a retained revision.",
         SCAN,
     ),
-    Command::write("kv.txn", -1, txn::execute).keys(|args, accesses| Txn::parse(args).map(|txn| txn.accesses(accesses))).docs(
-        TXN,
-        "Compares versioned keys, then runs one of two lists of operations atomically.",
-        SCAN,
-    ),
+    Command::write("kv.txn", -1, txn::execute)
+        .checks_keys_with("LEASE")
+        .keys(|args, accesses| Txn::parse(args).map(|txn| txn.accesses(accesses)))
+        .docs(TXN, "Compares versioned keys, then runs one of two lists of operations atomically.", SCAN),
     Command::read("kv.txn_ro", -1, txn::execute_read_only).keys(|args, accesses| Txn::parse(args).map(|txn| txn.accesses(accesses))).docs(
         TXN,
         "Runs a KV.TXN that only reads.",
         SCAN,
     ),
     Command::read("kv.watch", -2, watch::watch).keys(crate::range::first_range_read).blocking().docs(
-        "key:string [PREFIX | TO end:string] [FROM revision:integer] [LIMIT count] [PREV] [NOPUT] [NODELETE] [BLOCK milliseconds]",
+        "key:string [PREFIX | TO end:string] [FROM revision:integer] [LIMIT count] [PREV] [NOPUT] [NODELETE] [BLOCK milliseconds] \
+         [AFTER cursor:string]",
         "Returns the changes to a range of versioned keys from a revision on, optionally waiting for one.",
         SCAN,
     ),
@@ -82,11 +85,12 @@ pub(crate) const COMMANDS: &[Command] = &[
         SCAN,
     ),
     Command::read("lease.list", -1, lease::list).docs("[AFTER id:integer]", "Returns a page of lease IDs.", "O(log N + M) for M leases"),
-    Command::write("lock.acquire", -3, lock::acquire).keys(lock::queue_written).blocking().on_cancel(lock::cancel_acquire).docs(
-        "name lease:integer [BLOCK milliseconds] [STAY]",
-        "Acquires a fair lock and returns its fencing token.",
-        QUEUE,
-    ),
+    Command::write("lock.acquire", -3, lock::acquire)
+        .checks_keys()
+        .keys(lock::queue_written)
+        .blocking()
+        .on_cancel(lock::cancel_acquire)
+        .docs("name lease:integer [BLOCK milliseconds] [STAY]", "Acquires a fair lock and returns its fencing token.", QUEUE),
     Command::write("lock.release", 3, lock::release).keys(lock::queue_written).allow_oom().docs(
         "name lease:integer",
         "Releases a lock or leaves its queue.",
@@ -97,12 +101,13 @@ pub(crate) const COMMANDS: &[Command] = &[
         "Returns a lock's holder and waiters, in order.",
         QUEUE,
     ),
-    Command::write("election.campaign", -4, lock::campaign).keys(lock::queue_written).blocking().on_cancel(lock::cancel_campaign).docs(
-        "name lease:integer value [BLOCK milliseconds] [STAY]",
-        "Runs for leader and returns a fencing token once elected.",
-        QUEUE,
-    ),
-    Command::write("election.proclaim", 4, lock::proclaim).keys(lock::queue_written).docs(
+    Command::write("election.campaign", -4, lock::campaign)
+        .checks_keys()
+        .keys(lock::queue_written)
+        .blocking()
+        .on_cancel(lock::cancel_campaign)
+        .docs("name lease:integer value [BLOCK milliseconds] [STAY]", "Runs for leader and returns a fencing token once elected.", QUEUE),
+    Command::write("election.proclaim", 4, lock::proclaim).checks_keys().keys(lock::queue_written).docs(
         "name lease:integer value",
         "Changes the leader's value without a new election.",
         QUEUE,

@@ -1,5 +1,6 @@
 //! `KV.INCR`: a bounded counter, stored as a versioned key with a decimal value.
 
+use crate::deletion::View;
 use crate::{kv, lease};
 use store::{Args, Context, Error, Result, Value, array};
 
@@ -18,7 +19,7 @@ pub(crate) fn increment(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Va
     if min > max {
         return Err(Error::syntax("MIN is greater than MAX"));
     }
-    let (old, lease) = match (ctx.get(key), ttl_ms) {
+    let (old, lease) = match (View::of(ctx)?.get(key), ttl_ms) {
         (Some(entry), _) => (Args::new(&[entry.value]).integer("the current value")?, entry.tag),
         (None, Some(ttl_ms)) => (0, lease::create(ctx, 0, ttl_ms)?),
         (None, None) => (0, 0),

@@ -1,6 +1,7 @@
 //! `KV.GET`, `KV.PUT` and `KV.DEL`, and the writes that keep the lease index current.
 
-use crate::budget::Budget;
+use crate::budget::{Budget, too_large};
+use crate::deletion::{self, View};
 use crate::lease;
 use crate::range::{parse_limit, parse_range};
 use store::{Access, Accesses, Args, Context, Entry, Error, KeyRange, Result, Revision, Value, array};
@@ -12,10 +13,16 @@ pub(crate) trait Operation<'a>: Sized {
     fn access(&self) -> (KeyRange, Access);
     fn run(&self, ctx: &mut Context<'_>, budget: &mut Budget) -> Result<Value>;
 
+    /// Runs after the operation if it is the whole request.
+    fn finish(&self, _: &mut Context<'_>) -> Result<()> {
+        Ok(())
+    }
+
     fn handle(ctx: &mut Context<'_>, args: &mut Args<'a>) -> Result<Value> {
         let operation = Self::parse(args)?;
         args.finish()?;
-        operation.run(ctx, &mut Budget::default())
+        let reply = operation.run(ctx, &mut Budget::default())?;
+        operation.finish(ctx).map(|()| reply)
     }
 
     fn find_keys(args: &mut Args<'a>, accesses: &mut Accesses) -> Result<()> {
@@ -38,8 +45,10 @@ impl<'a> Operation<'a> for Get<'a> {
     }
 
     fn run(&self, ctx: &mut Context<'_>, budget: &mut Budget) -> Result<Value> {
-        let entry = ctx.get_at(self.key, read_revision(ctx, self.revision)?)?;
-        budget.spend(1, entry.map_or(0, size))?;
+        let revision = read_revision(ctx, self.revision)?;
+        let view = View::of(ctx)?.at(revision);
+        let entry = ctx.get_at(self.key, revision)?.filter(|_| !view.hides(self.key));
+        budget.spend(0, entry.map_or(0, size))?;
         Ok(entry.map(reply).into())
     }
 }
@@ -81,13 +90,14 @@ impl<'a> Operation<'a> for Put<'a> {
 
     fn run(&self, ctx: &mut Context<'_>, budget: &mut Budget) -> Result<Value> {
         if self.lease != 0 {
-            lease::ttl_ms(ctx, self.lease)?;
+            lease::check_usable(ctx, self.lease, budget)?;
         }
-        let old = ctx.get(self.key);
+        budget.check_write(|| KeyRange::key(self.key))?;
+        let old = View::of(ctx)?.get(self.key);
         if old.is_none() && (self.keeps_value || self.keeps_lease) {
             return Err(Error::new("NOKEY", "the key does not exist"));
         }
-        budget.spend(1, old.map_or(0, size))?;
+        budget.spend(0, old.map_or(0, size))?;
         let previous = old.filter(|_| self.returns_previous).map(reply);
         let kept = old.filter(|_| self.keeps_value).map(|old| old.value.to_vec());
         let lease = old.filter(|_| self.keeps_lease).map_or(self.lease, |old| old.tag);
@@ -99,15 +109,18 @@ impl<'a> Operation<'a> for Put<'a> {
 pub(crate) struct Delete {
     pub(crate) range: KeyRange,
     returns_previous: bool,
+    /// The client reads the previous entries of a large delete itself.
+    is_paged: bool,
     limit: usize,
 }
 
 impl Operation<'_> for Delete {
     fn parse(args: &mut Args<'_>) -> Result<Delete> {
-        let mut delete = Delete { range: parse_range(args)?, returns_previous: false, limit: usize::MAX };
+        let mut delete = Delete { range: parse_range(args)?, returns_previous: false, is_paged: false, limit: usize::MAX };
         loop {
-            match args.one_of(&["PREV", "LIMIT"]) {
+            match args.one_of(&["PREV", "PAGED", "LIMIT"]) {
                 Some("PREV") => delete.returns_previous = true,
+                Some("PAGED") => delete.is_paged = true,
                 Some("LIMIT") => delete.limit = parse_limit(args, usize::MAX)?,
                 _ => return Ok(delete),
             }
@@ -119,21 +132,39 @@ impl Operation<'_> for Delete {
     }
 
     fn run(&self, ctx: &mut Context<'_>, budget: &mut Budget) -> Result<Value> {
-        let (mut keys, mut previous) = (Vec::new(), Vec::new());
-        for entry in ctx.range(&self.range).take(self.limit) {
-            budget.spend(1, size(entry))?;
-            keys.push(entry.key.to_vec());
-            previous.extend(self.returns_previous.then(|| reply(entry)));
+        budget.check_write(|| self.range.clone())?;
+        let view = View::of(ctx)?;
+        let (count, entries) = (view.count(&self.range), || view.range(&self.range).take(self.limit));
+        let deleted = count.min(self.limit);
+        let keys = if deleted > 1 { deleted } else { 0 };
+        let bytes = if budget.allows(keys, 0) { entries().map(size).sum() } else { 0 };
+        if deleted > 1 && !budget.allows(keys, bytes) {
+            if deleted < count {
+                return Err(too_large("lower or omit the LIMIT"));
+            }
+            if self.returns_previous && !self.is_paged {
+                return Err(too_large("omit PREV, or add PAGED and read the range at the revision before the delete"));
+            }
+            deletion::defer(ctx, &self.range)?;
+            return Ok(array![ctx.revision(), deleted, array![]]);
         }
-        for key in &keys {
-            delete(ctx, key)?;
+        budget.spend(keys, bytes)?;
+        let previous: Vec<Value> = if self.returns_previous { entries().map(reply).collect() } else { Vec::new() };
+        for key in entries().map(|entry| entry.key.to_vec()).collect::<Vec<_>>() {
+            lease::detach(ctx, &key)?;
+            ctx.delete(&key);
         }
-        Ok(array![ctx.revision(), keys.len(), previous])
+        Ok(array![ctx.revision(), deleted, previous])
+    }
+
+    fn finish(&self, ctx: &mut Context<'_>) -> Result<()> {
+        deletion::begin(ctx)
     }
 }
 
 /// Writes a key and attaches it to `lease`, or to none if that is zero.
 pub(crate) fn put(ctx: &mut Context<'_>, key: &[u8], value: &[u8], lease: i64) -> Result<()> {
+    View::of(ctx)?.check_writable(key)?;
     lease::detach(ctx, key)?;
     ctx.put(key, value, lease)?;
     if lease == 0 { Ok(()) } else { lease::attach(ctx, lease, key, key.len() + value.len()) }
@@ -141,6 +172,9 @@ pub(crate) fn put(ctx: &mut Context<'_>, key: &[u8], value: &[u8], lease: i64) -
 
 /// Deletes a key. Returns whether it existed.
 pub(crate) fn delete(ctx: &mut Context<'_>, key: &[u8]) -> Result<bool> {
+    if View::of(ctx)?.hides(key) {
+        return Ok(false);
+    }
     lease::detach(ctx, key)?;
     Ok(ctx.delete(key))
 }

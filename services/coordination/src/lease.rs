@@ -7,9 +7,11 @@
 //! | `i` | The last generated ID |
 //! | `r` | The time of the last restart or failover |
 //!
-//! Each lease has a deadline whose ID is the lease ID.
+//! Each lease has a deadline whose ID is the lease ID. It is no later than the lease's expiry, and [`expire`] moves it if it is earlier.
+//! A renewal is therefore not logged: whatever loses it, such as a failover, also runs [`extend_all`].
 
-use crate::budget::REQUEST_BYTES_MAX;
+use crate::budget::{Budget, REQUEST_BYTES_MAX};
+use crate::deletion::View;
 use crate::kv::size;
 use store::limits::SCAN_KEYS_MAX;
 use store::{Access, Args, Context, Error, KeyRange, Result, Value, array, record};
@@ -21,6 +23,12 @@ const RESUMED_AT: &[u8] = b"r";
 
 /// etcd's maximum.
 const TTL_MS_MAX: i64 = 9_000_000_000_000;
+
+/// A moved deadline is rounded down to this, so that the moves of many leases share a commit.
+const DEADLINE_STEP_MS: u64 = 256;
+
+/// The most leases to which a user with restricted permissions may attach keys in one request.
+const CHECKED_LEASES_MAX: usize = 128;
 
 #[derive(rkyv::Archive, rkyv::Serialize)]
 struct Lease {
@@ -39,7 +47,7 @@ pub(crate) fn grant(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value>
 pub(crate) fn renew(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     let id = args.integer("lease ID")?;
     let ttl_ms = ttl_ms(ctx, id)?;
-    ctx.set_deadline(&id.to_be_bytes(), expiry(ctx.now(), ttl_ms))?;
+    ctx.renew(id as u64);
     Ok(array![ctx.revision(), ttl_ms])
 }
 
@@ -55,7 +63,7 @@ pub(crate) fn time_to_live(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result
     args.finish()?;
     let Some(deadline) = ctx.deadline(&id.to_be_bytes()) else { return Ok(array![ctx.revision(), -1, 0, array![]]) };
     let ttl_ms = ttl_ms(ctx, id)?;
-    let remaining = deadline.max(expiry(number(ctx, RESUMED_AT)?, ttl_ms)).saturating_sub(ctx.now() + 1);
+    let remaining = deadline.max(extended_expiry(ctx, id, ttl_ms)?).saturating_sub(ctx.now() + 1);
     let keys = if lists_keys { attached_keys(ctx, id, Access::Read)? } else { Vec::new() };
     Ok(array![ctx.revision(), remaining, ttl_ms, Value::from_iter(keys)])
 }
@@ -71,13 +79,25 @@ pub(crate) fn list(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> 
 /// The deadline hook.
 pub(crate) fn expire(ctx: &mut Context<'_>, deadline: &[u8]) -> Result<()> {
     let id = trailing_id(deadline);
-    let extended = expiry(number(ctx, RESUMED_AT)?, ttl_ms(ctx, id).unwrap_or(0));
-    if extended > ctx.now() { ctx.set_deadline(deadline, extended) } else { remove(ctx, id).map(drop) }
+    let extended = extended_expiry(ctx, id, ttl_ms(ctx, id).unwrap_or(0))?;
+    match [extended - extended % DEADLINE_STEP_MS, extended].into_iter().find(|at| *at > ctx.now()) {
+        Some(at) => ctx.set_deadline(deadline, at),
+        None => remove(ctx, id).map(drop),
+    }
+}
+
+/// The expiry that the last renewal, restart or failover gave a lease.
+fn extended_expiry(ctx: &Context<'_>, id: i64, ttl_ms: u64) -> Result<u64> {
+    Ok(expiry(number(ctx, RESUMED_AT)?.max(ctx.renewed_at(id as u64)), ttl_ms))
+}
+
+pub(crate) fn count(ctx: &Context<'_>) -> usize {
+    ctx.rows(&KeyRange::prefix(LEASES)).len()
 }
 
 /// Gives every lease a full TTL, since its holder could not renew it while there was no leader. [`expire`] applies this lazily.
 pub(crate) fn extend_all(ctx: &mut Context<'_>) -> Result<()> {
-    if ctx.stats().deadlines == 0 { Ok(()) } else { ctx.put_row(RESUMED_AT, &record::encode(&ctx.now())) }
+    if count(ctx) == 0 { Ok(()) } else { ctx.put_row(RESUMED_AT, &record::encode(&ctx.now())) }
 }
 
 pub(crate) fn parse_ttl(args: &mut Args<'_>) -> Result<u64> {
@@ -100,7 +120,7 @@ pub(crate) fn create(ctx: &mut Context<'_>, id: i64, ttl_ms: u64) -> Result<i64>
 
 /// IDs follow the clock, so that they are not reused even if the data is lost. They fit a JavaScript number.
 fn generate_id(ctx: &mut Context<'_>) -> Result<i64> {
-    let mut id = (number(ctx, LAST_ID)? + 1).max(ctx.now() * 1000);
+    let mut id = (number(ctx, LAST_ID)? + 1).max(ctx.now() * 1000).max(ctx.counter_floor());
     while ctx.row(&lease_row(id as i64)).is_some() {
         id += 1;
     }
@@ -111,6 +131,19 @@ fn generate_id(ctx: &mut Context<'_>) -> Result<i64> {
 /// The granted TTL. Fails with `NOLEASE` if the lease does not exist.
 pub(crate) fn ttl_ms(ctx: &Context<'_>, id: i64) -> Result<u64> {
     load(ctx, id).map(|lease| lease.ttl_ms)
+}
+
+/// Fails unless the lease exists and the caller may write all its keys. Another user's key would keep its holder from revoking it.
+pub(crate) fn check_usable(ctx: &Context<'_>, id: i64, budget: &mut Budget) -> Result<()> {
+    load(ctx, id)?;
+    if !ctx.is_restricted() || budget.leases.contains(&id) {
+        return Ok(());
+    }
+    if budget.leases.len() == CHECKED_LEASES_MAX {
+        return Err(Error::new("TOOMANYOPS", format!("a restricted user's transaction can use at most {CHECKED_LEASES_MAX} leases")));
+    }
+    budget.leases.push(id);
+    attached(ctx, id)?.try_for_each(|key| ctx.authorize(key, Access::Write))
 }
 
 pub(crate) fn attach(ctx: &mut Context<'_>, id: i64, key: &[u8], bytes: usize) -> Result<()> {
@@ -142,13 +175,17 @@ fn remove(ctx: &mut Context<'_>, id: i64) -> Result<usize> {
     }
     ctx.delete_row(&lease_row(id));
     ctx.clear_deadline(&id.to_be_bytes());
+    ctx.end_renewals(id as u64);
     Ok(keys.len())
 }
 
 fn attached_keys(ctx: &Context<'_>, id: i64, access: Access) -> Result<Vec<Vec<u8>>> {
-    let prefix = attached_row(id, b"");
-    let keys = ctx.rows(&KeyRange::prefix(&prefix)).map(|(row, _)| &row[prefix.len()..]);
-    keys.map(|key| ctx.authorize(key, access).map(|()| key.to_vec())).collect()
+    attached(ctx, id)?.map(|key| ctx.authorize(key, access).map(|()| key.to_vec())).collect()
+}
+
+fn attached(store: &store::Store, id: i64) -> Result<impl Iterator<Item = &[u8]>> {
+    let (view, prefix) = (View::of(store)?, attached_row(id, b""));
+    Ok(store.rows(&KeyRange::prefix(&prefix)).map(move |(row, _)| &row[prefix.len()..]).filter(move |key| !view.hides(key)))
 }
 
 fn load(ctx: &Context<'_>, id: i64) -> Result<Lease> {

@@ -5,7 +5,9 @@
 mod admin;
 mod budget;
 mod commands;
+mod compare;
 mod counter;
+mod deletion;
 mod kv;
 mod lease;
 mod lock;
@@ -20,5 +22,6 @@ use store::{Retention, Service};
 /// The service.
 pub const SERVICE: Service = Service::new("kv", commands::COMMANDS)
     .retention(Retention { revisions: 100_000, age_ms: 0 })
-    .on_deadline(lease::expire)
+    .on_deadline(|ctx, id| if id == deletion::PENDING { deletion::apply_slice(ctx) } else { lease::expire(ctx, id) })
+    .raises_revision()
     .on_resume(lease::extend_all);

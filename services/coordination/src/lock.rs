@@ -4,6 +4,7 @@
 //! token. A waiter watches only its predecessor and itself, so a release wakes one client.
 
 use crate::budget::Budget;
+use crate::deletion::View;
 use crate::kv::{self, non_empty, reply, size};
 use crate::lease;
 use store::limits::SCAN_KEYS_MAX;
@@ -35,7 +36,7 @@ pub(crate) fn proclaim(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Val
     if !contender.is_holder(ctx)? {
         return Err(Error::new("NOTELECTED", format!("lease {} is not the leader", contender.lease)));
     }
-    kv::put(ctx, &contender.key, contender.value.unwrap_or_default(), contender.lease)?;
+    contender.put(ctx)?;
     Ok(ctx.revision().into())
 }
 
@@ -89,13 +90,14 @@ impl<'a> Contender<'a> {
         lease::ttl_ms(ctx, self.lease)?;
         let is_rerun = ctx.quiet_through().is_some();
         let timeout_ms = self.timeout_ms.filter(|_| ctx.can_wait());
-        let own = ctx.get(&self.key);
+        let view = View::of(ctx)?;
+        let own = view.get(&self.key);
         let token = own.map_or(ctx.next_revision(), |own| own.create_revision);
         match own {
             None if is_rerun => return Err(Error::new("NOLEASE", "the waiter's key was deleted")),
-            None if timeout_ms.is_none() && !self.stays && ctx.count(&self.queue) > 0 => return Ok(Value::Null),
+            None if timeout_ms.is_none() && !self.stays && view.count(&self.queue) > 0 => return Ok(Value::Null),
             Some(own) if is_rerun || self.value.is_none_or(|value| value == own.value) => {}
-            _ => kv::put(ctx, &self.key, self.value.unwrap_or_default(), self.lease)?,
+            _ => self.put(ctx)?,
         }
         let ahead = contenders(ctx, &self.queue)?.filter(|other| position(other) < (token, &self.key)).max_by_key(position);
         let Some(ahead) = ahead.map(|ahead| KeyRange::key(ahead.key)) else { return Ok(array![ctx.revision(), &self.key[..], token]) };
@@ -105,6 +107,11 @@ impl<'a> Contender<'a> {
             None => {}
         }
         Ok(Value::Null)
+    }
+
+    fn put(&self, ctx: &mut Context<'_>) -> Result<()> {
+        lease::check_usable(ctx, self.lease, &mut Budget::default())?;
+        kv::put(ctx, &self.key, self.value.unwrap_or_default(), self.lease)
     }
 
     /// Never removes the holder: a retry on another connection may already have been granted the lock.
@@ -125,10 +132,11 @@ fn parse_queue(args: &mut Args<'_>) -> Result<KeyRange> {
 }
 
 fn contenders<'c>(store: &'c store::Store, queue: &KeyRange) -> Result<impl Iterator<Item = Entry<'c>> + use<'c>> {
-    if store.count(queue) > SCAN_KEYS_MAX {
+    let view = View::of(store)?;
+    if view.count(queue) > SCAN_KEYS_MAX {
         return Err(Error::too_large(format!("a lock or election has at most {SCAN_KEYS_MAX} contenders")));
     }
-    Ok(store.range(queue))
+    Ok(view.range(queue))
 }
 
 /// The order of the queue. The key breaks ties between keys that one transaction created.

@@ -1,9 +1,10 @@
 //! `KV.RANGE`, and the range syntax that other commands share.
 
 use crate::budget::Budget;
+use crate::deletion::View;
 use crate::kv::{Operation, non_empty, read_revision, reply, size};
 use std::ops::RangeInclusive;
-use store::limits::{KEY_BYTES_MAX, PAGE_BYTES, SCAN_KEYS_MAX};
+use store::limits::KEY_BYTES_MAX;
 use store::{Access, Accesses, Args, Context, Entry, Error, KeyRange, Result, Revision, Value, array};
 
 /// Parses `key [PREFIX | TO end]`. As in etcd, an empty end selects the key alone, and a zero byte means no end.
@@ -31,7 +32,7 @@ pub(crate) fn first_range_read(args: &mut Args<'_>, accesses: &mut Accesses) -> 
 }
 
 /// A field to sort or compare by.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Field {
     Key,
     Value,
@@ -69,6 +70,8 @@ pub(crate) struct Range {
     count_only: bool,
     sort: Field,
     descending: bool,
+    /// The client accepts a cursor in a sorted or descending range, and in a transaction.
+    accepts_cursor: bool,
     modified: RangeInclusive<Revision>,
     created: RangeInclusive<Revision>,
 }
@@ -88,7 +91,8 @@ struct Page {
 
 impl Operation<'_> for Range {
     fn parse(args: &mut Args<'_>) -> Result<Range> {
-        const OPTIONS: &[&str] = &["REV", "LIMIT", "KEYSONLY", "COUNTONLY", "SORT", "DESC", "MINMOD", "MAXMOD", "MINCREATE", "MAXCREATE"];
+        const OPTIONS: &[&str] =
+            &["REV", "LIMIT", "KEYSONLY", "COUNTONLY", "SORT", "DESC", "MINMOD", "MAXMOD", "MINCREATE", "MAXCREATE", "PAGED"];
         let mut range = Range {
             keys: parse_range(args)?,
             revision: 0,
@@ -97,6 +101,7 @@ impl Operation<'_> for Range {
             count_only: false,
             sort: Field::Key,
             descending: false,
+            accepts_cursor: false,
             modified: 0..=Revision::MAX,
             created: 0..=Revision::MAX,
         };
@@ -109,6 +114,7 @@ impl Operation<'_> for Range {
                 Some("COUNTONLY") => range.count_only = true,
                 Some("SORT") => range.sort = Field::parse(args)?,
                 Some("DESC") => range.descending = true,
+                Some("PAGED") => range.accepts_cursor = true,
                 Some("MINMOD") => range.modified = args.unsigned("revision")?..=*range.modified.end(),
                 Some("MAXMOD") => range.modified = *range.modified.start()..=maximum(args)?,
                 Some("MINCREATE") => range.created = args.unsigned("revision")?..=*range.created.end(),
@@ -128,6 +134,9 @@ impl Operation<'_> for Range {
             entries.sort_by(|(a, _), (b, _)| if self.descending { b.cmp(a) } else { a.cmp(b) });
             more = entries.len() > self.limit;
         }
+        if cursor.is_some() && self.revision == 0 && ctx.revision() == ctx.next_revision() {
+            budget.unfinished.push(self.keys.clone());
+        }
         let entries: Value = entries.into_iter().take(self.limit).map(|(_, entry)| entry).collect();
         Ok(array![ctx.revision(), count, more, entries, cursor])
     }
@@ -135,26 +144,36 @@ impl Operation<'_> for Range {
 
 impl Range {
     fn needs_sort(&self) -> bool {
-        !self.count_only && (self.sort != Field::Key || self.descending)
+        !self.count_only && self.sort != Field::Key
     }
 
     fn scan(&self, ctx: &Context<'_>, budget: &mut Budget) -> Result<Page> {
         let revision = read_revision(ctx, self.revision)?;
+        ctx.check_revision(revision)?;
+        let mut parts = View::of(ctx)?.at(revision).parts(&self.keys);
         let may_stop_early = self.count_only || (self.limit < usize::MAX && !self.needs_sort());
-        let total = if may_stop_early { ctx.count_at(&self.keys, revision) } else { None };
-        let is_paged = !budget.in_txn && !self.needs_sort();
+        let total: Option<usize> = if may_stop_early { parts.iter().map(|part| ctx.count_at(part, revision)).sum() } else { None };
+        let is_backward = self.descending && !self.count_only && !self.needs_sort();
+        let is_single = self.keys.as_key().is_some();
+        let is_paged = !is_single && (self.accepts_cursor || !(budget.in_txn || self.needs_sort() || is_backward));
         let (mut page, mut within_budget) = (Page::default(), Ok(()));
-        ctx.scan_at(&self.keys, revision, |key, entry| {
-            if total.is_some() && (page.more || self.count_only) {
+        let mut visit = |key: &[u8], entry: Option<Entry<'_>>| {
+            if (total.is_some() && (page.more || self.count_only)) || page.cursor.is_some() || within_budget.is_err() {
                 return false;
             }
-            if is_paged && (budget.keys >= SCAN_KEYS_MAX || budget.bytes >= PAGE_BYTES) {
+            if is_paged && budget.is_page_full() {
                 page.cursor = Some(key.to_vec());
                 return false;
             }
-            within_budget = budget.spend(1, entry.map_or(0, |entry| self.add(&mut page, entry)));
+            within_budget = budget.spend(usize::from(!is_single), entry.map_or(0, |entry| self.add(&mut page, entry)));
             within_budget.is_ok()
-        })?;
+        };
+        if is_backward {
+            parts.reverse();
+        }
+        for part in &parts {
+            if is_backward { ctx.scan_back_at(part, revision, &mut visit) } else { ctx.scan_at(part, revision, &mut visit) }?;
+        }
         page.count = total.filter(|_| page.cursor.is_none()).unwrap_or(page.count);
         within_budget.map(|()| page)
     }

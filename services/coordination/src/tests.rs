@@ -1,5 +1,7 @@
 //! The commands, run on the in-memory harness.
 
+mod large;
+
 use crate::SERVICE;
 use std::collections::BTreeMap;
 use store::Value;
@@ -139,6 +141,52 @@ fn a_lease_expires_on_time_and_a_restart_extends_it() {
 }
 
 #[test]
+fn renewals_are_not_logged_and_survive_rollbacks_and_restarts() {
+    let mut host = host("LEASE.GRANT 1000 ID 1 => [1 1 1000]\nKV.PUT a 1 LEASE 1 => [2 nil]");
+    for _ in 0..20 {
+        host.advance(900);
+        let digest = host.stores().digest(|_| true);
+        check(&mut host, "LEASE.RENEW 1 => [2 1000]\nKV.TXN THEN PUT b 1 PUT c 1 LEASE 9 => NOLEASE\nLEASE.TTL 1 => [2 1000 1000 []]");
+        assert_eq!(host.stores().digest(|_| true), digest);
+    }
+    host.advance(10);
+    host.restart();
+    host.advance(900);
+    check(&mut host, "LEASE.RENEW 1 => [2 1000]");
+    host.advance(1000);
+    check(&mut host, "KV.GET a => [a 1 2 2 1 1]");
+    host.advance(1);
+    check(&mut host, "KV.GET a => nil");
+}
+
+#[test]
+fn leases_do_not_expire_while_their_store_is_suspended() {
+    let mut stores = store::Stores::new(std::slice::from_ref(const { &SERVICE }));
+    let grant = SERVICE.commands.iter().find(|command| command.name == "lease.grant").unwrap();
+    stores.execute(&SERVICE, grant, 0, &[b"100"], 1000, &Default::default()).unwrap();
+    let leases_at = |stores: &mut store::Stores, now| {
+        stores.maintain(now);
+        stores.iter().map(|(_, store)| store.stats().deadlines).sum::<usize>()
+    };
+    stores.suspend(|_| true);
+    assert_eq!(leases_at(&mut stores, 5000), 1);
+    stores.end_suspension();
+    assert_eq!([5000, 5100, 5101].map(|now| leases_at(&mut stores, now)), [1, 1, 0]);
+}
+
+#[test]
+fn a_counter_floor_raises_existing_and_new_stores() {
+    for script in ["", "KV.PUT a 1 => [2 nil]"] {
+        let mut host = host(script);
+        host.stores().counter_floor().store(500, std::sync::atomic::Ordering::SeqCst);
+        host.run("KV.DEL none");
+        let watcher = host.start("KV.WATCH m/1 BLOCK 0");
+        check(&mut host, "LEASE.GRANT 100 ID 1 => [500 1 100]\nLOCK.ACQUIRE m 1 => [501 m/1 501]\nKV.WATCH a FROM 3 => COMPACTED 500");
+        assert_eq!(host.reply(watcher).unwrap(), r#"[501 502 [[put [m/1 "" 501 501 1 1] nil]]]"#);
+    }
+}
+
+#[test]
 fn locks_are_granted_in_arrival_order() {
     let mut host = host("LEASE.GRANT 100 ID 10 => [1 10 100]\nLOCK.ACQUIRE m 10 => [2 m/a 2]\nLOCK.ACQUIRE m 10 => [2 m/a 2]");
     (1..=5).for_each(|id| _ = host.run(&format!("LEASE.GRANT 1000 ID {id}")));
@@ -195,10 +243,11 @@ fn large_requests_are_paged_or_refused() {
         KV.RANGE k PREFIX LIMIT 1 => [102 10100 1 [[k00000 v 2 2 1 0]] nil]
         KV.RANGE k PREFIX SORT MOD => TOOLARGE
         KV.TXN THEN RANGE k PREFIX => TOOLARGE
-        KV.DEL k PREFIX => TOOLARGE
+        KV.DEL k PREFIX PREV => TOOLARGE
         KV.DEL k PREFIX LIMIT 5 => [103 5 []]
         KV.RANGE k PREFIX REV 102 COUNTONLY => [103 10100 0 [] nil]
-        KV.WATCH other FROM 1 BLOCK 0 => [103 102 []]",
+        KV.WATCH k PREFIX FROM 1 NOPUT BLOCK 0 => [103 102 []]
+        KV.WATCH other FROM 1 => [103 104 []]",
     );
     check(&mut host, &format!("KV.PUT {} v => TOOLARGE\nKV.PUT k {} => TOOLARGE", "k".repeat(16_385), "v".repeat((2 << 20) + 1)));
 }

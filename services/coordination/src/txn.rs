@@ -1,10 +1,12 @@
 //! `KV.TXN`: compare, then run one of two branches.
 
 use crate::budget::Budget;
-use crate::kv::{Delete, Get, Operation, Put, size};
-use crate::range::{Field, Range, parse_range};
+use crate::compare::{Comparison, Evaluator};
+use crate::deletion;
+use crate::kv::{Delete, Get, Operation, Put};
+use crate::range::Range;
 use std::collections::BTreeSet;
-use store::{Access, Accesses, Args, Context, Entry, Error, KeyRange, Result, Value, array};
+use store::{Access, Accesses, Args, Context, Error, KeyRange, Result, Value, array};
 
 /// The most comparisons or operations in one list. As in etcd, a nested transaction gets what its parent leaves.
 const LIST_LEN_MAX: usize = 128;
@@ -26,8 +28,9 @@ fn run(ctx: &mut Context<'_>, txn: &Txn<'_>, may_write: bool) -> Result<Value> {
         return Err(Error::syntax("KV.TXN_RO cannot contain PUT or DEL"));
     }
     let (mut budget, mut path) = (Budget { in_txn: true, ..Budget::default() }, Vec::new());
-    txn.decide(ctx, &mut budget, &mut path)?;
-    txn.run(ctx, &mut budget, &mut path.into_iter())
+    txn.decide(ctx, &mut Evaluator::default(), &mut path)?;
+    let reply = txn.run(ctx, &mut budget, &mut path.into_iter())?;
+    deletion::begin(ctx).map(|()| reply)
 }
 
 pub(crate) struct Txn<'a> {
@@ -52,7 +55,7 @@ impl<'a> Txn<'a> {
 
     /// Lists the keys of both branches.
     pub(crate) fn accesses(&self, accesses: &mut Accesses) {
-        accesses.extend(self.comparisons.iter().map(|comparison| (comparison.range.clone(), Access::Read)));
+        accesses.extend(self.comparisons.iter().map(|comparison| (comparison.range(), Access::Read)));
         for op in self.success.iter().chain(&self.failure) {
             match op {
                 Op::Get(get) => accesses.push(get.access()),
@@ -93,13 +96,13 @@ impl<'a> Txn<'a> {
     }
 
     /// Evaluates the comparisons at every level before anything is written, and appends the outcomes in execution order.
-    fn decide(&self, ctx: &Context<'_>, budget: &mut Budget, path: &mut Vec<bool>) -> Result<()> {
+    fn decide<'t>(&'t self, ctx: &mut Context<'_>, evaluator: &mut Evaluator<'t>, path: &mut Vec<bool>) -> Result<()> {
         let mut succeeded = true;
         for comparison in &self.comparisons {
-            succeeded = succeeded && comparison.holds(ctx, budget)?;
+            succeeded = succeeded && evaluator.holds(ctx, comparison)?;
         }
         path.push(succeeded);
-        self.branch(succeeded).iter().try_for_each(|op| if let Op::Txn(txn) = op { txn.decide(ctx, budget, path) } else { Ok(()) })
+        self.branch(succeeded).iter().try_for_each(|op| if let Op::Txn(txn) = op { txn.decide(ctx, evaluator, path) } else { Ok(()) })
     }
 
     fn run(&self, ctx: &mut Context<'_>, budget: &mut Budget, path: &mut impl Iterator<Item = bool>) -> Result<Value> {
@@ -135,44 +138,6 @@ impl<'a> Writes<'a> {
     fn extend(&mut self, other: Writes<'a>) {
         self.puts.extend(other.puts);
         self.deletes.extend(other.deletes);
-    }
-}
-
-struct Comparison {
-    field: Field,
-    range: KeyRange,
-    operator: fn(&Value, &Value) -> bool,
-    operand: Value,
-}
-
-impl Comparison {
-    fn parse(args: &mut Args<'_>) -> Result<Comparison> {
-        let (field, range) = (Field::parse(args)?, parse_range(args)?);
-        let operator = match args.bytes("operator")? {
-            b"=" => Value::eq,
-            b"!=" => Value::ne,
-            b"<" => Value::lt,
-            b">" => Value::gt,
-            _ => return Err(Error::syntax("expected =, !=, < or >")),
-        };
-        let operand =
-            if matches!(field, Field::Key | Field::Value) { args.bytes("operand")?.into() } else { args.integer("operand")?.into() };
-        Ok(Comparison { field, range, operator, operand })
-    }
-
-    /// It must hold for every key in the range. Without a key, numbers count as zero and a comparison of bytes fails.
-    fn holds(&self, ctx: &Context<'_>, budget: &mut Budget) -> Result<bool> {
-        let test = |entry| (self.operator)(&self.field.of(entry), &self.operand);
-        let is_numeric = matches!(self.operand, Value::Integer(_));
-        let mut holds = is_numeric && test(Entry::default());
-        for entry in ctx.range(&self.range) {
-            budget.spend(1, if is_numeric { 0 } else { size(entry) })?;
-            holds = test(entry);
-            if !holds {
-                break;
-            }
-        }
-        Ok(holds)
     }
 }
 

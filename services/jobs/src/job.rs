@@ -59,7 +59,7 @@ pub(crate) struct Job {
     pub(crate) lease_ms: u64,
     /// For a cron job, the time of its occurrence.
     pub(crate) created_at: u64,
-    /// The last transition or heartbeat.
+    /// The last transition or logged heartbeat.
     pub(crate) updated_at: u64,
     pub(crate) run_at: u64,
 }
@@ -67,7 +67,7 @@ pub(crate) struct Job {
 impl Job {
     /// Adds a job and returns its ID.
     pub(crate) fn create(ctx: &mut Context<'_>, payload: &[u8], policy: Policy, created_at: u64, run_at: u64) -> Result<u64> {
-        let id = layout::read_number(ctx, layout::LAST_ID)?.unwrap_or(0) + 1;
+        let id = layout::read_number(ctx, layout::LAST_ID)?.unwrap_or(0).max(ctx.counter_floor()) + 1;
         layout::write_number(ctx, layout::LAST_ID, id)?;
         ctx.put_row(&job_row(layout::PAYLOAD, id), payload)?;
         let state = State::waiting(run_at, ctx.now());
@@ -109,6 +109,7 @@ impl Job {
     /// Applies `change` and moves the index row. Returns the changed job.
     pub(crate) fn update(mut self, ctx: &mut Context<'_>, change: impl FnOnce(&mut Job)) -> Result<Job> {
         ctx.delete_row(&self.index_key());
+        ctx.end_renewals(self.id);
         self.updated_at = ctx.now();
         change(&mut self);
         self.insert(ctx).map(|()| self)
@@ -135,6 +136,7 @@ impl Job {
 
     pub(crate) fn delete(self, ctx: &mut Context<'_>) {
         ctx.delete_row(&self.index_key());
+        ctx.end_renewals(self.id);
         if let Some(row) = ctx.row(&job_row(layout::KEY, self.id)).map(|key| named_row(layout::JOB_BY_KEY, key)) {
             ctx.delete_row(&row);
         }

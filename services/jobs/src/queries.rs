@@ -49,7 +49,7 @@ fn describe(ctx: &Context<'_>, job: &Job) -> Result<Fields> {
         ("attempt", job.attempt.into()),
         ("max_attempts", job.policy.max_attempts.into()),
         ("created_at", job.created_at.into()),
-        ("updated_at", job.updated_at.into()),
+        ("updated_at", job.updated_at.max(ctx.renewed_at(job.id)).into()),
         ("run_at", job.run_at.into()),
         ("lease_expires_at", lease_start.map(|start| start + job.lease_ms).into()),
         ("key", row(layout::KEY)),

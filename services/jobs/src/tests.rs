@@ -105,6 +105,25 @@ fn heartbeats_and_restarts_extend_a_lease() {
 }
 
 #[test]
+fn heartbeats_are_not_logged() {
+    let host = &mut Harness::new(&SERVICE);
+    host.run("JOB.ADD q x");
+    let attempt = claim(host).unwrap();
+    for option in ["", "LEASE 100"].repeat(5) {
+        host.advance(99);
+        let digest = host.stores().digest(|_| true);
+        assert_eq!(host.run(&format!("JOB.HEARTBEAT q {attempt} {option}")), (host.now() + 100).to_string());
+        assert_eq!(host.stores().digest(|_| true), digest);
+        let job = host.run("JOB.GET q 1");
+        assert!(job.contains(&format!("updated_at={} ", host.now())) && job.contains(&format!("lease_expires_at={} ", host.now() + 100)));
+    }
+    host.advance(99);
+    assert_eq!(state(host, 1), "active");
+    host.advance(1);
+    assert_eq!(state(host, 1), "delayed");
+}
+
+#[test]
 fn stale_attempts_change_nothing() {
     for (elapsed, commands) in [(100, ""), (0, "CANCEL q 1"), (0, "CANCEL q 1,RETRY q 1"), (0, "DEL q 1"), (1, "DROP q,ADD q y")] {
         let host = &mut Harness::new(&SERVICE);

@@ -50,6 +50,7 @@ pub(crate) fn extend_leases(ctx: &mut Context<'_>) -> Result<()> {
     if Job::first(ctx, State::Active)?.is_some() { layout::write_number(ctx, layout::RESUMED_AT, now) } else { Ok(()) }
 }
 
+/// The time of an active job's claim or last heartbeat, or of a later restart.
 pub(crate) fn lease_start(ctx: &Context<'_>, job: &Job) -> Result<u64> {
-    Ok(layout::read_number(ctx, layout::RESUMED_AT)?.unwrap_or(0).max(job.updated_at))
+    Ok(layout::read_number(ctx, layout::RESUMED_AT)?.unwrap_or(0).max(job.updated_at).max(ctx.renewed_at(job.id)))
 }

@@ -33,7 +33,14 @@ pub(crate) fn heartbeat(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Va
     let lease_ms = args.keyword("LEASE").then(|| parse_lease(args)).transpose()?;
     args.finish()?;
     let job = load_attempt(ctx, id, token, &[State::Active])?;
-    Ok(job.update(ctx, |job| job.lease_ms = lease_ms.unwrap_or(job.lease_ms))?.index_time().into())
+    match lease_ms.filter(|lease_ms| *lease_ms != job.lease_ms) {
+        Some(lease_ms) => Ok(job.update(ctx, |job| job.lease_ms = lease_ms)?.index_time().into()),
+        // Not logged: whatever loses the heartbeat, such as a failover, also restarts the lease.
+        None => {
+            ctx.renew(id);
+            Ok((ctx.now() + job.lease_ms).into())
+        }
+    }
 }
 
 pub(crate) fn acknowledge(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {

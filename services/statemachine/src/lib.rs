@@ -32,6 +32,7 @@ use store::{Context, Result, Retention, Service};
 /// The service.
 pub const SERVICE: Service = Service::new("sm", commands::COMMANDS)
     .retention(Retention { revisions: 1_000_000, age_ms: 0 })
+    .raises_revision()
     .on_deadline(on_deadline)
     .deadline_allocates(instances::is_timeout);
 

@@ -1,5 +1,9 @@
 //! What a service sees while one of its handlers runs.
 
+mod renewals;
+
+pub(crate) use renewals::Renewals;
+
 use crate::limits::{KEY_BYTES_MAX, ROW_KEY_BYTES_MAX, TRANSACTION_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::transaction::{Op, Transaction};
 use crate::{Access, Error, FeatureLevel, KeyRange, Result, Retention, Revision, Store};
@@ -44,6 +48,8 @@ pub struct Wait {
     /// Counted from the first run. Zero means no timeout.
     pub timeout_ms: u64,
     pub(crate) wake: Wake,
+    /// The most that [`Context::quiet_through`] may report in the rerun.
+    pub(crate) quiet_max: Revision,
 }
 
 /// A transaction on one store. It commits if the handler returns `Ok`, and rolls back otherwise.
@@ -54,9 +60,11 @@ pub struct Context<'a> {
     pub(crate) name: &'a [u8],
     pub(crate) now: u64,
     pub(crate) level: FeatureLevel,
+    pub(crate) counter_floor: u64,
     pub(crate) is_writable: bool,
     pub(crate) attempt: &'a Attempt,
     pub(crate) cache: &'a mut Cache,
+    pub(crate) renewals: &'a mut Renewals,
     /// The encoded operations so far.
     pub(crate) ops: Vec<u8>,
     pub(crate) wait: Option<Wait>,
@@ -78,6 +86,12 @@ impl<'a> Context<'a> {
     #[doc(hidden)]
     pub fn feature_level(&self) -> FeatureLevel {
         self.level
+    }
+
+    /// A number that IDs must exceed, because clients may remember lower ones from before a restore. Usually zero.
+    #[doc(hidden)]
+    pub fn counter_floor(&self) -> u64 {
+        self.counter_floor
     }
 
     /// The Unix time in milliseconds, rounded down.
@@ -165,7 +179,13 @@ impl<'a> Context<'a> {
 
     /// Blocks the client instead of sending the handler's reply, if [`Context::can_wait`]. The transaction still commits.
     pub fn wait(&mut self, timeout_ms: u64, wake: Wake) {
-        self.wait = self.can_wait().then_some(Wait { timeout_ms, wake });
+        self.wait = self.can_wait().then_some(Wait { timeout_ms, wake, quiet_max: Revision::MAX });
+    }
+
+    /// Like [`Context::wait`], for a handler that has not seen the changes of `revision` and later.
+    #[doc(hidden)]
+    pub fn wait_before(&mut self, revision: Revision, timeout_ms: u64, wake: Wake) {
+        self.wait = self.can_wait().then_some(Wait { timeout_ms, wake, quiet_max: revision - 1 });
     }
 
     /// Reruns the commands that wait for [`Wake::AnyChange`], after a change to the [`Context::cache`] alone.
@@ -181,6 +201,12 @@ impl<'a> Context<'a> {
     /// In a rerun, a revision up to which no awaited key has changed since the previous run.
     pub fn quiet_through(&self) -> Option<Revision> {
         self.attempt.quiet_through
+    }
+
+    /// Whether [`Context::authorize`] can fail.
+    #[doc(hidden)]
+    pub fn is_restricted(&self) -> bool {
+        self.attempt.authorizer.is_some()
     }
 
     /// Checks the caller's ACL for a key that the arguments do not name. The command must declare [`crate::Command::checks_keys`].

@@ -1,5 +1,7 @@
 //! One store's tables and all reads of them. [`crate::transaction`] makes the writes.
 
+mod changes;
+
 use crate::codec::{put_numbers, take_number};
 use crate::limits::SCAN_KEYS_MAX;
 use crate::tree::{Row, Rows, Tree, hash_numbers};

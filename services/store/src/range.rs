@@ -34,6 +34,19 @@ impl KeyRange {
         *key >= *self.start && self.end.as_deref().is_none_or(|end| key < end)
     }
 
+    /// Whether no key can be in the range.
+    #[doc(hidden)]
+    pub fn is_empty(&self) -> bool {
+        !self.contains(&self.start)
+    }
+
+    /// Whether a key can be in both ranges.
+    #[doc(hidden)]
+    pub fn overlaps(&self, other: &KeyRange) -> bool {
+        let start = (&self.start).max(&other.start);
+        self.contains(start) && other.contains(start)
+    }
+
     /// The key, if the range holds exactly one.
     pub fn as_key(&self) -> Option<&[u8]> {
         self.end.as_deref()?.strip_suffix(&[0]).filter(|key| *key == self.start)

@@ -47,13 +47,22 @@ pub struct Service {
     pub(crate) on_deadline: DeadlineHook,
     pub(crate) deadline_allocates: fn(&mut Context<'_>, &[u8]) -> Result<bool>,
     pub(crate) on_resume: fn(&mut Context<'_>) -> Result<()>,
+    pub(crate) raises_revision: bool,
 }
 
 impl Service {
     /// A service without hooks that keeps all history.
     pub const fn new(name: &'static str, commands: &'static [Command]) -> Service {
         let retention = Retention { revisions: 0, age_ms: 0 };
-        Service { name, commands, retention, on_deadline: |_, _| Ok(()), deadline_allocates: |_, _| Ok(false), on_resume: |_| Ok(()) }
+        Service {
+            name,
+            commands,
+            retention,
+            on_deadline: |_, _| Ok(()),
+            deadline_allocates: |_, _| Ok(false),
+            on_resume: |_| Ok(()),
+            raises_revision: false,
+        }
     }
 
     /// Sets the retention of new stores.
@@ -75,6 +84,12 @@ impl Service {
     /// Sets the hook that runs on each store after a restart or promotion, before any write or deadline. It should be O(1).
     pub const fn on_resume(self, on_resume: fn(&mut Context<'_>) -> Result<()>) -> Service {
         Service { on_resume, ..self }
+    }
+
+    /// Declares that clients keep its revisions. Its stores then start at, or are raised and compacted to, [`Context::counter_floor`].
+    #[doc(hidden)]
+    pub const fn raises_revision(self) -> Service {
+        Service { raises_revision: true, ..self }
     }
 
     /// The full name of a command's store: `service` or `service/name`. Its hash slot decides which core owns the store.
@@ -114,6 +129,7 @@ pub struct Command {
     pub(crate) handler: Handler,
     pub(crate) on_cancel: Handler,
     keys: KeyFinder,
+    authorizer_keyword: Option<&'static str>,
     allocation: Option<AllocationFinder>,
 }
 
@@ -135,6 +151,7 @@ impl Command {
             handler,
             on_cancel: |_, _| Ok(Value::Ok),
             keys: |_, _| Ok(()),
+            authorizer_keyword: None,
             allocation: None,
         }
     }
@@ -192,9 +209,21 @@ impl Command {
         }
     }
 
-    /// Lets it call [`Context::authorize`]. Later requests of the connection wait for its reply.
+    /// Lets it call [`Context::authorize`]. Its requests take a slower path to the store, which carries their caller.
     pub const fn checks_keys(self) -> Command {
         Command { needs_authorizer: true, ..self }
+    }
+
+    /// Like [`Command::checks_keys`], for the requests that have `keyword` as an argument.
+    #[doc(hidden)]
+    pub const fn checks_keys_with(self, keyword: &'static str) -> Command {
+        Command { authorizer_keyword: Some(keyword), ..self.checks_keys() }
+    }
+
+    /// Whether a request may call [`Context::authorize`].
+    #[doc(hidden)]
+    pub fn authorizes<'a>(&self, mut args: impl Iterator<Item = &'a [u8]>) -> bool {
+        self.needs_authorizer && self.authorizer_keyword.is_none_or(|keyword| args.any(|arg| arg.eq_ignore_ascii_case(keyword.as_bytes())))
     }
 
     /// Reserves it for a front end that does its own access control, and for unrestricted users. `MONITOR` and the slow log omit it.

@@ -1,9 +1,10 @@
 //! A shard's stores: runs commands and background work on them, and collects the effects to log.
 
+mod floor;
 pub(crate) mod memory;
 
 use crate::codec::put_numbers;
-use crate::context::Cache;
+use crate::context::{Cache, Renewals};
 use crate::limits::{NAME_BYTES_MAX, STORES_MAX};
 use crate::transaction::{self, Op, Transaction};
 use crate::tree::{Leaves, Tree, hash_numbers};
@@ -11,6 +12,7 @@ use crate::{Args, Attempt, Command, Context, Corrupt, Error, Result, Scope, Serv
 use memory::{Accounts, StoreUsage};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 /// Background work per call, in deadlines fired. A slice of compaction counts as half of it.
 const MAINTENANCE_BUDGET: usize = 256;
@@ -51,7 +53,10 @@ pub enum Outcome {
 struct Slot {
     store: Store,
     cache: Cache,
+    renewals: Renewals,
     needs_resume: bool,
+    /// See [`Stores::suspend`].
+    is_suspended: bool,
     /// The values last recorded in [`Stores::schedule`] and [`Stores::accounts`].
     due: Option<u64>,
     usage: StoreUsage,
@@ -75,6 +80,7 @@ pub struct Stores {
     /// Tables of removed stores, which are freed in slices.
     garbage: Vec<Leaves>,
     level: SharedLevel,
+    counter_floor: Arc<AtomicU64>,
 }
 
 impl Stores {
@@ -91,6 +97,7 @@ impl Stores {
             skips_wal_wait: false,
             garbage: Vec::new(),
             level: SharedLevel::default(),
+            counter_floor: Arc::default(),
         }
     }
 
@@ -256,6 +263,24 @@ impl Stores {
         self.ids(|_| true).iter().for_each(|id| self.reindex(id, false));
     }
 
+    /// Stops the background work of the selected stores, whose clients cannot reach them to renew their leases.
+    #[doc(hidden)]
+    pub fn suspend(&mut self, select: impl Fn(&StoreId) -> bool) {
+        for id in self.ids(select) {
+            self.slots.entry(id.clone()).and_modify(|slot| slot.is_suspended = true);
+            self.reschedule(&id, false);
+        }
+    }
+
+    /// Ends [`Stores::suspend`], and schedules the resume hook of the stores that it stopped.
+    #[doc(hidden)]
+    pub fn end_suspension(&mut self) {
+        for id in self.ids(|id| self.slots[id].is_suspended) {
+            self.slots.entry(id.clone()).and_modify(|slot| (slot.is_suspended, slot.needs_resume) = (false, true));
+            self.reschedule(&id, false);
+        }
+    }
+
     /// Whether [`Stores::free_garbage`] has work.
     #[inline]
     pub fn has_garbage(&self) -> bool {
@@ -316,6 +341,7 @@ impl Stores {
     }
 
     fn resume_if_needed(&mut self, id: &StoreId, now: u64) {
+        self.raise_if_needed(id, now);
         if self.slots.get_mut(id).is_some_and(|slot| std::mem::take(&mut slot.needs_resume)) {
             self.reindex(id, false);
             self.write(id, now, self.service(id).on_resume);
@@ -335,11 +361,12 @@ impl Stores {
         attempt: &Attempt,
         body: impl FnOnce(&mut Context<'_>) -> Result<T>,
     ) -> Result<T> {
-        let retention = self.service(id).retention;
+        let (retention, floor) = (self.service(id).retention, self.revision_floor(id));
         let mut created = None;
         let slot = self.slots.get_mut(id).unwrap_or_else(|| {
             let slot = created.insert(Box::<Slot>::default());
-            slot.store.header.retention = retention;
+            let header = &mut slot.store.header;
+            (header.retention, header.revision, header.compacted) = (retention, floor.unwrap_or(1), floor.unwrap_or(0));
             slot
         });
         let (base, name) = (slot.store.revision(), id.split().1);
@@ -349,9 +376,11 @@ impl Stores {
             name,
             now,
             level: self.level.get(),
+            counter_floor: self.counter_floor.load(Ordering::SeqCst),
             is_writable,
             attempt,
             cache,
+            renewals: &mut slot.renewals,
             ops: Vec::new(),
             wait: None,
             destroys: false,
@@ -360,6 +389,7 @@ impl Stores {
         };
         let result = body(&mut ctx);
         self.skips_wal_wait = ctx.skips_wal_wait;
+        ctx.renewals.end_transaction(result.is_ok());
         if ctx.ops.is_empty() {
             if ctx.wakes_waiters {
                 self.reindex(id, false);
@@ -389,7 +419,7 @@ impl Stores {
         let mut effects = Vec::with_capacity(32 + ops.len());
         put_numbers(&mut effects, [base, now]);
         if let Some(slot) = created {
-            Op::SetRetention(retention).encode(&mut effects);
+            [Op::SetRetention(retention)].into_iter().chain(floor.map(Op::Compact)).for_each(|op| op.encode(&mut effects));
             self.slots.insert(id.clone(), slot);
         }
         effects.extend_from_slice(&ops);
@@ -402,7 +432,7 @@ impl Stores {
     fn restore(&mut self, id: &StoreId, change: impl FnOnce(&mut Store) -> Result<bool, Corrupt>) -> Result<(), Corrupt> {
         let slot = self.slots.entry(id.clone()).or_default();
         let is_new = slot.version == 0;
-        (slot.cache, slot.needs_resume, slot.deferred_before) = (None, true, None);
+        (slot.cache, slot.renewals, slot.needs_resume, slot.deferred_before) = (None, Renewals::default(), true, None);
         let result = change(&mut slot.store);
         self.reindex(id, result.unwrap_or(is_new));
         result.map(drop)
@@ -426,7 +456,7 @@ impl Stores {
 
     fn reschedule(&mut self, id: &StoreId, remove: bool) {
         let Some(slot) = self.slots.get_mut(id) else { return };
-        let due = slot.next_work(self.accounts.allowance(id.db)).filter(|_| !remove);
+        let due = slot.next_work(self.accounts.allowance(id.db)).filter(|_| !remove && !slot.is_suspended);
         if due != slot.due {
             if let Some(old) = std::mem::replace(&mut slot.due, due) {
                 self.schedule.remove(&(old, id.clone()));

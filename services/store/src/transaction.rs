@@ -28,6 +28,12 @@ pub(crate) enum Op<'a> {
     Destroy,
     /// Later versioned writes of the transaction get the next revision.
     EndRevision,
+    /// See [`crate::Context::delete_at`].
+    DeleteAt {
+        key: &'a [u8],
+        revision: Revision,
+        now: u64,
+    },
 }
 
 impl<'a> Op<'a> {
@@ -49,6 +55,7 @@ impl<'a> Op<'a> {
             Op::SetRetention(retention) => put(9, &[], &[retention.revisions, retention.age_ms]),
             Op::Destroy => put(10, &[], &[]),
             Op::EndRevision => put(11, &[], &[]),
+            Op::DeleteAt { key, revision, now } => put(20, &[key], &[revision, now]),
         }
     }
 
@@ -68,6 +75,7 @@ impl<'a> Op<'a> {
             9 => Op::SetRetention(Retention { revisions: take_number(input)?, age_ms: take_number(input)? }),
             10 => Op::Destroy,
             11 => Op::EndRevision,
+            20 => Op::DeleteAt { key: take_bytes(input, KEY_BYTES_MAX)?, revision: take_number(input)?, now: take_number(input)? },
             _ => return None,
         })
     }
@@ -125,6 +133,7 @@ impl<'a> Transaction<'a> {
         match op {
             Op::Put { key, value, tag } => self.put(key, value, tag),
             Op::Delete(key) => self.write_version(key, None),
+            Op::DeleteAt { key, revision, now } => self.delete_at(key, revision, now),
             Op::PutRow(key, value) => _ = self.set(Table::Rows, key.to_vec(), Some(value)),
             Op::DeleteRow(key) => _ = self.set(Table::Rows, key.to_vec(), None),
             Op::SetDeadline(id, at) => {
@@ -197,7 +206,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// Writes a row and returns its previous value.
-    fn set(&mut self, table: Table, key: Vec<u8>, value: Option<&[u8]>) -> Option<&[u8]> {
+    pub(crate) fn set(&mut self, table: Table, key: Vec<u8>, value: Option<&[u8]>) -> Option<&[u8]> {
         let old = self.store.tables[table as usize].set(&key, value);
         self.undo.push((table, key, old));
         self.undo.last()?.2.as_deref()

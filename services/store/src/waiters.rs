@@ -26,9 +26,9 @@ struct Group {
     version: u64,
     revision: Revision,
     /// Each waiter's condition, and the revision at which it blocked.
-    waiters: BTreeMap<u64, (Wake, Revision)>,
+    waiters: BTreeMap<u64, (Wait, Revision)>,
     /// The same for [`Wake::RowAvailable`]. They are kept apart so that a poll visits only those that it wakes.
-    consumers: BTreeMap<u64, (Wake, Revision)>,
+    consumers: BTreeMap<u64, (Wait, Revision)>,
 }
 
 impl Group {
@@ -38,7 +38,7 @@ impl Group {
 
     fn available_rows(&self, store: Option<&Store>) -> usize {
         match (self.consumers.values().next(), store) {
-            (Some((Wake::RowAvailable(range), _)), Some(store)) => store.rows(range).len(),
+            (Some((Wait { wake: Wake::RowAvailable(range), .. }, _)), Some(store)) => store.rows(range).len(),
             _ => 0,
         }
     }
@@ -47,18 +47,18 @@ impl Group {
 impl Waiters {
     /// Adds a command that has just asked to wait.
     pub fn insert(&mut self, stores: &Stores, number: u64, id: StoreId, wait: Wait) {
-        let (version, revision) = (stores.version_of(&id), stores.get(&id).map_or(1, Store::revision));
+        let (version, revision) = (stores.version_of(&id), stores.revision_of(&id));
         let group =
             self.groups.entry(id).or_insert_with(|| Group { version, revision, waiters: BTreeMap::new(), consumers: BTreeMap::new() });
         let waiters = if matches!(wait.wake, Wake::RowAvailable(_)) { &mut group.consumers } else { &mut group.waiters };
-        waiters.insert(number, (wait.wake, revision));
+        waiters.insert(number, (wait, revision));
     }
 
     /// Wakes a waiter without a change, such as at its timeout.
     pub fn wake(&mut self, number: u64, id: &StoreId) {
         let Some(group) = self.groups.get_mut(id) else { return };
         let waiter = group.waiters.remove(&number).or_else(|| group.consumers.remove(&number));
-        self.ready.extend(waiter.map(|(_, since)| (number, since.max(group.revision))));
+        self.ready.extend(waiter.map(|(wait, since)| (number, since.max(group.revision).min(wait.quiet_max))));
         if group.is_empty() {
             self.groups.remove(id);
         }
@@ -79,14 +79,14 @@ impl Waiters {
                 return true;
             }
             let store = stores.get(id);
-            let seen = std::mem::replace(&mut group.revision, store.map_or(1, Store::revision));
+            let seen = std::mem::replace(&mut group.revision, stores.revision_of(id));
             let changed = store.and_then(|store| changed_keys(store, seen));
-            let woken = group.waiters.extract_if(.., |_, (wake, _)| match (wake, &changed) {
+            let woken = group.waiters.extract_if(.., |_, (wait, _)| match (&wait.wake, &changed) {
                 (Wake::Keys(ranges), Some(keys)) => ranges.iter().any(|range| contains_any(range, keys)),
                 (Wake::RowDeleted(key), _) => store.is_none_or(|store| store.row(key).is_none()),
                 _ => true,
             });
-            self.ready.extend(woken.map(|(number, (_, since))| (number, since.max(seen))));
+            self.ready.extend(woken.map(|(number, (wait, since))| (number, since.max(seen).min(wait.quiet_max))));
             let available = group.available_rows(store);
             for (number, (_, since)) in std::iter::from_fn(|| group.consumers.pop_first()).take(available) {
                 self.ready.insert(number, since);
@@ -108,10 +108,10 @@ impl Waiters {
     }
 }
 
-/// The sorted keys that changed after revision `seen`. `None` if they are unknown or too many.
+/// The sorted keys that changed after revision `seen`. `None` if they are unknown or too many, or a large delete is yet to add some.
 fn changed_keys(store: &Store, seen: Revision) -> Option<Vec<&[u8]>> {
     let changes = store.changes(seen + 1).ok().filter(|changes| seen <= store.revision() && changes.len() <= SCAN_KEYS_MAX)?;
-    let mut keys: Vec<&[u8]> = changes.map(|change| change.key).collect();
+    let mut keys: Vec<&[u8]> = changes.map(|change| (!change.is_deferred()).then_some(change.key)).collect::<Option<_>>()?;
     keys.sort_unstable();
     Some(keys)
 }

@@ -52,11 +52,32 @@ fn watch(options: &WatchOptions) -> Result<u8, ToolError> {
     };
     let block_ms = BLOCK_MAX.as_millis().to_string();
     loop {
-        let changes = link.call(&[b"KV.WATCH", prefix, b"PREFIX", b"FROM", from.to_string().as_bytes(), b"BLOCK", block_ms.as_bytes()])?;
-        for event in reply::parts(element(&changes, 2)?) {
-            print(if bytes(event, 0)? == b"put" { "put" } else { "delete" }, element(event, 1)?, options.output)?;
-        }
-        from = integer(&changes, 1)?;
+        from = match link.call(&[b"KV.WATCH", prefix, b"PREFIX", b"FROM", from.to_string().as_bytes(), b"BLOCK", block_ms.as_bytes()]) {
+            Ok(changes) => print_events(&changes, options.output)?,
+            Err(error) => print_large_revision(&mut link, prefix, error, options.output)?,
+        };
+    }
+}
+
+/// Returns the next revision to ask for.
+fn print_events(changes: &Value, output: Output) -> Result<i64, ToolError> {
+    for event in reply::parts(element(changes, 2)?) {
+        print(if bytes(event, 0)? == b"put" { "put" } else { "delete" }, element(event, 1)?, output)?;
+    }
+    integer(changes, 1)
+}
+
+/// If `error` reports a revision that is too large for one reply, prints it in pages and returns the next one.
+fn print_large_revision(link: &mut FailoverLink, prefix: &[u8], error: ToolError, output: Output) -> Result<i64, ToolError> {
+    let ToolError::Refused(text) = &error else { return Err(error) };
+    let next = text.strip_prefix("COMPACTED ").filter(|rest| rest.ends_with("with AFTER")).and_then(|rest| rest.split(' ').next());
+    let Some(next) = next.and_then(|next| next.parse::<i64>().ok()) else { return Err(error) };
+    let mut cursor = Vec::new();
+    loop {
+        let page = link.call(&[b"KV.WATCH", prefix, b"PREFIX", b"FROM", (next - 1).to_string().as_bytes(), b"AFTER", &cursor])?;
+        print_events(&page, output)?;
+        let Value::Bulk(last) = element(&page, 3)? else { return Ok(next) };
+        cursor.clone_from(last);
     }
 }
 

@@ -180,9 +180,14 @@ pub(crate) fn may_wait(command: &Command, args: Args<'_>) -> bool {
 #[inline(never)]
 fn takes_blocking_path(command: &Command, args: Args<'_>) -> bool {
     match ServiceCommand::of(command) {
-        Some(service) => service.may_block(args) || service.needs_authorizer(),
+        Some(service) => service.may_block(args) || service.checks_keys(args),
         None => command.patience.is_some_and(|patience| patience.ms(args).is_some()),
     }
+}
+
+/// Whether a request for which [`may_wait`] holds cannot block, and takes that path only to be authorized on its store's core.
+pub(crate) fn only_carries_caller(command: u16, args: Args<'_>) -> bool {
+    ServiceCommand::of(shards::command::COMMANDS_BY_NUMBER[usize::from(command)]).is_some_and(|service| !service.may_block(args))
 }
 
 /// Whether the reply is null.

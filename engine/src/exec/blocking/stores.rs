@@ -65,7 +65,7 @@ impl StoreWaits {
 }
 
 fn needs_authorizer(request: &Request) -> bool {
-    ServiceCommand::of(COMMANDS_BY_NUMBER[usize::from(request.command)]).is_some_and(ServiceCommand::needs_authorizer)
+    ServiceCommand::of(COMMANDS_BY_NUMBER[usize::from(request.command)]).is_some_and(|service| service.checks_keys(request.args()))
 }
 
 impl<K: Kernel> Core<K> {

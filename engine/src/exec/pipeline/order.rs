@@ -4,6 +4,7 @@
 //! sent through this core's queue to itself, and so gets the same or a later position.
 
 use super::{ParsedRequest, Route};
+use crate::exec::blocking::only_carries_caller;
 use crate::exec::executor::Executor;
 use crate::mesh::channels::Mesh;
 use crate::mesh::slot_map::CoreId;
@@ -32,6 +33,7 @@ impl Connection {
         let is_congested = match route {
             Route::Own => false,
             Route::Hop(to) => mesh.is_congested(to) || !self.window_is_open(),
+            Route::Wait(Some(to)) if only_carries_caller(request.command, args) => mesh.is_congested(to) || !self.window_is_open(),
             Route::Wait(Some(to)) if to == me && self.in_flight > 0 => return Err(Stalls::ORDER),
             Route::Wait(Some(to)) if to == me => mesh.has_backlog(),
             _ if self.in_flight == 0 => false,

@@ -1,7 +1,7 @@
 //! Starts and ends the waits of this core's blocked clients.
 
 use super::{BlockedClient, Ended, Search, WaitLocation};
-use crate::exec::blocking::{Client, UnblockReason, WaitRegistration, WaitStep, awaited, is_nothing, moment_after};
+use crate::exec::blocking::{Client, UnblockReason, WaitRegistration, WaitStep, awaited, is_nothing, moment_after, only_carries_caller};
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
@@ -19,6 +19,13 @@ use shards::wire::{Reply, put_request};
 impl<K: Kernel> Core<K> {
     /// Starts a blocking request whose keys are on core `to`, or on several cores if `None`.
     pub(crate) fn begin_wait(&mut self, id: ConnId, to: Option<CoreId>, request: Request, hash: u32, slot: Slot) {
+        // The connection's later requests, such as other clients' on a gateway connection, need not wait for this one's commit.
+        if let Some(to) = to.filter(|_| only_carries_caller(request.command, request.args())) {
+            let Some(conn) = self.clients.get_mut(id) else { return };
+            conn.has_queued_locally |= to == self.id;
+            let ticket = ReplyHandle { conn: id, sequence: conn.reserve_reply() };
+            return self.send_request(ticket, to, self.append_caller(id, request), hash, slot);
+        }
         // An aborted move repeats the request, which must then start from the same IDs.
         if (to.is_none() || self.shared.groups.is_sharded()) && streams::floats(request.args()) {
             return self.pin_and_wait(id, to, request, hash, slot);
@@ -43,7 +50,7 @@ impl<K: Kernel> Core<K> {
     }
 
     fn add_blocked(&mut self, ticket: ReplyHandle, place: WaitLocation, request: &Request) {
-        let request = (self.member.is_member() || can_block(request)).then(|| request.clone());
+        let request = Some(request.clone());
         self.blocked.vigils.insert(ticket.conn, BlockedClient { ticket, place, denial: None, request, is_retrying: false });
     }
 
@@ -66,7 +73,7 @@ impl<K: Kernel> Core<K> {
 
     fn recheck_wait(&mut self, id: ConnId) {
         let (Some(conn), Some(blocked)) = (self.clients.get(id), self.blocked.vigils.get_mut(&id)) else { return };
-        let Some(call) = blocked.request.as_ref().filter(|request| can_block(request)) else { return };
+        let Some(call) = blocked.request.as_ref() else { return };
         let command = COMMANDS_BY_NUMBER[usize::from(call.command)];
         let error = if conn.authenticated {
             let denial = conn.check(call.command, call.args(), call.db, &|name| self.executor.settings.db_meant(name)).err();
@@ -324,9 +331,4 @@ impl<K: Kernel> Core<K> {
         waiting.sort_unstable();
         waiting.into_iter().for_each(|id| self.leave_wait(id, ending));
     }
-}
-
-/// Some service commands take the blocking path only to be authorized.
-fn can_block(request: &Request) -> bool {
-    ServiceCommand::of(COMMANDS_BY_NUMBER[usize::from(request.command)]).is_none_or(|service| service.may_block(request.args()))
 }
