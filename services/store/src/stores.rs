@@ -6,6 +6,7 @@ pub(crate) mod memory;
 use crate::codec::put_numbers;
 use crate::context::{Cache, Renewals};
 use crate::limits::{NAME_BYTES_MAX, STORES_MAX};
+use crate::share::Limit;
 use crate::transaction::{self, Op, Transaction};
 use crate::tree::{Leaves, Tree, hash_numbers};
 use crate::{Args, Attempt, Command, Context, Corrupt, Error, Result, Scope, Service, SharedLevel, Snapshot, Store, Value, Wait, snapshot};
@@ -137,13 +138,21 @@ impl Stores {
         }
         let id = StoreId { db, name: service.store_name(command, args.first().copied()).into() };
         if command.writes {
-            if command.scope == Scope::Named && self.slots.len() >= STORES_MAX && !self.slots.contains_key(&id) {
-                return Err(Error::too_large(format!("a core holds at most {STORES_MAX} stores")));
+            if command.scope == Scope::Named && self.slots.len() >= STORES_MAX && !self.slots.contains_key(&id) && !self.may_add_to(db) {
+                return Err(Error::too_large(format!(
+                    "a core holds at most {STORES_MAX} stores of a namespace, or fewer beside other namespaces"
+                )));
             }
             self.resume_if_needed(&id, now);
         }
         let (value, wait) = self.transact(&id, now, command.writes, attempt, run)?;
         Ok(wait.map_or(Outcome::Reply(value), |wait| Outcome::Wait(id, wait)))
+    }
+
+    /// Whether one more store is within a namespace's share.
+    fn may_add_to(&self, db: u16) -> bool {
+        let held = self.slots.range(StoreId { db, name: Arc::default() }..).take_while(|(id, _)| id.db == db).count();
+        Limit::per_tenant(STORES_MAX).admits(held, self.slots.len(), 1)
     }
 
     /// The Unix time in milliseconds from which [`Stores::maintain`] has work.

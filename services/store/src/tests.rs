@@ -227,3 +227,15 @@ fn a_failed_deadline_hook_is_rolled_back_and_retried() {
     host.advance(1);
     assert_eq!((host.run("list").as_str(), host.stores().due()), ("[[a 1]]", None));
 }
+
+#[test]
+fn a_namespace_leaves_stores_for_others() {
+    static SERVICES: [Service; 1] =
+        [Service::new("test", &[Command::write("put", 2, |ctx, _| ctx.put(b"k", b"v", 0).map(|_| Value::Null)).scope(Scope::Named)])];
+    let mut stores = Stores::new(&SERVICES);
+    let mut put = |db, number: usize| {
+        stores.execute(&SERVICES[0], &SERVICES[0].commands[0], db, &[number.to_string().as_bytes()], 1, &Attempt::default()).is_ok()
+    };
+    assert_eq!((0..).find(|number| !put(1, *number)), Some(limits::STORES_MAX));
+    assert!(put(1, 0) && put(0, 0) && put(2, 0));
+}
