@@ -221,3 +221,19 @@ impl ReplyReader {
         Ok(Some(self.error.take().map_or(Ok(replies), Err)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{caller, pool};
+    use futures_util::future::join_all;
+
+    #[tokio::test]
+    async fn a_reply_that_is_too_deep_fails_only_its_own_call() {
+        let (pool, caller) = (pool("deep"), caller("a"));
+        let commands = [["DEEP"], ["PING"], ["PING"]].repeat(30);
+        let replies = join_all(commands.iter().map(|command| pool.ask(&caller, command))).await;
+        let ok = Ok(Value::Status("OK".to_owned()));
+        assert!(replies.chunks(3).all(|chunk| chunk == [Err(PoolError::Odd), ok.clone(), ok.clone()]), "{replies:?}");
+    }
+}

@@ -15,6 +15,7 @@ mod watch;
 
 pub(crate) use authority::accept_url_authority;
 
+use crate::admission::Admission;
 use crate::pool::Pool;
 use crate::store::{Stores, pb};
 use axum::extract::{Request, State};
@@ -54,7 +55,7 @@ pub(crate) fn router(pool: &Pool, stores: Arc<Stores>, token_secret: Option<&[u8
         auth: auth::Authenticator::new(pool.clone(), token_secret),
         members: members::Members::new(pool.clone()),
         schema: json::Schema::load(),
-        limits: transport::Limits::new(),
+        limits: transport::Limits::new(pool.tenants()),
     };
     Router::new()
         .route("/version", get(async || Json(json!({"etcdserver": VERSION, "etcdcluster": "3.5.0"}))))
@@ -90,11 +91,15 @@ async fn dispatch(api: &Arc<Api>, format: Format, request: Request) -> Result<Re
     let (parts, body) = request.into_parts();
     let unimplemented = || Status::unimplemented(format!("{} is not implemented by Corewheel", parts.uri.path()));
     let method = api.schema.method(parts.uri.path()).ok_or_else(unimplemented)?;
-    let mut call = Call::new(api.clone(), method.clone(), format, &parts, body)?;
+    // Only the methods that need a caller report invalid credentials.
+    let caller = api.auth.caller(&parts).await;
+    let tenant = api.pool.tenants().of_request(caller.as_ref().ok(), &parts.extensions);
+    Admission::charge_request(&parts.extensions, &tenant).await.map_err(error::IntoStatus::into_status)?;
+    let mut call = Call::new(api.clone(), method.clone(), format, &parts, body, &tenant)?;
     if call.requires_leader {
         api.leader.require().await?;
     }
-    let store = || async { api.auth.caller(&parts).await.map(|caller| api.stores.open(caller)) };
+    let store = || caller.map(|caller| api.stores.open(caller));
 
     macro_rules! unary {
         ($request:pat => $handler:expr) => {{
@@ -106,26 +111,26 @@ async fn dispatch(api: &Arc<Api>, format: Format, request: Request) -> Result<Re
         }};
     }
     match method.name() {
-        "Range" => unary!(request => store().await?.range(request)),
-        "Put" => unary!(request => store().await?.put(request)),
-        "DeleteRange" => unary!(request => store().await?.delete(request)),
-        "Txn" => unary!(request => store().await?.txn(request)),
-        "Compact" => unary!(request => store().await?.compact(request)),
-        "Watch" => Ok(call.stream(store().await?, |store, input, output| Box::pin(watch::serve(store, input, output)))),
-        "LeaseGrant" => unary!(request => lease::grant(store().await?, request)),
-        "LeaseRevoke" => unary!(request => lease::revoke(store().await?, request)),
-        "LeaseKeepAlive" => Ok(call.stream(store().await?, |store, input, output| Box::pin(lease::keep_alive(store, input, output)))),
-        "LeaseTimeToLive" => unary!(request => lease::time_to_live(store().await?, request)),
-        "LeaseLeases" => unary!(pb::LeaseLeasesRequest {} => lease::list(store().await?)),
-        "Lock" => unary!(request => concurrency::lock(store().await?, request)),
-        "Unlock" => unary!(request => concurrency::unlock(store().await?, request)),
-        "Campaign" => unary!(request => concurrency::campaign(store().await?, request)),
-        "Proclaim" => unary!(request => concurrency::proclaim(store().await?, request)),
-        "Leader" => unary!(request => concurrency::leader(store().await?, request)),
-        "Observe" => Ok(call.stream(store().await?, |store, input, output| Box::pin(concurrency::observe(store, input, output)))),
-        "Resign" => unary!(request => concurrency::resign(store().await?, request)),
+        "Range" => unary!(request => store()?.range(request)),
+        "Put" => unary!(request => store()?.put(request)),
+        "DeleteRange" => unary!(request => store()?.delete(request)),
+        "Txn" => unary!(request => store()?.txn(request)),
+        "Compact" => unary!(request => store()?.compact(request)),
+        "Watch" => Ok(call.stream(store()?, |store, input, output| Box::pin(watch::serve(store, input, output)))),
+        "LeaseGrant" => unary!(request => lease::grant(store()?, request)),
+        "LeaseRevoke" => unary!(request => lease::revoke(store()?, request)),
+        "LeaseKeepAlive" => Ok(call.stream(store()?, |store, input, output| Box::pin(lease::keep_alive(store, input, output)))),
+        "LeaseTimeToLive" => unary!(request => lease::time_to_live(store()?, request)),
+        "LeaseLeases" => unary!(pb::LeaseLeasesRequest {} => lease::list(store()?)),
+        "Lock" => unary!(request => concurrency::lock(store()?, request)),
+        "Unlock" => unary!(request => concurrency::unlock(store()?, request)),
+        "Campaign" => unary!(request => concurrency::campaign(store()?, request)),
+        "Proclaim" => unary!(request => concurrency::proclaim(store()?, request)),
+        "Leader" => unary!(request => concurrency::leader(store()?, request)),
+        "Observe" => Ok(call.stream(store()?, |store, input, output| Box::pin(concurrency::observe(store, input, output)))),
+        "Resign" => unary!(request => concurrency::resign(store()?, request)),
         "MemberList" => unary!(pb::MemberListRequest {} => api.members.list(&parts)),
-        "Status" => unary!(pb::StatusRequest {} => api.members.status(store().await?)),
+        "Status" => unary!(pb::StatusRequest {} => api.members.status(store()?)),
         "Alarm" => unary!(request => members::alarms(request)),
         "Authenticate" => unary!(request => api.auth.authenticate(&parts, request)),
         _ => Err(unimplemented()),

@@ -3,6 +3,7 @@
 mod health;
 mod store;
 
+use crate::admission::Admission;
 use crate::body_timeout::{Late, pace};
 use crate::caller::{Caller, Proof, TlsInfo};
 use crate::pool::{Pool, PoolError, TIMEOUT};
@@ -14,7 +15,7 @@ use axum::http::{Extensions, HeaderMap};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response;
 use health::HealthService;
-use shards::share::{Limit, Tenant};
+use shards::share::Limit;
 use std::net::SocketAddr;
 use std::time::Duration;
 use store::{Store, wire};
@@ -59,14 +60,17 @@ pub(crate) fn health_service(pool: Pool) -> HealthServer<impl Health> {
 async fn enforce_limits(State((pool, requests)): State<(Pool, Resource)>, request: axum::extract::Request, next: Next) -> Response {
     // The handler reports malformed credentials.
     let caller = read_caller(request.headers(), request.extensions());
-    let origin = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|peer| peer.0.ip());
-    let tenant = caller.map_or_else(|_| Tenant::at(origin), |caller| pool.tenants().of(&caller));
+    let tenant = pool.tenants().of_request(caller.ok().as_ref(), request.extensions());
     // Reflection streams may stay idle.
     let is_store = request.uri().path().starts_with("/kvstore.");
     let (request, late) = if is_store { pace(request) } else { (request, Late::default()) };
     let served = timeout(REQUEST_WITHIN, async {
+        let (parts, body) = request.into_parts();
+        if let Err(error) = Admission::charge_request(&parts.extensions, &tenant).await {
+            return Status::from(error).into_http();
+        }
         let _permit = requests.take(&tenant, 1).await;
-        next.run(request).await
+        next.run(axum::extract::Request::from_parts(parts, body)).await
     });
     match served.await {
         Ok(response) if !late.is_set() => response,

@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+mod admission;
 mod answer;
 pub mod backups;
 mod body_timeout;
@@ -28,6 +29,8 @@ mod scan;
 mod store;
 mod streaming;
 mod tenants;
+#[cfg(test)]
+mod testing;
 mod traces;
 
 #[doc(hidden)]
@@ -38,6 +41,8 @@ pub use certificates::{Certify, Tls};
 pub use config::{Bound, Collector, Config, Listening, Protocol, RcpConfig, Setup};
 pub use pool::{Pool, PoolError};
 
+use ::shards::share::Limit;
+use admission::Connections;
 use backups::Backups;
 use certificates::Certificates;
 use listener::Endpoint;
@@ -51,7 +56,7 @@ use tokio::runtime::Builder;
 /// Connections that may wait to be accepted.
 const BACKLOG: i32 = 1024;
 
-/// Maximum connections per HTTP or gRPC listener, and concurrent HTTP/2 streams on each.
+/// A tenant's connections per HTTP or gRPC listener, and concurrent HTTP/2 streams on each.
 const CONNECTIONS_MAX: usize = 1024;
 const STREAMS_MAX: u32 = 64;
 
@@ -109,22 +114,30 @@ pub fn serve(
             tokio::spawn(traces::export(pool.clone(), collector));
         }
         let certificates = Arc::new(Certificates::new(pool.clone(), certify));
-        let start = |addresses: &[SocketAddr], handler, connections_max| {
-            let endpoint = Endpoint { handler, certificates: certificates.clone(), only_tls: config.only_tls, connections_max };
-            listen(addresses, config.takes_over, &Arc::new(endpoint))
+        let start = |addresses: &[SocketAddr], handler, name, connections_max| {
+            let endpoint = Endpoint { handler, certificates: certificates.clone(), only_tls: config.only_tls };
+            listen(addresses, config.takes_over, &Arc::new(endpoint), || {
+                Connections::new(pool.tenants(), name, Limit::per_tenant(connections_max))
+            })
         };
         let mut bound = Bound::default();
         let stores = store::Stores::new(pool.on_core(setup.store_core));
         let rest = http::router(pool.clone(), stores.clone(), Backups::new(config.backups.clone()));
         let rest = rest.layer(axum::Extension(Arc::new(setup.clone())));
-        bound.standard.http = start(&config.http, listener::http(rest, STREAMS_MAX), CONNECTIONS_MAX)?;
-        bound.standard.grpc = start(&config.grpc, listener::http(grpc::router(pool.clone()), STREAMS_MAX), CONNECTIONS_MAX)?;
+        bound.standard.http = start(&config.http, listener::http(rest, STREAMS_MAX), "http-connections", CONNECTIONS_MAX)?;
+        bound.standard.grpc =
+            start(&config.grpc, listener::http(grpc::router(pool.clone()), STREAMS_MAX), "grpc-connections", CONNECTIONS_MAX)?;
         for (protocol, addresses) in &setup.optional {
             let addresses = match protocol {
-                Protocol::Rcp => start(addresses, rcp::handler(&pool, &setup.rcp), setup.rcp.connections_max.into())?,
+                Protocol::Rcp => start(addresses, rcp::handler(&pool, &setup.rcp), "rcp-connections", setup.rcp.connections_max.into())?,
                 Protocol::Etcd => {
                     let router = etcd::router(&pool, stores.clone(), setup.token_secret.as_deref());
-                    start(addresses, etcd::accept_url_authority(listener::http(router, etcd::STREAMS_MAX)), etcd::CONNECTIONS_MAX)?
+                    start(
+                        addresses,
+                        etcd::accept_url_authority(listener::http(router, etcd::STREAMS_MAX)),
+                        "etcd-connections",
+                        etcd::CONNECTIONS_MAX,
+                    )?
                 }
             };
             bound.optional.insert(*protocol, addresses);
@@ -136,14 +149,19 @@ pub fn serve(
 }
 
 /// Starts listeners and returns their addresses.
-fn listen(wanted: &[SocketAddr], takes_over: bool, endpoint: &Arc<Endpoint>) -> Result<Vec<SocketAddr>, Failure> {
+fn listen(
+    wanted: &[SocketAddr],
+    takes_over: bool,
+    endpoint: &Arc<Endpoint>,
+    connections: impl Fn() -> Connections,
+) -> Result<Vec<SocketAddr>, Failure> {
     let mut taken: Vec<SocketAddr> = Vec::new();
     for addr in wanted {
         // With port 0, all addresses share the port picked for the first.
         let addr = SocketAddr::new(addr.ip(), taken.first().map_or(addr.port(), SocketAddr::port));
         let listener = bind(addr, takes_over).map_err(|error| Failure::Listen(addr, error))?;
         taken.push(listener.local_addr().map_err(|error| Failure::Listen(addr, error))?);
-        tokio::spawn(listener::serve(listener, endpoint.clone()));
+        tokio::spawn(listener::serve(listener, endpoint.clone(), connections()));
     }
     Ok(taken)
 }

@@ -1,5 +1,6 @@
 //! Accepts connections, detects TLS, and enforces connection limits and timeouts.
 
+use crate::admission::{Admission, Connections};
 use crate::caller::TlsInfo;
 use crate::certificates::{Certificates, Tls};
 use axum::Router;
@@ -16,7 +17,6 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
@@ -35,14 +35,12 @@ const HANDSHAKE: u8 = 0x16;
 /// Serves one connection of some protocol.
 pub(crate) type Handler = Arc<dyn Fn(Client) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
 
-/// The protocol and limits of a listener.
+/// The protocol and TLS settings of a listener.
 pub(crate) struct Endpoint {
     pub(crate) handler: Handler,
     pub(crate) certificates: Arc<Certificates>,
     /// Whether plaintext connections are rejected.
     pub(crate) only_tls: bool,
-    /// Further connections wait in the accept queue.
-    pub(crate) connections_max: usize,
 }
 
 /// A TCP or TLS stream.
@@ -55,13 +53,12 @@ pub(crate) struct Client {
     pub(crate) stream: Box<dyn Transport>,
     pub(crate) peer: SocketAddr,
     pub(crate) tls: TlsInfo,
+    pub(crate) admission: Admission,
 }
 
 /// The accept loop.
-pub(crate) async fn serve(listener: TcpListener, endpoint: Arc<Endpoint>) {
-    let places = Arc::new(Semaphore::new(endpoint.connections_max));
+pub(crate) async fn serve(listener: TcpListener, endpoint: Arc<Endpoint>, connections: Connections) {
     loop {
-        let place = places.clone().acquire_owned().await.expect("it is never closed");
         let (stream, peer) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
@@ -70,33 +67,38 @@ pub(crate) async fn serve(listener: TcpListener, endpoint: Arc<Endpoint>) {
                 continue;
             }
         };
+        let Ok(admission) = connections.enter(peer.ip()) else { continue };
         let socket = socket2::SockRef::from(&stream);
         // The options are best effort. Keepalive frees the slot of an idle client whose host has gone.
         let _ = socket.set_tcp_keepalive(&socket2::TcpKeepalive::new().with_time(STUCK_MAX));
         let _ = stream.set_nodelay(true).and_then(|()| socket.set_tcp_user_timeout(Some(STUCK_MAX)));
         let endpoint = endpoint.clone();
         tokio::spawn(async move {
-            if let Ok(Some(client)) = timeout(HEAD_WITHIN, endpoint.open(stream, peer)).await {
-                (endpoint.handler)(client).await;
+            if admission.wait().await.is_ok()
+                && let Ok(Some(client)) = timeout(HEAD_WITHIN, endpoint.open(stream, peer, admission.clone())).await
+            {
+                tokio::select! {
+                    () = (endpoint.handler)(client) => {}
+                    () = admission.refused() => {}
+                }
             }
-            drop(place);
         });
     }
 }
 
 impl Endpoint {
     /// Detects TLS and completes the handshake. Returns `None` if the connection is rejected.
-    async fn open(&self, stream: TcpStream, peer: SocketAddr) -> Option<Client> {
+    async fn open(&self, stream: TcpStream, peer: SocketAddr, admission: Admission) -> Option<Client> {
         let mut first = [0];
         let has_spoken = stream.peek(&mut first).await.ok()? > 0;
         if !has_spoken || first[0] != HANDSHAKE {
-            return (has_spoken && !self.only_tls).then(|| Client { stream: Box::new(stream), peer, tls: TlsInfo::default() });
+            return (has_spoken && !self.only_tls).then(|| Client { stream: Box::new(stream), peer, tls: TlsInfo::default(), admission });
         }
         let Tls { config, user_of } = self.certificates.newest().await?;
         let stream = TlsAcceptor::from(config).accept(stream).await.map_err(|error| log_tls_failure(peer, error)).ok()?;
         let shown = stream.get_ref().1.peer_certificates().and_then(|certificates| certificates.first());
         let user = user_of.zip(shown).and_then(|(user_of, certificate)| user_of(certificate)).map(Arc::from);
-        Some(Client { stream: Box::new(stream), peer, tls: TlsInfo { is_tls: true, user } })
+        Some(Client { stream: Box::new(stream), peer, tls: TlsInfo { is_tls: true, user }, admission })
     }
 }
 
@@ -105,7 +107,7 @@ pub(crate) fn http(router: Router, streams_max: u32) -> Handler {
     Arc::new(move |client| Box::pin(serve_http(router.clone(), streams_max, client)))
 }
 
-async fn serve_http(router: Router, streams_max: u32, Client { stream, peer, tls }: Client) {
+async fn serve_http(router: Router, streams_max: u32, Client { stream, peer, tls, admission }: Client) {
     let mut http = Builder::new(TokioExecutor::new());
     http.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_WITHIN);
     http.http2().timer(TokioTimer::new()).keep_alive_interval(HEAD_WITHIN).max_concurrent_streams(streams_max);
@@ -116,6 +118,7 @@ async fn serve_http(router: Router, streams_max: u32, Client { stream, peer, tls
         on_request.store(true, Relaxed);
         request.extensions_mut().insert(ConnectInfo(peer));
         request.extensions_mut().insert(tls.clone());
+        request.extensions_mut().insert(admission.clone());
         router.call(request)
     });
     let mut served = pin!(http.serve_connection(TokioIo::new(stream), service));

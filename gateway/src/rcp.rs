@@ -5,6 +5,7 @@ mod session;
 mod watch;
 mod wire;
 
+use crate::admission::Admission;
 use crate::caller::Caller;
 use crate::config::RcpConfig;
 use crate::listener::{Client, Handler, Transport};
@@ -46,11 +47,11 @@ pub(crate) fn handler(pool: &Pool, config: &RcpConfig) -> Handler {
     Arc::new(move |client| Box::pin(serve(shared.clone(), client)))
 }
 
-async fn serve(shared: Arc<Shared>, Client { stream, peer, tls }: Client) {
+async fn serve(shared: Arc<Shared>, Client { stream, peer, tls, admission }: Client) {
     let caller =
         Caller { origin: peer, namespace: shared.config.namespace.clone(), proof: tls.proof(), trace: None, until: Instant::now() };
     let session = Session::new(shared.pool.clone(), caller, Subscriptions::new(shared.subscriptions.clone()));
-    let mut connection = Connection { stream, session, decoder: Decoder::default() };
+    let mut connection = Connection { stream, admission, session, decoder: Decoder::default() };
     match connection.run(&shared).await {
         Ok(()) => {}
         Err(Fatal::Io(error)) => return tracing::debug!(%peer, %error, "lost an RCP connection"),
@@ -76,6 +77,7 @@ enum Fatal {
 
 struct Connection {
     stream: Box<dyn Transport>,
+    admission: Admission,
     session: Session,
     decoder: Decoder,
 }
@@ -124,6 +126,8 @@ impl Connection {
             self.session.uses_lines |= self.decoder.has_read_lines();
             let results = self.session.run(operations).await;
             self.send(ids.into_iter().zip(results).map(|(id, result)| wire::response(id, result)).collect::<Vec<_>>()).await?;
+            // One of the requests may have been a login.
+            self.admission.charge(&self.session.tenant()).await?;
         }
         Ok(has_answered)
     }

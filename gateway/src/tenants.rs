@@ -5,9 +5,12 @@
 
 use crate::caller::{Caller, Proof};
 use crate::pool::PoolError;
+use axum::extract::ConnectInfo;
+use axum::http::Extensions;
 use shards::share::{Limit, Permit, REFUSAL_PREFIX, Refusal, Shares, Tenant};
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{BuildHasher, RandomState};
+use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Remembered credentials. Beyond this, the less recently used half is forgotten.
@@ -39,6 +42,11 @@ impl Tenants {
     /// The caller's user if it is known, or else its address.
     pub(crate) fn of(&self, caller: &Caller) -> Tenant {
         self.user(&caller.proof).unwrap_or_else(|| Tenant::at(Some(caller.origin.ip())))
+    }
+
+    /// Like [`Tenants::of`], for an HTTP request whose credentials may be malformed.
+    pub(crate) fn of_request(&self, caller: Option<&Caller>, extensions: &Extensions) -> Tenant {
+        caller.map_or_else(|| Tenant::at(extensions.get::<ConnectInfo<SocketAddr>>().map(|peer| peer.0.ip())), |caller| self.of(caller))
     }
 
     /// The user that `proof` was last found to identify.

@@ -6,6 +6,7 @@ use super::json::ObjectScanner;
 use super::leader;
 use crate::store::{Store, pb};
 use crate::streaming::{self, BodySender};
+use crate::tenants::{Resource, Tenants};
 use axum::Json;
 use axum::body::{Body, BodyDataStream, HttpBody};
 use axum::extract::Request;
@@ -20,12 +21,12 @@ use hyper::body::Frame;
 use prost::Message;
 use prost_types::MethodDescriptorProto;
 use serde_json::json;
+use shards::share::{Limit, Permit, Tenant};
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 use tokio_stream::StreamExt;
 use tonic::Status;
@@ -33,11 +34,11 @@ use tonic::Status;
 /// Size limit for a request message, as in etcd. Its JSON form may be twice as large.
 pub(super) const MESSAGE_BYTES_MAX: usize = 3 * 512 * 1024;
 
-/// Maximum calls in progress, including streams.
-const CALLS_MAX: usize = 32_768;
+/// Calls in progress, including streams.
+const CALLS: Limit = Limit::per_tenant(32_768);
 
 /// Total size of the requests in progress, not counting the small ones.
-const BUDGET_BYTES: usize = 256 * 1024 * 1024;
+const REQUEST_BYTES: Limit = Limit::per_tenant(256 * 1024 * 1024);
 const SMALL_REQUEST_BYTES: usize = 8 * 1024;
 
 /// The size at which a batch of a stream's requests ends.
@@ -54,18 +55,19 @@ const PREFIX_BYTES: usize = 5;
 
 /// Resources shared by all calls.
 pub(super) struct Limits {
-    calls: Arc<Semaphore>,
-    bytes: Arc<Semaphore>,
+    calls: Resource,
+    bytes: Resource,
 }
 
 impl Limits {
-    pub(super) fn new() -> Limits {
-        Limits { calls: Arc::new(Semaphore::new(CALLS_MAX)), bytes: Arc::new(Semaphore::new(BUDGET_BYTES)) }
+    pub(super) fn new(tenants: &Tenants) -> Limits {
+        Limits { calls: tenants.resource("etcd-calls", CALLS), bytes: tenants.resource("etcd-request-bytes", REQUEST_BYTES) }
     }
 }
 
-fn reserve(semaphore: &Arc<Semaphore>, count: usize) -> Result<OwnedSemaphorePermit, Status> {
-    semaphore.clone().try_acquire_many_owned(count as u32).map_err(|_| Status::resource_exhausted(TOO_MANY_REQUESTS))
+/// The error does not name the resource, because clients compare its text with etcd's.
+fn reserve(resource: &Resource, tenant: &Tenant, count: usize) -> Result<Permit, Status> {
+    resource.try_take(tenant, count).map_err(|_| Status::resource_exhausted(TOO_MANY_REQUESTS))
 }
 
 /// The encoding of a call.
@@ -141,9 +143,10 @@ impl Call {
         format: Format,
         parts: &Parts,
         body: Body,
+        tenant: &Tenant,
     ) -> Result<Call, Status> {
         let input = Input {
-            _call: reserve(&api.limits.calls, 1)?,
+            call: reserve(&api.limits.calls, tenant, 1)?,
             budget: None,
             codec: Codec { api, method, format },
             body: futures_util::StreamExt::fuse(body.into_data_stream()),
@@ -197,8 +200,8 @@ pub(super) struct Input {
     deadline: Option<Instant>,
     /// An error that follows the messages of the last batch.
     error: Option<Status>,
-    budget: Option<OwnedSemaphorePermit>,
-    _call: OwnedSemaphorePermit,
+    budget: Option<Permit>,
+    call: Permit,
 }
 
 impl Input {
@@ -264,7 +267,7 @@ impl Input {
             }
             if self.buffer.len() > SMALL_REQUEST_BYTES {
                 self.budget = None;
-                self.budget = Some(reserve(&self.codec.api.limits.bytes, self.buffer.len())?);
+                self.budget = Some(reserve(&self.codec.api.limits.bytes, self.call.tenant(), self.buffer.len())?);
             }
         }
     }
@@ -352,5 +355,20 @@ impl HttpBody for UnaryBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         Poll::Ready(self.0.next().map(Ok))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_leaves_calls_and_request_memory_for_others() {
+        let (limits, [a, b]) = (Limits::new(&Tenants::default()), [b"a", b"b"].map(|name| Tenant::User(name[..].into())));
+        for (resource, whole, largest) in [(&limits.calls, 32_768, 1), (&limits.bytes, 256 << 20, 2 * MESSAGE_BYTES_MAX)] {
+            let _all = reserve(resource, &a, whole).unwrap();
+            assert_eq!(reserve(resource, &a, 1).unwrap_err().message(), TOO_MANY_REQUESTS);
+            assert!(reserve(resource, &b, largest).is_ok());
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! Request limits: body size, timeouts, and protection against cross-origin requests and DNS rebinding.
 
 use super::error::ApiError;
+use crate::admission::Admission;
 use crate::body_timeout::pace;
 use crate::caller::{Caller, TlsInfo};
 use crate::pool::{Pool, PoolError};
@@ -49,7 +50,7 @@ impl Limiter {
             Ok(caller) => caller,
             Err(rejection) if bytes > ANONYMOUS_BODY_BYTES_MAX => return Err(rejection),
             // The handler reports it, unless its route ignores credentials.
-            Err(_) => return Ok(Tenant::at(parts.extensions.get::<ConnectInfo<SocketAddr>>().map(|peer| peer.0.ip()))),
+            Err(_) => return Ok(self.pool.tenants().of_request(None, &parts.extensions)),
         };
         // Only authentication matters here. Permissions are checked when the command runs.
         if bytes > ANONYMOUS_BODY_BYTES_MAX
@@ -58,7 +59,9 @@ impl Limiter {
         {
             return Err(PoolError::Refused(why).into());
         }
-        Ok(self.pool.tenants().of(&caller))
+        let tenant = self.pool.tenants().of(&caller);
+        Admission::charge_request(&parts.extensions, &tenant).await?;
+        Ok(tenant)
     }
 }
 

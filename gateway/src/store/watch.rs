@@ -215,3 +215,37 @@ fn changes(range: &KeyRange, from: i64) -> Command {
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{caller, pool};
+    use tokio::sync::mpsc::unbounded_channel;
+
+    async fn watch(stores: &Arc<Stores>, user: &str) -> Result<Watcher, String> {
+        let watched = stores.open(caller(user)).watch(KeyRange::single("k"), 0, 0, unbounded_channel().0).await;
+        watched.map(|(watcher, _)| watcher).map_err(|error| error.to_string())
+    }
+
+    #[tokio::test]
+    async fn a_user_leaves_watchers_for_others() {
+        let stores = Stores::new(pool("watchers"));
+        let first = watch(&stores, "a").await.unwrap();
+        let _rest = stores.feeds.watchers.try_take(first._permit.tenant(), WATCHERS.each() - 1).unwrap();
+        assert!(watch(&stores, "a").await.is_err_and(|why| why.starts_with("LIMIT share of watchers")));
+        assert!(watch(&stores, "b").await.is_ok());
+        drop(first);
+        assert!(watch(&stores, "a").await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_user_leaves_dedicated_connections_for_the_feeds_of_others() {
+        let stores = Stores::new(pool("feeds"));
+        stores.pool.ask(&caller("a"), &["PING"]).await.unwrap();
+        let held: Vec<_> = std::iter::from_fn(|| stores.pool.reserve_dedicated(&caller("a")).ok()).collect();
+        assert_eq!(held.len(), 4096);
+        assert!(watch(&stores, "a").await.is_err_and(|why| why.starts_with("LIMIT share of dedicated-connections")));
+        assert!(stores.pool.ask_blocking(&caller("a"), &["PING"]).await.is_err_and(|error| error.code() == "LIMIT"));
+        assert!(held[0].ask_blocking(&caller("a"), &["PING"]).await.is_ok() && watch(&stores, "b").await.is_ok());
+    }
+}
