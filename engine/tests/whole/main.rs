@@ -48,6 +48,8 @@ mod sealed;
 mod serve;
 /// Several cores and clients at once: order, and commands on many keys.
 mod several;
+/// Limits that tenants share.
+mod shares;
 /// The snapshot that precedes a shutdown.
 mod shutdown;
 /// Requests that took long, of all cores.
