@@ -1,13 +1,14 @@
 //! Splits TAG and TEXT values into terms. Documents and queries use the same rules.
 
 use std::borrow::Cow;
+use unicode_segmentation::UnicodeSegmentation;
 
 /// How a field's value becomes terms.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Tokenizer {
     /// Split at the separator, and trimmed.
     Tags { separator: u8, is_case_sensitive: bool },
-    /// Runs of letters, digits and underscores.
+    /// Runs of letters, digits and underscores, with their combining marks and joiners.
     Words,
 }
 
@@ -20,8 +21,7 @@ impl Tokenizer {
                 value.split(|byte| *byte == separator).map(<[u8]>::trim_ascii).filter_map(term).for_each(visit);
             }
             Tokenizer::Words => {
-                let words = value.utf8_chunks().flat_map(|chunk| chunk.valid().split(|c: char| !c.is_alphanumeric() && c != '_'));
-                words.map(str::as_bytes).filter_map(term).for_each(visit);
+                value.utf8_chunks().flat_map(|chunk| words(chunk.valid())).map(str::as_bytes).filter_map(term).for_each(visit);
             }
         }
     }
@@ -43,5 +43,35 @@ impl Tokenizer {
         let mut joined = String::from(" ");
         self.each(value, |term| joined.extend([&*String::from_utf8_lossy(&term), " "]));
         joined
+    }
+}
+
+/// Splits at the grapheme clusters that do not start with a word character. Some of the pieces are empty.
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    let is_word = |c: char| c.is_alphanumeric() || c == '_';
+    let (ascii, other) = if text.is_ascii() { (text, "") } else { ("", text) };
+    let separators = other.grapheme_indices(true).filter(move |(_, cluster)| !cluster.starts_with(is_word));
+    let pieces = separators
+        .chain([(other.len(), "")])
+        .scan(0, move |start, (end, separator)| Some(&other[std::mem::replace(start, end + separator.len())..end]));
+    ascii.split(move |c| !is_word(c)).chain(pieces)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn combining_marks_stay_in_their_word() {
+        for (text, words) in [
+            ("ข่าว ข้าว", " ข่าว ข้าว "),
+            ("பல, பல்.", " பல பல் "),
+            ("हिन्दी।भाषा", " हिन्दी भाषा "),
+            ("Cafe\u{301}s—cafe", " cafe\u{301}s cafe "),
+            ("می\u{200c}خواهم", " می\u{200c}خواهم "),
+            ("é-1_2 ❤\u{fe0f}x \u{301}y", " é 1_2 x y "),
+        ] {
+            assert_eq!(Tokenizer::Words.joined(text.as_bytes()), words);
+        }
     }
 }
