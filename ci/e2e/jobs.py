@@ -367,6 +367,10 @@ class Jobs(unittest.TestCase):
             self.assertEqual(
                 tool(port, "get q 2 --wait", status=1)[0]["error"], "exit status: 1"
             )
+            self.assertEqual(tool(port, "add long output"), [1])
+            tool(port, "work long --until-empty", "--", "head", "-c", "3M", "/dev/zero")
+            job = tool(port, "get long 1 --wait")[0]
+            self.assertEqual((job["attempt"], job["result"]), (1, None))
             self.assertEqual(tool(port, "add q c"), [3])
             worker = subprocess.Popen(
                 command_line(port, "work q --lease 1s", "--", "sleep", "600")

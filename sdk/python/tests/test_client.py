@@ -92,25 +92,30 @@ class ClientTest(unittest.TestCase):
     def test_worker(self) -> None:
         queue, stop, cancelled = self.client.queue("work"), threading.Event(), Queue[bool]()
 
-        def handle(job: Attempt) -> bytes:
+        def handle(job: Attempt) -> object:
+            if job.payload in results:
+                return results[job.payload]
             if job.payload == b"cancel":
                 queue.cancel(job.id)
                 cancelled.put(job.lost.wait(TIMEOUT_S))
             elif job.payload == b"slow":
                 job.lost.wait(5)
-            elif job.attempt == 1:
+            elif job.attempt == 1 or job.payload == b"broken":
                 raise ValueError("flaky")
-            return bytes(2 << 20) if job.payload == b"huge" else job.payload
+            return job.payload
 
+        results = {b"true": True, b"dict": {"sent": 1}, b"object": object(), b"huge": bytes(2 << 20), b"generator": (n for n in [1])}
         worker = threading.Thread(target=lambda: queue.work(handle, concurrency=3, lease_ms=4000, stop=stop))
         worker.start()
         self.addCleanup(worker.join)
         self.addCleanup(stop.set)
-        ids = [queue.add(payload, max_attempts=2, backoff_ms=1) for payload in ("slow", "cancel", "flaky", "huge")]
+        ids = [queue.add(payload, max_attempts=2, backoff_ms=1) for payload in (b"slow", b"cancel", b"flaky", b"broken", *results)]
         jobs = [job for id in ids if (job := queue.get(id, wait_ms=LONG_MS))]
         expected = [("completed", 1, b"slow"), ("cancelled", 1, None), ("completed", 2, b"flaky"), ("dead", 2, None)]
+        expected += [("completed", 1, result) for result in (b"true", b'{"sent":1}', None, None)] + [("dead", 2, None)]
         self.assertEqual([(job.state, job.attempt, job.result) for job in jobs], expected)
-        self.assertIn("TOOLARGE", str(jobs[3].error))
+        self.assertEqual(jobs[3].error, "ValueError: flaky")
+        self.assertIn("has not run", str(jobs[-1].error))
         self.assertTrue(cancelled.get(timeout=TIMEOUT_S) and queue.retry(ids[3]))
 
     def test_schedules_and_bad_jobs(self) -> None:

@@ -49,7 +49,16 @@ export interface WorkOptions {
   onCompleted?: (attempt: Attempt) => unknown;
 }
 
-type Handler = (attempt: Attempt) => Bytes | void | Promise<Bytes | void>;
+type Handler = (attempt: Attempt) => unknown;
+
+const RESULT_BYTES_MAX = 1 << 20;
+
+function encodeResult(result: unknown): Buffer | null {
+  if (result === null || result === undefined) return null;
+  const encoded = Buffer.from(result instanceof Uint8Array || typeof result === "string" ? result : JSON.stringify(result));
+  if (encoded.length > RESULT_BYTES_MAX) throw new RangeError(`it has ${encoded.length} bytes; the limit is ${RESULT_BYTES_MAX}`);
+  return encoded;
+}
 type Claim = [id: Integer, token: Integer, payload: Buffer, attempt: Integer];
 type RawJob = { state: Buffer; payload: Buffer; attempt: Integer; result: Buffer | null; error: Buffer | null };
 
@@ -103,8 +112,9 @@ export class Queue {
   }
 
   /**
-   * Runs jobs until the signal aborts, then finishes those in progress. The handler's return value is the job's result, and an
-   * exception fails the attempt. An error such as NOPERM stops the worker and is thrown.
+   * Runs jobs until the signal aborts, then finishes those in progress. Returning completes the job, and an exception fails the
+   * attempt. The return value is stored as the result: bytes and text as they are, and other values as JSON. One that cannot be
+   * stored is dropped with a warning. An error such as NOPERM stops the worker and is thrown.
    */
   async work(handler: Handler, { concurrency = 1, leaseMs = TTL_MS, signal, onCompleted }: WorkOptions = {}): Promise<void> {
     if (!(concurrency >= 1)) throw new RangeError("concurrency must be at least 1");
@@ -127,16 +137,20 @@ export class Queue {
   }
 
   private async process(attempt: Attempt, handler: Handler): Promise<boolean> {
+    let result: unknown;
     try {
-      const result = (await handler(attempt)) ?? null;
+      result = await handler(attempt);
       // The handler may have stopped early, although a failover kept its token valid.
       attempt.lost.throwIfAborted();
-      if (result !== null && typeof result !== "string" && !Buffer.isBuffer(result))
-        throw new TypeError("a result must be a string or Buffer");
-      return await this.report("JOB.ACK", attempt, options({ RESULT: result }));
     } catch (error) {
       await this.report("JOB.FAIL", attempt, ["ERROR", String(error)]);
       return false;
+    }
+    try {
+      return await this.report("JOB.ACK", attempt, options({ RESULT: encodeResult(result) }));
+    } catch (error) {
+      this.transport.warn(new Error(`job ${attempt.id} of ${this.name}: the result is not stored: ${String(error)}`));
+      return await this.report("JOB.ACK", attempt, []);
     }
   }
 

@@ -95,21 +95,24 @@ test("a lock renews itself and reports its loss", async () => {
 
 test("worker", async () => {
   const [queue, stop] = [client.queue("work"), new AbortController()];
+  const results: Record<string, unknown> = { true: true, object: { sent: 1 }, bigint: 1n, huge: Buffer.alloc(2 << 20) };
   async function handle({ id, payload, attempt, lost }: Attempt) {
+    if (String(payload) in results) return results[String(payload)];
     if (String(payload) === "cancel") await queue.cancel(id).then(() => aborted(lost));
     else if (String(payload) === "slow") await sleep(5000);
-    else if (attempt === 1) throw new Error("flaky");
-    return String(payload) === "huge" ? Buffer.alloc(2 << 20) : payload;
+    else if (attempt === 1 || String(payload) === "broken") throw new Error("flaky");
+    return payload;
   }
   const worker = queue.work(handle, { concurrency: 3, leaseMs: 4000, signal: stop.signal });
   const run = async (payload: string) =>
     (await queue.get(await queue.add(payload, { maxAttempts: 2, backoffMs: 1 }), { waitMs: LONG_MS }))!;
-  const jobs = await Promise.all(["slow", "cancel", "flaky", "huge"].map(run));
+  const jobs = await Promise.all(["slow", "cancel", "flaky", "broken", ...Object.keys(results)].map(run));
   stop.abort();
   await worker;
   const outcomes = jobs.map((job) => `${job.state} ${job.attempt} ${job.result}`);
-  deepEqual(outcomes, ["completed 1 slow", "cancelled 1 null", "completed 2 flaky", "dead 2 null"]);
-  match(String(jobs[3].error), /TOOLARGE/);
+  deepEqual(outcomes.slice(0, 4), ["completed 1 slow", "cancelled 1 null", "completed 2 flaky", "dead 2 null"]);
+  deepEqual(outcomes.slice(4), ["completed 1 true", 'completed 1 {"sent":1}', "completed 1 null", "completed 1 null"]);
+  match(String(jobs[3].error), /flaky/);
   ok(await queue.retry(jobs[3].id));
 });
 

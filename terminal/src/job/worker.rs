@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use shards::wire::Value;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use std::ffi::OsString;
-use std::io::Write;
+use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -19,11 +19,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 pub(super) const HELP: &str = "The program reads the payload from standard input, and gets COREWHEEL_JOB_ID and COREWHEEL_JOB_ATTEMPT.
-If it exits with status 0, its standard output is the result. Otherwise the attempt fails.
+If it exits with status 0, the job is complete. Otherwise the attempt fails.
+Its standard output is the result, which is dropped with a warning if it exceeds 1 MiB or the server is full.
 It is killed if the job is cancelled or the lease is lost.
 SIGINT or SIGTERM stops the worker after the current job; a second signal kills the program.";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+type Output = io::Result<Vec<u8>>;
 
 #[derive(Args)]
 pub(super) struct Work {
@@ -91,23 +94,35 @@ impl Worker<'_> {
             .inspect_err(|error| _ = request("JOB.FAIL").option("ERROR", Some(error)).call(self.link))?;
         let outcome = self.supervise(&mut child, payload.to_vec(), &request("JOB.HEARTBEAT")).inspect_err(|_| kill(&mut child))?;
         match outcome {
-            Ok(result) => request("JOB.ACK").arg("RESULT").arg(result).call(self.link).map(|_| eprintln!("job {id} completed")),
+            Ok(output) => {
+                let result = output.map_err(|error| ToolError::Refused(error.to_string()));
+                match result.and_then(|result| request("JOB.ACK").arg("RESULT").arg(result).call(self.link)) {
+                    Err(ToolError::Refused(why)) if !why.starts_with("STALE") => {
+                        eprintln!("job {id}: the result is not stored: {why}");
+                        request("JOB.ACK").call(self.link)
+                    }
+                    reply => reply,
+                }
+                .map(|_| eprintln!("job {id} completed"))
+            }
             Err(error) => request("JOB.FAIL").arg("ERROR").arg(&error).call(self.link).map(|_| eprintln!("job {id} failed: {error}")),
         }
     }
 
     /// Returns the program's output, or why it failed.
-    fn supervise(&mut self, child: &mut Child, payload: Vec<u8>, heartbeat: &Request) -> Result<Result<Vec<u8>, String>, ToolError> {
-        let (mut stdin, stdout) = child.stdin.take().zip(child.stdout.take()).expect("both are piped");
+    fn supervise(&mut self, child: &mut Child, payload: Vec<u8>, heartbeat: &Request) -> Result<Result<Output, String>, ToolError> {
+        let (mut stdin, mut stdout) = child.stdin.take().zip(child.stdout.take()).expect("both are piped");
         // The program need not read its input, so a write error is ignored.
         thread::spawn(move || stdin.write_all(&payload));
-        let (reader, mut renewed_at) = (thread::spawn(move || read_limited(stdout)), Instant::now());
+        // The rest of a long output is read too, or the program would be killed by SIGPIPE.
+        let reader = thread::spawn(move || read_limited(&mut stdout).inspect_err(|_| _ = io::copy(&mut stdout, &mut io::sink())));
+        let mut renewed_at = Instant::now();
         while self.count_signals() < 2 {
             if reader.is_finished()
                 && let Some(status) = child.try_wait().map_err(ToolError::step("cannot wait for the program"))?
             {
-                let output = reader.join().expect("reading does not panic").map_err(|error| format!("cannot read the result: {error}"));
-                return Ok(output.and_then(|output| if status.success() { Ok(output) } else { Err(status.to_string()) }));
+                let output = reader.join().expect("reading does not panic");
+                return Ok(if status.success() { Ok(output) } else { Err(status.to_string()) });
             }
             if renewed_at.elapsed() >= self.options.lease / 3 {
                 renewed_at = Instant::now();

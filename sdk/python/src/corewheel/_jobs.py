@@ -1,5 +1,7 @@
 """Job queues and workers."""
 
+import inspect
+import json
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
@@ -37,7 +39,18 @@ class Attempt(NamedTuple):
     lost: Signal
 
 
-Handler = Callable[[Attempt], str | bytes | None]
+Handler = Callable[[Attempt], object]
+RESULT_BYTES_MAX = 1 << 20
+
+
+def encode_result(result: object) -> bytes | None:
+    if result is None:
+        return None
+    if not isinstance(result, bytes | bytearray | memoryview):
+        result = (result if isinstance(result, str) else json.dumps(result, separators=(",", ":"))).encode()
+    if len(encoded := bytes(result)) > RESULT_BYTES_MAX:
+        raise ValueError(f"it has {len(encoded)} bytes; the limit is {RESULT_BYTES_MAX}")
+    return encoded
 
 
 def policy_options(
@@ -105,8 +118,9 @@ class Queue:
     ) -> None:
         """Runs jobs on threads until `stop` is set, then finishes those in progress.
 
-        The handler's return value is the job's result, and an exception fails the attempt. `on_completed` runs once the server
-        has accepted a result. An error such as NOPERM sets `stop` and is raised.
+        Returning completes the job, and an exception fails the attempt. The return value is stored as the result: bytes and text as
+        they are, and other values as JSON. One that cannot be stored is dropped with a warning. `on_completed` runs once the server
+        has accepted the completion. An error such as NOPERM sets `stop` and is raised.
         """
         stopped = stop or Event()
 
@@ -133,17 +147,22 @@ class Queue:
     def _process(self, attempt: Attempt, handler: Handler) -> bool:
         try:
             result = handler(attempt)
+            if inspect.iscoroutine(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+                raise TypeError("the handler's body has not run; it must be an ordinary function, without async or yield")
             # The handler may have stopped early, although a failover kept its token valid.
             if attempt.lost.is_set():
                 raise CorewheelError("STALE", "the worker lost its lease")
-            # A heartbeat that followed the acknowledgement would be refused and logged as a loss.
-            attempt.lost.set()
-            return self._report("JOB.ACK", attempt, options(RESULT=result))
         except Exception as error:
-            self._report("JOB.FAIL", attempt, ["ERROR", f"{type(error).__name__}: {error}"])
+            self._report("JOB.FAIL", attempt, ["ERROR", f"{type(error).__name__}: {error}".encode(errors="replace")])
             return False
         finally:
+            # A heartbeat that followed the acknowledgement would be refused and logged as a loss.
             attempt.lost.set()
+        try:
+            return self._report("JOB.ACK", attempt, options(RESULT=encode_result(result)))
+        except Exception as error:
+            log.warning("job %s of %s: the result is not stored: %s", attempt.id, self.name, error)
+            return self._report("JOB.ACK", attempt, [])
 
     def _report(self, command: str, attempt: Attempt, arguments: list[Argument]) -> bool:
         try:
