@@ -1,5 +1,6 @@
 """What a failed, refused or interrupted import leaves in the target, and what it reports."""
 
+import hashlib
 import signal
 import subprocess
 import sys
@@ -44,6 +45,35 @@ def case_missing_database(ours: Server) -> None:
     path = aof(ours, "database.aof", resp.encode(["SELECT", 99]) + resp.encode(["SET", "k", "wrong"]))
     assert "no database 99" in tool("import", path, "--to", url(ours), code=1)
     assert (run(ours, "GET k"), run(ours, "PEXPIRETIME k")) == (b"v", LATER), run(ours, "GET k")
+
+
+def case_logged_scripts(ours: Server) -> None:
+    """Scripts run in order with other writes, and their keys do not expire during the import."""
+    add = "redis.call('incrby', KEYS[1], 7) redis.call('set', 'undeclared', 1) redis.call('pexpireat', KEYS[2], ARGV[1])"
+    double = "redis.call('set', 'copy', redis.call('get', KEYS[1]) * 2) redis.call('set', 'suspended', redis.call('pexpiretime', 'm'))"
+    commands = [["SET", "m", 1], ["SET", "undeclared", 0], ["EVAL", add, 2, "n", "m", LATER], ["INCR", "n"], ["SCRIPT", "LOAD", double]]
+    commands += [["MULTI"], ["EVALSHA", hashlib.sha1(double.encode()).hexdigest(), 1, "n"], ["EXEC"], ["SCRIPT", "FLUSH"]]
+    report = tool("import", aof(ours, "scripts.aof", b"".join(map(resp.encode, commands))), "--to", url(ours))
+    assert "verified: 1 keys; 5 more could not be compared" in report, report
+    assert (run(ours, "MGET n copy undeclared"), run(ours, "PEXPIRETIME m")) == ([b"8", b"16", b"1"], LATER)
+    assert int(run(ours, "GET suspended")) > LATER
+    assert "command EVAL" in tool("import", aof(ours, "failing.aof", resp.encode(["EVAL", "error('no')", 0])), "--to", url(ours), code=3)
+
+
+def case_export_names_omitted_data(ours: Server) -> None:
+    def export() -> list[str]:
+        report = tool("export", "jsonl", Path(ours.folder.name, "keys.jsonl"), "--force", "--from", url(ours))
+        return sorted(line.removeprefix("warning: not exported: ") for line in report.splitlines() if "not exported" in line)
+
+    assert export() == []
+    with ours.client() as client:
+        client.call("SELECT", 3)
+        client.call("FUNCTION", "LOAD", "#!lua name=one\nredis.register_function('one', function() return 1 end)")
+        for command in ("KV.PUT k v", "LEASE.GRANT 600000", "JOB.ADD mail hello", "FT.CREATE words SCHEMA word TEXT"):
+            assert not isinstance(client.call(*command.split()), resp.Error), command
+        assert not isinstance(client.call("SM.DEFINE", "door", 1, '{"states":["shut"],"initial":"shut","transitions":[]}'), resp.Error)
+    kinds = ("job queues", "leases and locks", "search indexes", "state machines", "versioned keys")
+    assert export() == ["function libraries, which only the rdb format holds", *(f"{kind} in database 3" for kind in kinds)]
 
 
 def case_restricted_user(ours: Server) -> None:
@@ -101,6 +131,6 @@ def case_refused_resume(ours: Server) -> None:
 
 if __name__ == "__main__":
     CASES = [case_non_empty_target, case_restricted_user, case_failed_restore, case_damaged_file, case_interrupted_file,
-             case_refused_resume, case_missing_database]
+             case_refused_resume, case_missing_database, case_logged_scripts, case_export_names_omitted_data]
     with Server([PROGRAM, "server"]) as corewheel:
         sys.exit(run_cases("import failures", CASES, sys.argv[1:], corewheel))

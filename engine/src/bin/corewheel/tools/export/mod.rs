@@ -3,6 +3,7 @@
 //! Keys are read with `SCAN`, so the file is not a point-in-time snapshot. It is synced and read back before it is renamed into place.
 
 pub(crate) mod formats;
+mod omitted;
 
 use super::import::probe::scan_page;
 use super::import::report::columns;
@@ -100,6 +101,8 @@ pub(crate) fn run(options: ExportOptions) -> ExitCode {
         if peer.info("replication").is_ok_and(|info| info.contains("sharding_group1:")) {
             eprintln!("warning: the source is one group of a sharded cluster; export each group's leader to get all keys");
         }
+        let is_corewheel = peer.info("server")?.lines().any(|line| line.starts_with("corewheel_version:"));
+        let omitted = if is_corewheel { omitted::find(&mut peer, options.format)? } else { Vec::new() };
         let draft = Draft::of(&options.file);
         let output = draft.open()?;
         let progress = Progress::new("export", None, options.quiet);
@@ -126,11 +129,16 @@ pub(crate) fn run(options: ExportOptions) -> ExitCode {
         if options.format == Format::Rdb {
             export.libraries()?;
         }
-        if !export.databases()? {
+        if !export.databases(is_corewheel)? {
             println!("stopped; nothing was written");
             return Ok(Outcome::Stopped);
         }
-        export.finish(draft, options.format)
+        let outcome = export.finish(draft, options.format)?;
+        omitted.iter().for_each(|kind| eprintln!("warning: not exported: {kind}"));
+        if is_corewheel {
+            println!("an export holds no users or namespace definitions; `corewheel backup` saves all kinds of data");
+        }
+        Ok(outcome)
     })
 }
 
@@ -273,8 +281,7 @@ impl Export {
     }
 
     /// Writes every database. False if it was stopped.
-    fn databases(&mut self) -> Result<bool, ToolError> {
-        let scans_once = self.peer.info("server")?.lines().any(|line| line.starts_with("corewheel_version:"));
+    fn databases(&mut self, scans_once: bool) -> Result<bool, ToolError> {
         for (db, keys) in self.peer.key_counts()? {
             self.seen = (!scans_once).then(|| Seen { keyed: Default::default(), keys: HashSet::new() });
             self.peer.demand(&[b"SELECT", db.to_string().as_bytes()])?;

@@ -56,6 +56,8 @@ impl Commands {
                 let raw = request(&[b"DEL", key]);
                 with_args(&raw, |args| self.write(&raw, args, target))?;
             }
+            CommandClass::Unusable(_) if is_script(args) || is_subcommand(args, b"LOAD") => self.write(raw, args, target)?,
+            CommandClass::Unusable(_) if is_subcommand(args, b"FLUSH") => {}
             CommandClass::Unusable(reason) => target.skip(self.db, args, reason),
         }
         Ok(false)
@@ -70,6 +72,15 @@ impl Commands {
         writes.push((self.db, raw.to_vec()));
         Ok(())
     }
+}
+
+/// Redis 4 and older log a script itself instead of its effects, as later versions could until 7.0.
+pub(super) fn is_script(args: Args<'_>) -> bool {
+    args.len() > 2 && [&b"EVAL"[..], b"EVALSHA"].iter().any(|name| args.get(0).eq_ignore_ascii_case(name))
+}
+
+fn is_subcommand(args: Args<'_>, of_script: &[u8]) -> bool {
+    args.len() > 1 && args.get(0).eq_ignore_ascii_case(b"SCRIPT") && args.get(1).eq_ignore_ascii_case(of_script)
 }
 
 pub(super) fn request(args: &[&[u8]]) -> Vec<u8> {

@@ -5,6 +5,7 @@
 //! The state lives in the keys themselves: it follows `RENAME`, `COPY` and `SWAPDB`, survives a restart, and needs no memory here.
 
 use super::Import;
+use super::commands::is_script;
 use super::probe::{Scan, query, select};
 use crate::tools::{ToolError, now_ms};
 use engine::psync::upstream::{Answer, replay_arguments};
@@ -25,6 +26,12 @@ const _: () = assert!(SUSPENDED.end < 1 << 46, "HPEXPIREAT must accept a suspend
 const LIVE_WINDOW_MS: u64 = 60 * 60 * 1000;
 /// How long the scan that advances the horizon may delay the stream at a time.
 const SCAN_SLICE: Duration = Duration::from_millis(20);
+
+/// Adds `ARGV[2]` to the expiry times of the keys that are before `ARGV[1]`.
+const SUSPEND_KEYS: &[u8] = b"for _, key in ipairs(KEYS) do
+    local at = redis.call('PEXPIRETIME', key)
+    if at > 0 and at < tonumber(ARGV[1]) then redis.call('PEXPIREAT', key, at + ARGV[2]) end
+end";
 
 /// Which expiry times are suspended. Part of the position file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -153,6 +160,9 @@ impl Import {
 
     /// Sends a write of the command stream.
     pub(super) fn replay(&mut self, db: u32, original: Args<'_>) -> Result<(), ToolError> {
+        if is_script(original) {
+            return self.replay_script(db, original);
+        }
         let name = original.get(0).to_ascii_uppercase();
         let (mut payload, time_text, count_text);
         // A file may not come from a server, so its GT and LT conditions are evaluated.
@@ -182,6 +192,19 @@ impl Import {
             args[time.index] = time_text.as_bytes();
         }
         self.pipeline.command(db, &args, &mut self.position.tally)
+    }
+
+    /// Runs a script, then suspends the expiry times that it has given to its declared keys.
+    fn replay_script(&mut self, db: u32, script: Args<'_>) -> Result<(), ToolError> {
+        let args: Vec<&[u8]> = script.iter_from(0).collect();
+        self.pipeline.command(db, &args, &mut self.position.tally)?;
+        let (keys, soon_ms) = (count_at(&args, 2).and_then(|count| args.get(3..3 + count)).unwrap_or_default(), now_ms() + 60_000);
+        if keys.is_empty() || self.suspend(db, soon_ms) == soon_ms {
+            return Ok(());
+        }
+        let [horizon, offset] = [self.position.suspension.horizon_ms, OFFSET_MS].map(|ms| ms.to_string());
+        let request = [&[b"EVAL", SUSPEND_KEYS, args[2]], keys, &[horizon.as_bytes(), offset.as_bytes()]].concat();
+        self.pipeline.require(db, &request, &mut self.position.tally)
     }
 
     /// Evaluates a GT or LT option on real times, which the target cannot do. Removes the option and the fields that fail it, and

@@ -400,6 +400,10 @@ impl Import {
             Item::About { name: b"aof-preamble" | b"aof-base", value: b"1" } => {
                 self.position.suspension.horizon_ms = expiry::HORIZON_MAX_MS
             }
+            // A later `EVALSHA` may name it.
+            Item::About { name: b"lua", value } if self.position.suspension.horizon_ms > 0 => {
+                self.pipeline.command(self.position.db, &[b"SCRIPT", b"LOAD", value], tally)?
+            }
             Item::About { .. } | Item::Sizes { .. } => {}
             Item::Library(code) => self.pipeline.library(code, self.replace, tally)?,
             Item::ModuleData => tally.skip("module data", "modules are not supported"),

@@ -3,7 +3,7 @@
 //! The files are replayed into a shard in this process whose clock stands at zero, so nothing expires, as when Redis loads them. This is
 //! independent of how the importer suspends expiry. Large inputs are sampled by key hash to bound memory.
 
-use super::commands::{Replay, request, with_args};
+use super::commands::{Replay, is_script, request, with_args};
 use super::expiry::TimeArgument;
 use super::verify::{KeyState, hash};
 use crate::tools::ToolError;
@@ -25,12 +25,14 @@ pub(super) struct Reference {
     pub(super) one_in: u64,
     /// Sampled keys whose state depends on an unsampled key, the clock or chance.
     unknown: HashSet<Vec<u8>>,
+    /// A script was not run here, and may have changed any key.
+    pub(super) skipped_script: bool,
 }
 
 impl Reference {
     pub(super) fn new(input_bytes: u64, db_count: u16) -> Reference {
         let shard = Shard::new(ShardConfig { key_seed: KeySeed::new(crate::tools::now_ms()), chance_seed: 1, db_count });
-        Reference { shard, one_in: input_bytes / SAMPLE_BYTES + 1, unknown: HashSet::new() }
+        Reference { shard, one_in: input_bytes / SAMPLE_BYTES + 1, unknown: HashSet::new(), skipped_script: false }
     }
 
     pub(super) fn samples(&self, key: &[u8]) -> bool {
@@ -105,10 +107,11 @@ fn command_of(args: Args<'_>) -> Option<&'static Command> {
 impl Replay for Reference {
     fn write(&mut self, db: u32, args: Args<'_>) -> Result<(), ToolError> {
         let Some(command) = command_of(args) else { return Ok(()) };
+        self.skipped_script |= is_script(args);
         let keys: Vec<&[u8]> = keys_of(command, args).map(|index| args.get(index)).collect();
         let list = replay_arguments(args).filter(|_| command.name == "xadd").unwrap_or_else(|| args.iter_from(0).collect());
         let is_deterministic = match command.name {
-            "spop" | "sort" | "xautoclaim" => false,
+            "eval" | "evalsha" | "spop" | "sort" | "xautoclaim" => false,
             "xadd" | "xtrim" => !list.iter().any(|arg| matches!(*arg, b"*" | b"~")),
             _ => TimeArgument::find(&list[0].to_ascii_uppercase(), &list).is_none_or(|time| !time.is_relative),
         };

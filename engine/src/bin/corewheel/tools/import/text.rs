@@ -193,10 +193,10 @@ impl<'de> Visitor<'de> for Members<'de> {
 
 /// The contents of a JSON string, or the exact text of any other value.
 fn json_text(value: &RawValue) -> Result<String, String> {
-    if value.get().starts_with('"') {
-        serde_json::from_str(value.get()).map_err(|_| "invalid string escape".into())
-    } else {
-        Ok(value.get().to_owned())
+    match value.get() {
+        "null" => Err("a collection cannot hold null; remove that element, or replace it with a string".into()),
+        text if text.starts_with('"') => serde_json::from_str(text).map_err(|_| "invalid string escape".into()),
+        text => Ok(text.to_owned()),
     }
 }
 
@@ -323,6 +323,22 @@ mod tests {
         ] {
             let error = strings(Format::Csv, text.as_bytes()).unwrap_err().to_string();
             assert!(error.starts_with(message), "{text}: {error}");
+        }
+    }
+
+    #[test]
+    fn null_in_a_collection_is_rejected() {
+        for (kind, value) in [
+            ("hash", r#"{"f":null}"#),
+            ("list", "[null]"),
+            ("set", "[null]"),
+            ("zset", "[[null,1]]"),
+            ("stream", r#"[["1-1",["f",null]]]"#),
+        ] {
+            let line = format!(r#"{{"key":"k","type":"{kind}","value":{value}}}"#);
+            let error = strings(Format::Jsonl, line.as_bytes()).unwrap_err().to_string();
+            assert!(error.starts_with("line 1: a collection cannot hold null"), "{error}");
+            assert!(strings(Format::Jsonl, line.replace("null", "\"null\"").as_bytes()).is_ok());
         }
     }
 

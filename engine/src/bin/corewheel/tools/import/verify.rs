@@ -181,6 +181,8 @@ pub(super) enum Verdict {
 /// The results of a verification, and the keys that await comparison.
 #[derive(Default)]
 pub(super) struct Verification {
+    /// The expected states lack some changes, so a difference proves nothing.
+    pub(super) is_incomplete: bool,
     equal: u64,
     exists: u64,
     unchecked: u64,
@@ -197,6 +199,7 @@ impl Verification {
             Verdict::Exists => self.exists += 1,
             Verdict::Unchecked => self.unchecked += 1,
             Verdict::Ignored => {}
+            Verdict::Differs(_) if self.is_incomplete => self.unchecked += 1,
             Verdict::Differs(how) => {
                 self.differing += 1;
                 if self.examples.len() < NAMED_MAX {

@@ -49,6 +49,7 @@ impl Import {
     }
 
     fn compare_with(&mut self, reference: &mut Reference, db_count: u32) -> Result<(), ToolError> {
+        self.verification.is_incomplete = reference.skipped_script;
         if reference.one_in > 1 {
             eprintln!("verifying a sample of 1 key in {}", reference.one_in);
         }
