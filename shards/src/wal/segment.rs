@@ -9,11 +9,15 @@ use rkyv::bytecheck::CheckBytes;
 use rkyv::rancor;
 use rkyv::rend::unaligned::{u16_ule, u32_ule, u64_ule};
 use std::ops::Range;
+use store::FeatureLevel;
 
 const MAGIC: [u8; 8] = *b"CWSEGMT1";
 
-/// The format version of new files. Raise it whenever a file can hold something that the last release cannot read.
+/// The version of new files, which changes with their layout. A standalone server's `node` file has the feature level instead.
 const VERSION: u16 = 3;
+
+/// The newest readable version.
+const VERSION_MAX: u16 = FeatureLevel::LATEST.0 as u16;
 
 /// The oldest readable version.
 const VERSION_1: u16 = 1;
@@ -126,7 +130,17 @@ impl SegmentHeader {
 
     /// The whole block, in the current format version.
     pub fn to_bytes(&self) -> [u8; SEGMENT_HEADER_BYTES] {
-        let stored = self.stored(VERSION);
+        self.block(VERSION)
+    }
+
+    /// The block of a `node` file that releases below `level` refuse.
+    #[doc(hidden)]
+    pub fn to_bytes_at(&self, level: FeatureLevel) -> [u8; SEGMENT_HEADER_BYTES] {
+        self.block(level.0.into())
+    }
+
+    fn block(&self, version: u16) -> [u8; SEGMENT_HEADER_BYTES] {
+        let stored = self.stored(version);
         let crc = crc32c::crc32c(&stored);
         let mut block = [0; SEGMENT_HEADER_BYTES];
         for at in COPIES {
@@ -182,8 +196,8 @@ fn read_copy(bytes: &[u8]) -> Result<(SegmentHeader, u32), LogError> {
         return Err(LogError::new(CRC_AT, "header checksum mismatch"));
     }
     let version = stored.version.to_native();
-    if !(VERSION_1..=VERSION).contains(&version) {
-        let why = format!("unsupported format version {version} (supported: {VERSION_1} to {VERSION}); use a newer release");
+    if !(VERSION_1..=VERSION_MAX).contains(&version) {
+        let why = format!("unsupported format version {version} (supported: {VERSION_1} to {VERSION_MAX}); use a newer release");
         return Err(LogError { place: 8, why: why.into() });
     }
     let kind = SegmentKind::of(stored.kind.to_native()).ok_or_else(|| LogError::new(10, "unknown file type"))?;
@@ -324,7 +338,7 @@ mod tests {
     #[test]
     fn files_of_other_versions_and_owners_are_refused_in_words() {
         for (at, value, why) in [
-            (8, 4, "unsupported format version 4 (supported: 1 to 3); use a newer release"),
+            (8, 5, "unsupported format version 5 (supported: 1 to 4); use a newer release"),
             (10, 9, "unknown file type"),
             (18, 0, "invalid partition range"),
             (20, 1, "written with a different number of partitions"),

@@ -12,6 +12,7 @@ use crate::persistence::wal::FileOwner;
 use crate::shared_state::SharedState;
 use crate::system;
 use shards::key::PARTITION_COUNT;
+use shards::wal::FeatureLevel;
 use shards::{KeySeed, Shard, ShardConfig};
 use std::sync::Arc;
 
@@ -39,7 +40,7 @@ pub(crate) fn dry_run_task(board: Arc<SharedState>, directory: DataDir, keys: Ke
 
 impl Start {
     async fn dry_run(&self) -> Result<ReplayReport, Failed> {
-        let home = Inventory::find(&self.desk, &self.directory, self.chance, self.now_ms).await?;
+        let home = Inventory::find(&self.desk, &self.directory, self.chance, self.now_ms, FeatureLevel::LATEST).await?;
         let reader = Reader { desk: self.desk.clone(), directory: self.directory.clone(), node: home.node, keys: self.keys.clone() };
         let shards = home.history.openings.values().map(|opening| opening.core_count).fold(1, u16::max);
         let (mut attempt, mut spoiled) = (0, None);

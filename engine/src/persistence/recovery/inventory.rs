@@ -9,8 +9,8 @@ use netio::file::Listed;
 use netio::{FileFailure, FileRequest};
 use shards::key::PARTITION_COUNT;
 use shards::wal::{
-    Generation, GenerationManifest, Lsn, MANIFEST_NAME, Manifest, NodeId, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind, StreamId,
-    opening_generation, segment_of, snapshot_file_core, snapshot_id,
+    FeatureLevel, Generation, GenerationManifest, Lsn, MANIFEST_NAME, Manifest, NodeId, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentKind,
+    StreamId, opening_generation, segment_of, snapshot_file_core, snapshot_id,
 };
 use std::io;
 use std::path::Path;
@@ -19,8 +19,8 @@ use std::path::Path;
 pub(crate) struct Inventory {
     /// The directory's node ID.
     pub(crate) node: NodeId,
-    /// The header of the `node` file, if the file is not as this release would write it.
-    outdated_node: Option<SegmentHeader>,
+    /// The new contents of the `node` file, if it is not as this release would write it.
+    outdated_node: Option<Vec<u8>>,
     /// The generation that begins with this start.
     pub(crate) generation: Generation,
     /// Snapshots with a valid manifest and all their files, newest first.
@@ -37,7 +37,14 @@ pub(crate) struct Inventory {
 
 impl Inventory {
     /// Locks and reads the directory, makes what is missing, deletes what was never finished. `chance` becomes its name if it has none.
-    pub(crate) async fn find(desk: &TaskContext, directory: &DataDir, chance: [u8; 16], now_ms: u64) -> Result<Inventory, RecoveryError> {
+    /// `level` is the lowest feature level at which the server may run.
+    pub(crate) async fn find(
+        desk: &TaskContext,
+        directory: &DataDir,
+        chance: [u8; 16],
+        now_ms: u64,
+        level: FeatureLevel,
+    ) -> Result<Inventory, RecoveryError> {
         desk.make_directory(directory.root()).await?;
         sync_parent(desk, directory).await?;
         desk.change(FileRequest::Lock { path: directory.lock() })
@@ -53,7 +60,7 @@ impl Inventory {
             desk.sync_directory(&path).await?;
         }
         let is_new = log.is_empty() && snapshots.is_empty();
-        let (node, outdated_node) = find_node(desk, directory, chance, now_ms, is_new).await?;
+        let (node, outdated_node) = find_node(desk, directory, chance, now_ms, is_new, level).await?;
         let mut home = Inventory {
             node,
             outdated_node,
@@ -81,8 +88,8 @@ impl Inventory {
     /// Rewrites the `node` file in the current format version. This must precede any other file of that version: an older release
     /// then refuses the whole directory, instead of falling back to an older snapshot or "repairing" the files that it cannot read.
     pub(crate) async fn upgrade_format(&self, desk: &TaskContext, directory: &DataDir) -> Result<(), RecoveryError> {
-        if let Some(header) = &self.outdated_node {
-            desk.write_file(&directory.node(), &header.to_bytes()).await?;
+        if let Some(bytes) = &self.outdated_node {
+            desk.write_file(&directory.node(), bytes).await?;
             tracing::info!("{} now has the current format version; older releases cannot open it", directory.root().display());
         }
         Ok(())
@@ -208,20 +215,21 @@ pub(crate) async fn delete_snapshot(desk: &TaskContext, directory: &DataDir, id:
     Ok(())
 }
 
-/// Reads or creates the `node` file. Also returns its header if the file is outdated.
+/// Reads or creates the `node` file. Also returns its new contents if it is outdated.
 async fn find_node(
     desk: &TaskContext,
     directory: &DataDir,
     chance: [u8; 16],
     now_ms: u64,
     is_new: bool,
-) -> Result<(NodeId, Option<SegmentHeader>), RecoveryError> {
+    level: FeatureLevel,
+) -> Result<(NodeId, Option<Vec<u8>>), RecoveryError> {
     let there = list_finished(desk, directory.root()).await?;
     if there.iter().any(|entry| directory.root().join(&entry.name) == directory.unlogged()) {
         desk.unlink(&directory.unlogged()).await?;
     }
     if there.iter().any(|entry| entry.name == "node") {
-        return read_node(desk, directory).await;
+        return read_node(desk, directory, level).await;
     }
     if !is_new {
         return Err(RecoveryError::damaged(directory.root(), directory.node(), 0, "the file is missing, but the directory contains data"));
@@ -239,15 +247,18 @@ async fn find_node(
         nonce_prefix: 0,
         room_bytes: 0,
     };
-    desk.write_file(&directory.node(), &header.to_bytes()).await?;
+    desk.write_file(&directory.node(), &header.to_bytes_at(level)).await?;
     Ok((NodeId(chance), None))
 }
 
-async fn read_node(desk: &TaskContext, directory: &DataDir) -> Result<(NodeId, Option<SegmentHeader>), RecoveryError> {
+async fn read_node(desk: &TaskContext, directory: &DataDir, level: FeatureLevel) -> Result<(NodeId, Option<Vec<u8>>), RecoveryError> {
     let path = directory.node();
     let bytes = read_front(desk, &path, SEGMENT_HEADER_BYTES).await?;
     match SegmentHeader::read(&bytes) {
-        Ok((header, _)) if header.kind == SegmentKind::Node => Ok((header.node, (bytes[..] != header.to_bytes()).then_some(header))),
+        Ok((header, _)) if header.kind == SegmentKind::Node => {
+            let is_current = [level, FeatureLevel::LATEST].iter().any(|level| bytes[..] == header.to_bytes_at(*level));
+            Ok((header.node, (!is_current).then(|| header.to_bytes_at(level).to_vec())))
+        }
         Ok(_) => Err(RecoveryError::damaged(directory.root(), path, 10, "wrong file type")),
         Err(error) => Err(RecoveryError::damaged(directory.root(), path, error.place, error.why)),
     }

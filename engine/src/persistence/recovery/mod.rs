@@ -50,7 +50,7 @@ use log_scan::{Reader, ScanResult, Torn};
 use netio::{Kernel, MonotonicNs};
 use replay::ReplayScope;
 use shards::Db;
-use shards::wal::{Generation, GenerationManifest, Lsn, Manifest, NodeId, Plan, StreamId};
+use shards::wal::{FeatureLevel, Generation, GenerationManifest, Lsn, Manifest, NodeId, Plan, StreamId};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
@@ -170,7 +170,8 @@ impl Start {
     async fn recover(self) -> Result<Recovered, Failed> {
         let loading = &self.board.loading;
         if self.is_first() {
-            let home = Inventory::find(&self.desk, &self.directory, self.chance, self.now_ms).await?;
+            let level = if self.board.replica_set.is_member() { FeatureLevel::OLDEST } else { FeatureLevel::LATEST };
+            let home = Inventory::find(&self.desk, &self.directory, self.chance, self.now_ms, level).await?;
             if !self.board.replica_set.is_member() {
                 self.refuse_member_directory().await?;
             }
