@@ -8,6 +8,7 @@ import sys
 import tempfile
 import urllib.request
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,9 +18,11 @@ sys.path.insert(0, str(CI))
 from conformance.forbidding import ready
 from durable.witness import wait_loaded
 from judge import resp
-from judge.server import Server
+from judge.replica_set import Refused, wait_for
+from judge.server import Server, wait_unheard
 
 COREWHEEL = os.environ["COREWHEEL"]
+MEMBER_ADDRESS = "127.0.0.1:17599"
 
 
 def run(*arguments: str | Path) -> str:
@@ -137,6 +140,33 @@ def check_data(release: Path, scratch: Path) -> None:
     check_directory(scratch / "restored", expected, has_namespace=release.name != "0.1.0")
 
 
+def check_services(release: Path, scratch: Path) -> None:
+    """Compares the replies to commands. ci/sql/tables.py opens the SQL format."""
+    subprocess.run(["tar", "-C", scratch, "-xf", release / "services.tar.xz"], check=True)
+    for name, replies in json.loads((scratch / "expected.json").read_text()).items():
+        expected = {command: reply for command, reply in replies.items() if not command.startswith("select ")}
+        flags = ["--peer-listen", MEMBER_ADDRESS, "--peers", MEMBER_ADDRESS] if name == "member" else []
+        for cores in (2, 3):
+            wait_unheard(int(MEMBER_ADDRESS.split(":")[1]))
+            with serve(scratch / name, cores, *flags) as server:
+                wait_for(f"{name}'s data", partial(has_replies, server, expected))
+                with server.client(timeout=60) as client:
+                    assert client.call("SAVE") == b"OK"
+                    assert not flags or resp.info(client, "replication")["replica_set_feature_level"] == "3"
+                server.kill()
+        print(f"pass  {name}: the services' data opens whole on 2 and 3 cores")
+
+
+def has_replies(server: Server, expected: dict[str, Any]) -> bool:
+    with server.client() as client:
+        for command, wanted in expected.items():
+            reply = client.call(*command.split())
+            if isinstance(reply, resp.Error):
+                raise Refused(reply)
+            assert text(reply) == wanted, (command, reply)
+    return True
+
+
 def main() -> None:
     releases = sorted(path for path in (CI / "fixtures/released").iterdir() if path.is_dir())
     assert releases, "no fixtures found"
@@ -144,6 +174,8 @@ def main() -> None:
         with tempfile.TemporaryDirectory() as scratch:
             check_data(release, Path(scratch))
             check_names(release, Path(scratch))
+            if release.name != "0.1.0":
+                check_services(release, Path(scratch))
 
 
 if __name__ == "__main__":

@@ -8,9 +8,12 @@ use replication::{CallError, Encoding, GroupId, Handle, Member, Network};
 use rkyv::{Archive, Deserialize, Serialize};
 use serde_json::{Value, json};
 use shards::wal::FeatureLevel;
+use std::time::Duration;
 
 /// The service number of [`Upgrade`].
 pub(super) const SERVICE: u8 = 2;
+const SURVEYS_MAX: u32 = 10;
+const SURVEY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A request to core 0 of a leader. Every release must understand this layout.
 #[derive(Archive, Serialize, Deserialize)]
@@ -55,6 +58,18 @@ impl Upgrade {
     }
 }
 
+/// Asks again for a moment, since the leader may not have pinged a member that has just restarted.
+async fn survey(network: &Network, group: GroupId, name: &str) -> Result<Support, CallError> {
+    for _ in 1..SURVEYS_MAX {
+        let support: Support = Upgrade::Survey.send(network, group, name).await?;
+        if support.members.iter().all(|(_, highest)| highest.is_some()) {
+            return Ok(support);
+        }
+        network.sleep(SURVEY_INTERVAL).await;
+    }
+    Upgrade::Survey.send(network, group, name).await
+}
+
 /// Reports the level in use and what each member supports. Unless it is a dry run, raises the level to this node's highest.
 pub(crate) async fn finalize(network: &Network, shared: &SharedState, is_dry_run: bool) -> Result<Value, CallError> {
     let map = if shared.groups.view().is_some() { Some(read_map(network).await?) } else { None };
@@ -62,7 +77,7 @@ pub(crate) async fn finalize(network: &Network, shared: &SharedState, is_dry_run
         Some(map) => map.groups.iter().map(|group| (group.id, format!("group '{}'", group.name))).collect(),
         None => vec![(GroupId::FIRST, "the replica set".to_owned())],
     };
-    let surveys = groups.iter().map(|(group, name)| Upgrade::Survey.send::<Support>(network, *group, name));
+    let surveys = groups.iter().map(|(group, name)| survey(network, *group, name));
     let (supports, target) = (try_join_all(surveys).await?, FeatureLevel::LATEST);
     let level = FeatureLevel(supports[0].level);
     let obstacles: Vec<String> = supports.iter().flat_map(|support| support.obstacles(target)).filter(|_| level < target).collect();

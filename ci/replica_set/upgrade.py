@@ -1,0 +1,203 @@
+"""Upgrades a replica set and a sharded cluster from the last release, node by node and under load, with a rollback in between."""
+
+import argparse
+import contextlib
+import itertools
+import json
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from judge.replica_set import Node, ReplicaSet, wait_for
+from judge.sharded import ShardedCluster
+
+OLD_LEVEL, NEW_LEVEL = 3, 4
+Call = Callable[..., Any]
+# A write of each subsystem, and the read that shows it. `$n` is the number of the round.
+WORKLOAD: list[tuple[str, str, object]] = [
+    ("SET key:$n $n EX 3600", "GET key:$n", b"$n"),
+    ("HSET doc:$n body text$n", "HGET doc:$n body", b"text$n"),
+    ("MSET {$n}a 1 {$n}b 2", "MGET {$n}a {$n}b", [b"1", b"2"]),
+    ("KV.PUT /k/$n $n", "KV.GET /k/$n", b"$n"),
+    ("JOB.ADD queue$n payload KEY once", "JOB.GET queue$n 1", b"payload"),
+    ("ACL SETUSER user$n on nopass ~key:* +get", "ACL GETUSER user$n", b"~key:*"),
+]
+
+
+class Load(threading.Thread):
+    """Writes until it is stopped, and records the acknowledged rounds."""
+
+    def __init__(self, call: Call) -> None:
+        super().__init__(daemon=True)
+        self.call, self.rounds, self.stopped = call, 0, threading.Event()
+
+    def run(self) -> None:
+        for number in itertools.takewhile(lambda _: not self.stopped.wait(0.05), itertools.count()):
+            for write, _, _ in WORKLOAD:
+                self.retry(write.replace("$n", str(number)))
+            self.rounds = number + 1
+
+    def retry(self, command: str) -> Any:
+        return wait_for(command, lambda: [self.call(*command.split())])[0]
+
+    def advance(self) -> None:
+        target = self.rounds + 3
+        wait_for("more writes", lambda: self.rounds >= target)
+
+    def check(self) -> None:
+        assert self.is_alive(), "a write failed for good"
+        self.stopped.set()
+        self.join()
+        for number, (_, read, expected) in itertools.product(range(self.rounds), WORKLOAD):
+            wanted = expected.replace(b"$n", b"%d" % number) if isinstance(expected, bytes) else expected
+            reply = self.retry(read.replace("$n", str(number)))
+            assert reply == wanted or (isinstance(reply, list) and wanted in reply), (read, number, reply)
+        print(f"  all {self.rounds * len(WORKLOAD)} acknowledged writes are present")
+
+
+@contextlib.contextmanager
+def under_load(call: Call) -> Iterator[Load]:
+    load = Load(call)
+    load.start()
+    try:
+        load.advance()
+        yield load
+        load.check()
+    finally:
+        load.stopped.set()
+
+
+def restart(group: ReplicaSet, node: Node, binary: str) -> None:
+    assert node.stop() == 0, node.log()
+    node.command = [binary]
+    node.start()
+    wait_for("/readyz", lambda: node.http("GET", "/readyz")[0] == 200)
+    group.wait_healthy()
+
+
+def lead(group: ReplicaSet, node: Node) -> None:
+    wait_for("a transfer", lambda: group.call("REPLICASET", "TRANSFER-LEADER", node.peer_address) and group.leader() is node)
+
+
+def roll(group: ReplicaSet, nodes: Sequence[Node], binary: str, load: Load) -> None:
+    """Each restarted node leads for a while, so that both releases lead and follow the other."""
+    for node in nodes:
+        restart(group, node, binary)
+        load.advance()
+        lead(group, node)
+        load.advance()
+        group.verify()
+
+
+def finalize(new: str, node: Node, status: int, *flags: str) -> str:
+    command = [new, "cluster", "finalize-upgrade", *flags, "-p", str(node.port)]
+    done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=60, check=False)
+    assert done.returncode == status, done
+    return done.stdout + done.stderr
+
+
+def wait_level(nodes: Sequence[Node], level: int) -> None:
+    wait_for(f"level {level}", lambda: all(node.status()["feature_level"] == level for node in nodes))
+
+
+def check_old_release_is_refused(group: ReplicaSet, old: str) -> None:
+    node = group.followers()[0]
+    assert node.stop() == 0
+    command, node.command = node.command, [old]
+    with contextlib.suppress(AssertionError):
+        node.start()
+    wait_for("the old release to exit", lambda: not node.running)
+    assert "use a newer release" in node.log(), node.log()[-2000:]
+    node.command = command
+    node.start()
+    group.wait_healthy()
+
+    stranger = group.create()
+    stranger.command, stranger.discovery = [old], ["--join", group.leader().peer_address]
+    stranger.start()
+    wait_for("a refusal", lambda: f"the cluster is at level {NEW_LEVEL}; upgrade that node" in (stranger.status()["problem"] or ""))
+    group.nodes.remove(stranger)
+    stranger.wipe()
+
+
+def replica_set(old: str, new: str) -> None:
+    with ReplicaSet(old) as group, under_load(group.call) as load:
+        first, second, third = group.nodes
+        group.call("FT.CREATE", "docs", "PREFIX", 1, "doc:", "SCHEMA", "body", "TEXT")
+        group.call("NAMESPACE", "CREATE", "shop")
+        roll(group, [first, second], new, load)
+        assert f"{third.peer_address} supports feature levels up to {OLD_LEVEL}" in finalize(new, first, 1, "--yes")
+        lead(group, third)
+        assert "runs an older release" in finalize(new, first, 1, "--yes")
+        roll(group, [third], new, load)
+        wait_level(group.nodes, OLD_LEVEL)
+        assert "cannot be undone" in finalize(new, first, 0, "--dry-run") and "--yes" in finalize(new, first, 2)
+        for node in group.nodes:
+            node.call("SAVE")
+
+        print("  rolling back")
+        roll(group, group.nodes, old, load)
+        print("  upgrading again, with a wiped node that gets a snapshot from the old release")
+        first.wipe()
+        first.command = [new]
+        first.start()
+        group.wait_healthy()
+        roll(group, [second, third], new, load)
+        down = group.followers()[0]
+        down.stop()
+        wait_for("a refusal", lambda: "is unreachable" in str(json.loads(group.call("REPLICASET", "FINALIZE-UPGRADE", "DRYRUN"))["obstacles"]))
+        assert "is unreachable" in finalize(new, group.leader(), 1, "--yes")
+        down.start()
+        group.wait_healthy()
+        assert f"now at feature level {NEW_LEVEL}" in finalize(new, group.followers()[0], 0, "--yes")
+        assert "already" in finalize(new, first, 0)
+        wait_level(group.nodes, NEW_LEVEL)
+        check_old_release_is_refused(group, old)
+        roll(group, group.nodes, new, load)
+        wait_level(group.nodes, NEW_LEVEL)
+        assert group.call("FT.SEARCH", "docs", "text1", "NOCONTENT") == [1, b"doc:1"]
+
+
+def sharded(old: str, new: str) -> None:
+    with ShardedCluster(old, groups=2) as cluster:
+        cluster.rebalance()
+        main, other = cluster.groups.values()
+        with under_load(cluster.call) as load:
+            roll(other, other.nodes, new, load)
+            assert "group 'main' runs an older release" in finalize(new, other.leader(), 1, "--yes")
+            print("  moving partitions between the releases")
+            cluster.drain("main")
+            cluster.rebalance()
+            roll(main, main.nodes, new, load)
+            print("  adding a group before the upgrade is finalized")
+            main.binary = new
+            added = cluster.add_group("added", nodes=1)
+            cluster.rebalance()
+            wait_level(cluster.live(), OLD_LEVEL)
+            roll(other, other.nodes[:1], old, load)
+            assert "older release" in finalize(new, main.leader(), 1, "--yes")
+            roll(other, other.nodes[:1], new, load)
+            assert f"now at feature level {NEW_LEVEL}" in finalize(new, added.leader(), 0, "--yes")
+            wait_level(cluster.live(), NEW_LEVEL)
+            cluster.drain("added")
+            for group in (main, other):
+                group.verify()
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--old", required=True, type=Path, help="the last release's binary")
+    parser.add_argument("--new", required=True, type=Path)
+    arguments = parser.parse_args()
+    for case in (replica_set, sharded):
+        print(case.__name__, flush=True)
+        case(str(arguments.old.resolve()), str(arguments.new.resolve()))
+
+
+if __name__ == "__main__":
+    main()
