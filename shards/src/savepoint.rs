@@ -50,9 +50,15 @@ impl Savepoint {
         Savepoint { records: BTreeMap::new(), patches: Vec::new(), hits: shard.counts.hits, misses: shard.counts.misses }
     }
 
+    /// Whether a command can change a record. `PFCOUNT` is a read that caches its result there.
+    #[doc(hidden)]
+    pub fn must_prepare(command: &Command) -> bool {
+        command.flags.has(Flags::WRITE) || (command.flags.has(Flags::READONLY) && command.flags.has(Flags::MAY_REPLICATE))
+    }
+
     /// Call before each command. Returns `false` if it cannot be rolled back because it changes whole databases.
     pub fn prepare(&mut self, shard: &mut Shard, command: &Command, args: Args<'_>, db: Db, now: u64) -> bool {
-        if !command.flags.has(Flags::WRITE) {
+        if !Savepoint::must_prepare(command) {
             return true;
         }
         // A malformed request changes nothing.

@@ -129,6 +129,8 @@ const SAVEPOINT_CHANGES: &[&str] = &[
     "BITFIELD {w}text SET i64 # -1 INCRBY u13 #70 #",
     "EXPIRE {w}text #",
     "PERSIST {w}text",
+    "PFADD {w}sketch $",
+    "PFCOUNT {w}sketch",
     "MOVE % 1",
     "SORT % ALPHA STORE {w}list0",
     "LTRIM % 1 0",

@@ -8,7 +8,7 @@ use crate::persistence::wal::buffer::WalBuffer;
 use crate::telemetry::metrics::Metrics;
 use crate::txn::locks::{DbKey, Request};
 use shards::Shard;
-use shards::command::{COMMANDS_BY_NUMBER, Flags};
+use shards::command::COMMANDS_BY_NUMBER;
 use shards::savepoint::Savepoint;
 
 /// The limit on a script's write commands and `MONITOR` lines. Beyond it, the script restarts on all shards and needs no undo log.
@@ -49,7 +49,7 @@ impl Undo {
     /// Call before a request runs. Returns `false` if it must not, because it could not be reverted.
     pub(crate) fn prepare(&mut self, shard: &mut Shard, request: &Request, now: u64) -> bool {
         let command = COMMANDS_BY_NUMBER[usize::from(request.command)];
-        !command.flags.has(Flags::WRITE)
+        !Savepoint::must_prepare(command)
             || (self.charge(request) && self.savepoint.prepare(shard, command, request.args(), request.db, now))
     }
 
