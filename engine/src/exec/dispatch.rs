@@ -392,9 +392,9 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn poll_requests(&mut self) {
         loop {
             self.retry_waiters();
+            self.follow_request_order();
             // A commit may need a barrier, and placing one needs requests to run on every core.
             if self.waits_for_disk() && !self.shared.barrier.is_being_placed() {
-                self.mesh.find_backlog();
                 return;
             }
             let Some((from, batch)) = self.mesh.next_asks() else { return };
@@ -458,7 +458,7 @@ impl<K: Kernel> Core<K> {
             MeshMessage::Apply(commit, pushes) => self.on_commit(*commit, pushes),
             MeshMessage::Settled { joint, reply, .. } => self.on_committed(joint, from, reply),
             MeshMessage::Release(txn) => self.wake_waiters(txn),
-            MeshMessage::Part(txn) => self.schedule(Waiter::Part(self.id, txn)),
+            MeshMessage::Part(txn) => self.on_part(txn),
             MeshMessage::PartReply(slot, range) => {
                 self.on_part_reply(from, slot, Ok(parcel.expect("replies travel in batches").part_output(range)))
             }

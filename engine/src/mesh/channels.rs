@@ -286,6 +286,28 @@ impl<W: Wake> Mesh<W> {
         self.backlog.peek().map(|Reverse((_, core))| *core)
     }
 
+    /// Announces that this core's clock has reached `time_ms`, so that later publications carry at least that time. Returns the
+    /// timestamp of the oldest request batch that was published before and has not been received.
+    pub(crate) fn announce_time(&mut self, time_ms: u64) -> Option<u64> {
+        self.sequencer.announce(time_ms);
+        self.horizon = None;
+        let oldest_ms = self.find_backlog().map(|_| self.ordered_time_ms());
+        // Requests need a horizon that is read after this iteration's responses.
+        self.horizon = None;
+        oldest_ms
+    }
+
+    /// The latest time that any core has announced.
+    pub(crate) fn latest_time_ms(&self) -> u64 {
+        self.sequencer.time_ms(self.sequencer.horizon())
+    }
+
+    /// The timestamp of the next request batch. Without a backlog, the latest time that no request batch can precede.
+    pub(crate) fn ordered_time_ms(&mut self) -> u64 {
+        self.find_backlog();
+        self.sequencer.time_ms(self.backlog.peek().map(|Reverse((number, _))| *number).or(self.horizon).unwrap_or(0))
+    }
+
     /// Adds the oldest request batch of `core` to the backlog, if it is within the horizon.
     fn load_head(&mut self, core: CoreId) {
         let link = &mut self.links[usize::from(core.0)];

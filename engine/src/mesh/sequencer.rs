@@ -9,6 +9,9 @@
 //!
 //! A preempted sender delays no other core: an unsealed stamp will be numbered after any horizon read so far, and a receiver that
 //! finds a sealed stamp without a number assigns one itself.
+//!
+//! The counter is a hybrid logical clock: its high bits are the latest time that any core has announced. A publication thus has one
+//! timestamp for all shards, and timestamps follow the order. See [`crate::runtime`]'s `clock` module.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -18,6 +21,11 @@ use std::sync::atomic::Ordering::SeqCst;
 const OPEN: u64 = u64::MAX;
 /// All batches are queued, and the stamp needs a number.
 const SEALED: u64 = u64::MAX - 1;
+
+/// The low bits of a number, which count the publications within a millisecond. An overflow only advances the time.
+const COUNT_BITS: u32 = 18;
+/// About the year 3085. Later times are not announced, which keeps numbers far below [`SEALED`].
+const TIME_MS_MAX: u64 = 1 << 45;
 
 /// The last number assigned. Incremented per publication, not per request.
 #[derive(Default)]
@@ -37,6 +45,16 @@ impl Stamp {
 impl Sequencer {
     pub(super) fn horizon(&self) -> u64 {
         self.0.load(SeqCst)
+    }
+
+    /// Makes every later number carry at least this Unix time.
+    pub(super) fn announce(&self, time_ms: u64) {
+        self.0.fetch_max(time_ms.min(TIME_MS_MAX) << COUNT_BITS, SeqCst);
+    }
+
+    /// The Unix time in a number or horizon.
+    pub(super) fn time_ms(&self, number: u64) -> u64 {
+        number >> COUNT_BITS
     }
 
     /// Call once all of the stamp's batches are visible to their receivers.
@@ -59,6 +77,19 @@ impl Sequencer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn timestamps_follow_the_order_and_the_announced_times() {
+        let sequencer = Sequencer::default();
+        let numbers = [7, 5, 9].map(|time_ms| {
+            let stamp = Stamp::open();
+            sequencer.announce(time_ms);
+            sequencer.seal(&stamp);
+            sequencer.number(&stamp)
+        });
+        assert!(numbers[0] < numbers[1] && numbers[1] < numbers[2]);
+        assert_eq!(numbers.map(|number| sequencer.time_ms(number)), [7, 7, 9]);
+    }
 
     #[test]
     fn a_preempted_sender_is_ordered_after_the_horizon() {

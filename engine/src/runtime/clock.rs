@@ -4,10 +4,13 @@
 //! from the timestamps of WAL entries. That reproduces execution only if time never goes backwards on a shard, for reads and active
 //! expiry as well as for writes. A core therefore merges every timestamp it receives into its own clock before touching its shard, and
 //! a transferred shard carries its owner's clock to the coordinator.
+//!
+//! A cross-shard command runs at one time on all shards: the timestamp of its publication (see `mesh::sequencer`). A core's clock
+//! therefore does not pass the timestamp of a request batch that the core has yet to run.
 
 use crate::fault_injection::{Bug, planted};
 use crate::runtime::core::Core;
-use netio::Kernel;
+use netio::{Kernel, Now, WallMs};
 
 impl<K: Kernel> Core<K> {
     /// Ignores the system clock while it is past `ceiling_ms`.
@@ -19,6 +22,31 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn rewind_clock(&mut self) {
         self.now = self.kernel.now();
         self.entry_clock.rewind(self.now);
+    }
+
+    /// Reads the time for a new iteration.
+    #[inline]
+    pub(super) fn read_clock(&mut self) {
+        let now = self.entry_clock.advance(self.kernel.now());
+        self.now = if now.wall > self.now.wall { self.hold_for_backlog(now) } else { now };
+    }
+
+    /// Runs at most once per millisecond, unless there is a backlog.
+    #[cold]
+    fn hold_for_backlog(&mut self, now: Now) -> Now {
+        match self.mesh.announce_time(now.wall.0).filter(|oldest_ms| *oldest_ms < now.wall.0 && !planted(Bug::ClocksNotMerged)) {
+            Some(oldest_ms) => Now { wall: self.now.wall.max(WallMs(oldest_ms)), wall_us_part: 0, ..now },
+            None => now,
+        }
+    }
+
+    /// Advances the clock to the next request batch's timestamp, or past the backlog once that has run.
+    #[inline]
+    pub(crate) fn follow_request_order(&mut self) {
+        let ordered_ms = self.mesh.ordered_time_ms();
+        if ordered_ms > self.now_ms() {
+            self.merge_clock(ordered_ms);
+        }
     }
 
     /// Advances this core's clock to at least `remote_ms` and returns the time to execute with.

@@ -79,7 +79,7 @@ impl<K: Kernel> Core<K> {
         let mut events = std::mem::take(&mut self.events);
         self.kernel.turn(wait, &mut events)?;
         self.mesh.awake();
-        self.now = self.entry_clock.advance(self.kernel.now());
+        self.read_clock();
         self.executor.journal.begin_turn(self.now.monotonic);
         self.blocked.begin_turn();
         let worked = !events.is_empty();
@@ -182,7 +182,7 @@ impl<K: Kernel> Core<K> {
             && let Some(deadline) = self.executor.shard.next_deadline()
         {
             // Sleep until the expiry millisecond starts. Waking earlier would find nothing due and spin.
-            let ms = deadline.0.saturating_sub(self.now.wall.0);
+            let ms = deadline.0.saturating_sub(self.expiry_clock_ms());
             until_ns = until_ns.min(ms.saturating_mul(1_000_000).saturating_sub(u64::from(self.now.wall_us_part) * 1000));
         }
         until_ns = until_ns.min(self.memory_wait_ns());
@@ -258,7 +258,7 @@ impl<K: Kernel> Core<K> {
     fn expire(&mut self) {
         let watched = self.executor.latency.is_on();
         let started_ns = if watched { self.kernel.stamp_ns() } else { 0 };
-        self.executor.metrics.wheel_backlog = self.executor.shard.tick(self.now_ms(), WHEEL_BUDGET) as u64;
+        self.executor.metrics.wheel_backlog = self.executor.shard.tick(self.expiry_clock_ms(), WHEEL_BUDGET) as u64;
         if watched {
             let ns = self.kernel.stamp_ns().saturating_sub(started_ns);
             let now = self.now_ms();

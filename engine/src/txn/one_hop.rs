@@ -16,7 +16,7 @@ use crate::pubsub::group::{PushGroup, WriteOrder};
 use crate::runtime::core::Core;
 use crate::telemetry::slowlog::Deferred;
 use crate::txn::lock_table::Footprint;
-use crate::txn::locks::{Request, TxnId};
+use crate::txn::locks::{Request, TxnId, Waiter};
 use crate::txn::multi::exec_abort;
 use crate::txn::shard_transfer::BUSY;
 use crate::txn::split::{SplitPlan, SplitReplies};
@@ -54,7 +54,10 @@ pub struct OneHopTxn {
     pushes: Option<Arc<PushGroup>>,
     /// In the simulator, the last barrier before the parts. It must be the same on all shards.
     barrier: OnceLock<u64>,
+    /// When it was sent.
     now: u64,
+    /// The timestamp of its publication, set by the first participant to receive it.
+    ordered_ms: OnceLock<u64>,
 }
 
 /// One core's transactions in flight. Their number is bounded by the connections' reply windows.
@@ -116,6 +119,7 @@ impl OneHopTxn {
             pushes: None,
             barrier: OnceLock::new(),
             now: 0,
+            ordered_ms: OnceLock::new(),
         }
     }
 
@@ -147,6 +151,7 @@ impl<K: Kernel> Core<K> {
         let txn_id = TxnId { core: self.id, number: self.txn.next_number() };
         txn.tag = if self.may_log(requests) { self.part_tag(txn_id, &txn.writers) } else { None };
         (txn.handle, txn.is_multi, txn.now, txn.barrier) = (handle, is_multi, self.now_ms(), OnceLock::new());
+        txn.ordered_ms = OnceLock::new();
 
         let is_grouped = txn.plan.cores().len() > 1 && self.may_cause_pushes(|| !txn.writers.is_empty());
         txn.pushes = is_grouped.then(|| PushGroup::new(txn.plan.cores().len(), Some((self.id, handle)), WriteOrder::new()));
@@ -194,6 +199,20 @@ impl<K: Kernel> Core<K> {
         }
     }
 
+    /// Runs or queues a part that has arrived.
+    pub(crate) fn on_part(&mut self, txn: Arc<OneHopTxn>) {
+        txn.ordered_ms.get_or_init(|| self.now_ms().max(txn.now));
+        self.schedule(Waiter::Part(self.id, txn));
+    }
+
+    /// The time up to which active expiry may free keys. A part that waits for a lock reads them as of its timestamp.
+    #[inline]
+    pub(crate) fn expiry_clock_ms(&self) -> u64 {
+        let oldest =
+            self.executor.holds.queued().find_map(|waiter| if let Waiter::Part(_, txn) = waiter { txn.ordered_ms.get() } else { None });
+        oldest.map_or(self.now_ms(), |oldest_ms| self.now_ms().min(*oldest_ms))
+    }
+
     /// Executes this shard's part, and replies once it is committed.
     pub(super) fn run_part(&mut self, txn: Arc<OneHopTxn>) {
         let OneHopTxn { home, handle, slot, .. } = *txn;
@@ -207,7 +226,10 @@ impl<K: Kernel> Core<K> {
             drop(txn);
             return self.send_message(home, Channel::Answer, MeshMessage::PartFailed(slot, error));
         }
-        let now = self.merge_clock(txn.now);
+        let ordered_ms = txn.ordered_ms.get().copied().unwrap_or(txn.now);
+        let shard_ms = self.merge_clock(ordered_ms);
+        // After a wait, the shard's clock may be later. A write cannot go back, since it is logged with its time.
+        let now = if txn.plan.writes_on(self.id) { shard_ms } else { ordered_ms };
         if self.executor.shard.is_over_budget() && txn.plan.has(Flags::DENYOOM) {
             self.txn.one_hop.cannot_evict = !self.executor.has_room(now);
         }

@@ -193,11 +193,13 @@ impl<K: Kernel> Core<K> {
                 return self.request_locks(handle, op.transaction, true, Strategy::Transfer(cores));
             }
             Strategy::Dependent => {
+                // An owner has left out the keys that had expired by its clock, so their peers must count as expired too.
+                let now = op.now.max(self.mesh.latest_time_ms());
                 // A script that is suspended on this core may have unpublished events.
                 let suspended = self.executor.notices.take();
                 let is_retry = self.has_looked(handle);
                 self.executor.may_wait = may_block;
-                let decision = self.decide(&requests[0], &std::mem::take(&mut op.excerpts), 0, op.now);
+                let decision = self.decide(&requests[0], &std::mem::take(&mut op.excerpts), 0, now);
                 self.executor.may_wait = false;
                 op.events = self.executor.notices.replace(suspended);
                 self.txn.scratch.flush_counts((!is_retry).then_some(&mut self.executor.shard));
@@ -213,7 +215,9 @@ impl<K: Kernel> Core<K> {
         op.now = shards.iter().map(|(_, shard)| shard.clock_ms()).fold(op.now.max(self.now_ms()), u64::max);
         let (conn, transaction, now) = (op.handle.conn, op.transaction.clone(), op.now);
         self.txn.operations.insert(number, op);
-        self.merge_clock(now);
+        if shards.iter().any(|(core, _)| *core == self.id) {
+            self.merge_clock(now);
+        }
         self.begin_on_loans(number, conn, transaction, shards, now);
     }
 
@@ -250,12 +254,15 @@ impl<K: Kernel> Core<K> {
         let mut read = self.tracked_keys(&op, &cores);
         let is_grouped = cores.len() > 1 && self.may_cause_pushes(|| op.transaction.writes() || op.transaction.has_script());
         let pushes = is_grouped.then(|| PushGroup::new(cores.len(), None, std::mem::take(&mut op.decision.write_order)));
+        let has_key_locks = matches!(op.strategy, Strategy::Split(_) | Strategy::Dependent);
         op.pending = cores.len();
         self.txn.operations.insert(number, op);
         for (core, loan) in locked {
             let work = works.remove(&core).unwrap_or(Work::Store(Vec::new()));
             let commit = Commit { joint, work, cores: cores.len(), part: part.clone(), now, loan, read: read.remove(&core) };
-            self.send_message(core, Channel::Ask, MeshMessage::Apply(Box::new(commit), pushes.clone()));
+            let message = MeshMessage::Apply(Box::new(commit), pushes.clone());
+            // The work runs at the timestamp of its publication, on this shard too.
+            if has_key_locks { self.mesh.put(core, Channel::Ask, message) } else { self.send_message(core, Channel::Ask, message) }
         }
     }
 
