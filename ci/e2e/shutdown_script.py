@@ -12,8 +12,8 @@ from judge import resp
 
 SNAPSHOT_ONLY = ("--appendonly", "no", "--save", "3600 1")
 SLOW_SCRIPT = """
-local start = redis.call('TIME')[1]
-while redis.call('TIME')[1] - start < 3 do end
+local start = os.clock()
+while os.clock() - start < 3 do end
 return redis.call('INCR', KEYS[1])
 """
 

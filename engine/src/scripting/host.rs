@@ -141,6 +141,8 @@ pub(crate) struct LocalScripts {
     error_is_counted: bool,
     /// `DEBUG SET-DISABLE-DENY-SCRIPTS`: scripts may call `DEBUG`.
     may_debug: bool,
+    /// The latest [`ScriptScope::time_us`].
+    last_time_us: u64,
     query: ScriptQuery,
 }
 
@@ -226,6 +228,8 @@ pub(crate) struct ScriptScope {
     pub(crate) reads: Option<ScriptReads>,
     /// Messages to publish when the transaction ends.
     pub(crate) said: Vec<Publication>,
+    /// The reply to `TIME`, which is the same throughout the transaction.
+    time_us: Option<u64>,
 }
 
 impl Progress {

@@ -32,6 +32,8 @@ mod matrix;
 mod namespaces;
 /// Keyspace notifications.
 mod notices;
+/// Commands and scripts see one time on all shards.
+mod one_clock;
 /// Publish and subscribe.
 mod pubsub;
 /// What a directory is recovered to, and what is refused.

@@ -33,8 +33,8 @@ fn are_equal(replies: &[Value]) -> bool {
 fn equal_ttls_give_equal_expiry_times() {
     for (cores, watches) in [(2, false), (4, false), (2, true), (4, true)] {
         let mut world = drifting(cores.into(), cores);
-        for round in 0..40 {
-            let mut client = world.client_of_core(round % cores);
+        for _ in 0..40 {
+            let mut client = world.client();
             if watches {
                 world.ask(&mut client, "WATCH {b}other");
             }
@@ -55,8 +55,8 @@ fn keys_with_one_expiry_time_vanish_together() {
     ];
     for (cores, (read, [alive, expired])) in [2, 4].into_iter().flat_map(|cores| reads.iter().map(move |read| (cores, read))) {
         let mut world = drifting(cores.into(), cores);
-        for round in 0..12 {
-            let mut client = world.client_of_core(round % cores);
+        for _ in 0..12 {
+            let mut client = world.client();
             let at_ms = world.net.now().wall.0 + 3;
             exec(&mut world, &mut client, &["SADD $key $key", &format!("PEXPIREAT $key {at_ms}")]);
             while let reply = world.ask(&mut client, read).to_string()

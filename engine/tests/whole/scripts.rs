@@ -542,26 +542,6 @@ fn who_comes_while_a_script_never_ends_is_told_how_to_end_it() {
 }
 
 #[test]
-fn a_script_that_waits_for_the_clock_comes_to_its_end() {
-    const WAIT: &str = "local function now() local t = redis.call('TIME') return t[1] + t[2] / 1e6 end
-        local till = now() + 0.004
-        while now() < till do end
-        return 'done'";
-    let mut world = World::new(Recipe::new(5, 1));
-    let mut client = world.client();
-    client.send_words(&[b"EVAL", WAIT.as_bytes(), b"0"]);
-    for turn in 0.. {
-        world.turn_all();
-        world.net.advance(Duration::from_millis(5));
-        client.pump();
-        if let Some(reply) = client.take_reply() {
-            return assert_eq!(reply.to_string(), "\"done\"");
-        }
-        assert!(turn < 100, "time stands still");
-    }
-}
-
-#[test]
 fn blocking_commands_return_immediately() {
     const CALL: &str = "return redis.pcall(unpack(ARGV))";
     check(&[

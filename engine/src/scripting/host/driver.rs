@@ -15,7 +15,7 @@ use crate::runtime::core::Core;
 use crate::txn::locks::Request;
 use crate::txn::multi::{Pause, Progress, counters, reaches_far, seen_of};
 use crate::txn::shard_transfer::TransferredShard;
-use netio::{ConnId, Kernel};
+use netio::{ConnId, Kernel, Now, WallMs};
 use scripts::{Answer, Call, Digest, Host, Level, Library, Pulse, Runtime, Script, Step};
 use shards::command::{COMMANDS_BY_NUMBER, Flags, Handler, Resolved, Spread, keys_of, resolve, validate};
 use shards::share::Limit;
@@ -440,6 +440,17 @@ impl<K: Kernel> ScriptHost<'_, K> {
         if undo.monitor(request) { Answer::Done } else { self.restart() }
     }
 
+    /// A time in the millisecond at which the script runs. Successive scripts get different microseconds, which some use as IDs.
+    fn frozen_time(&mut self) -> Now {
+        let (now, first_us, last_us) = (self.core.now, self.now * 1000, &mut self.core.scripts.last_time_us);
+        let time_us = *self.footing.time_us.get_or_insert_with(|| {
+            let iteration_us = if now.wall.0 == self.now { first_us + u64::from(now.wall_us_part) } else { first_us };
+            *last_us = iteration_us.max(*last_us + 1).min(first_us + 999);
+            *last_us
+        });
+        Now { wall: WallMs(time_us / 1000), wall_us_part: (time_us % 1000) as u16, ..now }
+    }
+
     /// Commands without a shard that scripts may use.
     fn answer_itself(&mut self, name: &str, request: &Request, out: &mut Vec<u8>) -> Answer {
         let args = request.args();
@@ -448,8 +459,7 @@ impl<K: Kernel> ScriptHost<'_, K> {
             "ping" | "echo" | "wait" | "waitaof" => self.core.serve_script(request, out),
             "cluster|keyslot" if self.node.is_some() => reply.integer(Slot::of(args.get(2)).0.into()),
             _ if name.starts_with("cluster|") && self.node.is_none() => self.core.serve_script(request, out),
-            // Its entries all have the same clock, but who waits in a loop must see the time pass.
-            "time" => tell_time(self.core.kernel.precise_now(), &mut reply),
+            "time" => tell_time(self.frozen_time(), &mut reply),
             "select" => {
                 let settings = &self.core.executor.settings;
                 match settings.db_meant(args.get(1)) {
