@@ -1,7 +1,7 @@
 //! Rows for the `FT.*` commands. They name no keys; their handlers apply ACL key patterns.
 
 use crate::command::spec::Handler::Engine;
-use crate::command::spec::{Command, Flags};
+use crate::command::spec::{Category, Command, Flags};
 
 const READS: &[Flags] = &[Flags::READONLY, Flags::NOSCRIPT];
 
@@ -26,6 +26,7 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::new("ft.dropindex", -2, Engine)
         .about("search", "7.4.0", "O(1), or O(n) in the documents with DD")
         .flags(&[Flags::WRITE, Flags::NOSCRIPT, Flags::NO_MULTI])
+        .categories(&[Category::Dangerous])
         .says("name [DD]", "Deletes a search index, and with DD also its hashes."),
     Command::new("ft.info", -2, Engine)
         .about("search", "7.4.0", "O(n) in the fields")

@@ -2,9 +2,12 @@
 //!
 //! They have no key specifications, because their keys are not in the keyspace. [`crate::stores`] routes and authorizes them.
 
-use crate::command::spec::{Command, Flags, Handler, Spread};
+use crate::command::spec::{Category, Command, Flags, Handler, Spread};
 use services::SERVICES;
 use store::Scope;
+
+/// The `@dangerous` commands: they destroy a whole queue or database, or history, or change how long history is kept.
+const DANGEROUS: &[&str] = &["job.drop", "job.purge", "kv.compact", "kv.retention", "sm.compact", "sm.config", "sm.flush", "sql.destroy"];
 
 const COUNT: usize = {
     let (mut count, mut service) = (0, 0);
@@ -39,7 +42,16 @@ const fn row(group: &'static str, command: &store::Command) -> Command {
     let hidden = if command.is_internal { Flags::SKIP_MONITOR.and(Flags::SKIP_SLOWLOG) } else { Flags(0) };
     Command::new(command.name, command.arity, Handler::Shard(crate::stores::execute))
         .flags(&[Flags::SERVICE, Flags::NOSCRIPT, Flags::NO_MULTI, access, blocking, hidden])
+        .categories(if is_dangerous(command.name) { &[Category::Dangerous] } else { &[] })
         .spread(if matches!(command.scope, Scope::Each) { Spread::Everywhere } else { Spread::Single })
         .about(group, "7.4.0", command.complexity)
         .says(command.syntax, command.summary)
+}
+
+const fn is_dangerous(name: &str) -> bool {
+    let mut index = 0;
+    while index < DANGEROUS.len() && !DANGEROUS[index].as_bytes().eq_ignore_ascii_case(name.as_bytes()) {
+        index += 1;
+    }
+    index < DANGEROUS.len()
 }
