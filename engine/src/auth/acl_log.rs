@@ -1,5 +1,7 @@
 //! The `ACL LOG`: recent denied commands and failed logins, with similar ones merged.
 
+use super::redaction::without_tokens;
+use shards::wire::tokens::redact_prefix;
 use std::collections::VecDeque;
 
 /// A denied command or failed login.
@@ -71,8 +73,9 @@ const OBJECT_BYTES_MAX: usize = 1024;
 impl AclLog {
     /// Keeps one, and at most `count_max` in all.
     pub fn note(&mut self, mut refusal: AclDenial, count_max: usize) {
-        refusal.object.truncate(OBJECT_BYTES_MAX);
-        refusal.user.truncate(OBJECT_BYTES_MAX);
+        refusal.object = redact_prefix(&refusal.object, OBJECT_BYTES_MAX).into_owned();
+        refusal.user = redact_prefix(&refusal.user, OBJECT_BYTES_MAX).into_owned();
+        refusal.client = without_tokens(refusal.client);
         let is_alike = |kept: &AclLogEntry| {
             let known = &kept.refusal;
             (known.reason, known.context, &known.object, &known.user) == (refusal.reason, refusal.context, &refusal.object, &refusal.user)

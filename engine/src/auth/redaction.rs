@@ -3,6 +3,7 @@
 use shards::acl::Permissions;
 use shards::command::COMMANDS_BY_NUMBER;
 use shards::wire::Args;
+use shards::wire::tokens::{REDACTED, redact_prefix, redact_tokens};
 use std::borrow::Cow;
 
 /// Bytes shown of one argument.
@@ -10,14 +11,12 @@ const ARG_BYTES_MAX: usize = 16 * 1024;
 /// Arguments shown of one request.
 const ARGS_MAX: usize = 1024;
 
-const HIDDEN: &[u8] = b"(redacted)";
-
 /// The arguments of a request as they may be shown.
 pub(crate) fn shown<'a>(command: u16, args: Args<'a>) -> Vec<Cow<'a, [u8]>> {
     let name = COMMANDS_BY_NUMBER[usize::from(command)].full_name;
     let kept = args.len().min(ARGS_MAX);
     let mut words: Vec<Cow<'a, [u8]>> =
-        (0..kept).map(|index| if is_secret(name, args, index) { Cow::Borrowed(HIDDEN) } else { shortened(args.get(index)) }).collect();
+        (0..kept).map(|index| if is_secret(name, args, index) { Cow::Borrowed(REDACTED) } else { shortened(args.get(index)) }).collect();
     if kept < args.len() {
         words.push(Cow::Owned(format!("... ({} more arguments)", args.len() - kept).into_bytes()));
     }
@@ -50,6 +49,7 @@ fn is_secret(name: &str, args: Args<'_>, index: usize) -> bool {
         "auth" => index > 0,
         "acl|setrole" | "acl|setuser" | "gateway|open" => index > 1,
         "gateway|as" => index > 4,
+        "gateway|sql" => index > 3 && is(2, "revoked"),
         // The two words behind AUTH.
         "hello" => (1..=2).any(|back| index >= 2 + back && is(index - back, "auth")),
         // The word behind AUTH, and the two behind AUTH2; keys may be called anything.
@@ -69,12 +69,24 @@ fn is_secret(name: &str, args: Args<'_>, index: usize) -> bool {
 }
 
 fn shortened(arg: &[u8]) -> Cow<'_, [u8]> {
-    if arg.len() <= ARG_BYTES_MAX {
-        return Cow::Borrowed(arg);
+    shortened_to(arg, ARG_BYTES_MAX)
+}
+
+/// An argument without tokens. Beyond `bytes_max`, only its length is shown.
+pub(crate) fn shortened_to(arg: &[u8], bytes_max: usize) -> Cow<'_, [u8]> {
+    let mut shown = redact_prefix(arg, bytes_max);
+    if arg.len() > bytes_max {
+        shown.to_mut().extend_from_slice(format!("... ({} more bytes)", arg.len() - bytes_max).as_bytes());
     }
-    let mut short = arg[..ARG_BYTES_MAX].to_vec();
-    short.extend_from_slice(format!("... ({} more bytes)", arg.len() - ARG_BYTES_MAX).as_bytes());
-    Cow::Owned(short)
+    shown
+}
+
+/// `text` without the tokens in it.
+pub(crate) fn without_tokens(text: String) -> String {
+    match redact_tokens(text.as_bytes()) {
+        Cow::Borrowed(_) => text,
+        Cow::Owned(shown) => String::from_utf8_lossy(&shown).into_owned(),
+    }
 }
 
 /// An argument in quotes, with everything that is not plain text escaped.

@@ -8,6 +8,7 @@ use crate::txn::locks::Request;
 use netio::Kernel;
 use shards::number;
 use shards::wire::Reply;
+use shards::wire::tokens::redact_tokens;
 
 /// The default count of `SLOWLOG GET`.
 const COUNT_DEFAULT: usize = 10;
@@ -65,7 +66,7 @@ fn tell(slow: &SlowRequest, reply: &mut Reply<'_>) {
     reply.array(slow.args.len());
     slow.args.iter().for_each(|arg| reply.bulk(arg));
     reply.bulk(slow.client_addr.as_bytes());
-    reply.bulk(slow.client_name.as_bytes());
+    reply.bulk(&redact_tokens(slow.client_name.as_bytes()));
 }
 
 fn tell_times(slow: &SlowRequest, reply: &mut Reply<'_>) {
@@ -83,7 +84,7 @@ fn tell_times(slow: &SlowRequest, reply: &mut Reply<'_>) {
     reply.bulk(b"client-address");
     reply.bulk(slow.client_addr.as_bytes());
     reply.bulk(b"client-name");
-    reply.bulk(slow.client_name.as_bytes());
+    reply.bulk(&redact_tokens(slow.client_name.as_bytes()));
 }
 
 /// `SLOWLOG LEN`

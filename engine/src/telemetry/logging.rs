@@ -1,7 +1,8 @@
 //! The process log on standard error. Levels, format and redaction can change at runtime.
 
+use shards::wire::tokens::redact_tokens;
 use std::fmt;
-use std::io::{IsTerminal, stderr};
+use std::io::{self, IsTerminal, Write, stderr};
 use std::str::FromStr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock};
@@ -117,8 +118,21 @@ pub fn begin() {
     IS_JSON.store(manner.is_json, Ordering::Relaxed);
     let text = Format::default().with_target(false);
     let json = Format::default().json().flatten_event(true).with_current_span(false).with_span_list(false);
-    let lines = tracing_subscriber::fmt::layer().with_writer(stderr).with_ansi(stderr().is_terminal()).event_format(Lines { text, json });
-    tracing_subscriber::registry().with(targets).with(lines).init();
+    let lines = tracing_subscriber::fmt::layer().with_writer(|| RedactingStderr).with_ansi(stderr().is_terminal());
+    tracing_subscriber::registry().with(targets).with(lines.event_format(Lines { text, json })).init();
+}
+
+/// Standard error without tokens. Each write is one whole event.
+struct RedactingStderr;
+
+impl Write for RedactingStderr {
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        stderr().write_all(&redact_tokens(event)).map(|()| event.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        stderr().flush()
+    }
 }
 
 /// Goes on like this.

@@ -1,5 +1,6 @@
 //! The slow log. The number and size of entries are bounded.
 
+use crate::auth::redaction::shortened_to;
 use crate::mesh::slot_map::CoreId;
 use crate::telemetry::request_trace::{Times, TraceCompletion};
 use shards::wire::Args;
@@ -169,12 +170,7 @@ fn shorten_all(args: Args<'_>) -> Vec<Vec<u8>> {
 }
 
 fn shorten(arg: &[u8]) -> Vec<u8> {
-    if arg.len() <= ARG_BYTES_MAX {
-        return arg.to_vec();
-    }
-    let mut short = arg[..ARG_BYTES_MAX].to_vec();
-    short.extend_from_slice(format!("... ({} more bytes)", arg.len() - ARG_BYTES_MAX).as_bytes());
-    short
+    shortened_to(arg, ARG_BYTES_MAX).into_owned()
 }
 
 #[cfg(test)]

@@ -4,6 +4,8 @@
 
 pub mod reply;
 pub mod request;
+#[doc(hidden)]
+pub mod tokens;
 pub mod value;
 
 pub use reply::{Proto, Reply};

@@ -54,13 +54,13 @@ impl<'a> Reply<'a> {
         self.error_bytes(text.as_bytes());
     }
 
-    /// An error that repeats what a client sent, which need not be text. Line ends become spaces.
+    /// An error that repeats what a client sent, which need not be text. Line ends become spaces, and tokens are redacted.
     #[cold]
     pub fn error_bytes(&mut self, text: &[u8]) {
         self.out.reserve(text.len() + 3);
         self.out.push(b'-');
         let from = self.out.len();
-        self.out.extend_from_slice(text);
+        self.out.extend_from_slice(&super::tokens::redact_tokens(text));
         for byte in &mut self.out[from..] {
             if matches!(byte, b'\r' | b'\n') {
                 *byte = b' ';

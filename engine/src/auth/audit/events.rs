@@ -2,14 +2,14 @@
 
 use crate::auth::Caller;
 use crate::auth::audit::{WORDS_MAX, cut, is_told};
-use crate::auth::redaction::audited;
+use crate::auth::redaction::{audited, without_tokens};
 use crate::config::settings::Settings;
 use crate::exec::context::WorkerContext;
 use crate::mesh::message::ReplyHandle;
 use crate::net::connection::Connection;
 use crate::shared_state::SharedState;
 use crate::txn::locks::Request;
-use crate::txn::multi::Outcome;
+use crate::txn::multi::{Outcome, reaches_far};
 use netio::{ConnId, Kernel};
 use shards::command::{COMMANDS_BY_NUMBER, keys_of};
 use shards::stores::{Access, KeyRange, ServiceCommand};
@@ -143,8 +143,22 @@ fn keys_reviewed(settings: &Settings, shared: &SharedState, request: &Request) -
         ranges.extend(schema.prefixes().iter().map(|prefix| (KeyRange::prefix(prefix), Access::Read)));
     }
     let keys = keys.chain(ranges.iter().filter(|(range, _)| settings.access_prefixes.overlaps(range)).map(|(range, _)| &range.start[..]));
+    let keys = keys.chain(sort_patterns(request).filter(|pattern| settings.access_prefixes.overlaps(&pattern_range(pattern))));
     let words: Vec<String> = std::iter::once(command.full_name.to_uppercase()).chain(keys.map(cut)).take(WORDS_MAX).collect();
     (words.len() > 1).then_some((request.db.0, words))
+}
+
+/// The `BY` and `GET` patterns through which a `SORT` reads keys that it does not name.
+fn sort_patterns(request: &Request) -> impl Iterator<Item = &[u8]> {
+    let args = request.args();
+    let follows_option = move |index: &usize| [&b"by"[..], b"get"].iter().any(|option| args.get(index - 1).eq_ignore_ascii_case(option));
+    let end = if reaches_far(request) { args.len() } else { 0 };
+    (3..end).filter(follows_option).map(move |index| args.get(index)).filter(|pattern| pattern.contains(&b'*'))
+}
+
+/// The keys that a `SORT` pattern can stand for.
+fn pattern_range(pattern: &[u8]) -> KeyRange {
+    KeyRange::prefix(pattern.split(|byte| *byte == b'*').next().unwrap_or_default())
 }
 
 /// The arguments to log, or none if the request is not audited. For `EXEC`, the names of the audited commands.
@@ -176,7 +190,7 @@ fn result(reply: &[u8]) -> String {
         [b'-', error @ ..] if error.starts_with(b"ERR Error in ACL") || error.starts_with(b"ERR Unmatched") => {
             "ERR a rule that makes no sense".to_owned()
         }
-        [b'-', error @ ..] => String::from_utf8_lossy(error).trim_end().to_owned(),
+        [b'-', error @ ..] => without_tokens(String::from_utf8_lossy(error).trim_end().to_owned()),
         [] => "begun".to_owned(),
         b"+QUEUED\r\n" => "queued".to_owned(),
         _ => "ok".to_owned(),

@@ -2,7 +2,7 @@
 //!
 //! It records logins; changes to settings, users, functions and replication; reads of password hashes; flushes and shutdowns.
 //! Workers pass entries to a writer thread through a bounded queue, so a slow disk never blocks a client. Dropped entries are
-//! counted in the next line. Passwords and secret settings are never logged.
+//! counted in the next line. Passwords, tokens and secret settings are never logged.
 //!
 //! The access log is a second instance. It records reads and writes of keys that match `access-log-prefixes`, without values.
 
@@ -14,6 +14,7 @@ use crate::telemetry::logging::UserData;
 use flume::{Receiver, Sender, TrySendError};
 use serde::Serialize;
 use shards::command::COMMANDS_BY_NUMBER;
+use shards::wire::tokens::redact_prefix;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -159,9 +160,9 @@ pub(crate) const WORDS_MAX: usize = 32;
 /// Bytes of one of them: nobody is to push out what others did by saying much.
 const WORD_BYTES_MAX: usize = 128;
 
-/// A word as it is told.
+/// A word as it is logged: shortened, and without tokens.
 pub(crate) fn cut(word: &[u8]) -> String {
-    let text = String::from_utf8_lossy(&word[..word.len().min(WORD_BYTES_MAX)]).into_owned();
+    let text = String::from_utf8_lossy(&redact_prefix(word, WORD_BYTES_MAX)).into_owned();
     if word.len() > WORD_BYTES_MAX { text + "…" } else { text }
 }
 

@@ -517,7 +517,9 @@ impl Batch {
             let bytes_of_key = if request.key_index == 0 { b"" } else { args.get(usize::from(request.key_index)) };
             if reviews {
                 let prefixes = &executor.settings.access_prefixes;
-                if request.key_index == 0 || prefixes.cover(bytes_of_key) || (request.has_more_keys && request.touches(args, prefixes)) {
+                let keys_unknown =
+                    request.key_index == 0 || COMMANDS_BY_NUMBER[usize::from(request.command)].flags.has(Flags::TOUCHES_ARBITRARY_KEYS);
+                if keys_unknown || prefixes.cover(bytes_of_key) || (request.has_more_keys && request.touches(args, prefixes)) {
                     break Pause::Engine;
                 }
             }
