@@ -73,6 +73,22 @@ class Access(unittest.TestCase):
             wait_for(text, lambda: text.lower() in log.read_text().lower())  # noqa: B023 - called within the iteration
         self.assertNotIn("hidden", log.read_text())
 
+    def test_revoked_tokens_and_dangerous_statements(self) -> None:
+        server = self.enterContext(SqlServer())
+        engine, admin = self.enterContext(server.engine.client()), self.enterContext(server.connect())
+        engine.call("ACL", "SETUSER", "app", "on", "role=read-write")
+        tokens = [engine.call("ACL", "ADDTOKEN", "app", name).decode() for name in ("revoked", "kept")]
+        revoked, kept = (self.enterContext(server.connect(user="app", password=token)) for token in tokens)
+        self.assert_rejected(server, "connection rejected", user=tokens[0], password="x")
+        engine.call("ACL", "DELTOKEN", "app", "revoked")
+        self.assertIn(b"C57P01", wait_for("the session to end", lambda: os.read(revoked.fileno(), 1000)))
+        revoked.close()
+
+        admin.execute("CREATE DATABASE owned OWNER app")
+        self.assertEqual(outcome(kept, "DROP DATABASE owned"), "42501")
+        engine.call("ACL", "SETUSER", "app", "+sql.destroy")
+        self.assertEqual(outcome(kept, "DROP DATABASE owned"), "DROP DATABASE")
+
     def certificate(self, name: str) -> tuple[str, str]:
         command = (
             f"openssl req -x509 -newkey ed25519 -nodes -subj /CN={name} -keyout {name}.key -out {name}.crt"

@@ -21,12 +21,13 @@ mod verifier;
 
 pub use acl_log::{AclDenial, AclLog, Context};
 pub use jwt::JwtSettings;
+pub(crate) use jwt::is_jwt;
 pub use lockout::{Lockout, LoginLimits, Origin};
 pub use password::Password;
 pub use protection::Protection;
 pub use roles::Roles;
 pub use token::Token;
-pub(crate) use token::read as read_token;
+pub(crate) use token::{LoginToken, read as read_token};
 pub use user::{Defaults, User};
 pub(crate) use users::DEFAULT_USER_RECORD;
 pub use users::Users;

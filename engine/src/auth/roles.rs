@@ -1,4 +1,4 @@
-//! Roles: named sets of permissions, as in Valkey 9.2. A role adds to a user's own rules, and a change to it applies to all its
+//! Roles: named sets of permissions, as in Valkey 9.2. A role adds to a user's own rules within its databases, and a change to it applies to all its
 //! members at once. Four roles are built in.
 
 use super::Defaults;
@@ -57,6 +57,11 @@ impl Roles {
     /// What a role may do.
     pub fn get(&self, name: &[u8]) -> Option<&Arc<Permissions>> {
         self.0.get(name)
+    }
+
+    /// All roles, in order.
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&[u8], &mut Arc<Permissions>)> {
+        self.0.iter_mut().map(|(name, rights)| (&**name, rights))
     }
 
     /// Their names, in order.

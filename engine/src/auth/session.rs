@@ -1,16 +1,18 @@
 //! Per-core authentication state, and the user that a connection is logged in as.
 
-use crate::auth::{User, Users, Verdict, VerifiedIdentity};
+use crate::auth::{LoginToken, User, Users, Verdict, VerifiedIdentity};
 use crate::exec::context::WorkerContext;
 use crate::mesh::message::ReplyHandle;
 use crate::net::connection::{Connection, Modes};
 use crate::pubsub::ChannelKind;
 use crate::txn::locks::Request;
+use netio::ConnId;
 use shards::Db;
 use shards::acl::{Denial, Find, by_number};
 use shards::command::{COMMANDS_BY_NUMBER, Resolved, resolve};
 use shards::stores::ServiceCommand;
 use shards::wire::Args;
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 /// The error for remote clients in protected mode. Clients match its prefix.
@@ -28,11 +30,15 @@ pub(crate) struct Auth {
     waiting: Vec<(ReplyHandle, Request, Verdict)>,
     /// The verifier's result for the request that is being run again.
     verified: Option<Option<VerifiedIdentity>>,
+    /// The epoch of the trusted keys against which the connections' JWTs were checked.
+    jwt_epoch: Option<[u8; 16]>,
+    /// Connections whose JWT is being verified again, in the verifier's order.
+    rechecks: VecDeque<(ConnId, LoginToken, Verdict)>,
 }
 
 impl Auth {
     pub(crate) fn new(users: Arc<Users>) -> Auth {
-        Auth { users, waiting: Vec::new(), verified: None }
+        Auth { users, waiting: Vec::new(), verified: None, jwt_epoch: None, rechecks: VecDeque::new() }
     }
 
     pub(crate) fn users(&self) -> &Arc<Users> {
@@ -43,10 +49,26 @@ impl Auth {
         self.users = users;
     }
 
-    /// Whether a login waits for the verifier thread.
+    /// Whether a login or a connection's token waits for the verifier thread.
     #[inline]
     pub(crate) fn is_verifying(&self) -> bool {
-        !self.waiting.is_empty()
+        !(self.waiting.is_empty() && self.rechecks.is_empty())
+    }
+
+    /// Records the epoch of the trusted keys. Returns whether it is new.
+    pub(crate) fn update_jwt_epoch(&mut self, epoch: Option<[u8; 16]>) -> bool {
+        std::mem::replace(&mut self.jwt_epoch, epoch) != epoch
+    }
+
+    /// Notes that a connection's token is being verified again.
+    pub(crate) fn add_recheck(&mut self, id: ConnId, token: LoginToken, verdict: Verdict) {
+        self.rechecks.push_back((id, token, verdict));
+    }
+
+    /// The next finished recheck.
+    pub(crate) fn next_recheck(&mut self) -> Option<(ConnId, LoginToken, Option<VerifiedIdentity>)> {
+        let proven = self.rechecks.front()?.2.get()?.clone();
+        self.rechecks.pop_front().map(|(id, token, _)| (id, token, proven))
     }
 
     /// Holds a login request until `verdict` is known.
@@ -102,9 +124,16 @@ impl Connection {
     /// Assigns the connection to the default user. It is authenticated only if that user needs no password.
     pub(crate) fn belong_to_anybody(&mut self, default: Arc<User>) {
         self.hold_until(None);
+        self.token = None;
         self.authenticated = default.is_open() && !self.is_at_the_door();
         self.modes.set(Modes::GUEST, false);
         self.belong_to(default);
+    }
+
+    /// Logs the connection out.
+    pub(crate) fn log_out(&mut self, default: Arc<User>) {
+        self.belong_to(default);
+        (self.authenticated, self.token) = (false, None);
     }
 
     /// Until when it may go on as it is, in seconds since 1970; without a word for as long as it likes.
@@ -148,6 +177,11 @@ impl Connection {
         let Some(ear) = &self.ear else { return false };
         let spaces = [(ChannelKind::Channel, false), (ChannelKind::Pattern, true), (ChannelKind::Shard, false)];
         spaces.into_iter().any(|(space, is_pattern)| ear.names(space).iter().any(|name| !user.rights.may_listen(name, is_pattern)))
+    }
+
+    /// Whether its user may receive the keyspace notifications of `db`.
+    pub(crate) fn may_observe(&self, db: Db) -> bool {
+        !self.modes.has(Modes::CHECKED) || self.user.as_ref().is_some_and(|user| user.rights.may_observe(db))
     }
 
     /// The name of its user.

@@ -7,6 +7,7 @@ use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
+use serde::{Deserialize, Serialize};
 use shards::acl::{BadRule, SYNTAX};
 use std::fmt;
 use zeroize::Zeroizing;
@@ -79,12 +80,26 @@ pub(crate) fn read(word: &[u8]) -> Option<TokenHash> {
     (word.len() == length && word.starts_with(BEGINNING.as_bytes())).then(|| hash_of(word))
 }
 
-fn hash_of(word: &[u8]) -> TokenHash {
+pub(super) fn hash_of(word: &[u8]) -> TokenHash {
     digest(&SHA256, word).as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
 fn check_name(name: &[u8]) -> Result<(), BadRule> {
     if why_no_name(name).is_some() || name.contains(&b':') { Err(SYNTAX) } else { Ok(()) }
+}
+
+/// The token that a connection logged in with. The connection ends when it is revoked.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum LoginToken {
+    Api(TokenHash),
+    /// The whole token, which is verified again when the trusted keys change.
+    Jwt(String),
+}
+
+impl fmt::Debug for LoginToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("(hidden)")
+    }
 }
 
 impl fmt::Debug for Token {

@@ -1,5 +1,6 @@
 //! An ACL user: credentials, flags and permissions.
 
+use super::token::TokenHash;
 use super::{Password, Roles, Token};
 use shards::acl::{BadRule, OrderedMap, Permissions};
 use std::mem;
@@ -135,6 +136,11 @@ impl User {
     /// Gives it a token, in place of the one of that name.
     pub(super) fn put_token(&mut self, token: Token) {
         self.tokens.push(token.name.clone(), token);
+    }
+
+    /// Its token with this hash.
+    pub(crate) fn token(&self, hash: &TokenHash) -> Option<&Token> {
+        self.tokens.iter().map(|(_, token)| token).find(|token| token.hash() == *hash)
     }
 
     /// Whether one of its passwords takes long to compare.

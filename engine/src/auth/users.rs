@@ -1,5 +1,6 @@
 //! A snapshot of all users and roles, and the ACL file format.
 
+mod databases;
 mod records;
 
 pub(crate) use records::DEFAULT_USER_RECORD;
@@ -18,7 +19,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::sync::Arc;
 
-/// Revoked tokens to remember, so that an outdated ACL file cannot bring them back. The oldest are forgotten first.
+/// Revoked tokens and dropped namespaces to remember, so that an outdated ACL file cannot bring them back. The oldest are forgotten first.
 const REVOKED_MAX: usize = 10_000;
 
 /// The longest definition of a user or role, which must fit in one WAL entry.
@@ -33,7 +34,7 @@ pub struct Users {
     owners: BTreeMap<TokenHash, Box<[u8]>>,
     /// How many there ever were.
     births: u64,
-    /// Tokens that a command removed, with sequence numbers.
+    /// Tokens and namespaces that were removed, with sequence numbers.
     revoked: Arc<BTreeMap<TokenHash, u64>>,
     source: Arc<Source>,
 }
@@ -119,11 +120,15 @@ impl Users {
         if before.keys().eq(self.owners.keys()) {
             return;
         }
-        let revoked = Arc::make_mut(&mut self.revoked);
         // An explicit `ACL SETUSER ... token=` reinstates a token.
-        revoked.retain(|hash, _| !self.owners.contains_key(hash));
+        Arc::make_mut(&mut self.revoked).retain(|hash, _| !self.owners.contains_key(hash));
+        self.remember_revoked(before.into_keys().filter(|hash| !self.owners.contains_key(hash)).collect());
+    }
+
+    fn remember_revoked(&mut self, hashes: Vec<TokenHash>) {
+        let revoked = Arc::make_mut(&mut self.revoked);
         let next = revoked.values().max().map_or(0, |last| last + 1);
-        revoked.extend(before.into_keys().filter(|hash| !self.owners.contains_key(hash)).zip(next..));
+        revoked.extend(hashes.into_iter().zip(next..));
         if revoked.len() > REVOKED_MAX {
             let mut sequences: Vec<u64> = revoked.values().copied().collect();
             let oldest = *sequences.select_nth_unstable(revoked.len() - REVOKED_MAX).1;
@@ -246,6 +251,11 @@ impl Users {
     /// # Errors
     /// Everything that is wrong in the file, in one line, without what may be a password.
     pub fn read(&self, path: &Path, settings: &Settings) -> Result<Users, Vec<u8>> {
+        self.reload(path, settings, &Records::new())
+    }
+
+    /// Like [`Users::read`], for a file that declared `baseline` when it was last read or written.
+    pub(crate) fn reload(&self, path: &Path, settings: &Settings, baseline: &Records) -> Result<Users, Vec<u8>> {
         let shown = path.display();
         let text = fs::read(path).map_err(|error| {
             let why = error.to_string();
@@ -257,7 +267,7 @@ impl Users {
         let line_end = if text.contains(&b'\n') { b'\n' } else { b'\r' };
         let lines = text.split(|byte| *byte == line_end).enumerate().map(|(index, line)| (format!("{shown}:{}", index + 1), line));
         // `ACL SAVE` on an open server writes a `nopass` default user, which must not defeat a `requirepass` added later.
-        self.parse_lines(lines, settings, settings.password.as_ref()).map_err(|mut errors| {
+        self.parse_lines(lines, settings, settings.password.as_ref(), baseline).map_err(|mut errors| {
             errors.extend_from_slice(b"WARNING: ACL errors detected, no change to the previously active ACL rules was performed");
             errors
         })
@@ -265,7 +275,7 @@ impl Users {
 
     /// Those of lines such as `user alice on #… ~* +@all`, each with the place where it stands.
     pub fn parse<'a>(&self, lines: impl Iterator<Item = (String, &'a [u8])>, settings: &Settings) -> Result<Users, Vec<u8>> {
-        self.parse_lines(lines, settings, None)
+        self.parse_lines(lines, settings, None, &Records::new())
     }
 
     /// Parses `lines`. A default user that they leave without a password gets `fallback_password`.
@@ -274,6 +284,7 @@ impl Users {
         lines: impl Iterator<Item = (String, &'a [u8])>,
         settings: &Settings,
         fallback_password: Option<&Secret>,
+        baseline: &Records,
     ) -> Result<Users, Vec<u8>> {
         let defaults = settings.user_defaults;
         let mut cleartext = Vec::new();
@@ -336,6 +347,8 @@ impl Users {
         }
         users.source = Arc::new(Source { definitions, cleartext });
         users.drop_revoked_tokens();
+        users.withhold_dropped(self, baseline, &settings.namespaces);
+        users.resolve_namespaces(&settings.namespaces);
         for user in users.by_name.values_mut() {
             let before = self.by_name.get(&user.name).filter(|before| before.line() == user.line() || *user.name == *DEFAULT_USER);
             if let Some(before) = before {

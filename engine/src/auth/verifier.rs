@@ -95,6 +95,12 @@ impl Verifier {
         self.ask(Credential::Trust(trust.clone(), now_s), self.mark(&[&trust.epoch, word]), word)
     }
 
+    /// Verifies a signed token on the calling thread, which takes up to 0.1 ms unless the result is cached.
+    pub(crate) fn verify_token(&self, trust: &Trust, word: &[u8], now_s: u64) -> Option<VerifiedIdentity> {
+        let verify = || trust.prove(word, now_s).inspect(|proven| remember(&self.right, self.mark(&[&trust.epoch, word]), proven));
+        self.recall_token(trust, word, now_s).or_else(verify)
+    }
+
     fn ask(&self, by: Credential, mark: Mark, word: &[u8]) -> Verdict {
         let verdict = Verdict::default();
         let question = VerifyRequest { word: Zeroizing::new(word.to_vec()), by, mark, verdict: verdict.clone() };
@@ -119,17 +125,21 @@ fn lock(right: &Mutex<HashMap<Mark, VerifiedIdentity>>) -> MutexGuard<'_, HashMa
     right.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+fn remember(right: &Mutex<HashMap<Mark, VerifiedIdentity>>, mark: Mark, proven: &VerifiedIdentity) {
+    let mut right = lock(right);
+    if right.len() >= RIGHT_MAX {
+        right.clear();
+    }
+    right.insert(mark, proven.clone());
+}
+
 fn start(right: Arc<Mutex<HashMap<Mark, VerifiedIdentity>>>) -> mpsc::Sender<VerifyRequest> {
     let (sender, questions) = mpsc::channel::<VerifyRequest>();
     let work = move || {
         for VerifyRequest { word, by, mark, verdict } in questions {
             let proven = by.judge(&word);
             if let Some(proven) = &proven {
-                let mut right = lock(&right);
-                if right.len() >= RIGHT_MAX {
-                    right.clear();
-                }
-                right.insert(mark, proven.clone());
+                remember(&right, mark, proven);
             }
             let _ = verdict.set(proven);
         }

@@ -2,12 +2,14 @@
 
 use crate::auth::{Context, DEFAULT_USER, Token, Users};
 use crate::commands::CommandContext;
+use crate::config::settings::Settings;
 use crate::mesh::scatter_gather::ShardQuery;
 use crate::txn::locks::Request;
 use netio::Kernel;
 use shards::acl::Permissions;
 use shards::command::{COMMANDS_BY_NUMBER, Category, Resolved, errors, resolve};
 use shards::number;
+use shards::wal::FeatureLevel;
 use shards::wire::{Args, Reply};
 
 const NO_SUCH_USER: &[u8] = b"There is no such user";
@@ -160,17 +162,50 @@ impl<K: Kernel> CommandContext<'_, K> {
         change: impl FnOnce(&mut Users) -> Result<T, Vec<u8>>,
         answer: fn(T, &mut Reply<'_>),
     ) {
-        let checked = |users: &mut Users| {
+        let (level, is_stored) = (self.shared().feature_level(), self.settings().dir.is_some());
+        let checked = |users: &mut Users, settings: &Settings| {
+            let before = users.clone();
             let made = change(users)?;
-            if self.settings().dir.is_some() {
-                users.check_sizes(self.users())?;
+            users.resolve_namespaces(&settings.namespaces);
+            if let Some(name) = users.unknown_namespaces().difference(&before.unknown_namespaces()).next() {
+                return Err(format!("Syntax error in a db= rule: there is no namespace '{name:.64}'").into_bytes());
             }
-            Ok::<_, Vec<u8>>(made)
+            if is_stored {
+                users.check_sizes(&before)?;
+            }
+            check_level(users, &before, level).map(|()| made)
         };
-        match self.shared().access.change(self.settings(), checked) {
+        self.replace_users(request, out, checked, answer);
+    }
+
+    /// Like `change_users`, without its checks. `change` gets the latest settings, which stay the same meanwhile.
+    fn replace_users<T: Send + 'static>(
+        &mut self,
+        request: &Request,
+        out: &mut Vec<u8>,
+        change: impl FnOnce(&mut Users, &Settings) -> Result<T, Vec<u8>>,
+        answer: fn(T, &mut Reply<'_>),
+    ) {
+        let shared = self.shared();
+        match shared.settings.hold(self.settings(), |settings| shared.access.change(settings, |users| change(users, settings))) {
             Ok(made) => self.scatter(ShardQuery::Users, self.after_users_apply(Box::new(move |_, _, reply| answer(made, reply)))),
             Err(why) => Reply::new(out, request.proto).error_bytes(&[b"ERR ", why.as_slice()].concat()),
         }
+    }
+}
+
+/// Checks that every member would read from the WAL the permissions that `users` have gained or lost since `before`.
+fn check_level(users: &Users, before: &Users, level: FeatureLevel) -> Result<(), Vec<u8>> {
+    const UPGRADE: &str = "needs `corewheel cluster finalize-upgrade`";
+    if level >= FeatureLevel::V4 {
+        return Ok(());
+    }
+    if let Some(user) = users.newly_limiting_roles(before).map(<[u8]>::escape_ascii) {
+        return Err(format!("limiting the roles of user '{user}' with db= {UPGRADE}; until then, put db= in the role").into_bytes());
+    }
+    match users.unknown_namespaces().first() {
+        Some(name) => Err(format!("there is no namespace '{name:.64}', and naming a future one {UPGRADE}").into_bytes()),
+        None => Ok(()),
     }
 }
 
@@ -197,14 +232,16 @@ pub(super) fn load<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request
     let settings = ctx.settings().clone();
     let Some(path) = &settings.acl_file else { return Reply::new(out, request.proto).error(NO_FILE) };
     let shared = ctx.shared().clone();
-    let read = |users: &mut Users| {
-        let loaded = users.read(path, &settings)?;
+    let read = |users: &mut Users, settings: &Settings| {
+        let loaded = users.reload(path, settings, &shared.system.configured_users())?;
         loaded.check_sizes(users)?;
+        check_level(&loaded, users, shared.feature_level())?;
+        loaded.warn_of_unknown_namespaces();
         shared.system.set_configured_users(loaded.declared_definitions());
         *users = loaded;
         Ok(())
     };
-    ctx.change_users(request, out, read, |(), reply| reply.ok());
+    ctx.replace_users(request, out, read, |(), reply| reply.ok());
 }
 
 /// `ACL SAVE`

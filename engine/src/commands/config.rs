@@ -61,13 +61,22 @@ pub(super) fn set<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request,
 impl<K: Kernel> CommandContext<'_, K> {
     /// Lets these settings hold on every core, and answers then.
     fn adopt(&mut self, changes: &[(String, String)], reply: &mut Reply<'_>) {
-        let change = |now: &Arc<Settings>| now.changed_now(changes).map(Arc::new);
+        let change = |now: &Arc<Settings>| {
+            let next = now.changed_now(changes)?;
+            if next.namespaces != now.namespaces {
+                self.update_db_rules(now, &next, now.namespaces.removed_in(&next.namespaces).map(|namespace| namespace.db));
+            }
+            Ok::<_, String>(Arc::new(next))
+        };
         let next = match self.shared().settings.change(self.settings(), change) {
             Ok(next) => next,
             Err(why) => return reply.error(&why),
         };
-        if changes.iter().any(|(name, value)| name.eq_ignore_ascii_case("requirepass") && value != HIDDEN) {
+        let sets_password = changes.iter().any(|(name, value)| name.eq_ignore_ascii_case("requirepass") && value != HIDDEN);
+        if sets_password {
             self.set_default_password(&next);
+        }
+        if sets_password || changes.iter().any(|(name, _)| name.eq_ignore_ascii_case("namespaces")) {
             return self.spread(next, self.after_users_apply(Box::new(|_, _, reply| reply.ok())));
         }
         self.spread(next, Box::new(|_, _, reply| reply.ok()));

@@ -1,5 +1,6 @@
 //! The `NAMESPACE` commands. See [`crate::namespaces`].
 
+use crate::auth::Users;
 use crate::commands::CommandContext;
 use crate::commands::{GatherCallback, merged_dbs, stats_of};
 use crate::config::settings::Settings;
@@ -9,10 +10,12 @@ use crate::namespaces::sweep::Erased;
 use crate::namespaces::{FIELDS, Namespace, Namespaces};
 use crate::txn::locks::Request;
 use netio::Kernel;
+use replication::GroupId;
 use shards::command::{errors, find};
 use shards::shard::Cursor;
 use shards::wire::{Args, Reply};
 use shards::{Db, Kind, number};
+use std::convert::Infallible;
 use std::sync::Arc;
 
 /// Maximum passes of [`erase`], so that it ends even if matching keys keep being written.
@@ -51,8 +54,8 @@ pub(super) fn create<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
                 said.iter().try_for_each(|(setting, value)| namespace.set(setting, value))
             })
         };
-        match ctx.change_namespaces(change) {
-            Ok(next) => ctx.spread(next, Box::new(move |_, _, reply| reply.integer(i64::from(chosen.0)))),
+        match ctx.change_namespaces(None, change) {
+            Ok(next) => ctx.spread(next, ctx.after_users_apply(Box::new(move |_, _, reply| reply.integer(i64::from(chosen.0))))),
             Err(why) => reply.error(&format!("ERR {why}")),
         }
     });
@@ -66,13 +69,13 @@ pub(super) fn configure<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Re
     let Some(db) = meant(ctx, args, &mut reply) else { return };
     let Some(said) = settings_from(args, 3) else { return reply.error(errors::SYNTAX) };
     let change = |namespace: &mut Namespace| said.iter().try_for_each(|(setting, value)| namespace.set(setting, value));
-    match ctx.change_namespaces(|namespaces| namespaces.change(db, change)) {
-        Ok(next) => ctx.spread(next, Box::new(|_, _, reply| reply.ok())),
+    match ctx.change_namespaces(None, |namespaces| namespaces.change(db, change)) {
+        Ok(next) => ctx.spread(next, ctx.after_users_apply(Box::new(|_, _, reply| reply.ok()))),
         Err(why) => reply.error(&format!("ERR {why}")),
     }
 }
 
-/// `NAMESPACE DROP namespace`: its number is a plain database again, with nothing in it.
+/// `NAMESPACE DROP namespace`: its number is a plain database again, with nothing in it and no ACL rule that names it.
 pub(super) fn remove<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);
     let Some(db) = meant(ctx, request.args(), &mut reply) else { return };
@@ -81,14 +84,17 @@ pub(super) fn remove<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reque
         namespaces.remove(db);
         Ok(())
     };
-    match ctx.change_namespaces(change) {
+    // The other groups copy their users from the first. Nothing takes the place of an unnamed database 0, so that is only emptied.
+    let defines_users = ctx.shared().groups.view().is_none_or(|view| view.own == GroupId::FIRST);
+    let revokes = defines_users && (db != Db(0) || ctx.settings().namespaces.name(db).is_some());
+    match ctx.change_namespaces(revokes.then_some(db), change) {
         Ok(next) => {
             ctx.shared().catalog.change(|catalog| catalog.clear(db));
             let emptied: GatherCallback<K> = Box::new(move |ctx, _, _| {
                 let (flush, _) = find(b"flushdb").expect("there is such a command");
                 ctx.begin_cross_shard(Request::of(flush, db, proto, std::iter::once(&b"FLUSHDB"[..])));
             });
-            ctx.spread(next, Box::new(move |ctx, _, _| ctx.scatter(ShardQuery::DropStores(db), emptied)));
+            ctx.spread(next, ctx.after_users_apply(Box::new(move |ctx, _, _| ctx.scatter(ShardQuery::DropStores(db), emptied))));
         }
         Err(why) => reply.error(&format!("ERR {why}")),
     }
@@ -251,14 +257,29 @@ fn settings_from(args: Args<'_>, from: usize) -> Option<Vec<(String, String)>> {
 }
 
 impl<K: Kernel> CommandContext<'_, K> {
-    /// Says other things of namespaces, and keeps them. The settings that every core is to be told of.
-    fn change_namespaces(&self, change: impl FnOnce(&mut Namespaces) -> Result<(), String>) -> Result<Arc<Settings>, String> {
+    /// Changes the definitions, and revokes access to `dropped`. Returns the settings to send to every core.
+    fn change_namespaces(
+        &self,
+        dropped: Option<Db>,
+        change: impl FnOnce(&mut Namespaces) -> Result<(), String>,
+    ) -> Result<Arc<Settings>, String> {
         self.shared().settings.change(self.settings(), |now| {
             let mut namespaces = now.namespaces.clone();
             change(&mut namespaces)?;
             let mut next = Settings::clone(now);
             next.set_namespaces(namespaces)?;
+            self.update_db_rules(now, &next, dropped);
             Ok(Arc::new(next))
         })
+    }
+
+    /// Adapts the `db=` rules to changed namespaces. Call it within the change of the settings, so that both are logged together.
+    pub(super) fn update_db_rules(&self, before: &Settings, next: &Settings, dropped: impl IntoIterator<Item = Db>) {
+        let update = |users: &mut Users| {
+            dropped.into_iter().for_each(|db| users.revoke_database(db, before.namespaces.name(db), |_| false));
+            users.resolve_namespaces(&next.namespaces);
+            Ok::<(), Infallible>(())
+        };
+        let Ok(()) = self.shared().access.change(before, update);
     }
 }

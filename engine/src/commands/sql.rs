@@ -2,8 +2,8 @@
 
 use super::CommandContext;
 use super::gateway::NOT_THE_GATEWAY;
-use crate::auth::User;
 use crate::auth::audit::cut;
+use crate::auth::{User, is_jwt, read_token};
 use crate::net::connection::Modes;
 use crate::txn::locks::Request;
 use netio::Kernel;
@@ -15,6 +15,8 @@ use shards::{Db, Slot};
 /// - `ATTACH store` gives the connection full access, and returns the core that owns the store.
 /// - `LOGIN` follows `GATEWAY AS`. It returns the caller, and when its token expires or 0.
 /// - `USERS` lists those who may use SQL.
+/// - `REVOKED user secret` returns whether a session's secret is a token that is no longer valid.
+/// - `MAYDROP user` returns whether the user's ACL allows dropping a database.
 /// - `AUDIT user origin result database statement` adds to the audit log.
 /// - `METRICS value...` stores the process's counters.
 pub(super) fn serve<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
@@ -22,7 +24,7 @@ pub(super) fn serve<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
     let Some(conn) = ctx.connection().filter(|conn| conn.is_gateway()) else { return reply.error(NOT_THE_GATEWAY) };
     match (args.get(2), args.len()) {
         (b"ATTACH", 4) => {
-            (conn.authenticated, conn.user) = (true, None);
+            (conn.authenticated, conn.user, conn.token) = (true, None, None);
             conn.modes.set(Modes::CHECKED, false);
             conn.modes.set(Modes::GUEST, false);
             reply.integer(ctx.slot_map().core_of(Slot::of(args.get(3))).0.into());
@@ -49,6 +51,8 @@ pub(super) fn serve<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
             reply.array(users.len());
             users.into_iter().for_each(|user| describe(user, args, &mut reply));
         }
+        (b"REVOKED", 5) => reply.integer((ctx.knows_users() && is_token_revoked(ctx, args.get(3), args.get(4))).into()),
+        (b"MAYDROP", 4) => reply.integer(ctx.users().get(args.get(3)).is_some_and(|user| may_run(user, b"sql.destroy", args)).into()),
         (b"AUDIT", 8) => {
             let what = vec!["sql".to_owned(), cut(args.get(6)), cut(args.get(7))];
             ctx.shared().audit.tell(ctx.now_ms(), args.get(3), cut(args.get(4)), None, what, cut(args.get(5)));
@@ -60,6 +64,16 @@ pub(super) fn serve<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
         }
         _ => reply.error(errors::SYNTAX),
     }
+}
+
+/// Whether `secret`, with which `user` once logged in, is a token that is no longer valid.
+fn is_token_revoked<K: Kernel>(ctx: &CommandContext<'_, K>, user: &[u8], secret: &[u8]) -> bool {
+    let (users, now_s) = (ctx.users(), ctx.now_ms() / 1000);
+    if !(read_token(secret).is_some() || is_jwt(secret)) || users.log_in(user, secret).is_some() {
+        return false;
+    }
+    let by_jwt = || ctx.shared().access.verifier.verify_token(ctx.settings().jwt.trust(secret)?, secret, now_s);
+    users.by_token(secret, now_s).or_else(by_jwt).is_none_or(|proven| *proven.user != *user)
 }
 
 /// Writes `[name, is superuser, may write]`.

@@ -3,7 +3,8 @@
 use crate::auth::Origin;
 use crate::auth::audit::cut;
 use crate::auth::session::WRONG_PASS;
-use crate::auth::{AclDenial, Caller, Context, User, read_token};
+use crate::auth::{AclDenial, Caller, Context, LoginToken, User, read_token};
+use crate::groups::forward::FORWARDED;
 use crate::mesh::message::ReplyHandle;
 use crate::net::connection::{Modes, Stalls};
 use crate::runtime::core::{Core, context};
@@ -59,11 +60,17 @@ impl<K: Kernel> Core<K> {
         };
         self.shared.access.lockout().forgive(origin, tried, &user.name);
         let name = user.name.clone();
+        let token = match read_token(word) {
+            Some(hash) => user.token(&hash).map(|_| LoginToken::Api(hash)),
+            // Only a token has an expiry time, so this is no password.
+            None => until_s.map(|_| LoginToken::Jwt(String::from_utf8_lossy(word).into_owned())),
+        };
         let conn = self.connection(id)?;
         conn.authenticated = true;
         conn.modes.set(Modes::GUEST, false);
         conn.belong_to(user);
         conn.hold_until(until_s);
+        conn.token = token.map(Box::new);
         // The gateway authenticates on every request, so only its failures are audited.
         if !conn.is_gateway() {
             self.tell_login(id, &name, b"+OK");
@@ -86,8 +93,8 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn forget_caller(&mut self, id: ConnId) {
         let default = self.auth.users().default_user().clone();
         if let Some(conn) = self.connection(id) {
-            conn.belong_to(default);
-            conn.authenticated = false;
+            conn.log_out(default);
+            conn.dropped_db = None;
         }
     }
 
@@ -115,6 +122,7 @@ impl<K: Kernel> Core<K> {
         if !self.auth.is_verifying() {
             return;
         }
+        self.finish_token_rechecks();
         while let Some((ticket, request)) = self.auth.next_verified() {
             if self.connection(ticket.conn).is_none() {
                 continue;
@@ -161,6 +169,14 @@ impl<K: Kernel> Core<K> {
         let settings = &self.executor.settings;
         let conn = self.clients.get(id)?;
         let denial = conn.check(command, args, db, &|word| settings.db_meant(word)).err()?;
+        // A cluster-wide drop revokes the caller's access before it empties the groups. The node that forwards it has authorized it.
+        if matches!(denial, Denial::Database(_))
+            && COMMANDS_BY_NUMBER[usize::from(command)].full_name == "namespace|drop"
+            && conn.origin().is_some_and(|origin| origin.starts_with(FORWARDED))
+            && settings.db_meant(args.get(2)).is_some_and(|db| settings.namespaces.get(db).is_none())
+        {
+            return None;
+        }
         let user = conn.user_name().to_vec();
         if !matches!(denial, Denial::Lookup(_)) {
             self.note_refusal(id, denial.reason(), context, &denial.object(COMMANDS_BY_NUMBER[usize::from(command)], args), &user);
@@ -221,57 +237,5 @@ impl<K: Kernel> Core<K> {
         let (object, user, last_ms) = (object.to_vec(), user.to_vec(), self.now_ms());
         let refusal = AclDenial { reason, context, object, user, client, last_ms };
         self.shared.access.refusals().note(refusal, self.executor.settings.refusals_max);
-    }
-
-    /// Loads the current users. New permissions apply from the next request. Closes connections whose user was deleted or that
-    /// subscribe to a channel they may no longer read.
-    pub(crate) fn refresh_users(&mut self) {
-        let users = self.shared.committed_users(&self.executor.settings);
-        if Arc::ptr_eq(&users, self.auth.users()) {
-            return;
-        }
-        let mut orphans = Vec::new();
-        for conn in self.clients.iter_mut() {
-            let Some(user) = &conn.user else { continue };
-            match users.successor(user) {
-                Some(now) if Arc::ptr_eq(now, user) => {}
-                Some(now) => {
-                    conn.belong_to(now.clone());
-                    if conn.hears_too_much() {
-                        orphans.push(conn.id);
-                    }
-                }
-                // The gateway authenticates again before each request.
-                None if conn.is_gateway() => {
-                    conn.belong_to(users.default_user().clone());
-                    conn.authenticated = false;
-                }
-                None => orphans.push(conn.id),
-            }
-            // Anonymous clients may run commands only while the default user needs no password.
-            if (!conn.authenticated && !conn.modes.has(Modes::DOOR)) || conn.modes.has(Modes::GUEST) {
-                conn.authenticated = users.default_user().is_open();
-                conn.modes.set(Modes::GUEST, conn.authenticated);
-            }
-        }
-        self.end_forbidden_waits();
-        self.auth.set_users(users);
-        for id in orphans {
-            self.close_orphan(id);
-        }
-        self.admit_newly_permitted();
-    }
-
-    /// Closes a connection that lost its user. A command in progress, such as deleting that user, gets its reply first.
-    fn close_orphan(&mut self, id: ConnId) {
-        let default = self.auth.users().default_user().clone();
-        let Some(conn) = self.connection(id) else { return };
-        if conn.stalls.has(Stalls::JOINT) {
-            conn.modes.set(Modes::CLOSE_AFTER_REPLY, true);
-            conn.belong_to(default);
-            conn.authenticated = false;
-        } else {
-            self.close(id);
-        }
     }
 }

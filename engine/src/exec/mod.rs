@@ -11,4 +11,5 @@ pub mod executor;
 pub(crate) mod key_hooks;
 mod pause;
 pub(crate) mod pipeline;
+mod revocation;
 mod stores;

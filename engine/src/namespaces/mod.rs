@@ -157,6 +157,16 @@ impl Namespaces {
         number.map(Db).or_else(|| named().map(|namespace| namespace.db)).filter(|db| db.0 < db_count)
     }
 
+    /// The name of a database, if it has one.
+    pub(crate) fn name(&self, db: Db) -> Option<&str> {
+        self.get(db).map(|namespace| namespace.name.as_str()).filter(|name| !name.is_empty())
+    }
+
+    /// The named namespaces that `next` removes or replaces with one of another name.
+    pub(crate) fn removed_in<'a>(&'a self, next: &'a Namespaces) -> impl Iterator<Item = &'a Namespace> {
+        self.iter().filter(|namespace| !namespace.name.is_empty() && next.name(namespace.db) != Some(&namespace.name))
+    }
+
     /// What people call a database.
     pub fn title(&self, db: Db) -> String {
         self.get(db).map_or_else(|| db.0.to_string(), Namespace::title)

@@ -1,6 +1,6 @@
 //! Per-connection state: identity, modes, buffers, reply ordering and stall reasons.
 
-use crate::auth::User;
+use crate::auth::{LoginToken, User};
 use crate::config::settings::{ClientClass, OutputLimit, Settings};
 use crate::net::read_buffer::ReadBuffer;
 use crate::net::tls::Session;
@@ -31,6 +31,10 @@ pub struct Connection {
     pub authenticated: bool,
     /// The authenticated user, initially the default user.
     pub user: Option<Arc<User>>,
+    /// The token that authenticated it, if any.
+    pub(crate) token: Option<Box<LoginToken>>,
+    /// A namespace that was dropped while it was selected.
+    pub(crate) dropped_db: Option<Db>,
     /// The TLS session, if any.
     pub(crate) tls: Option<Box<Session>>,
     /// Mode flags.
@@ -363,6 +367,8 @@ impl Connection {
             in_flight: 0,
             has_queued_locally: false,
             corked_until: None,
+            token: None,
+            dropped_db: None,
             pending_bytes: 0,
             totals: Totals::default(),
             ear: None,

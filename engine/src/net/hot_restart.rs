@@ -12,6 +12,7 @@ mod stores;
 
 pub(crate) use stores::release_stores;
 
+use crate::auth::LoginToken;
 use crate::net::connection::{Connection, Modes, Names};
 use crate::psync::replica::Stage;
 use crate::psync::upstream::Peer;
@@ -116,6 +117,9 @@ pub struct TransferredClient {
     resp3: bool,
     /// The authenticated user.
     user: Option<String>,
+    /// The token that authenticated it.
+    #[serde(default)]
+    token: Option<Box<LoginToken>>,
     name: String,
     lib_name: String,
     lib_version: String,
@@ -225,6 +229,7 @@ impl Connection {
             && self.multi.as_ref().is_none_or(|multi| multi.is_closed())
             && self.caching.is_none()
             && self.user.is_some()
+            && self.dropped_db != Some(self.db)
             && self.modes.is_within(Modes::PASSED_ON)
     }
 }

@@ -11,10 +11,18 @@ use crate::mesh::slot_map::CoreId;
 use crate::persistence::commit::CommitLog;
 use crate::runtime::core::Core;
 use netio::{ConnId, Kernel, Sent};
+use shards::Db;
+use shards::acl::by_number;
 use shards::wal::Lsn;
 use shards::wire::{Proto, Reply};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// The database of a keyspace notification channel, such as `__keyspace@1__:cart`.
+fn notified_database(channel: &[u8]) -> Option<Db> {
+    let number = channel.strip_prefix(b"__keyspace@").or_else(|| channel.strip_prefix(b"__keyevent@"))?;
+    by_number(number.split(|byte| *byte == b'_').next()?)
+}
 
 impl<K: Kernel> Core<K> {
     /// Tells a message to everybody who listens, on every core. With a `ticket`, which must be a reserved reply, the connection is
@@ -176,11 +184,14 @@ impl<K: Kernel> Core<K> {
         let bytes_max = self.executor.settings.output_limit(ClientClass::Pubsub).hard_bytes;
         let Core { clients, pubsub, .. } = self;
         let total = pubsub.message_bytes.clone();
-        let (mut heard, mut over) = (0, Vec::new());
+        let (mut heard, mut over, db) = (0, Vec::new(), notified_database(channel));
         let mut tell = |listeners: &BTreeSet<ConnId>, words: &[&[u8]]| {
             let mut wording = EncodedMessage::new(words, &total);
             for id in listeners {
                 let conn = clients.get_mut(*id).expect("who goes stops listening");
+                if db.is_some_and(|db| !conn.may_observe(db)) {
+                    continue;
+                }
                 let message = wording.in_dialect(conn.proto);
                 if !pubsub.tell(conn, message, PushKind::Publication, bytes_max) {
                     over.push(*id);

@@ -1,12 +1,13 @@
 //! Keeps the baseline in step with a configuration that is rewritten or reloaded at run time. Otherwise the next start would take
 //! the difference for a new edit, and discard the changes made since.
 
-use super::namespace_records;
+use super::{SystemRecords, namespace_records};
 use crate::auth::{DEFAULT_USER_RECORD, Users};
 use crate::config::ConfigError;
 use crate::config::args::{ServerArgs, ServerOptions};
 use crate::config::settings::Settings;
 use crate::shared_state::SharedState;
+use shards::system::Records;
 use std::sync::Arc;
 
 /// Why a rewritten configuration file will not take effect at the next start.
@@ -19,6 +20,13 @@ pub(crate) enum RewriteError {
         .0.escape_ascii()
     )]
     Overridden(Vec<u8>),
+}
+
+impl SystemRecords {
+    /// The users and roles that the configuration declared when it was last read or written.
+    pub(crate) fn configured_users(&self) -> Records {
+        self.lock().baseline.acl.clone()
+    }
 }
 
 impl SharedState {
@@ -62,7 +70,9 @@ impl SharedState {
 /// The first user or role that the configuration `next` would not recreate as it is now.
 fn first_lost_change(running: &Settings, users: &Users, next: &Settings) -> Option<Vec<u8>> {
     let configured = next.users.as_deref()?;
-    let (current, declared) = (users.definitions(), configured.declared_definitions());
+    // The running users have numbers in place of namespace names.
+    let (current, lines, mut declared) = (users.definitions(), configured.declared_definitions(), configured.definitions());
+    declared.retain(|name, _| lines.contains_key(name));
     let is_kept = |name: &[u8]| match (current.get(name), declared.get(name)) {
         (Some(current), Some(declared)) => configured.is_same_definition(name, current, declared),
         _ => name == DEFAULT_USER_RECORD && [running, next].iter().any(|settings| settings.makes(users.default_user())),

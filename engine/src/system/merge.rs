@@ -145,3 +145,13 @@ pub(super) fn namespaces(
     }
     Ok(namespaces)
 }
+
+/// Revokes the namespaces that the configuration has removed from `stored`. A new or edited line means their successors.
+pub(super) fn db_rules(users: &mut Users, stored: &Namespaces, current: &Namespaces, previous: &Baseline, configured: &Users) {
+    for removed in stored.removed_in(current) {
+        let (declared, unedited) = (configured.declared_definitions(), configured.unedited_since(&previous.acl));
+        users.revoke_database(removed.db, Some(&removed.name), |record| declared.contains_key(record) && !unedited.contains(record));
+    }
+    users.resolve_namespaces(current);
+    users.warn_of_unknown_namespaces();
+}

@@ -9,7 +9,7 @@
 //! | Name | Value |
 //! | --- | --- |
 //! | `user/NAME`, `role/NAME` | ACL rules, with hashed passwords and tokens |
-//! | `revoked/HASH` | Sequence number of the token's revocation |
+//! | `revoked/HASH` | Sequence number of the revocation of a token or namespace |
 //! | `namespace/NUMBER` | The definition, as in the `namespaces` setting |
 //! | `index/NUMBER/NAME` | A search index of that namespace: the length-prefixed arguments of `FT.CREATE` |
 //! | `setting/NAME` | In a replica set, a setting that affects replay |
@@ -181,6 +181,7 @@ impl SystemRecords {
     /// Sets the baseline of a server without a data directory, which needs it only for a hot restart.
     pub(crate) fn start_in_memory(&self, settings: &Arc<Settings>, users: &Users) {
         if self.in_memory.set(settings.clone()).is_ok() {
+            users.warn_of_unknown_namespaces();
             self.lock().baseline = Arc::new(Baseline::of(settings, users));
         }
     }
@@ -211,14 +212,9 @@ impl SharedState {
         // Read first, so that it is never newer than the definitions it is logged with.
         let baseline = self.system.lock().baseline.clone();
         let level = self.system.lock().level;
-        Definitions {
-            users: self.access.users(known),
-            catalog: self.catalog.get(),
-            settings: self.settings.get(known),
-            baseline,
-            level,
-            is_replicated: self.replica_set.is_member(),
-        }
+        // A namespace and the ACL rules that name it change together.
+        let (users, settings) = self.settings.hold(known, |settings| (self.access.users(known), settings.clone()));
+        Definitions { users, catalog: self.catalog.get(), settings, baseline, level, is_replicated: self.replica_set.is_member() }
     }
 
     /// Merges `stored` with the startup configuration and publishes the result. Workers adopt it when they next apply settings.
@@ -227,8 +223,10 @@ impl SharedState {
         let (namespaces, acl) = definitions.into_iter().partition(|(name, _)| name.starts_with(NAMESPACE));
         let configured = self.access.users(settings);
         let baseline = Baseline::of(settings, &configured).retaining(&previous, settings);
-        let users = merge::users(acl, &previous, &baseline, &configured, settings)?;
+        let mut users = merge::users(acl, &previous, &baseline, &configured, settings)?;
+        let stored_namespaces = merge::namespaces(Records::clone(&namespaces), &previous, &Baseline::default(), settings)?;
         let namespaces = merge::namespaces(namespaces, &previous, &baseline, settings)?;
+        merge::db_rules(&mut users, &stored_namespaces, &namespaces, &previous, &configured);
         let protection = Protection::of(&users, settings);
         tracing::info!("users and namespaces loaded; password {protection}");
         protection.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));

@@ -1,5 +1,7 @@
 //! Users, as clients meet them: on several cores, so that whoever changes one and whoever is changed are seldom on the same.
 
+mod revocation;
+
 use simulation::{Recipe, World, play};
 
 /// The same conversation on one core and on three, from several seeds.

@@ -41,6 +41,8 @@ fn a_token_is_a_login_until_it_is_taken_back() {
     assert_eq!(world.ask(&mut client, &format!("AUTH {second}")).to_string(), "+OK");
     // Whoever takes all passwords away leaves no way in.
     assert_eq!(world.ask(&mut admin, "ACL SETUSER app resetpass").to_string(), "+OK");
+    world.closed(&mut client);
+    client = world.client();
     assert!(world.ask(&mut client, &format!("AUTH {second}")).to_string().starts_with("-WRONGPASS"));
 }
 

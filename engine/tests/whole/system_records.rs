@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// Runs `COMMAND => REPLY PREFIX` steps, separated by semicolons, on a new connection. The default reply is `+OK`.
 #[track_caller]
-fn run(world: &mut World, script: &str) -> Client {
+pub(crate) fn run(world: &mut World, script: &str) -> Client {
     let mut client = world.client();
     for step in script.split(';') {
         let (command, expected) = step.split_once(" => ").unwrap_or((step, "+OK"));
@@ -39,20 +39,20 @@ fn finish_loading(world: &mut World) {
     world.pass(Duration::from_millis(10));
 }
 
-fn restart(world: &mut World) {
+pub(crate) fn restart(world: &mut World) {
     lose_power(world, 3);
     finish_loading(world);
 }
 
 /// An ACL file on the real file system.
-struct AclFile(PathBuf);
+pub(crate) struct AclFile(pub(crate) PathBuf);
 
 impl AclFile {
-    fn new(name: &str) -> AclFile {
+    pub(crate) fn new(name: &str) -> AclFile {
         AclFile(std::env::temp_dir().join(format!("corewheel-{name}-{}.acl", std::process::id())))
     }
 
-    fn restart_with(&self, world: &mut World, text: &str) {
+    pub(crate) fn restart_with(&self, world: &mut World, text: &str) {
         std::fs::write(&self.0, text).unwrap();
         let settings = world.settings_mut();
         settings.users = Some(Arc::new(Users::new(settings).read(&self.0, settings).unwrap()));

@@ -4,6 +4,7 @@
 //! when executed, and for each call from a script. It depends only on the command table and the permissions, not on usernames,
 //! passwords or connections.
 
+mod databases;
 mod ordered;
 mod reach;
 mod selector;
@@ -12,13 +13,15 @@ use crate::Db;
 use crate::command::table::find_full;
 use crate::command::{COMMANDS_BY_NUMBER, Command};
 use crate::wire::Args;
+#[doc(hidden)]
+pub use databases::DbGrant;
 pub use ordered::OrderedMap;
 pub use reach::{Find, Reach, by_number};
 use selector::Selector;
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-/// A user's permissions. A request is allowed if any one selector allows all of it.
+/// A user's permissions. A request is allowed if any one selector allows all of it. Roles apply only within the root selector's databases.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Permissions {
     /// The selector built from rules outside parentheses.
@@ -79,7 +82,7 @@ impl Permissions {
 
     /// Whether nothing would ever be refused, so that nobody need ask.
     pub fn is_all(&self) -> bool {
-        self.selectors().any(Selector::is_all)
+        self.selectors(self.root.db_grants().is_none()).any(Selector::is_all)
     }
 
     /// Changes them by one rule: `+get`, `-@write`, `~user:*`, `%R~*`, `&news`, `db=0,1`, `(+@read ~cache:*)`, `clearselectors`, `reset`.
@@ -111,7 +114,7 @@ impl Permissions {
     /// Why not. Of several reasons the one that came closest to a yes.
     pub fn check(&self, command: u16, args: Args<'_>, db: Db, find: Find<'_>) -> Result<(), Denial> {
         let mut closest: Option<Denial> = None;
-        for selector in self.selectors() {
+        for selector in self.selectors_for(command, args, db, find) {
             match selector.check(command, args, db, find) {
                 Ok(()) => return self.check_further(command, args, db, find),
                 Err(denial) if closest.is_none_or(|closest| denial.closeness() > closest.closeness()) => closest = Some(denial),
@@ -134,7 +137,9 @@ impl Permissions {
     fn check_lookups(&self, command: u16, args: Args<'_>, db: Db, find: Find<'_>) -> Result<(), Denial> {
         match lookup_of(args) {
             Some(option)
-                if !self.selectors().any(|selector| selector.reads_all_keys() && selector.check(command, args, db, find).is_ok()) =>
+                if !self
+                    .selectors_for(command, args, db, find)
+                    .any(|selector| selector.reads_all_keys() && selector.check(command, args, db, find).is_ok()) =>
             {
                 Err(Denial::Lookup(option))
             }
@@ -150,7 +155,11 @@ impl Permissions {
         };
         let Some(index) = (2..args.len()).step_by(2).find(about_users) else { return Ok(()) };
         let (setuser, _) = find_full(b"acl|setuser").expect("it is in the table");
-        if self.selectors().any(|selector| selector.check(setuser, args, db, find).is_ok()) { Ok(()) } else { Err(Denial::Setting(index)) }
+        if self.selectors(true).any(|selector| selector.check(setuser, args, db, find).is_ok()) {
+            Ok(())
+        } else {
+            Err(Denial::Setting(index))
+        }
     }
 
     /// Whether a service command may access a versioned key that its arguments do not name.
@@ -160,18 +169,48 @@ impl Permissions {
 
     /// Whether `command` has `access` to every key that can be in `range`.
     pub fn allows_key_range(&self, command: u16, db: Db, range: &crate::stores::KeyRange, access: crate::stores::Access) -> bool {
-        self.selectors().any(|selector| selector.allows_key_range(command, db, range, access))
+        self.selectors(self.root.allows_database(db)).any(|selector| selector.allows_key_range(command, db, range, access))
     }
 
     /// Whether any command may run in `db`.
     #[doc(hidden)]
     pub fn allows_db(&self, db: Db) -> bool {
-        self.selectors().any(|selector| selector.allows_db(db))
+        self.selectors(self.root.allows_database(db)).any(|selector| selector.allows_db(db))
     }
 
     /// Whether a client may go on listening to this channel; a pattern only if it is allowed by its very words.
     pub fn may_listen(&self, channel: &[u8], is_pattern: bool) -> bool {
-        self.selectors().any(|selector| selector.allows_channel(channel, is_pattern))
+        self.selectors(true).any(|selector| selector.allows_channel(channel, is_pattern))
+    }
+
+    /// Whether the `db=` rules let a subscriber receive the keyspace notifications of `db`.
+    #[doc(hidden)]
+    pub fn may_observe(&self, db: Db) -> bool {
+        static SUBSCRIBING: LazyLock<[u16; 2]> =
+            LazyLock::new(|| [&b"subscribe"[..], b"psubscribe"].map(|name| find_full(name).expect("it is in the table").0));
+        let subscribes = |selector: &Selector| SUBSCRIBING.iter().any(|command| selector.has_command(*command));
+        self.selectors(true).all(|selector| selector.allows_database(db))
+            || self.selectors(self.root.allows_database(db)).any(|selector| selector.allows_database(db) && subscribes(selector))
+    }
+
+    /// The items of its own `db=` rules, without those of its roles.
+    #[doc(hidden)]
+    pub fn db_grants(&self) -> impl Iterator<Item = &DbGrant> {
+        self.own_selectors().filter_map(Selector::db_grants).flatten()
+    }
+
+    /// Replaces or removes each item of [`Permissions::db_grants`].
+    #[doc(hidden)]
+    pub fn map_db_grants(&mut self, mut map: impl FnMut(&DbGrant) -> Option<DbGrant>) {
+        std::iter::once(&mut self.root).chain(&mut self.others).for_each(|selector| selector.map_db_grants(&mut map));
+    }
+
+    /// The root selector's databases, if a role allows others.
+    #[doc(hidden)]
+    pub fn limit_on_roles(&self) -> Option<&[DbGrant]> {
+        let limit = self.root.db_grants()?;
+        let is_within = |selector: &Selector| selector.db_grants().is_some_and(|grants| grants.iter().all(|grant| limit.contains(grant)));
+        (!self.roles.iter().flat_map(|(_, rights)| rights.own_selectors()).all(is_within)).then_some(limit)
     }
 
     /// Commands, keys, channels and databases outside of parentheses, each as rules.
@@ -195,8 +234,14 @@ impl Permissions {
         line
     }
 
-    fn selectors(&self) -> impl Iterator<Item = &Selector> {
-        self.own_selectors().chain(self.roles.iter().flat_map(|(_, rights)| rights.own_selectors()))
+    /// The selectors that can allow this request.
+    fn selectors_for(&self, command: u16, args: Args<'_>, db: Db, find: Find<'_>) -> impl Iterator<Item = &Selector> + use<'_> {
+        self.selectors(!self.roles.is_empty() && self.root.forbidden_database(command, args, db, find).is_none())
+    }
+
+    fn selectors(&self, with_roles: bool) -> impl Iterator<Item = &Selector> {
+        let roles = if with_roles { &self.roles[..] } else { &[] };
+        self.own_selectors().chain(roles.iter().flat_map(|(_, rights)| rights.own_selectors()))
     }
 
     fn own_selectors(&self) -> impl Iterator<Item = &Selector> {

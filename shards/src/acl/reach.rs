@@ -1,5 +1,6 @@
 //! The databases that a request accesses, for checking `db=` rules.
 
+use super::databases::Databases;
 use crate::Db;
 use crate::command::{Command, Handler, keys_of};
 use crate::number;
@@ -46,9 +47,9 @@ const ABOUT_ALL: &[&str] = &[
 
 impl Reach {
     /// The first database that a request reaches and that is not among `allowed`. A word that means no database is none of them.
-    pub(super) fn beyond(allowed: &[Db], command: &Command, args: Args<'_>, db: Db, find: Find<'_>) -> Option<Reach> {
-        let current = || Some(Reach::Current(db)).filter(|_| !allowed.contains(&db));
-        let is_allowed = |index: usize| find(args.get(index)).is_some_and(|db| allowed.contains(&db));
+    pub(super) fn beyond(allowed: &Databases, command: &Command, args: Args<'_>, db: Db, find: Find<'_>) -> Option<Reach> {
+        let current = || Some(Reach::Current(db)).filter(|_| !allowed.contains(db));
+        let is_allowed = |index: usize| find(args.get(index)).is_some_and(|db| allowed.contains(db));
         let named = |index: usize| Some(Reach::Named(index)).filter(|_| !is_allowed(index));
         match command.full_name {
             "select" => named(1),

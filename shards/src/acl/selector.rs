@@ -2,13 +2,13 @@
 //!
 //! Command rules are stored in order, minus superseded ones, for listing and saving. Checks use the resulting bit set.
 
+use super::databases::{Databases, DbGrant};
 use super::{BadRule, Denial, Find, OrderedMap, Reach, SYNTAX, UNKNOWN_COMMAND, channels_of, prefix_of};
 use crate::Db;
 use crate::command::spec::KeyAccesses;
 use crate::command::table::{COMMAND_COUNT, COMMANDS_BY_NUMBER, find_full};
 use crate::command::{Category, Flags, KeyAccess, keys_with_access};
 use crate::glob;
-use crate::number;
 use crate::stores::{self, KeyRange, ServiceCommand};
 use crate::wire::Args;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +20,6 @@ const ALL_KEYS_ALREADY: BadRule = "Adding a pattern after the * pattern (or the 
 const ALL_CHANNELS_ALREADY: BadRule = "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and does not have any \
                                        effect. Try 'resetchannels' to start with an empty list of channels";
 const ARGUMENT_OF_SUBCOMMAND: BadRule = "Allowing first-arg of a subcommand is not supported";
-const NO_SUCH_DATABASE: BadRule = "The provided database ID is out of range";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Selector {
@@ -35,8 +34,8 @@ pub(super) struct Selector {
     keys: Option<OrderedMap<Arc<[u8]>, Access>>,
     /// Channel patterns, or `None` for all channels.
     channels: Option<OrderedMap<Arc<[u8]>, ()>>,
-    /// Sorted databases, or `None` for all.
-    dbs: Option<Vec<Db>>,
+    /// The allowed databases, or `None` for all.
+    dbs: Option<Databases>,
 }
 
 /// The access granted to keys that match a pattern.
@@ -99,13 +98,14 @@ impl Selector {
             b"allchannels" | b"&*" => self.channels = None,
             b"resetchannels" => self.channels = Some(OrderedMap::default()),
             b"alldbs" => self.dbs = None,
-            b"resetdbs" => self.dbs = Some(Vec::new()),
+            b"resetdbs" => self.dbs = Some(Databases::default()),
             b"allcommands" | b"+@all" => self.begin_commands(true),
             b"nocommands" | b"-@all" => self.begin_commands(false),
             lower => match lower {
                 [b'~' | b'%', ..] => return self.add_keys(rule),
                 [b'&', ..] => return self.add_channels(&rule[1..]),
-                [b'd', b'b', b'=', dbs @ ..] => return self.set_dbs(dbs),
+                // Namespace names are case-sensitive.
+                [b'd', b'b', b'=', ..] => self.dbs = Some(Databases::parse(&rule[3..])?),
                 [sign @ (b'+' | b'-'), b'@', category @ ..] => return self.put_category(category, *sign == b'+'),
                 [b'+', name @ ..] => return self.add_command(name),
                 [b'-', name @ ..] => {
@@ -153,19 +153,6 @@ impl Selector {
         if !channels.contains(pattern) {
             channels.push(pattern.into(), ());
         }
-        Ok(())
-    }
-
-    /// Allows these databases, numbers with commas between them, and no others.
-    fn set_dbs(&mut self, text: &[u8]) -> Result<(), BadRule> {
-        let one = |word: &[u8]| match number::parse_i64(word) {
-            Some(db) => u16::try_from(db).map(Db).map_err(|_| NO_SUCH_DATABASE),
-            None => Err(SYNTAX),
-        };
-        let mut dbs: Vec<Db> = text.split(|byte| *byte == b',').map(one).collect::<Result<_, _>>()?;
-        dbs.sort_unstable();
-        dbs.dedup();
-        self.dbs = Some(dbs);
         Ok(())
     }
 
@@ -236,14 +223,12 @@ impl Selector {
 
     pub(super) fn allows_db(&self, db: Db) -> bool {
         let has_commands = self.commands.0.iter().any(|word| *word != 0) || !self.first_args.is_empty();
-        has_commands && self.dbs.as_ref().is_none_or(|dbs| dbs.contains(&db))
+        has_commands && self.allows_database(db)
     }
 
     pub(super) fn check(&self, number: u16, args: Args<'_>, db: Db, find: Find<'_>) -> Result<(), Denial> {
         let command = COMMANDS_BY_NUMBER[usize::from(number)];
-        if let Some(dbs) = &self.dbs
-            && let Some(reach) = Reach::beyond(dbs, command, args, db, find)
-        {
+        if let Some(reach) = self.forbidden_database(number, args, db, find) {
             return Err(Denial::Database(reach));
         }
         if !self.commands.has(number) && !command.flags.has(Flags::NO_AUTH) && !self.allows_first_arg(number, args) {
@@ -277,6 +262,28 @@ impl Selector {
         Ok(())
     }
 
+    /// The first database of a request that the `db=` rule does not allow.
+    pub(super) fn forbidden_database(&self, number: u16, args: Args<'_>, db: Db, find: Find<'_>) -> Option<Reach> {
+        Reach::beyond(self.dbs.as_ref()?, COMMANDS_BY_NUMBER[usize::from(number)], args, db, find)
+    }
+
+    pub(super) fn allows_database(&self, db: Db) -> bool {
+        self.dbs.as_ref().is_none_or(|dbs| dbs.contains(db))
+    }
+
+    pub(super) fn has_command(&self, number: u16) -> bool {
+        self.commands.has(number)
+    }
+
+    /// The items of the `db=` rule, or `None` if all databases are allowed.
+    pub(super) fn db_grants(&self) -> Option<&[DbGrant]> {
+        self.dbs.as_ref().map(Databases::grants)
+    }
+
+    pub(super) fn map_db_grants(&mut self, map: impl FnMut(&DbGrant) -> Option<DbGrant>) {
+        self.dbs = self.db_grants().map(|grants| grants.iter().filter_map(map).collect());
+    }
+
     fn allows_first_arg(&self, number: u16, args: Args<'_>) -> bool {
         args.len() > 1 && self.first_args.get(&number).is_some_and(|allowed| allowed.contains(&args.get(1).to_ascii_lowercase()))
     }
@@ -299,7 +306,7 @@ impl Selector {
     }
 
     pub(super) fn allows_key_range(&self, command: u16, db: Db, range: &KeyRange, access: stores::Access) -> bool {
-        self.commands.has(command) && self.dbs.as_ref().is_none_or(|dbs| dbs.contains(&db)) && self.allows_range(range, access)
+        self.commands.has(command) && self.allows_database(db) && self.allows_range(range, access)
     }
 
     pub(super) fn reads_all_keys(&self) -> bool {
@@ -334,13 +341,7 @@ impl Selector {
         let keys = self.keys.as_ref().map_or_else(|| b"~*".to_vec(), |keys| keys.iter().map(key).collect::<Vec<_>>().join(&b' '));
         let channel = |pattern: &Arc<[u8]>| [b"&", &**pattern].concat();
         let channels = self.channels.as_ref().map_or_else(|| b"&*".to_vec(), |all| all.keys().map(channel).collect::<Vec<_>>().join(&b' '));
-        let dbs = self.dbs.as_ref().map_or_else(
-            || "alldbs".to_owned(),
-            |dbs| match &dbs[..] {
-                [] => String::new(),
-                dbs => format!("db={}", dbs.iter().map(|db| db.0.to_string()).collect::<Vec<_>>().join(",")),
-            },
-        );
+        let dbs = self.dbs.as_ref().map_or_else(|| "alldbs".to_owned(), Databases::rule);
         [commands.into_bytes(), keys, channels, dbs.into_bytes()]
     }
 
@@ -351,7 +352,7 @@ impl Selector {
         let dbs = match &self.dbs {
             // What everybody has is not said, as Redis does not know the word.
             None => &b""[..],
-            Some(some) if some.is_empty() => b"resetdbs",
+            Some(_) if dbs.is_empty() => b"resetdbs",
             Some(_) => &dbs,
         };
         let words = [keys.as_slice(), reset, &channels, dbs, &commands];

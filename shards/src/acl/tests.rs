@@ -341,7 +341,8 @@ fn wrong_rules_are_refused_and_change_nothing() {
         ("(nonsense)", SYNTAX),
         ("~a b", SYNTAX),
         ("db=", SYNTAX),
-        ("db=a", SYNTAX),
+        ("db=1a", SYNTAX),
+        ("db=a/b", SYNTAX),
         ("db=0,,1", SYNTAX),
         ("db=0,", SYNTAX),
         ("db=-1", "The provided database ID is out of range"),
@@ -359,4 +360,34 @@ fn wrong_rules_are_refused_and_change_nothing() {
         assert_eq!(some, rights("+get ~x"), "{rule}");
     }
     assert!(rights("~*").apply(b"~a", false).expect_err("all are allowed").starts_with(ALL_KEYS));
+}
+
+#[test]
+fn namespace_names_grant_nothing_until_they_are_resolved() {
+    let mut named = rights("+get ~* DB=Shop,2,Shop (db=log)");
+    assert_eq!(named.describe(), b"~* resetchannels db=2,Shop -@all +get (resetchannels db=log -@all)");
+    check("+get ~* db=shop", "get a", "database 0");
+    named.map_db_grants(|grant| (*grant == DbGrant::Name("Shop".into())).then_some(DbGrant::Number(Db(1))));
+    assert_eq!(named.describe(), b"~* resetchannels db=1 -@all +get (resetchannels resetdbs -@all)");
+}
+
+#[test]
+fn roles_apply_only_within_the_users_databases() {
+    let (get, _) = find_full(b"get").unwrap();
+    let spans = [Span { start: 0, len: 3 }, Span { start: 3, len: 1 }];
+    for (own, role, expected) in [
+        ("db=1", "+@all ~* &*", [false, true, false]),
+        ("db=1,2", "+@all ~* &* db=0,1", [false, true, false]),
+        ("resetdbs", "+@all ~* &*", [false; 3]),
+        ("alldbs", "+@all ~* &* db=2", [false, false, true]),
+        ("db=1 (db=0 +@all ~*)", "+@all ~* &*", [true, true, false]),
+    ] {
+        let mut user = rights(own);
+        user.set_roles(vec![(b"role"[..].into(), Arc::new(rights(role)))]);
+        let dbs = [0, 1, 2].map(Db);
+        assert_eq!(dbs.map(|db| user.check(get, Args::new(b"geta", &spans), db, &by_number).is_ok()), expected, "{own}");
+        assert_eq!(dbs.map(|db| user.allows_store_key(get, db, b"a", crate::stores::Access::Read)), expected, "{own}");
+        assert_eq!(dbs.map(|db| user.may_observe(db)), expected, "{own}");
+        assert!(!user.is_all() && user.limit_on_roles().is_some() == (own != "alldbs"), "{own}");
+    }
 }

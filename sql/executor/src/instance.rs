@@ -132,6 +132,8 @@ impl Instance {
         let (transaction, key, existing) = self.lock_name(name).await?;
         let database: Database = layout::decode_record(&existing.ok_or_else(|| unknown_database(name))?)?;
         ensure!(user.is_superuser || user.name == database.owner, INSUFFICIENT_PRIVILEGE, "must be owner of database {name}");
+        let is_allowed = user.is_superuser || self.storage.may_drop_databases(&user.name).await?;
+        ensure!(is_allowed, INSUFFICIENT_PRIVILEGE, "permission denied to drop database {name}: the ACL does not allow sql.destroy");
         let started = tokio::time::Instant::now();
         while !force && lock(&self.open).get(&database.oid).is_some_and(|open| open.strong_count() > 0) {
             ensure!(started.elapsed() < DISCONNECT_TIMEOUT, OBJECT_IN_USE, "database \"{name}\" is being accessed by other users");

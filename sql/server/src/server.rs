@@ -34,6 +34,8 @@ pub(crate) struct Server {
 #[derive(Clone)]
 struct Entry {
     identity: Identity,
+    /// The token that authenticated the session.
+    token: Option<String>,
     cancel_key: i32,
     canceller: Canceller,
     revoked: CancellationToken,
@@ -81,7 +83,7 @@ impl Server {
         }
     }
 
-    /// Ends the sessions whose token has expired, or whose user was removed or now has other permissions.
+    /// Ends the sessions whose token has expired or was revoked, or whose user was removed or now has other permissions.
     async fn revoke_sessions(self: Arc<Server>) {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -91,8 +93,12 @@ impl Server {
                 && let Ok(users) = self.storage.users().await
             {
                 let now_s = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-                for Entry { identity, canceller, revoked, .. } in entries {
-                    if !users.contains(&identity.user) || identity.expiry_s.is_some_and(|expiry_s| expiry_s <= now_s) {
+                for Entry { identity, token, canceller, revoked, .. } in entries {
+                    let is_revoked = match &token {
+                        Some(token) => self.storage.is_token_revoked(&identity.user.name, token).await.unwrap_or(false),
+                        None => false,
+                    };
+                    if is_revoked || !users.contains(&identity.user) || identity.expiry_s.is_some_and(|expiry_s| expiry_s <= now_s) {
                         revoked.cancel();
                         canceller.cancel();
                     }
@@ -132,8 +138,15 @@ impl Client {
             );
         }
         let (cancel_key, revoked) = (rand::random(), CancellationToken::new());
-        clients.insert(process_id, Entry { identity, cancel_key, canceller: session.canceller(), revoked: revoked.clone() });
+        clients.insert(process_id, Entry { identity, token: None, cancel_key, canceller: session.canceller(), revoked: revoked.clone() });
         Ok(Client { session, process_id, cancel_key, revoked, server: server.clone(), user, database, peer })
+    }
+
+    /// Makes the session end when `token` is revoked.
+    pub(crate) fn set_token(&self, token: Option<String>) {
+        if let Some(entry) = self.server.clients().get_mut(&self.process_id) {
+            entry.token = token;
+        }
     }
 
     pub(crate) fn memory_bytes_max(&self) -> usize {

@@ -17,6 +17,9 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// For each message before authentication.
 const PACKET_BYTES_MAX: usize = 16 * 1024;
 
+/// How API tokens, the etcd API's tokens and JSON Web Tokens begin.
+const TOKEN_PREFIXES: [&str; 3] = ["cwt_", "cwe_", "eyJ"];
+
 const PROTOCOL_3_0: i32 = 3 << 16;
 const CANCEL_REQUEST: i32 = 80_877_102;
 const SSL_REQUEST: i32 = 80_877_103;
@@ -28,19 +31,27 @@ struct Handshake<'a> {
     peer: SocketAddr,
     is_tls: bool,
     certificate_user: Option<String>,
+    /// The password, if it may be a token.
+    token: Option<String>,
 }
 
 /// Returns `None` after a cancel request or an error.
 pub(crate) async fn handshake(stream: TcpStream, peer: SocketAddr, server: &Arc<Server>) -> Option<(Wire, Client)> {
-    let mut handshake = Handshake { server, wire: Wire::new(stream), peer, is_tls: false, certificate_user: None };
+    let mut handshake = Handshake { server, wire: Wire::new(stream), peer, is_tls: false, certificate_user: None, token: None };
     match tokio::time::timeout(TIMEOUT, handshake.run()).await.ok()? {
         Ok(client) => Some((handshake.wire, client?)),
         Err(error) => {
+            // The message may quote the user or database name.
+            let error = if may_contain_token(&error.to_string()) { Error::new(error.code, "connection rejected") } else { error };
             tracing::debug!(%peer, %error, "SQL connection rejected");
             handshake.wire.close_with(&error).await;
             None
         }
     }
+}
+
+fn may_contain_token(text: &str) -> bool {
+    TOKEN_PREFIXES.iter().any(|prefix| text.contains(*prefix))
 }
 
 impl Handshake<'_> {
@@ -94,6 +105,7 @@ impl Handshake<'_> {
         let identity = self.authenticate(&user).await?;
         self.wire.send(&Authentication::Ok)?;
         let client = Client::open(self.server, identity, self.peer, database, options.into_iter().collect()).await?;
+        client.set_token(self.token.take());
         self.wire.send(&BackendKeyData::new(client.process_id, SecretKey::I32(client.cancel_key)))?;
         Ok(client)
     }
@@ -114,7 +126,9 @@ impl Handshake<'_> {
         self.wire.send(&Authentication::CleartextPassword)?;
         self.wire.flush().await?;
         let (b'p', password) = self.wire.receive(PACKET_BYTES_MAX).await? else { return Err(violation("expected password response")) };
-        storage.log_in(self.peer, &[user, Body(&password).text()?]).await.map_err(|error| match error.code {
+        let password = Body(&password).text()?;
+        self.token = may_contain_token(password).then(|| password.to_owned());
+        storage.log_in(self.peer, &[user, password]).await.map_err(|error| match error.code {
             sqlstate::INVALID_PASSWORD => Error::new(error.code, format!("password authentication failed for user \"{user}\"")),
             _ => error,
         })

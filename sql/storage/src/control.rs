@@ -89,6 +89,18 @@ impl Storage {
         reply.list()?.into_iter().map(parse_user).collect()
     }
 
+    /// Whether the secret that `user` logged in with is a token that is no longer valid.
+    #[doc(hidden)]
+    pub async fn is_token_revoked(&self, user: &str, secret: &str) -> Result<bool> {
+        self.0.leader.call(&[Args::of(&["GATEWAY", "SQL", "REVOKED", user, secret]).request()], Delivery::Exclusive).await?.flag()
+    }
+
+    /// Whether the user's ACL allows `sql.destroy`.
+    #[doc(hidden)]
+    pub async fn may_drop_databases(&self, user: &str) -> Result<bool> {
+        self.0.leader.call(&[Args::of(&["GATEWAY", "SQL", "MAYDROP", user]).request()], Delivery::Exclusive).await?.flag()
+    }
+
     /// Returns `None` if the settings still have this version.
     pub async fn tls_settings(&self, version: &str) -> Result<Option<TlsSettings>> {
         self.call_node(Args::of(&["GATEWAY", "TLS", version])).await?.optional(|reply| {

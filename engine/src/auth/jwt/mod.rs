@@ -79,9 +79,18 @@ impl JwtSettings {
 
     /// Whom to trust; `None` if nobody, and for what is no such token.
     pub(crate) fn trust(&self, word: &[u8]) -> Option<&Arc<Trust>> {
-        let is_one = word.starts_with(b"eyJ") && word.len() <= TOKEN_BYTES_MAX && word.iter().filter(|byte| **byte == b'.').count() == 2;
-        self.trust.as_ref().filter(|_| is_one)
+        self.trust.as_ref().filter(|_| is_jwt(word))
     }
+
+    /// Changes whenever the keys are loaded.
+    pub(crate) fn epoch(&self) -> Option<[u8; 16]> {
+        self.trust.as_ref().map(|trust| trust.epoch)
+    }
+}
+
+/// Whether `word` has the form of a JSON Web Token.
+pub(crate) fn is_jwt(word: &[u8]) -> bool {
+    word.starts_with(b"eyJ") && word.len() <= TOKEN_BYTES_MAX && word.iter().filter(|byte| **byte == b'.').count() == 2
 }
 
 /// An issuer's keys and the claims that a token must carry.

@@ -7,8 +7,8 @@ use shards::acl::{BadRule, SYNTAX};
 use shards::system::Records;
 use std::sync::Arc;
 
-const USER: &[u8] = b"user/";
-const ROLE: &[u8] = b"role/";
+pub(super) const USER: &[u8] = b"user/";
+pub(super) const ROLE: &[u8] = b"role/";
 const REVOKED: &[u8] = b"revoked/";
 
 /// The name of the default user's record.

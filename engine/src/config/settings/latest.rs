@@ -1,7 +1,6 @@
 //! Serializes setting changes, so that concurrent updates from different workers are not lost.
 
 use super::Settings;
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// The most recent settings. Empty until the first change.
@@ -11,8 +10,12 @@ pub struct LatestSettings(Mutex<Option<Arc<Settings>>>);
 impl LatestSettings {
     /// The most recent settings, or `known` if nothing has changed.
     pub fn get(&self, known: &Arc<Settings>) -> Arc<Settings> {
-        let Ok(same) = self.change(known, |now| Ok::<_, Infallible>(now.clone()));
-        same
+        self.hold(known, Arc::clone)
+    }
+
+    /// Calls `inspect` with the most recent settings, which cannot change until it returns.
+    pub(crate) fn hold<T>(&self, known: &Arc<Settings>, inspect: impl FnOnce(&Arc<Settings>) -> T) -> T {
+        inspect(self.0.lock().unwrap_or_else(PoisonError::into_inner).get_or_insert_with(|| known.clone()))
     }
 
     /// Applies `change` atomically. The caller must broadcast the result to all workers.

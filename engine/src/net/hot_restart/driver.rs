@@ -59,11 +59,13 @@ impl<K: Kernel> Core<K> {
                 conn.authenticated = true;
                 conn.belong_to(user);
             }
+            conn.token.clone_from(&guest.token);
             guest.describe(&mut conn);
             conn.modes.set(Modes::UNCOUNTED, true);
             let id = conn.id;
             self.keep_connection(conn);
             self.admit_or_close(id);
+            self.recheck_token(id);
         }
     }
 
@@ -112,6 +114,7 @@ impl<K: Kernel> Core<K> {
             db: conn.db.0,
             resp3: conn.proto == Proto::Resp3,
             user: has_said_so.then(|| String::from_utf8_lossy(&user.name).into_owned()),
+            token: conn.token.clone(),
             name: names.name,
             lib_name: names.lib_name,
             lib_version: names.lib_version,

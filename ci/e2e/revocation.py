@@ -1,0 +1,129 @@
+"""Revoked tokens and dropped namespaces with real processes: across a hot restart, on followers, in other groups and in the logs."""
+
+import contextlib
+import os
+import signal
+import sys
+import tempfile
+from pathlib import Path
+from typing import Any
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from judge import resp
+from judge.etcd import Etcd, EtcdError, prefix
+from judge.rcp import Rcp, RcpError, wait_ready
+from judge.replica_set import Node, wait_for
+from judge.server import Server
+from judge.sharded import ShardedCluster
+
+COREWHEEL = os.environ["COREWHEEL"]
+
+
+def assert_closed(client: resp.Client) -> None:
+    with contextlib.suppress(resp.Closed, ConnectionError):
+        raise AssertionError(client.value())
+
+
+def standalone(root: Path) -> None:
+    flags = ["--http-port", "off", "--grpc-port", "off", "--cluster-ports", "off", "--set", "access-log-prefixes=patient:"]
+    flags += ["--audit-log", str(root / "audit"), "--access-log", str(root / "access")]
+    with Server([COREWHEEL, "server"], cores=str(min(os.sched_getaffinity(0))), extra=flags) as old, old.client() as admin, old.client() as holder:
+        admin.call("ACL", "SETUSER", "app", "on", "role=read-write")
+        token = admin.call("ACL", "ADDTOKEN", "app", "ci")
+        assert isinstance(holder.call("AUTH", token, ""), resp.Error)
+        assert holder.call("AUTH", token) == b"OK"
+        admin.call("ACL", "DELUSER", token)
+        admin.call("EVAL", "redis.log(redis.LOG_WARNING, 'script saw ' .. ARGV[1])", 0, token)
+        holder.call("RPUSH", "ids", 1)
+        holder.call("SORT_RO", "ids", "BY", "nosort", "GET", "pat*")
+        holder.call("GET", b"patient:" + token)
+        wait_for("the access log", lambda: '"GET"' in (root / "access").read_text())
+        wait_for("the audit log", lambda: "DELUSER" in (root / "audit").read_text())
+        wait_for("the server log", lambda: "script saw" in old.log() and "durability " in old.log())
+        assert '["SORT_RO","pat*"]' in (root / "access").read_text()
+        for text in (old.log(), (root / "audit").read_text(), (root / "access").read_text()):
+            assert "(redacted)" in text and "cwt_" not in text, text
+
+        os.kill(old.pid, signal.SIGUSR2)
+        wait_for("the old process to end", lambda: not old.alive())
+        successor = int(resp.info(admin, "server")["process_id"])
+        try:
+            assert holder.call("ACL", "WHOAMI") == b"app"
+            assert admin.call("ACL", "DELTOKEN", "app", "ci") == 1
+            assert_closed(holder)
+        finally:
+            os.kill(successor, signal.SIGKILL)
+
+
+def session(node: Node, *commands: tuple[object, ...]) -> resp.Client:
+    def attempt() -> resp.Client | None:
+        client = node.client()
+        if not any(isinstance(client.call(*command), resp.Error) for command in commands):
+            return client
+        client.close()
+        return None
+
+    return wait_for(f"{commands} on {node.address}", attempt)
+
+
+def tokens(cluster: ShardedCluster) -> None:
+    cluster.call("ACL", "SETUSER", "app", "on", "role=read-write")
+    token = cluster.call("ACL", "ADDTOKEN", "app", "ci").decode()
+    subscribers = [session(node, ("AUTH", token), ("SUBSCRIBE", "news")) for node in cluster.live()]
+    follower = cluster.groups["g1"].followers()[0]
+    wait_ready(follower.spare_port + 1)
+    watch, rcp = Etcd(follower.spare_port, Authorization=token).watch(**prefix(b"a")), Rcp(follower.spare_port + 1)
+    rcp.call("AUTH", method="bearer", token=token)
+    rcp.call("WATCH_ALL")
+
+    assert cluster.call("ACL", "DELTOKEN", "app", "ci") == 1
+    for subscriber in subscribers:
+        assert_closed(subscriber)
+    with contextlib.suppress(EtcdError):
+        assert watch.next()["canceled"]
+    with contextlib.suppress(RcpError, ConnectionError):
+        raise AssertionError(rcp.receive())
+
+
+def namespaces(cluster: ShardedCluster) -> None:
+    leader = cluster.groups["g1"].leader()
+    queues = [f"user:42:{number}" for number in range(20)]
+    assert cluster.call("NAMESPACE", "CREATE", "shop") == 1
+    assert leader.http("PUT", "/v1/users/tenant", {"rules": ["on", ">pw", "db=shop", "role=admin"]})[0] == 204
+
+    def request(method: str, path: str, body: object = None) -> tuple[int, Any]:
+        return leader.http(method, path, body, "tenant:pw")
+
+    for queue in queues:
+        assert request("POST", f"/v1/queues/{queue}/jobs?namespace=shop", {"payload": "x"})[0] < 300
+        assert request("PUT", f"/v1/keys/other:{queue}?namespace=shop", b"x")[0] < 300
+
+    clients = [session(node, ("AUTH", "tenant", "pw"), ("SELECT", "shop")) for node in cluster.live()]
+    # The tenant loses its access before the other group is emptied.
+    dropped = request("DELETE", "/v1/namespaces/shop")
+    assert dropped[0] == 204, dropped
+    assert cluster.call("NAMESPACE", "CREATE", "bank") == 1
+    for client in clients:
+        assert_closed(client)
+    for node in cluster.live():
+        assert node.http("GET", "/v1/keys/balance?namespace=bank", login="tenant:pw")[0] == 403
+
+
+def main() -> None:
+    with tempfile.TemporaryDirectory() as root:
+        standalone(Path(root))
+    # The long timeouts keep leaders and members in place on a busy machine.
+    cluster = ShardedCluster(COREWHEEL, nodes=1, flags=["--peer-election-ms", "2000", "--peer-suspect-ms", "10000"])
+    other = cluster.create_group("g1", 2)
+    for node in other.nodes:
+        node.flags += [f"--etcd-port={node.spare_port}", f"--rcp-port={node.spare_port + 1}"]
+    with cluster:
+        cluster.start_group("g1", other)
+        cluster.rebalance()
+        tokens(cluster)
+        namespaces(cluster)
+
+
+if __name__ == "__main__":
+    main()
