@@ -1,8 +1,8 @@
 //! System records in a replica set. The first leader logs its configured definitions. From then on the records win over every
-//! node's configuration, so that a failover never changes who may do what.
+//! node's configuration, so that a failover never changes who may do what. The one exception is the user `rescue`.
 
 use super::merge::{self, Baseline};
-use super::{NAMESPACE, SETTING, SystemRecordError, decode};
+use super::{CONFIGURED, FORMAT_VERSION, NAMESPACE, SETTING, SystemRecordError, decode, validate};
 use crate::config::settings::Settings;
 use crate::indexes::catalog::Catalog;
 use crate::shared_state::SharedState;
@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 
 const DATABASES: &[u8] = b"databases";
 const HLL_SPARSE_BYTES: &[u8] = b"hll-sparse-max-bytes";
+const RESCUE_USER: &[u8] = b"user/rescue";
 
 /// The records of the settings that affect replay.
 pub(super) fn setting_records(settings: &Settings) -> Records {
@@ -30,6 +31,26 @@ pub(super) fn has_had_leader(stored: &Records) -> bool {
 }
 
 impl SharedState {
+    /// The records that a new leader must log because its configuration declares the user `rescue`. The baseline notes the
+    /// declaration, so that it takes effect once and the user stays deleted afterwards.
+    pub(crate) fn rescue_records(&self, stored: &Records, configured: &Settings) -> Records {
+        let is_copy = self.groups.view().map_or(configured.joins_cluster(), |view| view.own != replication::GroupId::FIRST);
+        let Some(users) = configured.users.as_deref().filter(|_| has_had_leader(stored) && !is_copy) else { return Records::new() };
+        let noted = [CONFIGURED, RESCUE_USER].concat();
+        let is_noted = |now: &[u8]| {
+            stored.get(&noted).and_then(|value| value.get(1..)).is_some_and(|before| users.is_same_definition(RESCUE_USER, before, now))
+        };
+        let Some(definition) = users.declared_definitions().remove(RESCUE_USER).filter(|now| !is_noted(now)) else { return Records::new() };
+        let value = [&[FORMAT_VERSION][..], &definition].concat();
+        let records = Records::from([(RESCUE_USER.to_vec(), value.clone()), (noted, value)]);
+        if let Err(error) = validate(&stored.clone().into_iter().chain(records.clone()).collect()) {
+            tracing::error!("cannot add the user 'rescue': {error}");
+            return Records::new();
+        }
+        tracing::warn!("adding the user 'rescue' from this node's configuration; delete it once access is restored");
+        records
+    }
+
     /// Publishes the replicated definitions. `configured` holds the startup settings.
     pub(crate) fn follow_system_records(&self, stored: &Records, configured: &Arc<Settings>) -> Result<(), SystemRecordError> {
         self.system.lock().is_logged = false;
@@ -56,7 +77,9 @@ impl SharedState {
         })?;
         let has_definitions = configured.users.is_some() || configured.password.is_some() || configured.namespaces.iter().next().is_some();
         if has_definitions && !self.system.is_restored() {
-            tracing::warn!("the replica set's users, password and namespaces override the configured ones; change them on the leader");
+            tracing::warn!(
+                "the replica set's users, password and namespaces override the configured ones; change them on the leader, or see \"Lost password\" in the manual"
+            );
         }
         self.catalog.replace(Catalog::from_records(stored)?);
         self.access.replace(configured, users);

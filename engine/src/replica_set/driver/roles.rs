@@ -118,6 +118,26 @@ impl<K: Kernel> Core<K> {
         self.executor.shard.resume_stores();
         self.reset_moves(true);
         self.replication.invalidate_backlog();
+        if self.owns_system_records() {
+            self.log_rescue_user();
+        }
+    }
+
+    /// The user takes effect before it commits, since this node's configuration vouches for it.
+    fn log_rescue_user(&mut self) {
+        let (configured, now) = (self.member.startup_settings.as_ref().expect("a member keeps them"), self.now.wall.0);
+        let records = self.shared.rescue_records(self.executor.shard.system_records(), configured);
+        if records.is_empty() {
+            return;
+        }
+        self.executor.journal.begin_group();
+        for (name, value) in &records {
+            self.executor.shard.store_system_record(name, Some(value));
+            self.executor.journal.store_system_record(name, Some(value), now);
+        }
+        self.executor.journal.end_group();
+        self.member.changed.system_records = true;
+        self.publish_changes();
     }
 
     /// Lets the commands in progress finish and commit, so that a demotion closes no connection and needs no reload.
