@@ -8,6 +8,7 @@ use crate::exec::commit_queue::CommitWaiter;
 use crate::mesh::channels::Channel;
 use crate::mesh::message::{MeshMessage, ReplyHandle};
 use crate::mesh::slot_map::CoreId;
+use crate::net::connection::Modes;
 use crate::persistence::commit::CommitLog;
 use crate::runtime::core::Core;
 use netio::{ConnId, Kernel, Sent};
@@ -39,6 +40,7 @@ impl<K: Kernel> Core<K> {
     /// Delivers a message that was published on another node of the replica set.
     pub(crate) fn on_peer_publication(&mut self, message: &[u8]) {
         match Publication::decode(message) {
+            Some(publication) if self.is_event_of_other_group(&publication) => {}
             Some(publication) => _ = self.publish_on_node(publication, None),
             None => self.pubsub.dropped += 1,
         }
@@ -182,6 +184,7 @@ impl<K: Kernel> Core<K> {
         }
         let (channel, message) = (publication.channel(), publication.message());
         let bytes_max = self.executor.settings.output_limit(ClientClass::Pubsub).hard_bytes;
+        let skips_core_port = self.is_event_of_other_core(publication);
         let Core { clients, pubsub, .. } = self;
         let total = pubsub.message_bytes.clone();
         let (mut heard, mut over, db) = (0, Vec::new(), notified_database(channel));
@@ -190,6 +193,9 @@ impl<K: Kernel> Core<K> {
             for id in listeners {
                 let conn = clients.get_mut(*id).expect("who goes stops listening");
                 if db.is_some_and(|db| !conn.may_observe(db)) {
+                    continue;
+                }
+                if skips_core_port && conn.modes.has(Modes::CLUSTER_PORT) {
                     continue;
                 }
                 let message = wording.in_dialect(conn.proto);

@@ -5,6 +5,7 @@
 //! `notify-keyspace-events` is empty.
 
 mod driver;
+mod scope;
 
 use crate::exec::executor::Executor;
 use shards::Db;

@@ -15,6 +15,9 @@ pub(crate) struct Extended {
     pub(crate) default: &'static str,
 }
 
+pub(crate) const KEYSPACE_SCOPE: Extended = Extended { name: "notify-keyspace-scope", default: "cluster" };
+pub(crate) const RESTORE_POINT_EVERY_S: Extended = Extended { name: "restore-point-every-s", default: "60" };
+
 impl Extended {
     pub(crate) fn text(self, settings: &Settings) -> &str {
         settings.inert.iter().skip(INERT.len()).find(|(name, _)| *name == self.name).map_or(self.default, |(_, text)| text)

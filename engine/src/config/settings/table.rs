@@ -1,6 +1,7 @@
 //! The table of settings.
 
 use super::defrag;
+use super::extended::{KEYSPACE_SCOPE, RESTORE_POINT_EVERY_S};
 use super::kind::{ENDLESS, I32_MAX, U32_MAX, put};
 use super::persistence::{appendfsync_of, set_appendfsync, set_appendonly, set_ladder, set_save};
 use super::{
@@ -458,6 +459,13 @@ pub static SETTINGS: &[Setting] = &[
         set: Some(|s, text| keep(&mut s.notices, Classes::parse(text).ok_or("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.")?)),
     },
     Setting {
+        name: "notify-keyspace-scope",
+        summary: "With primary, a subscriber gets only the events of keys that its port serves, as in Redis Cluster.",
+        kind: Word(&["cluster", "primary"]),
+        get: |s| KEYSPACE_SCOPE.text(s).to_owned(),
+        set: Some(|s, text| KEYSPACE_SCOPE.store(s, text)),
+    },
+    Setting {
         name: "pipeline-order",
         summary: "With relaxed, a pipelined read may run before the connection's earlier requests for other shards.",
         kind: Word(&["strict", "relaxed"]),
@@ -557,6 +565,13 @@ pub static SETTINGS: &[Setting] = &[
             }
             Ok(())
         }),
+    },
+    Setting {
+        name: "restore-point-every-s",
+        summary: "Interval between the restore points of a sharded cluster that is backed up or archived; 0 disables them.",
+        kind: Count(0, 86_400, "seconds"),
+        get: |s| RESTORE_POINT_EVERY_S.text(s).to_owned(),
+        set: Some(|s, text| RESTORE_POINT_EVERY_S.store(s, text)),
     },
     Setting {
         name: "save",
