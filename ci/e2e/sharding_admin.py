@@ -58,7 +58,6 @@ def plans(cluster: ShardedCluster) -> None:
     target.call("CONFIG", "SET", "maxmemory", 0)
 
     run(cluster, "rebalance --yes --no-wait --rate 50kb")
-    assert "partitions are moving" in run(cluster, "backup", 1)
     assert json.loads(run(cluster, "cancel -o json"))["cancelled"] > 0
     wait_for("the last move", lambda: cluster.map()["remaining"] == 0)
     assert partitions(cluster)["g1"] < 128 and "cancelled" in run(cluster, "groups")

@@ -2,9 +2,10 @@
 
 import binascii
 import contextlib
+import itertools
 import json
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Self
 
 from .replica_set import Node, Refused, ReplicaSet, wait_for
@@ -18,6 +19,11 @@ RETRIED = ("MOVED", "CLUSTERDOWN", "TRYAGAIN", "LOADING", "READONLY")
 def slot_of(key: str) -> int:
     """For keys without a hash tag."""
     return binascii.crc_hqx(key.encode(), 0) % 16384
+
+
+def key_in(partition: int, prefix: str = "key:") -> str:
+    """A key, or hash tag, of this partition."""
+    return next(key for key in (f"{prefix}{number}" for number in itertools.count()) if slot_of(key) // PARTITION_SLOTS == partition)
 
 
 class ShardedCluster:
@@ -83,6 +89,24 @@ class ShardedCluster:
         """The name of the group that owns a key."""
         view = self.live()[0].status()["sharding"]
         return str(next(group["name"] for group in view["groups"] if group["id"] == view["owners"][slot_of(key) // PARTITION_SLOTS]))
+
+    def partitions_of(self, name: str) -> set[int]:
+        view = self.live()[0].status()["sharding"]
+        number = next(group["id"] for group in view["groups"] if group["name"] == name)
+        return {partition for partition, owner in enumerate(view["owners"]) if owner == number}
+
+    def move_until(self, is_enough: Callable[[], object], *plan: object) -> None:
+        """Carries out the start of a plan, such as `"REBALANCE"`. A few more partitions may move."""
+        self._plan(list(plan), wait=False)
+        wait_for("some moves", is_enough, MOVES_TIMEOUT_S)
+        self.cancel()
+
+    def cancel(self) -> None:
+        """Returns once nothing moves, and every live node knows it."""
+        self.live()[0].call("REPLICASET", "CANCEL")
+        wait_for("the last move", lambda: all(node.status()["sharding"]["remaining"] == 0 for node in self.live()), MOVES_TIMEOUT_S)
+        epoch = self.map()["epoch"]
+        wait_for("copies of the map", lambda: all(node.status()["sharding"]["epoch"] >= epoch for node in self.live()))
 
     def rebalance(self, *options: object, wait: bool = True) -> None:
         self._plan(["REBALANCE", *options], wait)

@@ -29,7 +29,7 @@ def measure(leader: Node, keys: int) -> tuple[float, float, int]:
         verification = pool.submit(leader.call, "REPLICASET", "VERIFY")
         while not verification.done():
             sent = time.monotonic()
-            assert client.call("SET", f"written:{random.randrange(keys)}", sent) == "OK"
+            assert client.call("SET", f"written:{random.randrange(keys)}", sent) == b"OK"
             waits.append(time.monotonic() - sent)
         seconds = time.monotonic() - started
     report = json.loads(verification.result())

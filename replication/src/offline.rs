@@ -2,7 +2,7 @@
 
 use crate::host::disk::HostDisk;
 use crate::log::batch::Assembler;
-use crate::log::record::{Body, Entry, HardState, Membership, Position, Record, StoredSnapshot, Vote};
+use crate::log::record::{Body, Command, Entry, HardState, Membership, Position, Record, StoredSnapshot, Vote};
 use crate::log::recovery::Recovered;
 use crate::log::segment::{self, NewSegment, Segment, SegmentWriter};
 use crate::platform::Disk;
@@ -10,9 +10,12 @@ use crate::{Batch, Codec, Error, LOG_DIR, MemberId, NodeInfo, Snapshot, host, ru
 use futures_util::FutureExt;
 use shards::wal::SEGMENT_HEADER_BYTES;
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+#[doc(hidden)]
+pub use crate::groups::marker::Marker;
 
 /// A running server may append to a segment or remove it while it is read, which looks like damage.
 const READ_ATTEMPTS: usize = 5;
@@ -121,6 +124,37 @@ impl Log {
     /// The snapshots that it mentions, oldest first. The files of all but the last may have been deleted.
     pub fn snapshots(&self) -> Vec<Snapshot> {
         self.recovered.snapshots.iter().filter_map(StoredSnapshot::files).collect()
+    }
+
+    /// The notes of its markers, in order.
+    #[doc(hidden)]
+    pub fn notes(&self) -> Result<Vec<Vec<u8>>, Error> {
+        let (mut next, mut notes) = (self.recovered.state.base().index + 1, Vec::new());
+        while let entries @ [_, ..] = &self.read(next..self.recovered.state.last_index() + 1)?[..] {
+            next += entries.len() as u64;
+            notes.extend(entries.iter().filter_map(|entry| match &entry.body {
+                Body::Command(Command::Marker { note, .. }) if !note.is_empty() => Some(note.clone()),
+                _ => None,
+            }));
+        }
+        Ok(notes)
+    }
+
+    /// Whether it has this committed marker. If so, [`Log::replay`] reaches it even if the node had not recorded its commit.
+    #[doc(hidden)]
+    pub fn confirm(&mut self, marker: &Marker) -> Result<bool, Error> {
+        let entries = self.read(marker.index..marker.index.saturating_add(1).min(self.recovered.state.last_index() + 1))?;
+        let is_present = matches!(entries[..], [Entry { body: Body::Command(Command::Marker { id, .. }), .. }] if id == marker.id);
+        if is_present {
+            self.recovered.state.commit = self.recovered.state.commit.max(marker.index);
+        }
+        Ok(is_present)
+    }
+
+    /// The first entries of `wanted`, or none if the log does not have them.
+    fn read(&self, wanted: Range<u64>) -> Result<Vec<Entry>, Error> {
+        let extent = Some(wanted.start).filter(|_| !wanted.is_empty()).and_then(|index| self.recovered.index.find(index));
+        extent.map_or(Ok(Vec::new()), |extent| block_on(extent.read(&HostDisk::default(), &*self.codec, wanted)))
     }
 
     /// Visits the committed batches after a snapshot, or all of them if the replica set started empty.

@@ -57,7 +57,7 @@ enum Action {
     Promote(OnMember),
     /// Remove a member
     Remove(OnMember),
-    /// Compare the members' data; writes pause while the leader computes its digest
+    /// Compare the members' data; commands pause for one commit
     Verify(Common),
     /// List the groups of a sharded cluster, and the progress of partition moves
     Groups(Common),
@@ -76,7 +76,7 @@ enum Action {
     Backup(Common),
     /// Enable the new release's features after every node was upgraded. Until then, nodes can be rolled back
     FinalizeUpgrade(upgrade::UpgradeOptions),
-    /// Restart one node as the only member, after a majority was permanently lost
+    /// Restart one node as the only member, after a majority was permanently lost. On a waiting node, replace its lost group
     ForceRecover {
         /// The node's ID. Without it, nothing changes and the command lists what may be lost
         #[arg(long, value_name = "ID")]
@@ -232,10 +232,15 @@ fn digests(report: &Value) -> (String, bool) {
 
 fn recovery(report: &Value) -> (String, bool) {
     let (id, is_started) = (cell(&report["id"]), report["started"] == true);
-    let mut text = format!("Forced recovery makes {id} the only member of a new replica set.\n\n");
+    let (mut text, outcome) = match report["group"].as_str() {
+        Some(group) => {
+            (format!("Forced recovery founds group {group} again, with {id} as its only member.\n\n"), "The node is taking over.")
+        }
+        None => (format!("Forced recovery makes {id} the only member of a new replica set.\n\n"), "The node is restarting."),
+    };
     text.extend(items(&report["warnings"]).iter().map(|warning| format!("  - {}\n", cell(warning))));
     if is_started {
-        text += "\nThe node is restarting.\n";
+        text += &format!("\n{outcome}\n");
     } else {
         text += &format!("\nNothing was changed. To proceed, add --confirm {id}\n");
     }

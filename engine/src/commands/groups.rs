@@ -5,12 +5,13 @@ use crate::commands::CommandContext;
 use crate::commands::keyspace::join_everywhere;
 use crate::groups::admin::{self, PlanRequest};
 use crate::groups::forward::{Client, FORWARDED, changes_definitions};
+use crate::groups::replace::Replacement;
 use crate::groups::{backup, map, upgrade};
 use crate::replica_set::sets_replicated_setting;
 use crate::shared_state::SharedState;
 use crate::txn::locks::Request;
 use netio::Kernel;
-use replication::{CallError, GroupId, Network};
+use replication::{CallError, GroupId, MemberId, Network};
 use shards::command::errors;
 use shards::wire::{Proto, Reply};
 use shards::{Slot, number};
@@ -29,14 +30,24 @@ pub(super) fn administer<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &R
         let report = match subcommand.as_slice() {
             b"groups" => admin::groups(&network, &shared).await?,
             b"cancel" => admin::cancel(&network).await?,
-            b"backup" => backup::create(&network, job).await?,
+            b"backup" => backup::create(&network, &shared, job).await?,
             b"finalize-upgrade" => upgrade::finalize(&network, &shared, plan.is_dry_run).await?,
             _ => admin::plan(&network, &plan).await?,
         };
-        let mut out = Vec::new();
-        Reply::new(&mut out, Proto::Resp2).bulk(report.to_string().as_bytes());
-        Ok(out)
+        Ok(json_reply(&report))
     });
+}
+
+/// `REPLICASET FORCE-RECOVER` on a node that waits for a place in a group.
+pub(super) fn replace_group<K: Kernel>(ctx: &mut CommandContext<'_, K>, id: MemberId, is_confirmed: bool) {
+    let group = ctx.settings().group_name().to_owned();
+    ctx.reply_from_task(move |network, _| async move { Ok(json_reply(&Replacement::request(&network, group, id, is_confirmed).await?)) });
+}
+
+fn json_reply(report: &serde_json::Value) -> Vec<u8> {
+    let mut out = Vec::new();
+    Reply::new(&mut out, Proto::Resp2).bulk(report.to_string().as_bytes());
+    out
 }
 
 fn plan_request(request: &Request, is_drain: bool) -> Result<PlanRequest, String> {

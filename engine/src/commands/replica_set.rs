@@ -95,18 +95,21 @@ fn submit<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: Order, on_done: f
 }
 
 /// The confirmation is the node's ID, so that a load balancer cannot send it to another node than the preview.
-fn force_recover<K: Kernel>(ctx: &CommandContext<'_, K>, status: &Status, confirmation: Option<String>, reply: &mut Reply<'_>) {
+fn force_recover<K: Kernel>(ctx: &mut CommandContext<'_, K>, status: &Status, confirmation: Option<String>, reply: &mut Reply<'_>) {
     let (alive, voters) = topology::voters(status);
+    if confirmation.as_ref().is_some_and(|id| *id != status.id.to_string()) {
+        return reply.error(&format!("ERR the confirmation is not this node's ID, {}", status.id));
+    }
+    if status.role == Role::Joining && ctx.settings().joins_cluster() {
+        return super::groups::replace_group(ctx, status.id, confirmation.is_some());
+    }
     if status.role == Role::Joining {
         return reply.error("ERR this node has not joined a replica set, so it has no data to recover");
     }
     if status.leader.is_some() || alive > voters / 2 {
         return reply.error("ERR a majority is still reachable; remove failed members instead");
     }
-    if let Some(id) = &confirmation {
-        if *id != status.id.to_string() {
-            return reply.error(&format!("ERR the confirmation is not this node's ID, {}", status.id));
-        }
+    if confirmation.is_some() {
         ctx.shared().cluster.request_recovery();
         ctx.shared().stop();
     }

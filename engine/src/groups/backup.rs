@@ -1,16 +1,25 @@
 //! Cluster backups. Every leader backs up its own directory, and a manifest then names these backups as one set.
 //!
-//! The manifest is written only if the map did not change meanwhile, so each partition is in exactly one of them.
+//! The backups follow a restore point, at which `restore` ends each group's log. Below feature level 4 there is none. The manifest is
+//! then written only if the map did not change meanwhile, so that each partition is in exactly one backup.
 
 use super::control::Control;
+use super::operations::Operation;
 use super::read_map;
+use super::restore_point::{self, RestorePoint};
+use crate::shared_state::SharedState;
 use futures_util::future::join_all;
 use replication::{CallError, GroupId, Network};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use shards::wal::FeatureLevel;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A slow command or a periodic restore point can make an attempt fail.
+const POINT_ATTEMPTS: usize = 3;
+const POINT_RETRY: Duration = Duration::from_secs(1);
 
 /// Work for one node. Its result is a backup ID.
 #[derive(Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
@@ -24,16 +33,37 @@ pub enum BackupStep {
 /// Carries out a step. It is called on a thread of its own.
 pub type BackupRunner = Arc<dyn Fn(BackupStep) -> Result<String, String> + Send + Sync>;
 
+/// Like [`BackupStep::Manifest`], with the restore point.
+#[doc(hidden)]
+pub type ManifestWriter = Arc<dyn Fn(Vec<(String, String)>, RestorePoint) -> Result<String, String> + Send + Sync>;
+
+/// A [`BackupStep`], with what feature level 4 added.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Step {
+    Group(String),
+    Manifest(Vec<(String, String)>, Option<RestorePoint>),
+}
+
+impl From<BackupStep> for Step {
+    fn from(step: BackupStep) -> Step {
+        match step {
+            BackupStep::Group(name) => Step::Group(name),
+            BackupStep::Manifest(groups) => Step::Manifest(groups, None),
+        }
+    }
+}
+
 /// Runs one step at a time.
 #[derive(Default)]
 pub struct Backups {
     runner: OnceLock<BackupRunner>,
+    manifest_writer: OnceLock<ManifestWriter>,
     latest: Mutex<Option<Arc<Job>>>,
 }
 
 struct Job {
     id: u64,
-    step: BackupStep,
+    step: Step,
     result: OnceLock<Result<String, String>>,
 }
 
@@ -43,8 +73,18 @@ impl Backups {
         self.runner.get_or_init(|| runner);
     }
 
+    /// Lets this node write manifests that have a restore point. Without it, they have none.
+    #[doc(hidden)]
+    pub fn set_manifest_writer(&self, writer: ManifestWriter) {
+        self.manifest_writer.get_or_init(|| writer);
+    }
+
+    pub(super) fn is_enabled(&self) -> bool {
+        self.runner.get().is_some()
+    }
+
     /// Starts the step of job `id` unless it has started. Returns `None` while it runs.
-    pub(super) fn poll(&self, id: u64, step: BackupStep) -> Result<Option<String>, String> {
+    pub(super) fn poll(&self, id: u64, step: Step) -> Result<Option<String>, String> {
         let runner = self.runner.get().ok_or("no backup store is configured; start every node with --backup-to")?.clone();
         let mut latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
         match &*latest {
@@ -53,8 +93,14 @@ impl Backups {
             _ => {}
         }
         let job = Arc::new(Job { id, step, result: OnceLock::new() });
-        let running = job.clone();
-        let run = move || drop(running.result.set(runner(running.step.clone())));
+        let (running, writer) = (job.clone(), self.manifest_writer.get().cloned());
+        let run = move || {
+            let _ = running.result.set(match (running.step.clone(), writer) {
+                (Step::Group(name), _) => runner(BackupStep::Group(name)),
+                (Step::Manifest(groups, Some(point)), Some(writer)) => writer(groups, point),
+                (Step::Manifest(groups, _), _) => runner(BackupStep::Manifest(groups)),
+            });
+        };
         std::thread::Builder::new().name("backup".to_owned()).spawn(run).map_err(|error| error.to_string())?;
         *latest = Some(job);
         Ok(None)
@@ -62,30 +108,77 @@ impl Backups {
 }
 
 /// Backs up all groups. `job` is a random number.
-pub(crate) async fn create(network: &Network, job: u64) -> Result<Value, CallError> {
+pub(crate) async fn create(network: &Network, shared: &SharedState, job: u64) -> Result<Value, CallError> {
+    // A replica set that is the only group fails here.
+    read_map(network).await?;
+    Control::AwaitCopies.send::<()>(network, GroupId::FIRST).await?;
+    if shared.feature_level() < FeatureLevel::V4 {
+        return create_without_point(network, job).await;
+    }
+    let (point, groups) = create_point(network, shared).await?;
+    let backups = groups.iter().zip(&point.markers).map(|(group, (name, marker))| {
+        let request = Operation::Backup { job, term: marker.term, step: Step::Group(name.clone()) };
+        async move {
+            let backup = back_up_group(network, name, async || request.send(network, *group).await).await;
+            // Otherwise frequent backups would prevent compaction altogether.
+            let _ = network.resume(*group, marker.id).await;
+            backup
+        }
+    });
+    let backups = join_all(backups).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+    let request = Operation::Backup { job, term: point.markers[0].1.term, step: Step::Manifest(backups.clone(), Some(point.clone())) };
+    let id = poll(network, async || request.send(network, GroupId::FIRST).await).await?;
+    Ok(report(&id, &backups, Some(point.time_ms())))
+}
+
+async fn create_point(network: &Network, shared: &SharedState) -> Result<(RestorePoint, Vec<GroupId>), CallError> {
+    for _ in 1..POINT_ATTEMPTS {
+        match restore_point::create(network, shared, true).await {
+            Err(CallError::Unavailable(_)) => network.sleep(POINT_RETRY).await,
+            outcome => return outcome,
+        }
+    }
+    restore_point::create(network, shared, true).await
+}
+
+async fn create_without_point(network: &Network, job: u64) -> Result<Value, CallError> {
     let map = read_map(network).await?;
     if map.is_moving() {
         return Err(CallError::Refused("partitions are moving; wait until they have, or cancel the plan".to_owned()));
     }
-    Control::AwaitCopies.send::<()>(network, GroupId::FIRST).await?;
-    let backups = map.groups.iter().map(|group| async {
-        match run(network, group.id, job, map.epoch, BackupStep::Group(group.name.clone())).await {
-            Ok(id) => Ok((group.name.clone(), id)),
-            Err(error) => Err(CallError::Refused(format!("cannot back up group '{}': {error}", group.name))),
-        }
+    let epoch = map.epoch;
+    let backups = map.groups.iter().map(|group| {
+        let request = move || Control::Backup { job, epoch, step: BackupStep::Group(group.name.clone()) };
+        back_up_group(network, &group.name, async move || request().send(network, group.id).await)
     });
     let backups = join_all(backups).await.into_iter().collect::<Result<Vec<_>, _>>()?;
-    let groups: Value = backups.iter().map(|(name, id)| json!({ "name": name, "backup": id })).collect();
-    let id = run(network, GroupId::FIRST, job, map.epoch, BackupStep::Manifest(backups)).await?;
-    Ok(json!({ "id": id, "groups": groups }))
+    let request = || Control::Backup { job, epoch, step: BackupStep::Manifest(backups.clone()) };
+    Ok(report(&poll(network, async || request().send(network, GroupId::FIRST).await).await?, &backups, None))
 }
 
-async fn run(network: &Network, group: GroupId, job: u64, epoch: u64, step: BackupStep) -> Result<String, CallError> {
+/// A call that starts a step and returns its result, or `None` while it runs.
+trait Poll: AsyncFn() -> Result<Option<String>, CallError> {}
+
+impl<F: AsyncFn() -> Result<Option<String>, CallError>> Poll for F {}
+
+/// Returns the group's name and backup ID.
+async fn back_up_group(network: &Network, name: &str, call: impl Poll) -> Result<(String, String), CallError> {
+    match poll(network, call).await {
+        Ok(id) => Ok((name.to_owned(), id)),
+        Err(error) => Err(CallError::Refused(format!("cannot back up group '{name}': {error}"))),
+    }
+}
+
+async fn poll(network: &Network, call: impl Poll) -> Result<String, CallError> {
     loop {
-        let request = Control::Backup { job, epoch, step: step.clone() };
-        match request.send(network, group).await? {
+        match call().await? {
             Some(id) => return Ok(id),
             None => network.sleep(POLL_INTERVAL).await,
         }
     }
+}
+
+fn report(id: &str, backups: &[(String, String)], restore_point_ms: Option<u64>) -> Value {
+    let groups: Value = backups.iter().map(|(name, id)| json!({ "name": name, "backup": id })).collect();
+    json!({ "id": id, "groups": groups, "restore_point_ms": restore_point_ms })
 }

@@ -13,7 +13,8 @@ use shards::system::Records;
 pub const GROUPS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 63;
 /// The name of a first group that was started without `--group`.
-pub(crate) const DEFAULT_NAME: &str = "main";
+#[doc(hidden)]
+pub const DEFAULT_NAME: &str = "main";
 
 /// The prefix of the record names.
 pub(crate) const RECORDS: &[u8] = b"cluster/";
@@ -128,6 +129,16 @@ impl ClusterMap {
     /// The group with this number, unless it was removed.
     pub fn group(&self, id: GroupId) -> Option<&Group> {
         self.groups.iter().find(|group| group.id == id)
+    }
+
+    /// Whether a group has left the cluster. A number above `last_group` belongs to a group that is newer than this map.
+    pub(crate) fn was_removed(&self, id: GroupId) -> bool {
+        id <= self.last_group && self.group(id).is_none()
+    }
+
+    /// Whether a group has yet to log its claim to the partitions that this map gives it.
+    pub(crate) fn is_joining(&self, id: GroupId) -> bool {
+        self.group(id).is_some_and(|group| group.state == GroupState::Joining)
     }
 
     /// A group's name, for messages.

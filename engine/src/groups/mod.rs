@@ -9,12 +9,17 @@ mod control;
 mod driver;
 pub(crate) mod forward;
 pub mod map;
+mod operations;
 mod plan;
+pub(crate) mod replace;
 pub(crate) mod report;
+#[doc(hidden)]
+pub mod restore_point;
 mod tasks;
 #[cfg(test)]
 mod tests;
 pub(crate) mod upgrade;
+mod weights;
 
 pub use control::{read_map, update_map};
 pub(crate) use driver::GroupRequests;
@@ -37,6 +42,9 @@ pub struct Groups {
     /// Counts the changes of `view`.
     version: AtomicU64,
     is_sharded: AtomicBool,
+    /// Whether this process has asked the other groups if its own was removed, and their answer.
+    is_checked: AtomicBool,
+    was_removed: AtomicBool,
     /// The connections that have a task, each with a channel that closes when its latest one ends.
     tasks: Mutex<Vec<(CoreId, ConnId, flume::Receiver<()>)>>,
     /// This node's part in cluster backups.
@@ -52,6 +60,11 @@ impl Groups {
     /// Whether there is another group.
     pub fn is_sharded(&self) -> bool {
         self.is_sharded.load(SeqCst)
+    }
+
+    /// Whether this node's group has left the cluster. Another group may know that before `view` shows it.
+    pub(crate) fn has_left(&self, view: &View) -> bool {
+        view.map.was_removed(view.own) || self.was_removed.load(SeqCst)
     }
 
     /// Orders a task after the connection's earlier ones, which `EXEC` starts all at once if its client has disconnected. The task

@@ -2,7 +2,8 @@
 
 use super::control::{Control, Update, Version};
 use super::map::GroupState;
-use super::update_map;
+use super::{replace, restore_point, update_map};
+use crate::config::settings::Settings;
 use crate::shared_state::SharedState;
 use futures_util::future::{LocalBoxFuture, join_all};
 use replication::{CallError, GroupId, Network, Status};
@@ -12,10 +13,11 @@ use std::time::Duration;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs once per term, from the moment that the leader has a map or waits for one.
-pub(super) async fn start(network: Network, shared: Arc<SharedState>, term: u64) {
+pub(super) async fn start(network: Network, shared: Arc<SharedState>, settings: Arc<Settings>, term: u64) {
     let tasks: [LocalBoxFuture<'_, ()>; _] = [
         Box::pin(copy_definitions(&network, term)),
-        Box::pin(maintain_map(&network, &shared)),
+        Box::pin(maintain_map(&network, &shared, term)),
+        Box::pin(restore_point::create_periodically(&network, &shared, settings)),
         Box::pin(crate::moves::coordinator::run(&network, &shared)),
     ];
     network.during_term(term, async { drop(join_all(tasks).await) }).await;
@@ -52,7 +54,8 @@ async fn copy_next(network: &Network, term: u64, known: Version) -> Result<Versi
 }
 
 /// Keeps this group's entry current. The first group also removes drained groups.
-async fn maintain_map(network: &Network, shared: &SharedState) {
+async fn maintain_map(network: &Network, shared: &SharedState, term: u64) {
+    let mut has_claimed = false;
     loop {
         network.next_tick().await;
         let Some((view, status)) = shared.groups.view().zip(shared.cluster_status()) else { continue };
@@ -60,6 +63,13 @@ async fn maintain_map(network: &Network, shared: &SharedState) {
         let has_joined = view.own == network.group().unwrap_or(GroupId::FIRST) && (is_first || view.map.id != 0);
         let is_outdated = view.map.group(view.own).is_some_and(|group| group.state != GroupState::Serving || group.peers != peers);
         let has_drained = is_first && !view.map.is_moving() && view.map.groups.iter().any(|group| group.is_draining);
+        if has_joined && !has_claimed && view.map.is_joining(view.own) {
+            if let Err(error) = replace::claim_partitions(network, view.own, term).await {
+                tracing::debug!("cannot claim the partitions yet: {error}");
+                continue;
+            }
+            has_claimed = true;
+        }
         if has_joined && (is_outdated || has_drained) {
             let updated = update_map(network, |map| {
                 if let Some(group) = map.groups.iter_mut().find(|group| group.id == view.own) {

@@ -1,7 +1,9 @@
 //! Tests of the map and the planner.
 
 use super::admin::PlanRequest;
-use super::map::{ClusterMap, GROUPS_MAX, GroupState, View, retained_records};
+use super::map::{ClusterMap, GROUPS_MAX, GroupState, Move, Planned, View, retained_records};
+use super::replace::Replacement;
+use super::weights::Weights;
 use proptest::prelude::*;
 use replication::{GroupId, MemberId, Registration};
 
@@ -16,7 +18,11 @@ fn add_group(map: &mut ClusterMap) {
 
 /// Returns the number of moves.
 fn execute(map: &mut ClusterMap, drain: Option<&str>) -> usize {
-    PlanRequest { drain: drain.map(str::to_owned), ..PlanRequest::default() }.apply(map).unwrap();
+    execute_weighed(map, drain, &Weights::default())
+}
+
+fn execute_weighed(map: &mut ClusterMap, drain: Option<&str>, weights: &Weights) -> usize {
+    PlanRequest { drain: drain.map(str::to_owned), ..PlanRequest::default() }.apply(map, weights).unwrap();
     let moves = std::mem::take(&mut map.pending);
     moves.iter().for_each(|step| map.owners[usize::from(step.partition)] = step.to);
     map.finish_drains();
@@ -52,6 +58,70 @@ proptest! {
         prop_assert!(map.groups.iter().all(|group| (51..=52).contains(&map.partitions_of(group.id).count())));
         prop_assert_eq!(execute(&mut map, None), 0);
     }
+}
+
+fn weights(measures: &[&[f64]]) -> Weights {
+    let mut weights = Weights::default();
+    measures.iter().for_each(|amounts| weights.add("measure", amounts));
+    weights
+}
+
+/// The largest share of any group, as a multiple of the mean.
+fn peak(map: &ClusterMap, amounts: &[f64]) -> f64 {
+    let totals = map.groups.iter().map(|group| map.partitions_of(group.id).map(|partition| amounts[usize::from(partition)]).sum());
+    totals.fold(0.0, f64::max) * map.groups.len() as f64 / amounts.iter().sum::<f64>()
+}
+
+#[test]
+fn plans_balance_size_and_load_and_are_stable() {
+    // Equal counts would put all the large partitions in one group, and all the busy ones in the other.
+    let mut map = ClusterMap::new(1, "main", Vec::new());
+    add_group(&mut map);
+    let mut even = map.clone();
+    execute(&mut even, None);
+    let skewed = |group| (0..256).map(|at| if at < 32 && even.owners[at] == GroupId(group) { 50.0 } else { 1.0 }).collect::<Vec<_>>();
+    let (sizes, loads) = (skewed(0), skewed(1));
+    assert!(peak(&even, &sizes) > 1.7 && peak(&even, &loads) > 1.7);
+    let weights = weights(&[&sizes, &loads]);
+    for _ in 0..3 {
+        execute_weighed(&mut map, None, &weights);
+        assert!(peak(&map, &sizes) <= 1.2 && peak(&map, &loads) <= 1.2, "{} groups", map.groups.len());
+        assert_eq!(execute_weighed(&mut map, None, &weights), 0);
+        add_group(&mut map);
+    }
+    let owned = map.partitions_of(GroupId(1)).count();
+    assert_eq!(execute_weighed(&mut map, Some("g1"), &weights), owned);
+}
+
+#[test]
+fn small_differences_keep_equal_counts_and_a_dominant_partition_gets_its_own_group() {
+    let mut map = ClusterMap::new(1, "main", Vec::new());
+    add_group(&mut map);
+    let mut amounts: Vec<f64> = (0..256).map(|at| f64::from(10 + at % 7)).collect();
+    assert_eq!(execute_weighed(&mut map, None, &weights(&[&amounts])), 128);
+    amounts[5] = 10_000.0;
+    execute_weighed(&mut map, None, &weights(&[&amounts]));
+    assert_eq!(map.partitions_of(map.owners[5]).count(), 1);
+    assert_eq!(execute_weighed(&mut map, None, &weights(&[&amounts])), 0);
+}
+
+#[test]
+fn a_replacement_takes_the_name_partitions_and_move_of_the_lost_group() {
+    let mut map = ClusterMap::new(1, "main", Vec::new());
+    add_group(&mut map);
+    execute(&mut map, None);
+    let (lost, new, partition) = (GroupId(1), GroupId(2), map.partitions_of(GroupId::FIRST).next().unwrap());
+    (map.active, map.pending) = (vec![Move { partition, from: GroupId::FIRST, to: lost, epoch: 1 }], vec![Planned { partition, to: lost }]);
+    let request = |group: &str| Replacement { group: group.into(), member: 9, address: "new:1".into(), has_data: true, is_confirmed: true };
+    assert!(request("main").lost_group(&map).is_err() && request("g9").lost_group(&map).is_err());
+    assert_eq!(request("g1").lost_group(&map), Ok(lost));
+    assert_eq!(request("g1").apply(&mut map, lost).unwrap()["partitions"].as_array().unwrap().len(), 128);
+    map.validate().unwrap();
+    assert!(map.was_removed(lost) && !map.was_removed(GroupId(3)) && map.pending.is_empty());
+    assert_eq!((map.partitions_of(new).count(), map.active[0].to), (128, new));
+    assert!(request("g1").lost_group(&map).is_err());
+    assert!(map.register(&Registration { has_data: true, ..node("g1", 9) }).unwrap().is_founder);
+    assert!(!map.register(&node("g1", 10)).unwrap().is_founder);
 }
 
 #[test]

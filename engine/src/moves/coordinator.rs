@@ -30,8 +30,14 @@ async fn run_plan(network: &Network) -> Result<(), CallError> {
             update_map(network, |map| Ok(activate_next(map))).await?;
             continue;
         };
-        let call = Call::Move { to, epoch, bytes_per_second: map.bytes_per_second };
-        let Some(outcome) = Endpoint { network, group: from, partition }.call(&call).await? else { continue };
+        let outcome = if map.is_joining(from) {
+            // The source was lost, and this is its replacement. The target has either adopted the partition, or never will.
+            let is_adopted = Endpoint { network, group: to, partition }.call(&Call::Resolve { epoch }).await?;
+            Some(if is_adopted { Outcome::Moved } else { Outcome::Interrupted("the source was lost".into()) })
+        } else {
+            Endpoint { network, group: from, partition }.call(&Call::Move { to, epoch, bytes_per_second: map.bytes_per_second }).await?
+        };
+        let Some(outcome) = outcome else { continue };
         let has_next = update_map(network, |map| Ok(record(map, epoch, &outcome))).await?;
         if outcome != Outcome::Moved {
             network.sleep(BACKOFF).await;

@@ -11,7 +11,7 @@ mod sender;
 pub(crate) use driver::Moves;
 pub(crate) use protocol::SERVICE;
 
-use crate::groups::map::View;
+use crate::groups::map::{ClusterMap, View};
 use replication::GroupId;
 use shards::PartitionId;
 use shards::key::PARTITION_COUNT;
@@ -84,6 +84,7 @@ impl Status {
     fn owner(self, view: &View, partition: PartitionId) -> GroupId {
         let mapped = view.map.owners[usize::from(partition.0)];
         match self {
+            _ if view.map.was_removed(view.own) => mapped,
             Status::Owned | Status::Draining => view.own,
             Status::Moved { to, epoch } if mapped == view.own || view.map.epoch <= epoch => GroupId(to),
             Status::Initial | Status::Frozen | Status::Moved { .. } => mapped,
@@ -146,6 +147,12 @@ impl SharedMoves {
     /// The group that serves a partition, as far as this node knows.
     pub(crate) fn owner(&self, view: &View, partition: PartitionId) -> GroupId {
         self.status(partition).owner(view, partition)
+    }
+
+    /// Whether this group, which is not the first, owns what `map` gives it. Partitions that are moving do not count.
+    pub(crate) fn agrees_with(&self, map: &ClusterMap, own: GroupId) -> bool {
+        let mut settled = (0..).zip(&map.owners).filter(|(partition, _)| map.active.iter().all(|step| step.partition != *partition));
+        settled.all(|(partition, owner)| (*owner == own) == matches!(self.status(PartitionId(partition)), Status::Owned | Status::Frozen))
     }
 
     fn record(&self, step: Step) {

@@ -2,9 +2,9 @@
 
 use super::protocol::{Call, Chunk, Endpoint, Outcome, decode};
 use crate::fault_injection::{Bug, planted};
+use crate::shared_state::SharedState;
 use replication::{CallError, GroupId, Network};
-use serde::de::DeserializeOwned;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 const RETRY: Duration = Duration::from_millis(20);
@@ -18,6 +18,7 @@ pub(super) struct Sender {
     pub(super) token: Weak<u64>,
     /// The [`Call::Begin`] for the target. `None` if an earlier leader froze the partition.
     pub(super) begin: Option<Call>,
+    pub(super) shared: Arc<SharedState>,
 }
 
 impl Sender {
@@ -30,21 +31,25 @@ impl Sender {
             None => Outcome::Interrupted("the source's leader changed".into()),
         };
         if is_in_doubt && !planted(Bug::MoveAbortedInDoubt) {
-            match self.retry(&target, &Call::Resolve { epoch: self.epoch }).await {
+            // A target that was declared lost will never serve the partition.
+            let is_lost = || self.shared.groups.view().is_some_and(|view| view.map.was_removed(self.to));
+            let resolve = async || if is_lost() { Ok(false) } else { target.call(&Call::Resolve { epoch: self.epoch }).await };
+            match self.retry(&network, resolve).await {
                 Some(true) => outcome = Outcome::Moved,
                 Some(false) => {}
                 None => return,
             }
         }
-        self.retry::<()>(&source, &Call::Finish { token, outcome }).await;
+        let finish = Call::Finish { token, outcome };
+        self.retry(&network, async || source.call::<()>(&finish).await).await;
     }
 
     /// Repeats a call until it succeeds or the attempt is over.
-    async fn retry<T: DeserializeOwned>(&self, endpoint: &Endpoint<'_>, call: &Call) -> Option<T> {
+    async fn retry<T>(&self, network: &Network, call: impl AsyncFn() -> Result<T, CallError>) -> Option<T> {
         while self.token.strong_count() > 0 {
-            match endpoint.call(call).await {
+            match call().await {
                 Ok(reply) => return Some(reply),
-                Err(_) => endpoint.network.sleep(RETRY).await,
+                Err(_) => network.sleep(RETRY).await,
             }
         }
         None

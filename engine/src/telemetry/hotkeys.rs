@@ -4,9 +4,11 @@
 //! costs one subtraction.
 
 use shards::command::{Command, Flags, keys_of};
+use shards::key::PARTITION_COUNT;
 use shards::shard::Cursor;
+use shards::stores::ServiceCommand;
 use shards::wire::Args;
-use shards::{Db, Key, Shard};
+use shards::{Db, Key, PartitionId, Shard};
 
 /// The number of hot keys, and of big keys, to retain.
 const KEYS_MAX: usize = 64;
@@ -61,6 +63,9 @@ pub struct KeyStats {
     chance: u32,
     hot: Vec<HotKey>,
     judged: Judged,
+    /// The decayed request count of each partition, and of the samples behind them. Empty before the first sample.
+    partitions: Vec<f32>,
+    samples: f32,
     big: Vec<Weighed>,
     /// The size needed to enter the big-key list; zero until the list is full.
     big_bytes_least: usize,
@@ -144,6 +149,9 @@ impl KeyStats {
     pub fn look(&mut self, shard: &Shard, command: &Command, args: Args<'_>, db: Db, now: u64) {
         self.draw();
         let count = keys_of(command, args).count();
+        if let Some(service) = ServiceCommand::of(command).filter(|_| self.remembers) {
+            self.count_partition(PartitionId::of(service.slot(args)), self.every as f32);
+        }
         if !self.remembers || count == 0 {
             return;
         }
@@ -155,6 +163,7 @@ impl KeyStats {
             if (number + count - from) % count < taken && name.len() <= NAME_BYTES_MAX {
                 let key = shard.key(name);
                 self.count(db, &key, requests, command.flags.has(Flags::WRITE));
+                self.count_partition(key.partition(), requests);
                 self.weigh(shard, db, &key, now);
             }
         }
@@ -182,6 +191,9 @@ impl KeyStats {
 
     /// A second has passed.
     pub fn cool(&mut self) {
+        for count in self.partitions.iter_mut().chain([&mut self.samples]) {
+            *count = if *count < COLD / 100.0 { 0.0 } else { *count * KEPT };
+        }
         for at in (0..self.hot.len()).rev() {
             self.judged.weights[at] *= KEPT;
             self.hot[at].reads *= KEPT;
@@ -193,6 +205,17 @@ impl KeyStats {
                 self.judged.hashes[at] = self.judged.hashes[self.hot.len()];
             }
         }
+    }
+
+    /// The estimated requests per second of each partition, and the number of recent samples.
+    pub(crate) fn partition_loads(&self) -> (Vec<f32>, f32) {
+        (self.partitions.iter().map(|count| count * (1.0 - KEPT)).collect(), self.samples)
+    }
+
+    fn count_partition(&mut self, partition: PartitionId, requests: f32) {
+        self.partitions.resize(usize::from(PARTITION_COUNT), 0.0);
+        self.partitions[usize::from(partition.0)] += requests;
+        self.samples += 1.0;
     }
 
     /// Who is asked for most, the most first.

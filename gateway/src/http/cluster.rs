@@ -139,7 +139,7 @@ pub(super) async fn remove(State(pool): State<Pool>, caller: Caller, JsonBody(bo
     Ok(Json(Member { member: run(&pool, &caller, "REMOVE", Some(body.member)).await? }))
 }
 
-/// Compare the members' data. Writes pause while the leader computes its digest.
+/// Compare the members' data. Commands pause for one commit.
 #[utoipa::path(
     post, path = "/v1/cluster/verify", tag = "operators",
     responses((status = 200, description = "The digests of the `members`, and whether they are `consistent`.", body = Object))

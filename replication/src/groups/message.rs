@@ -1,4 +1,5 @@
-//! The messages on a connection between groups. Any change to their layout needs a new protocol version.
+//! The messages on a connection between groups. Their layouts are fixed: a new message is a last variant that leaves
+//! the size of its enum unchanged.
 
 use crate::encoding::Bytes;
 use crate::{CallError, GroupId, Registration, Topology};
@@ -11,6 +12,8 @@ pub(super) enum Envelope {
     Register(Registration),
     /// The receiver checks that it is in this cluster and group, since addresses get reused.
     Call { cluster: u64, group: GroupId, call: Call },
+    /// Since feature level 4: for core 0 of the first group's leader, from a node that has no place yet.
+    BeforeJoining { service: u8, body: Vec<u8> },
 }
 
 #[derive(Archive, Serialize, Deserialize)]

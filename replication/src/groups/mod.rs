@@ -3,6 +3,7 @@
 //! The engine supplies the [`Directory`]. Every node then watches each other group through one of its members, and sends calls to
 //! that group's leader. Connections use the peer port and its authentication, and carry one call at a time.
 
+pub(crate) mod marker;
 mod message;
 mod network;
 mod registration;
@@ -39,6 +40,9 @@ pub(crate) struct Groups {
     version: Cell<u64>,
     /// Notified when the directory or any group's topology changes.
     changed: Signal,
+    markers: marker::Markers,
+    /// The node that last answered a registration: its address, and the name that its certificate must match.
+    seed: RefCell<Option<(String, String)>>,
 }
 
 impl Groups {

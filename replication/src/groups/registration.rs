@@ -8,6 +8,7 @@ use crate::peer::handshake::dial;
 use crate::peer::message::{Purpose, Standing};
 use crate::peer::{PeerError, within};
 use crate::{Admission, CallError, Directory, GroupId, REGISTRATION_SERVICE, Registration};
+use shards::wal::FeatureLevel;
 use std::rc::Rc;
 
 impl Node {
@@ -22,6 +23,7 @@ impl Node {
         };
         let (mut connection, _) = dial(self, address, name, None, Purpose::Groups).await?;
         let answer: Answer = within(self.bulk_timeout(), connection.call(&Envelope::Register(registration))).await?;
+        self.groups.seed.replace(Some((address.to_owned(), name.to_owned())));
         let body = answer.map_err(|error| PeerError::Refused(error.to_string()))?;
         let admission = Admission::decode(&body.0).ok_or(PeerError::Unexpected)?;
         if admission.is_founder && self.awaits_directory() {
@@ -41,5 +43,33 @@ impl Node {
             return Ok(Admission { directory: Directory { own: entry.id, ..directory.clone() }, is_founder: false }.encode(Vec::new()));
         }
         answer
+    }
+}
+
+impl Network {
+    /// Like [`Network::call`] to core 0 of the first group, from a node that waits for a place in the cluster.
+    #[doc(hidden)]
+    pub async fn call_before_joining(&self, service: u8, body: Vec<u8>) -> Result<Vec<u8>, CallError> {
+        let (node, seed) = (&self.0, self.0.groups.seed.borrow().clone());
+        let (address, name) = seed.ok_or_else(|| CallError::Unavailable("no node in --join has answered yet".to_owned()))?;
+        let dialed = dial(node, &address, &name, None, Purpose::Groups).await;
+        let (mut connection, _) = dialed.map_err(|error| CallError::Unavailable(format!("cannot reach {address}: {error}")))?;
+        if connection.level < FeatureLevel::V4 {
+            return Err(CallError::Refused(format!("{address} runs an older release; upgrade every node first")));
+        }
+        let answer = within(node.bulk_timeout(), connection.call::<Answer>(&Envelope::BeforeJoining { service, body })).await;
+        Ok(answer.map_err(|error| CallError::Unknown(format!("{address}: {error}")))??.0)
+    }
+
+    /// The peer address that this node advertises.
+    #[doc(hidden)]
+    pub fn peer_address(&self) -> String {
+        self.0.config.node.peer_address.clone()
+    }
+
+    /// Whether this node waits to found a replica set on standalone data.
+    #[doc(hidden)]
+    pub fn has_standalone_data(&self) -> bool {
+        self.0.standing() == Standing::HasData
     }
 }

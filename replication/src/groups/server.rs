@@ -2,7 +2,7 @@
 
 use super::message::{Answer, Body, Call, Envelope, Watched};
 use super::network::check_size;
-use super::{COMMAND_TIMEOUT, REQUEST_TIMEOUT, WATCH_INTERVAL};
+use super::{COMMAND_TIMEOUT, Network, REQUEST_TIMEOUT, WATCH_INTERVAL, marker};
 use crate::api::handle::lock;
 use crate::encoding::Encoding;
 use crate::node::Node;
@@ -21,6 +21,7 @@ pub(crate) async fn serve(node: &Rc<Node>, connection: Connection, hello: Hello)
     loop {
         let answer = match connection.reader.receive().await? {
             Envelope::Register(registration) => node.admit(registration).await,
+            Envelope::BeforeJoining { service, body } => Network(node.clone()).call(GroupId::FIRST, 0, service, body).await,
             Envelope::Call { cluster, group, .. } if !is_addressee(node, &hello, cluster, group) => {
                 Err(CallError::Unavailable(format!("{} is not in group {group} of this cluster", node.config.node.peer_address)))
             }
@@ -47,7 +48,7 @@ fn is_addressee(node: &Node, hello: &Hello, cluster: u64, group: GroupId) -> boo
     group == node.groups.own() && (is_same_cluster || hello.cluster.is_some() && hello.cluster == node.cluster())
 }
 
-pub(super) async fn execute(node: &Node, call: Call) -> Result<Vec<u8>, CallError> {
+pub(super) async fn execute(node: &Rc<Node>, call: Call) -> Result<Vec<u8>, CallError> {
     let timed_out = || Err(unknown(PeerError::TimedOut));
     match call {
         Call::Watch { known, .. } => {
@@ -63,6 +64,9 @@ pub(super) async fn execute(node: &Node, call: Call) -> Result<Vec<u8>, CallErro
             Ok(Vec::new())
         }
         _ if node.serving_term().is_none() => Err(CallError::Unavailable(format!("{} is not the leader", node.config.node.peer_address))),
+        Call::Request { service: marker::SERVICE, body, .. } => {
+            timeout(REQUEST_TIMEOUT, Box::pin(marker::execute(node, node.vote().term, &body))).await.unwrap_or_else(timed_out)
+        }
         Call::Request { service, partition, body } => {
             let core = node.groups.cores.borrow().get(usize::from(partition)).copied().or((partition == 0).then_some(0));
             let core = core.ok_or_else(|| CallError::Unavailable(format!("partition {partition} is unknown to this group")))?;

@@ -76,7 +76,14 @@ pub(crate) struct Fragment {
 pub(crate) enum Command {
     Fragment(Rc<Fragment>),
     Elected(Election),
-    Digest { time_ms: u64 },
+    Digest {
+        time_ms: u64,
+    },
+    /// Since feature level 4. It changes nothing; `restore` looks for it.
+    Marker {
+        id: u64,
+        note: Vec<u8>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
@@ -102,6 +109,7 @@ impl Entry {
     pub(crate) fn bytes(&self) -> usize {
         match &self.body {
             Body::Command(Command::Fragment(fragment)) => 160 + payload_bytes(&fragment.pieces),
+            Body::Command(Command::Marker { note, .. }) => 160 + note.len(),
             Body::Membership(membership) => 1024 * membership.nodes.len(),
             _ => 160,
         }

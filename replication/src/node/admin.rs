@@ -1,5 +1,7 @@
 //! Membership changes, leadership transfer and verification. The leader runs one at a time.
 
+mod pause;
+
 use super::Node;
 use crate::log::record::Command;
 use crate::peer::handshake::dial_member;

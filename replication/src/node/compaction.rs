@@ -116,6 +116,9 @@ impl Node {
         let (mut measured, mut snapshot_bytes, mut next_request) = (None, 0, now());
         loop {
             self.next_tick().await;
+            if self.awaits_backup() {
+                continue;
+            }
             let purgeable = self.purgeable_index();
             if purgeable > self.log.state().base().index && self.raft().purge(purgeable).await {
                 self.compaction.purge_target.update(|target| target.max(purgeable));

@@ -131,7 +131,12 @@ fn plan(report: &Value) -> (String, bool) {
         0 => String::new(),
         rate => format!(", at most {} per second", bytes(rate)),
     };
-    (format!("Plan: move {} partitions{limit}.\n\n{}\n", moves.len(), table(["FROM", "TO", "PARTITIONS", "KEYS", "SIZE"], rows)), true)
+    let mut text =
+        format!("Plan: move {} partitions{limit}.\n\n{}\n", moves.len(), table(["FROM", "TO", "PARTITIONS", "KEYS", "SIZE"], rows));
+    let weighed: Vec<String> = items(&report["weighed"]).iter().map(cell).collect();
+    text.extend((!weighed.is_empty()).then(|| format!("The partitions were weighed by {}.\n", weighed.join(" and "))));
+    text.extend(items(&report["warnings"]).iter().map(|warning| format!("Warning: {}\n", cell(warning))));
+    (text, true)
 }
 
 pub(super) fn groups(report: &Value) -> (String, bool) {
@@ -174,7 +179,12 @@ pub(super) fn cancelled(report: &Value) -> (String, bool) {
 
 pub(super) fn backup(report: &Value) -> (String, bool) {
     let rows = items(&report["groups"]).iter().map(|group| [cell(&group["name"]), cell(&group["backup"])]);
-    (format!("{}\nCreated cluster backup {}.\n", table(["GROUP", "BACKUP"], rows), cell(&report["id"])), true)
+    let mut text = format!("{}\nCreated cluster backup {}.\n", table(["GROUP", "BACKUP"], rows), cell(&report["id"]));
+    if report["restore_point_ms"].is_null() {
+        text +=
+            "Warning: each group is from a slightly different moment. Run `corewheel cluster finalize-upgrade` for consistent backups.\n";
+    }
+    (text, true)
 }
 
 fn number(value: &Value) -> u64 {

@@ -162,8 +162,7 @@ impl<K: Kernel> Core<K> {
         if term != self.member.term() {
             return Err(CallError::Unavailable("the term has ended".to_owned()));
         }
-        let needs_data = map.group(own).is_some_and(|group| group.state == GroupState::Restoring);
-        if stored.map_or(needs_data, |stored| stored.own != own || (stored.map.id == 0 && stored.map.owners != map.owners)) {
+        if !self.may_install(stored.as_ref(), own, &map) {
             return Err(CallError::Refused(format!("this directory does not hold the restored data of group '{}'", map.name(own))));
         }
         self.executor.journal.begin_group();
@@ -173,6 +172,19 @@ impl<K: Kernel> Core<K> {
         self.executor.journal.end_group();
         self.publish_copied(changes > 0, libraries);
         Ok(())
+    }
+
+    /// Whether this directory's data can be that of group `own` in `map`.
+    fn may_install(&self, stored: Option<&View>, own: GroupId, map: &ClusterMap) -> bool {
+        let state = map.group(own).map(|group| group.state);
+        match stored {
+            None => state != Some(GroupState::Restoring),
+            Some(stored) if stored.map.id != 0 => stored.own == own,
+            // The backup of a lost group, in its replacement.
+            Some(stored) if state == Some(GroupState::Joining) => stored.map.name(stored.own) == map.name(own),
+            // The stored map may have lagged at the restore point, but the ownership records cannot have.
+            Some(stored) => stored.own == own && self.shared.moves.agrees_with(map, own),
+        }
     }
 
     /// Returns whether any library changed.

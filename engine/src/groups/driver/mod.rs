@@ -1,16 +1,17 @@
 //! Queues the requests of control tasks on one core, and answers them once what they reveal is committed.
 
 mod definitions;
+mod operations;
 
 use super::control::{self, Control, Usage};
 use super::map::View;
-use super::tasks;
 use super::upgrade::{self, Support, Upgrade};
+use super::{replace, tasks};
 use crate::config::settings::Settings;
 use crate::persistence::commit::CommitLog;
 use crate::runtime::core::Core;
 use netio::Kernel;
-use replication::{CallError, Encoding, GroupRequest, REGISTRATION_SERVICE, Responder};
+use replication::{CallError, Encoding, GroupId, GroupRequest, REGISTRATION_SERVICE, Responder};
 use shards::PartitionId;
 use shards::key::PARTITION_COUNT;
 use shards::wal::{FeatureLevel, Lsn};
@@ -31,6 +32,10 @@ pub(crate) struct GroupRequests {
     /// The version of the shared view that this core has seen.
     view_version: u64,
     joins_cluster: bool,
+    /// Whether that view may be wrong about this group: it is from a backup, or the group may have been removed since.
+    is_view_unconfirmed: bool,
+    /// On core 0, whether the other groups were asked about that.
+    has_asked: bool,
     /// On core 0, the last term whose tasks were started.
     tasks_term: u64,
     copies: definitions::Copies,
@@ -61,9 +66,9 @@ impl GroupRequests {
         }
     }
 
-    /// Whether this is a new group that knows neither the cluster's users nor who owns the keys, and so must not serve.
+    /// Whether the group must not serve yet, because it does not know the cluster's users, or who owns the keys.
     pub(crate) fn awaits_map(&self) -> bool {
-        self.joins_cluster && self.view_version == 0
+        (self.joins_cluster && self.view_version == 0) || self.is_view_unconfirmed
     }
 }
 
@@ -101,13 +106,20 @@ impl<K: Kernel> Core<K> {
     fn on_view_changed(&mut self, version: u64) {
         self.groups.view_version = version;
         self.moves.on_map_changed();
+        let Some(view) = self.shared.groups.view() else { return };
+        let needs_check = view.own != GroupId::FIRST && view.map.id != 0 && !self.shared.groups.is_checked.load(SeqCst);
+        self.groups.is_view_unconfirmed = needs_check || (self.groups.joins_cluster && view.map.id == 0);
+        if needs_check && self.owns_system_records() && !std::mem::replace(&mut self.groups.has_asked, true) {
+            let shared = self.shared.clone();
+            self.raft().spawn(move |network| replace::check_membership(network, shared, view));
+        }
     }
 
     fn start_group_tasks(&mut self) {
         let term = self.member.term();
         if std::mem::replace(&mut self.groups.tasks_term, term) != term {
-            let shared = self.shared.clone();
-            self.raft().spawn(move |network| tasks::start(network, shared, term));
+            let (shared, settings) = (self.shared.clone(), self.executor.settings.clone());
+            self.raft().spawn(move |network| tasks::start(network, shared, settings, term));
         }
     }
 
@@ -116,6 +128,7 @@ impl<K: Kernel> Core<K> {
             _ if request.responder.is_abandoned() => {}
             control::SERVICE => self.on_control(request),
             crate::moves::SERVICE => self.on_move_request(request),
+            super::operations::SERVICE => self.on_operation(request),
             upgrade::SERVICE => {
                 let outcome = control::decode(&request.body).and_then(|upgrade| self.on_upgrade(upgrade));
                 self.respond_when_committed(request.responder, outcome);
@@ -141,7 +154,7 @@ impl<K: Kernel> Core<K> {
             Ok(Control::Backup { epoch, .. }) if self.shared.groups.view().is_none_or(|view| view.map.epoch != epoch) => {
                 Err(CallError::Refused("the cluster map changed during the backup; try again".to_owned()))
             }
-            Ok(Control::Backup { job, step, .. }) => encoded(self.shared.groups.backups.poll(job, step).map_err(CallError::Refused)),
+            Ok(Control::Backup { job, step, .. }) => encoded(self.shared.groups.backups.poll(job, step.into()).map_err(CallError::Refused)),
         };
         self.respond_when_committed(responder, outcome);
     }

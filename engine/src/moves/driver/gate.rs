@@ -43,6 +43,8 @@ pub(super) struct Gate {
     /// The version of the shared statuses that the table reflects. `None` after the cluster map has changed.
     version: Option<u64>,
     is_first_group: bool,
+    /// The ownership records do not count: the group has left the cluster, or they may be from a backup.
+    is_fenced: bool,
     /// While some partition is held, when its requests stop waiting.
     hold_until: Option<MonotonicNs>,
     held_clients: Vec<ConnId>,
@@ -121,10 +123,18 @@ impl<K: Kernel> Core<K> {
         let Some(view) = self.shared.groups.view() else { return };
         let gate = &mut self.moves.gate;
         gate.is_first_group = view.own == GroupId::FIRST;
+        let has_left = self.shared.groups.has_left(&view);
+        let was_fenced = std::mem::replace(&mut gate.is_fenced, has_left || view.map.is_joining(view.own));
+        let is_newly_fenced = gate.is_fenced && !was_fenced;
         gate.table.resize(usize::from(PARTITION_COUNT), Admission::Serve);
         let mut has_changed = false;
         for (admission, partition) in gate.table.iter_mut().zip((0..).map(PartitionId)) {
+            let mapped = view.map.owners[usize::from(partition.0)];
             let new = match self.shared.moves.status(partition) {
+                _ if gate.is_fenced && mapped != view.own => Admission::Redirect(mapped),
+                // The view is outdated, and the first group knows the new owner.
+                _ if has_left => Admission::Redirect(GroupId::FIRST),
+                _ if gate.is_fenced => Admission::Hold,
                 Status::Initial if gate.is_first_group => Admission::Serve,
                 Status::Owned => Admission::Serve,
                 Status::Draining | Status::Frozen => Admission::Hold,
@@ -138,6 +148,9 @@ impl<K: Kernel> Core<K> {
         }
         if gate.table.iter().all(|admission| *admission == Admission::Serve) {
             gate.table.clear();
+        }
+        if is_newly_fenced {
+            self.invalidate_all();
         }
         if has_changed {
             self.retry_unserved_waits();
@@ -215,6 +228,7 @@ impl<K: Kernel> Core<K> {
         }
         let status = |partition| self.shared.moves.status(partition);
         let is_foreign = |slot| match status(PartitionId::of(slot)) {
+            _ if self.moves.gate.is_fenced => true,
             Status::Initial => !self.moves.gate.is_first_group,
             Status::Owned | Status::Draining => false,
             Status::Frozen | Status::Moved { .. } => true,

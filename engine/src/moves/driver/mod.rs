@@ -1,5 +1,6 @@
 //! A core's part in moves: answering calls, logging steps, and publishing the status of its partitions.
 
+mod assign;
 mod drain;
 mod gate;
 mod source;
@@ -158,6 +159,7 @@ impl<K: Kernel> Core<K> {
                     let is_affected = |key: &[u8]| PartitionId::of(Slot::of(key)) == partition;
                     self.watches.invalidate(is_affected);
                     self.invalidate_matching(is_affected);
+                    self.invalidate_broadcast_clients();
                 }
             }
         }

@@ -106,7 +106,8 @@ impl<K: Kernel> Core<K> {
         let (token, shard) = (Arc::new(self.kernel.entropy()), &self.executor.shard);
         let begin = Call::Begin { epoch, bytes: shard.partition_usage(partition).bytes, databases: shard.db_count() };
         let begin = matches!(phase, Phase::Copying).then_some(begin);
-        let sender = Sender { partition: partition.0, from: view.own, to, epoch, token: Arc::downgrade(&token), begin };
+        let sender =
+            Sender { partition: partition.0, from: view.own, to, epoch, token: Arc::downgrade(&token), begin, shared: self.shared.clone() };
         handle.spawn(move |network| sender.run(network));
         let outgoing = Outgoing { partition, to, epoch, token, bytes_per_second: 0, phase, export: None, held_since: None, caller: None };
         self.moves.outgoing = Some(Box::new(outgoing));
@@ -239,6 +240,12 @@ impl<K: Kernel> Core<K> {
             self.respond_when_committed(responder, Ok(encode(&Some(&outcome), &[])));
         }
         self.moves.last_outcome = Some((epoch, outcome));
+    }
+
+    pub(super) fn cancel_outgoing(&mut self, partition: PartitionId) {
+        if self.moves.outgoing.as_ref().is_some_and(|outgoing| outgoing.partition == partition) {
+            self.take_outgoing();
+        }
     }
 
     /// Ends the attempt without logging anything.

@@ -7,8 +7,8 @@ use crate::persistence::commit::CommitLog;
 use crate::runtime::core::Core;
 use netio::{Kernel, MonotonicNs};
 use replication::CallError;
-use shards::PartitionId;
 use shards::partitions::{Change, State};
+use shards::{Eviction, PartitionId};
 
 /// A hidden copy without progress for this long is discarded.
 const IDLE_NS_MAX: u64 = 10_000_000_000;
@@ -16,6 +16,9 @@ const IDLE_NS_MAX: u64 = 10_000_000_000;
 const UNCOMMITTED_BYTES_MAX: usize = 512 << 10;
 /// The target takes on the source's clock, which expires its own keys early if that clock is wrong.
 const CLOCK_LEAD_MS_MAX: u64 = 60_000;
+
+/// Each evicts up to 128 keys, so these make room for a chunk of the smallest records.
+const EVICTION_SLICES_MAX: usize = 64;
 
 /// The hidden copy that this core is receiving.
 pub(super) struct Incoming {
@@ -75,15 +78,29 @@ impl<K: Kernel> Core<K> {
         Ok(())
     }
 
-    /// Refuses data that would exceed `maxmemory`, so that a move evicts nothing.
+    /// Refuses data that would exceed `maxmemory`, unless the eviction policy can make room as it does for a client's write.
     fn check_import_memory(&mut self, bytes: u64) -> Result<(), CallError> {
-        let (used, max) = (self.publish_memory_usage(), self.executor.settings.memory_bytes_max);
-        if max > 0 && used.saturating_add(bytes) > max {
+        let (evicts, max) = (self.executor.shard.eviction() != Eviction::NoEviction, self.executor.settings.memory_bytes_max);
+        let can_evict = evicts && bytes <= max && self.evict_for_import();
+        let used = self.publish_memory_usage();
+        if max > 0 && used.saturating_add(bytes) > max && !can_evict {
             return Err(CallError::Refused(format!(
                 "{bytes} more bytes do not fit in the target's maxmemory ({used} of {max} are in use)"
             )));
         }
         Ok(())
+    }
+
+    /// Returns false if memory is full and no key may be evicted.
+    fn evict_for_import(&mut self) -> bool {
+        let (now, mut has_room) = (self.now_ms(), true);
+        for _ in 0..EVICTION_SLICES_MAX {
+            if has_room && self.executor.shard.is_over_budget() {
+                has_room = self.executor.has_room(now);
+                self.run_key_hooks();
+            }
+        }
+        has_room
     }
 
     pub(super) fn resolve_move(&mut self, partition: PartitionId, epoch: u64) -> Response {

@@ -209,6 +209,13 @@ impl<K: Kernel> Core<K> {
         }
     }
 
+    /// Invalidates everything that broadcast clients have cached. Which keys they have read is not recorded.
+    pub(crate) fn invalidate_broadcast_clients(&mut self) {
+        for client in self.tracking.broadcast_clients() {
+            self.send_invalidation(client, None, Concern::Listens { is_own: false });
+        }
+    }
+
     pub(crate) fn send_invalidation(&mut self, cacher: TrackingClient, keys: Invalidation, concern: Concern) {
         let target = match self.shared.interest.tracking.redirect_of(cacher) {
             Some((_, filter)) if !filter.accepts(&keys, concern) => return,

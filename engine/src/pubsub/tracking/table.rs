@@ -99,6 +99,11 @@ impl TrackingTable {
         (self.keys.len(), self.keepers)
     }
 
+    /// The broadcast clients of all cores.
+    pub(super) fn broadcast_clients(&self) -> Vec<TrackingClient> {
+        self.listeners.iter().map(|listener| listener.cacher).collect()
+    }
+
     /// Ways in which keys begin that somebody listens to.
     pub(crate) fn prefix_count(&self) -> usize {
         self.listeners.iter().flat_map(|listener| &listener.prefixes).collect::<HashSet<_>>().len()

@@ -83,12 +83,12 @@ function partitions(map) {
 /** Shows a plan, and starts it once confirmed. @param {string} action @param {string} [drain] */
 async function plan(action, drain) {
   try {
-    /** @type {{moves: {keys: number, bytes: number}[]}} */
-    const { moves } = await send("POST", "/v1/cluster/rebalance", { json: { drain, dry_run: true } });
+    /** @type {{moves: {keys: number, bytes: number}[], warnings: string[]}} */
+    const { moves, warnings } = await send("POST", "/v1/cluster/rebalance", { json: { drain, dry_run: true } });
     if (!moves.length && !drain) return inform(action, "The partitions are evenly spread.");
     const size = bytes(moves.reduce((sum, move) => sum + move.bytes, 0));
     prompt(drain ? `Drain ${drain}?` : "Rebalance?", {
-      intro: `This moves ${plural(moves.length, "partition")} with about ${size}, while the cluster keeps serving.`,
+      intro: `This moves ${plural(moves.length, "partition")} with about ${size}, while the cluster keeps serving. ${warnings.join(" ")}`,
       action,
       done: "Started",
       submit: () => send("POST", "/v1/cluster/rebalance", { json: { drain } }),

@@ -1,5 +1,5 @@
 //! The backups of a sharded cluster. Each group has an ordinary store, `groups/NAME`, inside the cluster's store, and a manifest,
-//! `cluster/ID.json`, names one backup in each.
+//! `cluster/ID.json`, names one backup in each. Since version 2, it also has the restore point at which their logs end.
 
 use super::history::catalogs;
 use super::store::Store;
@@ -7,8 +7,10 @@ use crate::tools::{ToolError, now_ms};
 use engine::clock::timestamp;
 use engine::config::settings::Settings;
 use engine::groups::backup::BackupStep;
-use engine::groups::map::check_name;
+use engine::groups::map::{DEFAULT_NAME, check_name};
+use engine::groups::restore_point::RestorePoint;
 use engine::shared_state::SharedState;
+use replication::offline::Marker;
 use serde::{Deserialize, Serialize};
 use std::io::Read;
 use std::os::unix::process::CommandExt;
@@ -16,7 +18,10 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
-const VERSION: u32 = 1;
+/// A manifest without a restore point has version 1, which older releases can read.
+const VERSION: u32 = 2;
+/// The most that a backup takes to link its files, after it has noted its time.
+const LINK_MS_MAX: u64 = 10_000;
 const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Serialize, Deserialize)]
@@ -24,15 +29,20 @@ pub(super) struct Manifest {
     version: u32,
     /// Group names and backup IDs. The first group comes first.
     pub(super) groups: Vec<(String, String)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) point: Option<RestorePoint>,
 }
 
 /// Lets a server that has `--backup-to` take part in cluster backups.
 pub(crate) fn enable(shared: &SharedState, settings: &Settings) {
     let store = settings.fixed.get("backup-to").filter(|store| !store.is_empty()).cloned();
     let Some((store, dir)) = store.zip(settings.dir.clone()) else { return };
+    let address = store.clone();
+    let write = move |groups, point| Manifest { version: VERSION, groups, point: Some(point) }.write(&address);
+    shared.groups.backups.set_manifest_writer(Arc::new(move |groups, point| write(groups, point).map_err(|error| error.to_string())));
     shared.groups.backups.set_runner(Arc::new(move |step| match step {
         BackupStep::Group(name) => check_name(&name).and_then(|()| create(&dir, &group_store(&store, &name))),
-        BackupStep::Manifest(groups) => Manifest { version: VERSION, groups }.write(&store).map_err(|error| error.to_string()),
+        BackupStep::Manifest(groups) => Manifest { version: 1, groups, point: None }.write(&store).map_err(|error| error.to_string()),
     }));
 }
 
@@ -56,24 +66,51 @@ pub(super) fn ids(store: &Store) -> Result<Vec<String>, ToolError> {
     Ok(store.objects()?.iter().filter_map(|object| Some(object.name.strip_prefix("cluster/")?.strip_suffix(".json")?.to_owned())).collect())
 }
 
+/// The groups that have a store. The one that is usually the first comes first.
+pub(super) fn group_names(store: &Store) -> Result<Vec<String>, ToolError> {
+    let objects = store.objects()?;
+    let names = objects.iter().filter_map(|object| Some(object.name.strip_prefix("groups/")?.split_once('/')?.0.to_owned()));
+    let mut names: Vec<String> = names.collect();
+    names.dedup();
+    names.sort_by_key(|name| name != DEFAULT_NAME);
+    Ok(names)
+}
+
 impl Manifest {
     /// Reads the named cluster backup or the newest one, and checks that none of its parts was pruned.
     pub(super) fn read(address: &str, id: Option<&str>) -> Result<Manifest, ToolError> {
-        let store = Store::open(address)?;
-        let found = ids(&store)?.into_iter().rfind(|each| id.is_none_or(|id| each == id));
+        let manifest = Manifest::read_unchecked(&Store::open(address)?, id)?;
+        manifest.check(address).map(|()| manifest)
+    }
+
+    pub(super) fn read_unchecked(store: &Store, id: Option<&str>) -> Result<Manifest, ToolError> {
+        let found = ids(store)?.into_iter().rfind(|each| id.is_none_or(|id| each == id));
         let name = found.map(|id| format!("cluster/{id}.json"));
-        let name = name.ok_or_else(|| ToolError::new(format!("no such cluster backup in {address}; see `corewheel backup list`")))?;
+        let name = name.ok_or_else(|| {
+            ToolError::new(format!("no such cluster backup in {}; see `corewheel backup list`", store.place("").trim_end_matches('/')))
+        })?;
         let invalid = |why: String| ToolError::new(format!("cannot read {}: {why}", store.place(&name)));
         let manifest: Manifest =
             serde_json::from_reader(store.read(&name)?.take(MANIFEST_BYTES_MAX)).map_err(|error| invalid(error.to_string()))?;
-        if manifest.version != VERSION {
-            return Err(invalid(format!("unsupported format version {} (supported: {VERSION})", manifest.version)));
+        if !(1..=VERSION).contains(&manifest.version) {
+            return Err(invalid(format!("unsupported format version {} (supported: 1 to {VERSION})", manifest.version)));
         }
-        manifest.check(address).map(|()| manifest)
+        let marked = manifest.point.iter().flat_map(|point| &point.markers).map(|(name, _)| name);
+        if manifest.groups.is_empty() || (manifest.version > 1 && !marked.eq(manifest.groups.iter().map(|(name, _)| name))) {
+            return Err(invalid("it has no groups, or not those of its restore point".to_owned()));
+        }
+        manifest.groups.iter().try_for_each(|(name, _)| check_name(name)).map_err(invalid)?;
+        Ok(manifest)
     }
 
     fn write(&self, address: &str) -> Result<String, ToolError> {
         self.check(address).map_err(|error| ToolError::new(format!("{error}; --backup-to must name a store that all nodes share")))?;
+        for ((group, id), (_, marker)) in self.groups.iter().zip(self.point.iter().flat_map(|point| &point.markers)) {
+            let deadline_ms = marker.time_ms + Marker::RETENTION.as_millis() as u64 - LINK_MS_MAX;
+            if catalogs(&Store::open(&group_store(address, group))?)?.iter().any(|each| each.id == *id && each.clock_ms > deadline_ms) {
+                return Err(ToolError::new(format!("the backup of group '{group}' started too long after the restore point; try again")));
+            }
+        }
         let (id, json) = (timestamp::name(now_ms()), serde_json::to_vec(self).expect("plain data"));
         let failed = ToolError::step(format!("cannot write to {address}"));
         Store::open(address)?.write(&format!("cluster/{id}.json"), json.len() as u64, |into| into.write_all(&json).map_err(failed))?;

@@ -2,10 +2,10 @@
 //!
 //! Files are copied unchanged. A new generation manifest then ends each WAL at the restore point, so normal recovery ignores later entries.
 
+mod cluster;
 mod member;
 
 use super::catalog::{Catalog, Kept, What};
-use super::cluster;
 use super::dir_store::{LOST_AND_FOUND, sync_folder};
 use super::history::{catalogs, choose, files, streams};
 use super::object::unpack;
@@ -23,6 +23,8 @@ use engine::persistence::codec::Decoder;
 use engine::persistence::data_dir::{DataDir, create_private, create_private_dir};
 use engine::persistence::keyring::Keyring;
 use engine::persistence::recovery::generation_of;
+use member::Until;
+use replication::offline::Marker;
 use shards::wal::{
     FoundPart, Generation, GenerationManifest, Lsn, MANIFEST_NAME, Manifest, NodeId, PartMode, Plan, SegmentHeader, StreamId,
 };
@@ -57,8 +59,8 @@ pub(crate) struct RestoreOptions {
     /// Node ID or a prefix of it, if the store holds backups of several data directories.
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
-    /// Restore a cluster backup, with each group in the subdirectory of its name.
-    #[arg(long, conflicts_with_all = ["to_time", "to_lsn", "node"])]
+    /// Restore a sharded cluster, with each group in the subdirectory of its name. --to-time selects the last restore point by then.
+    #[arg(long, conflicts_with_all = ["to_lsn", "node"])]
     cluster: bool,
     /// With --cluster, restore only this group, directly into --dir.
     #[arg(long, value_name = "NAME", requires = "cluster")]
@@ -73,43 +75,43 @@ const EXAMPLES: &str = "Examples:
   corewheel restore --from /mnt/backups --dir /tmp/before --to-time 2026-11-21T16:55:12Z
   corewheel restore --from /mnt/backups --dir /tmp/before --to-lsn 3.0.1742
   corewheel restore --from /mnt/backups --dir /tmp/groups --cluster
+  corewheel restore --from /mnt/backups --dir /tmp/groups --cluster --to-time \"1 hour ago\"
 
 Then start a server with --dir set to the restored directory, on any number of cores.";
 
 /// Runs the command.
 pub(crate) fn run(options: RestoreOptions) -> ExitCode {
-    match if options.cluster { restore_cluster(&options) } else { restore(&options) } {
+    match if options.cluster { cluster::restore(&options) } else { restore(&options) } {
         Ok(()) => ExitCode::SUCCESS,
         Err(trouble) => complain(if trouble.usage { EXIT_USAGE } else { EXIT_FAILED }, &trouble),
     }
 }
 
-fn restore_cluster(options: &RestoreOptions) -> Result<(), ToolError> {
-    let groups = cluster::Manifest::read(&options.from, options.backup.as_deref())?.groups;
-    if let Some(wanted) = options.group.as_ref().filter(|wanted| groups.iter().all(|(name, _)| name != *wanted)) {
-        return Err(ToolError::usage(format!("the backup has no group '{wanted}'")));
-    }
-    let mut flags = Vec::new();
-    for (name, id) in groups.iter().filter(|(name, _)| options.group.as_ref().is_none_or(|wanted| wanted == name)) {
-        let dir = if options.group.is_some() { options.dir.clone() } else { options.dir.join(name) };
-        let join = if *name == groups[0].0 { String::new() } else { format!(" --join FIRST_GROUP_PEER --group {name}") };
-        flags.push(format!("  corewheel server --dir {} --peer-listen IP:PORT{join}", dir.display()));
-        restore(&RestoreOptions { from: cluster::group_store(&options.from, name), dir, backup: Some(id.clone()), ..options.clone() })?;
-    }
-    eprintln!("start one node on each directory, then add replicas with empty directories:\n{}", flags.join("\n"));
-    Ok(())
+fn restore(options: &RestoreOptions) -> Result<(), ToolError> {
+    restore_to(options, None)
 }
 
-fn restore(options: &RestoreOptions) -> Result<(), ToolError> {
+/// `marker` ends the log of one group of a cluster.
+fn restore_to(options: &RestoreOptions, marker: Option<&Marker>) -> Result<(), ToolError> {
     let wanted = Wanted::of(options.to_time.as_deref(), options.to_lsn.as_deref()).map_err(ToolError::usage)?;
     let keys = read_given_keys(options.encryption_key_file.as_deref()).map_err(|unusable| ToolError::usage(unusable.to_string()))?;
     let store = Store::open(&options.from)?;
     let catalogs = catalogs(&store)?;
-    if catalogs.is_empty() && !cluster::ids(&store)?.is_empty() {
+    if catalogs.is_empty() && !super::cluster::group_names(&store)?.is_empty() {
         return Err(ToolError::usage("the store holds backups of a sharded cluster; add --cluster"));
     }
+    let target_of =
+        |base| Target { store: &store, keys: keys.clone(), base, files: files(base, &catalogs), directory: DataDir::new(&options.dir) };
+    let report_member = |base: &Catalog, index: u64| {
+        println!("{}", options.dir.display());
+        eprintln!("restored backup {} up to log index {index} as a standalone directory; it can start a new replica set", base.id);
+    };
+    if let Some(marker) = marker {
+        return cluster::restore_to_marker(&catalogs, options.backup.as_deref(), marker, target_of)
+            .map(|base| report_member(base, marker.index));
+    }
     let base = choose(&catalogs, options.node.as_deref(), options.backup.as_deref(), wanted)?;
-    let target = Target { store: &store, keys, base, files: files(base, &catalogs), directory: DataDir::new(&options.dir) };
+    let target = target_of(base);
     if base.is_of_member() {
         let until_ms = match wanted {
             Wanted::Everything => u64::MAX,
@@ -117,9 +119,7 @@ fn restore(options: &RestoreOptions) -> Result<(), ToolError> {
             Wanted::Entry(_) => return Err(ToolError::usage("--to-lsn does not apply to the backup of a replica set; use --to-time")),
         };
         target.prepare()?;
-        let index = target.restore_member(until_ms).map_err(|(TrialError::Backup(why) | TrialError::Environment(why))| why)?;
-        println!("{}", options.dir.display());
-        eprintln!("restored backup {} up to log index {index} as a standalone directory; it can start a new replica set", base.id);
+        report_member(base, target.restore_member(Until::Time(until_ms)).map_err(TrialError::into_error)?);
         return Ok(());
     }
     target.prepare()?;
@@ -147,12 +147,19 @@ pub(super) enum TrialError {
     Environment(ToolError),
 }
 
+impl TrialError {
+    fn into_error(self) -> ToolError {
+        let (TrialError::Backup(error) | TrialError::Environment(error)) = self;
+        error
+    }
+}
+
 /// Restores all of `base`, whose checksums have been verified, into `directory`.
 pub(super) fn trial(store: &Store, base: &Catalog, catalogs: &[Catalog], keys: &Keyring, directory: &DataDir) -> Result<(), TrialError> {
     let target = Target { store, keys: keys.clone(), base, files: files(base, catalogs), directory: directory.clone() };
     if base.is_of_member() {
         target.prepare().map_err(TrialError::Environment)?;
-        return target.restore_member(u64::MAX).map(drop);
+        return target.restore_member(Until::Time(u64::MAX)).map(drop);
     }
     let point = Point { clock_ms: base.clock_ms, last: None };
     let picked = target.pick(point).map_err(TrialError::Backup)?;

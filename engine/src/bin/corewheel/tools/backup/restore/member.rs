@@ -8,8 +8,8 @@ use crate::tools::progress::Progress;
 use engine::persistence::codec::Compression;
 use engine::persistence::data_dir::create_private_dir;
 use engine::replica_set::{LogCodec, StandaloneWal};
-use replication::offline::Log;
-use replication::{LOG_DIR, Snapshot};
+use replication::offline::{Log, Marker};
+use replication::{Batch, LOG_DIR, Snapshot};
 use shards::wal::{MANIFEST_NAME, Manifest, SegmentHeader};
 use std::fmt::Display;
 use std::fs;
@@ -20,13 +20,42 @@ fn unusable(why: impl Display) -> TrialError {
     TrialError::Backup(ToolError::new(why.to_string()))
 }
 
+/// Where the restored log ends.
+#[derive(Clone, Copy)]
+pub(super) enum Until {
+    /// With the last batch that was proposed by this time.
+    Time(u64),
+    Marker(Marker),
+}
+
+impl Until {
+    fn includes(self, batch: &Batch) -> bool {
+        match self {
+            Until::Time(until_ms) => batch.time_ms <= until_ms,
+            Until::Marker(marker) => batch.index <= marker.index,
+        }
+    }
+
+    fn follows(self, snapshot: &Snapshot, manifest: &Manifest) -> bool {
+        match self {
+            Until::Time(until_ms) => manifest.clock_ms <= until_ms,
+            Until::Marker(marker) => snapshot.end_index <= marker.index,
+        }
+    }
+}
+
 impl Target<'_> {
-    /// Restores the batches that were committed and proposed by `until_ms`. Returns the log index of the last one.
-    pub(super) fn restore_member(&self, until_ms: u64) -> Result<u64, TrialError> {
+    /// Restores the committed batches up to `until`. Returns the log index of the last one.
+    pub(super) fn restore_member(&self, until: Until) -> Result<u64, TrialError> {
         let root = self.directory.root();
         let io_error = |error| TrialError::Environment(ToolError::step(format!("cannot write to {}", root.display()))(error));
         [self.directory.log(), self.directory.snapshots()].iter().try_for_each(create_private_dir).map_err(io_error)?;
-        let (log, base) = self.fetch_log(until_ms)?;
+        let (mut log, base) = self.fetch_log(until)?;
+        if let Until::Marker(marker) = until
+            && !log.confirm(&marker).map_err(unusable)?
+        {
+            return Err(unusable(format!("the log in backup {} does not contain the restore point; try a later one", self.base.id)));
+        }
         if let Some((snapshot, manifest)) = &base {
             let prefix = format!("{}/", snapshot.dir);
             self.fetch_all(&self.files.values().filter(|file| file.name.starts_with(&prefix)).collect::<Vec<_>>())?;
@@ -40,7 +69,7 @@ impl Target<'_> {
         let (mut index, consistent_at) = snapshot.as_ref().map_or((0, 0), |snapshot| (snapshot.start_index, snapshot.end_index));
         let mut appended = Ok(());
         let replayed = log.replay(snapshot.as_ref(), &mut |batch| {
-            if appended.is_err() || (batch.time_ms > until_ms && index >= consistent_at) {
+            if appended.is_err() || (!until.includes(&batch) && index >= consistent_at) {
                 return ControlFlow::Break(());
             }
             (appended, index) = (wal.append(&batch), batch.index);
@@ -57,17 +86,31 @@ impl Target<'_> {
         Ok(index)
     }
 
-    /// Fetches the log, and picks the newest snapshot before `until_ms`. Earlier backups are read only if this one has none.
-    fn fetch_log(&self, until_ms: u64) -> Result<(Log, Option<(Snapshot, Manifest)>), TrialError> {
+    /// The notes in this backup's own log.
+    pub(super) fn notes(&self) -> Result<Vec<Vec<u8>>, TrialError> {
+        self.open_log(&self.own_segments())?.notes().map_err(unusable)
+    }
+
+    fn own_segments(&self) -> Vec<&Kept> {
+        self.base.files.iter().filter(|file| matches!(file.what(), Some(What::RaftSegment(_)))).collect()
+    }
+
+    /// Adds these segments to the directory, and opens its log.
+    fn open_log(&self, segments: &[&Kept]) -> Result<Log, TrialError> {
+        self.fetch_all(segments)?;
+        Log::open(self.directory.root(), Arc::new(LogCodec::new(self.keys.clone(), Compression::None))).map_err(unusable)
+    }
+
+    /// Fetches the log, and picks the newest snapshot before `until`. Earlier backups are read only if this one has none.
+    fn fetch_log(&self, until: Until) -> Result<(Log, Option<(Snapshot, Manifest)>), TrialError> {
         let number = |file: &Kept| if let Some(What::RaftSegment(number)) = file.what() { Some(number) } else { None };
-        let own: Vec<&Kept> = self.base.files.iter().filter(|file| number(file).is_some()).collect();
+        let own = self.own_segments();
         let first = own.iter().copied().filter_map(number).min().unwrap_or(0);
         let earlier: Vec<&Kept> =
             (0..first).rev().map_while(|wanted| self.files.values().find(|file| number(file) == Some(wanted))).collect();
         let open = |segments: &[&Kept]| {
-            self.fetch_all(segments)?;
-            let log = Log::open(self.directory.root(), Arc::new(LogCodec::new(self.keys.clone(), Compression::None))).map_err(unusable)?;
-            self.snapshot_before(&log, until_ms).map(|base| (log, base))
+            let log = self.open_log(segments)?;
+            self.snapshot_before(&log, until).map(|base| (log, base))
         };
         match open(&own)? {
             (_, None) if !earlier.is_empty() => open(&earlier),
@@ -75,13 +118,13 @@ impl Target<'_> {
         }
     }
 
-    fn snapshot_before(&self, log: &Log, until_ms: u64) -> Result<Option<(Snapshot, Manifest)>, TrialError> {
+    fn snapshot_before(&self, log: &Log, until: Until) -> Result<Option<(Snapshot, Manifest)>, TrialError> {
         let first_index = log.summary().first_index;
         for snapshot in log.snapshots().into_iter().rev().filter(|snapshot| snapshot.start_index + 1 >= first_index) {
             let name = format!("{}/{MANIFEST_NAME}", snapshot.dir);
             if self.files.contains_key(&name) {
                 let manifest = Manifest::read(&self.small(&name).map_err(TrialError::Backup)?).map_err(unusable)?;
-                if manifest.clock_ms <= until_ms {
+                if until.follows(&snapshot, &manifest) {
                     return Ok(Some((snapshot, manifest)));
                 }
             }

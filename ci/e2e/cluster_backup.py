@@ -1,0 +1,156 @@
+"""Cluster backups and restore points never cut a causal chain of writes, even while partitions move."""
+
+import contextlib
+import itertools
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+from judge import resp
+from judge.replica_set import wait_for
+from judge.sharded import ShardedCluster, key_in
+
+COREWHEEL = os.environ["COREWHEEL"]
+CHAINS = 3
+# The hash tags that a chain cycles through: alternately in `g1`, and in a partition of `main` that is about to move.
+TAGS: list[str] = []
+
+
+def link(chain: int, position: int) -> str:
+    return f"{chain}:{position}{{{TAGS[position % len(TAGS)]}}}"
+
+
+@contextlib.contextmanager
+def chains(cluster: ShardedCluster) -> Iterator[list[int]]:
+    """Each chain writes its links in order, each after the reply to the previous one. Yields their lengths."""
+    lengths, stop, leaders = [0] * CHAINS, threading.Event(), [group.leader() for group in cluster.groups.values()]
+
+    def extend(chain: int) -> None:
+        with contextlib.ExitStack() as stack:
+            for client in itertools.cycle([stack.enter_context(leader.client()) for leader in leaders]):
+                if stop.is_set():
+                    return
+                lengths[chain] += client.call("SET", link(chain, lengths[chain]), "x" * 200) == b"OK"
+
+    with ThreadPoolExecutor(CHAINS) as pool:
+        writers = [pool.submit(extend, chain) for chain in range(CHAINS)]
+        try:
+            yield lengths
+        finally:
+            stop.set()
+    for writer in writers:
+        writer.result()
+
+
+def finish_move(cluster: ShardedCluster) -> None:
+    """Lifts the rate limit of the move in progress, and cancels the others."""
+    if cluster.map()["remaining"]:
+        cluster.move_until(lambda: True, "REBALANCE", "RATE", 0)
+
+
+def restore(store: Path, folder: Path, *flags: str) -> subprocess.CompletedProcess[str]:
+    command = [COREWHEEL, "restore", "--cluster", "--from", str(store), "--dir", str(folder), *flags]
+    return subprocess.run(command, capture_output=True, text=True, check=False)
+
+
+def restored_lengths(store: Path, *flags: str) -> list[int]:
+    """Starts the restored cluster, and checks that each chain is a prefix whose every key is in one group."""
+    with tempfile.TemporaryDirectory() as folder:
+        done = restore(store, Path(folder), *flags)
+        assert done.returncode == 0 and sorted(os.listdir(folder)) == ["g1", "main"], done
+        copy = ShardedCluster(COREWHEEL, nodes=1)
+        other = copy.create_group("g1")
+        copy.first.nodes[0].dir, other.nodes[0].dir = Path(folder, "main"), Path(folder, "g1")
+        with copy:
+            copy.start_group("g1", other)
+            finish_move(copy)
+            keys = [key.decode() for group in copy.groups.values() for key in group.call("KEYS", "*")]
+            lengths = [sum(key.startswith(f"{chain}:") for key in keys) for chain in range(CHAINS)]
+            expected = [link(chain, position) for chain in range(CHAINS) for position in range(lengths[chain])]
+            assert sorted(keys) == sorted(expected), f"missing {set(expected) - set(keys)}; lengths {lengths}"
+            assert all(copy.call("EXISTS", key) for key in keys[:: len(keys) // 10])
+    return lengths
+
+
+def back_up(cluster: ShardedCluster) -> str:
+    report = json.loads(wait_for("a backup", lambda: cluster.live()[0].call("REPLICASET", "BACKUP")))
+    assert report["restore_point_ms"], report
+    return str(report["id"])
+
+
+def is_between(low: list[int], lengths: list[int], high: list[int]) -> bool:
+    """One more write than was acknowledged may have committed."""
+    return all(first <= length <= last + 1 for first, length, last in zip(low, lengths, high, strict=True))
+
+
+def now_ms() -> int:
+    return int(time.time() * 1000)
+
+
+def check_pause_is_bounded(cluster: ShardedCluster) -> None:
+    """A group that cannot pause fails the backup, and the other keeps serving."""
+    main, other = (group.leader() for group in cluster.groups.values())
+    key = TAGS[0]
+    with other.client() as busy:
+        busy.send(resp.encode(["EVAL_RO", "while true do redis.call('GET', KEYS[1]) end", 1, key]))
+        wait_for("a failure", lambda: "cannot pause group 'g1'" in cluster.cli("cluster", "backup", node=main).stderr)
+        assert main.call("DBSIZE") > 0
+        wait_for("the script to end", lambda: other.call("SCRIPT", "KILL"))
+
+
+def main() -> None:
+    with tempfile.TemporaryDirectory() as folder:
+        store, archive = Path(folder, "store"), Path(folder, "archive")
+        cluster = ShardedCluster(COREWHEEL, nodes=1, flags=["--backup-to", str(store), "--set", "restore-point-every-s=1"])
+        other = cluster.create_group("g1", 2)
+        for node, name in ((cluster.first.nodes[0], "main"), (other.nodes[1], "g1")):
+            node.flags += ["--archive", f"{archive}/groups/{name}", "--archive-every-s", "1"]
+        with cluster:
+            cluster.start_group("g1", other)
+            cluster.move_until(lambda: len(cluster.partitions_of("g1")) >= 4, "REBALANCE")
+            planned = json.loads(cluster.live()[0].call("REPLICASET", "REBALANCE", "DRYRUN"))["moves"][:20]
+            for moved, step in zip(itertools.cycle(cluster.partitions_of("g1")), planned):
+                TAGS.extend([key_in(moved), key_in(step["partition"])])
+            with chains(cluster) as lengths:
+                wait_for("some writes", lambda: min(lengths) > len(TAGS))
+                cluster.rebalance("RATE", 1000, wait=False)
+                wait_for("a move", lambda: cluster.map()["active"])
+                before, backup, after = lengths.copy(), back_up(cluster), lengths.copy()
+                # At least one periodic point follows, and snapshots then delete the log before it.
+                time.sleep(3)
+                time_ms, at_time = now_ms(), lengths.copy()
+                assert cluster.map()["remaining"] > 0
+                wait_for("more writes", lambda: min(lengths) > max(at_time) + 5)
+                for node in cluster.live():
+                    node.call("BGSAVE")
+                archivers = (cluster.first.nodes[0], other.nodes[1])
+                wait_for("the archives", lambda: all(int(resp.info(node)["archive_until_ms"]) > time_ms for node in archivers))
+            finish_move(cluster)
+            last = back_up(cluster)
+            check_pause_is_bounded(cluster)
+
+        at_backup = restored_lengths(store, "--backup", backup)
+        assert is_between(before, at_backup, after), (before, at_backup, after)
+        at_point = restored_lengths(archive, "--to-time", str(time_ms))
+        assert is_between(at_backup, at_point, at_time), (at_backup, at_point, at_time)
+        for time_text, error in (("1 hour ago", "no restore point by"), (str(now_ms() + 60_000), "later than the newest backup of group")):
+            assert error in restore(archive, Path(folder, "refused"), "--to-time", time_text).stderr
+
+        # A manifest from before restore points.
+        manifest = store / "cluster" / f"{last}.json"
+        manifest.write_text(json.dumps({"version": 1, "groups": json.loads(manifest.read_text())["groups"]}))
+        assert restored_lengths(store) == lengths
+    print("ok")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,91 @@
+//! Answers the requests of [`crate::groups::operations`].
+
+use super::Outcome;
+use crate::groups::operations::{CoreReply, Operation, Profile, decode, encode};
+use crate::groups::replace::Replacement;
+use crate::net::connection::{Connection, Modes};
+use crate::runtime::core::Core;
+use netio::Kernel;
+use replication::{CallError, GroupRequest, Health};
+use serde_json::Value;
+use shards::Eviction;
+use shards::command::COMMANDS_BY_NUMBER;
+use shards::key::PARTITION_COUNT;
+use shards::stores::ServiceCommand;
+use shards::wal::FeatureLevel;
+
+/// The client addresses that one core reports.
+const ADDRESSES_MAX: usize = 3;
+
+impl<K: Kernel> Core<K> {
+    pub(super) fn on_operation(&mut self, GroupRequest { body, responder, .. }: GroupRequest) {
+        match decode(&body) {
+            Ok(Operation::Profile) => responder.send(Ok(self.core_reply(self.profile()))),
+            operation => {
+                let outcome = operation.and_then(|operation| self.run_operation(operation));
+                self.respond_when_committed(responder, outcome);
+            }
+        }
+    }
+
+    fn run_operation(&mut self, operation: Operation) -> Outcome {
+        match operation {
+            Operation::Assign { term, epoch, owners } if term == self.member.term() && owners.len() == usize::from(PARTITION_COUNT) => {
+                self.assign_partitions(epoch, &owners).map(|()| self.core_reply(()))
+            }
+            Operation::Assign { .. } => Err(CallError::Unavailable("the term has ended".to_owned())),
+            Operation::WasRemoved(group) => Ok(encode(&self.shared.groups.view().is_some_and(|view| view.map.was_removed(group)))),
+            Operation::Replace(replacement) if self.owns_system_records() => self.replace_group(&replacement).map(|report| encode(&report)),
+            Operation::Backup { term, .. } if term != self.member.term() => {
+                Err(CallError::Refused("the leader changed during the backup; try again".to_owned()))
+            }
+            Operation::Backup { job, step, .. } => Ok(encode(&self.shared.groups.backups.poll(job, step).map_err(CallError::Refused)?)),
+            Operation::Profile | Operation::Replace(_) => Err(CallError::Refused("this request is for core 0".to_owned())),
+        }
+    }
+
+    fn core_reply(&self, value: impl serde::Serialize) -> Vec<u8> {
+        encode(&CoreReply { next: self.placement.partitions_of(self.id).end, value })
+    }
+
+    fn profile(&self) -> Profile {
+        let plain = || self.clients.iter().filter(|conn| may_ignore_redirects(conn));
+        let (loads, samples) = self.executor.heat.partition_loads();
+        Profile {
+            evicts: self.executor.shard.eviction() != Eviction::NoEviction,
+            loads,
+            samples,
+            plain_clients: plain().count() as u64,
+            addresses: plain().filter_map(|conn| self.kernel.peer_addr(conn.id)).take(ADDRESSES_MAX).map(|at| at.to_string()).collect(),
+        }
+    }
+
+    fn replace_group(&mut self, replacement: &Replacement) -> Result<Value, CallError> {
+        let level = self.shared.feature_level().require(FeatureLevel::V4, "replacing a lost group");
+        level.map_err(|error| CallError::Refused(error.to_string()))?;
+        let mut map = self.authoritative_map()?;
+        let (name, lost) = (&replacement.group, replacement.lost_group(&map).map_err(CallError::Refused)?);
+        let topology = self.raft().topology(lost).ok_or_else(|| CallError::Unavailable(format!("still looking for group '{name}'")))?;
+        if let Some(member) = topology.members.iter().find(|member| member.health == Health::Alive) {
+            let address = &member.info.peer_address;
+            return Err(CallError::Refused(format!("group '{name}' is not lost: {address} answers; recover that node, or stop it")));
+        }
+        let report = replacement.apply(&mut map, lost).map_err(CallError::Refused)?;
+        if replacement.is_confirmed {
+            tracing::warn!("group '{name}' was declared lost; {} replaces it", replacement.address);
+            map.epoch += 1;
+            self.swap_map(map)?;
+        }
+        Ok(report)
+    }
+}
+
+/// Whether a client has used the main port for something other than discovery, administration or an SDK's services. A cluster
+/// client sends its data commands to the per-core ports.
+fn may_ignore_redirects(conn: &Connection) -> bool {
+    let is_exempt = [Modes::CLUSTER_PORT, Modes::DOOR, Modes::REPLICA, Modes::LISTENER].into_iter().any(|mode| conn.modes.has(mode));
+    conn.last_command.map(|number| COMMANDS_BY_NUMBER[usize::from(number)]).is_some_and(|command| {
+        let is_discovery = matches!(command.full_name.split('|').next(), Some("cluster" | "command" | "info" | "replicaset" | "sentinel"));
+        !is_exempt && !is_discovery && ServiceCommand::of(command).is_none()
+    })
+}

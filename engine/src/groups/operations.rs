@@ -1,0 +1,73 @@
+//! Requests to a leader's cores that feature level 4 added. They are JSON, and a level 3 leader refuses them.
+
+use super::backup::Step;
+use super::replace::Replacement;
+use replication::{CallError, GroupId, Network};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use shards::key::PARTITION_COUNT;
+
+/// The service number of [`Operation`].
+pub(super) const SERVICE: u8 = 3;
+
+/// A request. The first two are for every core, and the others for core 0.
+#[derive(Serialize, Deserialize)]
+pub(super) enum Operation {
+    /// Replies with the core's [`Profile`].
+    Profile,
+    /// Makes the core's ownership records agree with `owners`, if it still leads in `term`.
+    Assign { term: u64, epoch: u64, owners: Vec<GroupId> },
+    /// Replies with whether this group has left the cluster, according to the receiver's map.
+    WasRemoved(GroupId),
+    /// To the first group. Replies with a report.
+    Replace(Replacement),
+    /// Starts a backup job unless it has started. Replies with its result, or with `None` while it runs. The receiver must lead in
+    /// `term`, since only that leader has retained the files before the restore point.
+    Backup { job: u64, term: u64, step: Step },
+}
+
+/// What a plan needs to know about one core, apart from its memory.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Profile {
+    /// Whether `maxmemory-policy` frees memory.
+    pub(super) evicts: bool,
+    /// Estimated requests per second, for all partitions.
+    pub(super) loads: Vec<f32>,
+    /// The number of samples behind these estimates.
+    pub(super) samples: f32,
+    /// The clients that may not follow `MOVED`, and the addresses of a few.
+    pub(super) plain_clients: u64,
+    pub(super) addresses: Vec<String>,
+}
+
+/// One core's reply to a request for every core.
+#[derive(Serialize, Deserialize)]
+pub(super) struct CoreReply<T> {
+    /// The first partition of the next core.
+    pub(super) next: u16,
+    pub(super) value: T,
+}
+
+impl Operation {
+    pub(super) async fn send<T: DeserializeOwned>(&self, network: &Network, group: GroupId) -> Result<T, CallError> {
+        decode(&network.call(group, 0, SERVICE, encode(self)).await?)
+    }
+
+    pub(super) async fn send_to_cores<T: DeserializeOwned>(&self, network: &Network, group: GroupId) -> Result<Vec<T>, CallError> {
+        let (mut values, mut partition) = (Vec::new(), 0);
+        while partition < PARTITION_COUNT {
+            let reply: CoreReply<T> = decode(&network.call(group, partition, SERVICE, encode(self)).await?)?;
+            values.push(reply.value);
+            partition = reply.next.max(partition + 1);
+        }
+        Ok(values)
+    }
+}
+
+pub(super) fn encode(message: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(message).expect("plain data")
+}
+
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CallError> {
+    serde_json::from_slice(bytes).map_err(|error| CallError::Refused(format!("malformed message between groups: {error}")))
+}

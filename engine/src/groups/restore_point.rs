@@ -1,0 +1,94 @@
+//! Restore points: one position in each group's log, all of which were current at the same moment.
+//!
+//! Every group pauses, and only then does each log a marker and resume. A write before any marker therefore cannot depend on a write
+//! after another. The first group finally logs the list of markers, so a point that was not completed leaves no trace there.
+
+use super::map::{ClusterMap, GroupState};
+use super::read_map;
+use crate::config::settings::Settings;
+use crate::config::settings::extended::RESTORE_POINT_EVERY_S;
+use crate::shared_state::SharedState;
+use futures_util::future::{join_all, try_join_all};
+use replication::offline::Marker;
+use replication::{CallError, GroupId, Network};
+use serde::{Deserialize, Serialize};
+use shards::wal::FeatureLevel;
+use std::sync::Arc;
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A consistent cut through the logs of all groups. The first group logs it as JSON.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RestorePoint {
+    /// Each group's name and marker. The first group comes first.
+    pub markers: Vec<(String, Marker)>,
+}
+
+impl RestorePoint {
+    /// Parses the note of a marker.
+    pub fn from_note(note: &[u8]) -> Option<RestorePoint> {
+        serde_json::from_slice(note).ok().filter(|point: &RestorePoint| !point.markers.is_empty())
+    }
+
+    /// The time on the first group's leader, in Unix milliseconds.
+    pub fn time_ms(&self) -> u64 {
+        self.markers.first().map_or(0, |(_, marker)| marker.time_ms)
+    }
+}
+
+/// Creates a point, and returns it with the groups in the order of its markers. With `is_for_backup`, each
+/// leader keeps the files that lead up to its marker for [`Marker::RETENTION`].
+pub(super) async fn create(
+    network: &Network,
+    shared: &SharedState,
+    is_for_backup: bool,
+) -> Result<(RestorePoint, Vec<GroupId>), CallError> {
+    let map = read_map(network).await?;
+    if let Some(group) = map.groups.iter().find(|group| group.state != GroupState::Serving || !shared.group_topology(group.id).is_available)
+    {
+        return Err(CallError::Unavailable(format!("group '{}' has no reachable leader, or has not finished joining", group.name)));
+    }
+    let (groups, id) = (group_ids(&map), network.random());
+    let failed = |group, error| CallError::Unavailable(format!("cannot pause group '{}' with the others: {error}", map.name(group)));
+    let pause = |&group: &GroupId| async move { network.pause(group, id).await.map_err(|error| failed(group, error)) };
+    if let Err(error) = try_join_all(groups.iter().map(pause)).await {
+        join_all(groups.iter().map(|group| network.resume(*group, id))).await;
+        return Err(error);
+    }
+    let mark = |&group: &GroupId| async move { network.mark(group, id, is_for_backup).await.map_err(|error| failed(group, error)) };
+    let markers = join_all(groups.iter().map(mark)).await.into_iter().collect::<Result<Vec<_>, _>>()?;
+    if group_ids(&read_map(network).await?) != groups {
+        return Err(CallError::Unavailable("a group joined or left meanwhile".to_owned()));
+    }
+    let point = RestorePoint { markers: map.groups.iter().map(|group| group.name.clone()).zip(markers).collect() };
+    network.log_note(GroupId::FIRST, serde_json::to_vec(&point).expect("plain data")).await?;
+    Ok((point, groups))
+}
+
+fn group_ids(map: &ClusterMap) -> Vec<GroupId> {
+    map.groups.iter().map(|group| group.id).collect()
+}
+
+/// The task of the first group's leader. It does nothing unless that node backs up or archives.
+pub(super) async fn create_periodically(network: &Network, shared: &SharedState, mut settings: Arc<Settings>) {
+    let (mut waited_s, mut last_error) = (0, None);
+    while shared.groups.view().is_some_and(|view| view.own == GroupId::FIRST) {
+        network.sleep(POLL_INTERVAL).await;
+        settings = shared.settings.get(&settings);
+        waited_s += 1;
+        let is_backed_up = shared.groups.backups.is_enabled() || shared.archive.stats().is_some();
+        if !is_backed_up
+            || !(1..=waited_s).contains(&RESTORE_POINT_EVERY_S.get::<u64>(&settings))
+            || shared.feature_level() < FeatureLevel::V4
+        {
+            continue;
+        }
+        let error = create(network, shared, false).await.err();
+        if let Some(error) = error.as_ref().filter(|_| error != last_error) {
+            tracing::warn!("cannot create a restore point: {error}");
+        }
+        (waited_s, last_error) = (0, error);
+    }
+}

@@ -1,0 +1,28 @@
+//! Gives the replacement of a lost group its partitions, without a move.
+
+use crate::runtime::core::Core;
+use netio::Kernel;
+use replication::{CallError, GroupId};
+use shards::PartitionId;
+use shards::partitions::{Change, Ownership, State, Usage};
+
+impl<K: Kernel> Core<K> {
+    /// Logs that this group owns what `owners` gives it, with whatever data it has, and deletes the data of its other partitions.
+    /// The group must not have served since it was founded.
+    pub(crate) fn assign_partitions(&mut self, epoch: u64, owners: &[GroupId]) -> Result<(), CallError> {
+        let own = self.shared.groups.view().filter(|_| self.may_log_moves()).map(|view| view.own);
+        let own = own.ok_or_else(|| CallError::Unavailable("the leader is starting or stopping".into()))?;
+        for partition in self.placement.partitions_of(self.id).map(PartitionId) {
+            let (owner, shard) = (owners[usize::from(partition.0)], &self.executor.shard);
+            let is_blank = shard.partitions().ownership(partition).is_none() && shard.partition_usage(partition) == Usage::default();
+            if owner == own || !is_blank {
+                // Restored data may have been frozen for a move that ended long ago.
+                self.cancel_outgoing(partition);
+                let state = if owner == own { State::Owned } else { State::Moved(owner.0) };
+                self.log_step(partition, Change::Set(Ownership { epoch, state }));
+            }
+        }
+        self.publish_ownership();
+        Ok(())
+    }
+}
