@@ -108,6 +108,8 @@ pub struct SharedState {
     pub groups: Groups,
     /// Hot restart state.
     pub succession: HotRestart,
+    /// See [`crate::persistence::counter_floor`].
+    pub(crate) counter_floor: Arc<AtomicU64>,
     failed: AtomicBool,
     /// The final writes have been passed to replicas during shutdown.
     passed_on: AtomicBool,
@@ -215,6 +217,7 @@ impl SharedState {
             cluster: ClusterState::default(),
             groups: Groups::default(),
             succession: HotRestart::default(),
+            counter_floor: Arc::default(),
             failed: AtomicBool::new(false),
             passed_on: AtomicBool::new(false),
             client_bytes: Total::default(),

@@ -3,6 +3,8 @@
 pub mod archive;
 pub mod codec;
 pub(crate) mod commit;
+#[doc(hidden)]
+pub mod counter_floor;
 pub mod data_dir;
 pub mod keyring;
 pub mod recovery;

@@ -11,6 +11,7 @@ use crate::persistence::keyring::Keyring;
 use crate::persistence::wal::replicated::Position;
 use replication::Batch;
 use shards::key::PARTITION_COUNT;
+use shards::system::{SYSTEM_DB, SYSTEM_PARTITION};
 use shards::wal::{
     Body, Entry, FrameFlags, FrameSpec, Generation, GenerationManifest, Lsn, Manifest, NodeId, PARTITION_ALL, Plan, SEGMENT_HEADER_BYTES,
     SegmentHeader, SegmentKind, StreamId, encode, frame_bytes, frame_header,
@@ -29,6 +30,8 @@ pub struct StandaloneWal {
     node: NodeId,
     generation: Generation,
     snapshot: Option<Manifest>,
+    /// Where the WALs of earlier generations end, and their latest time.
+    earlier: (Plan, u64),
     positions: Vec<Position>,
     segments: BTreeMap<u16, Segment>,
 }
@@ -38,7 +41,36 @@ impl StandaloneWal {
     pub fn new(directory: DataDir, keys: Keyring, node: NodeId, snapshot: Option<Manifest>) -> StandaloneWal {
         let last = snapshot.iter().flat_map(|manifest| &manifest.sections).map(|section| section.as_of.0).max().unwrap_or_default();
         let positions = Position::all_after(snapshot.as_ref());
-        StandaloneWal { directory, keys, node, generation: Generation(last.0 + 1), snapshot, positions, segments: BTreeMap::new() }
+        StandaloneWal {
+            directory,
+            keys,
+            node,
+            generation: Generation(last.0 + 1),
+            snapshot,
+            earlier: Default::default(),
+            positions,
+            segments: BTreeMap::new(),
+        }
+    }
+
+    /// Writes the generation that `opening` begins, with one system record as its only entry. Returns the manifest of the next
+    /// generation, which the caller must write.
+    ///
+    /// # Errors
+    /// Any I/O error.
+    #[doc(hidden)]
+    pub fn add_system_record(
+        directory: DataDir,
+        keys: Keyring,
+        opening: GenerationManifest,
+        name: &[u8],
+        value: &[u8],
+    ) -> io::Result<GenerationManifest> {
+        let GenerationManifest { node, generation, plan, clock_ms, .. } = opening;
+        let mut wal = StandaloneWal { generation, earlier: (plan, clock_ms), ..StandaloneWal::new(directory, keys, node, None) };
+        let (partition, body) = (SYSTEM_PARTITION.0, Body::Store { key: name, record: Some(value) });
+        wal.segment(partition)?.append(&Entry { partition, db: SYSTEM_DB, clock_ms, in_group: false, part: None, body })?;
+        wal.finish()
     }
 
     /// Adds the entries that the snapshot lacks.
@@ -96,9 +128,10 @@ impl StandaloneWal {
             manifest.log_start = vec![(StreamId { generation: Generation(self.generation.0 - 1), core: 0 }, Lsn(1))];
             replace(&self.directory.manifest(manifest.id), &manifest.to_bytes())?;
         }
-        let StandaloneWal { node, generation, .. } = self;
-        let (clock_ms, created_ms) = (self.positions.iter().map(|position| position.clock_ms).max().unwrap_or(0), boot::now().wall.0);
-        let opening = GenerationManifest { node, generation, core_count: PARTITION_COUNT, plan: Plan::default(), clock_ms, created_ms };
+        let StandaloneWal { node, generation, earlier: (plan, earlier_ms), .. } = self;
+        let (clock_ms, created_ms) =
+            (self.positions.iter().map(|position| position.clock_ms).fold(earlier_ms, u64::max), boot::now().wall.0);
+        let opening = GenerationManifest { node, generation, core_count: PARTITION_COUNT, plan, clock_ms, created_ms };
         replace(&self.directory.opening(generation), &opening.to_bytes())?;
         let end = |core| (StreamId { generation, core }, self.segments.get(&core).map_or(Lsn(1), |segment| segment.first));
         let plan = Plan { ends: (0..PARTITION_COUNT).map(end).collect(), dropped: Vec::new() };

@@ -8,6 +8,7 @@ use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
 use crate::net::connection::Modes;
 use crate::persistence::commit::CommitLog;
+use crate::persistence::counter_floor;
 use crate::runtime::core::Core;
 use netio::{ConnId, Kernel};
 use shards::command::{Command, Flags};
@@ -52,6 +53,7 @@ impl<K: Kernel> Core<K> {
             None => {
                 let mut records = current.encode(None);
                 records.extend(crate::groups::map::retained_records(shard.system_records(), current.is_replicated));
+                records.extend(counter_floor::retained(shard.system_records()));
                 difference(shard.system_records(), records)
             }
         };

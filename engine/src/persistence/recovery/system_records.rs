@@ -47,7 +47,10 @@ impl Start {
             return Ok(());
         }
         let shared = self.board.clone();
-        let restored = self.desk.act(move |executor| shared.restore_system_records(executor.shard.system_records(), &executor.settings));
+        let restored = self.desk.act(move |executor| {
+            crate::persistence::counter_floor::adopt(&executor.shard);
+            shared.restore_system_records(executor.shard.system_records(), &executor.settings)
+        });
         restored.await.map_err(|error| RecoveryError::Machine(error.to_string()))
     }
 

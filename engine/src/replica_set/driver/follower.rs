@@ -192,6 +192,7 @@ impl<K: Kernel> Core<K> {
             self.open_libraries();
         }
         if changed.system_records && self.owns_system_records() {
+            crate::persistence::counter_floor::adopt(&self.executor.shard);
             let configured = self.member.startup_settings.as_ref().expect("a member keeps them");
             if let Err(error) = self.shared.follow_system_records(self.executor.shard.system_records(), configured) {
                 self.wal.fail(error.to_string());
