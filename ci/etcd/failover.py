@@ -107,9 +107,11 @@ def main() -> None:
             node.kill()
         wait_for("a minority to report ill health", lambda: Etcd(leader.spare_port).get("/health")["health"] == "false")
         assert (strict.fetch("/livez")[0], strict.fetch("/readyz")[0]) == (200, 503)
-        for stream in (watch, renewals, strict.start("kv/put", key=b"k")):
+        for stream in (watch, renewals):
             with contextlib.closing(stream), unittest.TestCase().assertRaisesRegex(EtcdError, "etcdserver: no leader"):
                 stream.next()
+        with unittest.TestCase().assertRaisesRegex(EtcdError, "etcdserver: no leader"):
+            strict.put(b"k")
         # A leader without a majority must not confirm a renewal, although it needs no commit.
         with unittest.TestCase().assertRaisesRegex(Refused, "CLUSTERDOWN"):
             leader.call("LEASE.RENEW", lease)

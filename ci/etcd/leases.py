@@ -61,7 +61,8 @@ def main() -> None:
             for phase in ("before", "after"):
                 times = sorted(renew(stream, renewals, options.ttl) for _ in range(options.rounds))
                 assert etcd.count(b"leased/") == options.leases
-                print(f"leases: {options.leases} alive {phase} a failover; a round took {times[len(times) // 2]:.2f} s, at most {times[-1]:.2f} s")
+                median, longest = times[len(times) // 2], times[-1]
+                print(f"leases: {options.leases} alive {phase} a failover; a round took {median:.2f} s, at most {longest:.2f} s")
                 if phase == "before":
                     leader.kill()
         wait_for("the leases to expire without renewals", lambda: etcd.count(b"leased/") == 0)

@@ -64,6 +64,7 @@ pub(crate) fn router(pool: &Pool, stores: Arc<Stores>, token_secret: Option<&[u8
         .route("/livez/{check}", get(probes::probe))
         .route("/readyz", get(probes::probe))
         .route("/readyz/{check}", get(probes::probe))
+        .route("/metrics", get(crate::http::metrics).with_state(pool.clone()))
         .route_service("/grpc.health.v1.Health/{method}", crate::grpc::health_service(pool.clone()))
         .fallback(post(serve))
         .with_state(Arc::new(api))

@@ -31,6 +31,7 @@ mod strict;
 mod users;
 mod values;
 
+pub(crate) use health::metrics;
 pub(crate) use limits::{is_cross_origin, may_be_dns_rebinding};
 
 use crate::backups::Backups;

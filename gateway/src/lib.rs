@@ -134,7 +134,7 @@ pub fn serve(
                     let router = etcd::router(&pool, stores.clone(), setup.token_secret.as_deref());
                     start(
                         addresses,
-                        etcd::accept_url_authority(listener::http(router, etcd::STREAMS_MAX)),
+                        etcd::accept_url_authority(listener::streaming_http(router, etcd::STREAMS_MAX)),
                         "etcd-connections",
                         etcd::CONNECTIONS_MAX,
                     )?

@@ -29,6 +29,11 @@ const STUCK_MAX: Duration = Duration::from_secs(60);
 /// Delay after a failed accept, such as when file descriptors run out.
 const PAUSE: Duration = Duration::from_millis(100);
 
+/// HTTP/2 receive windows for long streams of small messages. The HTTP/2 library charges 256 bytes for each small unread frame against
+/// half the connection's window, and closes the connection when that runs out. With these, flow control stops a stream long before.
+const SMALL_STREAM_WINDOW_BYTES: u32 = 64 * 1024;
+const LARGE_CONNECTION_WINDOW_BYTES: u32 = 16 * 1024 * 1024;
+
 /// First byte of a TLS handshake. No HTTP request starts with it.
 const HANDSHAKE: u8 = 0x16;
 
@@ -104,13 +109,25 @@ impl Endpoint {
 
 /// A handler for HTTP/1.1, and HTTP/2 with up to `streams_max` concurrent requests per connection.
 pub(crate) fn http(router: Router, streams_max: u32) -> Handler {
-    Arc::new(move |client| Box::pin(serve_http(router.clone(), streams_max, client)))
+    let http = http_builder(streams_max);
+    Arc::new(move |client| Box::pin(serve_http(http.clone(), router.clone(), client)))
 }
 
-async fn serve_http(router: Router, streams_max: u32, Client { stream, peer, tls, admission }: Client) {
+/// Like [`http`], for requests that stream many small messages.
+pub(crate) fn streaming_http(router: Router, streams_max: u32) -> Handler {
+    let mut http = http_builder(streams_max);
+    http.http2().initial_stream_window_size(SMALL_STREAM_WINDOW_BYTES).initial_connection_window_size(LARGE_CONNECTION_WINDOW_BYTES);
+    Arc::new(move |client| Box::pin(serve_http(http.clone(), router.clone(), client)))
+}
+
+fn http_builder(streams_max: u32) -> Builder<TokioExecutor> {
     let mut http = Builder::new(TokioExecutor::new());
     http.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_WITHIN);
     http.http2().timer(TokioTimer::new()).keep_alive_interval(HEAD_WITHIN).max_concurrent_streams(streams_max);
+    http
+}
+
+async fn serve_http(http: Builder<TokioExecutor>, router: Router, Client { stream, peer, tls, admission }: Client) {
     let router = TowerToHyperService::new(router);
     let has_request = Arc::new(AtomicBool::new(false));
     let on_request = has_request.clone();

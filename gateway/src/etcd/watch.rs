@@ -11,12 +11,10 @@ use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
-use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 /// How often an idle watcher with `progress_notify` is sent the current revision.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-
-const CATCH_UP_DELAY: Duration = Duration::from_millis(20);
 
 /// The watch ID of a response that concerns the whole stream, or a watcher that was not created.
 const NO_WATCH_ID: i64 = -1;
@@ -200,12 +198,7 @@ impl Stream<'_> {
     /// Sends a watcher's events through `revision`. Returns false if it was cancelled or starts after that.
     async fn catch_up(&mut self, id: i64, revision: i64) -> Result<bool, Error> {
         while let Some(Watch { watcher, .. }) = self.watches.get(&id).filter(|watch| watch.watcher.revision() < revision) {
-            let before = watcher.revision();
             let events = watcher.read(self.store, Some(revision)).await;
-            if events.as_ref().is_ok_and(Vec::is_empty) && watcher.revision() == before {
-                // A large delete is being applied.
-                sleep(CATCH_UP_DELAY).await;
-            }
             self.deliver(id, events).await?;
         }
         Ok(self.watches.get(&id).is_some_and(|watch| watch.options.start_revision <= revision + 1))

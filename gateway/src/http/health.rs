@@ -30,7 +30,7 @@ pub(super) async fn ready(State(pool): State<Pool>) -> Result<&'static str, ApiE
     get, path = "/metrics", tag = "health",
     responses((status = 200, description = "Prometheus text format, or OpenMetrics if the Accept header lists it.", body = String))
 )]
-pub(super) async fn metrics(State(pool): State<Pool>, headers: HeaderMap) -> Result<impl IntoResponse, ApiError> {
+pub(crate) async fn metrics(State(pool): State<Pool>, headers: HeaderMap) -> Result<impl IntoResponse, ApiError> {
     let mut accepted = headers.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let (command, content_type): (&[&str], _) = if accepted.any(|value| value.contains("application/openmetrics-text")) {
         (&["GATEWAY", "METRICS", "OPENMETRICS"], "application/openmetrics-text; version=1.0.0; charset=utf-8")

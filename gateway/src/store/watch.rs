@@ -174,6 +174,11 @@ impl Watcher {
             Buffered::Events { events, end } => (events, end),
             Buffered::Nothing if through.is_none() => (Vec::new(), from),
             Buffered::Nothing | Buffered::Evicted => match store.renewed().call_idempotent::<Changes>(changes(&self.range, from)).await {
+                // The revision exists, but a large delete is still adding to it.
+                Ok((revision, next, _)) if next == from && revision >= from => {
+                    sleep(RETRY_DELAY).await;
+                    (Vec::new(), from)
+                }
                 Ok((_, next, events)) => (events, next),
                 // Compaction does not harm a watcher that is up to date: the feed's pending poll accounts for those revisions.
                 Err(error) if error.is_throttled() || (error.code() == "COMPACTED" && matches!(buffered, Buffered::Nothing)) => {
