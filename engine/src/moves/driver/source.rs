@@ -10,6 +10,7 @@ use netio::{Kernel, MonotonicNs};
 use replication::{CallError, GroupId, Responder};
 use shards::PartitionId;
 use shards::partitions::{Change, Export, Ownership, State};
+use shards::stores::Stores;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -153,6 +154,7 @@ impl<K: Kernel> Core<K> {
         }
         outgoing.phase = Phase::Draining { missing_fences: self.placement.core_count(), responder: responder.clone() };
         outgoing.held_since = Some(self.now.monotonic);
+        self.executor.shard.suspend_stores(outgoing.partition);
         self.publish_ownership();
         self.send_to_all_cores(MoveMessage::Drain(token));
         self.shared.moves.record(Step::Drain);
@@ -189,7 +191,7 @@ impl<K: Kernel> Core<K> {
                 let (responder, Outgoing { partition, to, epoch, .. }) = (responder.clone(), &**outgoing);
                 let (partition, frozen) = (*partition, Ownership { epoch: *epoch, state: State::Frozen(to.0) });
                 outgoing.phase = Phase::Frozen { stores_digest: Some(self.executor.shard.stores_digest(partition)) };
-                // Eviction and store deadlines may still change this copy, but no client can see that unless the move is aborted.
+                // Eviction may still change this copy, but no client can see that unless the move is aborted.
                 self.wal.replicated_mut().end_tail(&self.executor.journal);
                 self.log_step(partition, Change::Set(frozen));
                 self.shared.moves.record(Step::Freeze);
@@ -210,6 +212,7 @@ impl<K: Kernel> Core<K> {
         });
         if let Some((partition, to, epoch)) = frozen {
             self.begin_outgoing(partition, to, epoch, Phase::Frozen { stores_digest: None });
+            self.executor.shard.suspend_stores(partition);
         }
         self.moves.needs_recovery = frozen.is_some() && self.moves.outgoing.is_none();
     }
@@ -254,6 +257,7 @@ impl<K: Kernel> Core<K> {
         if outgoing.export.as_ref().is_some_and(Export::is_scanning) {
             self.executor.shard.snapshot_abort();
         }
+        self.executor.shard.change_stores(Stores::end_suspension);
         self.executor.turnstile.leave(Scanner::Move);
         self.wal.replicated_mut().drop_tail();
         Some(outgoing)
