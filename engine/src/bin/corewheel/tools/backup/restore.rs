@@ -3,6 +3,7 @@
 //! Files are copied unchanged. A new generation manifest then ends each WAL at the restore point, so normal recovery ignores later entries.
 
 mod cluster;
+mod counters;
 mod member;
 
 use super::catalog::{Catalog, Kept, What};
@@ -65,6 +66,9 @@ pub(crate) struct RestoreOptions {
     /// With --cluster, restore only this group, directly into --dir.
     #[arg(long, value_name = "NAME", requires = "cluster")]
     group: Option<String>,
+    /// Continue revisions, fencing tokens and job IDs above any issued before, and compact the history. Use it when clients remember them.
+    #[arg(long)]
+    raise_counters: bool,
     /// Key file for encrypted backups. COREWHEEL_ENCRYPTION_KEY may hold the keys instead.
     #[arg(long, value_name = "FILE")]
     encryption_key_file: Option<PathBuf>,
@@ -100,8 +104,14 @@ fn restore_to(options: &RestoreOptions, marker: Option<&Marker>) -> Result<(), T
     if catalogs.is_empty() && !super::cluster::group_names(&store)?.is_empty() {
         return Err(ToolError::usage("the store holds backups of a sharded cluster; add --cluster"));
     }
-    let target_of =
-        |base| Target { store: &store, keys: keys.clone(), base, files: files(base, &catalogs), directory: DataDir::new(&options.dir) };
+    let target_of = |base| Target {
+        store: &store,
+        keys: keys.clone(),
+        base,
+        files: files(base, &catalogs),
+        directory: DataDir::new(&options.dir),
+        raises_counters: options.raise_counters,
+    };
     let report_member = |base: &Catalog, index: u64| {
         println!("{}", options.dir.display());
         eprintln!("restored backup {} up to log index {index} as a standalone directory; it can start a new replica set", base.id);
@@ -156,7 +166,8 @@ impl TrialError {
 
 /// Restores all of `base`, whose checksums have been verified, into `directory`.
 pub(super) fn trial(store: &Store, base: &Catalog, catalogs: &[Catalog], keys: &Keyring, directory: &DataDir) -> Result<(), TrialError> {
-    let target = Target { store, keys: keys.clone(), base, files: files(base, catalogs), directory: directory.clone() };
+    let target =
+        Target { store, keys: keys.clone(), base, files: files(base, catalogs), directory: directory.clone(), raises_counters: false };
     if base.is_of_member() {
         target.prepare().map_err(TrialError::Environment)?;
         return target.restore_member(Until::Time(u64::MAX)).map(drop);
@@ -176,6 +187,7 @@ struct Target<'a> {
     base: &'a Catalog,
     files: BTreeMap<String, Kept>,
     directory: DataDir,
+    raises_counters: bool,
 }
 
 /// The files and metadata selected for a restore point.
@@ -441,6 +453,8 @@ impl Target<'_> {
     }
 
     fn finish_as(&self, opening: &GenerationManifest, node_file: &[u8]) -> Result<(), ToolError> {
+        let raised = self.raises_counters.then(|| self.raise_counters(opening.clone())).transpose()?;
+        let opening = raised.as_ref().unwrap_or(opening);
         let root = self.directory.root();
         let path = self.directory.opening(opening.generation);
         write(&path, &opening.to_bytes())?;

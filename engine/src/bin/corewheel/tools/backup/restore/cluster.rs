@@ -92,7 +92,14 @@ fn find_point(address: &str, keys: &Keyring, scratch: &Path, time_ms: u64) -> Re
     by_time.sort_by_key(|catalog| catalog.clock_ms);
     by_time.truncate(by_time.partition_point(|catalog| catalog.clock_ms < time_ms) + 1);
     for base in by_time.into_iter().rev() {
-        let target = Target { store: &store, keys: keys.clone(), base, files: files(base, &all), directory: DataDir::new(scratch) };
+        let target = Target {
+            store: &store,
+            keys: keys.clone(),
+            base,
+            files: files(base, &all),
+            directory: DataDir::new(scratch),
+            raises_counters: false,
+        };
         let notes = target.prepare().and_then(|()| target.notes().map_err(TrialError::into_error));
         fs::remove_dir_all(scratch).map_err(ToolError::step(format!("cannot delete {}", scratch.display())))?;
         if let Some(point) = notes?.iter().filter_map(|note| RestorePoint::from_note(note)).rfind(|point| point.time_ms() <= time_ms) {
