@@ -98,6 +98,8 @@ def namespaces(cluster: ShardedCluster) -> None:
     for queue in queues:
         assert request("POST", f"/v1/queues/{queue}/jobs?namespace=shop", {"payload": "x"})[0] < 300
         assert request("PUT", f"/v1/keys/other:{queue}?namespace=shop", b"x")[0] < 300
+    _, erased = request("POST", "/v1/erasures?namespace=shop", {"prefix": "user:42:"})
+    assert erased["is_complete"] and erased["services"]["queues"] == len(queues), erased
 
     clients = [session(node, ("AUTH", "tenant", "pw"), ("SELECT", "shop")) for node in cluster.live()]
     # The tenant loses its access before the other group is emptied.

@@ -17,6 +17,8 @@ use store::{Outcome, Service, Value};
 #[doc(hidden)]
 pub use store::limits::{Allocation, Allowance};
 pub use store::{Access, Accesses, Attempt, Authorizer, KeyRange, Revision, Snapshot, StoreId, Stores, Wait, Waiters};
+#[doc(hidden)]
+pub use store::{Erasure, Tally};
 
 /// The stores, and what the engine exchanges with a handler beside the request and its reply.
 pub(crate) struct StoreHost {

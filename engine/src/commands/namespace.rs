@@ -6,13 +6,14 @@ use crate::commands::{GatherCallback, merged_dbs, stats_of};
 use crate::config::settings::Settings;
 use crate::mesh::scatter_gather::{DbStats, ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
-use crate::namespaces::sweep::Erased;
+use crate::namespaces::sweep::{Erased, StoreErasure, StoresErased};
 use crate::namespaces::{FIELDS, Namespace, Namespaces};
 use crate::txn::locks::Request;
 use netio::Kernel;
 use replication::GroupId;
 use shards::command::{errors, find};
 use shards::shard::Cursor;
+use shards::stores::{Access, KeyRange, Tally};
 use shards::wire::{Args, Reply};
 use shards::{Db, Kind, number};
 use std::convert::Infallible;
@@ -155,6 +156,7 @@ fn describe(namespaces: &Namespaces, db: Db, held: &DbStats, reply: &mut Reply<'
 }
 
 /// The progress of a `NAMESPACE ERASE`.
+#[derive(Default)]
 struct Errand {
     db: Db,
     prefix: Arc<[u8]>,
@@ -166,9 +168,15 @@ struct Errand {
     met: u64,
     /// The cursors of the cores that have not finished this pass.
     places: Vec<(CoreId, Cursor)>,
+    /// The cores whose versioned stores this pass has yet to finish, and the position in the last one's.
+    store_cores: Vec<CoreId>,
+    store_position: Vec<u8>,
+    /// In the order of [`Tally::NAMES`].
+    store_counts: Vec<u64>,
+    may_write_all_keys: bool,
 }
 
-/// `NAMESPACE ERASE namespace prefix`: goes through all keys until none is met that begins like this, and reports.
+/// `NAMESPACE ERASE namespace prefix`: scans the keys and the services' stores until a pass finds nothing to erase, and reports.
 pub(super) fn erase<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let args = request.args();
     let mut reply = Reply::new(out, request.proto);
@@ -176,8 +184,10 @@ pub(super) fn erase<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
     if args.get(3).is_empty() {
         return reply.error("ERR the prefix is empty; NAMESPACE DROP or FLUSHDB removes every key");
     }
-    let prefix = args.get(3).into();
-    let mut errand = Errand { db, prefix, keys: [0; Kind::ALL.len()], bytes: 0, passes: 0, met: 0, places: Vec::new() };
+    let user = ctx.connection().and_then(|conn| conn.user.as_ref());
+    let may_write_all_keys = user.is_none_or(|user| user.rights.allows_key_range(request.command, db, &KeyRange::ALL, Access::Write));
+    let store_counts = vec![0; Tally::NAMES.len()];
+    let mut errand = Errand { db, prefix: args.get(3).into(), store_counts, may_write_all_keys, ..Errand::default() };
     errand.begin_pass(ctx);
     go_on(ctx, errand);
 }
@@ -193,17 +203,37 @@ fn go_on<K: Kernel>(ctx: &mut CommandContext<'_, K>, errand: Errand) {
                 errand.take(erased)
             }
         });
-        if errand.places.is_empty() && errand.met > 0 && errand.passes < PASSES_MAX {
-            errand.begin_pass(ctx);
-        }
-        if errand.places.is_empty() { errand.report(ctx.settings(), reply) } else { go_on(ctx, errand) }
+        if errand.places.is_empty() { erase_stores(ctx, errand, reply) } else { go_on(ctx, errand) }
     });
     ctx.scatter_to(&cores, question, then);
+}
+
+/// Erases the next slice of the versioned stores. After the last one, it starts another pass or replies.
+fn erase_stores<K: Kernel>(ctx: &mut CommandContext<'_, K>, mut errand: Errand, reply: &mut Reply<'_>) {
+    let Some(&core) = errand.store_cores.last() else {
+        if errand.met == 0 || errand.passes == PASSES_MAX {
+            return errand.report(ctx.settings(), reply);
+        }
+        errand.begin_pass(ctx);
+        return go_on(ctx, errand);
+    };
+    let Errand { db, may_write_all_keys, .. } = errand;
+    let query = StoreErasure { db, prefix: &errand.prefix, may_write_all_keys, position: &errand.store_position }.to_query();
+    let then: GatherCallback<K> = Box::new(move |ctx, responses, reply| {
+        errand.take_stores(StoresErased::of(&responses));
+        erase_stores(ctx, errand, reply);
+    });
+    ctx.scatter_to(&[core], query, then);
 }
 
 impl Errand {
     fn begin_pass<K: Kernel>(&mut self, ctx: &CommandContext<'_, K>) {
         self.places = ctx.slot_map().cores().map(|core| (core, Cursor::default())).collect();
+        self.store_cores = ctx.slot_map().cores().collect();
+        // Every pass counts these again.
+        for tally in [Tally::Left, Tally::Skipped] {
+            self.store_counts[tally as usize] = 0;
+        }
         self.met = 0;
         self.passes += 1;
     }
@@ -217,6 +247,13 @@ impl Errand {
         }
     }
 
+    fn take_stores(&mut self, StoresErased { next, counts }: StoresErased) {
+        self.met += counts.iter().sum::<u64>() - counts[Tally::Left as usize] - counts[Tally::Skipped as usize];
+        self.store_counts.iter_mut().zip(counts).for_each(|(all, more)| *all += more);
+        self.store_cores.pop_if(|_| next.is_empty());
+        self.store_position = next;
+    }
+
     /// What was erased, by kind; whether the last look found nothing more; and how many snapshots must be made until none shows any of it.
     fn report(&self, settings: &Settings, reply: &mut Reply<'_>) {
         let snapshots = if settings.dir.is_some() { u64::from(settings.snapshot_keep) } else { 0 };
@@ -224,15 +261,16 @@ impl Errand {
             ("keys", self.keys.iter().sum()),
             ("memory", self.bytes),
             ("passes", self.passes),
-            ("complete", u64::from(self.met == 0)),
+            ("complete", u64::from(self.met == 0 && self.store_counts[Tally::Left as usize] == 0)),
             ("snapshots-until-gone", snapshots),
         ];
-        reply.map(2 + sums.len() + Kind::ALL.len());
+        reply.map(2 + sums.len() + Kind::ALL.len() + Tally::NAMES.len());
         reply.bulk(b"namespace");
         reply.bulk(settings.namespaces.title(self.db).as_bytes());
         reply.bulk(b"prefix");
         reply.bulk(&self.prefix);
-        for (name, count) in sums.into_iter().chain(Kind::ALL.iter().map(|kind| kind.name()).zip(self.keys)) {
+        let stores = Tally::NAMES.iter().copied().zip(self.store_counts.iter().copied());
+        for (name, count) in sums.into_iter().chain(Kind::ALL.iter().map(|kind| kind.name()).zip(self.keys)).chain(stores) {
             reply.bulk(name.as_bytes());
             reply.integer(count as i64);
         }

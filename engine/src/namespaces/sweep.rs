@@ -2,8 +2,13 @@
 
 mod driver;
 
+use crate::mesh::scatter_gather::{ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
+use crate::txn::locks::Request;
+use shards::command::COMMANDS_BY_NUMBER;
+use shards::command::table::find_full;
 use shards::shard::Cursor;
+use shards::wire::Proto;
 use shards::{Db, Kind};
 
 /// Keys that are looked at in one go. At about 100 ns each this is a twentieth of a millisecond.
@@ -22,6 +27,51 @@ pub struct Erased {
     pub bytes: u64,
     /// Keys that stayed, because a command on several cores held them.
     pub held: u64,
+}
+
+/// One slice of erasing a worker's versioned stores. It travels as a [`ShardQuery::Run`], which no client's `NAMESPACE ERASE` does.
+pub(crate) struct StoreErasure<'a> {
+    pub(crate) db: Db,
+    pub(crate) prefix: &'a [u8],
+    pub(crate) may_write_all_keys: bool,
+    /// Empty at the start.
+    pub(crate) position: &'a [u8],
+}
+
+impl StoreErasure<'_> {
+    const COMMAND: &'static str = "namespace|erase";
+
+    pub(crate) fn to_query(&self) -> ShardQuery {
+        let (command, _) = find_full(Self::COMMAND.as_bytes()).expect("it is in the table");
+        let args = [self.prefix, &[u8::from(self.may_write_all_keys)][..], self.position];
+        ShardQuery::Run(Request::of(command, self.db, Proto::Resp2, args.into_iter()), 0)
+    }
+
+    pub(crate) fn of(request: &Request) -> Option<StoreErasure<'_>> {
+        let args = request.args();
+        let erasure =
+            || StoreErasure { db: request.db, prefix: args.get(0), may_write_all_keys: args.get(1) == [1], position: args.get(2) };
+        (COMMANDS_BY_NUMBER[usize::from(request.command)].full_name == Self::COMMAND).then(erasure)
+    }
+}
+
+/// The response to a [`StoreErasure`].
+pub(crate) struct StoresErased {
+    /// Where to continue. Empty at the end.
+    pub(crate) next: Vec<u8>,
+    /// In the order of [`shards::stores::Tally::NAMES`].
+    pub(crate) counts: Vec<u64>,
+}
+
+impl StoresErased {
+    fn into_response(self) -> ShardResponse {
+        ShardResponse::Keys(vec![self.next, self.counts.iter().flat_map(|count| count.to_le_bytes()).collect()])
+    }
+
+    pub(crate) fn of(responses: &[ShardResponse]) -> StoresErased {
+        let [ShardResponse::Keys(parts)] = responses else { unreachable!("one worker was asked to erase") };
+        StoresErased { next: parts[0].clone(), counts: parts[1].as_chunks().0.iter().map(|count| u64::from_le_bytes(*count)).collect() }
+    }
 }
 
 /// The position of the continuous retention scan.

@@ -3,6 +3,7 @@
 use crate::exec::executor::Executor;
 use crate::mesh::scatter_gather::{CoreStats, DbStats, Population, ShardQuery, ShardResponse};
 use crate::mesh::slot_map::CoreId;
+use crate::namespaces::sweep::StoreErasure;
 use crate::net::connection::{Modes, Stalls};
 use crate::pubsub::ChannelKind;
 use crate::runtime::core::{Core, context};
@@ -17,7 +18,10 @@ impl<K: Kernel> Core<K> {
     /// Computes this core's response to a query.
     pub(crate) fn answer_query(&mut self, question: &ShardQuery) -> ShardResponse {
         match question {
-            ShardQuery::Run(request, now) => return self.run_everywhere(request, *now),
+            ShardQuery::Run(request, now) => match StoreErasure::of(request) {
+                Some(step) => return self.erase_stores(&step),
+                None => return self.run_everywhere(request, *now),
+            },
             ShardQuery::Stats => return ShardResponse::Stats(Box::new(self.stats())),
             ShardQuery::ResetStats => {
                 self.executor.metrics.reset();

@@ -1,5 +1,7 @@
 //! Databases with a name, limits and rules for how long their keys live.
 
+mod erasure;
+
 use simulation::{Client, Recipe, Value, World, check, play};
 use std::time::Duration;
 

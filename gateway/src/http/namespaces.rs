@@ -162,15 +162,17 @@ pub(super) struct Erased {
     keys: u64,
     /// Memory freed.
     memory_bytes: u64,
-    /// Whether the final scan found no key with the prefix.
+    /// Whether nothing with the prefix remains.
     is_complete: bool,
     /// Number of new snapshots after which no retained snapshot contains the keys. Backups are not affected.
     snapshots_until_gone: u64,
     /// Erased keys by data type.
     kinds: BTreeMap<String, u64>,
+    /// The counts for versioned keys, jobs and state machines, as in `NAMESPACE ERASE`. `left` counts what could not be erased.
+    services: BTreeMap<String, u64>,
 }
 
-/// Erase all keys with a prefix from a namespace.
+/// Erase the keys, versioned keys, jobs and state machines with a prefix from a namespace.
 #[utoipa::path(
     post, path = "/v1/erasures", tag = "operators", params(super::input::Scope), request_body = Erasure,
     responses((status = 200, description = "The keys were erased, at the namespace's durability level.", body = Erased))
@@ -187,6 +189,9 @@ pub(super) async fn erase(State(pool): State<Pool>, caller: Caller, JsonBody(wan
             "complete" => erased.is_complete = count > 0,
             "snapshots-until-gone" => erased.snapshots_until_gone = count,
             "passes" => {}
+            "versioned-keys" | "queues" | "jobs" | "instances" | "machines" | "compactions" | "left" | "skipped-stores" => {
+                erased.services.insert(name, count);
+            }
             _ => {
                 erased.kinds.insert(name, count);
             }

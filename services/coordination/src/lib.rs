@@ -8,6 +8,7 @@ mod commands;
 mod compare;
 mod counter;
 mod deletion;
+mod erase;
 mod kv;
 mod lease;
 mod lock;
@@ -21,6 +22,7 @@ use store::{Retention, Service};
 
 /// The service.
 pub const SERVICE: Service = Service::new("kv", commands::COMMANDS)
+    .on_erase(erase::erase)
     .retention(Retention { revisions: 100_000, age_ms: 0 })
     .on_deadline(|ctx, id| if id == deletion::PENDING { deletion::apply_slice(ctx) } else { lease::expire(ctx, id) })
     .raises_revision()

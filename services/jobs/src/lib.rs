@@ -5,6 +5,7 @@
 
 mod commands;
 mod cron;
+mod erase;
 mod job;
 mod layout;
 mod limits;
@@ -22,6 +23,7 @@ use store::Service;
 
 /// The service.
 pub const SERVICE: Service = Service::new("job", commands::COMMANDS)
+    .on_erase(erase::erase)
     .on_deadline(timers::fire)
     .deadline_allocates(memory::is_schedule)
     .on_resume(timers::extend_leases);

@@ -7,6 +7,7 @@ mod admin;
 mod batch;
 mod commands;
 mod definition;
+mod erase;
 mod graph;
 mod guard;
 mod history;
@@ -31,6 +32,7 @@ use store::{Context, Result, Retention, Service};
 
 /// The service.
 pub const SERVICE: Service = Service::new("sm", commands::COMMANDS)
+    .on_erase(erase::erase)
     .retention(Retention { revisions: 1_000_000, age_ms: 0 })
     .raises_revision()
     .on_deadline(on_deadline)

@@ -1,6 +1,7 @@
 //! How a service declares itself and its commands.
 
 use crate::limits::Allocation;
+use crate::stores::erase::EraseHook;
 use crate::{Args, Context, KeyRange, Result, Retention, Value};
 
 /// Runs a command. The arguments start after the command name.
@@ -45,6 +46,7 @@ pub struct Service {
     pub commands: &'static [Command],
     pub(crate) retention: Retention,
     pub(crate) on_deadline: DeadlineHook,
+    pub(crate) on_erase: Option<EraseHook>,
     pub(crate) deadline_allocates: fn(&mut Context<'_>, &[u8]) -> Result<bool>,
     pub(crate) on_resume: fn(&mut Context<'_>) -> Result<()>,
     pub(crate) raises_revision: bool,
@@ -60,6 +62,7 @@ impl Service {
             retention,
             on_deadline: |_, _| Ok(()),
             deadline_allocates: |_, _| Ok(false),
+            on_erase: None,
             on_resume: |_| Ok(()),
             raises_revision: false,
         }
@@ -90,6 +93,12 @@ impl Service {
     #[doc(hidden)]
     pub const fn raises_revision(self) -> Service {
         Service { raises_revision: true, ..self }
+    }
+
+    /// Sets the hook for `NAMESPACE ERASE`. Without one, its stores are reported as skipped.
+    #[doc(hidden)]
+    pub const fn on_erase(self, on_erase: EraseHook) -> Service {
+        Service { on_erase: Some(on_erase), ..self }
     }
 
     /// The full name of a command's store: `service` or `service/name`. Its hash slot decides which core owns the store.

@@ -1,5 +1,6 @@
 //! A shard's stores: runs commands and background work on them, and collects the effects to log.
 
+pub(crate) mod erase;
 mod floor;
 pub(crate) mod memory;
 

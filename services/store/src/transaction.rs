@@ -26,6 +26,8 @@ pub(crate) enum Op<'a> {
     Purge(u64),
     SetRetention(Retention),
     Destroy,
+    /// Removes the change at this position and the version that it replaced. Needs [`crate::FeatureLevel::V4`].
+    Forget(&'a [u8]),
     /// Later versioned writes of the transaction get the next revision.
     EndRevision,
     /// See [`crate::Context::delete_at`].
@@ -54,6 +56,7 @@ impl<'a> Op<'a> {
             Op::Purge(bytes) => put(8, &[], &[bytes]),
             Op::SetRetention(retention) => put(9, &[], &[retention.revisions, retention.age_ms]),
             Op::Destroy => put(10, &[], &[]),
+            Op::Forget(position) => put(32, &[position], &[]),
             Op::EndRevision => put(11, &[], &[]),
             Op::DeleteAt { key, revision, now } => put(20, &[key], &[revision, now]),
         }
@@ -76,6 +79,7 @@ impl<'a> Op<'a> {
             10 => Op::Destroy,
             11 => Op::EndRevision,
             20 => Op::DeleteAt { key: take_bytes(input, KEY_BYTES_MAX)?, revision: take_number(input)?, now: take_number(input)? },
+            32 => Op::Forget(take_bytes(input, KEY_BYTES_MAX)?),
             _ => return None,
         })
     }
@@ -143,6 +147,7 @@ impl<'a> Transaction<'a> {
             Op::ClearDeadline(id) => self.schedule(id, None),
             Op::Compact(revision) => self.store.header.compacted = revision.min(self.base.revision).max(self.store.compacted()),
             Op::Purge(bytes) => self.purge(bytes as usize),
+            Op::Forget(position) => self.forget(position),
             Op::SetRetention(retention) => self.store.header.retention = retention,
             Op::EndRevision if !self.written.is_empty() => self.ended.push(std::mem::take(&mut self.written)),
             Op::EndRevision | Op::Destroy => {}
@@ -197,6 +202,16 @@ impl<'a> Transaction<'a> {
             }
             budget = budget.saturating_sub(PURGE_COST_BYTES + freed);
         }
+    }
+
+    fn forget(&mut self, position: &[u8]) {
+        let changes = self.store.table(Table::Changes);
+        let Some(change) = changes.get(position).map(Change::of) else { return };
+        let replaced = history_key(change.key, change.revision);
+        let is_purged = (changes.len() - changes.iter_from(position).len()) < self.store.header.purged as usize;
+        self.store.header.purged -= u64::from(is_purged);
+        self.set(Table::History, replaced, None);
+        self.set(Table::Changes, position.to_vec(), None);
     }
 
     /// A purge budget that frees more than this transaction adds to the history. A change takes two purge steps.

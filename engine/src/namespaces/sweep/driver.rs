@@ -1,10 +1,12 @@
 //! Runs erasure and retention scans on this core's shard.
 
-use super::{Erased, KEYS_PER_STEP, RetentionScan};
+use super::{Erased, KEYS_PER_STEP, RetentionScan, StoreErasure, StoresErased};
+use crate::mesh::scatter_gather::ShardResponse;
 use crate::namespaces::ttl::Before;
 use crate::runtime::core::Core;
 use netio::Kernel;
 use shards::shard::Cursor;
+use shards::stores::{Erasure, Tally};
 use shards::wal::Lsn;
 use shards::{Db, Kind};
 
@@ -34,6 +36,26 @@ impl<K: Kernel> Core<K> {
         }
         self.executor.depends = until;
         erased
+    }
+
+    /// Erases a slice of a namespace's versioned stores. The response waits for the commit.
+    pub(crate) fn erase_stores(&mut self, step: &StoreErasure<'_>) -> ShardResponse {
+        let (mut erasure, mut next) = (Erasure::new(step.prefix, step.may_write_all_keys), Vec::new());
+        let has_stores = self.executor.shard.stores().bytes_of(step.db.0) > 0;
+        if self.may_write_stores() {
+            // Blocked watchers must see the previous slice's deletes before this one compacts them.
+            self.serve_store_waiters();
+            let now = self.now_ms();
+            let executor = &mut self.executor;
+            next = executor.shard.change_stores(|stores| stores.erase(step.db.0, &mut erasure, step.position, now));
+            executor.journal.record_stores(&executor.shard, now);
+            if has_stores {
+                executor.depends = executor.journal.park_until(executor.journal.ladder().level(step.db), executor.journal.last());
+            }
+        } else if has_stores {
+            erasure.count(Tally::Left, 1);
+        }
+        StoresErased { next, counts: erasure.counts().to_vec() }.into_response()
     }
 
     /// Gives the next keys the deadlines that the retention of their namespace wants: those written before there was such a rule, or elsewhere.

@@ -27,7 +27,7 @@ const NAMESPACE: &[Command] = &[
     Command::new("namespace|erase", 4, Engine)
         .about("server", "7.4.0", "O(n) in the keys of the namespace, a few at a time")
         .flags(FOR_OPERATORS)
-        .says("namespace prefix", "Deletes all keys with a prefix and returns a report."),
+        .says("namespace prefix", "Erases the keys, jobs and state machines with a prefix, and returns a report."),
     Command::new("namespace|help", 2, Engine)
         .about("server", "7.4.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])
