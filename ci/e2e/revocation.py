@@ -28,7 +28,8 @@ def assert_closed(client: resp.Client) -> None:
 def standalone(root: Path) -> None:
     flags = ["--http-port", "off", "--grpc-port", "off", "--cluster-ports", "off", "--set", "access-log-prefixes=patient:"]
     flags += ["--audit-log", str(root / "audit"), "--access-log", str(root / "access")]
-    with Server([COREWHEEL, "server"], cores=str(min(os.sched_getaffinity(0))), extra=flags) as old, old.client() as admin, old.client() as holder:
+    one_core = str(min(os.sched_getaffinity(0)))
+    with Server([COREWHEEL, "server"], cores=one_core, extra=flags) as old, old.client() as admin, old.client() as holder:
         admin.call("ACL", "SETUSER", "app", "on", "role=read-write")
         token = admin.call("ACL", "ADDTOKEN", "app", "ci")
         assert isinstance(holder.call("AUTH", token, ""), resp.Error)
