@@ -297,6 +297,11 @@ impl<W: Wake> Mesh<W> {
         oldest_ms
     }
 
+    /// Withdraws the announcements of later times. A core whose clock is still ahead renews them.
+    pub(crate) fn rewind_time(&self, time_ms: u64) {
+        self.sequencer.rewind(time_ms);
+    }
+
     /// The latest time that any core has announced.
     pub(crate) fn latest_time_ms(&self) -> u64 {
         self.sequencer.time_ms(self.sequencer.horizon())

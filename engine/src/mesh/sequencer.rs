@@ -30,7 +30,11 @@ const TIME_MS_MAX: u64 = 1 << 45;
 /// The last number assigned. Incremented per publication, not per request.
 #[derive(Default)]
 #[repr(align(128))]
-pub(super) struct Sequencer(AtomicU64);
+pub(super) struct Sequencer {
+    last: AtomicU64,
+    /// How far the time in a number is ahead of Unix time. Numbers never decrease, so rewinding the clock raises this instead.
+    offset_ms: AtomicU64,
+}
 
 /// A publication's position in the order.
 #[derive(Clone)]
@@ -44,17 +48,22 @@ impl Stamp {
 
 impl Sequencer {
     pub(super) fn horizon(&self) -> u64 {
-        self.0.load(SeqCst)
+        self.last.load(SeqCst)
     }
 
     /// Makes every later number carry at least this Unix time.
     pub(super) fn announce(&self, time_ms: u64) {
-        self.0.fetch_max(time_ms.min(TIME_MS_MAX) << COUNT_BITS, SeqCst);
+        self.last.fetch_max(time_ms.saturating_add(self.offset_ms.load(SeqCst)).min(TIME_MS_MAX) << COUNT_BITS, SeqCst);
     }
 
     /// The Unix time in a number or horizon.
     pub(super) fn time_ms(&self, number: u64) -> u64 {
-        number >> COUNT_BITS
+        (number >> COUNT_BITS).saturating_sub(self.offset_ms.load(SeqCst))
+    }
+
+    /// Makes the numbers so far carry at most this Unix time.
+    pub(super) fn rewind(&self, time_ms: u64) {
+        self.offset_ms.fetch_max((self.horizon() >> COUNT_BITS).saturating_sub(time_ms), SeqCst);
     }
 
     /// Call once all of the stamp's batches are visible to their receivers.
@@ -69,7 +78,7 @@ impl Sequencer {
         if current != SEALED {
             return current;
         }
-        let next = self.0.fetch_add(1, SeqCst) + 1;
+        let next = self.last.fetch_add(1, SeqCst) + 1;
         stamp.0.compare_exchange(SEALED, next, SeqCst, SeqCst).map_or_else(|assigned| assigned, |_| next)
     }
 }
@@ -89,6 +98,17 @@ mod tests {
         });
         assert!(numbers[0] < numbers[1] && numbers[1] < numbers[2]);
         assert_eq!(numbers.map(|number| sequencer.time_ms(number)), [7, 7, 9]);
+    }
+
+    #[test]
+    fn a_rewind_lowers_the_time_and_keeps_the_order() {
+        let sequencer = Sequencer::default();
+        sequencer.announce(9000);
+        let before = sequencer.horizon();
+        sequencer.rewind(5);
+        assert_eq!((sequencer.horizon(), sequencer.time_ms(before)), (before, 5));
+        sequencer.announce(6);
+        assert!(sequencer.horizon() > before && sequencer.time_ms(sequencer.horizon()) == 6);
     }
 
     #[test]

@@ -22,6 +22,7 @@ impl<K: Kernel> Core<K> {
     pub(crate) fn rewind_clock(&mut self) {
         self.now = self.kernel.now();
         self.entry_clock.rewind(self.now);
+        self.mesh.rewind_time(self.now.wall.0);
     }
 
     /// Reads the time for a new iteration.

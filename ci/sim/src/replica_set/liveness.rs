@@ -131,7 +131,9 @@ impl World {
         self.wait_until("the end of the problem", 500 * MS, |world| world.diagnosis(leader).problem.is_none())?;
         self.check_expiry(leader)?;
         self.crash(leader, true);
-        let successor = self.await_successor(leader, 2 * FAILOVER_NS_MAX)?;
+        self.nodes[leader].start_ns = u64::MAX;
+        let successor = self.await_successor(leader, FAILOVER_NS_MAX)?;
+        self.nodes[leader].start_ns = self.network.now_ns();
         self.check_expiry(successor)?;
         self.expect(successor, "MGET probe:gone probe:kept", "[nil \"1\"]")?;
         self.expect(successor, "HLEN probe:hash", ":1")
