@@ -100,6 +100,7 @@ ROUTES = {
     "GET /leaderz": (EVERYBODY, None),
     "GET /v1/cluster": ((*WHO_RUNS, OUTSIDE), None),
     "GET /v1/cluster/history": ((*WHO_RUNS, OUTSIDE), None),
+    "POST /v1/cluster/reset-clock": ((*WHO_RUNS, OUTSIDE), None),
     "POST /v1/cluster/transfer-leader": ((*WHO_RUNS, OUTSIDE), {}),
     "POST /v1/cluster/promote": ((*WHO_RUNS, OUTSIDE), {"member": "a"}),
     "POST /v1/cluster/remove": ((*WHO_RUNS, OUTSIDE), {"member": "a"}),

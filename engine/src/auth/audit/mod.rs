@@ -106,6 +106,7 @@ const TOLD_EXACTLY: &[&str] = &[
     "replicaset|promote",
     "replicaset|rebalance",
     "replicaset|remove",
+    "replicaset|reset-clock",
     "replicaset|transfer-leader",
     "replicaset|verify",
     "script|flush",
