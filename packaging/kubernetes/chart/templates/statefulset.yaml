@@ -92,7 +92,8 @@ spec:
             {{- end }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           startupProbe:
-            httpGet: {path: /readyz, port: http}
+            # A member may be unready because another one is down. Restarting it would not help.
+            httpGet: {path: {{ ternary "/livez" "/readyz" .Values.replicaSet.enabled }}, port: http}
             periodSeconds: 5
             failureThreshold: {{ div (add .Values.probes.startupSeconds 4) 5 }}
           readinessProbe:
