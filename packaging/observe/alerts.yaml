@@ -92,6 +92,20 @@ groups:
         annotations:
           summary: "The leader {{ $labels.instance }} cannot reach {{ $labels.peer }}"
           description: "Restart the node, or replace it and run `corewheel cluster remove`."
+      - alert: CorewheelMemberUnhealthy
+        expr: max by (job, peer, problem) (corewheel_raft_member_problem{problem!~"learner|lagging"}) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "The member {{ $labels.peer }} has the problem {{ $labels.problem }}"
+          description: "`corewheel status` on any node names the remedy. Do not restart other members meanwhile."
+      - alert: CorewheelMemberCatchingUp
+        expr: max by (job, peer) (corewheel_raft_member_problem{problem=~"learner|lagging"}) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The member {{ $labels.peer }} has not caught up with the leader"
+          description: "Check its disk, its CPU and its network. Do not restart other members meanwhile."
       - alert: CorewheelMemberLagging
         expr: corewheel_raft_member_lag_entries > 10000 and on (job, instance) corewheel_raft_is_leader == 1
         for: 5m

@@ -130,10 +130,14 @@ fn raft_info(status: &ClusterView, text: &mut Vec<u8>) {
     }
     for (index, Member { id, info, role, health, lag_entries, .. }) in status.members.iter().enumerate() {
         let (peer, role, health) = (&info.peer_address, name(role), name(health));
-        let problem = status.diagnosis.problems.get(id).map_or_else(|| "none".to_owned(), name);
+        let problem = problem_name(status, *id);
         let fields = format!("id={id},peer={peer},role={role},health={health},lag_entries={lag_entries},problem={problem}");
         let _ = write!(text, "replica_set_member{index}:{fields}\r\n");
     }
+}
+
+fn problem_name(view: &ClusterView, id: MemberId) -> String {
+    view.diagnosis.problems.get(&id).map_or_else(|| "none".to_owned(), name)
 }
 
 /// The name that an enum variant has in JSON.
@@ -141,7 +145,7 @@ fn name(variant: impl serde::Serialize) -> String {
     json!(variant).as_str().unwrap_or_default().to_owned()
 }
 
-pub(crate) fn metrics(status: &Status, out: &mut Scrape) {
+pub(crate) fn metrics(status: &ClusterView, out: &mut Scrape) {
     let ((alive, voters), counters) = (topology::voters(status), status.counters);
     let values = [
         (catalog::RAFT_IS_LEADER, u64::from(status.role == Role::Leader)),
@@ -169,6 +173,16 @@ pub(crate) fn metrics(status: &Status, out: &mut Scrape) {
     each(catalog::RAFT_MEMBER_UP, |member| (member.health == Health::Alive).into());
     each(catalog::RAFT_MEMBER_LAG_ENTRIES, |member| member.lag_entries.into());
     each(catalog::RAFT_MEMBER_SILENT_SECONDS, |member| Sample::Float(member.silent_ms as f64 / 1000.0));
+    let (mut problems, mut offsets) = (Vec::new(), Vec::new());
+    for member in &status.members {
+        let labels = vec![member.id.to_string(), member.info.peer_address.clone()];
+        let offset_ms = status.diagnosis.clock_offsets_ms.get(&member.id);
+        offsets.extend(offset_ms.map(|&ms| (labels.clone(), Sample::Float(ms as f64 / 1000.0))));
+        let has_problem = status.diagnosis.problems.contains_key(&member.id);
+        problems.push(([labels, vec![problem_name(status, member.id)]].concat(), Sample::from(has_problem)));
+    }
+    out.add_series(catalog::RAFT_MEMBER_PROBLEM, problems);
+    out.add_series(catalog::RAFT_MEMBER_CLOCK_OFFSET_SECONDS, offsets);
 }
 
 #[cfg(test)]

@@ -110,6 +110,9 @@ metrics! {
     RAFT_PEERS_REFUSED_TOTAL: Counter "corewheel_raft_peers_refused_total" [] "Peer connections refused.";
     RAFT_MESSAGES_DROPPED_TOTAL: Counter "corewheel_raft_messages_dropped_total" [] "Pub/sub messages that did not reach a peer.";
     RAFT_MEMBER_UP: Gauge "corewheel_raft_member_up" [member, peer] "1 if a member is alive, 0 if it is suspect or dead.";
+    RAFT_MEMBER_PROBLEM: Gauge "corewheel_raft_member_problem" [member, peer, problem] "1 if a member has the named problem; 0 for `none`.";
+    RAFT_MEMBER_CLOCK_OFFSET_SECONDS: Gauge "corewheel_raft_member_clock_offset_seconds" [member, peer]
+        "How far a member's system clock is ahead of this node's.";
     RAFT_MEMBER_LAG_ENTRIES: Gauge "corewheel_raft_member_lag_entries" [member, peer] "Committed entries that a member lacks.";
     RAFT_MEMBER_SILENT_SECONDS: Gauge "corewheel_raft_member_silent_seconds" [member, peer] "Time since a member last answered.";
     GROUP_UP: Gauge "corewheel_group_up" [group] "1 if this node can reach a group of its sharded cluster, and the group has a leader.";
