@@ -18,7 +18,7 @@ pub(crate) use authority::accept_url_authority;
 use crate::admission::Admission;
 use crate::pool::Pool;
 use crate::store::{Stores, pb};
-use axum::extract::{Request, State};
+use axum::extract::{RawQuery, Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
@@ -70,8 +70,8 @@ pub(crate) fn router(pool: &Pool, stores: Arc<Stores>, token_secret: Option<&[u8
         .with_state(Arc::new(api))
 }
 
-async fn health(State(api): State<Arc<Api>>) -> Response {
-    match api.members.check_health().await {
+async fn health(State(api): State<Arc<Api>>, RawQuery(query): RawQuery) -> Response {
+    match api.members.check_health().await.and(api.members.check_alarms(query.as_deref()).await) {
         Ok(()) => Json(json!({"health": "true", "reason": ""})).into_response(),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, Json(json!({"health": "false", "reason": reason}))).into_response(),
     }
@@ -132,7 +132,7 @@ async fn dispatch(api: &Arc<Api>, format: Format, request: Request) -> Result<Re
         "Resign" => unary!(request => concurrency::resign(store()?, request)),
         "MemberList" => unary!(pb::MemberListRequest {} => api.members.list(&parts)),
         "Status" => unary!(pb::StatusRequest {} => api.members.status(store()?)),
-        "Alarm" => unary!(request => members::alarms(request)),
+        "Alarm" => unary!(request => api.members.alarms(request)),
         "Authenticate" => unary!(request => api.auth.authenticate(&parts, request)),
         _ => Err(unimplemented()),
     }

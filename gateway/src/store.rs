@@ -88,6 +88,10 @@ impl Store {
         self.stores.open(self.caller.renewed(TIMEOUT))
     }
 
+    pub(crate) fn namespace(&self) -> &str {
+        &self.caller.namespace
+    }
+
     /// Runs a command that must not run twice.
     pub(crate) async fn call<T: FromReply>(&self, command: Command) -> Result<T, PoolError> {
         T::from_reply(self.send(command, false).await?)

@@ -131,6 +131,17 @@ impl<'a, K: Kernel> CommandContext<'a, K> {
         self.core.executor.quotas.take_one(db, self.core.now.monotonic)
     }
 
+    /// Whether writes that need memory are refused in a namespace or, given `None`, in the whole server.
+    pub(super) fn is_memory_full(&self, scope: Option<Db>) -> bool {
+        self.core.is_memory_full(scope)
+    }
+
+    /// The namespaces that refuse writes at their memory quota.
+    pub(super) fn full_namespaces(&self) -> impl Iterator<Item = Db> {
+        let limited = self.settings().namespaces.iter().filter(|namespace| namespace.bytes_max > 0);
+        limited.map(|namespace| namespace.db).filter(|db| self.is_memory_full(Some(*db)))
+    }
+
     /// Turns on per-stage timing of requests on this core.
     pub(super) fn time_requests(&mut self) {
         self.core.executor.times_requests = true;

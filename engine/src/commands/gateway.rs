@@ -240,6 +240,16 @@ pub(super) fn state<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Reques
     reply.status(ctx.shared().cluster_status().and_then(|status| report::not_ready(&status)).unwrap_or("OK"));
 }
 
+/// `GATEWAY FULL namespace`: whether writes to the namespace are refused for lack of memory.
+pub(super) fn is_full<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
+    let mut reply = Reply::new(out, request.proto);
+    if !ctx.connection().is_some_and(|conn| conn.is_gateway()) {
+        return reply.error(NOT_THE_GATEWAY);
+    }
+    let db = ctx.settings().db_meant(request.args().get(2));
+    reply.integer(i64::from(ctx.is_memory_full(None) || ctx.is_memory_full(db)));
+}
+
 /// `GATEWAY REPLICASET`: as `REPLICASET STATUS`, but null on a standalone server.
 pub(super) fn replica_set<K: Kernel>(ctx: &mut CommandContext<'_, K>, request: &Request, out: &mut Vec<u8>) {
     let mut reply = Reply::new(out, request.proto);

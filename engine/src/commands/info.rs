@@ -261,6 +261,8 @@ impl View {
             "mem_cluster_links": 0,
             "mem_aof_buffer": held.log,
             "memory_full_in_s": foretold(ctx.shared().outlook.memory_full_in_s(settings.memory_bytes_max.saturating_sub(self.usage.limited_bytes()))),
+            "memory_full": u8::from(ctx.is_memory_full(None)),
+            "memory_full_namespaces": ctx.full_namespaces().count(),
             "mem_history": pressure.history_bytes,
             "history_memory_compactions": pressure.history_compactions,
             "timers_deferred": pressure.deferred_timers,

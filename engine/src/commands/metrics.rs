@@ -124,6 +124,12 @@ fn collect_memory<K: Kernel>(ctx: &CommandContext<'_, K>, cores: &[CoreStats], o
     out.add(catalog::MEMORY_FULL_IN_SECONDS, forecast(ctx.shared().outlook.memory_full_in_s(available)));
     let evicts = ctx.settings().policy != Eviction::NoEviction;
     out.add(catalog::MEMORY_EVICTS, u8::from(evicts));
+    out.add(catalog::MEMORY_FULL, u8::from(ctx.is_memory_full(None)));
+    out.add(catalog::MEMORY_FULL_NAMESPACES, ctx.full_namespaces().count() as u64);
+    let pressure = ctx.shared().memory_pressure.stats();
+    out.add(catalog::HISTORY_BYTES, pressure.history_bytes as u64);
+    out.add(catalog::HISTORY_MEMORY_COMPACTIONS_TOTAL, pressure.history_compactions);
+    out.add(catalog::TIMERS_DEFERRED, pressure.deferred_timers as u64);
     let series = [
         ("records", usage.memory.records as u64),
         ("tables", (usage.memory.buckets + usage.memory.directories) as u64),

@@ -132,6 +132,7 @@ fn serve_of<K: Kernel>(name: &str) -> Option<CommandHandler<K>> {
         "gateway|as" => gateway::act_as,
         "gateway|backup" => gateway::back_up,
         "gateway|config" => gateway::configure,
+        "gateway|full" => gateway::is_full,
         "gateway|metrics" => gateway::tell_metrics,
         "gateway|open" => gateway::open,
         "gateway|replicaset" => gateway::replica_set,

@@ -2,7 +2,7 @@
 //!
 //! mimalloc purges only from inside allocation calls, so an idle server would otherwise keep freed memory indefinitely.
 
-use super::resident_bytes;
+use super::{available_bytes, resident_bytes};
 use crate::shared_state::SharedState;
 use mimalloc as _;
 use std::sync::Arc;
@@ -14,6 +14,11 @@ pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Waste is the minimum of this many samples, so that short-lived buffers start no defragmentation.
 const SAMPLE_COUNT: usize = 4;
 
+/// Above the first share of the available memory, samples are frequent. Above the second, defragmentation is urgent.
+const WATCHFUL_PERCENT: u64 = 85;
+const URGENT_PERCENT: u64 = 90;
+const WATCHFUL_INTERVAL: Duration = Duration::from_millis(50);
+
 // SAFETY: this matches the declaration in `mimalloc.h`, and any thread may call the function at any time.
 unsafe extern "C" {
     safe fn mi_collect(force: bool);
@@ -23,15 +28,17 @@ unsafe extern "C" {
 pub(crate) fn start(shared: &Arc<SharedState>) -> io::Result<()> {
     let shared = Arc::downgrade(shared);
     let run = move || {
-        let mut samples = [0; SAMPLE_COUNT];
+        let (mut samples, available) = ([0; SAMPLE_COUNT], available_bytes());
         while let Some(shared) = shared.upgrade() {
             // A forced purge also takes pages that were about to be reused, so it only follows defragmentation.
             mi_collect(shared.defrag.take_purge());
             samples.rotate_right(1);
-            samples[0] = resident_bytes().saturating_sub(shared.memory_bytes());
-            shared.defrag.publish_sample(samples.into_iter().min().unwrap_or(0));
+            let resident = resident_bytes();
+            samples[0] = resident.saturating_sub(shared.memory_bytes());
+            let is_urgent = resident > available / 100 * URGENT_PERCENT;
+            shared.defrag.publish_sample(if is_urgent { samples[0] } else { samples.into_iter().min().unwrap_or(0) }, is_urgent);
             drop(shared);
-            thread::sleep(SAMPLE_INTERVAL);
+            thread::sleep(if resident > available / 100 * WATCHFUL_PERCENT { WATCHFUL_INTERVAL } else { SAMPLE_INTERVAL });
         }
     };
     thread::Builder::new().name("purge".to_owned()).spawn(run).map(drop)

@@ -19,10 +19,16 @@ const PROGRESS_DIVISOR: u64 = 8;
 /// The longest pause between steps, so that a preempted step does not suspend the cycle.
 const PAUSE_NS_MAX: u64 = 50_000_000;
 
+/// When memory is about to run out, waste of one part in this many starts a cycle with this CPU share, whatever the thresholds.
+const URGENT_WASTE_DIVISOR: u64 = 50;
+const URGENT_CPU_PERCENT: u64 = 90;
+
 /// Process-wide inputs of all cores' schedulers.
 #[derive(Debug, Default)]
 pub(crate) struct DefragSignals {
     waste_bytes: AtomicU64,
+    /// The process holds nearly all available memory.
+    is_urgent: AtomicBool,
     /// The number of `MEMORY PURGE` commands so far.
     requests: AtomicU64,
     needs_purge: AtomicBool,
@@ -34,8 +40,9 @@ impl DefragSignals {
         self.requests.fetch_add(1, Relaxed);
     }
 
-    pub(super) fn publish_sample(&self, waste_bytes: u64) {
+    pub(super) fn publish_sample(&self, waste_bytes: u64, is_urgent: bool) {
         self.waste_bytes.store(waste_bytes, Relaxed);
+        self.is_urgent.store(is_urgent, Relaxed);
     }
 
     pub(super) fn take_purge(&self) -> bool {
@@ -94,8 +101,11 @@ impl Defragmenter {
         }
         self.baseline_bytes = self.baseline_bytes.min(waste_bytes);
         let is_requested = requests != self.requests_seen;
-        let effort = if is_requested {
-            Some(settings.cpu_percent_max)
+        let is_urgent =
+            settings.is_enabled && signals.is_urgent.load(Relaxed) && waste_bytes - self.baseline_bytes > used_bytes / URGENT_WASTE_DIVISOR;
+        let cpu_percent_max = if is_urgent { settings.cpu_percent_max.max(URGENT_CPU_PERCENT) } else { settings.cpu_percent_max };
+        let effort = if is_requested || is_urgent {
+            Some(cpu_percent_max)
         } else {
             cpu_percent(settings, waste_bytes - self.baseline_bytes, used_bytes)
         };
@@ -105,7 +115,7 @@ impl Defragmenter {
                 self.finish(now);
                 self.settling = None;
             }
-            (Some(cycle), _) => cycle.cpu_percent = cycle.cpu_percent.max(effort.unwrap_or(0)).min(settings.cpu_percent_max),
+            (Some(cycle), _) => cycle.cpu_percent = cycle.cpu_percent.max(effort.unwrap_or(0)).min(cpu_percent_max),
             (None, Some(cpu_percent)) if is_requested || self.settling.is_none() => {
                 shard.defrag_begin();
                 self.requests_seen = requests;
@@ -156,4 +166,21 @@ fn cpu_percent(settings: &DefragSettings, waste_bytes: u64, used_bytes: u64) -> 
     let range = settings.waste_percent_upper.saturating_sub(settings.waste_percent_lower).max(1);
     let percent = settings.cpu_percent_min + settings.cpu_percent_max.saturating_sub(settings.cpu_percent_min) * above / range;
     (settings.is_enabled && waste_bytes > settings.waste_bytes_ignored).then_some(percent.min(settings.cpu_percent_max))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use shards::{KeySeed, ShardConfig};
+
+    #[test]
+    fn little_waste_starts_a_fast_cycle_only_when_memory_is_about_to_run_out() {
+        for (is_enabled, is_urgent, expected) in [(true, false, 0), (true, true, URGENT_CPU_PERCENT), (false, true, 0)] {
+            let mut shard = Shard::new(ShardConfig { key_seed: KeySeed::new(1), chance_seed: 1, db_count: 1 });
+            let (mut defrag, signals, now) = (Defragmenter::default(), DefragSignals::default(), MonotonicNs(0));
+            signals.publish_sample(20 << 20, is_urgent);
+            defrag.plan(&mut shard, &DefragSettings { is_enabled, ..DefragSettings::default() }, &signals, 400 << 20, now);
+            assert_eq!(defrag.stats(&shard, now).cpu_percent, expected);
+        }
+    }
 }

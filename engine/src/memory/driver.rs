@@ -1,5 +1,6 @@
 //! Sums this core's memory, evicts on behalf of other cores, and runs defragmentation steps.
 
+use super::pressure::Scope;
 use super::{CLIENT_BYTES_LARGE, MemoryUsage};
 use crate::exec::executor::Executor;
 use crate::mesh::channels::Channel;
@@ -20,10 +21,20 @@ impl<K: Kernel> Core<K> {
     /// Publishes this core's usage and renews the allowances of its stores. `is_urgent` after a change of settings.
     pub(crate) fn update_memory_pressure(&mut self, is_urgent: bool) {
         if self.transfer.is_at_hand() {
-            let (Executor { shard, settings, quotas, .. }, pressure) = (&mut self.executor, &self.shared.memory_pressure);
-            pressure.update(self.id, shard, self.memory.overhead_bytes, settings, self.now.monotonic, is_urgent);
-            quotas.reserves().retain(|scope| pressure.is_over_limit(scope, settings));
+            let Executor { shard, settings, .. } = &mut self.executor;
+            self.shared.memory_pressure.update(self.id, shard, self.memory.overhead_bytes, settings, self.now.monotonic, is_urgent);
+            self.executor.quotas.reserves().retain(|scope| self.free_bytes(scope).is_some_and(|free| free < 0));
         }
+    }
+
+    /// Whether writes that need memory are refused in a scope. A follower tells what its leader does with the same data.
+    pub(crate) fn is_memory_full(&self, scope: Scope) -> bool {
+        self.shared.memory_pressure.is_full(scope, &self.executor.settings, self.free_bytes(scope).map(|free| free.max(0) as usize))
+    }
+
+    /// The memory left in a scope on all cores, negative above its limit. `None` if this node enforces no limit on it.
+    fn free_bytes(&self, scope: Scope) -> Option<isize> {
+        scope.map_or_else(|| self.executor.shard.free_bytes_under_limit(), |db| self.executor.quotas.free_bytes(db))
     }
 
     /// What this core holds beside its shard.

@@ -4,6 +4,7 @@
 //! [stores](shards::stores::Stores::set_allowances) enforce. A *scope* is the server under `maxmemory`, or a namespace under its quota.
 
 use crate::config::settings::Settings;
+use crate::config::settings::extended::Extended;
 use crate::mesh::slot_map::CoreId;
 use netio::MonotonicNs;
 use shards::stores::Allowance;
@@ -13,14 +14,16 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// History and timers leave this fraction of a limit free, so that buffers can grow without evicting keys.
 const MARGIN_DIVISOR: usize = 16;
-/// History may take between these fractions of a limit. The smaller one lets watchers keep up on a full server.
+/// History may always take this fraction of a limit, so that watchers can keep up on a full server.
 const HISTORY_MIN_DIVISOR: usize = 64;
-const HISTORY_MAX_DIVISOR: usize = 4;
 /// Without free memory, timers may add this fraction of a limit. One namespace gets half of what the others leave of the server's.
 const OVERDRAFT_DIVISOR: usize = 32;
 /// A scope counts as full this close to its limit, so that the state does not flap with the size of buffers.
 const FULL_DIVISOR: usize = 256;
 const FULL_BYTES_MAX: usize = 256 << 10;
+
+/// The largest share of a limit that history may take.
+pub(crate) const HISTORY_PERCENT_MAX: Extended = Extended { name: "history-max-percent", default: "25" };
 
 const PLAN_INTERVAL_NS: u64 = 50_000_000;
 /// The minimum time between two warnings of one kind.
@@ -96,13 +99,13 @@ impl MemoryPressure {
         let namespaces = state.allowances.iter().filter_map(|(scope, allowance)| Some((scope.as_ref()?.0, *allowance))).collect();
         let server = state.allowances.get(&None).copied().unwrap_or(Allowance::UNLIMITED);
         drop(state);
-        let uncharged_max = limit_of(None, settings).map_or(0, |limit| limit / HISTORY_MAX_DIVISOR);
+        let uncharged_max = limit_of(None, settings).map_or(0, |limit| limit * HISTORY_PERCENT_MAX.get::<usize>(settings) / 100);
         shard.change_stores(|stores| stores.set_allowances(server, namespaces, uncharged_max));
     }
 
-    /// Whether a scope exceeded its limit at the last tick.
-    pub(crate) fn is_over_limit(&self, scope: Scope, settings: &Settings) -> bool {
-        limit_of(scope, settings).zip(self.lock().totals.get(&scope)).is_some_and(|(limit, total)| total.charged_bytes > limit)
+    /// Whether a scope is at its limit with nothing to evict. `free_bytes` replaces the figure of the last tick, if the caller has one.
+    pub(crate) fn is_full(&self, scope: Scope, settings: &Settings, free_bytes: Option<usize>) -> bool {
+        self.lock().is_full(scope, settings, free_bytes)
     }
 
     pub(crate) fn stats(&self) -> PressureStats {
@@ -130,10 +133,10 @@ impl State {
             total.can_evict |= usage.can_evict;
         }
         // A core may spend its part of one plan in two ticks, because the next plan may not have seen the first.
-        let parts = 2 * self.cores.len();
-        let server = limit_of(None, settings).map_or(Allowance::UNLIMITED, |limit| self.totals[&None].allowance(limit));
+        let (parts, history_percent) = (2 * self.cores.len(), HISTORY_PERCENT_MAX.get(settings));
+        let server = limit_of(None, settings).map_or(Allowance::UNLIMITED, |limit| self.totals[&None].allowance(limit, history_percent));
         let allowances = self.totals.iter().map(|(scope, usage)| {
-            let own = limit_of(*scope, settings).map_or(Allowance::UNLIMITED, |limit| usage.allowance(limit));
+            let own = limit_of(*scope, settings).map_or(Allowance::UNLIMITED, |limit| usage.allowance(limit, history_percent));
             let of_server = if scope.is_some() { server.timer_bytes.saturating_sub(usage.overdraft_bytes) } else { usize::MAX };
             (*scope, Allowance::new(own.history_bytes, own.timer_bytes.min(of_server) / parts, own.free_bytes / parts))
         });
@@ -174,9 +177,10 @@ impl State {
 
 impl Usage {
     /// What all cores together may use under `limit`.
-    fn allowance(&self, limit: usize) -> Allowance {
+    fn allowance(&self, limit: usize, history_percent: usize) -> Allowance {
         let free_bytes = (limit - limit / MARGIN_DIVISOR).saturating_sub(self.charged_bytes);
-        let history_bytes = free_bytes.saturating_sub(self.overdraft_bytes).clamp(limit / HISTORY_MIN_DIVISOR, limit / HISTORY_MAX_DIVISOR);
+        let history_bytes =
+            free_bytes.saturating_sub(self.overdraft_bytes).max(limit / HISTORY_MIN_DIVISOR).min(limit * history_percent / 100);
         let timer_bytes = (free_bytes + limit / OVERDRAFT_DIVISOR).saturating_sub(self.overdraft_bytes);
         Allowance::new(fair_share(history_bytes, self.histories.clone()), timer_bytes, free_bytes)
     }
@@ -235,7 +239,7 @@ mod tests {
 
     #[test]
     fn history_yields_to_data_down_to_its_minimum() {
-        let allowance = |charged_bytes| Usage { charged_bytes, ..Usage::default() }.allowance(6400);
+        let allowance = |charged_bytes| Usage { charged_bytes, ..Usage::default() }.allowance(6400, 25);
         assert_eq!(allowance(0), Allowance::new(1600, 6200, 6000));
         assert_eq!(allowance(5500), Allowance::new(500, 700, 500));
         assert_eq!(allowance(6400), Allowance::new(100, 200, 0));

@@ -12,27 +12,29 @@ use shards::command::{Command, Flags};
 use shards::stores::{Allocation, ServiceCommand};
 use shards::wire::Args;
 use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
 
 const RESERVE_DIVISOR: usize = 16;
 /// The server's usage includes buffers, which vary by more than a small limit's reserve.
 const SERVER_RESERVE_BYTES_MIN: usize = 1 << 20;
 const NAMESPACE_RESERVE_BYTES_MIN: usize = 64 << 10;
 
-/// The limit and the smallest excess of each scope that is over its limit.
+/// The limit and the smallest excess of each scope that is over its limit. All cores share it.
 #[derive(Debug, Default)]
-pub(crate) struct Reserves(BTreeMap<Scope, (usize, usize)>);
+pub(crate) struct Reserves(Mutex<BTreeMap<Scope, (usize, usize)>>);
 
 impl Reserves {
     /// Whether a scope that exceeds `limit` by `excess` bytes has used up its reserve.
-    pub(crate) fn is_exhausted(&mut self, scope: Scope, limit: usize, excess: usize) -> bool {
-        let (known_limit, excess_min) = self.0.entry(scope).or_insert((limit, excess));
+    pub(crate) fn is_exhausted(&self, scope: Scope, limit: usize, excess: usize) -> bool {
+        let mut scopes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (known_limit, excess_min) = scopes.entry(scope).or_insert((limit, excess));
         *excess_min = if std::mem::replace(known_limit, limit) == limit { excess.min(*excess_min) } else { excess };
         excess - *excess_min > reserve_bytes(scope, limit)
     }
 
     /// Forgets the scopes that are within their limit again.
-    pub(crate) fn retain(&mut self, is_over_limit: impl Fn(Scope) -> bool) {
-        self.0.retain(|scope, _| is_over_limit(*scope));
+    pub(crate) fn retain(&self, is_over_limit: impl Fn(Scope) -> bool) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|scope, _| is_over_limit(*scope));
     }
 }
 
@@ -74,7 +76,7 @@ impl Executor {
         self.namespace_reserve_error(db, owner, now)
     }
 
-    fn is_reserve_exhausted(&mut self) -> bool {
+    fn is_reserve_exhausted(&self) -> bool {
         let excess = self.shard.free_bytes_under_limit().map_or(0, |free| free.min(0).unsigned_abs());
         self.quotas.reserves().is_exhausted(None, self.settings.memory_bytes_max as usize, excess)
     }

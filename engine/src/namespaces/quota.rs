@@ -26,12 +26,15 @@ struct Use {
 
 /// The usage of each limited namespace by each worker, shared by all workers.
 #[derive(Debug, Default)]
-pub struct Uses(Mutex<HashMap<Db, Box<[Use]>>>);
+pub struct Uses {
+    by_db: Mutex<HashMap<Db, Box<[Use]>>>,
+    reserves: Reserves,
+}
 
 impl Uses {
     /// Looks at what all cores use of a namespace, and changes it.
     fn with<R>(&self, db: Db, core_count: u16, look: impl FnOnce(&mut [Use]) -> R) -> R {
-        let mut uses = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut uses = self.by_db.lock().unwrap_or_else(PoisonError::into_inner);
         look(uses.entry(db).or_insert_with(|| vec![Use::default(); usize::from(core_count)].into()))
     }
 }
@@ -54,7 +57,6 @@ pub struct Quotas {
     is_abroad: bool,
     /// Times that clients had to wait, and writes that were refused, by namespace.
     counts: Vec<Counts>,
-    reserves: Reserves,
 }
 
 /// How often requests were throttled or rejected.
@@ -85,6 +87,8 @@ pub struct Quota {
     run_len: usize,
     /// When its part of keys and memory was last looked at, by the entry clock.
     shared_ms: u64,
+    /// The namespace's memory on this core at that time.
+    shared_bytes: u64,
     /// Keys have come from other cores since then, or have gone there and left room that is not this core's any more.
     has_moved: bool,
 }
@@ -102,7 +106,6 @@ impl Default for Quotas {
             waiting: 0,
             is_abroad: false,
             counts: Vec::new(),
-            reserves: Reserves::default(),
         }
     }
 }
@@ -135,6 +138,7 @@ impl Quotas {
                 called: 0,
                 run_len: 1,
                 shared_ms: 0,
+                shared_bytes: 0,
                 has_moved: false,
             };
             self.uses.with(namespace.db, self.core_count, |uses| uses[usize::from(self.core.0)].clients = clients(namespace.db));
@@ -308,15 +312,18 @@ impl Quotas {
             Ok(()) => return Ok(()),
             Err(full) => full,
         };
-        if self.look_again(shard, db, now_ms, |quota| quota.shared_ms != now_ms) && shard.make_room_in(db, keys_new, now_ms).is_ok() {
+        // A burst on one core can use up its part several times in a millisecond.
+        let bytes = shard.bytes_of_db(db) as u64;
+        let is_due = |quota: &Quota| quota.shared_ms != now_ms || (full == Full::Memory && bytes > quota.shared_bytes);
+        if self.look_again(shard, db, now_ms, is_due) && shard.make_room_in(db, keys_new, now_ms).is_ok() {
             return Ok(());
         }
         Err(full)
     }
 
     /// The reserves of the server and the namespaces.
-    pub(crate) fn reserves(&mut self) -> &mut Reserves {
-        &mut self.reserves
+    pub(crate) fn reserves(&self) -> &Reserves {
+        &self.uses.reserves
     }
 
     /// The memory left under a namespace's quota on all cores, negative above it. `None` if no quota is enforced.
@@ -404,7 +411,7 @@ impl Quota {
         let part = |max: u64, own: u64, all: u64| (max > 0).then(|| part_of(max, own, all, u64::from(core_count)));
         self.keys_max = part(self.limits.keys_max, keys, all_keys);
         self.bytes_max = part(self.limits.bytes_max, bytes, all_bytes);
-        (self.shared_ms, self.has_moved) = (now_ms, false);
+        (self.shared_ms, self.shared_bytes, self.has_moved) = (now_ms, bytes, false);
     }
 }
 

@@ -35,6 +35,8 @@ fn made<'a>(command: &Command, args: Args<'a>, db: Db) -> Vec<KeyAt<'a>> {
     let mut keys = written(command, args, db, other_db(command, args));
     // What it takes a member from must be there.
     keys.retain(|(_, key)| command.name != "smove" || *key == args.get(2));
+    // `MOVE` only takes from its own namespace.
+    keys.retain(|(of, _)| command.name != "move" || *of != db);
     keys
 }
 
@@ -63,10 +65,10 @@ impl Executor {
             return self.reject(job, why, out, started_ns, clock);
         }
         let (ruled, changes_before) = (self.keys_ruled(job, command), self.shard.changes());
-        let large_bytes = self.large_bytes_written(job, command);
+        let large_bytes = self.large_bytes_named(job, command);
         let ended_ns = self.run_plainly(job, out, started_ns, clock);
         if self.shard.changes() != changes_before {
-            let large_bytes_after = self.large_bytes_written(job, command);
+            let large_bytes_after = self.large_bytes_named(job, command);
             self.shard.note_large_change(job.db, large_bytes, large_bytes_after);
             if !ruled.is_empty() {
                 self.time_keys(&ruled, job, command.name == "persist");
@@ -75,13 +77,16 @@ impl Executor {
         ended_ns
     }
 
-    /// The memory of the large collections that a command may write in its own namespace, if that has a memory quota.
-    fn large_bytes_written(&self, job: &Job<'_>, command: &Command) -> usize {
+    /// The memory of the large collections that a command names in its own namespace, if that has a memory quota.
+    fn large_bytes_named(&self, job: &Job<'_>, command: &Command) -> usize {
         if !self.shard.has_larges() || self.settings.namespaces.get(job.db).is_none_or(|namespace| namespace.bytes_max == 0) {
             return 0;
         }
-        let keys = written(command, job.args, job.db, other_db(command, job.args)).into_iter().filter(|(db, _)| *db == job.db);
-        keys.map(|(db, key)| self.shard.large_bytes_of(db, key, job.now)).sum()
+        // Not only the written keys: `XREADGROUP` declares its keys as read, and grows their consumer groups.
+        let mut keys: Vec<&[u8]> = keys_of(command, job.args).map(|index| job.args.get(index)).collect();
+        keys.sort_unstable();
+        keys.dedup();
+        keys.iter().map(|key| self.shard.large_bytes_of(job.db, key, job.now)).sum()
     }
 
     /// Why a write that may use its namespace's [reserve](crate::memory::reserve) is refused.

@@ -1,5 +1,7 @@
 //! What clients may make the server hold: input that arrives faster than it runs, lines nobody reads, clients beyond the limit.
 
+mod memory_limits;
+
 use netio::sim::SimOptions;
 use simulation::{Client, Recipe, World};
 use std::time::Duration;

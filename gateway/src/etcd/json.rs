@@ -52,6 +52,7 @@ impl Schema {
     pub(super) fn load() -> Schema {
         let mut schema = Schema::default();
         for file in FileDescriptorSet::decode(DESCRIPTORS).expect("the built-in descriptors are valid").file {
+            schema.enums.extend(file.enum_type.iter().map(|own| (format!(".{}.{}", file.package(), own.name()), own.value.clone())));
             for message in &file.message_type {
                 let name = format!(".{}.{}", file.package(), message.name());
                 schema.enums.extend(message.enum_type.iter().map(|nested| (format!("{name}.{}", nested.name()), nested.value.clone())));

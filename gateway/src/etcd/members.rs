@@ -5,6 +5,7 @@ use super::error::Error;
 use crate::answer;
 use crate::caller::TlsInfo;
 use crate::pool::{Pool, PoolError};
+use crate::store::pb::alarm_request::AlarmAction;
 use crate::store::{Store, pb};
 use axum::http::header::HOST;
 use axum::http::request::Parts;
@@ -16,6 +17,8 @@ use tonic::Status;
 
 /// How long the IDs and the term in response headers are cached.
 const HEADER_TTL: Duration = Duration::from_secs(1);
+
+const DEFAULT_NAMESPACE: &str = "0";
 
 /// The cluster ID, member ID and term of a standalone server.
 const STANDALONE: pb::ResponseHeader = pb::ResponseHeader { cluster_id: 1, member_id: 1, raft_term: 1, revision: 0 };
@@ -108,11 +111,13 @@ impl Members {
 
     pub(super) async fn status(&self, store: Store) -> Result<pb::StatusResponse, Error> {
         let status = store.status().await?;
+        let alarm = self.alarm(store.namespace()).await?;
         let standalone = pb::StatusResponse {
             header: pb::header(status.revision),
             version: VERSION.to_owned(),
             db_size: status.bytes,
             db_size_in_use: status.bytes,
+            errors: alarm.map(|alarm| format!("memberID:{} alarm:NOSPACE ", alarm.member_id)).into_iter().collect(),
             leader: STANDALONE.member_id,
             raft_term: STANDALONE.raft_term,
             ..Default::default()
@@ -141,13 +146,33 @@ impl Members {
         let state = self.pool.ask_as_gateway(&["GATEWAY", "STATE"]).await.and_then(answer::text).map_err(|error| error.to_string())?;
         if state == "OK" { Ok(()) } else { Err(state) }
     }
-}
 
-/// Health checks list the alarms. There never are any: writes resume by themselves when space is freed.
-pub(super) async fn alarms(request: pb::AlarmRequest) -> Result<pb::AlarmResponse, Error> {
-    match request.action() {
-        pb::alarm_request::AlarmAction::Get => Ok(pb::AlarmResponse::default()),
-        _ => Err(Status::unimplemented("Corewheel has no alarms to change").into()),
+    /// Fails with etcd's reason while the default namespace has an alarm, unless the URL's `query` excludes it.
+    pub(super) async fn check_alarms(&self, query: Option<&str>) -> Result<(), String> {
+        let is_excluded = query.unwrap_or_default().split('&').any(|parameter| parameter == "exclude=NOSPACE");
+        let alarm = if is_excluded { None } else { self.alarm(DEFAULT_NAMESPACE).await.map_err(|error| error.to_string())? };
+        alarm.map_or(Ok(()), |_| Err("ALARM NOSPACE".to_owned()))
+    }
+
+    /// Needs no credentials, so it covers only the default namespace. An alarm ends by itself when memory is freed.
+    pub(super) async fn alarms(&self, request: pb::AlarmRequest) -> Result<pb::AlarmResponse, Error> {
+        let alarms = Vec::from_iter(self.alarm(DEFAULT_NAMESPACE).await?);
+        match request.action() {
+            AlarmAction::Activate => Err(Status::unimplemented("Corewheel raises alarms only by itself").into()),
+            AlarmAction::Deactivate if !alarms.is_empty() => {
+                Err(Status::failed_precondition("memory is still full; the alarm ends by itself when memory is freed").into())
+            }
+            AlarmAction::Get | AlarmAction::Deactivate => Ok(pb::AlarmResponse { header: None, alarms }),
+        }
+    }
+
+    /// `NOSPACE`, while writes to the namespace are refused for lack of memory.
+    async fn alarm(&self, namespace: &str) -> Result<Option<pb::AlarmMember>, PoolError> {
+        if answer::integer(self.pool.ask_as_gateway(&["GATEWAY", "FULL", namespace]).await?)? == 0 {
+            return Ok(None);
+        }
+        let member_id = self.header(0).await.unwrap_or_default().member_id;
+        Ok(Some(pb::AlarmMember { member_id, alarm: pb::AlarmType::Nospace.into() }))
     }
 }
 

@@ -38,6 +38,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     ),
     Command::write("kv.txn", -1, txn::execute)
         .checks_keys_with("LEASE")
+        .allocation(txn::allocation)
         .keys(|args, accesses| Txn::parse(args).map(|txn| txn.accesses(accesses)))
         .docs(TXN, "Compares versioned keys, then runs one of two lists of operations atomically.", SCAN),
     Command::read("kv.txn_ro", -1, txn::execute_read_only).keys(|args, accesses| Txn::parse(args).map(|txn| txn.accesses(accesses))).docs(

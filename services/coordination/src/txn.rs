@@ -6,6 +6,7 @@ use crate::deletion;
 use crate::kv::{Delete, Get, Operation, Put};
 use crate::range::Range;
 use std::collections::BTreeSet;
+use store::limits::Allocation;
 use store::{Access, Accesses, Args, Context, Error, KeyRange, Result, Value, array};
 
 /// The most comparisons or operations in one list. As in etcd, a nested transaction gets what its parent leaves.
@@ -20,6 +21,11 @@ pub(crate) fn execute(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Valu
 
 pub(crate) fn execute_read_only(ctx: &mut Context<'_>, args: &mut Args<'_>) -> Result<Value> {
     run(ctx, &Txn::parse(args)?, false)
+}
+
+/// As in etcd, a transaction needs memory if either branch has a put.
+pub(crate) fn allocation(args: &mut Args<'_>) -> Result<Allocation> {
+    Ok(if Txn::parse(args)?.validate(LIST_LEN_MAX)?.puts.is_empty() { Allocation::None } else { Allocation::Full })
 }
 
 fn run(ctx: &mut Context<'_>, txn: &Txn<'_>, may_write: bool) -> Result<Value> {

@@ -9,6 +9,7 @@ use super::{
     number, parse_bytes, read_keys,
 };
 use crate::auth::audit::key_filter::KeyFilter;
+use crate::memory::pressure::HISTORY_PERCENT_MAX;
 use crate::net::tls::ClientCertificates;
 use netio::Listen;
 use shards::events::Classes;
@@ -211,6 +212,13 @@ pub static SETTINGS: &[Setting] = &[
         kind: Switch,
         get: |s| yes(s.hides_user_data),
         set: Some(|s, text| keep(&mut s.hides_user_data, text == "yes")),
+    },
+    Setting {
+        name: "history-max-percent",
+        summary: "Share of maxmemory, or of a namespace's quota, that the history of versioned keys and state machines may take.",
+        kind: Count(1, 90, "percent"),
+        get: |s| HISTORY_PERCENT_MAX.text(s).to_owned(),
+        set: Some(|s, text| HISTORY_PERCENT_MAX.store(s, text)),
     },
     Setting {
         name: "hll-sparse-max-bytes",

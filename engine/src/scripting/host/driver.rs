@@ -7,7 +7,7 @@ use crate::auth::Caller;
 use crate::auth::audit::events::record_script_call;
 use crate::auth::audit::is_told;
 use crate::commands::{debug_in_script, tell_time};
-use crate::exec::executor::OUT_OF_MEMORY;
+use crate::exec::executor::{MAY_ALLOCATE, OUT_OF_MEMORY};
 use crate::mesh::slot_map::CoreId;
 use crate::psync::replica::state::READ_ONLY;
 use crate::pubsub::Publication;
@@ -393,8 +393,15 @@ impl<K: Kernel> ScriptHost<'_, K> {
             self.footing.error = why.to_vec();
             return Answer::Done;
         }
-        // One that has written is not left half done for want of memory.
+        // A script that has written is not left half done for lack of memory, unless it exhausts the reserve too.
         let granted = self.footing.flags.allow_oom || self.footing.has_written;
+        if command.flags.has_any(if granted { MAY_ALLOCATE } else { Flags::MAY_GROW })
+            && let Some(why) = self.core.reserve_error(request, self.loans, self.now)
+        {
+            reply.extend_from_slice(why);
+            self.footing.error = why.to_vec();
+            return Answer::Done;
+        }
         if let Some(reads) = &mut self.footing.reads {
             reads.record_read(request);
             reads.record_write(request);

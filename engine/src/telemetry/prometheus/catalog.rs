@@ -63,6 +63,12 @@ metrics! {
     MEMORY_FULL_IN_SECONDS: Gauge "corewheel_memory_full_in_seconds" []
         "Time until maxmemory is reached at the last hour's growth rate; infinite without growth.";
     MEMORY_EVICTS: Gauge "corewheel_memory_evicts" [] "1 if an eviction policy is enabled.";
+    MEMORY_FULL: Gauge "corewheel_memory_full" [] "1 if maxmemory is reached and no key can be evicted.";
+    MEMORY_FULL_NAMESPACES: Gauge "corewheel_memory_full_namespaces" [] "Namespaces at their memory quota with no key to evict.";
+    HISTORY_BYTES: Gauge "corewheel_history_bytes" [] "History of versioned keys and state machines that may be compacted to free memory.";
+    HISTORY_MEMORY_COMPACTIONS_TOTAL: Counter "corewheel_history_memory_compactions_total" []
+        "Compactions for lack of memory, counted at most ten times per second and store.";
+    TIMERS_DEFERRED: Gauge "corewheel_timers_deferred" [] "State machine timeouts and cron schedules that wait for memory.";
     MEMORY_BYTES: Gauge "corewheel_memory_bytes" [of] "Memory usage by component.";
     KEYS: Gauge "corewheel_keys" [namespace] "Keys per namespace.";
     KEYS_WITH_DEADLINE: Gauge "corewheel_keys_with_deadline" [namespace] "Keys with an expiry time.";

@@ -85,6 +85,11 @@ const GATEWAY: &[Command] = &[
             "(GET pattern [pattern...] | SET name value [name value...])",
             "Reads and changes settings on behalf of the user who started the server.",
         ),
+    Command::new("gateway|full", 3, Engine)
+        .about("connection", "7.4.0", "O(1)")
+        .flags(FOR_GATEWAY)
+        .categories(&[Category::Connection])
+        .says("namespace", "Reports whether writes to a namespace are refused for lack of memory."),
     Command::new("gateway|help", 2, Engine)
         .about("connection", "7.4.0", "O(1)")
         .flags(&[Flags::LOADING, Flags::STALE])

@@ -35,6 +35,7 @@ pub(super) const COMMANDS: &[Command] = &{
 const fn row(group: &'static str, command: &store::Command) -> Command {
     let access = match (command.writes, command.allows_oom) {
         (true, false) => Flags::WRITE.and(Flags::DENYOOM),
+        (true, true) if command.has_varying_allocation() => Flags::WRITE.and(Flags::MAY_GROW),
         (true, true) => Flags::WRITE,
         (false, _) => Flags::READONLY,
     };
