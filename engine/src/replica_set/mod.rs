@@ -106,6 +106,10 @@ impl ReplicaSet {
         self.initial_snapshot.get_or_init(|| dir);
     }
 
+    pub(crate) fn initial_snapshot(&self) -> Option<&str> {
+        self.initial_snapshot.get().map(String::as_str)
+    }
+
     /// Lets the replication shard open its log, once the data directory is locked.
     pub(crate) fn start(&self) {
         if let Some(handle) = self.handle() {

@@ -10,6 +10,7 @@ use crate::exec::executor::Executor;
 use crate::persistence::data_dir::DataDir;
 use crate::persistence::task::TaskContext;
 use netio::FileFailure;
+use shards::system::SYSTEM_PARTITION;
 use shards::wal::{Generation, MANIFEST_NAME, Manifest, opening_generation, segment_of, snapshot_id};
 use std::ops::Range;
 use std::path::Path;
@@ -22,9 +23,25 @@ impl Start {
         if self.is_first() {
             inventory.upgrade_format(&self.desk, &self.directory).await?;
             self.board.snapshots.open(&[], inventory.snapshot_next);
+            self.restore_waiting_users().await;
             self.board.replica_set.start();
         }
         Ok(Recovered { birth: NodeIdentity { node: inventory.node, generation: Generation(0), clock_ms: 0 }, changes_placed: 0 })
+    }
+
+    /// Restored data may wait for its place in a cluster indefinitely, and is loaded only then. This reads its users, so that an
+    /// operator can log in meanwhile. The full load meets any error again, and reports it.
+    async fn restore_waiting_users(&self) {
+        let Some(folder) = self.board.replica_set.initial_snapshot().map(|dir| self.directory.root().join(dir)) else { return };
+        if !self.desk.act(|executor| executor.settings.joins_cluster()).await {
+            return;
+        }
+        let (partitions, progress) = (SYSTEM_PARTITION.0..SYSTEM_PARTITION.0 + 1, RecoveryState::none());
+        if load_snapshot(&self.desk, &self.directory, Some(&folder), partitions, &progress).await.is_ok() {
+            let shared = self.board.clone();
+            let _ = self.desk.act(move |executor| shared.follow_system_records(executor.shard.system_records(), &executor.settings)).await;
+        }
+        self.desk.act(clear_shard).await;
     }
 
     /// Fails if the directory has a Raft log. A standalone server would ignore the writes in it.
