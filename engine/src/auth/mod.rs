@@ -12,6 +12,7 @@ mod password;
 mod protection;
 pub(crate) mod redaction;
 mod roles;
+mod round_robin;
 pub(crate) mod session;
 mod text_file;
 mod token;

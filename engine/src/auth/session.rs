@@ -1,6 +1,6 @@
 //! Per-core authentication state, and the user that a connection is logged in as.
 
-use crate::auth::{LoginToken, User, Users, Verdict, VerifiedIdentity};
+use crate::auth::{LoginToken, Origin, User, Users, Verdict, VerifiedIdentity};
 use crate::exec::context::WorkerContext;
 use crate::mesh::message::ReplyHandle;
 use crate::net::connection::{Connection, Modes};
@@ -95,6 +95,7 @@ impl Auth {
     pub(crate) fn recognise<K>(
         &self,
         cx: &WorkerContext<'_, K>,
+        origin: Origin,
         name: Option<&[u8]>,
         word: &[u8],
     ) -> Result<Option<VerifiedIdentity>, Verdict> {
@@ -106,11 +107,16 @@ impl Auth {
             return Ok(Some(proven));
         }
         if let Some(trust) = cx.executor.settings.jwt.trust(word) {
-            return verifier.recall_token(trust, word, now_s).map(Some).ok_or_else(|| verifier.ask_token(trust, word, now_s));
+            return verifier
+                .recall_token(trust, word, now_s)
+                .map(Some)
+                .ok_or_else(|| verifier.ask_token_from(Some(origin), trust, word, now_s));
         }
         let (Some(name), Some(decoy)) = (name, users.slow_example()) else { return Ok(None) };
         let user = users.get(name).map(|user| &**user);
-        user.and_then(|user| verifier.recall_password(user, word)).map(Some).ok_or_else(|| verifier.ask_password(user, decoy, word))
+        user.and_then(|user| verifier.recall_password(user, word))
+            .map(Some)
+            .ok_or_else(|| verifier.ask_password_from(Some(origin), user, decoy, word))
     }
 }
 

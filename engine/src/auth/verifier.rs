@@ -1,10 +1,11 @@
 //! Verifies Argon2id passwords and JWT signatures on a background thread, so that they do not stall an event loop.
 //!
 //! Successful results are cached under a per-process HMAC key until the user's passwords or the issuer's keys change. A flood of
-//! wrong guesses therefore delays only first-time logins.
+//! wrong guesses therefore delays only first-time logins, and addresses take turns.
 
 use super::jwt::Trust;
-use super::{Password, User};
+use super::round_robin::RoundRobin;
+use super::{Origin, Password, User};
 use ring::hmac::{self, HMAC_SHA256, Key};
 use ring::rand::SystemRandom;
 use std::collections::HashMap;
@@ -31,6 +32,8 @@ pub type Verdict = Arc<OnceLock<Option<VerifiedIdentity>>>;
 type Mark = [u8; 32];
 
 struct VerifyRequest {
+    /// `None` for the server's own checks.
+    origin: Option<Origin>,
     word: Zeroizing<Vec<u8>>,
     by: Credential,
     mark: Mark,
@@ -75,9 +78,15 @@ impl Verifier {
     /// Asks whether `word` is one of the slow passwords of `user`. For who has none those of `decoy` are compared, so that nobody learns
     /// anything from the time. A client asks one question at a time, which bounds them.
     pub fn ask_password(&self, user: Option<&User>, decoy: &User, word: &[u8]) -> Verdict {
+        self.ask_password_from(None, user, decoy, word)
+    }
+
+    /// [`Verifier::ask_password`] in the turn of a client's address.
+    pub(crate) fn ask_password_from(&self, origin: Option<Origin>, user: Option<&User>, decoy: &User, word: &[u8]) -> Verdict {
         let user = user.filter(|user| user.has_slow_password());
         let whose = user.unwrap_or(decoy);
         self.ask(
+            origin,
             Credential::Passwords(whose.passwords.keys().cloned().collect(), user.map(|user| user.name.clone())),
             self.mark_of_password(whose, word),
             word,
@@ -92,7 +101,12 @@ impl Verifier {
 
     /// Asks whom a signed token proves somebody to be.
     pub fn ask_token(&self, trust: &Arc<Trust>, word: &[u8], now_s: u64) -> Verdict {
-        self.ask(Credential::Trust(trust.clone(), now_s), self.mark(&[&trust.epoch, word]), word)
+        self.ask_token_from(None, trust, word, now_s)
+    }
+
+    /// [`Verifier::ask_token`] in the turn of a client's address.
+    pub(crate) fn ask_token_from(&self, origin: Option<Origin>, trust: &Arc<Trust>, word: &[u8], now_s: u64) -> Verdict {
+        self.ask(origin, Credential::Trust(trust.clone(), now_s), self.mark(&[&trust.epoch, word]), word)
     }
 
     /// Verifies a signed token on the calling thread, which takes up to 0.1 ms unless the result is cached.
@@ -101,9 +115,9 @@ impl Verifier {
         self.recall_token(trust, word, now_s).or_else(verify)
     }
 
-    fn ask(&self, by: Credential, mark: Mark, word: &[u8]) -> Verdict {
+    fn ask(&self, origin: Option<Origin>, by: Credential, mark: Mark, word: &[u8]) -> Verdict {
         let verdict = Verdict::default();
-        let question = VerifyRequest { word: Zeroizing::new(word.to_vec()), by, mark, verdict: verdict.clone() };
+        let question = VerifyRequest { origin, word: Zeroizing::new(word.to_vec()), by, mark, verdict: verdict.clone() };
         self.questions.get_or_init(|| start(self.right.clone())).send(question).expect("the thread ends after its questions");
         verdict
     }
@@ -136,7 +150,10 @@ fn remember(right: &Mutex<HashMap<Mark, VerifiedIdentity>>, mark: Mark, proven: 
 fn start(right: Arc<Mutex<HashMap<Mark, VerifiedIdentity>>>) -> mpsc::Sender<VerifyRequest> {
     let (sender, questions) = mpsc::channel::<VerifyRequest>();
     let work = move || {
-        for VerifyRequest { word, by, mark, verdict } in questions {
+        let mut waiting = RoundRobin::new();
+        loop {
+            questions.try_iter().for_each(|question| waiting.push(question.origin, question));
+            let Some(VerifyRequest { word, by, mark, verdict, .. }) = waiting.pop().or_else(|| questions.recv().ok()) else { return };
             let proven = by.judge(&word);
             if let Some(proven) = &proven {
                 remember(&right, mark, proven);

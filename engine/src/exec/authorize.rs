@@ -36,7 +36,7 @@ impl<K: Kernel> Core<K> {
                     self.executor.metrics.auth_failures += 1;
                     return Some(Err(locked_out(wait_s)));
                 }
-                match self.auth.recognise(&context!(self), name, word) {
+                match self.auth.recognise(&context!(self), origin, name, word) {
                     Ok(found) => found,
                     Err(verdict) => {
                         let ticket = ReplyHandle { conn: id, sequence: self.connection(id)?.reserve_reply() };
