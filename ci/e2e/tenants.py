@@ -49,7 +49,7 @@ class Tenants(unittest.TestCase):
             --grpc-port {self.grpc_port} --rcp-port {self.rcp_port} --rcp-max-connections 24""".split()
         server = self.enterContext(Server([COREWHEEL, "server"], port=port, cores=f"{cpus[0]},{cpus[-1]}", extra=flags))
         self.etcd.wait_healthy()
-        self.admin = self.enterContext(server.client())
+        self.server, self.admin = server, self.enterContext(server.client())
         self.admin.call("AUTH", "pw")
         self.tokens = {}
         for user in "ab":
@@ -165,6 +165,13 @@ class Tenants(unittest.TestCase):
         with contextlib.closing(self.etcd.login("a", "pw").watch(key=b"/a/k")):
             self.wait_share("etcd-calls", 1, 0)
         self.wait_share("etcd-calls", 0, 0)
+
+    def test_loaded_scripts(self) -> None:
+        a, b = (self.enterContext(self.server.client(timeout=TIMEOUT_S)) for _ in range(2))
+        self.assertEqual((a.call("AUTH", "a", "pw"), b.call("AUTH", "b", "pw")), (b"OK", b"OK"))
+        self.assertEqual(len(a.call("SCRIPT", "LOAD", "--" + "x" * 63 * MIB)), 40)
+        self.assertRegex(a.call("SCRIPT", "LOAD", "--" + "x" * MIB), "^LIMIT share of script-bytes")
+        self.assertEqual(len(b.call("SCRIPT", "LOAD", "--" + "x" * MIB)), 40)
 
     def test_http_bodies(self) -> None:
         for _ in range(6):

@@ -60,7 +60,9 @@ fn an_address_that_never_logs_in_leaves_connections_for_others() {
     let (mut world, _admin) = world(Recipe::new(2, 3).set("maxclients", "65"));
     let _idle: Vec<_> = (0..60).map(|_| connect(&mut world, "PING => -NOAUTH")).collect();
     let mut refused = world.client();
-    assert!(world.reply(&mut refused).to_string().starts_with(CLIENT_SHARE));
+    // The simulated socket may take only part of the error.
+    world.closed(&mut refused);
+    assert_eq!(metric(&mut world, r#"corewheel_share_limited_total{resource="client-connections"}"#), 1);
     let mut gateway = world.gateway();
     run(&mut world, &mut gateway, "GATEWAY AS b 192.0.2.1:1 b pw; GATEWAY RESERVE");
 }
@@ -129,21 +131,13 @@ fn namespace_0_is_charged_only_for_its_own_users() {
 }
 
 #[test]
-fn a_user_leaves_room_in_the_script_cache() {
+fn a_loaded_script_is_charged_once_until_the_flush() {
     let (mut world, mut admin) = world(Recipe::new(7, 3));
     let (mut a, mut b) = (connect(&mut world, "AUTH a pw"), connect(&mut world, "AUTH b pw"));
-    let load = |world: &mut World, client: &mut Client, number: usize, bytes: usize| {
-        let script = format!("return {number} --{}", "x".repeat(bytes));
-        client.queue_bytes(format!("*3\r\n$6\r\nSCRIPT\r\n$4\r\nLOAD\r\n${}\r\n{script}\r\n", script.len()).as_bytes());
-        while client.push() > 0 {
-            world.turn_all();
-        }
-        world.reply(client).to_string()
-    };
-    assert!(load(&mut world, &mut a, 0, 64 << 20).starts_with("-LIMIT share of script-bytes"));
-    assert_eq!(load(&mut world, &mut b, 1, 1000), load(&mut world, &mut a, 1, 1000));
+    run(&mut world, &mut a, "MULTI; SCRIPT LOAD \"return 1\" => +QUEUED; EXEC => [\"e0e1f9fa");
+    run(&mut world, &mut b, "SCRIPT LOAD \"return 1\" => \"e0e1f9fa");
     run(&mut world, &mut a, "SCRIPT LOAD ( => -ERR");
-    assert_eq!(metric(&mut world, r#"corewheel_share_used{resource="script-bytes"}"#), 1011 + 512);
+    assert_eq!(metric(&mut world, r#"corewheel_share_used{resource="script-bytes"}"#), 8 + 512);
     run(&mut world, &mut admin, "SCRIPT FLUSH");
     assert_eq!(metric(&mut world, r#"corewheel_share_used{resource="script-bytes"}"#), 0);
 }
