@@ -5,7 +5,7 @@ use super::scan::word_positions;
 use super::{File, Finding};
 
 /// Subsystems that the event loop calls and that never call back.
-const FOUNDATION: &[&str] = &["auth", "clock", "config", "fault_injection", "mesh", "persistence", "shared_state", "telemetry"];
+const FOUNDATION: &[&str] = &["auth", "clock", "config", "fault_injection", "mesh", "persistence", "shared_state", "shares", "telemetry"];
 
 /// Subsystems whose `driver` modules, and only those, may use the event loop's `Core`.
 const FEATURES: &[&str] = &[
