@@ -1,5 +1,5 @@
-//! Roles: named sets of permissions, as in Valkey 9.2. A role adds to a user's own rules within its databases, and a change to it applies to all its
-//! members at once. Four roles are built in.
+//! Roles: named sets of permissions, as in Valkey 9.2. A role adds to a user's own rules within its databases, and a change to it
+//! applies to all its members at once. Four roles are built in.
 
 use super::Defaults;
 use super::user::{RuleError, joined};

@@ -1,7 +1,7 @@
 //! The feature level in use, and the highest level that each member supports.
 
 use super::Node;
-use crate::api::handle::{Shared, lock};
+use crate::api::handle::lock;
 use crate::{Handle, Health, MEMBERS_MAX, Member, MemberId};
 use shards::wal::{FeatureLevel, SharedLevel};
 use std::collections::BTreeMap;
@@ -22,22 +22,10 @@ impl Default for KnownLevels {
     }
 }
 
-impl Shared {
-    fn peer_level(&self, id: MemberId) -> Option<FeatureLevel> {
-        lock(&self.levels.peers).get(&id).copied()
-    }
-}
-
 impl Node {
     /// The committed level, as far as this node has replayed the log.
     pub(crate) fn feature_level(&self) -> FeatureLevel {
         self.shared.levels.in_use.get()
-    }
-
-    /// The highest level of a peer, as of its latest handshake.
-    #[allow(dead_code)]
-    pub(crate) fn peer_level(&self, id: MemberId) -> FeatureLevel {
-        self.shared.peer_level(id).unwrap_or(self.feature_level())
     }
 
     pub(crate) fn learn_level(&self, id: MemberId, highest: FeatureLevel) {
@@ -62,6 +50,6 @@ impl Handle {
         if member.id == self.status().id {
             return Some(FeatureLevel::LATEST);
         }
-        self.shared.peer_level(member.id).filter(|_| member.health == Health::Alive && member.error.is_none())
+        lock(&self.shared.levels.peers).get(&member.id).copied().filter(|_| member.health == Health::Alive && member.error.is_none())
     }
 }

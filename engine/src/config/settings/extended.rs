@@ -3,8 +3,6 @@
 //! Declare a constant, and give it a row in [`SETTINGS`](super::SETTINGS) with `get: |s| NAME.text(s).to_owned()` and
 //! `set: Some(|s, text| NAME.store(s, text))`. A read searches and parses, so the request path must keep its own copy.
 
-#![allow(dead_code)]
-
 use super::{INERT, Settings};
 use std::str::FromStr;
 
@@ -26,11 +24,6 @@ impl Extended {
     /// The value of a `Count` or `Bytes` setting.
     pub(crate) fn get<T: FromStr>(self, settings: &Settings) -> T {
         self.text(settings).parse().unwrap_or_else(|_| panic!("the kind of {} admits only values of its type", self.name))
-    }
-
-    /// The value of a `Switch`.
-    pub(crate) fn is_on(self, settings: &Settings) -> bool {
-        self.text(settings) == "yes"
     }
 
     pub(super) fn store(self, settings: &mut Settings, text: &str) -> Result<(), String> {
