@@ -140,9 +140,9 @@ def check_data(release: Path, scratch: Path) -> None:
     check_directory(scratch / "restored", expected, has_namespace=release.name != "0.1.0")
 
 
-def check_services(release: Path, scratch: Path) -> None:
+def check_services(archive: Path, scratch: Path, level: int) -> None:
     """Compares the replies to commands. ci/sql/tables.py opens the SQL format."""
-    subprocess.run(["tar", "-C", scratch, "-xf", release / "services.tar.xz"], check=True)
+    subprocess.run(["tar", "-C", scratch, "-xf", archive], check=True)
     for name, replies in json.loads((scratch / "expected.json").read_text()).items():
         expected = {command: reply for command, reply in replies.items() if not command.startswith("select ")}
         flags = ["--peer-listen", MEMBER_ADDRESS, "--peers", MEMBER_ADDRESS] if name == "member" else []
@@ -152,7 +152,7 @@ def check_services(release: Path, scratch: Path) -> None:
                 wait_for(f"{name}'s data", partial(has_replies, server, expected))
                 with server.client(timeout=60) as client:
                     assert client.call("SAVE") == b"OK"
-                    assert not flags or resp.info(client, "replication")["replica_set_feature_level"] == "3"
+                    assert not flags or resp.info(client, "replication")["replica_set_feature_level"] == str(level)
                 server.kill()
         print(f"pass  {name}: the services' data opens whole on 2 and 3 cores")
 
@@ -175,7 +175,7 @@ def main() -> None:
             check_data(release, Path(scratch))
             check_names(release, Path(scratch))
             if release.name != "0.1.0":
-                check_services(release, Path(scratch))
+                check_services(release / "services.tar.xz", Path(scratch), level=3)
 
 
 if __name__ == "__main__":

@@ -14,6 +14,7 @@ from typing import Any
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge.replica_set import Node, ReplicaSet, wait_for
+from judge.resp import Error
 from judge.sharded import ShardedCluster
 
 OLD_LEVEL, NEW_LEVEL = 3, 4
@@ -27,6 +28,8 @@ WORKLOAD: list[tuple[str, str, object]] = [
     ("JOB.ADD queue$n payload KEY once", "JOB.GET queue$n 1", b"payload"),
     ("ACL SETUSER user$n on nopass ~key:* +get", "ACL GETUSER user$n", b"~key:*"),
 ]
+LARGE_RANGE = 10_500
+NEW_COMMANDS = ["ACL SETUSER limited on nopass db=1 role=read-write", "REPLICASET RESET-CLOCK", "KV.DEL /large/ PREFIX"]
 
 
 class Load(threading.Thread):
@@ -105,6 +108,13 @@ def wait_level(nodes: Sequence[Node], level: int) -> None:
     wait_for(f"level {level}", lambda: all(node.status()["feature_level"] == level for node in nodes))
 
 
+def check_new_commands(group: ReplicaSet, *, finalized: bool) -> None:
+    for command in NEW_COMMANDS:
+        with group.leader().client() as client:
+            reply = client.call(*command.split())
+        assert isinstance(reply, Error) != finalized and (finalized or "finalize-upgrade" in str(reply)), (command, reply)
+
+
 def check_old_release_is_refused(group: ReplicaSet, old: str) -> None:
     node = group.followers()[0]
     assert node.stop() == 0
@@ -136,6 +146,9 @@ def replica_set(old: str, new: str) -> None:
         assert "runs an older release" in finalize(new, first, 1, "--yes")
         roll(group, [third], new, load)
         wait_level(group.nodes, OLD_LEVEL)
+        for start in range(0, LARGE_RANGE, 100):
+            group.call("KV.TXN", "THEN", *(word for key in range(start, start + 100) for word in ("PUT", f"/large/{key}", "value")))
+        check_new_commands(group, finalized=False)
         assert "cannot be undone" in finalize(new, first, 0, "--dry-run") and "--yes" in finalize(new, first, 2)
         for node in group.nodes:
             node.call("SAVE")
@@ -157,6 +170,7 @@ def replica_set(old: str, new: str) -> None:
         assert f"now at feature level {NEW_LEVEL}" in finalize(new, group.followers()[0], 0, "--yes")
         assert "already" in finalize(new, first, 0)
         wait_level(group.nodes, NEW_LEVEL)
+        check_new_commands(group, finalized=True)
         check_old_release_is_refused(group, old)
         roll(group, group.nodes, new, load)
         wait_level(group.nodes, NEW_LEVEL)
