@@ -179,7 +179,7 @@ pub struct ServerOptions {
     #[arg(long, value_name = "NAME")]
     pub rcp_namespace: Option<String>,
 
-    /// RCP connections per listen address; further clients wait. Default: 1000.
+    /// RCP connections per listen address and tenant; further clients wait. Default: 1000.
     #[arg(long, value_name = "COUNT")]
     pub rcp_max_connections: Option<std::num::NonZeroU16>,
 
