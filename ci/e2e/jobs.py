@@ -395,7 +395,7 @@ class Jobs(unittest.TestCase):
                 tool(port, "schedule q s @yearly x --tz Europe/Berlin"),
                 [tool(port, "schedules q")[0]["next_run_at"]],
             )
-            self.assertEqual(tool(port, "queues")[0]["cancelled"], 1)
+            self.assertEqual({queue["queue"]: queue["cancelled"] for queue in tool(port, "queues")}, {"long": 0, "q": 1})
             self.assertEqual(
                 tool(port, "unschedule q s")
                 + tool(port, "drop q")
