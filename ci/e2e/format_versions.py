@@ -1,4 +1,4 @@
-"""The fixtures of versions 2 and 3 open whole, a version 1 directory is upgraded, and a later version is refused unchanged."""
+"""The fixtures of versions 2 to 4 open whole, a version 1 directory is upgraded, and a later version is refused unchanged."""
 
 import json
 import subprocess
@@ -7,7 +7,7 @@ import tempfile
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from e2e.released import CI, COREWHEEL, check_directory, serve
+from e2e.released import CI, COREWHEEL, check_directory, check_services, serve
 from e2e.system_records import run
 
 HEADER_COPIES = (0, 2048)
@@ -36,6 +36,7 @@ def later_versions_open(root: Path) -> None:
     for version in (2, 3):
         (root / str(version)).mkdir()
         fixture_opens(root / str(version), version)
+    check_services(CI / "fixtures/formats/v4.tar.xz", root, level=4)
 
 
 def fixture_opens(root: Path, version: int) -> None:
