@@ -24,7 +24,7 @@ from judge.replica_set import Node, Refused, ReplicaSet, wait_for
 
 INTERVAL_S = 0.03
 TIMEOUT_S = 1.0
-NOT_EXECUTED = ("READONLY", "CLUSTERDOWN", "LOADING", "EXECABORT", "TRYAGAIN")
+NOT_EXECUTED = ("READONLY", "CLUSTERDOWN", "LOADING", "EXECABORT", "TRYAGAIN", "BUSY")
 # These hash tags fall into the four quarters of the slot range.
 TAGS = "bcda"
 MSET_KEYS = [f"{{{tag}}}mset" for tag in TAGS]
