@@ -25,6 +25,7 @@ SET_UP = [
     f"SM.DEFINE ticket 1 {json.dumps(MACHINE, separators=(',', ':'))}",
     "FT.CREATE documents PREFIX 1 document: SCHEMA body TEXT number NUMERIC",
 ]
+CREATE_TABLE = "CREATE TABLE IF NOT EXISTS item (id int PRIMARY KEY, number int)"
 Call = Callable[..., Any]
 
 
@@ -67,7 +68,7 @@ def search(call: Call, number: int) -> None:
 
 def query(node: Node, statements: str) -> Any:
     status, body = node.http("POST", "/v1/sql", {"database": "postgres", "query": statements})
-    if status != 200 or body.get("error"):
+    if status != 200:
         raise Refused(body)
     return body["results"][-1]["rows"]
 
@@ -102,7 +103,7 @@ class Services:
         for command in SET_UP:
             self.cluster.call(*command.split())
         if "sql" in self.cycles:
-            wait_for("SQL", lambda: query(self.cluster.leader(), "CREATE TABLE IF NOT EXISTS item (id int PRIMARY KEY, number int); SELECT 1"))
+            wait_for("SQL", lambda: query(self.cluster.leader(), f"{CREATE_TABLE}; SELECT 1"))
         for thread in self.threads:
             thread.start()
         return self

@@ -133,7 +133,7 @@ def soak(cluster: ReplicaSet, minutes: float, rng: random.Random, *, with_sql: b
     cluster.verify()
     for node in cluster.nodes:
         check_flat(node, samples[node])
-    print(f"{len(samples[leader])} faults in {cluster.leader().status()['term']} terms: {dict(workload.totals)}, {dict(services.completed)}")
+    print(f"passed after {len(samples[leader])} faults: {dict(workload.totals)}, cycles: {dict(services.completed)}")
 
 
 def main() -> None:

@@ -3,7 +3,6 @@
 import argparse
 import contextlib
 import itertools
-import json
 import subprocess
 import sys
 import threading
@@ -163,7 +162,7 @@ def replica_set(old: str, new: str) -> None:
         roll(group, [second, third], new, load)
         down = group.followers()[0]
         down.stop()
-        wait_for("a refusal", lambda: "is unreachable" in str(json.loads(group.call("REPLICASET", "FINALIZE-UPGRADE", "DRYRUN"))["obstacles"]))
+        wait_for("a refusal", lambda: b"is unreachable" in group.call("REPLICASET", "FINALIZE-UPGRADE", "DRYRUN"))
         assert "is unreachable" in finalize(new, group.leader(), 1, "--yes")
         down.start()
         group.wait_healthy()
