@@ -570,6 +570,7 @@ pub(crate) mod tests {
         pub(in crate::tools) fn restore(&mut self, time: Option<u64>, entry: Option<&str>) -> Result<GenerationManifest, String> {
             self.count += 1;
             let options = RestoreOptions {
+                raise_counters: false,
                 from: self.store(),
                 dir: self.target(),
                 to_time: time.map(|time| time.to_string()),
