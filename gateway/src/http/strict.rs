@@ -63,10 +63,12 @@ async fn unexpected_content(body: Body) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admission::Connections;
     use crate::backups::Backups;
     use crate::http::{described_routes, router};
     use axum::extract::ConnectInfo;
     use serde_json::json;
+    use shards::share::Limit;
     use std::net::SocketAddr;
     use tower::Service;
 
@@ -78,6 +80,7 @@ mod tests {
         let config = json!({"door": socket, "secret": "", "http": [], "grpc": [], "takes_over": false, "only_tls": false});
         let setup = crate::Setup::from(serde_json::from_value::<crate::Config>(config).unwrap());
         let pool = Pool::connect(&setup.config);
+        let connections = Connections::new(pool.tenants(), "connections", Limit::per_tenant(1));
         let request = Request::builder()
             .method(method.to_uppercase().as_str())
             .uri(uri)
@@ -85,6 +88,7 @@ mod tests {
             .header("content-type", "application/json")
             .header("content-length", body.len())
             .extension(std::sync::Arc::new(setup))
+            .extension(connections.enter([127, 0, 0, 1].into()).unwrap())
             .extension(ConnectInfo(SocketAddr::from(([127, 0, 0, 1], 1))));
         let response = router(pool.clone(), crate::store::Stores::new(pool), Backups::new(None))
             .call(request.body(Body::from(body.to_owned())).unwrap())
