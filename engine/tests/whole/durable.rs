@@ -236,6 +236,8 @@ fn what_comes_turn_after_turn_shares_a_sync_and_waits_no_longer_than_it_is_worth
 #[test]
 fn a_count_bounds_what_may_be_lost() {
     let mut world = world(5, 1, "every:4");
+    // Lets the record of the feature level be synced.
+    world.pass(Duration::from_millis(10));
     let mut client = world.client();
     disk(&world).set_options(SLOW);
     for number in 0..3 {

@@ -79,7 +79,7 @@ fn what_was_saved_is_there_on_any_number_of_cores_and_the_log_is_short() {
             world.ask(&mut client, &format!("SET k:{number} {value}{number}"));
         }
         assert!(log_files(&world).len() > 4 * usize::from(cores), "several segments each");
-        assert_eq!(info(&mut world, &mut client, "rdb_changes_since_last_save"), "1500");
+        assert_eq!(info(&mut world, &mut client, "rdb_changes_since_last_save"), "1501", "with the record of the feature level");
         let before = world.ask(&mut client, "LASTSAVE").integer();
         world.pass(Duration::from_secs(2));
         assert_eq!(world.ask(&mut client, "SAVE").to_string(), "+OK");
@@ -274,19 +274,20 @@ fn a_snapshot_that_cannot_be_read_is_passed_over_for_the_one_before() {
 fn snapshots_are_made_by_size_and_by_time() {
     let mut world = world(recipe(1, 2).set("snapshot-log-bytes", "200000").set("snapshot-interval-s", "60"));
     let mut client = world.client();
+    assert_eq!(world.ask(&mut client, "SAVE").to_string(), "+OK");
     world.pass(Duration::from_secs(100));
-    assert_eq!(info(&mut world, &mut client, "rdb_saves"), "0", "nothing was written");
+    assert_eq!(info(&mut world, &mut client, "rdb_saves"), "1", "nothing was written");
     world.ask(&mut client, "SET a 1");
     world.pass(Duration::from_secs(1));
-    assert_eq!(info(&mut world, &mut client, "rdb_saves"), "1", "it was time, and there is something");
+    assert_eq!(info(&mut world, &mut client, "rdb_saves"), "2", "it was time, and there is something");
     world.pass(Duration::from_secs(100));
-    assert_eq!(info(&mut world, &mut client, "rdb_saves"), "1");
+    assert_eq!(info(&mut world, &mut client, "rdb_saves"), "2");
     assert_eq!(world.ask(&mut client, "CONFIG SET snapshot-interval-s 0").to_string(), "+OK");
     for number in 0..150 {
         world.ask(&mut client, &format!("SET k:{number} {}", "v".repeat(1000)));
     }
     world.pass(Duration::from_secs(1));
-    assert_eq!(info(&mut world, &mut client, "rdb_saves"), "2", "the log is long");
+    assert_eq!(info(&mut world, &mut client, "rdb_saves"), "3", "the log is long");
     // What a restart finds counts too.
     for number in 0..60 {
         world.ask(&mut client, &format!("SET k:{number} {}", "w".repeat(1000)));
