@@ -125,9 +125,9 @@ def fill_to_the_limit(client: resp.Client) -> None:
     stored = sum(isinstance(reply, list) for reply in replies)
     assert stored > 0 and replies[-1].startswith("OOM"), replies
     assert int(resp.info(client, "memory")["used_memory"]) > stored * 500_000
-    revision, deleted, _ = call(client, "KV.DEL k PREFIX")
+    _, deleted, _ = call(client, "KV.DEL k PREFIX")
     assert deleted == stored
-    call(client, f"KV.COMPACT {revision}")
+    # The deleted versions are compacted automatically.
     wait_until(lambda: isinstance(client.call("KV.PUT", "k", "v"), list))
 
 
