@@ -5,7 +5,6 @@
 //! `notify-keyspace-events` is empty.
 
 mod driver;
-mod scope;
 
 use crate::exec::executor::Executor;
 use shards::Db;

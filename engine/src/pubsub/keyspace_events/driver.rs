@@ -1,5 +1,7 @@
 //! Publishes keyspace notifications once their writes are committed.
 
+mod scope;
+
 use super::KeyspaceEvent;
 use crate::exec::commit_queue::CommitWaiter;
 use crate::persistence::commit::CommitLog;
