@@ -2,9 +2,9 @@
 //!
 //! The engine and the gateway both use it. It takes a lock, so it is not for the path of ordinary commands.
 
+use core::net::IpAddr;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Poll, Waker};
 pub use store::share::Limit;

@@ -5,10 +5,10 @@
 
 use crate::net::connection::{Connection, Modes};
 use crate::runtime::core::Core;
+use core::net::SocketAddr;
 use netio::{ConnId, Kernel};
 use shards::Db;
 use shards::share::{Limit, Refusal, Tenant};
-use std::net::SocketAddr;
 
 /// Why a connection is turned away. Clients match the start of the text.
 #[derive(Debug, thiserror::Error)]
