@@ -153,7 +153,8 @@ def damaged_snapshot() -> None:
             damage(leader.dir / wait_for("a snapshot", lambda: leader.status()["snapshot"])["dir"])
             learner = cluster.add("--learner", "--follower-reads")
             wait_for("the learner's data", lambda node=learner: node.call("DBSIZE") == 20)  # type: ignore[misc]
-            assert leader.log().count("replacing the damaged snapshot") == count and leader.status()["problem"] is None
+            assert leader.log().count("replacing the damaged snapshot") == count
+            wait_for("the problem to clear", lambda: leader.status()["problem"] is None)
             learner.kill()
 
 
