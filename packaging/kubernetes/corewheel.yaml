@@ -131,6 +131,7 @@ spec:
               cpu: "2"
               memory: 2Gi
           startupProbe:
+            # A member may be unready because another one is down. Restarting it would not help.
             httpGet: {path: /readyz, port: http}
             periodSeconds: 5
             failureThreshold: 720
