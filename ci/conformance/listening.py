@@ -346,14 +346,18 @@ class Listener:
         self.count = 0
         # What comes is read later.
         self.is_silent = False
+        self.replies_are_off = False
 
     def ask(self, words):
         self.client.send(resp.encode(words))
         if words[:2] == ["CLIENT", "REPLY"]:
-            self.is_silent = words[2] != "ON"
+            self.is_silent = self.replies_are_off = words[2] != "ON"
         elif words[0] in ("MULTI", "EXEC"):
             # An echo would become part of the transaction.
             self.is_silent = words[0] == "MULTI"
+        if self.replies_are_off:
+            # No echo shows that the command has run before another client sends the next one.
+            time.sleep(0.2)
 
     def frames(self):
         if self.is_silent:

@@ -148,7 +148,7 @@ def judge_breaking(folder, port):
 
 def judge_door(process):
     """Anybody on the machine can knock where the gateway comes in; nobody else is let in."""
-    own = {os.readlink(f"/proc/{process.pid}/fd/{name}") for name in os.listdir(f"/proc/{process.pid}/fd")}
+    own = {os.path.basename(os.path.realpath(f"/proc/{process.pid}/fd/{name}")) for name in os.listdir(f"/proc/{process.pid}/fd")}
     with open("/proc/net/unix", encoding="utf-8") as file:
         lines = [line.split() for line in file]
     name = next(line[7] for line in lines if len(line) > 7 and line[7].startswith("@corewheel-") and f"socket:[{line[6]}]" in own)
