@@ -121,7 +121,8 @@ def check_old_release_is_refused(group: ReplicaSet, old: str) -> None:
     with contextlib.suppress(AssertionError):
         node.start()
     wait_for("the old release to exit", lambda: not node.running)
-    assert "use a newer release" in node.log(), node.log()[-2000:]
+    # It stops at the level's record, or at a newer entry that it replays in the same batch.
+    assert "use a newer release" in node.log() or "cannot replay log index" in node.log(), node.log()[-2000:]
     node.command = command
     node.start()
     group.wait_healthy()
