@@ -13,8 +13,10 @@ from typing import Any, Self
 from judge import resp
 from judge.replica_set import Node, Refused, ReplicaSet, wait_for
 
-from replica_set.workload import executed
+from replica_set.workload import NOT_EXECUTED, executed
 
+# The soak also blocks cores with scripts.
+REFUSALS = (*NOT_EXECUTED, "BUSY")
 NAMES = 200
 INTERVAL_S = 0.05
 TIMEOUT_S = 2.0
@@ -81,7 +83,7 @@ def sql(node: Node, number: int) -> None:
 
 def over_resp(cycle: Callable[[Call, int], None], node: Node, number: int) -> None:
     with node.client(TIMEOUT_S) as client:
-        cycle(lambda *arguments: executed(client.call(*arguments)), number)
+        cycle(lambda *arguments: executed(client.call(*arguments), REFUSALS), number)
 
 
 class Services:

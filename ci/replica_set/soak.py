@@ -23,7 +23,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 from judge import resp
 from judge.replica_set import Node, ReplicaSet, wait_for
 
-from replica_set.services import Services
+from replica_set.services import REFUSALS, Services
 from replica_set.workload import Workload
 
 MIB = 1 << 20
@@ -115,7 +115,7 @@ def check_flat(node: Node, samples: list[dict[str, int]]) -> None:
 def soak(cluster: ReplicaSet, minutes: float, rng: random.Random, *, with_sql: bool) -> None:
     samples: dict[Node, list[dict[str, int]]] = {node: [] for node in cluster.nodes}
     end = time.monotonic() + 60 * minutes
-    with Workload(cluster) as workload, Services(cluster, with_sql=with_sql) as services:
+    with Workload(cluster, REFUSALS) as workload, Services(cluster, with_sql=with_sql) as services:
         for name in itertools.takewhile(lambda _: time.monotonic() < end, itertools.cycle(FAULTS)):
             leader = cluster.leader()
             victim = leader if rng.random() < 0.7 else rng.choice(cluster.nodes)

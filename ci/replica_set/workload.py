@@ -24,7 +24,7 @@ from judge.replica_set import Node, Refused, ReplicaSet, wait_for
 
 INTERVAL_S = 0.03
 TIMEOUT_S = 1.0
-NOT_EXECUTED = ("READONLY", "CLUSTERDOWN", "LOADING", "EXECABORT", "TRYAGAIN", "BUSY")
+NOT_EXECUTED = ("READONLY", "CLUSTERDOWN", "LOADING", "EXECABORT", "TRYAGAIN")
 # These hash tags fall into the four quarters of the slot range.
 TAGS = "bcda"
 MSET_KEYS = [f"{{{tag}}}mset" for tag in TAGS]
@@ -50,16 +50,17 @@ class Group:
             self.highest = max(self.highest, value)
 
 
-def executed(reply: Any) -> Any:
+def executed(reply: Any, refusals: tuple[str, ...]) -> Any:
     if isinstance(reply, resp.Error):
-        assert reply.startswith(NOT_EXECUTED), f"unexpected error: {reply}"
+        assert reply.startswith(refusals), f"unexpected error: {reply}"
         raise Refused(reply)
     return reply
 
 
 class Workload:
-    def __init__(self, cluster: ReplicaSet) -> None:
+    def __init__(self, cluster: ReplicaSet, refusals: tuple[str, ...] = NOT_EXECUTED) -> None:
         self.cluster = cluster
+        self.executed = partial(executed, refusals=refusals)
         self.groups = {node: Group(f"group{index}") for index, node in enumerate(cluster.nodes)}
         self.http_group = Group("http")
         self.tokens = itertools.count()
@@ -115,7 +116,7 @@ class Workload:
             reply = resp.decode(client.pipeline_raw(commands)[-1])[0]
         if isinstance(reply, resp.Error):
             group.refused.add(token)
-        group.observe(executed(reply), floor + 1)
+        group.observe(self.executed(reply), floor + 1)
         group.acknowledged[token] = reply[0]
         self.count("acknowledged writes")
 
@@ -124,17 +125,17 @@ class Workload:
         group = groups[number // 2 % len(groups)]
         floor = group.highest
         if number % 2:
-            group.observe(executed(client.call("MGET", *group.keys)), floor)
+            group.observe(self.executed(client.call("MGET", *group.keys)), floor)
         else:
-            group.observe([executed(client.call("GET", group.keys[number // 4 % len(TAGS)]))], floor)
+            group.observe([self.executed(client.call("GET", group.keys[number // 4 % len(TAGS)]))], floor)
         self.count("reads")
 
     def mset(self, client: resp.Client) -> None:
         # Reading first checks what a failover left of the previous write.
-        values = executed(client.call("MGET", *MSET_KEYS))
+        values = self.executed(client.call("MGET", *MSET_KEYS))
         assert len(set(values)) == 1, f"an MSET was not atomic: {values}"
         value = b"%0200d" % next(self.tokens)
-        executed(client.call("MSET", *(word for key in MSET_KEYS for word in (key, value))))
+        self.executed(client.call("MSET", *(word for key in MSET_KEYS for word in (key, value))))
 
     def increment_over_http(self, connection: http.client.HTTPConnection) -> None:
         self.stopped.wait(3 * INTERVAL_S)
