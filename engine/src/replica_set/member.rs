@@ -41,7 +41,7 @@ pub(super) enum Transition {
     /// Ending all use of the shard, before loading this snapshot.
     Unload(Option<Snapshot>),
     Load(Task<Result<Option<Manifest>, RecoveryError>>),
-    /// Waiting to start the digest for this log index and leader time.
+    /// Waiting to start the digest for this log index and leader time, and on a leader for the other cores to start theirs.
     Digest(u64, u64),
 }
 

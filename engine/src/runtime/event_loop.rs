@@ -53,10 +53,25 @@ impl<K: Kernel> Core<K> {
 
     /// Runs one iteration. Each stage drains its queues and fills those of later stages; only the first may block.
     pub fn turn(&mut self, wait: Wait) -> Result<(), FatalError> {
+        let worked = self.begin_iteration(wait)?;
+        self.finish_iteration(worked)
+    }
+
+    /// Takes in I/O and role changes, and returns whether there was I/O. The simulator preempts cores after this.
+    #[doc(hidden)]
+    #[inline]
+    pub fn begin_iteration(&mut self, wait: Wait) -> Result<bool, FatalError> {
         let worked = self.poll_io(wait)?;
         if self.member.is_member() {
             self.poll_replica_set();
         }
+        Ok(worked)
+    }
+
+    /// Executes requests, including those that other cores have sent since [`Core::begin_iteration`], and sends the output.
+    #[doc(hidden)]
+    #[inline]
+    pub fn finish_iteration(&mut self, worked: bool) -> Result<(), FatalError> {
         self.poll_recovery();
         if let Some(why) = self.wal.take_failure() {
             return Err(FatalError::Log(why));

@@ -35,6 +35,7 @@ const STEP_NS: u64 = 50_000;
 const DELAY_NS_MAX: u64 = MS / 2;
 const BURST_INTERVAL_NS: u64 = 40 * MS;
 const FAULTS_PER_SEED: usize = 9;
+const VERIFICATIONS_PER_SEED: usize = 20;
 /// How long the replica set may take to recover once the faults have ended.
 const RECOVERY_NS_MAX: u64 = 20_000 * MS;
 
@@ -90,6 +91,8 @@ struct World {
     is_strict: bool,
     /// For measurements: every node has two cores and the default Raft settings.
     is_uniform: bool,
+    /// See [`Process::preempt_one_in`].
+    preempt_one_in: u32,
     /// The first nodes run in [`Process::measured_step`].
     measured_nodes: usize,
     nodes: Vec<Node>,
@@ -111,6 +114,22 @@ pub fn run(seed: u64, scenario: Scenario, bug: Option<InjectedBug>, report: &mut
             world.cut_off_leader();
             world.run_until(1100 * MS)
         }
+    })
+}
+
+/// Runs one seed that compares the members' digests repeatedly, under heavy load and with cores that are often preempted.
+pub fn run_verifications(seed: u64, report: &mut Report) -> Result<(), String> {
+    run_world(seed, None, report, |world| {
+        world.preempt_one_in = 3;
+        world.run_until(600 * MS)?;
+        world.history.is_busy = true;
+        for _ in 0..VERIFICATIONS_PER_SEED {
+            world.leader().into_iter().for_each(|leader| world.verify(leader));
+            world.run_until(world.network.now_ns() + 50 * MS)?;
+            world.check_digests()?;
+        }
+        world.history.is_busy = false;
+        Ok(())
     })
 }
 
@@ -176,6 +195,7 @@ impl World {
         World {
             nodes: nodes.collect(),
             network: Rc::new(Network::new(rng.fork(), DELAY_NS_MAX)),
+            preempt_one_in: [0, 0, 8, 64][rng.below(4) as usize],
             rng,
             settings,
             is_strict,
@@ -320,7 +340,9 @@ impl World {
         }
         self.network.set_listening(index, true);
         let clock_error_ms = self.clock_errors_ms.get(&index).copied().unwrap_or(0);
-        node.process = Some(Process::start(index, &self.network, &node.disk, settings, config, clock_error_ms, &mut self.rng));
+        let process =
+            node.process.insert(Process::start(index, &self.network, &node.disk, settings, config, clock_error_ms, &mut self.rng));
+        process.preempt_one_in = if self.is_uniform { 0 } else { self.preempt_one_in };
     }
 
     fn stop(&mut self, index: usize) {

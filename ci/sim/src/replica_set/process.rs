@@ -23,6 +23,7 @@ const WALL_SKEW_MS: u64 = 600;
 pub(super) const SUPERVISION_STALL_NS: u64 = 1_200_000_000;
 /// Drift alone never reaches this.
 const SUPERVISION_SKEW: Duration = Duration::from_secs(30);
+const PREEMPTION_NS_MAX: u64 = 4_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pause {
@@ -32,6 +33,13 @@ pub(super) enum Pause {
     Core(usize),
     /// The replication shard's file operations do not complete.
     Disk,
+}
+
+/// A core that stopped in the middle of an event-loop iteration.
+#[derive(Clone, Copy)]
+struct Preemption {
+    until_ns: u64,
+    had_input: bool,
 }
 
 struct Woken(AtomicBool);
@@ -49,6 +57,10 @@ pub(super) struct Process {
     cores: Vec<(Core<Sim>, SimWaker)>,
     clock: Clock,
     pause: Option<Pause>,
+    /// How rarely an iteration is preempted; 0 for never.
+    pub(super) preempt_one_in: u32,
+    preemptions: Vec<Option<Preemption>>,
+    rng: Rng,
     /// When the machine or a core next has work, in true time.
     next_ns: u64,
     pub(super) shared: Arc<SharedState>,
@@ -103,6 +115,9 @@ impl Process {
             cores,
             clock,
             pause: None,
+            preempt_one_in: 0,
+            preemptions: slots.cores().map(|_| None).collect(),
+            rng: rng.fork(),
             next_ns: 0,
             shared,
             was_leading: false,
@@ -167,18 +182,37 @@ impl Process {
         }
         for index in 0..self.cores.len() {
             if cores_are_due && self.runs_core(index) {
-                let core = &mut self.cores[index].0;
-                let wait = core.wait();
-                core.turn(wait).map_err(|error| error.to_string())?;
-                core.refusal().map_or(Ok(()), |error| Err(error.to_string()))?;
+                self.step_core(index, now_ns).map_err(|error| error.to_string())?;
+                self.cores[index].0.refusal().map_or(Ok(()), |error| Err(error.to_string()))?;
             }
         }
         Ok(())
     }
 
+    fn step_core(&mut self, index: usize, now_ns: u64) -> Result<(), Box<dyn std::error::Error>> {
+        let (core, preemption) = (&mut self.cores[index].0, &mut self.preemptions[index]);
+        if let Some(Preemption { had_input, .. }) = preemption.take_if(|preemption| preemption.until_ns <= now_ns) {
+            core.finish_iteration(had_input)?;
+        }
+        if preemption.is_some() || core.is_stopped() {
+            return Ok(());
+        }
+        let wait = core.wait();
+        let had_input = core.begin_iteration(wait)?;
+        if self.preempt_one_in > 0 && self.rng.one_in(self.preempt_one_in) {
+            *preemption = Some(Preemption { until_ns: now_ns + self.rng.below(PREEMPTION_NS_MAX), had_input });
+            return Ok(());
+        }
+        Ok(core.finish_iteration(had_input)?)
+    }
+
     /// Call this after a step and after clients have acted.
     pub(super) fn schedule(&mut self) {
-        let has_input = (0..self.cores.len()).any(|core| self.runs_core(core) && self.machine.has_input(&self.cores[core].1));
-        self.next_ns = if has_input { 0 } else { self.machine.next_event_ns().map_or(u64::MAX, |local_ns| self.clock.true_ns(local_ns)) };
+        let due_ns = |core: usize| match self.preemptions[core] {
+            Some(preemption) => Some(preemption.until_ns),
+            None => self.machine.has_input(&self.cores[core].1).then_some(0),
+        };
+        let machine_ns = self.machine.next_event_ns().map_or(u64::MAX, |local_ns| self.clock.true_ns(local_ns));
+        self.next_ns = (0..self.cores.len()).filter(|core| self.runs_core(*core)).filter_map(due_ns).fold(machine_ns, u64::min);
     }
 }

@@ -4,7 +4,7 @@ mod liveness;
 mod sharding;
 
 use replication::InjectedBug;
-use simulation::replica_set::{Report, Scenario, run};
+use simulation::replica_set::{Report, Scenario, run, run_verifications};
 
 /// A run stops after this many failed seeds.
 const FAILURES_MAX: usize = 20;
@@ -22,6 +22,13 @@ fn histories_are_linearizable_and_replicas_converge() {
     assert_eq!(failed, 0);
     let coverage = [report.crashes, report.reloads, report.snapshot_transfers];
     assert!(count < 50 || !coverage.contains(&0) && report.replies > 20 * count, "the seeds exercise too little");
+}
+
+#[test]
+fn digests_are_equal_under_load() {
+    let (first, count, mut report) = (number("COREWHEEL_SIM_SEED", 1), number("COREWHEEL_SIM_SEEDS", 40).div_ceil(10), Report::default());
+    (first..first + count).for_each(|seed| run_verifications(seed, &mut report).unwrap());
+    assert!(report.replies > 50 * count, "the seeds exercise too little");
 }
 
 #[test]

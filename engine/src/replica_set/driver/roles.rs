@@ -41,6 +41,7 @@ impl<K: Kernel> Core<K> {
             }
             let outcome = match &mut transition {
                 Transition::Drain if matches!(self.member.events.front(), Some(Event::Demote)) => Round::TransitionEnded,
+                Transition::Digest(..) if round > 0 && self.is_demotion_queued() => Round::TransitionEnded,
                 _ if !may_start => Round::Pending,
                 Transition::Promote => self.promote(round),
                 Transition::Drain => self.drain_writes(round),
@@ -57,13 +58,8 @@ impl<K: Kernel> Core<K> {
                     }
                     Round::Pending
                 }
-                Transition::Digest(index, time_ms) => {
-                    if self.transfer.is_at_hand() && digest::begin(&mut self.executor.shard, *index, *time_ms) {
-                        self.member.has_digest_work = true;
-                        return true;
-                    }
-                    Round::Pending
-                }
+                Transition::Digest(index, time_ms) if round == 0 => self.begin_digest(*index, *time_ms),
+                Transition::Digest(..) => Round::TransitionEnded,
             };
             if matches!(outcome, Round::TransitionEnded) {
                 break;
@@ -138,6 +134,19 @@ impl<K: Kernel> Core<K> {
         self.executor.journal.end_group();
         self.member.changed.system_records = true;
         self.publish_changes();
+    }
+
+    /// No core of a leader resumes until all have begun, or its writes could reach a core that has not seen the request yet.
+    fn begin_digest(&mut self, index: u64, time_ms: u64) -> Round {
+        if !(self.transfer.is_at_hand() && digest::begin(&mut self.executor.shard, index, time_ms)) {
+            return Round::Pending;
+        }
+        self.member.has_digest_work = true;
+        if self.member.role == Role::Draining { Round::Finished } else { Round::TransitionEnded }
+    }
+
+    fn is_demotion_queued(&self) -> bool {
+        self.member.events.iter().any(|event| matches!(event, Event::Demote))
     }
 
     /// Lets the commands in progress finish and commit, so that a demotion closes no connection and needs no reload.
