@@ -1,6 +1,7 @@
 """Revoked tokens and dropped namespaces with real processes: across a hot restart, on followers, in other groups and in the logs."""
 
 import contextlib
+import http.client
 import os
 import signal
 import sys
@@ -12,12 +13,15 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from judge import resp
 from judge.etcd import Etcd, EtcdError, prefix
+from judge.grpc_stream import GrpcStream, StreamEnded, decode, encode
 from judge.rcp import Rcp, RcpError, wait_ready
-from judge.replica_set import Node, wait_for
+from judge.replica_set import TIMEOUT_S, Node, ReplicaSet, wait_for
 from judge.server import Server
 from judge.sharded import ShardedCluster
 
 COREWHEEL = os.environ["COREWHEEL"]
+# A field of etcd's WatchResponse.
+WATCH_CANCELED = 4
 
 
 def assert_closed(client: resp.Client) -> None:
@@ -77,6 +81,12 @@ def tokens(cluster: ShardedCluster) -> None:
     watch, rcp = Etcd(follower.spare_port, Authorization=token).watch(**prefix(b"a")), Rcp(follower.spare_port + 1)
     rcp.call("AUTH", method="bearer", token=token)
     rcp.call("WATCH_ALL")
+    grpc = GrpcStream(follower.spare_port, "/etcdserverpb.Watch/Watch", token=token)
+    grpc.exchange([encode({1: encode({1: b"a"})})])
+    rest = http.client.HTTPConnection(follower.host, follower.http_port, timeout=TIMEOUT_S)
+    rest.request("GET", "/v1/watch", headers={"Authorization": f"Bearer {token}"})
+    events = rest.getresponse()
+    assert events.status == 200 and b"snapshot" in events.readline()
 
     assert cluster.call("ACL", "DELTOKEN", "app", "ci") == 1
     for subscriber in subscribers:
@@ -85,6 +95,9 @@ def tokens(cluster: ShardedCluster) -> None:
         assert watch.next()["canceled"]
     with contextlib.suppress(RcpError, ConnectionError):
         raise AssertionError(rcp.receive())
+    with contextlib.suppress(StreamEnded):
+        assert decode(grpc.exchange([], 1)[0])[WATCH_CANCELED]
+    assert b"event: error" in events.read()
 
 
 def namespaces(cluster: ShardedCluster) -> None:
@@ -113,7 +126,21 @@ def namespaces(cluster: ShardedCluster) -> None:
         assert node.http("GET", "/v1/keys/balance?namespace=bank", login="tenant:pw")[0] == 403
 
 
+def recreated_user() -> None:
+    """A follower that receives a deletion together with a new user of that name ends the old user's sessions."""
+    with ReplicaSet(COREWHEEL) as cluster:
+        follower = cluster.followers()[0]
+        cluster.call("ACL", "SETUSER", "app", "on", ">old", "role=read-write")
+        client = session(follower, ("AUTH", "app", "old"))
+        follower.pause()
+        cluster.call("ACL", "DELUSER", "app")
+        cluster.call("ACL", "SETUSER", "app", "on", ">new", "role=read-write")
+        follower.resume()
+        assert_closed(client)
+
+
 def main() -> None:
+    recreated_user()
     with tempfile.TemporaryDirectory() as root:
         standalone(Path(root))
     # The long timeouts keep leaders and members in place on a busy machine.

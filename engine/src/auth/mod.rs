@@ -74,6 +74,7 @@ impl Access {
         let mut next = Users::clone(&users);
         let made = change(&mut next)?;
         next.index_tokens();
+        next.note_deletions(&users);
         *users = Arc::new(next);
         Ok(made)
     }

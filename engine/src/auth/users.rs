@@ -34,7 +34,7 @@ pub struct Users {
     owners: BTreeMap<TokenHash, Box<[u8]>>,
     /// How many there ever were.
     births: u64,
-    /// Tokens and namespaces that were removed, with sequence numbers.
+    /// Tokens, users and namespaces that were removed, with sequence numbers.
     revoked: Arc<BTreeMap<TokenHash, u64>>,
     source: Arc<Source>,
 }

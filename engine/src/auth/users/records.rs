@@ -1,6 +1,7 @@
 //! Conversion between [`Users`] and system records. A definition is the text of an `ACL LIST` line after the name.
 
 use super::Users;
+use crate::auth::token::{TokenHash, hash_of};
 use crate::auth::user::RuleError;
 use crate::auth::{DEFAULT_USER, Defaults, Password, User};
 use shards::acl::{BadRule, SYNTAX};
@@ -36,7 +37,20 @@ fn rules(definition: &[u8]) -> Vec<Vec<u8>> {
     rules
 }
 
+/// What stands for a deleted user among the revoked tokens.
+fn deletion(name: &[u8]) -> TokenHash {
+    hash_of(&[b"user ", name].concat())
+}
+
 impl Users {
+    /// Records which users of `before` are gone. A follower may receive a deletion together with a new user of the same name.
+    pub(in crate::auth) fn note_deletions(&mut self, before: &Users) {
+        let deleted: Vec<_> = before.iter().filter(|user| self.successor(user).is_none()).map(|user| deletion(&user.name)).collect();
+        if !deleted.is_empty() {
+            self.remember_revoked(deleted);
+        }
+    }
+
     /// The definition of the default user on a server without any access control.
     pub(crate) fn initial_default_definition() -> Vec<u8> {
         record(Users::unprotected().default_user().line()).1
@@ -73,9 +87,11 @@ impl Users {
         for (name, value) in records {
             users.add_record(name, value).map_err(|why| (name.clone(), why))?;
         }
-        // Connections stay logged in as the users that still exist.
+        // Connections stay logged in as the users that still exist, unless one was deleted and its name used again.
         for user in users.by_name.values_mut() {
-            if let Some(previous) = self.get(&user.name) {
+            let deletion = deletion(&user.name);
+            let was_deleted = users.revoked.get(&deletion).is_some_and(|sequence| self.revoked.get(&deletion) != Some(sequence));
+            if let Some(previous) = self.get(&user.name).filter(|_| !was_deleted) {
                 Arc::make_mut(user).birth = previous.birth;
             }
         }
