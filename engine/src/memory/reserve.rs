@@ -18,6 +18,7 @@ const RESERVE_DIVISOR: usize = 16;
 /// The server's usage includes buffers, which vary by more than a small limit's reserve.
 const SERVER_RESERVE_BYTES_MIN: usize = 1 << 20;
 const NAMESPACE_RESERVE_BYTES_MIN: usize = 64 << 10;
+const RESERVE_KEYS_MIN: u64 = 1000;
 
 /// The limit and the smallest excess of each scope that is over its limit. All cores share it.
 #[derive(Debug, Default)]
@@ -41,6 +42,11 @@ impl Reserves {
 /// The size of a scope's reserve.
 pub(crate) fn reserve_bytes(scope: Scope, limit: usize) -> usize {
     (limit / RESERVE_DIVISOR).max(if scope.is_some() { NAMESPACE_RESERVE_BYTES_MIN } else { SERVER_RESERVE_BYTES_MIN })
+}
+
+/// How many keys a script that has begun to write may create beyond a namespace's `max-keys`.
+pub(crate) fn reserve_keys(limit: u64) -> u64 {
+    (limit / RESERVE_DIVISOR as u64).max(RESERVE_KEYS_MIN)
 }
 
 /// What a request needs of a full server or namespace.

@@ -340,6 +340,14 @@ impl Quotas {
         self.free_bytes(db).map_or(0, |free| free.min(0).unsigned_abs())
     }
 
+    /// Publishes a shard's number of keys in a namespace, and returns the sum over all cores. A transferred shard needs its `owner`.
+    pub(crate) fn total_keys(&self, shard: &Shard, db: Db, owner: Option<CoreId>) -> u64 {
+        self.uses.with(db, self.core_count, |uses| {
+            uses[usize::from(owner.unwrap_or(self.core).0)].keys = shard.len(db) as u64;
+            uses.iter().map(|one| one.keys).sum()
+        })
+    }
+
     /// Takes this core's part of a namespace anew, if that is `due`. Whether it was.
     fn look_again(&mut self, shard: &mut Shard, db: Db, now_ms: u64, due: impl Fn(&Quota) -> bool) -> bool {
         let Quotas { uses, core, core_count, each, is_abroad, .. } = self;

@@ -3,7 +3,7 @@
 use super::Namespace;
 use super::ttl::Before;
 use crate::exec::executor::{Executor, Job};
-use crate::memory::reserve::allocation_of;
+use crate::memory::reserve::{allocation_of, reserve_keys};
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::wal::buffer::{other_db, written};
 use crate::txn::locks::{DbKey, Request};
@@ -102,6 +102,33 @@ impl Executor {
             self.tell_removed(now);
         }
         room.is_err().then(|| self.refuse(namespace, TOO_MUCH_MEMORY))
+    }
+
+    /// Why a command of an admitted script may not create those of its keys that are `mine`. `owner` is as for the memory reserve.
+    pub(crate) fn key_reserve_error(
+        &mut self,
+        request: &Request,
+        owner: Option<CoreId>,
+        mine: impl Fn(&[u8]) -> bool,
+        now: u64,
+    ) -> Option<&'static [u8]> {
+        let (command, args) = (COMMANDS_BY_NUMBER[usize::from(request.command)], request.args());
+        if !self.quotas.rule_writes() || !adds(command) {
+            return None;
+        }
+        let (db, settings) = (other_db(command, args).unwrap_or(request.db), self.settings.clone());
+        let namespace = settings.namespaces.get(db).filter(|namespace| namespace.keys_max > 0)?;
+        let is_new = |(of, key): &KeyAt<'_>| *of == db && mine(key) && self.shard.peek(db, &self.shard.key(key), now).is_none();
+        let keys_new = made(command, args, request.db).into_iter().filter(is_new).count();
+        let keys_max = namespace.keys_max.saturating_add(reserve_keys(namespace.keys_max));
+        if keys_new == 0 || self.quotas.total_keys(&self.shard, db, owner) + keys_new as u64 <= keys_max {
+            return None;
+        }
+        let room = self.shard.make_room_in(db, keys_new, now);
+        if self.journal.is_on() || self.effects.is_on() {
+            self.tell_removed(now);
+        }
+        (room == Err(Full::Keys)).then(|| self.refuse(namespace, TOO_MANY_KEYS))
     }
 
     /// Why a command may not write what it wants to, as far as its namespace is concerned. Makes room first, where that may be.

@@ -177,6 +177,25 @@ fn keys_that_transactions_and_scripts_carry_to_other_cores_leave_no_room_behind(
 }
 
 #[test]
+fn a_script_exceeds_max_keys_only_by_the_reserve() {
+    let bodies = ["'SET', 'k' .. i, 1", "'SET', '{a}' .. i, 1", "'MSET', 'k' .. i, 1, 'l' .. i, 1", "'RPUSH', 'k' .. i, 1"];
+    for (cores, body, eviction) in [1, 3]
+        .into_iter()
+        .flat_map(|cores| bodies.map(|body| (cores, body)))
+        .flat_map(|(cores, body)| ["noeviction", "allkeys-lru"].map(|eviction| (cores, body, eviction)))
+    {
+        let mut world = World::new(Recipe::new(11, cores).set("namespaces", &format!("1 max-keys=50 eviction={eviction}")));
+        let mut client = world.client();
+        world.ask(&mut client, "SELECT 1");
+        let reply = world.ask(&mut client, &format!("EVAL \"for i = 1, 1500 do redis.call({body}) end\" 0")).to_string();
+        let (held, context) = (world.ask(&mut client, "DBSIZE").integer(), format!("{body}; {cores} cores, {eviction}: {reply}"));
+        assert_eq!(reply.contains("max-keys"), eviction == "noeviction", "{context}");
+        // A core does not see the keys of the other cores' last commands.
+        assert!(held <= 1050 + 2 * i64::from(cores - 1) && (held >= 1048 || eviction != "noeviction"), "{held} keys; {context}");
+    }
+}
+
+#[test]
 fn a_member_moved_to_a_new_set_needs_room_for_it() {
     for (seed, cores) in [(12, 1), (13, 3)] {
         let mut world = World::new(Recipe::new(seed, cores).set("namespaces", "1 max-keys=3"));

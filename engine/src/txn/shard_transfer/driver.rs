@@ -2,7 +2,7 @@
 
 use super::{TransferredShard, lent_by};
 use crate::commands::keyspace::{core_of_cursor, join_everywhere, pass_cursor_on};
-use crate::exec::executor::OUT_OF_MEMORY;
+use crate::exec::executor::{Executor, OUT_OF_MEMORY};
 use crate::mesh::scatter_gather::ShardResponse;
 use crate::mesh::slot_map::CoreId;
 use crate::persistence::wal::buffer::{WalBuffer, other_db};
@@ -185,11 +185,17 @@ impl<K: Kernel> Core<K> {
     ) -> Option<&'static [u8]> {
         let (command, slots) = (COMMANDS_BY_NUMBER[usize::from(request.command)], self.placement);
         let db = other_db(command, request.args()).unwrap_or(request.db);
+        let check = |executor: &mut Executor, owner: Option<CoreId>| {
+            let is_owned = |key: &[u8]| owner.is_none_or(|core| slots.core_of(Slot::of(key)) == core);
+            executor.reserve_error(db, owner, now).or_else(|| executor.key_reserve_error(request, owner, is_owned, now))
+        };
         let error = if loans.is_empty() {
-            self.executor.reserve_error(db, None, now)
+            check(&mut self.executor, None)
         } else {
-            let mut owners = named_keys(request.command, request.args()).map(|key| slots.core_of(Slot::of(key)));
-            owners.find_map(|core| lent_by(loans, core).with(&mut self.executor, |executor| executor.reserve_error(db, Some(core), now)))
+            let mut owners: Vec<_> = named_keys(request.command, request.args()).map(|key| slots.core_of(Slot::of(key))).collect();
+            owners.sort_unstable();
+            owners.dedup();
+            owners.into_iter().find_map(|core| lent_by(loans, core).with(&mut self.executor, |executor| check(executor, Some(core))))
         }?;
         self.executor.metrics.commands[usize::from(request.command)].rejected += 1;
         self.executor.metrics.count_error(error);
