@@ -76,6 +76,12 @@ impl ServiceCommand {
         self.command.blocks && args.iter_from(1).any(|arg| arg.eq_ignore_ascii_case(b"block"))
     }
 
+    /// Whether it holds something while it is blocked, such as a place in a queue.
+    #[doc(hidden)]
+    pub fn needs_cancellation(self) -> bool {
+        self.command.needs_cancellation()
+    }
+
     /// Whether restricted users may not send it themselves. Their ACL then says what a front end may do for them.
     pub fn is_internal(self) -> bool {
         self.command.is_internal

@@ -136,7 +136,7 @@ pub struct Command {
     /// The time complexity.
     pub complexity: &'static str,
     pub(crate) handler: Handler,
-    pub(crate) on_cancel: Handler,
+    pub(crate) on_cancel: Option<Handler>,
     keys: KeyFinder,
     authorizer_keyword: Option<&'static str>,
     allocation: Option<AllocationFinder>,
@@ -158,7 +158,7 @@ impl Command {
             summary: "",
             complexity: "",
             handler,
-            on_cancel: |_, _| Ok(Value::Ok),
+            on_cancel: None,
             keys: |_, _| Ok(()),
             authorizer_keyword: None,
             allocation: None,
@@ -188,7 +188,13 @@ impl Command {
 
     /// Sets a handler that runs, with the same arguments, if a blocked client leaves.
     pub const fn on_cancel(self, on_cancel: Handler) -> Command {
-        Command { on_cancel, ..self }
+        Command { on_cancel: Some(on_cancel), ..self }
+    }
+
+    /// Whether it holds something while it is blocked, such as a place in a queue.
+    #[doc(hidden)]
+    pub const fn needs_cancellation(&self) -> bool {
+        self.on_cancel.is_some()
     }
 
     /// Lets it run when `maxmemory` or the namespace's quota is exhausted.

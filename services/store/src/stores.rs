@@ -127,7 +127,7 @@ impl Stores {
     ) -> Result<Outcome> {
         self.effects.clear();
         self.skips_wal_wait = false;
-        let handler = if attempt.is_cancelled { command.on_cancel } else { command.handler };
+        let handler = if attempt.is_cancelled { command.on_cancel.unwrap_or(|_, _| Ok(Value::Ok)) } else { command.handler };
         let run = |ctx: &mut Context<'_>| Ok((handler(ctx, &mut Args::new(args))?, ctx.wait.take()));
         if command.scope == Scope::Each {
             let ids = self.ids(|id| id.db == db && id.split().0 == service.name.as_bytes());

@@ -154,8 +154,10 @@ impl<K: Kernel> Core<K> {
             is_cancelled: cancelled.is_some(),
             authorizer,
         });
-        // Only the first run is subject to the memory limit.
-        (self.executor.may_wait, self.executor.granted) = (true, quiet_through.is_some());
+        // A command that has taken its place in a queue has already passed the memory limit.
+        let service = ServiceCommand::of(COMMANDS_BY_NUMBER[usize::from(call.request.command)]);
+        let is_admitted = quiet_through.is_some() && service.is_some_and(ServiceCommand::needs_cancellation);
+        (self.executor.may_wait, self.executor.granted) = (true, is_admitted);
         let mut reply = Vec::new();
         let until = self.execute(&call.request, 0, call.slot, &mut reply);
         (self.executor.may_wait, self.executor.granted) = (false, false);

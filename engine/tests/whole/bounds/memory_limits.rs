@@ -374,6 +374,27 @@ fn scripts_and_transactions_cannot_outgrow_the_reserve() {
 }
 
 #[test]
+fn sql_commits_that_waited_are_checked_again() {
+    for cores in [1, 3] {
+        let mut server = Server::new(World::new(Recipe::new(1, cores)), Limit::Namespace);
+        (0..3000).for_each(|part| _ = server.run(&format!("SQL.STAGE d 1 1 0 0 0 0 {part} DEL k")));
+        let max = server.leave_free(100 * KIB);
+        let mut clients: Vec<Client> = (0..40).map(|_| server.world.client()).collect();
+        clients.iter_mut().for_each(|client| _ = server.world.ask(client, "SELECT 1"));
+        // The small commits wait while the large one is applied.
+        server.tenant.send("SQL.COMMIT d 1 1 0 0 0 BLOCK 0 1 3000");
+        server.tenant.pump();
+        for (client, number) in clients.iter_mut().zip(2..) {
+            client.send(&format!("SQL.COMMIT d 1 {number} 0 0 0 BLOCK 0 0 0 PUT k{number} {}", "x".repeat(50_000)));
+            client.pump();
+        }
+        let refused = clients.iter_mut().map(|client| server.world.reply(client)).filter(is_oom).count();
+        server.world.reply(&mut server.tenant);
+        assert!(refused > 0 && server.used() <= max + 100 * KIB, "{refused} refused, {cores} cores");
+    }
+}
+
+#[test]
 fn a_pipeline_grows_one_collection_up_to_the_quota() {
     for cores in [1, 3] {
         let mut server = Server::new(World::new(Recipe::new(1, cores)), Limit::Namespace);
