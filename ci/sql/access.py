@@ -5,17 +5,20 @@ import contextlib
 import http.client
 import json
 import os
+import resource
+import socket
 import subprocess
 import sys
 import tempfile
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
 import psycopg
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-from judge.replica_set import LOOPBACK, wait_for
+from judge.replica_set import LOOPBACK, TIMEOUT_S, wait_for
 from judge.server import Server
 from judge.sql import SqlServer, outcome
 
@@ -88,6 +91,39 @@ class Access(unittest.TestCase):
         self.assertEqual(outcome(kept, "DROP DATABASE owned"), "42501")
         engine.call("ACL", "SETUSER", "app", "+sql.destroy")
         self.assertEqual(outcome(kept, "DROP DATABASE owned"), "DROP DATABASE")
+
+    def test_a_revoked_token_cancels_its_http_query(self) -> None:
+        server = self.enterContext(SqlServer())
+        engine, admin = self.enterContext(server.engine.client()), self.enterContext(server.connect())
+        engine.call("ACL", "SETUSER", "app", "on", "role=read-write")
+        token = engine.call("ACL", "ADDTOKEN", "app", "ci").decode()
+        admin.execute("CREATE TABLE t (k int); INSERT INTO t VALUES (1); GRANT ALL ON t TO app")
+        admin.execute("BEGIN; UPDATE t SET k = 2")
+        with ThreadPoolExecutor() as threads:
+            blocked = threads.submit(request, server, "/v1/sql", {"query": "DELETE FROM t"}, f"app:{token}")
+            wait_for("the session", lambda: "corewheel_sql_connections 2" in request(server, "/metrics")[1])
+            engine.call("ACL", "DELTOKEN", "app", "ci")
+            self.assertEqual(blocked.result()[1]["code"], "57014")
+
+    def test_a_user_leaves_sessions_for_others(self) -> None:
+        server = self.enterContext(SqlServer("--sql-max-connections", "32"))
+        engine = self.enterContext(server.engine.client())
+        with contextlib.ExitStack() as only_user:
+            for _ in range(32):
+                only_user.enter_context(server.connect())
+        wait_for("the sessions to end", lambda: "corewheel_sql_connections 0" in request(server, "/metrics")[1])
+        engine.call("ACL", "SETUSER", "greedy", "on", ">pw", "role=read-write")
+        for _ in range(30):
+            self.enterContext(server.connect(user="greedy", password="pw"))
+        self.assert_rejected(server, 'too many connections for role "greedy"', user="greedy", password="pw")
+        self.assertEqual(outcome(self.enterContext(server.connect()), "SELECT 1"), [(1,)])
+
+    def test_an_idle_address_leaves_sockets_for_others(self) -> None:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
+        server = self.enterContext(SqlServer("--sql-max-connections", "1"))
+        sockets = [self.enterContext(socket.create_connection((LOOPBACK, server.port), TIMEOUT_S, ("127.0.0.2", 0))) for _ in range(1030)]
+        self.assertEqual(sockets[-1].recv(1), b"")
+        self.assertEqual(outcome(self.enterContext(server.connect()), "SELECT 1"), [(1,)])
 
     def certificate(self, name: str) -> tuple[str, str]:
         command = (

@@ -3,7 +3,7 @@
 use super::error::ApiError;
 use super::input::JsonBody;
 use crate::answer;
-use crate::caller::Caller;
+use crate::caller::{Caller, Proof};
 use crate::config::Setup;
 use crate::pool::{Pool, PoolError};
 use axum::extract::State;
@@ -61,7 +61,12 @@ pub(super) async fn query(
     let user = answer::parts(login.into_iter().next().ok_or(PoolError::Odd)?)?;
     let user = answer::text(user.into_iter().next().ok_or(PoolError::Odd)?)?;
     let database = body.database.as_deref().unwrap_or("postgres");
-    let request = json!({"secret": setup.config.secret, "origin": caller.origin, "user": user, "database": database, "query": body.query});
+    let token = match &caller.proof {
+        Proof::Token(text) | Proof::Password { password: text, .. } => Some(text.as_str()),
+        Proof::None | Proof::Certificate(_) => None,
+    };
+    let (secret, origin) = (&setup.config.secret, caller.origin);
+    let request = json!({"secret": secret, "origin": origin, "user": user, "token": token, "database": database, "query": body.query});
     let is_off = |_| ApiError::new(StatusCode::CONFLICT, "sql_unavailable", "SQL is not running; start the server with --sql-port");
     let mut stream = connect(&setup).await.map_err(is_off)?;
     let exchange = async {

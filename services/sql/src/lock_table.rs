@@ -10,7 +10,9 @@ use std::sync::Arc;
 use store::{Error, Result};
 
 pub(crate) const TRANSACTIONS_MAX: usize = 65_536;
-const BYTES_MAX: usize = 1 << 30;
+const BYTES_MAX: usize = if cfg!(test) { 16 << 20 } else { 1 << 30 };
+/// What a transaction may lock even when others have reached [`BYTES_MAX`].
+const GUARANTEED_BYTES: usize = 256 << 10;
 /// Estimated memory of a lock beside its key.
 const LOCK_BYTES: usize = 192;
 /// A waiter that has not repeated its request for this long is ignored.
@@ -47,6 +49,7 @@ struct Group {
     id: GroupId,
     savepoint: u64,
     keys: Vec<Key>,
+    bytes: usize,
 }
 
 struct Waiter {
@@ -101,17 +104,18 @@ impl LockTable {
         if self.blockers(claim).next().is_some() || must_queue() {
             return Ok(false);
         }
-        if self.bytes >= BYTES_MAX {
+        let groups = self.transactions.get_mut(&claim.id).expect("the transaction is registered");
+        if self.bytes >= BYTES_MAX && groups.iter().map(|group| group.bytes).sum::<usize>() >= GUARANTEED_BYTES {
             return Err(Error::too_large("row locks exceed 1 GiB; change fewer rows in one transaction"));
         }
-        let groups = self.transactions.get_mut(&claim.id).expect("the transaction is registered");
         if groups.last().is_none_or(|group| group.savepoint < savepoint) {
             self.last_group += 1;
             self.owners.insert(self.last_group, claim.id);
-            groups.push(Group { id: self.last_group, savepoint, keys: Vec::new() });
+            groups.push(Group { id: self.last_group, savepoint, keys: Vec::new(), bytes: 0 });
         }
         let (group, key) = (groups.last_mut().expect("a group was just added"), Key::from(claim.key));
         self.bytes += LOCK_BYTES + key.len();
+        group.bytes += LOCK_BYTES + key.len();
         self.grants.entry(key.clone()).or_insert_with(|| Vec::with_capacity(1)).push((group.id, claim.mode));
         group.keys.push(key);
         Ok(true)

@@ -3,6 +3,7 @@
 use crate::ACCEPT_BACKOFF;
 use crate::connection::row_tag;
 use crate::server::{Client, Server};
+use crate::startup::may_contain_token;
 use serde::{Deserialize, Serialize};
 use sql_executor::{Outcome, Status};
 use sql_storage::Identity;
@@ -25,6 +26,8 @@ struct Request {
     secret: String,
     /// Already authenticated by the gateway.
     user: String,
+    /// The password or token with which it logged in.
+    token: Option<String>,
     origin: SocketAddr,
     database: String,
     query: String,
@@ -66,9 +69,10 @@ async fn run_session(request: Request, server: &Arc<Server>, stream: &mut UnixSt
     let user = server.storage.users().await?.into_iter().find(|user| user.name == request.user);
     let user = user.ok_or_else(|| Error::new(sqlstate::INVALID_AUTHORIZATION_SPECIFICATION, "this user may not use SQL"))?;
     let mut client = Client::open(server, Identity { user, expiry_s: None }, request.origin, request.database, Vec::new()).await?;
-    let canceller = client.session.canceller();
-    let cancel_on_disconnect = async {
-        _ = stream.read_u8().await;
+    client.set_token(request.token.filter(|token| may_contain_token(token)));
+    let (canceller, revoked) = (client.session.canceller(), client.revoked.clone());
+    let cancel_when_unwanted = async {
+        revoked.run_until_cancelled(stream.read_u8()).await;
         loop {
             canceller.cancel();
             tokio::time::sleep(CANCEL_INTERVAL).await;
@@ -76,7 +80,7 @@ async fn run_session(request: Request, server: &Arc<Server>, stream: &mut UnixSt
     };
     let result = tokio::select! {
         result = run_statements(&mut client, &request.query) => result,
-        never = cancel_on_disconnect => never,
+        never = cancel_when_unwanted => never,
     };
     client.session.close().await;
     result.inspect_err(|error| client.count_error(error))

@@ -9,12 +9,14 @@ mod copy;
 mod http_queries;
 mod logging;
 mod server;
+mod shares;
 mod startup;
 mod tls;
 mod wire;
 
 use serde::Deserialize;
 use server::Server;
+use shares::Handshakes;
 use socket2::{Domain, SockRef, Socket, TcpKeepalive, Type};
 use std::error::Error;
 use std::io::{self, IsTerminal};
@@ -111,16 +113,23 @@ fn listen(address: SocketAddr, takes_over: bool) -> io::Result<TcpListener> {
 }
 
 async fn accept(listener: TcpListener, server: Arc<Server>) {
-    let sockets = Arc::new(Semaphore::new(server.setup.connections_max + usize::from(BACKLOG)));
+    let sockets_max = server.setup.connections_max + usize::from(BACKLOG);
+    let (sockets, handshakes) = (Arc::new(Semaphore::new(sockets_max)), Handshakes::default());
     while let Ok(permit) = sockets.clone().acquire_owned().await {
         let Ok((stream, peer)) = listener.accept().await else {
             tokio::time::sleep(ACCEPT_BACKOFF).await;
             continue;
         };
+        let Some(handshake) = handshakes.begin(peer.ip(), sockets.available_permits(), sockets_max) else {
+            tracing::debug!(%peer, "SQL connection rejected: its address has too many logins in progress");
+            continue;
+        };
         _ = stream.set_nodelay(true).and_then(|()| SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE));
         let server = server.clone();
         tokio::spawn(async move {
-            if let Some((wire, client)) = startup::handshake(stream, peer, &server).await {
+            let session = startup::handshake(stream, peer, &server).await;
+            drop(handshake);
+            if let Some((wire, client)) = session {
                 connection::serve(wire, client).await;
             }
             drop(permit);

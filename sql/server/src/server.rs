@@ -1,6 +1,7 @@
 //! What all sessions share: the list of clients, metrics and auditing.
 
 use crate::Setup;
+use crate::shares::is_within_share;
 use crate::tls::Certificates;
 use sql_analytics::Analytics;
 use sql_executor::{Canceller, Instance, Limits, Login, Outcome, Session};
@@ -131,11 +132,16 @@ impl Client {
         let (process_id, user) = (server.next_process_id.fetch_add(1, Relaxed) & i32::MAX, identity.user.name.clone());
         let login = Login { user: identity.user.clone(), database: database.clone(), process_id, options };
         let session = Session::connect(&server.instance, login).await?;
-        let mut clients = server.clients();
-        if clients.len() >= server.setup.connections_max || clients.contains_key(&process_id) {
-            return Err(
-                Error::new(sqlstate::TOO_MANY_CONNECTIONS, "sorry, too many clients already").with_hint("See --sql-max-connections.")
-            );
+        let too_many = |message| Err(Error::new(sqlstate::TOO_MANY_CONNECTIONS, message).with_hint("See --sql-max-connections."));
+        let is_half_full = server.clients().len() >= server.setup.connections_max / 2;
+        let needs_share = is_half_full && server.storage.users().await?.len() > 1;
+        let (mut clients, total) = (server.clients(), server.setup.connections_max);
+        if clients.len() >= total || clients.contains_key(&process_id) {
+            return too_many("sorry, too many clients already".to_owned());
+        }
+        let held = || clients.values().filter(|entry| entry.identity.user.name == user).count();
+        if needs_share && !is_within_share(held(), total - clients.len() - 1, total) {
+            return too_many(format!("too many connections for role \"{user}\"; the remaining ones are reserved for other roles"));
         }
         let (cancel_key, revoked) = (rand::random(), CancellationToken::new());
         clients.insert(process_id, Entry { identity, token: None, cancel_key, canceller: session.canceller(), revoked: revoked.clone() });

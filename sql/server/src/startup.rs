@@ -50,7 +50,7 @@ pub(crate) async fn handshake(stream: TcpStream, peer: SocketAddr, server: &Arc<
     }
 }
 
-fn may_contain_token(text: &str) -> bool {
+pub(crate) fn may_contain_token(text: &str) -> bool {
     TOKEN_PREFIXES.iter().any(|prefix| text.contains(*prefix))
 }
 
