@@ -12,6 +12,7 @@ pub mod map;
 mod operations;
 mod plan;
 pub(crate) mod replace;
+pub(crate) mod replace_first;
 pub(crate) mod report;
 #[doc(hidden)]
 pub mod restore_point;

@@ -2,6 +2,7 @@
 
 use super::backup::Step;
 use super::replace::Replacement;
+use super::replace_first::Succession;
 use replication::{CallError, GroupId, Network};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -10,17 +11,27 @@ use shards::key::PARTITION_COUNT;
 /// The service number of [`Operation`].
 pub(super) const SERVICE: u8 = 3;
 
-/// A request. The first two are for every core, and the others for core 0.
+/// A request. The first three are for every core, and the others for core 0.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Operation {
     /// Replies with the core's [`Profile`].
     Profile,
     /// Makes the core's ownership records agree with `owners`, if it still leads in `term`.
     Assign { term: u64, epoch: u64, owners: Vec<GroupId> },
+    /// Replies with the core's [`Holdings`](super::replace_first::Holdings).
+    Holdings,
     /// Replies with whether this group has left the cluster, according to the receiver's map.
     WasRemoved(GroupId),
     /// To the first group. Replies with a report.
     Replace(Replacement),
+    /// To any other group than the first, as are the next three. Replies with its [`Survivor`](super::replace_first::Survivor).
+    ReadCopy,
+    /// The same, but refused while a member of the first group answers.
+    ConfirmFirstIsLost,
+    /// The same, after logging the succession.
+    Follow(Succession),
+    /// Replies with a whole [`Update`](super::control::Update), which is not JSON.
+    ReadDefinitions,
     /// Starts a backup job unless it has started. Replies with its result, or with `None` while it runs. The receiver must lead in
     /// `term`, since only that leader has retained the files before the restore point.
     Backup { job: u64, term: u64, step: Step },

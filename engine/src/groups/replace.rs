@@ -1,11 +1,11 @@
 //! Replaces a group whose nodes are all lost, and keeps that group from serving if it returns.
 //!
 //! The replacement has the lost group's name and partitions, but a new number. The lost group therefore finds itself removed from
-//! the map, and no call for the replacement can reach it.
+//! the map, and no call for the replacement can reach it. The first group needs [`replace_first`].
 
 use super::map::{ClusterMap, Group, GroupState, View};
 use super::operations::{self, Operation};
-use super::read_map;
+use super::{read_map, replace_first};
 use crate::shared_state::SharedState;
 use futures_util::future::select;
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -27,7 +27,7 @@ const SINGLE_STORES: [(&str, &str); 2] =
     [("kv", "versioned keys, leases and locks: revisions and fencing tokens will repeat"), ("sm", "state machines: offsets will repeat")];
 
 /// A waiting node's request to found a lost group again.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Replacement {
     pub(super) group: String,
     /// The node's ID and peer address.
@@ -43,14 +43,17 @@ impl Replacement {
     /// Sends the request from a node that belongs to no group. The report lists what is lost.
     pub(crate) async fn request(network: &Network, group: String, id: MemberId, is_confirmed: bool) -> Result<Value, CallError> {
         let (address, has_data) = (network.peer_address(), network.has_standalone_data());
-        let request = operations::encode(&Operation::Replace(Replacement { group, member: id.0, address, has_data, is_confirmed }));
-        operations::decode(&network.call_before_joining(operations::SERVICE, request).await?)
+        let replacement = Replacement { group, member: id.0, address, has_data, is_confirmed };
+        match network.call_before_joining(operations::SERVICE, operations::encode(&Operation::Replace(replacement.clone()))).await {
+            Err(error @ CallError::Unavailable(_)) => replace_first::request(network, &replacement).await?.ok_or(error),
+            reply => operations::decode(&reply?),
+        }
     }
 
     pub(super) fn lost_group(&self, map: &ClusterMap) -> Result<GroupId, String> {
         match map.groups.iter().find(|group| group.name == self.group) {
             None => Err(format!("there is no group '{}'", self.group)),
-            Some(group) if group.id == GroupId::FIRST => Err("the first group cannot be replaced; restore the cluster".to_owned()),
+            Some(group) if group.id == GroupId::FIRST => Err(format!("group '{}' is not lost: it has a leader", self.group)),
             Some(group) if group.founder == Some(self.member) => Err(format!("this node is already founding group '{}'", self.group)),
             Some(group) => Ok(group.id),
         }
@@ -72,7 +75,7 @@ impl Replacement {
         Ok(report)
     }
 
-    fn report(&self, map: &ClusterMap, lost: GroupId) -> Value {
+    pub(super) fn report(&self, map: &ClusterMap, lost: GroupId) -> Value {
         let (name, partitions) = (&self.group, map.partitions_of(lost).collect::<Vec<_>>());
         let scope = format!("the {} of {} partitions that group '{name}' owns", partitions.len(), map.owners.len());
         let mut warnings = vec![match self.has_data {
@@ -81,6 +84,9 @@ impl Replacement {
         }];
         let is_lost = |store: &str| partitions.contains(&PartitionId::of(Slot::of(store.as_bytes())).0);
         warnings.extend(SINGLE_STORES.iter().filter(|(store, _)| is_lost(store)).map(|(_, what)| format!("This includes all {what}.")));
+        if lost == GroupId::FIRST {
+            warnings.push("Users, namespaces and functions come from the other groups. Changes that they had not copied are lost.".into());
+        }
         warnings.extend(map.is_moving().then(|| "The rebalance or drain in progress is cancelled.".to_owned()));
         warnings.push("If the old group still runs behind a network partition, it accepts writes until it is reconnected. Stop it.".into());
         warnings.push("The old nodes can only rejoin with empty data directories.".into());
@@ -103,12 +109,13 @@ pub(super) async fn claim_partitions(network: &Network, own: GroupId, term: u64)
 }
 
 /// Runs once in each process, which does not serve as the leader meanwhile. Asks the other groups whether this one was removed while
-/// the node was down. If none answers, the group serves, because it must not depend on them.
+/// the node was down. If none answers, the group serves, because it must not depend on them. A first group that was replaced learns
+/// of it from the replication shard, before these calls can end.
 pub(super) async fn check_membership(network: Network, shared: Arc<SharedState>, view: Arc<View>) {
     let (network, own) = (&network, view.own);
     let ask = |group| async move { (group, Operation::WasRemoved(own).send::<bool>(network, group).await) };
     let check = async {
-        let mut answers: FuturesUnordered<_> = view.map.groups.iter().map(|group| group.id).filter(|id| *id != own).map(ask).collect();
+        let mut answers: FuturesUnordered<_> = view.map.joined_groups().map(|group| group.id).filter(|id| *id != own).map(ask).collect();
         while let Some(answer) = answers.next().await {
             match answer {
                 (_, Ok(true)) => return shared.groups.was_removed.store(true, SeqCst),

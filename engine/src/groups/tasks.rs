@@ -2,7 +2,7 @@
 
 use super::control::{Control, Update, Version};
 use super::map::GroupState;
-use super::{replace, restore_point, update_map};
+use super::{replace, replace_first, restore_point, update_map};
 use crate::config::settings::Settings;
 use crate::shared_state::SharedState;
 use futures_util::future::{LocalBoxFuture, join_all};
@@ -14,6 +14,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Runs once per term, from the moment that the leader has a map or waits for one.
 pub(super) async fn start(network: Network, shared: Arc<SharedState>, settings: Arc<Settings>, term: u64) {
+    if settings.joins_cluster() {
+        network.during_term(term, replace_first::rebuild(&network, &shared, term)).await;
+    }
     let tasks: [LocalBoxFuture<'_, ()>; _] = [
         Box::pin(copy_definitions(&network, term)),
         Box::pin(maintain_map(&network, &shared, term)),
@@ -25,8 +28,13 @@ pub(super) async fn start(network: Network, shared: Arc<SharedState>, settings: 
 
 /// Copies from the first group. One update is in flight at a time, so an older one never replaces a newer one.
 async fn copy_definitions(network: &Network, term: u64) {
-    let (mut known, mut last_error) = (Version::default(), None);
+    let (mut known, mut cluster, mut last_error) = (Version::default(), None, None);
     while network.group() != Some(GroupId::FIRST) {
+        // The versions of a first group mean nothing to its replacement.
+        let current = network.directory().map(|directory| directory.cluster);
+        if std::mem::replace(&mut cluster, current) != current {
+            known = Version::default();
+        }
         match copy_next(network, term, known).await {
             Ok(version) => (known, last_error) = (version, None),
             Err(error) => {

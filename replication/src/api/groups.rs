@@ -38,6 +38,14 @@ pub struct Directory {
     pub groups: Vec<DirectoryEntry>,
 }
 
+impl Directory {
+    /// Whether `cluster` is a later identity of `earlier`. Each replacement of the first group adds one to it.
+    #[doc(hidden)]
+    pub fn supersedes(cluster: u64, earlier: u64) -> bool {
+        earlier != 0 && (1..=1 << 16).contains(&cluster.wrapping_sub(earlier))
+    }
+}
+
 /// Where to look for a group.
 #[derive(Clone, Debug, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct DirectoryEntry {

@@ -38,7 +38,7 @@ impl Default for Supervision {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Problem {
-    /// The node founded a replica set at an address that another one still uses.
+    /// The node founded a replica set at an address that another one still uses, or is in a first group that was replaced.
     SecondSet,
     /// There is no space for the next log segment.
     DiskFull,
@@ -70,7 +70,9 @@ impl Problem {
     /// A clause that describes the node.
     pub fn description(self) -> &'static str {
         match self {
-            Problem::SecondSet => "another replica set has a member at this address; empty the data directory to rejoin it",
+            Problem::SecondSet => {
+                "another replica set has a member at this address or replaced this one; empty the data directory to rejoin"
+            }
             Problem::DiskFull => "the disk is full",
             Problem::DiskStalled => "the disk does not complete writes",
             Problem::CoreStalled => "a core is stuck, or busy with one command or script",

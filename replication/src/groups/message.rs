@@ -12,8 +12,8 @@ pub(super) enum Envelope {
     Register(Registration),
     /// The receiver checks that it is in this cluster and group, since addresses get reused.
     Call { cluster: u64, group: GroupId, call: Call },
-    /// Since feature level 4: for core 0 of the first group's leader, from a node that has no place yet.
-    BeforeJoining { service: u8, body: Vec<u8> },
+    /// Since feature level 4: for core 0 of the first group's leader or of the receiver's own, from a node that has no place yet.
+    BeforeJoining { service: u8, is_for_first_group: bool, body: Vec<u8> },
 }
 
 #[derive(Archive, Serialize, Deserialize)]

@@ -30,6 +30,9 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(600);
 /// A watch is answered after this long even if the topology has not changed.
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The answer to a watch from a first group that was declared lost.
+const FIRST_GROUP_REPLACED: &str = "the first group was replaced";
+
 #[derive(Default)]
 pub(crate) struct Groups {
     directory: RefCell<Option<Directory>>,
@@ -56,6 +59,10 @@ impl Groups {
         self.directory.borrow().as_ref().map_or(GroupId::FIRST, |directory| directory.own)
     }
 
+    fn has_superseded(&self, cluster: u64) -> bool {
+        self.directory.borrow().as_ref().is_some_and(|directory| Directory::supersedes(directory.cluster, cluster))
+    }
+
     fn remote(&self, id: GroupId) -> Result<Rc<Remote>, CallError> {
         self.remotes.borrow().get(&id).cloned().ok_or_else(|| CallError::Unavailable(format!("group {id} is unknown to this node")))
     }
@@ -64,6 +71,11 @@ impl Groups {
 impl Node {
     pub(crate) fn set_directory(self: &Rc<Self>, directory: Directory, cores: Vec<u16>) {
         let mut previous = self.groups.remotes.take();
+        if self.groups.directory.borrow().as_ref().is_some_and(|known| known.cluster != directory.cluster) {
+            // The first group was replaced.
+            previous.clear();
+            lock(&self.shared.topologies).remove(&GroupId::FIRST);
+        }
         for entry in directory.groups.iter().filter(|entry| entry.id != directory.own) {
             let remote = previous.remove(&entry.id).unwrap_or_else(|| Remote::start(self, directory.cluster, entry));
             remote.set_peers(entry.peers.clone());

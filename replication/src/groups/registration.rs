@@ -34,7 +34,18 @@ impl Node {
 
     /// Passes a registration to the first group. While that is down, a node can still be directed to an existing group.
     pub(super) async fn admit(self: &Rc<Self>, registration: Registration) -> Result<Vec<u8>, CallError> {
-        let answer = Network(self.clone()).call(GroupId::FIRST, 0, REGISTRATION_SERVICE, registration.encode(Vec::new())).await;
+        let network = Network(self.clone());
+        let ask = |group| network.call(group, 0, REGISTRATION_SERVICE, registration.encode(Vec::new()));
+        let answer = ask(GroupId::FIRST).await;
+        // This group knows if the node was chosen to replace the first one.
+        let names_first =
+            |directory: &Directory| directory.groups.iter().any(|entry| entry.id == GroupId::FIRST && entry.name == registration.group);
+        if answer.is_err()
+            && self.groups.directory.borrow().as_ref().is_some_and(|directory| directory.own != GroupId::FIRST && names_first(directory))
+            && let Ok(admission) = ask(self.groups.own()).await
+        {
+            return Ok(admission);
+        }
         if matches!(answer, Err(CallError::Unavailable(_)))
             && !registration.has_data
             && let Some(directory) = &*self.groups.directory.borrow()
@@ -50,15 +61,40 @@ impl Network {
     /// Like [`Network::call`] to core 0 of the first group, from a node that waits for a place in the cluster.
     #[doc(hidden)]
     pub async fn call_before_joining(&self, service: u8, body: Vec<u8>) -> Result<Vec<u8>, CallError> {
-        let (node, seed) = (&self.0, self.0.groups.seed.borrow().clone());
-        let (address, name) = seed.ok_or_else(|| CallError::Unavailable("no node in --join has answered yet".to_owned()))?;
+        self.call_unchecked(None, &Envelope::BeforeJoining { service, is_for_first_group: true, body }).await
+    }
+
+    /// Calls core 0 of the leader of the node at `address`, by default the one in `--join`. That node may be in any cluster or group.
+    #[doc(hidden)]
+    pub async fn call_group_at(&self, address: Option<&str>, service: u8, body: Vec<u8>) -> Result<Vec<u8>, CallError> {
+        self.call_unchecked(address, &Envelope::BeforeJoining { service, is_for_first_group: false, body }).await
+    }
+
+    async fn call_unchecked(&self, address: Option<&str>, envelope: &Envelope) -> Result<Vec<u8>, CallError> {
+        let node = &self.0;
+        let target = address.map(|address| (address.to_owned(), address.to_owned())).or_else(|| node.groups.seed.borrow().clone());
+        let (address, name) = target.ok_or_else(|| CallError::Unavailable("no node in --join has answered yet".to_owned()))?;
         let dialed = dial(node, &address, &name, None, Purpose::Groups).await;
         let (mut connection, _) = dialed.map_err(|error| CallError::Unavailable(format!("cannot reach {address}: {error}")))?;
         if connection.level < FeatureLevel::V4 {
             return Err(CallError::Refused(format!("{address} runs an older release; upgrade every node first")));
         }
-        let answer = within(node.bulk_timeout(), connection.call::<Answer>(&Envelope::BeforeJoining { service, body })).await;
+        let answer = within(node.bulk_timeout(), connection.call::<Answer>(envelope)).await;
         Ok(answer.map_err(|error| CallError::Unknown(format!("{address}: {error}")))??.0)
+    }
+
+    /// The groups that this node knows of.
+    #[doc(hidden)]
+    pub fn directory(&self) -> Option<Directory> {
+        self.0.groups.directory.borrow().clone()
+    }
+
+    /// Replaces the directory that a founder got at its registration, until the engine has stored one.
+    #[doc(hidden)]
+    pub fn extend_directory(&self, directory: Directory) {
+        if self.0.awaits_directory() {
+            self.0.set_directory(directory, Vec::new());
+        }
     }
 
     /// The peer address that this node advertises.

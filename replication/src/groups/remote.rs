@@ -1,7 +1,7 @@
 //! The client side: watches one group's topology, and sends it calls and broadcasts.
 
-use super::WATCH_INTERVAL;
 use super::message::{Answer, Call, Envelope, Watched};
+use super::{FIRST_GROUP_REPLACED, WATCH_INTERVAL};
 use crate::api::handle::lock;
 use crate::encoding::Encoding;
 use crate::node::Node;
@@ -150,7 +150,7 @@ impl Remote {
     }
 
     /// Follows one member for as long as it knows a leader, and otherwise tries the others in turn.
-    async fn watch(&self, node: &Node) {
+    async fn watch(&self, node: &Rc<Node>) {
         loop {
             let members = self.topology(node).unwrap_or_default().members.clone();
             let mut addresses: BTreeSet<String> = members.into_iter().map(|member| member.info.peer_address).collect();
@@ -170,10 +170,13 @@ impl Remote {
     }
 
     /// Returns whether the member answered at all.
-    async fn watch_member(&self, node: &Node, address: &str) -> bool {
+    async fn watch_member(&self, node: &Rc<Node>, address: &str) -> bool {
         let mut known = None;
         loop {
             let answer = self.call_member(node, address, Call::Watch { from: node.groups.own(), known }, WATCH_INTERVAL).await;
+            if matches!(&answer, Err(CallError::Refused(why)) if why == FIRST_GROUP_REPLACED) {
+                node.note_replaced(address);
+            }
             let answer = answer.inspect_err(|error| tracing::debug!("cannot watch {address}: {error}"));
             let Some(Watched { version, topology }) = answer.ok().and_then(|body| Watched::decode(&body)) else { return known.is_some() };
             if topology.members.is_empty() || self.topology(node).is_some_and(|last| last.is_available && last.term > topology.term) {

@@ -2,7 +2,7 @@
 
 use super::message::{Answer, Body, Call, Envelope, Watched};
 use super::network::check_size;
-use super::{COMMAND_TIMEOUT, Network, REQUEST_TIMEOUT, WATCH_INTERVAL, marker};
+use super::{COMMAND_TIMEOUT, FIRST_GROUP_REPLACED, Network, REQUEST_TIMEOUT, WATCH_INTERVAL, marker};
 use crate::api::handle::lock;
 use crate::encoding::Encoding;
 use crate::node::Node;
@@ -21,7 +21,12 @@ pub(crate) async fn serve(node: &Rc<Node>, connection: Connection, hello: Hello)
     loop {
         let answer = match connection.reader.receive().await? {
             Envelope::Register(registration) => node.admit(registration).await,
-            Envelope::BeforeJoining { service, body } => Network(node.clone()).call(GroupId::FIRST, 0, service, body).await,
+            Envelope::BeforeJoining { service, is_for_first_group, body } => {
+                Network(node.clone()).call(if is_for_first_group { GroupId::FIRST } else { node.groups.own() }, 0, service, body).await
+            }
+            Envelope::Call { cluster, call: Call::Watch { from: GroupId::FIRST, .. }, .. } if node.groups.has_superseded(cluster) => {
+                Err(CallError::Refused(FIRST_GROUP_REPLACED.to_owned()))
+            }
             Envelope::Call { cluster, group, .. } if !is_addressee(node, &hello, cluster, group) => {
                 Err(CallError::Unavailable(format!("{} is not in group {group} of this cluster", node.config.node.peer_address)))
             }

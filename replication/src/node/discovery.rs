@@ -65,7 +65,7 @@ impl Joining {
         Joining { initial_snapshot, problem: RefCell::default(), former_peers: RefCell::default(), is_second_set: Cell::new(false) }
     }
 
-    /// Whether this node founded a replica set while its former peers could not reach it.
+    /// Whether this node founded a replica set while its former peers could not reach it, or its first group was replaced.
     pub(super) fn is_second_set(&self) -> bool {
         self.is_second_set.get()
     }
@@ -142,6 +142,14 @@ impl Node {
                 tracing::error!("{address} belongs to a replica set that has a member at this address, so this node stops serving");
             }
             _ => {}
+        }
+    }
+
+    /// Stops serving, because the node at `address` follows a replacement of this first group.
+    pub(crate) fn note_replaced(self: &Rc<Self>, address: &str) {
+        if !self.joining.is_second_set.replace(true) {
+            tracing::error!("{address} reports that this group was declared lost and replaced, so this node stops serving");
+            self.step_down("this group was replaced");
         }
     }
 

@@ -75,7 +75,7 @@ impl World {
         self.send(sick, WRITE);
         let successor = self.await_successor(sick, FAILOVER_NS_MAX)?;
         self.expect_diagnosis(successor, sick, sickness)?;
-        self.check_expiry(successor)?;
+        self.check_expiry(successor, "probe:")?;
         self.keep_leader(successor, |_, _| {})
     }
 
@@ -94,7 +94,7 @@ impl World {
         self.crash(leader, false);
         self.nodes[leader].start_ns = self.network.now_ns();
         let successor = self.await_successor(sick, 2 * FAILOVER_NS_MAX)?;
-        self.check_expiry(successor)
+        self.check_expiry(successor, "probe:")
     }
 
     /// Applies `change` to every node, and checks that no election follows.
@@ -124,17 +124,17 @@ impl World {
         self.expect(leader, "HPEXPIRE probe:hash 30 FIELDS 1 gone", "[:1]")?;
         self.expect(leader, "SET probe:kept 1 EX 600", "+OK")?;
         self.keep_leader(leader, |world, node| world.set_clock_error(node, 0))?;
-        if self.diagnosis(leader).problem != Some(Problem::ShiftedClock) || self.check_expiry(leader).is_ok() {
+        if self.diagnosis(leader).problem != Some(Problem::ShiftedClock) || self.check_expiry(leader, "probe:").is_ok() {
             return Err("the shifted clock is not reported, or has no effect".into());
         }
         while self.ask(leader, "REPLICASET RESET-CLOCK")?.contains("snapshot") {}
         self.wait_until("the end of the problem", 500 * MS, |world| world.diagnosis(leader).problem.is_none())?;
-        self.check_expiry(leader)?;
+        self.check_expiry(leader, "probe:")?;
         self.crash(leader, true);
         self.nodes[leader].start_ns = u64::MAX;
         let successor = self.await_successor(leader, FAILOVER_NS_MAX)?;
         self.nodes[leader].start_ns = self.network.now_ns();
-        self.check_expiry(successor)?;
+        self.check_expiry(successor, "probe:")?;
         self.expect(successor, "MGET probe:gone probe:kept", "[nil \"1\"]")?;
         self.expect(successor, "HLEN probe:hash", ":1")
     }
@@ -178,11 +178,11 @@ impl World {
     }
 
     /// A key that expires in ten minutes of true time must exist, and one that has expired must not.
-    fn check_expiry(&mut self, leader: usize) -> Result<(), String> {
+    pub(super) fn check_expiry(&mut self, leader: usize, prefix: &str) -> Result<(), String> {
         let now_ms = SimOptions::default().wall_start_ms + self.network.now_ns() / MS;
-        self.expect(leader, &format!("SET probe:live 1 PXAT {}", now_ms + 600_000), "+OK")?;
-        self.expect(leader, &format!("SET probe:dead 1 PXAT {}", now_ms - 600_000), "+OK")?;
-        self.expect(leader, "MGET probe:live probe:dead", "[\"1\" nil]")
+        self.expect(leader, &format!("SET {prefix}live 1 PXAT {}", now_ms + 600_000), "+OK")?;
+        self.expect(leader, &format!("SET {prefix}dead 1 PXAT {}", now_ms - 600_000), "+OK")?;
+        self.expect(leader, &format!("MGET {prefix}live {prefix}dead"), "[\"1\" nil]")
     }
 
     fn diagnosis(&self, node: usize) -> Arc<Diagnosis> {
@@ -209,7 +209,7 @@ impl World {
         client
     }
 
-    fn ask(&mut self, node: usize, line: &str) -> Result<String, String> {
+    pub(super) fn ask(&mut self, node: usize, line: &str) -> Result<String, String> {
         let (mut client, deadline_ns, mut replies) = (self.send(node, line), self.network.now_ns() + FAILOVER_NS_MAX, Vec::new());
         while replies.len() < 2 && !client.is_closed() && self.network.now_ns() < deadline_ns {
             self.run_until(self.network.now_ns() + MS)?;

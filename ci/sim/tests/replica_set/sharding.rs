@@ -4,7 +4,7 @@ use super::{FAILURES_MAX, number};
 use engine::fault_injection::{Bug, with};
 use engine::moves::Step;
 use simulation::replica_set::Report;
-use simulation::replica_set::sharding::{Faults, STEPS, Victim, measure_cost, run};
+use simulation::replica_set::sharding::{Faults, STEPS, Victim, measure_cost, run, run_clock_reset, run_replacement};
 use std::process::Command;
 
 fn check(default_count: u64, faults_of: impl Fn(u64) -> Faults) {
@@ -26,6 +26,24 @@ fn a_crash_at_any_step_loses_nothing() {
 #[test]
 fn moves_complete_after_random_faults() {
     check(1, |_| Faults::Random);
+}
+
+/// Any 144 consecutive seeds cover every route, victim and step that a successful move takes.
+#[test]
+fn a_group_that_is_lost_during_a_move_is_replaced() {
+    let routes = [[0, 1], [1, 0], [1, 2], [2, 1], [2, 0], [0, 2]];
+    let (first, count) = (number("COREWHEEL_SIM_SEED", 0), number("COREWHEEL_SIM_SEEDS", 18).div_ceil(3));
+    let failures = (first..first + count).filter_map(|seed| {
+        let (route, victim, step) = (routes[seed as usize % 6], (seed / 6 % 3) as u16, STEPS[(seed / 18 + seed + 3) as usize % 8]);
+        run_replacement(seed, route, victim, step, &mut Report::default()).err()
+    });
+    assert_eq!(failures.take(FAILURES_MAX).inspect(|failure| println!("{failure}")).count(), 0);
+}
+
+#[test]
+fn a_clock_reset_lets_partitions_move_again() {
+    let (first, count) = (number("COREWHEEL_SIM_SEED", 1), number("COREWHEEL_SIM_SEEDS", 1).div_ceil(20));
+    (first..first + count).for_each(|seed| run_clock_reset(seed, &mut Report::default()).unwrap());
 }
 
 fn detects(bug: Bug, faults: Faults, symptom: &str) {

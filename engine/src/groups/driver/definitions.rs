@@ -40,14 +40,15 @@ impl Copies {
 }
 
 impl<K: Kernel> Core<K> {
-    fn stored_view(&self) -> Result<Option<View>, CallError> {
+    pub(super) fn stored_view(&self) -> Result<Option<View>, CallError> {
         View::read(self.executor.shard.system_records()).map_err(|error| CallError::Refused(error.to_string()))
     }
 
     /// The first group's map, including uncommitted changes.
     pub(super) fn authoritative_map(&self) -> Result<ClusterMap, CallError> {
         match self.stored_view()? {
-            Some(View { own: GroupId::FIRST, map }) => Ok(map),
+            // With `--join`, restored data replaces a lost first group, and its map is outdated.
+            Some(View { own: GroupId::FIRST, map }) if map.id != 0 || !self.groups.joins_cluster => Ok(map),
             None if !self.groups.joins_cluster => {
                 Err(CallError::Refused("this replica set is the only group; start a node with --join and --group to add one".to_owned()))
             }
@@ -55,8 +56,13 @@ impl<K: Kernel> Core<K> {
         }
     }
 
-    /// The first registration turns a replica set into the first group of a cluster.
+    /// The first registration turns a replica set into the first group of a cluster. The other groups admit only its replacement.
     pub(super) fn register_node(&mut self, registration: &Registration) -> Result<Admission, CallError> {
+        if let Some(View { map, .. }) = self.stored_view()?.filter(|view| view.own != GroupId::FIRST)
+            && map.group(GroupId::FIRST).is_some_and(|first| first.founder == Some(registration.member.0))
+        {
+            return Ok(Admission { directory: map.directory(GroupId::FIRST), is_founder: true });
+        }
         let is_new = self.stored_view()?.is_none() && !self.groups.joins_cluster && self.owns_system_records();
         let before = match is_new {
             true => ClusterMap::new(self.kernel.entropy().max(1), self.executor.settings.group_name(), peers(&self.raft().status())),
@@ -69,7 +75,7 @@ impl<K: Kernel> Core<K> {
         let admission = map.register(registration).map_err(CallError::Refused)?;
         if is_new || map != before {
             tracing::info!("{} joins the cluster in group '{}'", registration.address, registration.group);
-            self.store_map(ClusterMap { epoch: map.epoch + 1, ..map });
+            self.store_view(View { own: GroupId::FIRST, map: ClusterMap { epoch: map.epoch + 1, ..map } });
         }
         Ok(admission)
     }
@@ -82,12 +88,11 @@ impl<K: Kernel> Core<K> {
         if map.id == 0 {
             map.id = self.kernel.entropy().max(1);
         }
-        self.store_map(map);
+        self.store_view(View { own: GroupId::FIRST, map });
         Ok(true)
     }
 
-    fn store_map(&mut self, map: ClusterMap) {
-        let view = View { own: GroupId::FIRST, map };
+    pub(super) fn store_view(&mut self, view: View) {
         self.executor.journal.begin_group();
         self.groups.copies.map_changes += self.replace_records(view.records(), is_cluster_record);
         self.executor.journal.end_group();
@@ -131,7 +136,7 @@ impl<K: Kernel> Core<K> {
         let is_due = |fetch: &Waiter| fetch.version != current || has_expired(fetch);
         while let Some(position) = self.groups.copies.fetches.iter().position(is_due) {
             let Waiter { version, responder, .. } = self.groups.copies.fetches.swap_remove(position);
-            self.respond_when_committed(responder, encoded(self.update_since(version, current)));
+            self.respond_when_committed(responder, encoded(self.authoritative_map().map(|map| self.update_since(version, map))));
         }
         while let Some(position) = self.groups.copies.barriers.iter().position(|each| has_expired(each) || self.is_copied(each.version)) {
             self.groups.copies.barriers.swap_remove(position).responder.send(encoded(Ok(())));
@@ -143,16 +148,21 @@ impl<K: Kernel> Core<K> {
         self.shared.groups.view().is_none_or(|view| view.map.groups.iter().all(|group| group.id == view.own || !is_behind(group.id)))
     }
 
-    fn update_since(&self, known: Version, version: Version) -> Result<Update, CallError> {
+    pub(super) fn whole_update(&self, map: ClusterMap) -> Update {
+        self.update_since(Version::default(), map)
+    }
+
+    fn update_since(&self, known: Version, map: ClusterMap) -> Update {
+        let version = self.copy_version();
         let (shard, is_new_term) = (&self.executor.shard, known.term != version.term);
         let records = || shard.system_records().clone().into_iter().filter(|(name, _)| !is_cluster_record(name)).collect();
         let libraries = || shard.libraries().iter().map(|(name, code)| (name.to_vec(), code.to_vec())).collect();
-        Ok(Update {
+        Update {
             version,
-            map: self.authoritative_map()?,
+            map,
             records: (is_new_term || known.records != version.records).then(records),
             libraries: (is_new_term || known.libraries != version.libraries).then(libraries),
-        })
+        }
     }
 
     /// The update takes effect before it commits here, since the first group has committed it.
@@ -179,7 +189,7 @@ impl<K: Kernel> Core<K> {
         let state = map.group(own).map(|group| group.state);
         match stored {
             None => state != Some(GroupState::Restoring),
-            Some(stored) if stored.map.id != 0 => stored.own == own,
+            Some(stored) if stored.map.id != 0 => stored.own == own && stored.map.id == map.id,
             // The backup of a lost group, in its replacement.
             Some(stored) if state == Some(GroupState::Joining) => stored.map.name(stored.own) == map.name(own),
             // The stored map may have lagged at the restore point, but the ownership records cannot have.

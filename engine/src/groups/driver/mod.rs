@@ -11,7 +11,7 @@ use crate::config::settings::Settings;
 use crate::persistence::commit::CommitLog;
 use crate::runtime::core::Core;
 use netio::Kernel;
-use replication::{CallError, Encoding, GroupId, GroupRequest, REGISTRATION_SERVICE, Responder};
+use replication::{CallError, Encoding, GroupRequest, REGISTRATION_SERVICE, Responder};
 use shards::PartitionId;
 use shards::key::PARTITION_COUNT;
 use shards::wal::{FeatureLevel, Lsn};
@@ -107,7 +107,7 @@ impl<K: Kernel> Core<K> {
         self.groups.view_version = version;
         self.moves.on_map_changed();
         let Some(view) = self.shared.groups.view() else { return };
-        let needs_check = view.own != GroupId::FIRST && view.map.id != 0 && !self.shared.groups.is_checked.load(SeqCst);
+        let needs_check = view.map.id != 0 && !self.shared.groups.is_checked.load(SeqCst);
         self.groups.is_view_unconfirmed = needs_check || (self.groups.joins_cluster && view.map.id == 0);
         if needs_check && self.owns_system_records() && !std::mem::replace(&mut self.groups.has_asked, true) {
             let shared = self.shared.clone();

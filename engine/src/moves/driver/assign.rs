@@ -1,5 +1,6 @@
 //! Gives the replacement of a lost group its partitions, without a move.
 
+use crate::groups::replace_first::Holdings;
 use crate::runtime::core::Core;
 use netio::Kernel;
 use replication::{CallError, GroupId};
@@ -15,7 +16,8 @@ impl<K: Kernel> Core<K> {
         for partition in self.placement.partitions_of(self.id).map(PartitionId) {
             let (owner, shard) = (owners[usize::from(partition.0)], &self.executor.shard);
             let is_blank = shard.partitions().ownership(partition).is_none() && shard.partition_usage(partition) == Usage::default();
-            if owner == own || !is_blank {
+            // Without a record, a partition belongs to the first group.
+            if owner == own || !is_blank || own == GroupId::FIRST {
                 // Restored data may have been frozen for a move that ended long ago.
                 self.cancel_outgoing(partition);
                 let state = if owner == own { State::Owned } else { State::Moved(owner.0) };
@@ -24,5 +26,17 @@ impl<K: Kernel> Core<K> {
         }
         self.publish_ownership();
         Ok(())
+    }
+
+    /// What the replacement of the first group needs to know of this core's partitions.
+    pub(crate) fn holdings(&self) -> Result<Holdings, CallError> {
+        let own = self.shared.groups.view().filter(|_| !self.moves.needs_recovery).map(|view| view.own);
+        let from = own.ok_or_else(|| CallError::Unavailable("the leader is starting".into()))?;
+        let records = || self.placement.partitions_of(self.id).map(|partition| (partition, self.ownership(PartitionId(partition))));
+        Ok(Holdings {
+            partitions: records().filter(|(_, record)| !matches!(record.state, State::Moved(_))).map(|(partition, _)| partition).collect(),
+            epoch: records().map(|(_, record)| record.epoch).max().unwrap_or(0),
+            outgoing: self.moves.outgoing.as_ref().map(|outgoing| outgoing.as_move(from)),
+        })
     }
 }

@@ -105,7 +105,9 @@ fn slots(number: u16, args: Args<'_>) -> impl Iterator<Item = Slot> {
 impl<K: Kernel> Core<K> {
     /// Whether this core admits requests for a partition while its node leads.
     pub fn serves_partition(&self, partition: PartitionId) -> bool {
-        self.moves.gate.table.get(usize::from(partition.0)).is_none_or(|admission| *admission == Admission::Serve)
+        let gate = &self.moves.gate;
+        let is_current = !self.groups.awaits_map() && gate.version.is_some();
+        is_current && gate.table.get(usize::from(partition.0)).is_none_or(|admission| *admission == Admission::Serve)
     }
 
     pub(super) fn poll_partition_gate(&mut self) {

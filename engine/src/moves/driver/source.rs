@@ -1,6 +1,7 @@
 //! The source's steps: reading the partition, freezing it, and releasing or keeping it.
 
 use super::{Response, attempt_is_over};
+use crate::groups::map::Move;
 use crate::moves::protocol::{Call, Chunk, Outcome, encode};
 use crate::moves::sender::Sender;
 use crate::moves::{MoveMessage, Step};
@@ -53,6 +54,10 @@ enum Phase {
 }
 
 impl Outgoing {
+    pub(super) fn as_move(&self, from: GroupId) -> Move {
+        Move { partition: self.partition.0, from, to: self.to, epoch: self.epoch }
+    }
+
     pub(super) fn draining(&self) -> Option<PartitionId> {
         matches!(self.phase, Phase::Draining { .. }).then_some(self.partition)
     }

@@ -3,9 +3,11 @@
 //! After every scheduler step, at most one group may serve a partition. When the faults end, every move must complete, the members of
 //! each group must have equal digests, no copy may be left behind, and the clients' history must be linearizable.
 
+mod recovery;
 mod scaling;
 pub(super) mod workload;
 
+pub use recovery::{run_clock_reset, run_replacement};
 pub use scaling::{Cost, measure_cost};
 
 use super::clients::{Mix, Session};
@@ -62,11 +64,19 @@ struct Cluster {
 
 /// Runs one seed and adds to `report`. An error describes the violation and the faults before it.
 pub fn run(seed: u64, faults: Faults, report: &mut Report) -> Result<(), String> {
+    run_cluster(seed, &format!("{faults:?}"), report, |cluster| cluster.run(faults))
+}
+
+fn run_cluster(
+    seed: u64,
+    name: &str,
+    report: &mut Report,
+    scenario: impl FnOnce(&mut Cluster) -> Result<(), String>,
+) -> Result<(), String> {
     let mut cluster = Cluster::new(seed, *report);
-    let result = catch_unwind(AssertUnwindSafe(|| cluster.run(faults))).unwrap_or_else(|_| Err("panicked".into()));
+    let result = catch_unwind(AssertUnwindSafe(|| scenario(&mut cluster))).unwrap_or_else(|_| Err("panicked".into()));
     *report = cluster.world.report;
-    result
-        .map_err(|why| format!("COREWHEEL_SIM_SEED={seed}, {faults:?}: {why}\n  groups {:?}\n{}", cluster.groups, cluster.world.describe()))
+    result.map_err(|why| format!("COREWHEEL_SIM_SEED={seed}, {name}: {why}\n  groups {:?}\n{}", cluster.groups, cluster.world.describe()))
 }
 
 impl Cluster {
@@ -95,25 +105,30 @@ impl Cluster {
         if world.is_strict { world.history.check_linearizability() } else { Ok(()) }
     }
 
+    /// Adds a node of a group of `size`, and returns its index.
+    fn add_node(&mut self, group: u16, size: usize, mix: Mix) -> usize {
+        let (node, world) = (self.groups.len(), &mut self.world);
+        let mut config = node_config(node, size, 0, &mut world.rng);
+        if group > 0 {
+            let first = self.groups.iter().take_while(|group| **group == 0).count();
+            config.discovery.sources = (0..first).map(peer_address).map(PeerSource::Address).collect();
+            (config.discovery.join_only, config.discovery.group) = (true, Some(format!("g{group}")));
+        }
+        if world.is_uniform {
+            (config.timeouts, config.limits, config.node.priority) = (Default::default(), Default::default(), 1);
+        }
+        config.node.client_address = format!("node{node}:6379");
+        let (disk, sessions) = (SimDisk::new(world.rng.bits(), DiskOptions::default()), [mix; 3].map(Session::new));
+        world.nodes.push(Node { config, disk, process: None, start_ns: 0, sessions, may_fail: false });
+        self.groups.push(group);
+        self.seen.push(Default::default());
+        node
+    }
+
     /// Starts a group, and waits until all its nodes vote.
     fn add_group(&mut self, size: usize, mix: Mix) -> Result<(), String> {
-        let (group, world) = (self.groups.last().map_or(0, |last| last + 1), &mut self.world);
-        for node in self.groups.len()..self.groups.len() + size {
-            let mut config = node_config(node, size, 0, &mut world.rng);
-            if group > 0 {
-                let first = self.groups.iter().take_while(|group| **group == 0).count();
-                config.discovery.sources = (0..first).map(peer_address).map(PeerSource::Address).collect();
-                (config.discovery.join_only, config.discovery.group) = (true, Some(format!("g{group}")));
-            }
-            if world.is_uniform {
-                (config.timeouts, config.limits, config.node.priority) = (Default::default(), Default::default(), 1);
-            }
-            config.node.client_address = format!("node{node}:6379");
-            let (disk, sessions) = (SimDisk::new(world.rng.bits(), DiskOptions::default()), [mix; 3].map(Session::new));
-            world.nodes.push(Node { config, disk, process: None, start_ns: 0, sessions, may_fail: false });
-            self.groups.push(group);
-            self.seen.push(Default::default());
-        }
+        let group = self.groups.last().map_or(0, |last| last + 1);
+        (0..size).for_each(|_| _ = self.add_node(group, size, mix));
         self.wait_for("a new group", |cluster| {
             let voters = |(_, leader): (_, &Process)| leader.handle.status().members.iter().filter(|m| m.role != Role::Learner).count();
             let is_listed =
@@ -168,7 +183,7 @@ impl Cluster {
         let moves: Vec<Planned> = partitions.iter().map(|partition| Planned { partition: partition.0, to: GroupId(to) }).collect();
         leader.handle.spawn(move |network| async move {
             let planned = update_map(&network, |map| {
-                (map.planned, map.pending) = (moves.len() as u32, moves.clone());
+                (map.planned, map.pending, map.error) = (moves.len() as u32, moves.clone(), None);
                 if map.epoch == epoch + 1 { Ok(()) } else { Err("the plan is outdated".into()) }
             });
             drop(planned.await);
