@@ -1,9 +1,9 @@
-//! Socket addresses as the system wants them, and back.
+//! Conversion between Rust socket addresses and C `sockaddr` structs.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::os::fd::RawFd;
 
-/// An address in the system's layout.
+/// A socket address in C layout.
 pub(crate) struct Address {
     storage: libc::sockaddr_storage,
     len: libc::socklen_t,
@@ -28,7 +28,7 @@ impl Address {
         }
     }
 
-    /// A Unix path, already known to fit with its final zero.
+    /// A Unix socket path. The caller has checked that it fits with its NUL terminator.
     pub(crate) fn unix_bytes(path: &[u8]) -> Address {
         let mut layout =
             libc::sockaddr_un { sun_family: libc::AF_UNIX as libc::sa_family_t, sun_path: [0; crate::listener::UNIX_PATH_BYTES_MAX] };
@@ -39,7 +39,7 @@ impl Address {
         Address::from_layout(layout)
     }
 
-    /// A name in no file system, already known to fit: a zero, and as many bytes as the length says.
+    /// An abstract Unix socket name: a NUL byte, then the name, delimited by the address length. The caller has checked that it fits.
     pub(crate) fn unix_abstract(name: &[u8]) -> Address {
         let mut layout =
             libc::sockaddr_un { sun_family: libc::AF_UNIX as libc::sa_family_t, sun_path: [0; crate::listener::UNIX_PATH_BYTES_MAX] };
@@ -92,22 +92,22 @@ impl Address {
 
 /// The address a socket is bound to.
 pub(crate) fn bound_address(fd: RawFd) -> Option<SocketAddr> {
-    ask(fd, libc::getsockname)
+    query_address(fd, libc::getsockname)
 }
 
 /// The address at the other end of a socket.
 pub(crate) fn peer_address(fd: RawFd) -> Option<SocketAddr> {
-    ask(fd, libc::getpeername)
+    query_address(fd, libc::getpeername)
 }
 
-type Question = unsafe extern "C" fn(libc::c_int, *mut libc::sockaddr, *mut libc::socklen_t) -> libc::c_int;
+type GetName = unsafe extern "C" fn(libc::c_int, *mut libc::sockaddr, *mut libc::socklen_t) -> libc::c_int;
 
-fn ask(fd: RawFd, question: Question) -> Option<SocketAddr> {
+fn query_address(fd: RawFd, get_name: GetName) -> Option<SocketAddr> {
     // SAFETY: an all-zero sockaddr_storage is a valid value of that plain struct.
     let storage: libc::sockaddr_storage = unsafe { std::mem::zeroed() };
     let mut address = Address { storage, len: size_of::<libc::sockaddr_storage>() as libc::socklen_t };
-    // SAFETY: both pointers are valid for writing, and `len` says how much room the storage has.
-    let done = unsafe { question(fd, (&raw mut address.storage).cast(), &raw mut address.len) };
+    // SAFETY: both pointers are valid for writing, and `len` is the size of the storage.
+    let done = unsafe { get_name(fd, (&raw mut address.storage).cast(), &raw mut address.len) };
     if done < 0 {
         return None;
     }
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_survive_the_system_layout() {
+    fn addresses_round_trip_through_sockaddr() {
         for text in ["127.0.0.1:6379", "0.0.0.0:0", "[::1]:7401", "[fe80::1%3]:1"] {
             let addr: SocketAddr = text.parse().unwrap();
             assert_eq!(Address::tcp(addr).to_socket_addr(), Some(addr));

@@ -1,6 +1,6 @@
-//! Which backend to run on, and why not a better one.
+//! Backend selection, and diagnostics for when io_uring is unavailable.
 
-use crate::facts::{Facts, machine_release};
+use crate::facts::{Facts, kernel_release};
 use crate::kernel::Kernel;
 use crate::options::Options;
 use crate::uring::Uring;
@@ -8,33 +8,33 @@ use std::fmt;
 use std::io;
 use std::str::FromStr;
 
-/// What a user asks for with `--io`.
+/// The value of the `--io` option.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Choice {
-    /// io_uring where it is to be had, else epoll.
+    /// io_uring if available, otherwise epoll.
     #[default]
     Auto,
-    /// io_uring, or not at all.
+    /// io_uring, with no fallback.
     Uring,
-    /// epoll, without trying the ring.
+    /// epoll, without trying io_uring.
     Epoll,
 }
 
-/// Which backend every core of this process opens, each in its own thread.
+/// The backend that every worker of this process opens on its own thread.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Backend {
     /// [`crate::Uring::open`].
     Uring,
-    /// [`crate::Epoll::open`], which is told why it is not a ring.
+    /// [`crate::Epoll::open`], which takes the reason for the fallback.
     Epoll {
-        /// One sentence with the way out; `None` if nobody asked for a ring.
+        /// One sentence giving the cause and the remedy. `None` if epoll was requested.
         stepped_down: Option<String>,
     },
 }
 
-/// Decides once, for the whole process, by trying.
+/// Selects the backend for the whole process by probing.
 ///
-/// Fails only for [`Choice::Uring`] on a machine that refuses it.
+/// Fails only for [`Choice::Uring`] when io_uring is unavailable.
 pub fn choose(choice: Choice) -> Result<Backend, Refused> {
     match choice {
         Choice::Epoll => Ok(Backend::Epoll { stepped_down: None }),
@@ -46,7 +46,7 @@ pub fn choose(choice: Choice) -> Result<Backend, Refused> {
     }
 }
 
-/// Opens a small ring, asks what it has, and closes it.
+/// Opens a small ring, reads its features and closes it.
 pub fn probe() -> Result<Facts, Refused> {
     let small = Options { receive_buffers: 2, receive_buffer_bytes: 4096, ..Options::default() };
     Uring::open(small).map(|kernel| kernel.facts().clone())
@@ -75,50 +75,50 @@ impl fmt::Display for Choice {
     }
 }
 
-/// Why io_uring cannot be used here. Its text is one sentence with the way out.
+/// Why io_uring is unavailable. Displays as one sentence giving the cause and the remedy.
 #[derive(Debug)]
 pub struct Refused {
     /// The step that failed, a verb: `set up a ring`, ….
     pub step: &'static str,
-    /// The system's reason.
+    /// The OS error.
     pub cause: io::Error,
-    sentence: String,
+    message: String,
 }
 
 impl Refused {
     pub(crate) fn new(step: &'static str, cause: io::Error) -> Refused {
-        let sentence = explain(
+        let message = explain(
             step,
             &cause,
-            &Surroundings {
-                release: machine_release(),
+            &Environment {
+                release: kernel_release(),
                 disabled: read_number("/proc/sys/kernel/io_uring_disabled"),
-                seccomp: seccomp_filters(),
+                seccomp: has_seccomp_filter(),
             },
         );
-        Refused { step, cause, sentence }
+        Refused { step, cause, message }
     }
 }
 
 impl fmt::Display for Refused {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.sentence)
+        f.write_str(&self.message)
     }
 }
 
 impl std::error::Error for Refused {}
 
-/// What else is known when io_uring is refused.
-struct Surroundings {
+/// System state that helps explain an io_uring failure.
+struct Environment {
     release: String,
     /// `kernel.io_uring_disabled`, where the kernel has it.
     disabled: Option<u32>,
-    /// Whether a seccomp filter judges this thread's system calls.
+    /// Whether a seccomp filter applies to this thread.
     seccomp: bool,
 }
 
-fn explain(step: &str, cause: &io::Error, around: &Surroundings) -> String {
-    let Surroundings { release, disabled, seccomp } = around;
+fn explain(step: &str, cause: &io::Error, environment: &Environment) -> String {
+    let Environment { release, disabled, seccomp } = environment;
     match (cause.raw_os_error(), disabled) {
         (Some(libc::EPERM | libc::EACCES), Some(disabled @ 1..)) => {
             format!("io_uring is switched off by kernel.io_uring_disabled={disabled}; `sysctl kernel.io_uring_disabled=0` switches it on")
@@ -147,7 +147,7 @@ fn read_number(path: &str) -> Option<u32> {
     std::fs::read_to_string(path).ok()?.trim().parse().ok()
 }
 
-fn seccomp_filters() -> bool {
+fn has_seccomp_filter() -> bool {
     let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
     let mode = status.lines().find_map(|line| line.strip_prefix("Seccomp:"));
     mode.is_some_and(|mode| mode.trim() != "0")
@@ -158,12 +158,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_refusal_names_its_cause_and_the_way_out() {
+    fn errors_state_cause_and_remedy() {
         let check = |errno, disabled, seccomp, expected: &str| {
-            let around = Surroundings { release: String::from("5.15.0"), disabled, seccomp };
-            let sentence = explain("set up a ring", &io::Error::from_raw_os_error(errno), &around);
-            assert!(sentence.contains(expected), "{sentence:?} lacks {expected:?}");
-            assert!(!sentence.contains('\n'));
+            let environment = Environment { release: String::from("5.15.0"), disabled, seccomp };
+            let message = explain("set up a ring", &io::Error::from_raw_os_error(errno), &environment);
+            assert!(message.contains(expected), "{message:?} lacks {expected:?}");
+            assert!(!message.contains('\n'));
         };
         check(libc::EPERM, Some(2), false, "sysctl kernel.io_uring_disabled=0");
         check(libc::EPERM, Some(0), true, "seccomp");

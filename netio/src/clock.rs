@@ -1,10 +1,10 @@
-//! Two clocks that must never be mixed, so they are two types.
+//! Monotonic and wall-clock time, as separate types so that they cannot be mixed.
 
-/// Nanoseconds since some moment before the process started. Never goes back. For measuring.
+/// Nanoseconds since an arbitrary point before process start. Never decreases. Use it to measure durations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MonotonicNs(pub u64);
 
-/// Milliseconds since 1970 in UTC. May jump. For deadlines that people and other machines see.
+/// Milliseconds since the Unix epoch. May jump. Use it for expiry times that users and other hosts see.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WallMs(pub u64);
 
@@ -20,15 +20,15 @@ pub struct Now {
 }
 
 impl MonotonicNs {
-    /// Nanoseconds from `earlier` to here, zero if `earlier` is later.
+    /// Nanoseconds since `earlier`, or zero if `earlier` is later.
     pub fn since(self, earlier: MonotonicNs) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
 }
 
 impl Now {
-    /// Reads the machine's clocks. Two vDSO calls, about 40 ns.
-    pub(crate) fn of_machine() -> Now {
+    /// Reads the system clocks. Two vDSO calls, about 40 ns.
+    pub(crate) fn from_system() -> Now {
         let monotonic = read(libc::CLOCK_MONOTONIC);
         let wall = read(libc::CLOCK_REALTIME);
         Now {
@@ -50,6 +50,6 @@ fn read(clock: libc::clockid_t) -> (u64, u64) {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `time` is valid for writing for the duration of the call.
     let done = unsafe { libc::clock_gettime(clock, &mut time) };
-    assert_eq!(done, 0, "the machine has no clock {clock}");
+    assert_eq!(done, 0, "clock {clock} is unavailable");
     (time.tv_sec as u64, time.tv_nsec as u64)
 }

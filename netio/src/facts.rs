@@ -1,31 +1,31 @@
-//! What the backend is, and what the machine lacks: for the banner, `INFO` and people who ask why it is slow.
+//! The backend in use and the kernel features it found, for the banner, `INFO` and performance diagnosis.
 
-/// One property of the machine that the backend looked for.
+/// A kernel feature that the backend probed for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Feature {
-    /// The kernel's own word for it, such as `multishot receive`.
+    /// The feature's Linux name, such as `multishot receive`.
     pub name: &'static str,
-    /// Whether it is there and in use.
+    /// Whether it is available and in use.
     pub present: bool,
-    /// If absent: what is done instead, or what would bring it.
+    /// If absent: the fallback, or how to enable it.
     pub remark: &'static str,
 }
 
-/// What a backend says of itself.
+/// A description of a backend.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Facts {
     /// `io_uring`, `epoll` or `sim`.
     pub backend: &'static str,
     /// The kernel's release, such as `6.12.8`.
     pub release: String,
-    /// Why a better backend was refused, in one sentence with the way out. `None` when nothing was refused.
+    /// Why io_uring is not used, as one sentence with the remedy. `None` if there was no fallback.
     pub stepped_down: Option<String>,
-    /// Every feature looked for, in a fixed order.
+    /// Every probed feature, in a fixed order.
     pub features: Vec<Feature>,
 }
 
 /// The running kernel's release.
-pub(crate) fn machine_release() -> String {
+pub(crate) fn kernel_release() -> String {
     // SAFETY: an all-zero utsname is a valid value of that plain struct, and valid for writing.
     let mut name: libc::utsname = unsafe { std::mem::zeroed() };
     // SAFETY: as above.

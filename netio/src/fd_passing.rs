@@ -11,62 +11,62 @@ use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
-/// The longest message.
+/// Maximum message size.
 pub const MESSAGE_BYTES_MAX: usize = 16 * 1024;
 
-/// How long the other end may leave what it is told unread.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long a send may block when the peer does not read.
+const SEND_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One end of a descriptor-passing channel.
 #[derive(Debug)]
 pub struct FdChannel(OwnedFd);
 
 impl FdChannel {
-    /// Both ends.
+    /// Creates a connected pair.
     pub fn open() -> io::Result<(FdChannel, FdChannel)> {
         let (one, other) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)?;
         for end in [&one, &other] {
-            sockopt::set_socket_timeout(end, sockopt::Timeout::Send, Some(PATIENCE))?;
+            sockopt::set_socket_timeout(end, sockopt::Timeout::Send, Some(SEND_TIMEOUT))?;
         }
         Ok((FdChannel(one), FdChannel(other)))
     }
 
-    /// The end that this process was given when it was started.
+    /// Wraps the end that this process inherited at startup.
     pub fn inherited(socket: OwnedFd) -> FdChannel {
         FdChannel(socket)
     }
 
-    /// Says something, and passes on a copy of a socket. Blocks while the other end has much to read, for at most two seconds.
+    /// Sends a message, optionally with a duplicate of a socket. Blocks for up to two seconds if the peer's queue is full.
     ///
     /// # Errors
-    /// If the other end is gone or does not read, or the message is longer than [`MESSAGE_BYTES_MAX`].
-    pub fn say(&self, words: &[u8], socket: Option<BorrowedFd<'_>>) -> io::Result<()> {
-        if words.is_empty() || words.len() > MESSAGE_BYTES_MAX {
+    /// If the peer has closed or does not read, or the message is longer than [`MESSAGE_BYTES_MAX`].
+    pub fn say(&self, payload: &[u8], socket: Option<BorrowedFd<'_>>) -> io::Result<()> {
+        if payload.is_empty() || payload.len() > MESSAGE_BYTES_MAX {
             return Err(io::ErrorKind::InvalidInput.into());
         }
         let sockets: Vec<BorrowedFd<'_>> = socket.into_iter().collect();
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-        let mut beside = SendAncillaryBuffer::new(&mut space);
+        let mut ancillary = SendAncillaryBuffer::new(&mut space);
         if !sockets.is_empty() {
-            assert!(beside.push(SendAncillaryMessage::ScmRights(&sockets)), "there is room for one");
+            assert!(ancillary.push(SendAncillaryMessage::ScmRights(&sockets)), "the buffer fits one descriptor");
         }
-        sendmsg(&self.0, &[IoSlice::new(words)], &mut beside, SendFlags::NOSIGNAL)?;
+        sendmsg(&self.0, &[IoSlice::new(payload)], &mut ancillary, SendFlags::NOSIGNAL)?;
         Ok(())
     }
 
-    /// Waits for the next message. `None` when the other end is gone.
+    /// Waits for the next message. Returns `None` once the peer has closed.
     ///
     /// # Errors
-    /// If the system cannot give it. A socket for which this process has no descriptor left is missing from its message.
+    /// If `recvmsg` fails. If this process is out of descriptors, the message arrives without its socket.
     pub fn hear(&self) -> io::Result<Option<(Vec<u8>, Option<OwnedFd>)>> {
-        let mut words = vec![0; MESSAGE_BYTES_MAX];
+        let mut payload = vec![0; MESSAGE_BYTES_MAX];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
-        let mut beside = RecvAncillaryBuffer::new(&mut space);
+        let mut ancillary = RecvAncillaryBuffer::new(&mut space);
         let length = loop {
-            match recvmsg(&self.0, &mut [IoSliceMut::new(&mut words)], &mut beside, RecvFlags::CMSG_CLOEXEC) {
-                Ok(told) => break told.bytes,
+            match recvmsg(&self.0, &mut [IoSliceMut::new(&mut payload)], &mut ancillary, RecvFlags::CMSG_CLOEXEC) {
+                Ok(result) => break result.bytes,
                 Err(rustix::io::Errno::INTR) => {}
-                // It went without reading all that it was told.
+                // The peer closed with messages unread.
                 Err(rustix::io::Errno::CONNRESET) => break 0,
                 Err(error) => return Err(error.into()),
             }
@@ -74,12 +74,12 @@ impl FdChannel {
         if length == 0 {
             return Ok(None);
         }
-        words.truncate(length);
-        let socket = beside.drain().find_map(|message| match message {
+        payload.truncate(length);
+        let socket = ancillary.drain().find_map(|message| match message {
             RecvAncillaryMessage::ScmRights(mut sockets) => sockets.next(),
             _ => None,
         });
-        Ok(Some((words, socket)))
+        Ok(Some((payload, socket)))
     }
 }
 
@@ -90,8 +90,8 @@ impl AsFd for FdChannel {
 }
 
 impl From<FdChannel> for OwnedFd {
-    fn from(passage: FdChannel) -> OwnedFd {
-        passage.0
+    fn from(channel: FdChannel) -> OwnedFd {
+        channel.0
     }
 }
 
@@ -102,7 +102,7 @@ mod tests {
     use std::os::unix::net::UnixStream;
 
     #[test]
-    fn messages_arrive_whole_and_in_order_with_their_sockets() {
+    fn messages_and_sockets_arrive_in_order() {
         let (one, other) = FdChannel::open().unwrap();
         let (mut ours, theirs) = UnixStream::pair().unwrap();
         one.say(b"take this", Some(theirs.as_fd())).unwrap();
@@ -110,14 +110,14 @@ mod tests {
         one.say(&[7; MESSAGE_BYTES_MAX], None).unwrap();
         assert_eq!(one.say(&[7; MESSAGE_BYTES_MAX + 1], None).unwrap_err().kind(), io::ErrorKind::InvalidInput);
         drop(one);
-        let (words, socket) = other.hear().unwrap().unwrap();
-        assert_eq!(words, b"take this");
+        let (payload, socket) = other.hear().unwrap().unwrap();
+        assert_eq!(payload, b"take this");
         UnixStream::from(socket.unwrap()).write_all(b"hello").unwrap();
-        let mut heard = String::new();
-        ours.read_to_string(&mut heard).unwrap();
-        assert_eq!(heard, "hello", "the copy that was passed on was the last one");
-        let (words, socket) = other.hear().unwrap().unwrap();
-        assert!(words == [7; MESSAGE_BYTES_MAX] && socket.is_none());
+        let mut received = String::new();
+        ours.read_to_string(&mut received).unwrap();
+        assert_eq!(received, "hello", "EOF shows that the passed descriptor was the last copy");
+        let (payload, socket) = other.hear().unwrap().unwrap();
+        assert!(payload == [7; MESSAGE_BYTES_MAX] && socket.is_none());
         assert!(other.hear().unwrap().is_none());
         assert!(other.say(b"too late", None).is_err());
     }

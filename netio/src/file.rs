@@ -1,7 +1,7 @@
-//! Files as a core sees them: what may be asked of the machine, what comes back, and the memory that travels with both.
+//! File I/O requests, their results and the buffers they carry.
 //!
-//! Every request is handed to [`Kernel::file`](crate::Kernel::file) and answered by one
-//! [`Event::File`](crate::Event::File). Nothing here touches a file; that is the backends' work.
+//! Each request is submitted to [`Kernel::file`](crate::Kernel::file) and completes with one [`Event::File`](crate::Event::File). The
+//! backends do the actual I/O.
 
 use crate::slab::Id;
 use std::alloc::{Layout, alloc_zeroed, dealloc, handle_alloc_error};
@@ -11,12 +11,12 @@ use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::ptr::NonNull;
 
-/// An open file of one kernel. The generation makes a name that outlived its file harmless.
+/// A handle to a file opened by one backend instance. The generation makes stale handles harmless.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct FileId {
-    /// Position in the kernel's slab of files.
+    /// Index in the backend's file slab.
     pub index: u32,
-    /// How often that position was used before.
+    /// How many times the index was used before.
     pub generation: u32,
 }
 
@@ -30,31 +30,30 @@ impl Id for FileId {
     }
 }
 
-/// Where the memory of every [`Aligned`] begins: at a multiple of so many bytes. No machine asks for more.
+/// Memory alignment of every [`Aligned`] buffer. No system requires more.
 pub const FILE_ALIGN_BYTES: usize = 4096;
-/// Most bytes of one read or write; its result must fit 31 bits.
+/// Maximum size of one read or write. The result must fit in 31 bits.
 pub const FILE_TRANSFER_BYTES_MAX: usize = 1 << 30;
-/// Requests that may be under way in one kernel. More is a bug of the caller.
+/// Maximum in-flight requests per backend instance. Exceeding it is a caller bug.
 pub const FILE_REQUESTS_MAX: usize = 256;
 
-/// Bytes that the machine may read and write directly, past its page cache.
+/// An aligned buffer for direct I/O.
 ///
-/// Owned by whoever holds it: it travels to the kernel with a request and comes back with the answer. All of its capacity is
-/// initialised, with zeros where nobody wrote.
+/// Ownership passes to the backend with a request and returns with the result. The whole capacity is initialized; unwritten bytes are zero.
 pub struct Aligned {
     start: NonNull<u8>,
-    /// A multiple of [`FILE_ALIGN_BYTES`]; zero before the first byte.
+    /// A multiple of [`FILE_ALIGN_BYTES`]. Zero if nothing is allocated.
     capacity: usize,
     len: usize,
 }
 
-// SAFETY: the memory belongs to this value alone, so it may go wherever the value goes.
+// SAFETY: this value owns its memory exclusively, so it can move between threads.
 unsafe impl Send for Aligned {}
-// SAFETY: a shared reference allows nothing but reading.
+// SAFETY: a shared reference only allows reading.
 unsafe impl Sync for Aligned {}
 
 impl Aligned {
-    /// Room for so many bytes, rounded up; all of it zero, none of it in use yet.
+    /// Allocates an empty, zeroed buffer. The capacity is rounded up to the alignment.
     pub fn with_capacity(bytes: usize) -> Aligned {
         let capacity = bytes.next_multiple_of(FILE_ALIGN_BYTES);
         if capacity == 0 {
@@ -71,12 +70,12 @@ impl Aligned {
         self.capacity
     }
 
-    /// Nothing is in use any more; the memory and its contents stay.
+    /// Sets the length to zero, keeping the allocation and its contents.
     pub fn clear(&mut self) {
         self.len = 0;
     }
 
-    /// Appends, growing to at least twice the capacity where there is no room.
+    /// Appends `bytes`. If the buffer must grow, its capacity at least doubles.
     pub fn extend_from_slice(&mut self, bytes: &[u8]) {
         let len = self.len;
         self.resize(len + bytes.len());
@@ -90,7 +89,7 @@ impl Aligned {
         self[len..].fill(0);
     }
 
-    /// Takes so many bytes into use, or puts the last ones out of it. What is new holds whatever was there before.
+    /// Sets the length. Newly exposed bytes keep their previous contents.
     pub fn resize(&mut self, bytes: usize) {
         if bytes > self.capacity {
             let mut larger = Aligned::with_capacity(bytes.max(self.capacity * 2));
@@ -112,14 +111,14 @@ impl Deref for Aligned {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        // SAFETY: `len` never exceeds the capacity, all of which is allocated and initialised; for none the pointer dangles legally.
+        // SAFETY: `len` never exceeds the capacity, all of which is allocated and initialized. A dangling pointer is valid for length zero.
         unsafe { std::slice::from_raw_parts(self.start.as_ptr(), self.len) }
     }
 }
 
 impl DerefMut for Aligned {
     fn deref_mut(&mut self) -> &mut [u8] {
-        // SAFETY: as above, and the memory belongs to this value alone.
+        // SAFETY: as above, and this value owns the memory exclusively.
         unsafe { std::slice::from_raw_parts_mut(self.start.as_ptr(), self.len) }
     }
 }
@@ -127,7 +126,7 @@ impl DerefMut for Aligned {
 impl Drop for Aligned {
     fn drop(&mut self) {
         if self.capacity > 0 {
-            // SAFETY: allocated with this very layout, and freed once.
+            // SAFETY: allocated with the same layout, and freed once.
             unsafe { dealloc(self.start.as_ptr(), layout(self.capacity)) };
         }
     }
@@ -139,186 +138,185 @@ impl fmt::Debug for Aligned {
     }
 }
 
-/// What may be asked of the machine's files.
+/// An asynchronous file operation.
 #[derive(Debug)]
 pub enum FileRequest {
-    /// Opens a file that exists, for reading. [`FileRequest::Sync`] works on it too.
+    /// Opens an existing file for reading. [`FileRequest::Sync`] works on it too.
     OpenRead {
-        /// Which.
+        /// The file to open.
         path: PathBuf,
-        /// Past the page cache where the file system can.
+        /// Use direct I/O if the file system supports it.
         direct: bool,
     },
-    /// Makes a file that does not exist yet, for reading and writing, past the page cache where the file system can. Where it fails, no
-    /// file is left behind. Its name is not durable until [`FileRequest::SyncDirectory`], its size not until [`FileRequest::Sync`].
+    /// Creates a new file for reading and writing, with direct I/O if the file system supports it. On failure, no file is left behind. The
+    /// name is not durable until [`FileRequest::SyncDirectory`], nor the size until [`FileRequest::Sync`].
     Create {
-        /// Which.
+        /// The file to create. It must not exist.
         path: PathBuf,
-        /// Its size: room that is there from now on, reading as zeros. Zero: it grows as it is written.
+        /// Bytes to preallocate, which read as zeros. If zero, the file grows as it is written.
         bytes: u64,
     },
     /// Writes all of the buffer. `at` and its length are multiples of the file's [`FileTraits::align_bytes`].
     Write {
-        /// Into which file.
+        /// The file to write.
         file: FileId,
-        /// Offset in the file, bytes.
+        /// Byte offset in the file.
         at: u64,
-        /// What; not empty.
+        /// The data. Must not be empty.
         buffer: Aligned,
-        /// Whether done means durable. Else it means that a reader sees it, and that it survives the end of this process.
+        /// If true, the data is durable on completion. Otherwise it is only visible to readers and survives process exit.
         sync: bool,
     },
-    /// Makes everything durable that was answered before this was asked.
+    /// Makes durable every request that completed before this one was submitted.
     Sync {
-        /// Which file.
+        /// The file to sync.
         file: FileId,
     },
-    /// Reads up to the buffer's length; less only at the end of the file. `at` and the length are multiples of the file's alignment.
+    /// Fills the buffer, reading less only at the end of the file. `at` and the buffer's length are multiples of the file's alignment.
     Read {
-        /// From which file.
+        /// The file to read.
         file: FileId,
-        /// Offset in the file, bytes.
+        /// Byte offset in the file.
         at: u64,
-        /// Where to; its contents are overwritten.
+        /// The destination. Its contents are overwritten.
         buffer: Aligned,
     },
-    /// Sets the size of a file that was created here.
+    /// Sets the size of a file opened with `Create`.
     Truncate {
-        /// Which file.
+        /// The file to resize.
         file: FileId,
         /// Its new size.
         bytes: u64,
     },
-    /// Forgets the file at once; requests under way on it are still finished. Makes nothing durable.
+    /// Invalidates the handle immediately. In-flight requests on it still complete. Does not sync.
     Close {
-        /// Which file.
+        /// The file to close.
         file: FileId,
     },
-    /// Gives a file another name in the same directory, in one step; what had that name before is gone. Not durable until
-    /// [`FileRequest::SyncDirectory`].
+    /// Atomically renames a file within its directory, replacing any existing target. Not durable until [`FileRequest::SyncDirectory`].
     Rename {
-        /// The name it has.
+        /// The current path.
         from: PathBuf,
-        /// The name it gets.
+        /// The new path.
         to: PathBuf,
     },
     /// Removes a file or an empty directory. Not durable until [`FileRequest::SyncDirectory`].
     Unlink {
-        /// Which.
+        /// The path to remove.
         path: PathBuf,
     },
-    /// Makes a directory in one that exists. One that is there already is as good. Not durable until the *parent's*
+    /// Creates a directory in an existing parent. Succeeds if it already exists. Not durable until the *parent's*
     /// [`FileRequest::SyncDirectory`].
     MakeDirectory {
-        /// Which.
+        /// The directory to create.
         path: PathBuf,
     },
-    /// Makes durable which names a directory holds.
+    /// Makes a directory's entries durable.
     SyncDirectory {
-        /// Which.
+        /// The directory to sync.
         path: PathBuf,
     },
-    /// The names in a directory.
+    /// Lists a directory.
     List {
-        /// Which.
+        /// The directory to list.
         path: PathBuf,
     },
-    /// How full the file system is.
+    /// Gets a file system's free and total space.
     Space {
         /// Some file or directory in it.
         path: PathBuf,
     },
-    /// Locks a file against other processes until this kernel is dropped, making it where it does not exist. Fails with
-    /// [`io::ErrorKind::WouldBlock`] where another holds it. Advisory: it binds those who lock too.
+    /// Takes an advisory lock on a file, creating it if needed, and holds it until the backend is dropped. Fails with
+    /// [`io::ErrorKind::WouldBlock`] if another process holds the lock.
     Lock {
-        /// Which.
+        /// The file to lock.
         path: PathBuf,
     },
 }
 
-/// How a [`FileRequest`] of the same name was answered.
+/// The result of a successful [`FileRequest`].
 #[derive(Debug)]
 pub enum FileDone {
-    /// To `OpenRead` and `Create`.
+    /// Result of `OpenRead` and `Create`.
     Opened {
-        /// Its name from now on.
+        /// The handle for later requests.
         file: FileId,
-        /// What is known of it.
+        /// The file's properties.
         traits: FileTraits,
     },
-    /// To `Write`.
+    /// Result of `Write`.
     Wrote {
-        /// The buffer, back, as it was.
+        /// The request's buffer, unchanged.
         buffer: Aligned,
     },
-    /// To `Sync`.
+    /// Result of `Sync`.
     Synced,
-    /// To `Read`.
+    /// Result of `Read`.
     Read {
-        /// The buffer, back, as long as what was read.
+        /// The request's buffer, truncated to the bytes read.
         buffer: Aligned,
     },
-    /// To `Truncate`.
+    /// Result of `Truncate`.
     Truncated,
-    /// To `Close`.
+    /// Result of `Close`.
     Closed,
-    /// To `Rename`.
+    /// Result of `Rename`.
     Renamed,
-    /// To `Unlink`.
+    /// Result of `Unlink`.
     Unlinked,
-    /// To `MakeDirectory`.
+    /// Result of `MakeDirectory`.
     Made,
-    /// To `SyncDirectory`.
+    /// Result of `SyncDirectory`.
     DirectorySynced,
-    /// To `List`, sorted by name.
+    /// Result of `List`, sorted by name.
     Listed(Vec<Listed>),
-    /// To `Space`.
+    /// Result of `Space`.
     Space(Space),
-    /// To `Lock`.
+    /// Result of `Lock`.
     Locked,
 }
 
-/// What is known of an open file.
+/// Properties of an open file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FileTraits {
     /// Its size when it was opened.
     pub bytes: u64,
-    /// Whether it is read and written past the page cache.
+    /// Whether it uses direct I/O.
     pub direct: bool,
-    /// What offsets and lengths must be multiples of. A power of two from 512 to [`FILE_ALIGN_BYTES`].
+    /// Required alignment of offsets and lengths. A power of two from 512 to [`FILE_ALIGN_BYTES`].
     pub align_bytes: u32,
 }
 
-/// A name in a directory.
+/// A directory entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
-    /// The name alone, without the directory. What is not UTF-8 shows as replacement characters.
+    /// The file name, without the directory. Invalid UTF-8 becomes replacement characters.
     pub name: String,
-    /// Its size; of no meaning for a directory.
+    /// The size. Meaningless for a directory.
     pub bytes: u64,
     /// Whether it is a directory.
     pub is_directory: bool,
 }
 
-/// How full a file system is.
+/// File system capacity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Space {
-    /// What this process may still fill.
+    /// Bytes available to this process.
     pub free_bytes: u64,
-    /// What there is in all.
+    /// Total size.
     pub total_bytes: u64,
 }
 
-/// Why a [`FileRequest`] could not be done.
+/// The error of a failed [`FileRequest`].
 #[derive(Debug)]
 pub struct FileFailure {
     /// The step that failed, a verb: `open`, `write`, `sync`, ….
     pub step: &'static str,
-    /// Of which file.
+    /// The file involved.
     pub path: Option<PathBuf>,
-    /// The system's reason.
+    /// The OS error.
     pub cause: io::Error,
-    /// The request's buffer, back. Contents unspecified after a read.
+    /// The request's buffer. Its contents are unspecified after a read.
     pub buffer: Option<Aligned>,
 }
 
@@ -327,7 +325,7 @@ impl FileFailure {
         FileFailure { step, path: Some(path.to_owned()), cause, buffer: None }
     }
 
-    /// Of a request that names a file which is not open.
+    /// The error for a request on a file that is not open.
     pub(crate) fn not_open(buffer: Option<Aligned>) -> FileFailure {
         FileFailure { step: "find an open file", path: None, cause: io::Error::from_raw_os_error(libc::EBADF), buffer }
     }
@@ -350,7 +348,7 @@ impl fmt::Display for FileFailure {
 impl std::error::Error for FileFailure {}
 
 impl FileRequest {
-    /// The open file it is about, if it is about one.
+    /// The open file that the request targets, if any.
     pub(crate) fn file(&self) -> Option<FileId> {
         match self {
             FileRequest::Write { file, .. }
@@ -362,7 +360,7 @@ impl FileRequest {
         }
     }
 
-    /// Memory that travels with it.
+    /// Capacity of the request's buffer.
     pub(crate) fn buffer_bytes(&self) -> usize {
         match self {
             FileRequest::Write { buffer, .. } | FileRequest::Read { buffer, .. } => buffer.capacity(),
@@ -370,7 +368,7 @@ impl FileRequest {
         }
     }
 
-    /// The buffer, where the request comes to nothing.
+    /// Recovers the buffer from a request that will not run.
     pub(crate) fn into_buffer(self) -> Option<Aligned> {
         match self {
             FileRequest::Write { buffer, .. } | FileRequest::Read { buffer, .. } => Some(buffer),
@@ -379,24 +377,24 @@ impl FileRequest {
     }
 
     /// # Panics
-    /// If it is one that no machine could do on a file of this alignment: these are a caller's bugs, not the machine's answers.
-    pub(crate) fn assert_possible(&self, align_bytes: u32) {
+    /// If the request is invalid for a file with this alignment. That is a caller bug, not an I/O error.
+    pub(crate) fn assert_valid(&self, align_bytes: u32) {
         match self {
             FileRequest::Write { at, buffer, .. } | FileRequest::Read { at, buffer, .. } => {
                 assert!(
                     at % u64::from(align_bytes) == 0 && buffer.len() % align_bytes as usize == 0,
                     "{self:?} is not aligned to {align_bytes}"
                 );
-                assert!(!buffer.is_empty() && buffer.len() <= FILE_TRANSFER_BYTES_MAX, "{self:?} is not of a possible size");
+                assert!(!buffer.is_empty() && buffer.len() <= FILE_TRANSFER_BYTES_MAX, "{self:?} has an invalid size");
             }
-            FileRequest::Rename { from, to } => assert_eq!(from.parent(), to.parent(), "a name moves within its directory"),
+            FileRequest::Rename { from, to } => assert_eq!(from.parent(), to.parent(), "cannot rename across directories"),
             _ => {}
         }
     }
 }
 
-/// Memory that comes back with an answer.
-pub(crate) fn answered_bytes(outcome: &Result<FileDone, FileFailure>) -> usize {
+/// Capacity of the buffer returned with a result.
+pub(crate) fn returned_buffer_bytes(outcome: &Result<FileDone, FileFailure>) -> usize {
     match outcome {
         Ok(FileDone::Wrote { buffer } | FileDone::Read { buffer }) => buffer.capacity(),
         Err(FileFailure { buffer: Some(buffer), .. }) => buffer.capacity(),
@@ -423,25 +421,25 @@ mod tests {
         assert_eq!(buffer[4607], 7);
         buffer.resize(20_000);
         assert_eq!(buffer.capacity(), 20_480);
-        assert!(buffer[4608..].iter().all(|byte| *byte == 0), "memory nobody wrote is zero");
+        assert!(buffer[4608..].iter().all(|byte| *byte == 0), "unwritten memory is zero");
         assert_eq!(buffer.as_ptr() as usize % FILE_ALIGN_BYTES, 0);
     }
 
     #[test]
-    fn what_was_cleared_is_padded_with_zeros_again() {
+    fn padding_zeroes_reused_memory() {
         let mut buffer = Aligned::with_capacity(4096);
         buffer.extend_from_slice(&[9; 4096]);
         buffer.clear();
         assert_eq!((buffer.len(), buffer.capacity()), (0, 4096));
         buffer.extend_from_slice(b"x");
         buffer.pad_to(512);
-        assert!(buffer[1..].iter().all(|byte| *byte == 0), "padding must not show what was there before");
+        assert!(buffer[1..].iter().all(|byte| *byte == 0), "padding must not expose old contents");
         buffer.pad_to(512);
-        assert_eq!(buffer.len(), 512, "what is aligned needs no padding");
+        assert_eq!(buffer.len(), 512, "an aligned length needs no padding");
     }
 
     #[test]
-    fn an_empty_buffer_owns_nothing() {
+    fn empty_buffer_does_not_allocate() {
         let mut buffer = Aligned::with_capacity(0);
         assert!(buffer.is_empty() && buffer.capacity() == 0);
         buffer.extend_from_slice(b"");
@@ -451,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_says_which_step_and_which_file() {
+    fn failure_message_names_step_and_file() {
         let cause = io::Error::from_raw_os_error(libc::ENOSPC);
         let failure = FileFailure::new("preallocate", Path::new("/data/log/x.log"), cause);
         assert_eq!(failure.to_string(), "cannot preallocate /data/log/x.log: No space left on device (os error 28)");

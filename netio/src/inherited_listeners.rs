@@ -6,7 +6,7 @@
 
 use crate::address::bound_address;
 use crate::kernel::Listen;
-use crate::listener::{absolute, every_listener, lock};
+use crate::listener::{absolute, all_listeners, lock};
 use rustix::net::{SocketAddrUnix, getsockname};
 use std::io;
 use std::net::SocketAddr;
@@ -16,52 +16,52 @@ use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Those that nobody has asked for yet.
+/// Inherited sockets that no listener has claimed yet.
 static SOCKETS: Mutex<Vec<OwnedFd>> = Mutex::new(Vec::new());
 
-/// Another process has what this one listens on.
-static LEFT: AtomicBool = AtomicBool::new(false);
+/// Whether this process has handed its listening sockets over to another.
+static HANDED_OVER: AtomicBool = AtomicBool::new(false);
 
-/// A copy of every socket on which this process listens, but for the one at `except`.
+/// Duplicates every listening socket of this process, except the one at `except`.
 pub fn listening(except: Option<&Path>) -> io::Result<Vec<OwnedFd>> {
-    every_listener(except).iter().map(|socket| socket.try_clone()).collect()
+    all_listeners(except).iter().map(|socket| socket.try_clone()).collect()
 }
 
-/// Another process listens from now on where this one does: files of Unix sockets stay when it closes them.
+/// Marks the listening sockets as handed over, so that closing a Unix socket no longer removes its file.
 pub fn leave() {
-    LEFT.store(true, Ordering::Release);
+    HANDED_OVER.store(true, Ordering::Release);
 }
 
-pub(crate) fn is_another_s() -> bool {
-    LEFT.load(Ordering::Acquire)
+pub(crate) fn is_handed_over() -> bool {
+    HANDED_OVER.load(Ordering::Acquire)
 }
 
-/// Takes over a socket that listens.
+/// Registers an inherited listening socket.
 pub fn inherit(socket: OwnedFd) {
     lock(&SOCKETS).push(socket);
 }
 
-/// Whether there is a socket at this place for which nobody has asked.
+/// Whether an unclaimed inherited socket is bound to this address.
 pub fn is_left(at: &Listen) -> bool {
-    lock(&SOCKETS).iter().any(|socket| stands_at(socket, at))
+    lock(&SOCKETS).iter().any(|socket| is_bound_to(socket, at))
 }
 
-/// Closes those that nobody has asked for.
+/// Closes all unclaimed inherited sockets.
 pub fn refuse_rest() {
     lock(&SOCKETS).clear();
 }
 
-/// The socket at this place, if there is one left.
+/// Claims an inherited socket bound to this address, if any remains.
 pub(crate) fn take(at: &Listen, nonblocking: bool) -> io::Result<Option<OwnedFd>> {
     let mut sockets = lock(&SOCKETS);
-    let Some(position) = sockets.iter().position(|socket| stands_at(socket, at)) else { return Ok(None) };
+    let Some(position) = sockets.iter().position(|socket| is_bound_to(socket, at)) else { return Ok(None) };
     let socket = sockets.remove(position);
-    // The process before may have talked to the kernel in another way.
+    // The previous process may have used a backend with a different blocking mode.
     rustix::io::ioctl_fionbio(&socket, nonblocking)?;
     Ok(Some(socket))
 }
 
-fn stands_at(socket: &OwnedFd, at: &Listen) -> bool {
+fn is_bound_to(socket: &OwnedFd, at: &Listen) -> bool {
     match at {
         Listen::Tcp(addr) => bound_address(socket.as_raw_fd()).is_some_and(|bound: SocketAddr| bound == *addr),
         Listen::Unix { path, .. } => {

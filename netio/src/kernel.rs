@@ -1,10 +1,10 @@
-//! The seam between a core and the machine: one trait, three backends.
+//! The interface between a worker and the operating system: one trait with three backends.
 //!
-//! A core calls [`Kernel::turn`] once per pass and gets every completion of that pass as an
-//! [`Event`]; it never sees a descriptor. The same core runs on io_uring, on epoll and in the
-//! simulator, because nothing else in the program may touch a socket, a clock or chance.
+//! A worker calls [`Kernel::turn`] once per event-loop iteration and receives each completion as an [`Event`]; it never sees a descriptor.
+//! The same worker code runs on io_uring, on epoll and in the simulator, because nothing else in the program may access sockets, clocks or
+//! entropy.
 //!
-//! A kernel belongs to one core: it is neither `Send` nor `Sync`, and only its [`Waker`]s cross threads.
+//! Each instance belongs to one worker. It is neither `Send` nor `Sync`, and only its [`Waker`]s cross threads.
 
 use crate::clock::{MonotonicNs, Now};
 use crate::facts::Facts;
@@ -16,12 +16,12 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// One accepted connection. The generation makes a name that outlived its connection harmless.
+/// A handle to a connection. The generation makes stale handles harmless.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ConnId {
-    /// Position in the kernel's slab; small and dense, so a caller may index an array by it.
+    /// Index in the backend's slab. Indices are small and dense, so callers may use them to index an array.
     pub index: u32,
-    /// How often that position was used before.
+    /// How many times the index was used before.
     pub generation: u32,
 }
 
@@ -29,22 +29,22 @@ pub struct ConnId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ListenerId(pub u32);
 
-/// A receive buffer lent to the core by [`Event::Received`], until [`Kernel::release`].
+/// A receive buffer lent to the worker by [`Event::Received`], until [`Kernel::release`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct BufferId(pub u32);
 
 /// Where to listen.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Listen {
-    /// A TCP address. Every core binds its own socket with `SO_REUSEPORT`, so the machine spreads connections over
-    /// the cores of one process. Another process on the same port is refused, see [`Kernel::listen`].
+    /// A TCP address. Each worker binds its own socket with `SO_REUSEPORT`, so the OS spreads connections over the workers of one process.
+    /// The port cannot be shared with another process; see [`Kernel::listen`].
     Tcp(SocketAddr),
-    /// A path in the file system; or, if it begins with `@`, a name that is in none: anybody on this machine may connect to that. The cores
-    /// of one process accept from one socket, see [`Kernel::listen`].
+    /// A Unix socket. A path that starts with `@` is an abstract name, to which any local user can connect. The workers of one process
+    /// accept from a shared socket; see [`Kernel::listen`].
     Unix {
-        /// Where.
+        /// The socket path or abstract name.
         path: PathBuf,
-        /// Permission bits of the socket file, such as `0o770`: who may write to it may connect. Without, the process' umask decides.
+        /// Permission bits of the socket file, such as `0o770`. Connecting requires write permission. If `None`, the umask applies.
         mode: Option<u32>,
     },
 }
@@ -52,7 +52,7 @@ pub enum Listen {
 /// How long [`Kernel::turn`] may wait when nothing is ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
-    /// Not at all.
+    /// Do not wait.
     Poll,
     /// At most this long.
     AtMost(Duration),
@@ -61,10 +61,10 @@ pub enum Wait {
 }
 
 impl Wait {
-    /// The same wait, cut short at `deadline`.
+    /// Caps the wait at `deadline`.
     pub(crate) fn no_later_than(self, deadline: Option<MonotonicNs>) -> Wait {
         let Some(deadline) = deadline else { return self };
-        let left = Duration::from_nanos(deadline.since(Now::of_machine().monotonic));
+        let left = Duration::from_nanos(deadline.since(Now::from_system().monotonic));
         match self {
             Wait::Poll => Wait::Poll,
             Wait::AtMost(bound) => Wait::AtMost(bound.min(left)),
@@ -73,58 +73,58 @@ impl Wait {
     }
 }
 
-/// What happened since the last turn.
+/// An I/O event returned by [`Kernel::turn`].
 #[derive(Debug)]
 pub enum Event {
     /// A connection was accepted; receiving has already started.
     Accepted {
-        /// Which listener it came through.
+        /// The listener that accepted it.
         listener: ListenerId,
-        /// Its name from now on.
+        /// The new connection.
         conn: ConnId,
     },
-    /// Bytes arrived. The core owns the buffer until it calls [`Kernel::release`].
+    /// Data was received. The worker owns the buffer until it calls [`Kernel::release`].
     Received {
-        /// Who sent them.
+        /// The source connection.
         conn: ConnId,
-        /// Where they are, see [`Kernel::bytes`].
+        /// The buffer holding the data; see [`Kernel::bytes`].
         buffer: BufferId,
     },
-    /// The peer finished sending, or the connection failed. Nothing more will arrive; the core still has to [`Kernel::close`].
+    /// The peer finished sending, or the connection failed. No more data will arrive. The worker must still call [`Kernel::close`].
     Ended {
-        /// Whose stream ended.
+        /// The connection whose stream ended.
         conn: ConnId,
-        /// `None` for an orderly end.
+        /// `None` for an orderly shutdown.
         error: Option<io::ErrorKind>,
     },
-    /// The rest handed over by [`Kernel::send_rest`] left, or never will.
+    /// A send started by [`Kernel::send_rest`] completed or failed.
     SentRest {
-        /// Whose rest it was.
+        /// The destination connection.
         conn: ConnId,
-        /// The allocation, back for reuse. Contents unspecified.
+        /// The buffer, returned for reuse. Its contents are unspecified.
         bytes: Vec<u8>,
-        /// Whether all of it left.
+        /// Whether all of it was sent.
         result: Result<(), io::ErrorKind>,
     },
-    /// Another thread used a [`Waker`] of this core. Several wakes may collapse into one event, and one may come for nothing.
+    /// Another thread used this worker's [`Waker`]. Wakeups may be coalesced or spurious.
     Woken,
-    /// What was begun by [`Kernel::file`] is over.
+    /// A request submitted to [`Kernel::file`] completed.
     File {
-        /// What the core called it.
+        /// The token passed with the request.
         token: u64,
-        /// How it went.
+        /// The result.
         outcome: Result<FileDone, FileFailure>,
     },
 }
 
-/// How much of a direct send the socket took.
+/// How much of a direct send the socket accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sent {
     /// All of it.
     All,
-    /// Only this many bytes: hand the rest to [`Kernel::send_rest`].
+    /// Only a prefix. Pass the remainder to [`Kernel::send_rest`].
     Part {
-        /// Bytes the socket took; less than what was offered, possibly zero.
+        /// Bytes accepted: fewer than offered, possibly zero.
         taken_bytes: usize,
     },
     /// The connection is gone; close it.
@@ -134,11 +134,11 @@ pub enum Sent {
 /// Why a listener could not be opened.
 #[derive(Debug)]
 pub struct ListenError {
-    /// What was asked for.
+    /// The requested address.
     pub at: Listen,
     /// The step that failed, a verb: `bind`, `listen`, ….
     pub step: &'static str,
-    /// The system's reason.
+    /// The OS error.
     pub cause: io::Error,
 }
 
@@ -154,115 +154,116 @@ impl fmt::Display for ListenError {
 
 impl std::error::Error for ListenError {}
 
-/// What a core asks of the machine.
+/// The operating system services that a worker uses.
 pub trait Kernel: 'static {
-    /// What other threads hold to wake this core.
+    /// The handle that other threads use to wake this worker.
     type Waker: Wake;
 
     /// Starts listening and accepting. TCP sockets set `SO_REUSEPORT`, `TCP_NODELAY` and a keep-alive of 300 s.
     ///
-    /// A port on which another process listens is an error, although `SO_REUSEPORT` alone would share it silently.
-    /// Until the first turn it blocks for up to half a second where a place is in use, because a killed predecessor may just be going.
-    /// Raise the limit on descriptors before: a ring remembers the limit from the moment it starts to accept.
+    /// Listening on a port that another process uses is an error, although `SO_REUSEPORT` alone would share it silently. Before the first
+    /// [`Kernel::turn`], this call retries an address in use for up to half a second, because a killed predecessor may still be exiting.
+    /// Raise the descriptor limit first: io_uring captures it when accepting starts.
     ///
-    /// A Unix path is bound once per process: the second core that names the same path shares the first one's
-    /// socket. A stale socket file that nobody listens on is replaced; a live one is an error.
+    /// A Unix path is bound once per process, and later workers share the first one's socket. A stale socket file is replaced; a live one
+    /// is an error.
     fn listen(&mut self, at: &Listen) -> Result<ListenerId, ListenError>;
 
-    /// The address a listener really has, which matters when port 0 was asked for.
+    /// The address that a listener is bound to, which matters when port 0 was requested.
     fn listener_addr(&self, listener: ListenerId) -> Option<SocketAddr>;
 
-    /// Takes over a connected socket that came through no listener of this kernel, and receives from it as from any connection: one end of a
-    /// pair whose other end a thread of this process has, or what another process let go of. `None` where there are no real sockets.
+    /// Takes over a connected socket that this backend did not accept, and starts receiving from it. It may be one end of an in-process
+    /// socket pair, or a socket handed over by another process. Returns `None` if the backend has no real sockets.
     fn adopt(&mut self, socket: OwnedFd) -> Option<ConnId>;
 
-    /// Lets go of a connection that stays open: whoever is given the socket goes on with it. `None` while something is under way: what is
-    /// received until then is told as ever, and who asks again after a turn is given it. Nothing names the connection afterwards.
+    /// Releases a connection without closing it and returns its socket, invalidating `conn`. Returns `None` while I/O is in flight; retry
+    /// after the next [`Kernel::turn`]. Data received in the meantime is delivered as usual.
     fn detach(&mut self, conn: ConnId) -> Option<OwnedFd>;
 
-    /// Stops accepting on one listener and closes it. Connections live on.
+    /// Stops accepting on one listener and closes it. Existing connections stay open.
     fn close_listener(&mut self, listener: ListenerId);
 
-    /// Stops accepting on every listener and closes them. Connections live on.
+    /// Stops accepting on every listener and closes them. Existing connections stay open.
     fn stop_listening(&mut self);
 
-    /// One pass: hands queued work to the machine, waits at most `wait` if nothing is ready, and appends what happened.
+    /// Submits queued work, waits at most `wait` if nothing is ready, and appends the resulting events.
     ///
-    /// Appends in bounded number (the backend's batch limit), fairly over connections.
+    /// The number of events is bounded by the backend's batch limit and shared fairly between connections.
     fn turn(&mut self, wait: Wait, events: &mut Vec<Event>) -> io::Result<()>;
 
     /// The bytes of a lent buffer. Never empty.
     fn bytes(&self, buffer: BufferId) -> &[u8];
 
-    /// Gives a lent buffer back. The core must do so for every [`Event::Received`], at the latest when
-    /// it closes the connection; the pool is bounded, and an empty pool stops all receiving.
+    /// Returns a lent buffer. The worker must do so for every [`Event::Received`], at the latest when it closes the connection. The pool is
+    /// bounded, and an empty pool stops all receiving.
     fn release(&mut self, buffer: BufferId);
 
-    /// Sends at once what the socket takes, without waiting. Must not be called while a rest is under way.
+    /// Sends as much as the socket accepts without blocking. Must not be called while a [`Kernel::send_rest`] is pending.
     fn send(&mut self, conn: ConnId, bytes: &[u8]) -> Sent;
 
-    /// Hands over what [`Kernel::send`] left. The kernel owns `bytes` until [`Event::SentRest`]; one rest at a time
-    /// per connection. Sends `bytes[from..]`.
+    /// Sends `bytes[from..]`, the remainder of a partial [`Kernel::send`], asynchronously. The backend owns `bytes` until
+    /// [`Event::SentRest`]. Each connection can have only one such send pending.
     fn send_rest(&mut self, conn: ConnId, bytes: Vec<u8>, from: usize);
 
-    /// Stops receiving, so that the peer feels it. Bytes already under way may still arrive for a turn or two.
+    /// Stops receiving, which applies backpressure to the peer. In-flight data may still arrive for an iteration or two.
     fn pause_receive(&mut self, conn: ConnId);
 
-    /// Receives again.
+    /// Resumes receiving.
     fn resume_receive(&mut self, conn: ConnId);
 
-    /// Closes. No event names this connection afterwards, except the [`Event::SentRest`] that returns a rest's allocation.
-    /// A rest under way is abandoned.
+    /// Closes a connection and aborts any pending send. The only later event for it is the [`Event::SentRest`] that returns that send's
+    /// buffer.
     fn close(&mut self, conn: ConnId);
 
-    /// Begins something with a file; never blocks, never fails here. Exactly one [`Event::File`] with this token follows, unless the
-    /// kernel is dropped. Requests complete in any order: whoever needs one waits for the event.
+    /// Submits a file request. The call never blocks or fails. Exactly one [`Event::File`] with this token follows, unless the backend is
+    /// dropped. Requests complete in any order, so wait for the event if order matters.
     ///
     /// # Panics
-    /// With more than [`FILE_REQUESTS_MAX`](crate::file::FILE_REQUESTS_MAX) under way, and over a request that no machine could do: bytes
-    /// that are not aligned to the file, or a rename to another directory.
+    /// If more than [`FILE_REQUESTS_MAX`](crate::file::FILE_REQUESTS_MAX) requests are in flight, or the request is invalid: an unaligned
+    /// transfer or a rename across directories.
     fn file(&mut self, token: u64, request: FileRequest);
 
-    /// The peer's address, `None` for a Unix socket or when it is gone. A system call: for `CLIENT LIST`, not for the data path.
+    /// The peer's address, or `None` for a Unix socket or a closed connection. Makes a system call, so keep it off the data path; it is
+    /// meant for `CLIENT LIST`.
     fn peer_addr(&self, conn: ConnId) -> Option<SocketAddr>;
 
-    /// The address the peer dialled. A system call, as above.
+    /// The local address that the peer connected to. Also makes a system call.
     fn local_addr(&self, conn: ConnId) -> Option<SocketAddr>;
 
-    /// The descriptor's number, for people who compare with other tools. -1 where there is none.
+    /// The descriptor number, for correlating with other tools, or -1 if there is none.
     fn descriptor(&self, conn: ConnId) -> i32;
 
-    /// Time as of the last call to [`Kernel::turn`]; reading it costs nothing.
+    /// The time cached by the last call to [`Kernel::turn`].
     fn now(&self) -> Now;
 
-    /// Time at this very moment, for measuring inside a turn. About 20 ns.
+    /// The current time, for measuring within an iteration. Takes about 20 ns.
     fn precise_now(&self) -> Now;
 
-    /// Nanoseconds since an origin of its own, for measuring single requests: only the difference between two stamps of
-    /// one kernel means anything. The cheapest clock there is.
+    /// Nanoseconds since an arbitrary origin, from the cheapest available clock, for timing single requests. Only the difference between
+    /// two stamps from the same instance is meaningful.
     #[inline]
     fn stamp_ns(&self) -> u64 {
         self.precise_now().monotonic.0
     }
 
-    /// Sixty-four bits of chance for seeds. From the machine, or from the simulator's seed.
+    /// Returns 64 random bits for seeding, from the OS or from the simulator's seed.
     fn entropy(&mut self) -> u64;
 
-    /// A handle other threads may wake this core with.
+    /// A handle that other threads can use to wake this worker.
     fn waker(&self) -> Self::Waker;
 
-    /// Wakes another core of the same process by the cheapest way this backend has (`MSG_RING`, else eventfd).
+    /// Wakes another worker of the same process by the cheapest available mechanism (`MSG_RING`, otherwise eventfd).
     fn wake(&mut self, core: &Self::Waker);
 
-    /// What this backend is and what the machine lacks, for the banner and `INFO`.
+    /// Describes the backend and the kernel features it found, for the banner and `INFO`.
     fn facts(&self) -> &Facts;
 
-    /// Bytes this kernel holds: rings, receive buffers, rests and file buffers under way. Counted under `maxmemory`.
+    /// Memory held by rings, receive buffers, pending sends and in-flight file buffers. Counts toward `maxmemory`.
     fn memory_bytes(&self) -> usize;
 }
 
-/// Wakes a core from any thread.
+/// Wakes a worker from any thread.
 pub trait Wake: Clone + Send + Sync + 'static {
-    /// Makes the core's current or next wait return with [`Event::Woken`]. Safe in a signal handler.
+    /// Makes the worker's current or next wait return with [`Event::Woken`]. Async-signal-safe.
     fn wake(&self);
 }

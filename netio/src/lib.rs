@@ -4,8 +4,8 @@
 //!
 //! | Backend | Use | Properties |
 //! | --- | --- | --- |
-//! | [`Uring`] | Default, Linux 5.19 or later | One system call per event-loop iteration for all receives; idle connections hold no buffer |
-//! | [`Epoll`] | Where io_uring is unavailable | Targets at most 1.15 times the CPU per operation of io_uring |
+//! | [`Uring`] | Default, Linux 5.19 or later | One system call per iteration for all receives; idle connections hold no buffer |
+//! | [`Epoll`] | Where io_uring is unavailable | One system call per receive, plus one per iteration |
 //! | [`Sim`] | Tests | Deterministic for a given seed; time advances only on request |
 //!
 //! One conformance suite runs against all three. [`choose`] tries io_uring and reports the reason if it falls back to epoll.

@@ -1,15 +1,13 @@
-//! Listening sockets, and who in this process already has which.
+//! Listening sockets and the process-wide registry of them.
 //!
-//! Both machine backends listen through here, so that the promises of [`crate::kernel::Kernel::listen`] are
-//! kept in one place:
-//! - cores of one process share a TCP port through `SO_REUSEPORT`, but the first of them proves by a
-//!   bind *without* that option that no other process listens there. With the option alone, a second
-//!   server of the same user would silently take a share of the first one's connections. (Two servers
-//!   started within the same few microseconds can still miss each other.)
-//! - a server that is restarted at once finds its place free: the kernel closes the sockets of a killed
-//!   ring a moment after its process is gone, so a place in use is tried again for half a second, if nobody is served yet.
-//! - a Unix path is bound once per process; the socket file is removed when the last core is done with it.
-//! - what the process before this one left is taken first, see [`crate::inherited_listeners`].
+//! The io_uring and epoll backends both use this module, which implements the guarantees of [`crate::kernel::Kernel::listen`]:
+//! - Workers of one process share a TCP port through `SO_REUSEPORT`, but the first one binds *without* that option to check that no other
+//!   process listens there. Otherwise a second server run by the same user would silently take a share of the connections. (Two servers
+//!   started within a few microseconds of each other can still miss each other.)
+//! - An immediate restart succeeds. Linux closes a killed process's io_uring sockets shortly after the process exits, so an address in use
+//!   is retried for half a second, provided that no client is being served yet.
+//! - A Unix path is bound once per process. The socket file is removed when the last worker drops it.
+//! - Sockets inherited from the previous process are used first; see [`crate::inherited_listeners`].
 //!
 //! Options that accepted sockets inherit on Linux (`TCP_NODELAY`, keep-alive) are set on the listener,
 //! which makes them free per connection.
@@ -27,7 +25,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-/// One core's share of a listening socket. Closed when dropped.
+/// One worker's reference to a listening socket. Closed when dropped.
 pub(crate) struct Listener {
     addr: Option<SocketAddr>,
     socket: Socket,
@@ -38,38 +36,38 @@ enum Socket {
     Unix(Arc<UnixSocket>),
 }
 
-/// Seconds of silence before the first keep-alive probe, as Redis' `tcp-keepalive`.
+/// Idle seconds before the first keep-alive probe, like Redis's `tcp-keepalive`.
 const KEEPALIVE_IDLE_S: libc::c_int = 300;
 /// Seconds between probes: a third of the idle time, as Redis does it.
 const KEEPALIVE_INTERVAL_S: libc::c_int = KEEPALIVE_IDLE_S / 3;
 /// Probes without an answer until the connection is dead.
 const KEEPALIVE_PROBES: libc::c_int = 3;
 
-/// How often a place in use is tried.
-const PATIENCE_ATTEMPTS: u32 = 21;
-/// Between two attempts; all of them together are half a second.
-const PATIENCE_PAUSE: Duration = Duration::from_millis(25);
+/// Bind attempts for an address in use.
+const BIND_ATTEMPTS: u32 = 21;
+/// Delay between bind attempts, half a second in total.
+const BIND_RETRY_DELAY: Duration = Duration::from_millis(25);
 
 impl Listener {
-    /// Opens, binds and listens. The socket blocks unless `nonblocking`. Only who `may_wait` tries a place in use again.
+    /// Opens, binds and listens. The socket blocks unless `nonblocking`. An address in use is retried only if `may_wait`.
     pub(crate) fn open(at: &Listen, nonblocking: bool, backlog: u32, may_wait: bool) -> Result<Listener, ListenError> {
-        let attempts = if may_wait { PATIENCE_ATTEMPTS } else { 1 };
+        let attempts = if may_wait { BIND_ATTEMPTS } else { 1 };
         let error = |step: &'static str, cause: io::Error| ListenError { at: at.clone(), step, cause };
         match at {
             Listen::Tcp(addr) => {
                 let mut sockets = lock(&TCP_SOCKETS);
                 sockets.retain(|(_, socket)| socket.strong_count() > 0);
-                let left = inherited_listeners::take(at, nonblocking).map_err(|e| error("take over the socket", e))?;
-                let fd = match left {
+                let inherited = inherited_listeners::take(at, nonblocking).map_err(|e| error("take over the socket", e))?;
+                let fd = match inherited {
                     Some(fd) => fd,
                     None => {
-                        // An address lies in all addresses, and the other way round.
-                        let meets = |(ours, _): &(SocketAddr, Weak<OwnedFd>)| {
-                            let is_all = ours.ip().is_unspecified() || addr.ip().is_unspecified();
-                            ours.port() == addr.port() && ours.is_ipv4() == addr.is_ipv4() && (ours.ip() == addr.ip() || is_all)
+                        // The wildcard address overlaps every specific address.
+                        let overlaps = |(ours, _): &(SocketAddr, Weak<OwnedFd>)| {
+                            let is_wildcard = ours.ip().is_unspecified() || addr.ip().is_unspecified();
+                            ours.port() == addr.port() && ours.is_ipv4() == addr.is_ipv4() && (ours.ip() == addr.ip() || is_wildcard)
                         };
-                        if addr.port() != 0 && !sockets.iter().any(meets) {
-                            patiently(attempts, || {
+                        if addr.port() != 0 && !sockets.iter().any(overlaps) {
+                            retry_while_in_use(attempts, || {
                                 let probe = tcp_socket(*addr, nonblocking)?;
                                 bind(probe.as_raw_fd(), &Address::tcp(*addr))
                             })
@@ -108,22 +106,22 @@ impl Listener {
     }
 }
 
-/// The TCP sockets on which this process listens, and where.
+/// This process's listening TCP sockets and their addresses.
 static TCP_SOCKETS: Mutex<Vec<(SocketAddr, Weak<OwnedFd>)>> = Mutex::new(Vec::new());
 
 /// Every socket on which this process listens, other than those at `except` and `except.SUFFIX`.
-pub(crate) fn every_listener(except: Option<&Path>) -> Vec<Arc<OwnedFd>> {
-    let mut every: Vec<Arc<OwnedFd>> = lock(&TCP_SOCKETS).iter().filter_map(|(_, socket)| socket.upgrade()).collect();
+pub(crate) fn all_listeners(except: Option<&Path>) -> Vec<Arc<OwnedFd>> {
+    let mut all: Vec<Arc<OwnedFd>> = lock(&TCP_SOCKETS).iter().filter_map(|(_, socket)| socket.upgrade()).collect();
     let unix: Vec<Arc<UnixSocket>> = lock(&UNIX_SOCKETS)
         .iter()
         .filter(|(path, _)| except.is_none_or(|except| *path != except && path.with_extension("") != except))
         .filter_map(|(_, socket)| socket.upgrade())
         .collect();
-    every.extend(unix.iter().map(|socket| socket.fd.clone()));
-    every
+    all.extend(unix.iter().map(|socket| socket.fd.clone()));
+    all
 }
 
-/// A bound Unix socket, shared by the cores of this process.
+/// A bound Unix socket, shared by the workers of this process.
 struct UnixSocket {
     fd: Arc<OwnedFd>,
     path: PathBuf,
@@ -148,16 +146,16 @@ impl UnixSocket {
         if let Some(socket) = sockets.get(&path).and_then(Weak::upgrade) {
             return Ok(socket);
         }
-        let left =
+        let inherited =
             inherited_listeners::take(&Listen::Unix { path: path.clone(), mode }, nonblocking).map_err(|e| ("take over the socket", e))?;
-        let fd = match left {
+        let fd = match inherited {
             Some(fd) => fd,
             None => {
                 let fd = open(libc::AF_UNIX, nonblocking).map_err(|e| ("open a socket", e))?;
                 let address = Address::unix(&path).map_err(|e| ("bind", e))?;
                 match bind(fd.as_raw_fd(), &address) {
                     Err(e) if e.raw_os_error() == Some(libc::EADDRINUSE) && !is_abstract => {
-                        patiently(attempts, || remove_if_stale(&path, &address)).map_err(|e| ("bind", e))?;
+                        retry_while_in_use(attempts, || remove_if_stale(&path, &address)).map_err(|e| ("bind", e))?;
                         bind(fd.as_raw_fd(), &address).map_err(|e| ("bind", e))?;
                     }
                     other => other.map_err(|e| ("bind", e))?,
@@ -167,12 +165,12 @@ impl UnixSocket {
         };
         let file = std::fs::symlink_metadata(&path).ok().filter(|_| !is_abstract).map(|m| (m.dev(), m.ino()));
         let socket = UnixSocket { fd: Arc::new(fd), path: path.clone(), file };
-        // Nobody can connect before it listens, so nobody does who must not.
+        // Set the permissions before listening, so that no unauthorized client can connect in between.
         let mode = mode.filter(|_| !is_abstract);
         let permitted = mode.map_or(Ok(()), |mode| std::fs::set_permissions(&socket.path, std::fs::Permissions::from_mode(mode)));
         let listens = permitted.map_err(|e| ("set the permissions", e));
         if let Err(failure) = listens.and_then(|()| listen(socket.fd.as_raw_fd(), backlog).map_err(|e| ("listen", e))) {
-            // Its drop takes the registry's lock.
+            // Dropping `socket` takes the registry lock.
             drop(sockets);
             return Err(failure);
         }
@@ -184,31 +182,31 @@ impl UnixSocket {
 
 impl Drop for UnixSocket {
     fn drop(&mut self) {
-        // Under the lock, so that no core binds the path anew between the look and the removal.
+        // Hold the lock so that no worker rebinds the path between the check and the removal.
         let mut sockets = lock(&UNIX_SOCKETS);
         if sockets.get(&self.path).is_some_and(|known| known.strong_count() == 0) {
             sockets.remove(&self.path);
         }
         let still_ours = std::fs::symlink_metadata(&self.path).ok().map(|m| (m.dev(), m.ino())) == self.file;
-        if self.file.is_some() && still_ours && !inherited_listeners::is_another_s() {
-            // Nobody could act on a failure here, and the next start replaces a stale file anyway.
+        if self.file.is_some() && still_ours && !inherited_listeners::is_handed_over() {
+            // A failure is harmless: the next start replaces a stale file.
             let _ = std::fs::remove_file(&self.path);
         }
     }
 }
 
-/// Tries again while the place is in use, for as long as the remains of a killed predecessor may take to go. Blocks meanwhile.
-fn patiently(attempts: u32, mut attempt: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+/// Retries while the address is in use, long enough for a killed predecessor's sockets to close. Blocks the thread.
+fn retry_while_in_use(attempts: u32, mut attempt: impl FnMut() -> io::Result<()>) -> io::Result<()> {
     for _ in 1..attempts {
         match attempt() {
-            Err(cause) if cause.kind() == io::ErrorKind::AddrInUse => std::thread::sleep(PATIENCE_PAUSE),
+            Err(cause) if cause.kind() == io::ErrorKind::AddrInUse => std::thread::sleep(BIND_RETRY_DELAY),
             other => return other,
         }
     }
     attempt()
 }
 
-/// Removes a socket file that nobody listens on. Anything else in the way is an error.
+/// Removes a stale socket file. A live socket or any other kind of file is an error.
 fn remove_if_stale(path: &Path, address: &Address) -> io::Result<()> {
     if !std::fs::symlink_metadata(path)?.file_type().is_socket() {
         return Err(io::Error::new(io::ErrorKind::AlreadyExists, "the path exists and is not a socket"));
@@ -222,14 +220,14 @@ fn remove_if_stale(path: &Path, address: &Address) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::AddrInUse, "another process listens on this socket"))
 }
 
-/// The path with its folder resolved, so that two spellings are one socket.
+/// Canonicalizes the parent directory, so that equivalent paths map to one socket.
 pub(crate) fn absolute(path: &Path) -> io::Result<PathBuf> {
     let name = path.file_name().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the path has no file name"))?;
-    let folder = match path.parent() {
-        Some(folder) if !folder.as_os_str().is_empty() => folder,
+    let directory = match path.parent() {
+        Some(directory) if !directory.as_os_str().is_empty() => directory,
         _ => Path::new("."),
     };
-    Ok(folder.canonicalize()?.join(name))
+    Ok(directory.canonicalize()?.join(name))
 }
 
 fn tcp_socket(addr: SocketAddr, nonblocking: bool) -> io::Result<OwnedFd> {
@@ -259,7 +257,7 @@ fn open(family: libc::c_int, nonblocking: bool) -> io::Result<OwnedFd> {
     if fd < 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: `fd` was just opened and belongs to nobody else.
+    // SAFETY: `fd` was just opened and has no other owner.
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
@@ -282,12 +280,12 @@ fn check(done: libc::c_int) -> io::Result<()> {
     if done < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// These collections are consistent between any two statements, so a panic elsewhere cannot have broken them.
+/// Locks, ignoring poisoning: these collections are consistent between any two statements, so a panic cannot corrupt them.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Longest path a Unix socket address holds, its final zero included.
+/// Maximum length of a Unix socket path, including the NUL terminator.
 pub(crate) const UNIX_PATH_BYTES_MAX: usize = 108;
 
 impl Address {

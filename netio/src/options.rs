@@ -1,37 +1,36 @@
-//! What a core may decide about its kernel: sizes, and features to do without.
+//! Backend options: sizes and disabled features.
 
-/// Sizes of one core's kernel. The defaults hold for a core that serves thousands of connections.
+/// Options for one worker's backend. The defaults suit a worker that serves thousands of connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// Size of one receive buffer. A request that fits is parsed where it arrived.
+    /// Size of one receive buffer. A request that fits is parsed in place.
     pub receive_buffer_bytes: u32,
-    /// How many receive buffers one core has; a power of two up to [`RECEIVE_BUFFERS_MAX`].
-    /// An idle connection holds none of them.
+    /// Receive buffers per worker: a power of two up to [`RECEIVE_BUFFERS_MAX`]. An idle connection holds none.
     pub receive_buffers: u16,
-    /// Most events one turn appends. More wait, in order, for the next turn.
+    /// Maximum events per event-loop iteration. The rest wait, in order, for the next one.
     pub events_per_turn_max: usize,
-    /// Connections the machine holds for us until they are accepted.
+    /// The listen backlog.
     pub accept_backlog: u32,
-    /// io_uring only: what to do without although the machine has it. For measuring and for tests.
+    /// io_uring features to disable even if available, for benchmarks and tests.
     pub without: Without,
 }
 
-/// Features of io_uring that are left unused on purpose.
+/// io_uring features to disable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Without {
-    /// Completions are then made whenever the kernel likes, not only in our own turn.
+    /// If set, the kernel runs completion work at any time, not only when the worker enters the ring.
     pub deferred_task_work: bool,
-    /// Every accept and every receive is then asked for one by one.
+    /// If set, each accept and receive is submitted separately.
     pub multishot: bool,
-    /// Other cores are then woken through their eventfd.
+    /// If set, other workers are woken through their eventfd.
     pub ring_messages: bool,
-    /// The ring's descriptor is then looked up at every call.
+    /// If set, every system call looks up the ring's descriptor.
     pub registered_ring: bool,
-    /// The first completion then ends every wait.
+    /// If set, completions are not batched: the first one ends the wait.
     pub gathering: bool,
 }
 
-/// The kernel's own bound on the entries of a provided-buffer ring.
+/// The Linux limit on entries in a provided-buffer ring.
 pub const RECEIVE_BUFFERS_MAX: u16 = 1 << 15;
 const RECEIVE_BUFFERS_DEFAULT: u16 = 512;
 const _: () = assert!(RECEIVE_BUFFERS_DEFAULT.is_power_of_two());
@@ -51,8 +50,8 @@ impl Default for Options {
 
 impl Options {
     /// # Panics
-    /// If a size is impossible: these are our own constants, not a user's input.
-    pub(crate) fn assert_possible(&self) {
+    /// If a size is invalid. The sizes are our own constants, not user input.
+    pub(crate) fn assert_valid(&self) {
         assert!(self.receive_buffers.is_power_of_two() && self.receive_buffers <= RECEIVE_BUFFERS_MAX);
         assert!(self.receive_buffer_bytes >= 64 && self.receive_buffer_bytes <= 1 << 24);
         assert!(self.events_per_turn_max >= 2, "one connection may have two events");

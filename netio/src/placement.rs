@@ -1,9 +1,9 @@
-//! Which processors this process may use, and keeping a thread on one of them.
+//! CPU affinity, thread priority and process resource limits.
 
 use std::io;
 use std::mem;
 
-/// The processors this process may use, ascending. From the affinity mask, so that `taskset` and container limits hold.
+/// The CPUs this process may use, in ascending order. Reads the affinity mask, so it respects `taskset` and container limits.
 pub fn allowed_cpus() -> io::Result<Vec<usize>> {
     // SAFETY: an all-zero cpu_set_t is a valid empty set; the kernel writes at most the size given.
     let (result, set) = unsafe {
@@ -17,7 +17,7 @@ pub fn allowed_cpus() -> io::Result<Vec<usize>> {
     Ok((0..libc::CPU_SETSIZE as usize).filter(|cpu| unsafe { libc::CPU_ISSET(*cpu, &set) }).collect())
 }
 
-/// Keeps the calling thread on these processors.
+/// Pins the calling thread to these CPUs.
 pub fn pin_thread(cpus: &[usize]) -> io::Result<()> {
     if cpus.iter().any(|cpu| *cpu >= libc::CPU_SETSIZE as usize) {
         return Err(io::ErrorKind::InvalidInput.into());
@@ -31,8 +31,8 @@ pub fn pin_thread(cpus: &[usize]) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Lets the calling thread run less than others, though never so little that they would wait for what it holds: with `SCHED_IDLE` a machine that is
-/// busy keeps a thread from running for seconds, and with it the lock of the address space.
+/// Lowers the calling thread's priority. Avoids `SCHED_IDLE`, under which a busy machine can starve a thread for seconds while it holds the
+/// address space lock, stalling the other threads.
 pub fn run_behind_others() -> io::Result<()> {
     /// A third of an ordinary thread's share.
     const NICE: libc::c_int = 5;
@@ -41,8 +41,8 @@ pub fn run_behind_others() -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Raises how many descriptors this process may have to `wanted`, or as far as the hard limit goes. Returns what holds now.
-/// Call before any listener exists: a ring keeps the limit it started accepting with.
+/// Raises the descriptor limit to `wanted`, capped by the hard limit, and returns the resulting limit. Call it before opening any listener:
+/// io_uring captures the limit when accepting starts.
 pub fn raise_descriptor_limit(wanted: u64) -> io::Result<u64> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: `limit` is valid for writing for the duration of the call.

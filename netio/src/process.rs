@@ -1,24 +1,24 @@
-//! Another process, held in such a way that nobody else is meant when it has ended and its number is given again.
+//! A process handle that is safe against PID reuse.
 
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use std::io;
 use std::os::fd::OwnedFd;
 
-/// See the head of this file.
+/// A process, referenced by a pidfd.
 #[derive(Debug)]
 pub struct Process(OwnedFd);
 
 impl Process {
-    /// The process that has this number now.
+    /// Opens the process that currently has this PID.
     ///
     /// # Errors
-    /// If there is none.
+    /// If there is no such process.
     pub fn find(pid: u32) -> io::Result<Process> {
         let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).ok_or(io::ErrorKind::InvalidInput)?;
         Ok(Process(pidfd_open(pid, PidfdFlags::empty())?))
     }
 
-    /// Ends it at once, if it has not ended.
+    /// Sends `SIGKILL`, unless the process has already exited.
     pub fn kill(&self) {
         let _ = pidfd_send_signal(&self.0, Signal::KILL);
     }
@@ -31,7 +31,7 @@ mod tests {
     use std::process::Command;
 
     #[test]
-    fn a_process_that_was_found_can_be_ended_and_nobody_else_instead() {
+    fn kill_terminates_process_and_is_idempotent() {
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
         let process = Process::find(child.id()).unwrap();
         process.kill();

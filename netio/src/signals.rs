@@ -1,4 +1,4 @@
-//! The signals that ask a process to stop, or to read its settings again, taken by one thread in the ordinary way of a function that returns.
+//! Shutdown, reload and hot restart signals, handled synchronously by one thread with `sigwait`.
 
 use std::fmt;
 use std::io;
@@ -8,14 +8,14 @@ use std::ptr;
 /// `SIGTERM`, `SIGINT`, `SIGHUP` and `SIGUSR2`, blocked for the calling thread and every thread it starts later.
 pub struct Signals(libc::sigset_t);
 
-/// What a signal asks for.
+/// The action that a signal requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Signal {
-    /// To stop; the signal's name.
+    /// Shut down. Holds the signal's name.
     Stop(&'static str),
-    /// To read the settings again: `SIGHUP`.
+    /// Reload the configuration (`SIGHUP`).
     Reload,
-    /// To let the program that is installed now take over: `SIGUSR2`.
+    /// Hot-restart into the currently installed binary (`SIGUSR2`).
     GiveWay,
 }
 
@@ -30,7 +30,7 @@ impl fmt::Display for Signal {
 }
 
 impl Signals {
-    /// Blocks them. Call before any thread starts. Also ignores `SIGPIPE`: a peer that goes is an error of one send.
+    /// Blocks the signals. Call it before starting any thread. Also ignores `SIGPIPE`, so that a closed peer only fails the send.
     pub fn block() -> io::Result<Signals> {
         // SAFETY: the set is initialised by sigemptyset before it is used; the calls only read and write that set and the
         // calling thread's mask. SIG_IGN is a valid disposition for SIGPIPE.
@@ -47,7 +47,7 @@ impl Signals {
         if result == 0 { Ok(Signals(set)) } else { Err(io::Error::from_raw_os_error(result)) }
     }
 
-    /// Waits for the next one.
+    /// Waits for the next signal.
     pub fn wait(&self) -> io::Result<Signal> {
         let mut signal = 0;
         // SAFETY: the set was initialised in `block`, and `signal` outlives the call.

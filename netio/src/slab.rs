@@ -1,12 +1,12 @@
-//! Connections and files by index and generation.
+//! A generational slab for connections and files.
 //!
-//! An index is used again as soon as it is free, most recently freed first, so that indices stay
-//! dense and the memory warm; the generation tells the old owner's name from the new one's.
+//! Freed indices are reused in LIFO order, which keeps them dense and the memory cached. The generation distinguishes a stale ID from the
+//! current one.
 
 use crate::kernel::ConnId;
 use std::marker::PhantomData;
 
-/// A name made of index and generation.
+/// An ID made of an index and a generation.
 pub(crate) trait Id: Copy {
     fn new(index: u32, generation: u32) -> Self;
     /// Index and generation.
@@ -23,11 +23,11 @@ impl Id for ConnId {
     }
 }
 
-/// See the module's head.
+/// Stores items under generational IDs.
 pub(crate) struct Slab<T, I = ConnId> {
     slots: Vec<Slot<T>>,
     free: Vec<u32>,
-    _named_by: PhantomData<I>,
+    _id: PhantomData<I>,
 }
 
 struct Slot<T> {
@@ -37,13 +37,13 @@ struct Slot<T> {
 
 impl<T, I: Id> Slab<T, I> {
     pub(crate) fn new() -> Slab<T, I> {
-        Slab { slots: Vec::new(), free: Vec::new(), _named_by: PhantomData }
+        Slab { slots: Vec::new(), free: Vec::new(), _id: PhantomData }
     }
 
-    /// Keeps `item` and names it.
+    /// Stores `item` and returns its ID.
     pub(crate) fn insert(&mut self, item: T) -> I {
         let index = self.free.pop().unwrap_or_else(|| {
-            let index = u32::try_from(self.slots.len()).expect("fewer than 2^32 at once");
+            let index = u32::try_from(self.slots.len()).expect("fewer than 2^32 live items");
             self.slots.push(Slot { generation: 0, item: None });
             index
         });
@@ -71,7 +71,7 @@ impl<T, I: Id> Slab<T, I> {
         slot.item.as_mut()
     }
 
-    /// Takes the item out; the name is dead from here on.
+    /// Removes the item and invalidates its ID.
     pub(crate) fn remove(&mut self, id: I) -> Option<T> {
         let (index, generation) = id.parts();
         let slot = self.slots.get_mut(index as usize)?;
@@ -84,13 +84,13 @@ impl<T, I: Id> Slab<T, I> {
         Some(item)
     }
 
-    /// The name of whatever is at `index` now.
+    /// The ID of the item currently at `index`.
     pub(crate) fn id_at(&self, index: u32) -> Option<I> {
         let slot = self.slots.get(index as usize)?;
         slot.item.as_ref().map(|_| I::new(index, slot.generation))
     }
 
-    /// Every name in use, in the order of the index.
+    /// All live IDs, in index order.
     pub(crate) fn ids(&self) -> impl Iterator<Item = I> + '_ {
         (0..self.slots.len() as u32).filter_map(|index| self.id_at(index))
     }
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_dies_with_its_item() {
+    fn remove_invalidates_the_id() {
         let mut slab: Slab<char> = Slab::new();
         let old = slab.insert('a');
         assert_eq!(slab.remove(old), Some('a'));

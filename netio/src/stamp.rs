@@ -1,12 +1,11 @@
-//! The cheapest clock there is, for measuring single requests: the processor's own time stamp counter.
+//! A cheap clock for timing single requests, based on the CPU's time stamp counter (TSC).
 //!
-//! Reading it takes about 8 ns where the vDSO's clock takes 25, and a pipelined request as a whole may take 100. Only where
-//! the counter runs at one rate on all processors whatever their frequency; elsewhere the monotonic clock is read instead.
+//! Reading the TSC takes about 8 ns, against 25 ns for the vDSO clock, and a whole pipelined request may take 100 ns. It is used only if it
+//! is invariant (same rate on all CPUs at any frequency). Otherwise the monotonic clock is used.
 
 use std::sync::OnceLock;
 
-/// Nanoseconds since an origin of its own: only the difference between two stamps means anything, and it is off by up to
-/// a ten-thousandth.
+/// Nanoseconds since an arbitrary origin. Only the difference between two stamps is meaningful, with an error of up to 0.01%.
 #[inline]
 pub(crate) fn stamp_ns(monotonic_ns: impl FnOnce() -> u64) -> u64 {
     match scale() {
@@ -15,7 +14,7 @@ pub(crate) fn stamp_ns(monotonic_ns: impl FnOnce() -> u64) -> u64 {
     }
 }
 
-/// Finds out how fast the counter runs. Takes two milliseconds once per process; call it before time matters.
+/// Measures the TSC frequency. Takes two milliseconds once per process, so call it at startup.
 pub(crate) fn calibrate() {
     scale();
 }
@@ -45,7 +44,7 @@ fn measure() -> Option<Scale> {
     use std::arch::x86_64::__cpuid;
     use std::time::{Duration, Instant};
     const PERIOD: Duration = Duration::from_millis(2);
-    // Leaf 0x8000_0007, EDX bit 8: the counter is invariant. The highest extended leaf is asked first.
+    // Leaf 0x8000_0007, EDX bit 8: invariant TSC. Check the highest extended leaf first.
     let invariant = __cpuid(0x8000_0000).eax >= 0x8000_0007 && __cpuid(0x8000_0007).edx & (1 << 8) != 0;
     if !invariant {
         return None;
@@ -83,14 +82,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scale_turns_ticks_into_nanoseconds() {
+    fn scale_converts_ticks_to_nanoseconds() {
         let scale = Scale { ns_per_tick: (1 << 32) / 3 };
         assert_eq!(scale.ns(3_000_000_000_000) / 1_000, 999_999_999);
         assert_eq!(Scale { ns_per_tick: 1 << 31 }.ns(u64::MAX), u64::MAX / 2);
     }
 
     #[test]
-    fn stamps_never_go_back() {
+    fn stamps_are_monotonic() {
         let mut last = stamp_ns(|| 0);
         for _ in 0..10_000 {
             let next = stamp_ns(|| last + 1);

@@ -1,10 +1,10 @@
-//! One connected socket, used directly: calls that take what is there and never wait.
+//! Non-blocking system calls on a connected socket.
 
 use crate::kernel::Sent;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 
-/// Sends what the socket takes at once.
+/// Sends as much as the socket accepts without blocking.
 pub(crate) fn send_now(fd: &OwnedFd, bytes: &[u8]) -> Sent {
     match try_send(fd, bytes) {
         Ok(taken_bytes) if taken_bytes == bytes.len() => Sent::All,
@@ -13,7 +13,7 @@ pub(crate) fn send_now(fd: &OwnedFd, bytes: &[u8]) -> Sent {
     }
 }
 
-/// Sends what the socket takes at once; zero when it is full.
+/// Sends as much as the socket accepts without blocking. Returns zero if its buffer is full.
 pub(crate) fn try_send(fd: &OwnedFd, bytes: &[u8]) -> io::Result<usize> {
     loop {
         // SAFETY: `bytes` is valid for reading for the duration of the call.
@@ -24,14 +24,14 @@ pub(crate) fn try_send(fd: &OwnedFd, bytes: &[u8]) -> io::Result<usize> {
         let cause = io::Error::last_os_error();
         match cause.raw_os_error() {
             Some(libc::EINTR) => continue,
-            // Out of room or out of memory for it: the same to the caller, who comes again.
+            // Out of buffer space or memory. The caller retries in either case.
             Some(libc::EAGAIN | libc::ENOBUFS | libc::ENOMEM) => return Ok(0),
             _ => return Err(cause),
         }
     }
 }
 
-/// Receives what is there into `count` bytes at `into`; `None` when nothing is, zero at the end of the stream.
+/// Receives up to `count` bytes into `into` without blocking. Returns `None` if no data is available, and zero at the end of the stream.
 ///
 /// # Safety
 /// `into` is valid for writing `count` bytes.
@@ -51,10 +51,11 @@ pub(crate) unsafe fn receive_now(fd: &OwnedFd, into: *mut u8, count: usize) -> i
     }
 }
 
-/// Whether the peer of a socket sends nothing more, or is gone, though no event may have told so yet. Asked from any thread; a system call.
+/// Whether the peer has shut down its write side or disconnected, even if no event has reported it yet. Makes a system call, and can be
+/// called from any thread.
 pub fn has_ended(socket: RawFd) -> bool {
-    let mut asked = libc::pollfd { fd: socket, events: libc::POLLRDHUP, revents: 0 };
+    let mut poll_fd = libc::pollfd { fd: socket, events: libc::POLLRDHUP, revents: 0 };
     // SAFETY: there is one element, which lives on this stack.
-    let found = unsafe { libc::poll(&raw mut asked, 1, 0) };
+    let found = unsafe { libc::poll(&raw mut poll_fd, 1, 0) };
     found > 0
 }

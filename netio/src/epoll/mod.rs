@@ -1,20 +1,19 @@
-//! The epoll backend: for containers and kernels that refuse io_uring, at nearly the same price.
+//! The epoll backend, for containers and kernels without io_uring. It costs only slightly more.
 //!
-//! Promises of this backend, beyond the trait's:
-//! - Level-triggered readiness, at most one receive per ready connection and turn, so that one loud
-//!   connection cannot keep the others waiting and no wakeup can be lost.
-//! - A connection is registered only for what the core wants of it, and not at all when that is nothing: a
-//!   reset on a paused connection costs nothing until it is resumed.
-//! - An empty buffer pool pauses receiving, an empty descriptor table pauses accepting; neither spins and
-//!   neither loses anything.
+//! Guarantees beyond those of the trait:
+//! - Readiness is level-triggered, with at most one receive per ready connection per iteration. A busy connection cannot starve the others,
+//!   and no wakeup is lost.
+//! - A connection is registered only for the events the worker wants, and not at all if it wants none. A reset on a paused connection
+//!   therefore costs nothing until it is resumed.
+//! - An empty buffer pool pauses receiving, and descriptor exhaustion pauses accepting. Neither busy-loops or loses data.
 //!
-//! Unlike the ring it pays one system call per receive, and one more per turn.
+//! Unlike io_uring, it costs one system call per receive, plus one per iteration.
 
 use crate::address::{bound_address, peer_address};
 use crate::clock::{MonotonicNs, Now};
-use crate::entropy::machine_entropy;
+use crate::entropy::os_entropy;
 use crate::eventfd::EventFd;
-use crate::facts::{Facts, Feature, machine_release};
+use crate::facts::{Facts, Feature, kernel_release};
 use crate::file::FileRequest;
 use crate::files::Files;
 use crate::kernel::{BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake};
@@ -31,104 +30,104 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// One core's epoll instance.
+/// One worker's epoll instance.
 pub struct Epoll {
     epoll: OwnedFd,
-    bell: Arc<EventFd>,
+    wake_fd: Arc<EventFd>,
     options: Options,
     pool: Pool,
     conns: Slab<Conn>,
-    listeners: Vec<Accepting>,
-    /// Connections that found the pool empty, in the order they did.
+    listeners: Vec<Acceptor>,
+    /// FIFO of connections waiting for a receive buffer.
     starved: VecDeque<ConnId>,
-    /// Events that were known before the turn.
+    /// Events queued for the next `turn`.
     ready: Vec<Event>,
-    /// Where the kernel lists who is ready.
+    /// Output buffer for `epoll_wait`.
     readiness: Vec<libc::epoll_event>,
-    rest_bytes: usize,
+    pending_send_bytes: usize,
     files: Files,
-    /// Somebody may be served by now: listening must not block any more.
-    has_turned: bool,
-    /// Whether the kernel waits with the precision of nanoseconds.
+    /// Set by the first `turn`. Clients may be connected from then on, so `listen` must not block.
+    loop_started: bool,
+    /// Whether `epoll_pwait2`, with its nanosecond timeout, is available.
     precise_wait: bool,
     now: Now,
     facts: Facts,
-    /// As the trait says: a kernel belongs to one core.
+    /// Makes the type `!Send` and `!Sync`, as the trait specifies.
     _one_thread: PhantomData<*mut ()>,
 }
 
 struct Conn {
     fd: OwnedFd,
-    rest: Option<Rest>,
-    /// What it is registered for; zero when it is not registered.
+    pending_send: Option<PendingSend>,
+    /// The registered event mask, or zero if not registered.
     interest: u32,
-    /// The core wants to receive.
+    /// Receiving is not paused.
     receive_wanted: bool,
-    /// The stream has ended; it is never received from again.
+    /// The stream has ended and is never read again.
     ended: bool,
-    /// Waits in `starved`.
+    /// Queued in `Epoll::starved`.
     starved: bool,
 }
 
-struct Rest {
+struct PendingSend {
     bytes: Vec<u8>,
     sent: usize,
 }
 
-struct Accepting {
+struct Acceptor {
     /// `None` once stopped.
     listener: Option<Listener>,
-    /// Descriptors ran out: accept again from this moment on.
-    again_at: Option<MonotonicNs>,
+    /// When to retry accepting after descriptor exhaustion.
+    retry_at: Option<MonotonicNs>,
 }
 
-/// Wakes a core that runs on [`Epoll`].
+/// Wakes a worker that runs on [`Epoll`].
 #[derive(Clone, Debug)]
 pub struct EpollWaker(Arc<EventFd>);
 
-/// How long accepting pauses when the process or the machine has no descriptor left.
+/// How long accepting pauses when the process or the system runs out of descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Connections accepted from one listener per turn; the next turn finds the others.
-const ACCEPTS_PER_TURN_MAX: usize = 64;
-/// Set in the data of what is not a connection. Generations keep clear of it.
+/// Maximum accepts per listener per iteration.
+const ACCEPTS_PER_ITERATION_MAX: usize = 64;
+/// Set in the epoll data of listeners and the eventfd. Masked out of connection generations.
 const NOT_A_CONN: u64 = 1 << 63;
-const BELL: u64 = NOT_A_CONN | u32::MAX as u64;
+const WAKE_TOKEN: u64 = NOT_A_CONN | u32::MAX as u64;
 const READ: u32 = libc::EPOLLIN as u32;
 const WRITE: u32 = libc::EPOLLOUT as u32;
 
 impl Epoll {
-    /// Opens an epoll instance. `stepped_down` says why it is not a ring, for [`Facts`].
+    /// Opens an epoll instance. `stepped_down` is the reason io_uring is not used, reported in [`Facts`].
     pub fn open(options: Options, stepped_down: Option<String>) -> io::Result<Epoll> {
-        options.assert_possible();
+        options.assert_valid();
         crate::stamp::calibrate();
         // SAFETY: epoll_create1 takes no pointers.
         let fd = unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) };
         if fd < 0 {
             return Err(io::Error::last_os_error());
         }
-        // SAFETY: `fd` was just opened and belongs to nobody else.
+        // SAFETY: `fd` was just opened and has no other owner.
         let epoll = unsafe { OwnedFd::from_raw_fd(fd) };
-        let bell = Arc::new(EventFd::new(libc::EFD_NONBLOCK)?);
-        control(&epoll, libc::EPOLL_CTL_ADD, bell.fd(), READ, BELL)?;
+        let wake_fd = Arc::new(EventFd::new(libc::EFD_NONBLOCK)?);
+        control(&epoll, libc::EPOLL_CTL_ADD, wake_fd.fd(), READ, WAKE_TOKEN)?;
         let mut kernel = Epoll {
             pool: Pool::map(options.receive_buffers, options.receive_buffer_bytes)?,
             readiness: vec![libc::epoll_event { events: 0, u64: 0 }; options.events_per_turn_max],
             epoll,
-            files: Files::new(EpollWaker(Arc::clone(&bell))),
-            bell,
+            files: Files::new(EpollWaker(Arc::clone(&wake_fd))),
+            wake_fd,
             options,
             conns: Slab::new(),
             listeners: Vec::new(),
             starved: VecDeque::new(),
             ready: Vec::new(),
-            rest_bytes: 0,
-            has_turned: false,
+            pending_send_bytes: 0,
+            loop_started: false,
             precise_wait: true,
-            now: Now::of_machine(),
-            facts: Facts { backend: "epoll", release: machine_release(), stepped_down, features: Vec::new() },
+            now: Now::from_system(),
+            facts: Facts { backend: "epoll", release: kernel_release(), stepped_down, features: Vec::new() },
             _one_thread: PhantomData,
         };
-        // The first wait tells whether the machine has the precise one.
+        // The first wait detects whether `epoll_pwait2` is available.
         kernel.await_readiness(Wait::AtMost(Duration::ZERO))?;
         kernel.facts.features = vec![Feature {
             name: "precise wait",
@@ -138,7 +137,7 @@ impl Epoll {
         Ok(kernel)
     }
 
-    /// Waits as told; returns how many entries of `readiness` were filled.
+    /// Waits for events. Returns how many entries of `readiness` were filled.
     fn await_readiness(&mut self, wait: Wait) -> io::Result<usize> {
         let (at, count) = (self.readiness.as_mut_ptr(), self.readiness.len() as libc::c_int);
         let timeout = match wait {
@@ -159,7 +158,7 @@ impl Epoll {
                 unsafe { libc::syscall(libc::SYS_epoll_pwait2, self.epoll.as_raw_fd(), at, count, &raw const spec, no_signals_masked, 0) };
             done as libc::c_int
         } else {
-            // Rounded up: a wait that ends early would end again and again until the deadline.
+            // Round up, because returning early would busy-loop until the deadline.
             let timeout_ms = timeout.map_or(-1, |bound| i32::try_from(bound.as_nanos().div_ceil(1_000_000)).unwrap_or(i32::MAX));
             // SAFETY: the kernel writes at most `count` entries from `at` on.
             unsafe { libc::epoll_wait(self.epoll.as_raw_fd(), at, count, timeout_ms) }
@@ -178,11 +177,11 @@ impl Epoll {
         }
     }
 
-    /// Brings the registration in line with what is wanted of a connection.
+    /// Updates the epoll registration to match the connection's state.
     fn register(&mut self, id: ConnId) {
         let conn = self.conns.get_mut(id).expect("only live connections are registered");
         let read = if conn.receive_wanted && !conn.ended && !conn.starved { READ } else { 0 };
-        let write = if conn.rest.is_some() { WRITE } else { 0 };
+        let write = if conn.pending_send.is_some() { WRITE } else { 0 };
         let interest = read | write;
         if interest == conn.interest {
             return;
@@ -194,7 +193,7 @@ impl Epoll {
         };
         match control(&self.epoll, operation, conn.fd.as_raw_fd(), interest, conn_data(id)) {
             Ok(()) => conn.interest = interest,
-            // No memory or no watches left: only an ADD can meet that, and the connection is of no use without.
+            // Out of memory or watches. Only an ADD can fail this way, and an unregistered connection is unusable.
             Err(cause) => {
                 conn.ended = true;
                 self.ready.push(Event::Ended { conn: id, error: Some(cause.kind()) });
@@ -203,12 +202,12 @@ impl Epoll {
     }
 
     fn accept(&mut self, index: usize, events: &mut Vec<Event>, events_max: usize) {
-        for _ in 0..ACCEPTS_PER_TURN_MAX {
+        for _ in 0..ACCEPTS_PER_ITERATION_MAX {
             let Some(listener) = &self.listeners[index].listener else { return };
             if events.len() >= events_max {
                 return;
             }
-            // SAFETY: no address is asked for, so both pointers may be null.
+            // SAFETY: the peer address is not requested, so both pointers may be null.
             let done = unsafe { libc::accept4(listener.fd(), std::ptr::null_mut(), std::ptr::null_mut(), libc::SOCK_CLOEXEC) };
             if done >= 0 {
                 // SAFETY: the kernel just opened this descriptor for us.
@@ -221,61 +220,61 @@ impl Epoll {
             match io::Error::last_os_error().raw_os_error() {
                 Some(libc::EAGAIN) => return,
                 Some(libc::EINTR | libc::ECONNABORTED | libc::EPROTO) => continue,
-                // No descriptors, no memory: a new try at once would fail at once.
+                // Out of descriptors or memory: an immediate retry would fail too.
                 _ => {
-                    let again_at = MonotonicNs(self.now.monotonic.0 + ACCEPT_PAUSE.as_nanos() as u64);
-                    // Nothing to do where even that fails: the listener stays ready, and is tried every turn.
+                    let retry_at = MonotonicNs(self.now.monotonic.0 + ACCEPT_PAUSE.as_nanos() as u64);
+                    // If this fails too, the listener stays ready and is retried every iteration.
                     let _ = control(&self.epoll, libc::EPOLL_CTL_DEL, listener.fd(), 0, 0);
-                    self.listeners[index].again_at = Some(again_at);
+                    self.listeners[index].retry_at = Some(retry_at);
                     return;
                 }
             }
         }
     }
 
-    /// Accepts again where the pause is over. Returns when the next pause ends.
+    /// Resumes listeners whose pause has elapsed. Returns when the next pause ends.
     fn resume_accepting(&mut self) -> Option<MonotonicNs> {
-        if self.listeners.iter().all(|accepting| accepting.again_at.is_none()) {
+        if self.listeners.iter().all(|acceptor| acceptor.retry_at.is_none()) {
             return None;
         }
-        let now = Now::of_machine().monotonic;
-        for (index, accepting) in self.listeners.iter_mut().enumerate() {
-            if let (Some(listener), Some(again_at)) = (&accepting.listener, accepting.again_at)
-                && again_at <= now
+        let now = Now::from_system().monotonic;
+        for (index, acceptor) in self.listeners.iter_mut().enumerate() {
+            if let (Some(listener), Some(retry_at)) = (&acceptor.listener, acceptor.retry_at)
+                && retry_at <= now
             {
                 let watched = watch_listener(&self.epoll, listener.fd(), index);
-                accepting.again_at = watched.err().map(|_| MonotonicNs(now.0 + ACCEPT_PAUSE.as_nanos() as u64));
+                acceptor.retry_at = watched.err().map(|_| MonotonicNs(now.0 + ACCEPT_PAUSE.as_nanos() as u64));
             }
         }
-        self.listeners.iter().filter_map(|accepting| accepting.again_at).min()
+        self.listeners.iter().filter_map(|acceptor| acceptor.retry_at).min()
     }
 
-    /// Sends more of a rest. One call, so that a fast reader does not keep the others waiting.
+    /// Continues a pending send. Makes only one system call, so that a fast reader cannot starve the others.
     fn send_more(&mut self, id: ConnId, events: &mut Vec<Event>) {
-        let conn = self.conns.get_mut(id).expect("found a moment ago");
-        let Some(rest) = &mut conn.rest else { return };
-        let result = match try_send(&conn.fd, &rest.bytes[rest.sent..]) {
+        let conn = self.conns.get_mut(id).expect("the caller looked up the connection");
+        let Some(pending_send) = &mut conn.pending_send else { return };
+        let result = match try_send(&conn.fd, &pending_send.bytes[pending_send.sent..]) {
             Ok(taken) => {
-                rest.sent += taken;
-                if rest.sent < rest.bytes.len() {
+                pending_send.sent += taken;
+                if pending_send.sent < pending_send.bytes.len() {
                     return;
                 }
                 Ok(())
             }
             Err(cause) => Err(cause.kind()),
         };
-        let Rest { bytes, .. } = conn.rest.take().expect("seen a moment ago");
-        self.rest_bytes -= bytes.capacity();
+        let PendingSend { bytes, .. } = conn.pending_send.take().expect("checked above");
+        self.pending_send_bytes -= bytes.capacity();
         events.push(Event::SentRest { conn: id, bytes, result });
         self.register(id);
     }
 
     fn receive(&mut self, id: ConnId, events: &mut Vec<Event>) {
-        let conn = self.conns.get_mut(id).expect("found a moment ago");
+        let conn = self.conns.get_mut(id).expect("the caller looked up the connection");
         if !conn.receive_wanted || conn.ended {
             return;
         }
-        let Some(piece) = self.pool.take() else {
+        let Some(slot) = self.pool.take() else {
             if !conn.starved {
                 conn.starved = true;
                 self.starved.push_back(id);
@@ -283,28 +282,28 @@ impl Epoll {
             }
             return;
         };
-        // SAFETY: the piece is taken and not lent, so all of it is ours to write.
-        let got = unsafe { receive_now(&conn.fd, self.pool.start(piece), self.pool.piece_bytes()) };
+        // SAFETY: the slot is taken and not lent, so we have exclusive write access to all of it.
+        let got = unsafe { receive_now(&conn.fd, self.pool.start(slot), self.pool.slot_bytes()) };
         let error = match got {
             Ok(Some(0)) => None,
             Ok(Some(bytes)) => {
-                let buffer = self.pool.lend(piece, bytes);
+                let buffer = self.pool.lend(slot, bytes);
                 return events.push(Event::Received { conn: id, buffer });
             }
-            Ok(None) => return self.pool.put(piece),
+            Ok(None) => return self.pool.put(slot),
             Err(cause) => Some(cause.kind()),
         };
-        self.pool.put(piece);
+        self.pool.put(slot);
         conn.ended = true;
         events.push(Event::Ended { conn: id, error });
         self.register(id);
     }
 
-    /// Lets connections that found the pool empty receive again, as many as there are buffers.
-    fn feed_starved(&mut self) {
+    /// Resumes as many starved connections as there are free buffers.
+    fn resume_starved(&mut self) {
         for _ in 0..self.pool.free_count() {
             let Some(id) = self.starved.pop_front() else { return };
-            // The name may have died meanwhile.
+            // The connection may have been closed since.
             if let Some(conn) = self.conns.get_mut(id) {
                 conn.starved = false;
                 self.register(id);
@@ -312,30 +311,30 @@ impl Epoll {
         }
     }
 
-    fn readied(&mut self, entry: libc::epoll_event, events: &mut Vec<Event>, events_max: usize) {
-        let (data, what) = (entry.u64, entry.events);
-        if data == BELL {
-            self.bell.silence();
+    fn handle_ready(&mut self, entry: libc::epoll_event, events: &mut Vec<Event>, events_max: usize) {
+        let (data, flags) = (entry.u64, entry.events);
+        if data == WAKE_TOKEN {
+            self.wake_fd.drain();
             return events.push(Event::Woken);
         }
         if data & NOT_A_CONN != 0 {
             return self.accept((data & !NOT_A_CONN) as usize, events, events_max);
         }
         let Some(id) = self.conns.id_at(data as u32).filter(|id| conn_data(*id) == data) else { return };
-        let failed = what & (libc::EPOLLERR | libc::EPOLLHUP) as u32 != 0;
-        if what & WRITE != 0 || failed {
+        let failed = flags & (libc::EPOLLERR | libc::EPOLLHUP) as u32 != 0;
+        if flags & WRITE != 0 || failed {
             self.send_more(id, events);
         }
-        if (what & READ != 0 || failed) && events.len() < events_max {
+        if (flags & READ != 0 || failed) && events.len() < events_max {
             self.receive(id, events);
         }
     }
 }
 
 impl Conn {
-    /// One that is to be received from, and is not registered yet.
+    /// A connection with receiving enabled, not yet registered.
     fn new(fd: OwnedFd) -> Conn {
-        Conn { fd, rest: None, interest: 0, receive_wanted: true, ended: false, starved: false }
+        Conn { fd, pending_send: None, interest: 0, receive_wanted: true, ended: false, starved: false }
     }
 }
 
@@ -344,7 +343,7 @@ fn conn_data(id: ConnId) -> u64 {
 }
 
 fn watch_listener(epoll: &OwnedFd, fd: RawFd, index: usize) -> io::Result<()> {
-    // Exclusive: of several cores on one Unix socket, one arrival wakes one.
+    // EPOLLEXCLUSIVE: when workers share a Unix socket, a new connection wakes only one of them.
     control(epoll, libc::EPOLL_CTL_ADD, fd, READ | libc::EPOLLEXCLUSIVE as u32, NOT_A_CONN | index as u64)
 }
 
@@ -359,10 +358,10 @@ impl Kernel for Epoll {
     type Waker = EpollWaker;
 
     fn listen(&mut self, at: &Listen) -> Result<ListenerId, ListenError> {
-        let listener = Listener::open(at, true, self.options.accept_backlog, !self.has_turned)?;
+        let listener = Listener::open(at, true, self.options.accept_backlog, !self.loop_started)?;
         let index = self.listeners.len();
         watch_listener(&self.epoll, listener.fd(), index).map_err(|cause| ListenError { at: at.clone(), step: "watch", cause })?;
-        self.listeners.push(Accepting { listener: Some(listener), again_at: None });
+        self.listeners.push(Acceptor { listener: Some(listener), retry_at: None });
         Ok(ListenerId(index as u32))
     }
 
@@ -377,19 +376,19 @@ impl Kernel for Epoll {
     }
 
     fn detach(&mut self, conn: ConnId) -> Option<OwnedFd> {
-        let open = self.conns.get(conn).filter(|open| open.rest.is_none() && !open.ended)?;
+        let open = self.conns.get(conn).filter(|open| open.pending_send.is_none() && !open.ended)?;
         if open.interest != 0 {
-            // By name, because the socket lives on elsewhere.
+            // Deregister explicitly, because the socket stays open.
             control(&self.epoll, libc::EPOLL_CTL_DEL, open.fd.as_raw_fd(), 0, 0).ok()?;
         }
         self.conns.remove(conn).map(|open| open.fd)
     }
 
     fn close_listener(&mut self, listener: ListenerId) {
-        let accepting = &mut self.listeners[listener.0 as usize];
-        accepting.again_at = None;
-        if let Some(listener) = accepting.listener.take() {
-            // By name, because another core may keep the same Unix socket open. Not registered is as good.
+        let acceptor = &mut self.listeners[listener.0 as usize];
+        acceptor.retry_at = None;
+        if let Some(listener) = acceptor.listener.take() {
+            // Deregister explicitly, because another worker may keep the same Unix socket open. It may already be unregistered.
             let _ = control(&self.epoll, libc::EPOLL_CTL_DEL, listener.fd(), 0, 0);
         }
     }
@@ -399,24 +398,24 @@ impl Kernel for Epoll {
     }
 
     fn turn(&mut self, wait: Wait, events: &mut Vec<Event>) -> io::Result<()> {
-        self.has_turned = true;
+        self.loop_started = true;
         if !self.starved.is_empty() {
-            self.feed_starved();
+            self.resume_starved();
         }
         let accept_at = self.resume_accepting();
         let wait = if self.ready.is_empty() && !self.files.has_done() { wait.no_later_than(accept_at) } else { Wait::Poll };
         let found = self.await_readiness(wait)?;
-        self.now = Now::of_machine();
+        self.now = Now::from_system();
         let events_max = events.len() + self.options.events_per_turn_max;
         events.append(&mut self.ready);
         self.files.take_done(events, events_max);
         for at in 0..found {
-            // What is left out stays ready, and stands behind the others next time.
+            // Skipped entries stay ready, and epoll reports them after the others next time.
             if events.len() >= events_max {
                 break;
             }
             let entry = self.readiness[at];
-            self.readied(entry, events, events_max);
+            self.handle_ready(entry, events, events_max);
         }
         Ok(())
     }
@@ -431,7 +430,7 @@ impl Kernel for Epoll {
 
     fn send(&mut self, conn: ConnId, bytes: &[u8]) -> Sent {
         let Some(open) = self.conns.get(conn) else { return Sent::Gone };
-        assert!(open.rest.is_none(), "a direct send would overtake the rest under way");
+        assert!(open.pending_send.is_none(), "direct send while a send is pending");
         send_now(&open.fd, bytes)
     }
 
@@ -441,9 +440,9 @@ impl Kernel for Epoll {
             let result = if from == bytes.len() { Ok(()) } else { Err(io::ErrorKind::NotConnected) };
             return self.ready.push(Event::SentRest { conn, bytes, result });
         };
-        assert!(open.rest.is_none(), "one rest at a time");
-        self.rest_bytes += bytes.capacity();
-        open.rest = Some(Rest { bytes, sent: from });
+        assert!(open.pending_send.is_none(), "a send is already pending");
+        self.pending_send_bytes += bytes.capacity();
+        open.pending_send = Some(PendingSend { bytes, sent: from });
         self.register(conn);
     }
 
@@ -464,11 +463,11 @@ impl Kernel for Epoll {
     fn close(&mut self, conn: ConnId) {
         // Closing the only descriptor of a socket ends its registration.
         let Some(open) = self.conns.remove(conn) else { return };
-        if let Some(Rest { bytes, .. }) = open.rest {
-            self.rest_bytes -= bytes.capacity();
+        if let Some(PendingSend { bytes, .. }) = open.pending_send {
+            self.pending_send_bytes -= bytes.capacity();
             self.ready.push(Event::SentRest { conn, bytes, result: Err(io::ErrorKind::ConnectionAborted) });
         }
-        // An end that could not be told before the close must not be told after it.
+        // Drop any queued `Ended` event, which must not be delivered after the close.
         self.ready.retain(|event| !matches!(event, Event::Ended { conn: of, .. } if *of == conn));
     }
 
@@ -493,7 +492,7 @@ impl Kernel for Epoll {
     }
 
     fn precise_now(&self) -> Now {
-        Now::of_machine()
+        Now::from_system()
     }
 
     fn stamp_ns(&self) -> u64 {
@@ -501,11 +500,11 @@ impl Kernel for Epoll {
     }
 
     fn entropy(&mut self) -> u64 {
-        machine_entropy()
+        os_entropy()
     }
 
     fn waker(&self) -> EpollWaker {
-        EpollWaker(Arc::clone(&self.bell))
+        EpollWaker(Arc::clone(&self.wake_fd))
     }
 
     fn wake(&mut self, core: &EpollWaker) {
@@ -520,13 +519,13 @@ impl Kernel for Epoll {
         self.pool.memory_bytes()
             + self.conns.memory_bytes()
             + self.readiness.capacity() * size_of::<libc::epoll_event>()
-            + self.rest_bytes
+            + self.pending_send_bytes
             + self.files.memory_bytes()
     }
 }
 
 impl Wake for EpollWaker {
     fn wake(&self) {
-        self.0.ring();
+        self.0.notify();
     }
 }

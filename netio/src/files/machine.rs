@@ -1,6 +1,6 @@
-//! Each request, done by system calls that block.
+//! Blocking implementations of the file requests.
 
-use super::{Answer, OpenFile};
+use super::{Completion, OpenFile};
 use crate::file::{Aligned, FILE_ALIGN_BYTES, FileDone, FileFailure, FileRequest, FileTraits, Listed, Space};
 use std::ffi::CString;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -11,30 +11,30 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::Path;
 
-/// What direct transfers are aligned to at least, whatever a file system says: the smallest sector there is.
+/// Minimum direct I/O alignment, whatever the file system reports: the smallest sector size.
 const SECTOR_BYTES: u32 = 512;
-/// How much is written at once where a file system cannot preallocate.
+/// Write size used to zero-fill a file when the file system cannot preallocate.
 const ZEROS_BYTES: usize = 1 << 20;
 
-/// Files locked until the kernel is dropped.
+/// Files that stay locked until the backend is dropped.
 #[derive(Default)]
 pub(super) struct Locks(Vec<File>);
 
-/// Does it. `file` is the one that the request names.
-pub(super) fn perform(request: FileRequest, file: Option<&OpenFile>, locks: &mut Locks) -> Result<Answer, FileFailure> {
-    let named = || file.expect("the kernel looked the file up");
+/// Executes a request. `file` is the open file that it targets.
+pub(super) fn perform(request: FileRequest, file: Option<&OpenFile>, locks: &mut Locks) -> Result<Completion, FileFailure> {
+    let target = || file.expect("the backend resolved the file handle");
     let done = match request {
-        FileRequest::OpenRead { path, direct } => return open_read(&path, direct).map(Answer::Opened),
-        FileRequest::Create { path, bytes } => return create(&path, bytes).map(Answer::Opened),
-        FileRequest::Write { at, buffer, sync, .. } => write(named(), at, buffer, sync)?,
+        FileRequest::OpenRead { path, direct } => return open_read(&path, direct).map(Completion::Opened),
+        FileRequest::Create { path, bytes } => return create(&path, bytes).map(Completion::Opened),
+        FileRequest::Write { at, buffer, sync, .. } => write(target(), at, buffer, sync)?,
         FileRequest::Sync { .. } => {
-            let file = named();
+            let file = target();
             file.file.sync_data().map_err(|cause| FileFailure::new("sync", &file.path, cause))?;
             FileDone::Synced
         }
-        FileRequest::Read { at, buffer, .. } => read(named(), at, buffer)?,
+        FileRequest::Read { at, buffer, .. } => read(target(), at, buffer)?,
         FileRequest::Truncate { bytes, .. } => {
-            let file = named();
+            let file = target();
             file.file.set_len(bytes).map_err(|cause| FileFailure::new("truncate", &file.path, cause))?;
             FileDone::Truncated
         }
@@ -65,7 +65,7 @@ pub(super) fn perform(request: FileRequest, file: Option<&OpenFile>, locks: &mut
             FileDone::Locked
         }
     };
-    Ok(Answer::Done(done))
+    Ok(Completion::Done(done))
 }
 
 pub(super) fn open_read(path: &Path, direct: bool) -> Result<OpenFile, FileFailure> {
@@ -85,23 +85,23 @@ fn create(path: &Path, bytes: u64) -> Result<OpenFile, FileFailure> {
     match made {
         Ok(traits) => Ok(OpenFile { file, path: path.to_owned(), traits }),
         Err(failure) => {
-            // The caller hears of the first failure; a file that cannot even be removed is found and named by the next try.
+            // Report the first error. If the removal fails too, the next attempt reports the leftover file.
             let _ = fs::remove_file(path);
             Err(failure)
         }
     }
 }
 
-/// Opens for reading what exists, or makes what does not; past the page cache where that is wanted and possible. Says whether it was.
-fn open(path: &Path, makes: bool, direct: bool) -> io::Result<(File, bool)> {
+/// Opens an existing file for reading, or creates a new one. Uses direct I/O if requested and supported, and returns whether it did.
+fn open(path: &Path, create_file: bool, direct: bool) -> io::Result<(File, bool)> {
     let mut options = OpenOptions::new();
-    options.read(true).write(makes).create_new(makes).mode(0o600);
+    options.read(true).write(create_file).create_new(create_file).mode(0o600);
     if direct {
         match options.custom_flags(libc::O_DIRECT).open(path) {
-            // The file system knows no direct transfers. It may have found out only after it made the file: one that was there before
-            // would have been an error of another kind, so what is there now is ours.
+            // The file system does not support direct I/O, but may have created the file before failing. A pre-existing file would have
+            // caused a different error, so any file there now is ours.
             Err(cause) if cause.raw_os_error() == Some(libc::EINVAL) => {
-                options.custom_flags(0).create(makes).create_new(false);
+                options.custom_flags(0).create(create_file).create_new(false);
             }
             opened => return opened.map(|file| (file, true)),
         }
@@ -109,14 +109,14 @@ fn open(path: &Path, makes: bool, direct: bool) -> io::Result<(File, bool)> {
     options.open(path).map(|file| (file, false))
 }
 
-/// Asks what transfers must be aligned to; a file that turns out not to take direct ones is switched to the page cache.
+/// Queries the required alignment. Switches the file to buffered I/O if it turns out not to support direct I/O.
 fn traits_of(file: &File, bytes: u64, direct: bool) -> io::Result<FileTraits> {
     let unknown = FILE_ALIGN_BYTES as u32;
     if !direct {
         return Ok(FileTraits { bytes, direct: false, align_bytes: unknown });
     }
     match direct_alignment(file)? {
-        // A kernel before 6.1, or a file system that does not say: a page suits every device.
+        // Not reported before Linux 6.1, or by some file systems. Page alignment works on every device.
         None => Ok(FileTraits { bytes, direct: true, align_bytes: unknown }),
         Some(align) if align > 0 && align <= unknown => Ok(FileTraits { bytes, direct: true, align_bytes: align.max(SECTOR_BYTES) }),
         Some(_) => {
@@ -126,19 +126,19 @@ fn traits_of(file: &File, bytes: u64, direct: bool) -> io::Result<FileTraits> {
     }
 }
 
-/// What the file system says that offsets of direct transfers must be multiples of; zero where it takes none.
+/// The offset alignment that the file system reports for direct I/O, or zero if direct I/O is unusable.
 fn direct_alignment(file: &File) -> io::Result<Option<u32>> {
     // SAFETY: an all-zero statx is a valid value of that plain struct.
     let mut found: libc::statx = unsafe { mem::zeroed() };
-    let (here, flags) = (c"".as_ptr(), libc::AT_EMPTY_PATH);
+    let (empty_path, flags) = (c"".as_ptr(), libc::AT_EMPTY_PATH);
     // SAFETY: the path is a valid empty string, `found` is valid for writing, and both outlive the call.
-    let done = unsafe { libc::statx(file.as_raw_fd(), here, flags, libc::STATX_DIOALIGN, &raw mut found) };
+    let done = unsafe { libc::statx(file.as_raw_fd(), empty_path, flags, libc::STATX_DIOALIGN, &raw mut found) };
     if done < 0 {
         return Err(io::Error::last_os_error());
     }
-    let answered = found.stx_mask & libc::STATX_DIOALIGN != 0;
-    let possible = found.stx_dio_mem_align as usize <= FILE_ALIGN_BYTES;
-    Ok(answered.then_some(if possible { found.stx_dio_offset_align } else { 0 }))
+    let reported = found.stx_mask & libc::STATX_DIOALIGN != 0;
+    let supported = found.stx_dio_mem_align as usize <= FILE_ALIGN_BYTES;
+    Ok(reported.then_some(if supported { found.stx_dio_offset_align } else { 0 }))
 }
 
 fn use_page_cache(file: &File) -> io::Result<()> {
@@ -150,7 +150,7 @@ fn use_page_cache(file: &File) -> io::Result<()> {
     if done < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Room for so many bytes, which read as zeros.
+/// Allocates `bytes` of space, which read as zeros.
 fn preallocate(file: &File, bytes: u64) -> io::Result<()> {
     if bytes == 0 {
         return Ok(());
@@ -170,7 +170,7 @@ fn preallocate(file: &File, bytes: u64) -> io::Result<()> {
     }
 }
 
-/// Makes room by writing it, up to the next multiple of a page, and then cuts the file to its size.
+/// Allocates space by writing whole pages of zeros, then truncates the file to `bytes`.
 fn write_zeros(file: &File, bytes: u64) -> io::Result<()> {
     let mut zeros = Aligned::with_capacity(ZEROS_BYTES);
     zeros.resize(ZEROS_BYTES);
@@ -193,18 +193,18 @@ fn write(file: &OpenFile, at: u64, buffer: Aligned, sync: bool) -> Result<FileDo
     Ok(FileDone::Wrote { buffer })
 }
 
-/// Goes on after a short write from the last aligned byte.
+/// After a short write, resumes from the last aligned offset.
 fn write_all(file: &OpenFile, at: u64, bytes: &[u8]) -> io::Result<()> {
     let mut done = 0;
     while done < bytes.len() {
         match file.file.write_at(&bytes[done..], at + done as u64) {
             Ok(taken) => {
                 let aligned = file.aligned_down(done + taken);
-                let through = done + taken == bytes.len();
-                if aligned == done && !through {
+                let complete = done + taken == bytes.len();
+                if aligned == done && !complete {
                     return Err(io::ErrorKind::WriteZero.into());
                 }
-                done = if through { bytes.len() } else { aligned };
+                done = if complete { bytes.len() } else { aligned };
             }
             Err(cause) if cause.kind() == io::ErrorKind::Interrupted => {}
             Err(cause) => return Err(cause),
@@ -220,7 +220,7 @@ fn read(file: &OpenFile, at: u64, mut buffer: Aligned) -> Result<FileDone, FileF
             Ok(0) => break,
             Ok(got) => {
                 done += got;
-                // Only the end of the file is not aligned.
+                // An unaligned length means end of file.
                 if file.aligned_down(done) != done {
                     break;
                 }
@@ -251,26 +251,26 @@ fn list(path: &Path) -> io::Result<Vec<Listed>> {
     let mut found = Vec::new();
     for entry in fs::read_dir(path)? {
         let entry = entry?;
-        let about = match fs::metadata(entry.path()) {
-            Ok(about) => about,
-            // It went while we looked, or it is a link to nothing.
+        let metadata = match fs::metadata(entry.path()) {
+            Ok(metadata) => metadata,
+            // The entry was removed concurrently, or is a dangling symlink.
             Err(cause) if cause.kind() == io::ErrorKind::NotFound => match entry.metadata() {
-                Ok(about) => about,
+                Ok(metadata) => metadata,
                 Err(_) => continue,
             },
             Err(cause) => return Err(cause),
         };
         let name = entry.file_name().to_string_lossy().into_owned();
-        found.push(Listed { name, bytes: about.len(), is_directory: about.is_dir() });
+        found.push(Listed { name, bytes: metadata.len(), is_directory: metadata.is_dir() });
     }
     found.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(found)
 }
 
-/// What a disk has left, asked on the caller's thread: one that does not answer holds that up.
+/// Returns a file system's free and total space. Blocks the calling thread if the disk is unresponsive.
 ///
 /// # Errors
-/// If the path is not there, or the system does not say.
+/// If the path does not exist or `statvfs` fails.
 pub fn disk_space(path: &Path) -> io::Result<Space> {
     let path = CString::new(path.as_os_str().as_bytes()).map_err(|_| io::Error::from(io::ErrorKind::InvalidInput))?;
     // SAFETY: an all-zero statvfs is a valid value of that plain struct.

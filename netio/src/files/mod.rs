@@ -1,13 +1,13 @@
-//! Files of the machine, for the two backends that run on one: which are open, and who does what blocks.
+//! File I/O shared by the io_uring and epoll backends: the open-file table and the thread for blocking calls.
 //!
-//! Opening, making room, renaming and listing have no place on a core: they take locks and read directories. They happen at control
-//! rate, so one thread per kernel does them, one after the other; it starts with the first request. Where there is no ring, it reads,
-//! writes and syncs as well.
+//! Opening, preallocating, renaming and listing take locks and read directories, so they must not run on a worker. They are infrequent, so
+//! one thread per backend instance, started by the first request, runs them in order. Under epoll, that thread also reads, writes and
+//! syncs.
 
 mod machine;
 mod worker;
 
-use crate::file::{FILE_REQUESTS_MAX, FileDone, FileFailure, FileId, FileRequest, FileTraits, answered_bytes};
+use crate::file::{FILE_REQUESTS_MAX, FileDone, FileFailure, FileId, FileRequest, FileTraits, returned_buffer_bytes};
 use crate::kernel::{Event, Wake};
 use crate::slab::Slab;
 use std::fs::File;
@@ -19,17 +19,17 @@ use worker::Worker;
 pub use machine::disk_space;
 pub(crate) use worker::Job;
 
-/// The open files of one kernel, and its thread.
+/// One backend instance's open files and file I/O thread.
 pub(crate) struct Files {
     open: Slab<Arc<OpenFile>, FileId>,
     worker: Option<Worker>,
-    /// Makes the kernel's wait return.
-    ring_bell: Arc<dyn Fn() + Send + Sync>,
-    under_way: usize,
+    /// Wakes the backend from its wait.
+    wake_backend: Arc<dyn Fn() + Send + Sync>,
+    in_flight: usize,
     buffer_bytes: usize,
 }
 
-/// Closed when nobody holds it any more: a request under way holds it too.
+/// Closed when the last reference is dropped. Each in-flight request holds one.
 #[derive(Debug)]
 pub(crate) struct OpenFile {
     file: File,
@@ -39,26 +39,26 @@ pub(crate) struct OpenFile {
 
 impl Files {
     pub(crate) fn new(waker: impl Wake) -> Files {
-        Files { open: Slab::new(), worker: None, ring_bell: Arc::new(move || waker.wake()), under_way: 0, buffer_bytes: 0 }
+        Files { open: Slab::new(), worker: None, wake_backend: Arc::new(move || waker.wake()), in_flight: 0, buffer_bytes: 0 }
     }
 
-    /// Begins a request on the thread. What fails at once is appended to `ready`.
+    /// Submits a request to the thread. Immediate failures are appended to `ready`.
     pub(crate) fn begin(&mut self, token: u64, request: FileRequest, ready: &mut Vec<Event>) {
         let Some(job) = self.admit(token, request, ready) else { return };
         if self.worker.is_none() {
-            match Worker::start(Arc::clone(&self.ring_bell)) {
+            match Worker::start(Arc::clone(&self.wake_backend)) {
                 Ok(worker) => self.worker = Some(worker),
                 Err(cause) => {
                     let buffer_bytes = job.request.buffer_bytes();
                     let failure = FileFailure { step: "start the file I/O thread", path: None, cause, buffer: job.request.into_buffer() };
-                    return self.answer(job.token, buffer_bytes, Err(failure), ready);
+                    return self.complete(job.token, buffer_bytes, Err(failure), ready);
                 }
             }
         }
         self.worker.as_ref().expect("just started").submit(job);
     }
 
-    /// Finds the file that a request names, and counts the request until [`Files::answer`]. `None` if there is no such file.
+    /// Resolves the request's file and counts the request as in flight until [`Files::complete`]. Returns `None` if the file is not open.
     pub(crate) fn admit(&mut self, token: u64, request: FileRequest, ready: &mut Vec<Event>) -> Option<Job> {
         let file = match request.file() {
             None => None,
@@ -72,55 +72,55 @@ impl Files {
                 file
             }
         };
-        request.assert_possible(file.as_ref().map_or(1, |file| file.traits.align_bytes));
-        assert!(self.under_way < FILE_REQUESTS_MAX, "more than {FILE_REQUESTS_MAX} file requests under way");
-        self.under_way += 1;
+        request.assert_valid(file.as_ref().map_or(1, |file| file.traits.align_bytes));
+        assert!(self.in_flight < FILE_REQUESTS_MAX, "more than {FILE_REQUESTS_MAX} file requests in flight");
+        self.in_flight += 1;
         self.buffer_bytes += request.buffer_bytes();
         Some(Job { token, request, file })
     }
 
-    /// Tells how an admitted request went.
-    pub(crate) fn answer(&mut self, token: u64, buffer_bytes: usize, outcome: Result<FileDone, FileFailure>, events: &mut Vec<Event>) {
-        self.under_way -= 1;
+    /// Reports the result of an admitted request.
+    pub(crate) fn complete(&mut self, token: u64, buffer_bytes: usize, outcome: Result<FileDone, FileFailure>, events: &mut Vec<Event>) {
+        self.in_flight -= 1;
         self.buffer_bytes -= buffer_bytes;
-        debug_assert_eq!(buffer_bytes, answered_bytes(&outcome), "a buffer comes back as it went");
+        debug_assert_eq!(buffer_bytes, returned_buffer_bytes(&outcome), "the returned buffer changed capacity");
         events.push(Event::File { token, outcome });
     }
 
-    /// Whether something is under way.
+    /// Whether any request is in flight.
     pub(crate) fn is_busy(&self) -> bool {
-        self.under_way > 0
+        self.in_flight > 0
     }
 
     /// Whether [`Files::take_done`] would find something.
     pub(crate) fn has_done(&self) -> bool {
-        self.under_way > 0 && self.worker.as_ref().is_some_and(Worker::has_done)
+        self.in_flight > 0 && self.worker.as_ref().is_some_and(Worker::has_done)
     }
 
-    /// Appends what is over, until there are `events_max` events.
+    /// Appends completions until there are `events_max` events.
     pub(crate) fn take_done(&mut self, events: &mut Vec<Event>, events_max: usize) {
         while events.len() < events_max
             && let Some(done) = self.worker.as_ref().and_then(Worker::take_done)
         {
-            let outcome = done.outcome.map(|answer| match answer {
-                Answer::Done(done) => done,
-                Answer::Opened(file) => {
+            let outcome = done.outcome.map(|completion| match completion {
+                Completion::Done(done) => done,
+                Completion::Opened(file) => {
                     let traits = file.traits;
                     FileDone::Opened { file: self.open.insert(Arc::new(file)), traits }
                 }
             });
-            self.answer(done.token, done.buffer_bytes, outcome, events);
+            self.complete(done.token, done.buffer_bytes, outcome, events);
         }
     }
 
-    /// Memory of slots and of buffers under way.
+    /// Memory used by slots and in-flight buffers.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.open.memory_bytes() + self.buffer_bytes
     }
 }
 
 impl OpenFile {
-    /// For tests of what is done with an open file: opens one on this thread, through the page cache.
+    /// Opens a file on the calling thread with buffered I/O, for tests.
     #[cfg(test)]
     pub(crate) fn open_read_now(path: &Path) -> Result<OpenFile, FileFailure> {
         machine::open_read(path, false)
@@ -134,14 +134,14 @@ impl OpenFile {
         self.file.as_raw_fd()
     }
 
-    /// The last place at or before this one where a transfer may begin.
+    /// Rounds an offset down to the file's alignment.
     pub(crate) fn aligned_down(&self, bytes: usize) -> usize {
         bytes / self.traits.align_bytes as usize * self.traits.align_bytes as usize
     }
 }
 
-/// What the thread has to say: as in [`FileDone`], but it knows no names of open files.
-pub(crate) enum Answer {
+/// The thread's result. Like [`FileDone`], except that an opened file has no [`FileId`] yet.
+pub(crate) enum Completion {
     Opened(OpenFile),
     Done(FileDone),
 }

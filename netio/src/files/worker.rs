@@ -1,10 +1,10 @@
-//! The thread that does what blocks.
+//! The thread for blocking file I/O.
 //!
-//! Owned by one kernel, which hands it jobs and takes back what is done; it ends, and is waited for, when the kernel is dropped. What
-//! it was handed before is still done then: a file that was to be written is written.
+//! One backend instance owns it, submits jobs and collects the results. Dropping the backend joins the thread, which first finishes all
+//! submitted jobs, including writes.
 
 use super::machine::{Locks, perform};
-use super::{Answer, OpenFile};
+use super::{Completion, OpenFile};
 use crate::file::{FileFailure, FileRequest};
 use std::collections::VecDeque;
 use std::io;
@@ -13,49 +13,49 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{Builder, JoinHandle};
 
-/// The kernel's end.
+/// The backend's handle to the thread.
 pub(crate) struct Worker {
-    /// `None` once it is to end.
+    /// Set to `None` to stop the thread.
     jobs: Option<Sender<Job>>,
     finished: Arc<Finished>,
     thread: Option<JoinHandle<()>>,
 }
 
-/// A request with the file it is about.
+/// A request and the open file that it targets.
 pub(crate) struct Job {
     pub(crate) token: u64,
     pub(crate) request: FileRequest,
     pub(crate) file: Option<Arc<OpenFile>>,
 }
 
-/// What became of a [`Job`].
+/// The result of a [`Job`].
 pub(crate) struct Done {
     pub(crate) token: u64,
-    /// What its request carried.
+    /// Capacity of the request's buffer.
     pub(crate) buffer_bytes: usize,
-    pub(crate) outcome: Result<Answer, FileFailure>,
+    pub(crate) outcome: Result<Completion, FileFailure>,
 }
 
-/// Bounded by what may be under way.
+/// Completed jobs, bounded by the limit on in-flight requests.
 #[derive(Default)]
 struct Finished {
     queue: Mutex<VecDeque<Done>>,
-    /// Its length, to be asked without the lock.
+    /// The queue's length, readable without the lock.
     count: AtomicUsize,
 }
 
 impl Worker {
-    pub(crate) fn start(ring_bell: Arc<dyn Fn() + Send + Sync>) -> io::Result<Worker> {
+    pub(crate) fn start(wake_backend: Arc<dyn Fn() + Send + Sync>) -> io::Result<Worker> {
         let (jobs, inbox) = mpsc::channel();
         let finished = Arc::new(Finished::default());
         let outbox = Arc::clone(&finished);
-        let thread = Builder::new().name("files".to_owned()).spawn(move || work(&inbox, &outbox, &*ring_bell))?;
+        let thread = Builder::new().name("files".to_owned()).spawn(move || work(&inbox, &outbox, &*wake_backend))?;
         Ok(Worker { jobs: Some(jobs), finished, thread: Some(thread) })
     }
 
     pub(crate) fn submit(&self, job: Job) {
         let jobs = self.jobs.as_ref().expect("taken only when dropped");
-        assert!(jobs.send(job).is_ok(), "the thread for files has ended");
+        assert!(jobs.send(job).is_ok(), "the file I/O thread has exited");
     }
 
     pub(crate) fn has_done(&self) -> bool {
@@ -83,17 +83,17 @@ impl Drop for Worker {
     }
 }
 
-fn work(inbox: &Receiver<Job>, outbox: &Finished, ring_bell: &dyn Fn()) {
+fn work(inbox: &Receiver<Job>, outbox: &Finished, wake_backend: &dyn Fn()) {
     let mut locks = Locks::default();
     while let Ok(Job { token, request, file }) = inbox.recv() {
         let buffer_bytes = request.buffer_bytes();
         let outcome = perform(request, file.as_deref(), &mut locks);
-        // Before the answer: who is told that a file is closed finds it closed.
+        // Drop before reporting, so that the file is closed by the time `Closed` is delivered.
         drop(file);
         let mut queue = outbox.queue.lock().unwrap_or_else(PoisonError::into_inner);
         queue.push_back(Done { token, buffer_bytes, outcome });
         outbox.count.store(queue.len(), Ordering::Release);
         drop(queue);
-        ring_bell();
+        wake_backend();
     }
 }

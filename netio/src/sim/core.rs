@@ -1,11 +1,11 @@
-//! One simulated core's kernel.
+//! The simulated backend for one worker.
 
-use super::disk::{Answer, Handle, Job, Performed};
-use super::net::{Net, Place, Wanted};
+use super::disk::{Completion, Handle, Job, Performed};
+use super::net::{Deadline, Endpoint, Net};
 use super::rng::Rng;
 use crate::clock::Now;
 use crate::facts::Facts;
-use crate::file::{FILE_REQUESTS_MAX, FileDone, FileFailure, FileId, FileRequest, answered_bytes};
+use crate::file::{FILE_REQUESTS_MAX, FileDone, FileFailure, FileId, FileRequest, returned_buffer_bytes};
 use crate::kernel::{BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake};
 use crate::options::Options;
 use crate::slab::Slab;
@@ -17,26 +17,26 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// How long a turn takes in which there was something to do.
-const TURN_NS: u64 = 1_000;
+/// Simulated duration of an iteration that did work.
+const ITERATION_NS: u64 = 1_000;
 
-/// A core in a simulated world, see [`super::SimNet::kernel`].
+/// One worker's backend in a simulation; see [`super::SimNet::kernel`].
 pub struct Sim {
     net: Rc<RefCell<Net>>,
     core: usize,
     options: Options,
-    bell: Arc<AtomicBool>,
-    chance: Rng,
+    wake_flag: Arc<AtomicBool>,
+    rng: Rng,
     conns: Slab<Conn>,
     conns_count: usize,
-    listeners: Vec<Option<Place>>,
-    /// Per buffer: the bytes lent in it.
+    listeners: Vec<Option<Endpoint>>,
+    /// Per buffer: its contents while lent.
     lent: Vec<Option<Vec<u8>>>,
     free: Vec<u32>,
     ready: Vec<Event>,
-    rest_bytes: usize,
+    pending_send_bytes: usize,
     files: Slab<Handle, FileId>,
-    files_under_way: usize,
+    files_in_flight: usize,
     file_buffer_bytes: usize,
     now: Now,
     facts: Facts,
@@ -44,40 +44,40 @@ pub struct Sim {
 
 struct Conn {
     link: usize,
-    rest: Option<Rest>,
+    pending_send: Option<PendingSend>,
     receive_wanted: bool,
     ended: bool,
 }
 
-struct Rest {
+struct PendingSend {
     bytes: Vec<u8>,
     sent: usize,
 }
 
-/// Wakes a simulated core.
+/// Wakes a simulated worker.
 #[derive(Clone, Debug)]
 pub struct SimWaker(pub(super) Arc<AtomicBool>);
 
 impl Sim {
     pub(super) fn open(net: Rc<RefCell<Net>>, process: u32, options: Options) -> Sim {
-        options.assert_possible();
-        let (core, bell, chance) = net.borrow_mut().open_core(process);
+        options.assert_valid();
+        let (core, wake_flag, rng) = net.borrow_mut().open_core(process);
         let now = net.borrow().now();
         let buffers = u32::from(options.receive_buffers);
         Sim {
             net,
             core,
-            bell,
-            chance,
+            wake_flag,
+            rng,
             conns: Slab::new(),
             conns_count: 0,
             listeners: Vec::new(),
             lent: (0..buffers).map(|_| None).collect(),
             free: (0..buffers).rev().collect(),
             ready: Vec::new(),
-            rest_bytes: 0,
+            pending_send_bytes: 0,
             files: Slab::new(),
-            files_under_way: 0,
+            files_in_flight: 0,
             file_buffer_bytes: 0,
             now,
             facts: Facts { backend: "sim", release: String::from("simulated"), stepped_down: None, features: Vec::new() },
@@ -89,7 +89,7 @@ impl Sim {
         let mut net = self.net.borrow_mut();
         while events.len() < events_max && self.conns_count < net.options.conns_per_core_max {
             let Some((listener, link)) = net.next_in_backlog(self.core) else { return };
-            let conn = self.conns.insert(Conn { link, rest: None, receive_wanted: true, ended: false });
+            let conn = self.conns.insert(Conn { link, pending_send: None, receive_wanted: true, ended: false });
             self.conns_count += 1;
             net.accepted(self.core, link, conn);
             events.push(Event::Accepted { listener, conn });
@@ -99,66 +99,66 @@ impl Sim {
     fn take_performed(&mut self, events: &mut Vec<Event>, events_max: usize) {
         while events.len() < events_max {
             let Some(Performed { token, outcome }) = self.net.borrow_mut().next_performed(self.core) else { return };
-            let outcome = outcome.map(|answer| match answer {
-                Answer::Done(done) => done,
-                Answer::Opened(handle) => {
+            let outcome = outcome.map(|completion| match completion {
+                Completion::Done(done) => done,
+                Completion::Opened(handle) => {
                     let traits = handle.traits();
                     FileDone::Opened { file: self.files.insert(handle), traits }
                 }
             });
-            self.files_under_way -= 1;
-            self.file_buffer_bytes -= answered_bytes(&outcome);
+            self.files_in_flight -= 1;
+            self.file_buffer_bytes -= returned_buffer_bytes(&outcome);
             events.push(Event::File { token, outcome });
         }
     }
 
-    /// Does what can be done for one connection, at most two events. True if more is left for another turn.
-    fn look_at(&mut self, id: ConnId, events: &mut Vec<Event>) -> bool {
+    /// Polls one connection, producing at most two events. Returns true if it must be polled again.
+    fn poll_conn(&mut self, id: ConnId, events: &mut Vec<Event>) -> bool {
         let before = events.len();
         self.send_more(id, events);
-        let is_left = self.receive(id, events);
-        // A machine may tell of the last bytes and of the end at once, or of one after the other.
-        let tells_both = is_left && events.len() == before + 1 && self.has_only_ended(id) && self.chance.one_in(2);
-        if tells_both { self.receive(id, events) } else { is_left }
+        let has_more = self.receive(id, events);
+        // A real kernel may report the final data and the end of the stream in the same iteration or in separate ones.
+        let report_both = has_more && events.len() == before + 1 && self.only_end_remains(id) && self.rng.one_in(2);
+        if report_both { self.receive(id, events) } else { has_more }
     }
 
-    /// Whether all that is left to be told of a connection is its end.
-    fn has_only_ended(&self, id: ConnId) -> bool {
-        let link = self.conns.get(id).expect("found a moment ago").link;
+    /// Whether the end of the stream is the only thing left to report.
+    fn only_end_remains(&self, id: ConnId) -> bool {
+        let link = self.conns.get(id).expect("the caller looked up the connection").link;
         let net = self.net.borrow();
         !net.has_arrived(link) && (net.end_has_arrived(link) || net.is_reset(link))
     }
 
     fn send_more(&mut self, id: ConnId, events: &mut Vec<Event>) {
-        let conn = self.conns.get_mut(id).expect("found a moment ago");
-        let Some(rest) = &mut conn.rest else { return };
+        let conn = self.conns.get_mut(id).expect("the caller looked up the connection");
+        let Some(pending_send) = &mut conn.pending_send else { return };
         let mut net = self.net.borrow_mut();
         let result = if net.is_reset(conn.link) {
             Err(io::ErrorKind::ConnectionReset)
         } else {
-            rest.sent += net.server_send(conn.link, &rest.bytes[rest.sent..]);
-            if rest.sent < rest.bytes.len() {
-                // What the socket holds will be carried away, and that stirs the connection again.
+            pending_send.sent += net.server_send(conn.link, &pending_send.bytes[pending_send.sent..]);
+            if pending_send.sent < pending_send.bytes.len() {
+                // Delivering the buffered data marks the connection ready again.
                 return;
             }
             Ok(())
         };
-        let Rest { bytes, .. } = conn.rest.take().expect("seen a moment ago");
-        self.rest_bytes -= bytes.capacity();
+        let PendingSend { bytes, .. } = conn.pending_send.take().expect("checked above");
+        self.pending_send_bytes -= bytes.capacity();
         events.push(Event::SentRest { conn: id, bytes, result });
     }
 
     fn receive(&mut self, id: ConnId, events: &mut Vec<Event>) -> bool {
-        let conn = self.conns.get_mut(id).expect("found a moment ago");
+        let conn = self.conns.get_mut(id).expect("the caller looked up the connection");
         if !conn.receive_wanted || conn.ended {
             return false;
         }
         let mut net = self.net.borrow_mut();
         if net.has_arrived(conn.link) {
-            if let Some(piece) = self.free.pop() {
+            if let Some(slot) = self.free.pop() {
                 let bytes = net.server_receive(conn.link, self.options.receive_buffer_bytes as usize);
-                self.lent[piece as usize] = Some(bytes);
-                events.push(Event::Received { conn: id, buffer: BufferId(piece) });
+                self.lent[slot as usize] = Some(bytes);
+                events.push(Event::Received { conn: id, buffer: BufferId(slot) });
             }
             return true;
         }
@@ -177,20 +177,20 @@ impl Kernel for Sim {
     type Waker = SimWaker;
 
     fn listen(&mut self, at: &Listen) -> Result<ListenerId, ListenError> {
-        let place = match at {
-            Listen::Tcp(addr) => Place::Tcp(*addr),
-            Listen::Unix { path, .. } => Place::Unix(path.clone()),
+        let endpoint = match at {
+            Listen::Tcp(addr) => Endpoint::Tcp(*addr),
+            Listen::Unix { path, .. } => Endpoint::Unix(path.clone()),
         };
         let listener = ListenerId(self.listeners.len() as u32);
-        let listening = self.net.borrow_mut().listen(self.core, listener, place);
-        let place = listening.map_err(|cause| ListenError { at: at.clone(), step: "bind", cause })?;
-        self.listeners.push(Some(place));
+        let listening = self.net.borrow_mut().listen(self.core, listener, endpoint);
+        let endpoint = listening.map_err(|cause| ListenError { at: at.clone(), step: "bind", cause })?;
+        self.listeners.push(Some(endpoint));
         Ok(listener)
     }
 
     fn listener_addr(&self, listener: ListenerId) -> Option<SocketAddr> {
         match self.listeners.get(listener.0 as usize)? {
-            Some(Place::Tcp(addr)) => Some(*addr),
+            Some(Endpoint::Tcp(addr)) => Some(*addr),
             _ => None,
         }
     }
@@ -223,24 +223,24 @@ impl Kernel for Sim {
         }
         self.take_performed(events, events_max);
         self.accept(events, events_max);
-        let stirred = self.net.borrow_mut().take_stirred(self.core);
-        for index in stirred {
+        let ready_conns = self.net.borrow_mut().take_ready_conns(self.core);
+        for index in ready_conns {
             let Some(id) = self.conns.id_at(index) else { continue };
-            if events.len() + 2 > events_max || self.look_at(id, events) {
-                self.net.borrow_mut().stir_conn(self.core, id);
+            if events.len() + 2 > events_max || self.poll_conn(id, events) {
+                self.net.borrow_mut().mark_conn_ready(self.core, id);
             }
         }
         let mut net = self.net.borrow_mut();
-        // On a machine this would have waited until now.
+        // A real backend would have blocked until now.
         let waited = net.take_timed_out(self.core) || events.len() > events_before;
         let now_ns = self.now.monotonic.0;
-        let wanted = match wait {
-            Wait::AtMost(bound) if !waited => Some(Wanted { at_ns: now_ns.saturating_add(bound.as_nanos() as u64), waits: true }),
+        let deadline = match wait {
+            Wait::AtMost(bound) if !waited => Some(Deadline { at_ns: now_ns.saturating_add(bound.as_nanos() as u64), waits: true }),
             Wait::Forever if !waited => None,
-            // It says how long it will wait next when it has dealt with what it has; on a machine that is soon.
-            _ => Some(Wanted { at_ns: now_ns + TURN_NS, waits: false }),
+            // The worker passes its next timeout after handling these events, which on a real system is soon.
+            _ => Some(Deadline { at_ns: now_ns + ITERATION_NS, waits: false }),
         };
-        net.want_turn(self.core, wanted);
+        net.set_deadline(self.core, deadline);
         Ok(())
     }
 
@@ -256,7 +256,7 @@ impl Kernel for Sim {
 
     fn send(&mut self, conn: ConnId, bytes: &[u8]) -> Sent {
         let Some(open) = self.conns.get(conn) else { return Sent::Gone };
-        assert!(open.rest.is_none(), "a direct send would overtake the rest under way");
+        assert!(open.pending_send.is_none(), "direct send while a send is pending");
         let mut net = self.net.borrow_mut();
         if net.is_reset(open.link) {
             return Sent::Gone;
@@ -273,10 +273,10 @@ impl Kernel for Sim {
             let result = if from == bytes.len() { Ok(()) } else { Err(io::ErrorKind::NotConnected) };
             return self.ready.push(Event::SentRest { conn, bytes, result });
         };
-        assert!(open.rest.is_none(), "one rest at a time");
-        self.rest_bytes += bytes.capacity();
-        open.rest = Some(Rest { bytes, sent: from });
-        self.net.borrow_mut().stir_conn(self.core, conn);
+        assert!(open.pending_send.is_none(), "a send is already pending");
+        self.pending_send_bytes += bytes.capacity();
+        open.pending_send = Some(PendingSend { bytes, sent: from });
+        self.net.borrow_mut().mark_conn_ready(self.core, conn);
     }
 
     fn pause_receive(&mut self, conn: ConnId) {
@@ -288,15 +288,15 @@ impl Kernel for Sim {
     fn resume_receive(&mut self, conn: ConnId) {
         if let Some(open) = self.conns.get_mut(conn) {
             open.receive_wanted = true;
-            self.net.borrow_mut().stir_conn(self.core, conn);
+            self.net.borrow_mut().mark_conn_ready(self.core, conn);
         }
     }
 
     fn close(&mut self, conn: ConnId) {
         let Some(open) = self.conns.remove(conn) else { return };
         self.conns_count -= 1;
-        if let Some(Rest { bytes, .. }) = open.rest {
-            self.rest_bytes -= bytes.capacity();
+        if let Some(PendingSend { bytes, .. }) = open.pending_send {
+            self.pending_send_bytes -= bytes.capacity();
             self.ready.push(Event::SentRest { conn, bytes, result: Err(io::ErrorKind::ConnectionAborted) });
         }
         self.net.borrow_mut().server_close(open.link);
@@ -314,9 +314,9 @@ impl Kernel for Sim {
                 handle
             }
         };
-        request.assert_possible(handle.as_ref().map_or(1, |handle| handle.traits().align_bytes));
-        assert!(self.files_under_way < FILE_REQUESTS_MAX, "more than {FILE_REQUESTS_MAX} file requests under way");
-        self.files_under_way += 1;
+        request.assert_valid(handle.as_ref().map_or(1, |handle| handle.traits().align_bytes));
+        assert!(self.files_in_flight < FILE_REQUESTS_MAX, "more than {FILE_REQUESTS_MAX} file requests in flight");
+        self.files_in_flight += 1;
         self.file_buffer_bytes += request.buffer_bytes();
         self.net.borrow_mut().begin_file(self.core, Job { core: self.core, token, begun: 0, request, handle });
     }
@@ -342,11 +342,11 @@ impl Kernel for Sim {
     }
 
     fn entropy(&mut self) -> u64 {
-        self.chance.bits()
+        self.rng.bits()
     }
 
     fn waker(&self) -> SimWaker {
-        SimWaker(Arc::clone(&self.bell))
+        SimWaker(Arc::clone(&self.wake_flag))
     }
 
     fn wake(&mut self, core: &SimWaker) {
@@ -358,12 +358,15 @@ impl Kernel for Sim {
     }
 
     fn memory_bytes(&self) -> usize {
-        self.lent.len() * self.options.receive_buffer_bytes as usize + self.conns.memory_bytes() + self.rest_bytes + self.file_buffer_bytes
+        self.lent.len() * self.options.receive_buffer_bytes as usize
+            + self.conns.memory_bytes()
+            + self.pending_send_bytes
+            + self.file_buffer_bytes
     }
 }
 
 impl Drop for Sim {
-    /// As when its process dies: nobody listens, and every peer sees a close.
+    /// Simulates process exit: the listeners close, and every peer sees its connection close.
     fn drop(&mut self) {
         self.stop_listening();
         let ids: Vec<ConnId> = self.conns.ids().collect();
@@ -375,7 +378,7 @@ impl Drop for Sim {
 }
 
 impl Wake for SimWaker {
-    /// At once: the world does not see who rings.
+    /// Takes effect immediately, because a waker has no access to the simulation's event queue.
     fn wake(&self) {
         self.0.store(true, Ordering::Relaxed);
     }

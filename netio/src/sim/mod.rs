@@ -1,20 +1,19 @@
-//! The simulator: any number of cores and clients in one thread, from one seed.
+//! A deterministic simulator that runs any number of workers and clients on one thread.
 //!
-//! [`SimNet`] owns the simulated world: its time, its connections, and everything that is on the way.
-//! [`SimNet::kernel`] opens a core in it, which runs the very code that runs on a machine. The driver of
-//! a test turns the cores, lets clients act, and moves time on with [`SimNet::advance_to_next_event`].
+//! [`SimNet`] owns the simulated time, connections and in-flight data. [`SimNet::kernel`] opens a backend in it, on which the production
+//! worker code runs unchanged. A test driver steps the workers, runs the clients and advances time with [`SimNet::advance_to_next_event`].
 //!
-//! Promises:
-//! - The same seed and the same calls give the same history, byte for byte, on every machine;
-//!   [`SimNet::digest`] tells two histories apart. No clock, thread, socket or hash order is consulted.
-//! - [`Kernel::turn`](crate::Kernel::turn) never blocks and time never passes by itself.
-//! - Every legal nastiness of a network happens: bytes arrive split anywhere and late, connections overtake
-//!   each other, sockets take part of what is offered, wakes are late, and connections are reset if
-//!   [`SimOptions::reset_one_in`] says so. Within one connection bytes stay in order and whole, as TCP promises.
-//! - Every buffer is bounded as on a machine: who does not read pushes back on who sends.
+//! Guarantees:
+//! - The same seed and calls produce the same history, byte for byte, on every machine. [`SimNet::digest`] distinguishes histories. Nothing
+//!   depends on real clocks, threads, sockets or hash order.
+//! - [`Kernel::turn`](crate::Kernel::turn) never blocks, and time advances only on request.
+//! - The network is as adverse as TCP allows: data is delayed and split anywhere, connections are reordered relative to each other, sends
+//!   are partial, wakeups are late, and connections are reset according to [`SimOptions::reset_one_in`]. Within a connection, data stays
+//!   intact and in order.
+//! - Every buffer is bounded, so a peer that does not read applies backpressure to the sender.
 //!
-//! Files are on a [`SimDisk`] that outlives the kernels which wrote them, and the world itself if need be, so that a test can kill
-//! a server at any moment and start it again on what is left.
+//! Files live on a [`SimDisk`], which outlives the backends and can outlive the `SimNet`. A test can therefore kill a server at any point
+//! and restart it from what is on disk.
 
 mod core;
 mod disk;
@@ -29,7 +28,7 @@ pub use rng::Rng;
 
 use crate::clock::Now;
 use crate::options::Options;
-use net::{Net, Place};
+use net::{Endpoint, Net};
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
@@ -37,26 +36,26 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How nasty the simulated network is.
+/// Delays, limits and fault rates of the simulated network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SimOptions {
-    /// How long anything travels from one end of a connection to the other.
+    /// One-way network latency.
     pub delay_ns: RangeInclusive<u64>,
-    /// How long a wake from one core to another takes.
+    /// Latency of a wakeup between workers.
     pub wake_delay_ns: RangeInclusive<u64>,
-    /// Bytes one end of a connection holds in each direction, sent or received.
+    /// Size of each socket send and receive buffer.
     pub socket_bytes_max: usize,
-    /// Most bytes that arrive at once.
+    /// Maximum bytes delivered at once.
     pub segment_bytes_max: usize,
-    /// One transfer in so many is shorter than it could be. Zero: none.
+    /// One in this many transfers is short. Zero disables this.
     pub short_one_in: u32,
-    /// One arrival in so many resets its connection instead. Zero: none.
+    /// One in this many deliveries resets the connection instead. Zero disables this.
     pub reset_one_in: u32,
-    /// Connections one core has descriptors for. More wait to be accepted.
+    /// Descriptor limit per worker. Further connections wait in the backlog.
     pub conns_per_core_max: usize,
-    /// Connections that wait to be accepted by one core. More are refused.
+    /// Listen backlog per worker. Further connections are refused.
     pub backlog_max: usize,
-    /// The wall clock when the monotonic one stands at zero.
+    /// Wall-clock time at monotonic time zero.
     pub wall_start_ms: u64,
 }
 
@@ -81,56 +80,56 @@ impl Default for SimOptions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ClientId(usize);
 
-/// What a client sees of its connection, apart from the bytes.
+/// The state of a connection as its client sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientView {
-    /// More may arrive, or has arrived and was not read.
+    /// More data may arrive, or unread data remains.
     Open,
-    /// The server finished in an orderly way, and everything was read.
+    /// The server closed gracefully, and all data was read.
     Ended,
     /// The connection was refused or reset, and everything that arrived before was read.
     Reset,
 }
 
-/// A simulated world. Clones are the same world.
+/// A simulated network and clock. Clones share the same state.
 #[derive(Clone)]
 pub struct SimNet(Rc<RefCell<Net>>);
 
 impl SimNet {
-    /// A world in which nothing has happened yet.
+    /// Creates an empty simulation.
     pub fn new(seed: u64, options: SimOptions) -> SimNet {
-        assert!(options.socket_bytes_max > 0 && options.segment_bytes_max > 0, "nothing would ever arrive");
+        assert!(options.socket_bytes_max > 0 && options.segment_bytes_max > 0, "socket and segment sizes must be positive");
         SimNet(Rc::new(RefCell::new(Net::new(seed, options))))
     }
 
-    /// Opens a core of process 0. Cores of one process share their listening ports.
+    /// Opens a backend in process 0. Workers of one process share their listening ports.
     pub fn kernel(&self, options: Options) -> Sim {
         self.kernel_of(0, options)
     }
 
-    /// Opens a core of a process of the test's choice. To it, another process' port is in use.
+    /// Opens a backend in the given process. It cannot listen on a port that another process uses.
     pub fn kernel_of(&self, process: u32, options: Options) -> Sim {
         Sim::open(Rc::clone(&self.0), process, options)
     }
 
-    /// What the kernels of a process write to. One disk for as long as this world exists, whichever kernels come and go.
+    /// A process's disk. It lasts as long as the simulation, across backend restarts.
     pub fn disk(&self, process: u32) -> SimDisk {
         self.0.borrow_mut().disk(process)
     }
 
-    /// Gives a process the disk of another world. Before its first kernel touches a file.
+    /// Gives a process a disk from another simulation. Call it before the process does any file I/O.
     pub fn insert_disk(&self, process: u32, disk: SimDisk) {
         self.0.borrow_mut().insert_disk(process, disk);
     }
 
-    /// The world's clocks.
+    /// The simulated time.
     pub fn now(&self) -> Now {
         self.0.borrow().now()
     }
 
-    /// Moves time to the next thing that happens or the next moment a core wants to be turned, whichever is first.
+    /// Advances time to the next scheduled event or worker deadline, whichever is first.
     ///
-    /// False if neither will ever come: then only clients can make something happen.
+    /// Returns false if there is neither, in which case only clients can make progress.
     pub fn advance_to_next_event(&self) -> bool {
         self.0.borrow_mut().advance_to_next_event()
     }
@@ -140,78 +139,78 @@ impl SimNet {
         self.0.borrow().next_event_ns()
     }
 
-    /// Whether events are waiting for the kernel with this waker.
+    /// Whether events are pending for the backend with this waker.
     pub fn has_input(&self, kernel: &SimWaker) -> bool {
         self.0.borrow().has_input(&kernel.0)
     }
 
-    /// Moves time on by `duration`; everything due meanwhile happens, in order.
+    /// Advances time by `duration`, running all events that become due, in order.
     pub fn advance(&self, duration: Duration) {
         let until_ns = self.now().monotonic.0 + duration.as_nanos() as u64;
         self.0.borrow_mut().advance_until(until_ns);
     }
 
-    /// Somebody sets the wall clock: it goes on from so many milliseconds later, or earlier. Cores see it in their next turn.
+    /// Steps the wall clock forward or backward by `by_ms`. Workers see the change in their next iteration.
     pub fn move_wall_clock(&self, by_ms: i64) {
         self.0.borrow_mut().move_wall_clock(by_ms);
     }
 
-    /// Lets each core's wall clock lag by less than `max_ms`, as it does during a long event-loop iteration. Zero turns drift off.
+    /// Lets each worker's wall clock lag by less than `max_ms`, as during a long event-loop iteration. Zero turns drift off.
     pub fn set_clock_drift(&self, max_ms: u64) {
         self.0.borrow_mut().drift_ms = max_ms;
     }
 
-    /// Whether some core has something to look at now, so that time should not move before it is turned.
+    /// Whether any worker has pending events, in which case it should run before time advances.
     pub fn busy(&self) -> bool {
         self.0.borrow().busy()
     }
 
-    /// A number that stands for everything that has happened so far.
+    /// A hash of the history so far.
     pub fn digest(&self) -> u64 {
         self.0.borrow().digest()
     }
 
-    /// A client starts to connect. If nobody listens when it arrives, it is reset.
+    /// Starts a client connection. It is reset if there is no listener when it arrives.
     pub fn connect(&self, to: SocketAddr) -> ClientId {
-        ClientId(self.0.borrow_mut().connect(Place::Tcp(to)))
+        ClientId(self.0.borrow_mut().connect(Endpoint::Tcp(to)))
     }
 
-    /// The same over a Unix socket.
+    /// Like [`SimNet::connect`], for a Unix socket.
     pub fn connect_unix(&self, to: &Path) -> ClientId {
-        ClientId(self.0.borrow_mut().connect(Place::Unix(to.to_owned())))
+        ClientId(self.0.borrow_mut().connect(Endpoint::Unix(to.to_owned())))
     }
 
-    /// The client writes; returns how many bytes its socket took.
+    /// Writes from the client. Returns how many bytes its socket accepted.
     pub fn client_send(&self, client: ClientId, bytes: &[u8]) -> usize {
         self.0.borrow_mut().client_send(client.0, bytes)
     }
 
-    /// The client reads everything that has arrived. A client for which this is never called pushes back.
+    /// Reads all data delivered to the client. A client that never reads applies backpressure.
     pub fn client_received(&self, client: ClientId) -> Vec<u8> {
         self.client_received_at_most(client, usize::MAX)
     }
 
-    /// A slow client reads a little of what has arrived.
+    /// Reads at most `bytes_max` bytes, as a slow client would.
     pub fn client_received_at_most(&self, client: ClientId, bytes_max: usize) -> Vec<u8> {
         self.0.borrow_mut().client_received(client.0, bytes_max)
     }
 
-    /// Whether more may come to this client.
+    /// The state of the client's connection.
     pub fn client_view(&self, client: ClientId) -> ClientView {
         self.0.borrow().client_view(client.0)
     }
 
-    /// The client will not write any more; it still reads.
+    /// Shuts down the client's write side. It can still read.
     pub fn client_finish(&self, client: ClientId) {
         self.0.borrow_mut().client_finish(client.0);
     }
 
-    /// The client closes: orderly if it has read everything that arrived, else by a reset, as sockets do.
+    /// Closes the client's socket. As with real sockets, unread data turns the close into a reset.
     pub fn client_close(&self, client: ClientId) {
         self.0.borrow_mut().client_close(client.0);
     }
 
-    /// Something between the two breaks the connection; both ends find out.
+    /// Resets the connection, as a network failure would. Both ends see the reset.
     pub fn client_reset(&self, client: ClientId) {
         self.0.borrow_mut().reset(client.0);
     }

@@ -1,4 +1,4 @@
-//! The simulated world's state: time, the agenda, listeners, and links with two directions each.
+//! The simulation's state: time, the event queue, listeners and bidirectional links.
 
 use super::disk::{DiskOptions, Job, Performed, SimDisk};
 use super::rng::{Rng, mixed};
@@ -14,28 +14,28 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// See the module's head.
+/// The state behind a [`super::SimNet`].
 pub(super) struct Net {
     seed: u64,
     now_ns: u64,
     pub(super) options: SimOptions,
-    chance: Rng,
+    rng: Rng,
     cores: Vec<Core>,
-    listeners: BTreeMap<Place, Vec<Listening>>,
+    listeners: BTreeMap<Endpoint, Vec<Listening>>,
     links: Vec<Link>,
-    /// What will happen, earliest first; what is due at the same moment happens in the order it was planned.
-    agenda: BinaryHeap<Reverse<(u64, u64, Happening)>>,
-    planned_count: u64,
+    /// Scheduled events, earliest first. Ties run in the order they were scheduled.
+    event_queue: BinaryHeap<Reverse<(u64, u64, SimEvent)>>,
+    scheduled_count: u64,
     digest: u64,
     pub(super) drift_ms: u64,
     port_next: u16,
-    /// What the cores of each process write to.
+    /// Each process's disk.
     disks: BTreeMap<u32, SimDisk>,
 }
 
-/// Where somebody listens.
+/// A listening address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Place {
+pub(super) enum Endpoint {
     Tcp(SocketAddr),
     Unix(PathBuf),
 }
@@ -45,55 +45,55 @@ struct Listening {
     listener: ListenerId,
 }
 
-/// What the world keeps for one simulated core.
+/// The state of one simulated worker.
 struct Core {
     process: u32,
-    /// Connections that may have something for the core, by slab index.
-    stirred: BTreeSet<u32>,
+    /// Slab indices of the connections that may have events.
+    ready_conns: BTreeSet<u32>,
     /// Links that wait to be accepted.
     backlog: VecDeque<(ListenerId, usize)>,
     woken: bool,
-    /// A wake is on the agenda; another one would tell nothing new.
-    wake_planned: bool,
-    /// Rung by wakers, which know nothing of the world.
-    bell: Arc<AtomicBool>,
-    /// When it wants to be turned at the latest.
-    wanted: Option<Wanted>,
-    /// It has waited until then.
+    /// A wakeup is already scheduled, so further ones are coalesced.
+    wake_scheduled: bool,
+    /// Set by wakers, which have no access to the simulation.
+    wake_flag: Arc<AtomicBool>,
+    /// When the worker must next run.
+    deadline: Option<Deadline>,
+    /// Its wait has timed out.
     timed_out: bool,
-    /// Requests to files that are under way, by the order in which they were begun.
+    /// In-flight file requests, in submission order.
     jobs: BTreeMap<u64, Job>,
-    /// Requests to files that are over, and were not taken yet.
+    /// Completed file requests not yet collected.
     performed: VecDeque<Performed>,
 }
 
-/// When a core wants to be turned at the latest.
+/// The latest time at which a worker must run again.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Wanted {
+pub(super) struct Deadline {
     pub(super) at_ns: u64,
-    /// It waits until then. Else it is only busy for so long.
+    /// True if the worker is blocked in a wait until then, false if it is busy until then.
     pub(super) waits: bool,
 }
 
-/// What can be on the way.
+/// An entry in the event queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Happening {
+enum SimEvent {
     Connect { link: usize },
-    Carry { link: usize, way: Way },
+    Deliver { link: usize, direction: Direction },
     Wake { core: usize },
     File { core: usize, job: u64 },
 }
 
 /// A direction of a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Way {
+enum Direction {
     ToServer,
     ToClient,
 }
 
 /// One connection.
 struct Link {
-    to: Place,
+    to: Endpoint,
     client_addr: SocketAddr,
     server: ServerEnd,
     client_open: bool,
@@ -104,9 +104,9 @@ struct Link {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ServerEnd {
-    /// The client's first packet is on the way.
+    /// The client's first packet is in flight.
     Expected,
-    /// In a core's backlog.
+    /// In a worker's backlog.
     Waiting,
     Open {
         core: usize,
@@ -115,7 +115,7 @@ enum ServerEnd {
     Closed,
 }
 
-/// One direction: what the sender's socket holds, and what the receiver's socket holds.
+/// One direction of a link: the sender's and the receiver's socket buffers.
 #[derive(Default)]
 struct Pipe {
     sending: VecDeque<u8>,
@@ -123,23 +123,23 @@ struct Pipe {
     /// The sender will not send any more.
     finished: bool,
     end_arrived: bool,
-    /// A carry is on the agenda.
-    carrying: bool,
+    /// A delivery is scheduled.
+    delivery_scheduled: bool,
 }
 
 impl Net {
     pub(super) fn new(seed: u64, options: SimOptions) -> Net {
         Net {
-            // Not zero, so that a clock that was never read shows.
+            // Nonzero, so that an uninitialized timestamp stands out.
             now_ns: 1_000_000_000,
             seed,
             options,
-            chance: Rng::new(seed),
+            rng: Rng::new(seed),
             cores: Vec::new(),
             listeners: BTreeMap::new(),
             links: Vec::new(),
-            agenda: BinaryHeap::new(),
-            planned_count: 0,
+            event_queue: BinaryHeap::new(),
+            scheduled_count: 0,
             drift_ms: 0,
             digest: mixed(seed),
             port_next: 20_000,
@@ -155,7 +155,7 @@ impl Net {
         }
     }
 
-    /// The time as one core reads it. Under drift, each core's wall clock advances in steps, out of phase with the others.
+    /// The time as one worker reads it. Under drift, each worker's wall clock advances in steps, out of phase with the others.
     pub(super) fn now_of(&self, core: usize) -> Now {
         let now = self.now();
         let Some(lag_ms) = (now.wall.0 + core as u64 * self.drift_ms * 3 / 8).checked_rem(self.drift_ms) else { return now };
@@ -170,21 +170,21 @@ impl Net {
         self.digest
     }
 
-    /// Adds a fact to the history.
-    fn note(&mut self, fact: &[u64]) {
-        for part in fact {
+    /// Mixes an event into the digest.
+    fn record(&mut self, fields: &[u64]) {
+        for part in fields {
             self.digest = mixed(self.digest.rotate_left(1) ^ *part);
         }
     }
 
     pub(super) fn next_event_ns(&self) -> Option<u64> {
-        let planned_ns = self.agenda.peek().map(|Reverse((at_ns, ..))| *at_ns);
-        let wanted_ns = self.cores.iter().filter_map(|core| Some(core.wanted?.at_ns)).min();
-        planned_ns.into_iter().chain(wanted_ns).min()
+        let scheduled_ns = self.event_queue.peek().map(|Reverse((at_ns, ..))| *at_ns);
+        let deadline_ns = self.cores.iter().filter_map(|core| Some(core.deadline?.at_ns)).min();
+        scheduled_ns.into_iter().chain(deadline_ns).min()
     }
 
-    pub(super) fn has_input(&self, bell: &Arc<AtomicBool>) -> bool {
-        self.cores.iter().any(|core| Arc::ptr_eq(&core.bell, bell) && core.is_stirred())
+    pub(super) fn has_input(&self, wake_flag: &Arc<AtomicBool>) -> bool {
+        self.cores.iter().any(|core| Arc::ptr_eq(&core.wake_flag, wake_flag) && core.has_events())
     }
 
     pub(super) fn advance_to_next_event(&mut self) -> bool {
@@ -194,48 +194,48 @@ impl Net {
     }
 
     pub(super) fn advance_until(&mut self, until_ns: u64) {
-        while let Some(&Reverse((at_ns, _, happening))) = self.agenda.peek()
+        while let Some(&Reverse((at_ns, _, event))) = self.event_queue.peek()
             && at_ns <= until_ns
         {
-            self.agenda.pop();
+            self.event_queue.pop();
             self.now_ns = self.now_ns.max(at_ns);
-            match happening {
-                Happening::Connect { link } => self.arrive(link),
-                Happening::Carry { link, way } => self.carry(link, way),
-                Happening::Wake { core } => {
-                    self.cores[core].wake_planned = false;
+            match event {
+                SimEvent::Connect { link } => self.arrive(link),
+                SimEvent::Deliver { link, direction } => self.deliver(link, direction),
+                SimEvent::Wake { core } => {
+                    self.cores[core].wake_scheduled = false;
                     self.cores[core].woken = true;
                 }
-                Happening::File { core, job } => self.perform(core, job),
+                SimEvent::File { core, job } => self.perform(core, job),
             }
         }
         self.now_ns = self.now_ns.max(until_ns);
         for core in &mut self.cores {
-            // It is told once; it will say anew what it wants when it is turned.
-            if let Some(wanted) = core.wanted.take_if(|wanted| wanted.at_ns <= self.now_ns) {
-                core.timed_out |= wanted.waits;
+            // A deadline fires once. The worker sets a new one when it runs.
+            if let Some(deadline) = core.deadline.take_if(|deadline| deadline.at_ns <= self.now_ns) {
+                core.timed_out |= deadline.waits;
             }
         }
     }
 
     pub(super) fn busy(&self) -> bool {
-        self.cores.iter().any(|core| core.is_stirred())
+        self.cores.iter().any(|core| core.has_events())
     }
 
-    fn plan(&mut self, delay_ns: RangeInclusive<u64>, happening: Happening) {
-        let at_ns = self.now_ns + self.chance.within(&delay_ns);
-        self.planned_count += 1;
-        self.agenda.push(Reverse((at_ns, self.planned_count, happening)));
+    fn schedule(&mut self, delay_ns: RangeInclusive<u64>, event: SimEvent) {
+        let at_ns = self.now_ns + self.rng.within(&delay_ns);
+        self.scheduled_count += 1;
+        self.event_queue.push(Reverse((at_ns, self.scheduled_count, event)));
     }
 
-    /// As much as could be transferred, or less.
+    /// Returns `bytes`, or occasionally less to simulate a short transfer.
     fn shortened(&mut self, bytes: usize) -> usize {
-        if bytes > 1 && self.chance.one_in(self.options.short_one_in) { 1 + self.chance.below(bytes as u64 - 1) as usize } else { bytes }
+        if bytes > 1 && self.rng.one_in(self.options.short_one_in) { 1 + self.rng.below(bytes as u64 - 1) as usize } else { bytes }
     }
 
     // Clients.
 
-    pub(super) fn connect(&mut self, to: Place) -> usize {
+    pub(super) fn connect(&mut self, to: Endpoint) -> usize {
         let link = self.links.len();
         self.links.push(Link {
             to,
@@ -246,18 +246,18 @@ impl Net {
             to_server: Pipe::default(),
             to_client: Pipe::default(),
         });
-        self.plan(self.options.delay_ns.clone(), Happening::Connect { link });
+        self.schedule(self.options.delay_ns.clone(), SimEvent::Connect { link });
         link
     }
 
     pub(super) fn client_send(&mut self, link: usize, bytes: &[u8]) -> usize {
-        let it = &mut self.links[link];
-        if it.reset || !it.client_open || it.to_server.finished {
+        let state = &mut self.links[link];
+        if state.reset || !state.client_open || state.to_server.finished {
             return 0;
         }
-        let taken = bytes.len().min(self.options.socket_bytes_max - it.to_server.sending.len());
-        it.to_server.sending.extend(&bytes[..taken]);
-        self.poke(link, Way::ToServer);
+        let taken = bytes.len().min(self.options.socket_bytes_max - state.to_server.sending.len());
+        state.to_server.sending.extend(&bytes[..taken]);
+        self.schedule_delivery(link, Direction::ToServer);
         taken
     }
 
@@ -265,13 +265,13 @@ impl Net {
         let arrived = &mut self.links[link].to_client.arrived;
         let count = arrived.len().min(bytes_max);
         let bytes = arrived.drain(..count).collect();
-        self.poke(link, Way::ToClient);
+        self.schedule_delivery(link, Direction::ToClient);
         bytes
     }
 
     pub(super) fn client_view(&self, link: usize) -> ClientView {
-        let it = &self.links[link];
-        match (it.to_client.arrived.is_empty(), it.to_client.end_arrived, it.reset) {
+        let state = &self.links[link];
+        match (state.to_client.arrived.is_empty(), state.to_client.end_arrived, state.reset) {
             (true, true, _) => ClientView::Ended,
             (true, false, true) => ClientView::Reset,
             _ => ClientView::Open,
@@ -280,13 +280,13 @@ impl Net {
 
     pub(super) fn client_finish(&mut self, link: usize) {
         self.links[link].to_server.finished = true;
-        self.poke(link, Way::ToServer);
+        self.schedule_delivery(link, Direction::ToServer);
     }
 
     pub(super) fn client_close(&mut self, link: usize) {
-        let it = &mut self.links[link];
-        it.client_open = false;
-        if it.to_client.arrived.is_empty() {
+        let state = &mut self.links[link];
+        state.client_open = false;
+        if state.to_client.arrived.is_empty() {
             self.client_finish(link);
         } else {
             self.reset(link);
@@ -301,106 +301,106 @@ impl Net {
         if self.links[link].reset || listening == 0 {
             return self.reset(link);
         }
-        // As the machine spreads connections over sockets that share a port.
-        let chosen = self.chance.below(listening as u64) as usize;
+        // Pick a random listener, like `SO_REUSEPORT`.
+        let chosen = self.rng.below(listening as u64) as usize;
         let Listening { core, listener } = self.listeners[&self.links[link].to][chosen];
         if self.cores[core].backlog.len() >= self.options.backlog_max {
             return self.reset(link);
         }
-        self.note(&[1, self.now_ns, link as u64, core as u64]);
+        self.record(&[1, self.now_ns, link as u64, core as u64]);
         self.links[link].server = ServerEnd::Waiting;
         self.cores[core].backlog.push_back((listener, link));
-        self.poke(link, Way::ToServer);
+        self.schedule_delivery(link, Direction::ToServer);
     }
 
-    /// Some of what one end sent arrives at the other.
-    fn carry(&mut self, link: usize, way: Way) {
-        self.links[link].pipe(way).carrying = false;
+    /// Moves some data from the sender's buffer to the receiver's.
+    fn deliver(&mut self, link: usize, direction: Direction) {
+        self.links[link].pipe(direction).delivery_scheduled = false;
         if self.links[link].reset {
             return;
         }
-        if self.chance.one_in(self.options.reset_one_in) {
+        if self.rng.one_in(self.options.reset_one_in) {
             return self.reset(link);
         }
-        let movable = self.links[link].pipe(way).movable(&self.options);
+        let movable = self.links[link].pipe(direction).movable(&self.options);
         let bytes = self.shortened(movable);
-        self.note(&[2, self.now_ns, link as u64, way as u64, bytes as u64]);
-        let it = &mut self.links[link];
-        let receiver_gone = match way {
-            Way::ToServer => it.server == ServerEnd::Closed,
-            Way::ToClient => !it.client_open,
+        self.record(&[2, self.now_ns, link as u64, direction as u64, bytes as u64]);
+        let state = &mut self.links[link];
+        let receiver_gone = match direction {
+            Direction::ToServer => state.server == ServerEnd::Closed,
+            Direction::ToClient => !state.client_open,
         };
         if bytes > 0 && receiver_gone {
             return self.reset(link);
         }
-        let pipe = it.pipe(way);
+        let pipe = state.pipe(direction);
         pipe.arrived.extend(pipe.sending.drain(..bytes));
         pipe.end_arrived |= pipe.finished && pipe.sending.is_empty();
-        // Either way may matter to the server: there are bytes to receive, or there is room for a rest.
-        self.stir(link);
-        self.poke(link, way);
+        // Both directions concern the server: it has data to receive, or space for a pending send.
+        self.mark_ready(link);
+        self.schedule_delivery(link, direction);
     }
 
     pub(super) fn reset(&mut self, link: usize) {
-        self.note(&[3, self.now_ns, link as u64]);
-        let it = &mut self.links[link];
-        it.reset = true;
-        // What arrived stays to be read; what is on the way is lost.
-        it.to_server.sending.clear();
-        it.to_client.sending.clear();
-        self.stir(link);
+        self.record(&[3, self.now_ns, link as u64]);
+        let state = &mut self.links[link];
+        state.reset = true;
+        // Delivered data stays readable. In-flight data is lost.
+        state.to_server.sending.clear();
+        state.to_client.sending.clear();
+        self.mark_ready(link);
     }
 
-    /// Plans the next arrival, if there is something to arrive and room for it.
-    fn poke(&mut self, link: usize, way: Way) {
-        let it = &mut self.links[link];
-        // Until the connection stands, the sender's socket holds everything.
-        if it.reset || it.server == ServerEnd::Expected {
+    /// Schedules the next delivery if there is something to deliver and space for it.
+    fn schedule_delivery(&mut self, link: usize, direction: Direction) {
+        let state = &mut self.links[link];
+        // Data stays in the sender's buffer until the connection is established.
+        if state.reset || state.server == ServerEnd::Expected {
             return;
         }
-        let pipe = it.pipe(way);
+        let pipe = state.pipe(direction);
         let end = pipe.finished && pipe.sending.is_empty() && !pipe.end_arrived;
-        if !pipe.carrying && (end || pipe.movable(&self.options) > 0) {
-            self.links[link].pipe(way).carrying = true;
-            self.plan(self.options.delay_ns.clone(), Happening::Carry { link, way });
+        if !pipe.delivery_scheduled && (end || pipe.movable(&self.options) > 0) {
+            self.links[link].pipe(direction).delivery_scheduled = true;
+            self.schedule(self.options.delay_ns.clone(), SimEvent::Deliver { link, direction });
         }
     }
 
-    /// Makes the core of a link look at it in its next turn.
-    fn stir(&mut self, link: usize) {
+    /// Marks a link's connection to be polled in its worker's next iteration.
+    fn mark_ready(&mut self, link: usize) {
         if let ServerEnd::Open { core, conn } = self.links[link].server {
-            self.cores[core].stirred.insert(conn.index);
+            self.cores[core].ready_conns.insert(conn.index);
         }
     }
 
-    // Cores.
+    // Workers.
 
     pub(super) fn open_core(&mut self, process: u32) -> (usize, Arc<AtomicBool>, Rng) {
-        let bell = Arc::new(AtomicBool::new(false));
+        let wake_flag = Arc::new(AtomicBool::new(false));
         self.cores.push(Core {
             process,
-            stirred: BTreeSet::new(),
+            ready_conns: BTreeSet::new(),
             backlog: VecDeque::new(),
             woken: false,
-            wake_planned: false,
-            bell: Arc::clone(&bell),
-            wanted: None,
+            wake_scheduled: false,
+            wake_flag: Arc::clone(&wake_flag),
+            deadline: None,
             timed_out: false,
             jobs: BTreeMap::new(),
             performed: VecDeque::new(),
         });
-        (self.cores.len() - 1, bell, self.chance.fork())
+        (self.cores.len() - 1, wake_flag, self.rng.fork())
     }
 
-    /// The core is gone; its bell is one that nobody can ring.
+    /// Shuts down a worker. Its wake flag is replaced, so that old wakers have no effect.
     pub(super) fn close_core(&mut self, core: usize) {
-        let it = &mut self.cores[core];
-        it.bell = Arc::new(AtomicBool::new(false));
-        it.stirred.clear();
-        it.woken = false;
-        (it.wanted, it.timed_out) = (None, false);
-        it.performed.clear();
-        let (process, jobs) = (it.process, std::mem::take(&mut it.jobs));
+        let state = &mut self.cores[core];
+        state.wake_flag = Arc::new(AtomicBool::new(false));
+        state.ready_conns.clear();
+        state.woken = false;
+        (state.deadline, state.timed_out) = (None, false);
+        state.performed.clear();
+        let (process, jobs) = (state.process, std::mem::take(&mut state.jobs));
         if let Some(disk) = self.disks.get(&process) {
             disk.abandon(jobs.into_values());
             disk.unlock(core);
@@ -409,34 +409,34 @@ impl Net {
 
     // Files.
 
-    /// The disk of a process: the same for all of its kernels, whenever they were opened.
+    /// A process's disk, shared by all of its past and present backends.
     pub(super) fn disk(&mut self, process: u32) -> SimDisk {
-        // A seed of its own, so that a world without files has the history it would have without disks.
+        // Use a separate seed, so that creating a disk does not change the network's random sequence.
         let seed = mixed(self.seed ^ (u64::from(process) << 32) ^ 0xD15C);
         self.disks.entry(process).or_insert_with(|| SimDisk::new(seed, DiskOptions::default())).clone()
     }
 
     pub(super) fn insert_disk(&mut self, process: u32, disk: SimDisk) {
         let in_use = self.cores.iter().any(|core| core.process == process && !core.jobs.is_empty());
-        assert!(!in_use, "a disk is not taken out while it is written to");
+        assert!(!in_use, "cannot replace a disk with requests in flight");
         self.disks.insert(process, disk);
     }
 
     pub(super) fn begin_file(&mut self, core: usize, mut job: Job) {
         let process = self.cores[core].process;
         let delay_ns = self.disk(process).begin(&mut job);
-        self.planned_count += 1;
-        let number = self.planned_count;
-        self.agenda.push(Reverse((self.now_ns + delay_ns, number, Happening::File { core, job: number })));
+        self.scheduled_count += 1;
+        let number = self.scheduled_count;
+        self.event_queue.push(Reverse((self.now_ns + delay_ns, number, SimEvent::File { core, job: number })));
         self.cores[core].jobs.insert(number, job);
     }
 
-    /// A request to a file takes effect, and is answered.
+    /// Executes a file request and queues its result.
     fn perform(&mut self, core: usize, job: u64) {
-        // Of a core that died meanwhile: it was dealt with then.
+        // If the worker has died, `close_core` already resolved the job.
         let Some(job) = self.cores[core].jobs.remove(&job) else { return };
         let process = self.cores[core].process;
-        self.note(&[6, self.now_ns, core as u64, job.token]);
+        self.record(&[6, self.now_ns, core as u64, job.token]);
         let performed = self.disk(process).perform(job);
         self.cores[core].performed.extend(performed);
     }
@@ -445,23 +445,23 @@ impl Net {
         self.cores[core].performed.pop_front()
     }
 
-    pub(super) fn listen(&mut self, core: usize, listener: ListenerId, mut place: Place) -> io::Result<Place> {
-        if let Place::Tcp(addr) = &mut place
+    pub(super) fn listen(&mut self, core: usize, listener: ListenerId, mut endpoint: Endpoint) -> io::Result<Endpoint> {
+        if let Endpoint::Tcp(addr) = &mut endpoint
             && addr.port() == 0
         {
             addr.set_port(self.port_next);
             self.port_next += 1;
         }
         let process = self.cores[core].process;
-        let sharers = self.listeners.entry(place.clone()).or_default();
+        let sharers = self.listeners.entry(endpoint.clone()).or_default();
         if sharers.iter().any(|other| self.cores[other.core].process != process) {
             return Err(io::Error::from_raw_os_error(libc::EADDRINUSE));
         }
         sharers.push(Listening { core, listener });
-        Ok(place)
+        Ok(endpoint)
     }
 
-    /// As on a machine, those whom nobody accepted yet are reset.
+    /// Closes a listener. As on a real system, connections in its backlog are reset.
     pub(super) fn close_listener(&mut self, core: usize, closed: ListenerId) {
         for sharers in self.listeners.values_mut() {
             sharers.retain(|listening| (listening.core, listening.listener) != (core, closed));
@@ -480,49 +480,49 @@ impl Net {
         listeners.into_iter().for_each(|listener| self.close_listener(core, listener));
     }
 
-    /// The next link to accept, to be named by [`Net::accepted`].
+    /// The next link to accept. Pass its connection ID to [`Net::accepted`].
     pub(super) fn next_in_backlog(&mut self, core: usize) -> Option<(ListenerId, usize)> {
         self.cores[core].backlog.pop_front()
     }
 
     pub(super) fn accepted(&mut self, core: usize, link: usize, conn: ConnId) {
         self.links[link].server = ServerEnd::Open { core, conn };
-        self.stir(link);
+        self.mark_ready(link);
     }
 
-    /// Whether the core was woken since it last asked.
+    /// Whether the worker was woken since the last call.
     pub(super) fn take_woken(&mut self, core: usize) -> bool {
-        let it = &mut self.cores[core];
-        let rung = it.bell.swap(false, Ordering::Relaxed);
-        std::mem::take(&mut it.woken) || rung
+        let state = &mut self.cores[core];
+        let flagged = state.wake_flag.swap(false, Ordering::Relaxed);
+        std::mem::take(&mut state.woken) || flagged
     }
 
-    /// The connections to look at, in an order of chance.
-    pub(super) fn take_stirred(&mut self, core: usize) -> Vec<u32> {
-        let mut stirred: Vec<u32> = std::mem::take(&mut self.cores[core].stirred).into_iter().collect();
-        self.chance.shuffle(&mut stirred);
-        stirred
+    /// The connections to poll, in random order.
+    pub(super) fn take_ready_conns(&mut self, core: usize) -> Vec<u32> {
+        let mut ready_conns: Vec<u32> = std::mem::take(&mut self.cores[core].ready_conns).into_iter().collect();
+        self.rng.shuffle(&mut ready_conns);
+        ready_conns
     }
 
-    pub(super) fn stir_conn(&mut self, core: usize, conn: ConnId) {
-        self.cores[core].stirred.insert(conn.index);
+    pub(super) fn mark_conn_ready(&mut self, core: usize, conn: ConnId) {
+        self.cores[core].ready_conns.insert(conn.index);
     }
 
-    /// Whether the core was to be turned by now, whatever happened.
+    /// Whether the worker's wait has timed out since the last call.
     pub(super) fn take_timed_out(&mut self, core: usize) -> bool {
         std::mem::take(&mut self.cores[core].timed_out)
     }
 
-    /// The core waits until then. Who turns a core that waits already and has nothing for it does not make it wait longer.
-    pub(super) fn want_turn(&mut self, core: usize, wanted: Option<Wanted>) {
-        let before = &mut self.cores[core].wanted;
-        *before = wanted.map(|wanted| before.filter(|before| before.at_ns < wanted.at_ns).unwrap_or(wanted));
+    /// Sets the worker's deadline. An earlier one is kept, so that running an idle worker does not extend its wait.
+    pub(super) fn set_deadline(&mut self, core: usize, deadline: Option<Deadline>) {
+        let before = &mut self.cores[core].deadline;
+        *before = deadline.map(|deadline| before.filter(|before| before.at_ns < deadline.at_ns).unwrap_or(deadline));
     }
 
-    pub(super) fn wake(&mut self, bell: &Arc<AtomicBool>) {
-        let Some(core) = self.cores.iter().position(|core| Arc::ptr_eq(&core.bell, bell)) else { return };
-        if !std::mem::replace(&mut self.cores[core].wake_planned, true) {
-            self.plan(self.options.wake_delay_ns.clone(), Happening::Wake { core });
+    pub(super) fn wake(&mut self, wake_flag: &Arc<AtomicBool>) {
+        let Some(core) = self.cores.iter().position(|core| Arc::ptr_eq(&core.wake_flag, wake_flag)) else { return };
+        if !std::mem::replace(&mut self.cores[core].wake_scheduled, true) {
+            self.schedule(self.options.wake_delay_ns.clone(), SimEvent::Wake { core });
         }
     }
 
@@ -530,22 +530,22 @@ impl Net {
         self.links[link].reset
     }
 
-    /// The server's socket takes some of `bytes`.
+    /// Writes to the server's socket. Returns how many bytes it accepted.
     pub(super) fn server_send(&mut self, link: usize, bytes: &[u8]) -> usize {
-        let room = self.options.socket_bytes_max - self.links[link].to_client.sending.len();
-        let taken = self.shortened(bytes.len().min(room));
+        let space = self.options.socket_bytes_max - self.links[link].to_client.sending.len();
+        let taken = self.shortened(bytes.len().min(space));
         self.links[link].to_client.sending.extend(&bytes[..taken]);
-        self.poke(link, Way::ToClient);
+        self.schedule_delivery(link, Direction::ToClient);
         taken
     }
 
-    /// What the server's socket gives, at most `bytes_max`; nothing when nothing has arrived.
+    /// Reads at most `bytes_max` bytes from the server's socket. The result is empty if nothing has arrived.
     pub(super) fn server_receive(&mut self, link: usize, bytes_max: usize) -> Vec<u8> {
         let count = self.links[link].to_server.arrived.len().min(bytes_max);
         let count = self.shortened(count);
         let bytes = self.links[link].to_server.arrived.drain(..count).collect();
-        self.note(&[4, self.now_ns, link as u64, count as u64]);
-        self.poke(link, Way::ToServer);
+        self.record(&[4, self.now_ns, link as u64, count as u64]);
+        self.schedule_delivery(link, Direction::ToServer);
         bytes
     }
 
@@ -558,52 +558,52 @@ impl Net {
     }
 
     pub(super) fn server_close(&mut self, link: usize) {
-        self.note(&[5, self.now_ns, link as u64]);
-        let it = &mut self.links[link];
-        it.server = ServerEnd::Closed;
-        if it.to_server.arrived.is_empty() {
-            it.to_client.finished = true;
-            self.poke(link, Way::ToClient);
+        self.record(&[5, self.now_ns, link as u64]);
+        let state = &mut self.links[link];
+        state.server = ServerEnd::Closed;
+        if state.to_server.arrived.is_empty() {
+            state.to_client.finished = true;
+            self.schedule_delivery(link, Direction::ToClient);
         } else {
-            // Unread bytes make a close a reset, as on a machine.
+            // As on a real system, unread data turns a close into a reset.
             self.reset(link);
         }
     }
 
-    /// The client's address and the one it dialled.
+    /// The client's address and the address it connected to.
     pub(super) fn addresses(&self, link: usize) -> Option<(SocketAddr, SocketAddr)> {
-        let it = &self.links[link];
-        match (&it.to, it.reset) {
-            (Place::Tcp(local), false) => Some((it.client_addr, *local)),
+        let state = &self.links[link];
+        match (&state.to, state.reset) {
+            (Endpoint::Tcp(local), false) => Some((state.client_addr, *local)),
             _ => None,
         }
     }
 }
 
 impl Core {
-    /// Whether a turn would find something.
-    fn is_stirred(&self) -> bool {
+    /// Whether the worker has pending events.
+    fn has_events(&self) -> bool {
         self.woken
-            || self.bell.load(Ordering::Relaxed)
-            || !self.stirred.is_empty()
+            || self.wake_flag.load(Ordering::Relaxed)
+            || !self.ready_conns.is_empty()
             || !self.backlog.is_empty()
             || !self.performed.is_empty()
     }
 }
 
 impl Link {
-    fn pipe(&mut self, way: Way) -> &mut Pipe {
-        match way {
-            Way::ToServer => &mut self.to_server,
-            Way::ToClient => &mut self.to_client,
+    fn pipe(&mut self, direction: Direction) -> &mut Pipe {
+        match direction {
+            Direction::ToServer => &mut self.to_server,
+            Direction::ToClient => &mut self.to_client,
         }
     }
 }
 
 impl Pipe {
-    /// How many bytes could arrive at once.
+    /// How many bytes the next delivery can move.
     fn movable(&self, options: &SimOptions) -> usize {
-        let room = options.socket_bytes_max - self.arrived.len();
-        self.sending.len().min(room).min(options.segment_bytes_max)
+        let space = options.socket_bytes_max - self.arrived.len();
+        self.sending.len().min(space).min(options.segment_bytes_max)
     }
 }

@@ -9,28 +9,28 @@ pub struct Rng {
 }
 
 impl Rng {
-    /// The sequence that belongs to `seed`.
+    /// Creates an RNG from `seed`.
     pub fn new(seed: u64) -> Rng {
         Rng { state: seed }
     }
 
-    /// A sequence of its own, so that what one part of a simulation draws does not shift what another part gets.
+    /// Derives an independent RNG, so that draws in one part of a simulation do not shift those in another.
     pub fn fork(&mut self) -> Rng {
         Rng { state: self.bits() }
     }
 
-    /// Sixty-four bits.
+    /// Returns 64 random bits.
     pub fn bits(&mut self) -> u64 {
         self.state = self.state.wrapping_add(0x9E37_79B9_7F4A_7C15);
         mixed(self.state)
     }
 
-    /// A number below `bound`, all as good as equally likely.
+    /// A nearly uniform random number below `bound`.
     ///
     /// # Panics
     /// If `bound` is zero.
     pub fn below(&mut self, bound: u64) -> u64 {
-        assert!(bound > 0, "no number is below zero");
+        assert!(bound > 0, "the bound must be positive");
         ((u128::from(self.bits()) * u128::from(bound)) >> 64) as u64
     }
 
@@ -40,7 +40,7 @@ impl Rng {
     /// If the range is empty.
     pub fn within(&mut self, range: &RangeInclusive<u64>) -> u64 {
         let (low, high) = (*range.start(), *range.end());
-        assert!(low <= high, "an empty range holds no number");
+        assert!(low <= high, "the range is empty");
         match (high - low).checked_add(1) {
             Some(count) => low + self.below(count),
             None => self.bits(),
@@ -52,7 +52,7 @@ impl Rng {
         count > 0 && self.below(u64::from(count)) == 0
     }
 
-    /// Any order of `items`, all equally likely.
+    /// Shuffles `items` uniformly.
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for at in (1..items.len()).rev() {
             items.swap(at, self.below(at as u64 + 1) as usize);
@@ -72,19 +72,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_is_a_sequence() {
-        let mut chance = Rng::new(0);
+    fn matches_splitmix64_and_is_uniform() {
+        let mut rng = Rng::new(0);
         // The published test vector of SplitMix64.
-        assert_eq!(chance.bits(), 0xE220_A839_7B1D_CDAF);
-        assert_eq!(chance.bits(), 0x6E78_9E6A_A1B9_65F4);
+        assert_eq!(rng.bits(), 0xE220_A839_7B1D_CDAF);
+        assert_eq!(rng.bits(), 0x6E78_9E6A_A1B9_65F4);
         let mut counts = [0u32; 7];
         for _ in 0..7_000 {
-            counts[chance.below(7) as usize] += 1;
+            counts[rng.below(7) as usize] += 1;
         }
         assert!(counts.iter().all(|count| (800..1200).contains(count)), "{counts:?}");
-        assert!(!chance.one_in(0) && chance.one_in(1));
+        assert!(!rng.one_in(0) && rng.one_in(1));
         let mut items: Vec<u32> = (0..100).collect();
-        chance.shuffle(&mut items);
+        rng.shuffle(&mut items);
         assert_ne!(items, (0..100).collect::<Vec<_>>());
         items.sort_unstable();
         assert_eq!(items, (0..100).collect::<Vec<_>>());

@@ -1,8 +1,7 @@
-//! The provided-buffer ring: where the kernel takes a buffer from at the moment bytes arrive.
+//! The provided-buffer ring, from which the kernel picks a buffer when data arrives.
 //!
-//! The kernel takes buffers in the order they were offered, so offering all of them would walk through the
-//! whole pool again and again, touch every page of it and push everything else out of the cache. Only a few
-//! are offered, those released last; when they did not suffice for one turn, twice as many from then on.
+//! The kernel consumes buffers in FIFO order, so offering all of them would cycle through the whole pool, touch every page and evict
+//! everything else from the cache. Only the most recently released few are offered. Their number doubles whenever an iteration runs out.
 
 use crate::kernel::BufferId;
 use crate::pool::{Pool, map_memory, unmap_memory};
@@ -12,10 +11,10 @@ use std::io;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// The group every receive names.
+/// The buffer group that every receive uses.
 pub(super) const BUFFER_GROUP: u16 = 0;
 
-/// The pool, and the ring through which the kernel is offered its free pieces.
+/// The pool, and the ring that offers its free slots to the kernel.
 pub(super) struct Buffers {
     pool: Pool,
     entries: NonNull<BufRingEntry>,
@@ -23,20 +22,20 @@ pub(super) struct Buffers {
     tail: u16,
     /// Offered to the kernel and not yet seen in a completion.
     offered: u16,
-    /// How many are offered if there are as many.
-    offered_wanted: u16,
-    /// Since the last offer, a receive found nothing.
-    fell_short: bool,
+    /// Target number of offered buffers.
+    offered_target: u16,
+    /// A receive found no buffer since the last offer.
+    ran_out: bool,
 }
 
-/// What one turn of a moderately busy core receives.
-const OFFERED_WANTED_START: u16 = 64;
+/// Enough for one iteration of a moderately busy worker.
+const OFFERED_TARGET_INITIAL: u16 = 64;
 
 impl Buffers {
     /// Maps the pool and registers the ring. Nothing is offered yet.
-    pub(super) fn register(ring: &IoUring, count: u16, piece_bytes: u32) -> io::Result<Buffers> {
+    pub(super) fn register(ring: &IoUring, count: u16, slot_bytes: u32) -> io::Result<Buffers> {
         assert!(count.is_power_of_two());
-        let pool = Pool::map(count, piece_bytes)?;
+        let pool = Pool::map(count, slot_bytes)?;
         let mapped = map_memory(usize::from(count) * size_of::<BufRingEntry>())?;
         let buffers = Buffers {
             pool,
@@ -44,8 +43,8 @@ impl Buffers {
             entries_count: count,
             tail: 0,
             offered: 0,
-            offered_wanted: OFFERED_WANTED_START.min(count),
-            fell_short: false,
+            offered_target: OFFERED_TARGET_INITIAL.min(count),
+            ran_out: false,
         };
         // SAFETY: the entries are page-aligned, zeroed, `count` in number, and stay mapped until
         // `Buffers` is dropped, which its owner does only after the ring was closed or emptied.
@@ -55,16 +54,16 @@ impl Buffers {
         Ok(buffers)
     }
 
-    /// Offers free pieces to the kernel until enough are.
+    /// Offers free slots to the kernel, up to the target.
     pub(super) fn offer(&mut self) {
-        if std::mem::take(&mut self.fell_short) {
-            self.offered_wanted = self.offered_wanted.saturating_mul(2).min(self.entries_count);
+        if std::mem::take(&mut self.ran_out) {
+            self.offered_target = self.offered_target.saturating_mul(2).min(self.entries_count);
         }
         let tail_before = self.tail;
-        while self.offered < self.offered_wanted
-            && let Some(piece) = self.pool.take()
+        while self.offered < self.offered_target
+            && let Some(slot) = self.pool.take()
         {
-            self.write(piece);
+            self.write(slot);
         }
         if self.tail != tail_before {
             // SAFETY: the first entry is initialised (mapped zeroed), and its last field is the ring's tail.
@@ -75,34 +74,34 @@ impl Buffers {
         }
     }
 
-    fn write(&mut self, piece: u16) {
+    fn write(&mut self, slot: u16) {
         assert!(self.offered < self.entries_count);
         let index = usize::from(self.tail & (self.entries_count - 1));
         // SAFETY: the index is below the number of mapped entries, and the kernel does not read entries
         // beyond the tail it knows. Only address, length and id are written, never the tail's field.
         let entry = unsafe { &mut *self.entries.as_ptr().add(index) };
-        entry.set_addr(self.pool.start(piece) as u64);
-        entry.set_len(self.pool.piece_bytes() as u32);
-        entry.set_bid(piece);
+        entry.set_addr(self.pool.start(slot) as u64);
+        entry.set_len(self.pool.slot_bytes() as u32);
+        entry.set_bid(slot);
         self.tail = self.tail.wrapping_add(1);
         self.offered += 1;
     }
 
-    /// A receive found nothing offered.
-    pub(super) fn fell_short(&mut self) {
-        self.fell_short = true;
+    /// Records that a receive found no buffer.
+    pub(super) fn ran_out(&mut self) {
+        self.ran_out = true;
     }
 
-    /// A completion named this piece: it is filled with `bytes` and lent to the core.
-    pub(super) fn lend(&mut self, piece: u16, bytes: usize) -> BufferId {
+    /// Lends a slot that a completion filled with `bytes` bytes to the worker.
+    pub(super) fn lend(&mut self, slot: u16, bytes: usize) -> BufferId {
         self.offered -= 1;
-        self.pool.lend(piece, bytes)
+        self.pool.lend(slot, bytes)
     }
 
-    /// A completion named this piece, but nobody wants its bytes.
-    pub(super) fn discard(&mut self, piece: u16) {
+    /// Frees a slot that a completion consumed but whose data is not needed.
+    pub(super) fn discard(&mut self, slot: u16) {
         self.offered -= 1;
-        self.pool.put(piece);
+        self.pool.put(slot);
     }
 
     pub(super) fn release(&mut self, buffer: BufferId) {
@@ -113,7 +112,7 @@ impl Buffers {
         self.pool.bytes(buffer)
     }
 
-    /// Pieces the kernel may still fill, as far as completions tell.
+    /// Slots that the kernel may still fill, judging by the completions seen so far.
     pub(super) fn offered_count(&self) -> usize {
         usize::from(self.offered)
     }
@@ -126,8 +125,7 @@ impl Buffers {
 impl Drop for Buffers {
     fn drop(&mut self) {
         let bytes = usize::from(self.entries_count) * size_of::<BufRingEntry>();
-        // SAFETY: the range is what `map_memory` returned, and by the owner's order of closing the kernel no
-        // longer reads it.
+        // SAFETY: the range is what `map_memory` returned, and the owner's drop order ensures that the kernel no longer reads it.
         unsafe { unmap_memory(self.entries.cast(), bytes) };
     }
 }

@@ -1,23 +1,21 @@
-//! The io_uring backend: one ring per core, entered once per turn.
+//! The io_uring backend: one ring per worker, entered once per event-loop iteration.
 //!
-//! Promises of this backend, beyond the trait's:
-//! - Connections are accepted and received from by multishot requests into a ring of provided buffers:
-//!   in the steady state a turn costs one system call for all receives of all connections, and an idle
-//!   connection owns no buffer.
-//! - A core that has just served many clients at once lets a few of them come again before it wakes, for 20 microseconds at most: so it wakes
-//!   less often, and each turn's costs are shared by more.
-//! - A direct `send` goes past the ring, because on a socket with room it is cheaper than a submission;
-//!   only rests are submitted.
-//! - Files are read, written and synced on the same ring. Whatever else is done to a file blocks, and is left to a thread.
-//! - A connection's slot, descriptor and rest stay until the kernel has completed every request that
-//!   names them, and so do a file and its buffer. Completions carry operation, generation and index, so none is ever taken for another's.
-//! - An empty buffer pool pauses receiving, an empty descriptor table pauses accepting; neither spins and
-//!   neither loses anything.
-//! - Peers of a killed process see its end a tick or two of the kernel late, 4 to 8 ms at 250 Hz, where epoll's see it at once: the request
-//!   that names a socket is its last owner then, and the kernel's worker that cancels it puts the close off. Registered files take longer
-//!   still. Only a ring with a polling thread lets go at once, and that is a thread more for every core.
+//! Guarantees beyond those of the trait:
+//! - Accepts and receives are multishot, and receives use a provided-buffer ring. In the steady state, one system call per iteration covers
+//!   the receives of all connections, and an idle connection owns no buffer.
+//! - A worker that has just served many clients waits up to 20 microseconds for several completions. It wakes less often, and the cost of
+//!   an iteration is amortized over more requests.
+//! - A direct `send` bypasses the ring, because that is cheaper than a submission when the socket has space. Only the remainder of a
+//!   partial send is submitted.
+//! - File reads, writes and syncs use the same ring. Other file operations block, so they run on a separate thread.
+//! - A connection's slot, descriptor and pending send stay alive until every request that references them completes, as do a file and its
+//!   buffer. Completions carry the operation, generation and index, so they are never misattributed.
+//! - An empty buffer pool pauses receiving, and descriptor exhaustion pauses accepting. Neither busy-loops or loses data.
+//! - When the process is killed, peers see the close one or two kernel ticks late (4 to 8 ms at 250 Hz), whereas with epoll they see it
+//!   immediately. An in-flight request holds the last reference to the socket, and the kernel thread that cancels it defers the close.
+//!   Registered files take longer still. Only a ring with a polling thread closes immediately, at the cost of an extra thread per worker.
 //!
-//! It allocates nothing per event; slots, queues and lists grow to their high-water mark and stay.
+//! Nothing is allocated per event. Slots, queues and lists grow to their high-water mark and stay there.
 
 mod buffers;
 mod file;
@@ -26,9 +24,9 @@ mod ring;
 use crate::address::{bound_address, peer_address};
 use crate::choice::Refused;
 use crate::clock::{MonotonicNs, Now};
-use crate::entropy::machine_entropy;
+use crate::entropy::os_entropy;
 use crate::eventfd::EventFd;
-use crate::facts::{Facts, machine_release};
+use crate::facts::{Facts, kernel_release};
 use crate::file::FileRequest;
 use crate::files::Files;
 use crate::kernel::{BufferId, ConnId, Event, Kernel, Listen, ListenError, ListenerId, Sent, Wait, Wake};
@@ -52,107 +50,107 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::time::Duration;
 
-/// One core's io_uring. Belongs to the thread that opened it.
+/// One worker's io_uring instance. Only the thread that opened it may use it.
 pub struct Uring {
-    /// Everything the kernel may write to while a request is under way; leaked rather than freed if it cannot be stopped.
-    machine: ManuallyDrop<Machine>,
+    /// Everything the kernel may write to during a request. Leaked on drop if the requests cannot be cancelled.
+    resources: ManuallyDrop<Resources>,
     shared: Arc<Shared>,
     wake_targets: Vec<Arc<Shared>>,
     options: Options,
-    listeners: Vec<Accepting>,
-    /// Connections that found the pool empty, in the order they did.
+    listeners: Vec<Acceptor>,
+    /// FIFO of connections waiting for a receive buffer.
     starved: VecDeque<ConnId>,
-    /// Events that were known before the turn.
+    /// Events queued for the next `turn`.
     ready: Vec<Event>,
-    rest_bytes: usize,
+    pending_send_bytes: usize,
     files: Files,
-    /// Requests whose last completion is still to come.
-    requests_under_way: usize,
-    /// Somebody may be served by now: listening must not block any more.
-    has_turned: bool,
-    woken_in_turn: bool,
-    /// Completions that are worth a moment more of the next wait, see [`Ring::enter`].
+    /// Requests whose final completion is outstanding.
+    requests_in_flight: usize,
+    /// Set by the first `turn`. Clients may be connected from then on, so `listen` must not block.
+    loop_started: bool,
+    woken_this_iteration: bool,
+    /// How many completions the next wait tries to batch; see [`Ring::enter`].
     expected: u32,
-    /// Completions are only waited for, and lead to nothing new.
+    /// Set during drop, when completions are drained without starting new work.
     dropping: bool,
     now: Now,
     facts: Facts,
-    /// The kernel insists on one submitting thread.
+    /// The kernel requires a single submitting thread.
     _one_thread: PhantomData<*mut ()>,
 }
 
-struct Machine {
+struct Resources {
     ring: Ring,
     buffers: Buffers,
     conns: Slab<Conn>,
     /// Reads, writes and syncs of files.
     operations: Slab<Operation, OperationId>,
-    /// Where the kernel puts the bell's count.
-    bell_count: Box<u64>,
+    /// Destination of the eventfd read.
+    wake_count: Box<u64>,
 }
 
 struct Conn {
     fd: OwnedFd,
-    rest: Option<Rest>,
+    pending_send: Option<PendingSend>,
     /// A receive is submitted or queued for submission.
     receive_armed: bool,
-    /// The core wants to receive.
+    /// Receiving is not paused.
     receive_wanted: bool,
-    /// It is new, or was paused because it sent more than was wanted: one buffer at a time is asked for, until one is
-    /// almost empty. A multishot receive would fill the whole pool before a pause takes effect.
-    greedy: bool,
-    /// The stream has ended; it is never received from again.
+    /// Receive one buffer at a time until one comes back nearly empty. Set for new connections and those paused for sending too much, where
+    /// a multishot receive would fill the whole pool before a pause takes effect.
+    single_shot: bool,
+    /// The stream has ended and is never read again.
     ended: bool,
-    /// Waits in `starved`.
+    /// Queued in `Uring::starved`.
     starved: bool,
-    /// The core closed it; it goes when nothing is under way any more.
+    /// The worker closed it. It is removed once no request is in flight.
     closing: bool,
 }
 
-struct Rest {
+struct PendingSend {
     bytes: Vec<u8>,
     sent: usize,
 }
 
-struct Accepting {
-    /// `None` once stopped and no accept is under way.
+struct Acceptor {
+    /// `None` once stopped and no accept is in flight.
     listener: Option<Listener>,
     armed: bool,
     multishot: bool,
     stopping: bool,
-    /// Descriptors ran out: accept again from this moment on.
-    again_at: Option<MonotonicNs>,
+    /// When to retry accepting after descriptor exhaustion.
+    retry_at: Option<MonotonicNs>,
 }
 
-/// What wakers of one core hold.
+/// State shared with a worker's wakers.
 #[derive(Debug)]
 struct Shared {
-    bell: EventFd,
+    wake_fd: EventFd,
     /// The ring's descriptor, -1 once it is closed.
     ring_fd: AtomicI32,
 }
 
-/// Wakes a core that runs on [`Uring`].
+/// Wakes a worker that runs on [`Uring`].
 #[derive(Clone, Debug)]
 pub struct UringWaker(Arc<Shared>);
 
-/// How long accepting pauses when the process or the machine has no descriptor left. Short enough for
-/// the backlog to hold what arrives meanwhile, long enough to cost nothing.
+/// How long accepting pauses when the process or the system runs out of descriptors. Short enough for the backlog to hold new connections,
+/// and long enough for retries to cost nothing.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// Most bytes one send request carries; its result must fit 31 bits.
+/// Maximum size of one send request. The result must fit in 31 bits.
 const SEND_BYTES_MAX: usize = 1 << 30;
 const SEND_FLAGS: libc::c_int = libc::MSG_NOSIGNAL | libc::MSG_WAITALL;
 
-/// What a completion is about: the topmost byte of its user data.
+/// Operation tags, stored in the top byte of a request's user data.
 mod op {
     pub(super) const ACCEPT: u8 = 1;
     pub(super) const RECEIVE: u8 = 2;
     pub(super) const SEND: u8 = 3;
     pub(super) const CANCEL: u8 = 4;
-    pub(super) const BELL: u8 = 5;
-    /// A ring message from another core.
+    pub(super) const WAKE_READ: u8 = 5;
+    /// A ring message from another worker.
     pub(super) const WOKEN: u8 = 6;
-    /// A ring message of ours that failed.
+    /// An outgoing ring message that failed.
     pub(super) const WAKE: u8 = 7;
     pub(super) const PROBE: u8 = 8;
     pub(super) const FILE_READ: u8 = 9;
@@ -175,103 +173,103 @@ impl Uring {
     /// Opens a ring for the calling thread.
     pub fn open(options: Options) -> Result<Uring, Refused> {
         crate::stamp::calibrate();
-        options.assert_possible();
+        options.assert_valid();
         let refused = |step: &'static str| move |cause: io::Error| Refused::new(step, cause);
         let mut ring = Ring::set_up(options.without).map_err(refused("set up a ring"))?;
         let buffers = Buffers::register(ring.inner(), options.receive_buffers, options.receive_buffer_bytes)
             .map_err(refused("register a provided-buffer ring"))?;
-        let bell = EventFd::new(0).map_err(refused("open an eventfd"))?;
-        let shared = Arc::new(Shared { bell, ring_fd: AtomicI32::new(ring.fd()) });
-        ring.traits.multishot_receive = false;
+        let wake_fd = EventFd::new(0).map_err(refused("open an eventfd"))?;
+        let shared = Arc::new(Shared { wake_fd, ring_fd: AtomicI32::new(ring.fd()) });
+        ring.capabilities.multishot_receive = false;
         let mut kernel = Uring {
-            machine: ManuallyDrop::new(Machine { ring, buffers, conns: Slab::new(), operations: Slab::new(), bell_count: Box::new(0) }),
+            resources: ManuallyDrop::new(Resources { ring, buffers, conns: Slab::new(), operations: Slab::new(), wake_count: Box::new(0) }),
             files: Files::new(UringWaker(Arc::clone(&shared))),
             shared,
             wake_targets: Vec::new(),
             listeners: Vec::new(),
             starved: VecDeque::new(),
             ready: Vec::new(),
-            rest_bytes: 0,
-            requests_under_way: 0,
-            has_turned: false,
-            woken_in_turn: false,
+            pending_send_bytes: 0,
+            requests_in_flight: 0,
+            loop_started: false,
+            woken_this_iteration: false,
             expected: 1,
             dropping: false,
-            now: Now::of_machine(),
-            facts: Facts { backend: "io_uring", release: machine_release(), stepped_down: None, features: Vec::new() },
+            now: Now::from_system(),
+            facts: Facts { backend: "io_uring", release: kernel_release(), stepped_down: None, features: Vec::new() },
             options,
             _one_thread: PhantomData,
         };
         if !kernel.options.without.multishot {
             let found = kernel.probe_multishot_receive().map_err(refused("receive"))?;
-            kernel.machine.ring.traits.multishot_receive = found;
+            kernel.resources.ring.capabilities.multishot_receive = found;
         }
-        kernel.facts.features = kernel.machine.ring.traits.features();
-        kernel.arm_bell();
+        kernel.facts.features = kernel.resources.ring.capabilities.features();
+        kernel.arm_wake_read();
         Ok(kernel)
     }
 
-    /// Tries it: no version number and no opcode table tells of it.
+    /// Detects multishot receive by trying it, because neither the version number nor the opcode probe reveals it.
     fn probe_multishot_receive(&mut self) -> io::Result<bool> {
         let (ours, peer) = UnixStream::pair()?;
-        self.machine.buffers.offer();
+        self.resources.buffers.offer();
         let receive = opcode::RecvMulti::new(Fd(ours.as_raw_fd()), BUFFER_GROUP).build();
         self.push(receive.user_data(token_plain(op::PROBE, 0)), true);
         io::Write::write_all(&mut &peer, b"?")?;
         drop(peer);
         let mut found = false;
-        // One completion with the byte, one for the end; a refusal is one.
-        while self.requests_under_way > 0 {
-            self.machine.ring.enter(Wait::AtMost(Duration::from_secs(1)), 1)?;
-            while let Some(completion) = self.machine.ring.pop() {
+        // Expect one completion for the byte and one for EOF, or a single error if unsupported.
+        while self.requests_in_flight > 0 {
+            self.resources.ring.enter(Wait::AtMost(Duration::from_secs(1)), 1)?;
+            while let Some(completion) = self.resources.ring.pop() {
                 let more = cqueue::more(completion.flags());
-                self.requests_under_way -= usize::from(!more);
+                self.requests_in_flight -= usize::from(!more);
                 found |= more && completion.result() == 1;
-                if let Some(piece) = cqueue::buffer_select(completion.flags()) {
-                    self.machine.buffers.discard(piece);
+                if let Some(slot) = cqueue::buffer_select(completion.flags()) {
+                    self.resources.buffers.discard(slot);
                 }
             }
         }
         Ok(found)
     }
 
-    /// Queues a request. `counted` ones have a last completion that is waited for when closing.
+    /// Queues a request. Drop waits for the final completion of each `counted` request.
     fn push(&mut self, entry: squeue::Entry, counted: bool) {
-        self.requests_under_way += usize::from(counted);
-        // SAFETY: receives point to no memory of ours but the pool, sends to a rest that stays in its slot until
-        // the completion, transfers of files to a buffer that stays in its operation, the bell's read to `bell_count`; all of it is in
-        // `machine`, which is freed only when no request is under way. Cancels, syncs and ring messages carry no pointers.
-        unsafe { self.machine.ring.push(entry) };
+        self.requests_in_flight += usize::from(counted);
+        // SAFETY: receives point only into the pool, sends into a buffer that stays in its slot until completion, file transfers into a
+        // buffer that stays in its operation, and the eventfd read into `wake_count`. All of these are in `resources`, which is freed only
+        // when no request is in flight. Cancels, syncs and ring messages carry no pointers.
+        unsafe { self.resources.ring.push(entry) };
     }
 
-    /// Queues two requests, the second to begin when the first is done. Both are counted.
+    /// Queues two linked requests, so that the second starts after the first completes. Both are counted.
     fn push_linked(&mut self, entries: [squeue::Entry; 2]) {
-        self.requests_under_way += entries.len();
+        self.requests_in_flight += entries.len();
         // SAFETY: as above.
-        unsafe { self.machine.ring.push_linked(entries) };
+        unsafe { self.resources.ring.push_linked(entries) };
     }
 
-    /// Queues a request whose success is of no interest.
+    /// Queues a request whose completion matters only on failure.
     fn push_unwatched(&mut self, entry: squeue::Entry) {
-        let skip = self.machine.ring.traits.skip_success;
+        let skip = self.resources.ring.capabilities.skip_success;
         let flags = if skip { squeue::Flags::SKIP_SUCCESS } else { squeue::Flags::empty() };
         self.push(entry.flags(flags), false);
     }
 
-    fn arm_bell(&mut self) {
-        let into = &raw mut *self.machine.bell_count;
-        let read = opcode::Read::new(Fd(self.shared.bell.fd()), into.cast(), size_of::<u64>() as u32).build();
-        self.push(read.user_data(token_plain(op::BELL, 0)), true);
+    fn arm_wake_read(&mut self) {
+        let into = &raw mut *self.resources.wake_count;
+        let read = opcode::Read::new(Fd(self.shared.wake_fd.fd()), into.cast(), size_of::<u64>() as u32).build();
+        self.push(read.user_data(token_plain(op::WAKE_READ, 0)), true);
     }
 
     fn arm_accept(&mut self, index: usize) {
-        let accepting = &mut self.listeners[index];
-        let Some(listener) = &accepting.listener else { return };
-        assert!(!accepting.armed && !accepting.stopping);
-        accepting.armed = true;
-        accepting.again_at = None;
+        let acceptor = &mut self.listeners[index];
+        let Some(listener) = &acceptor.listener else { return };
+        assert!(!acceptor.armed && !acceptor.stopping);
+        acceptor.armed = true;
+        acceptor.retry_at = None;
         let fd = Fd(listener.fd());
-        let accept = if accepting.multishot {
+        let accept = if acceptor.multishot {
             opcode::AcceptMulti::new(fd).flags(libc::SOCK_CLOEXEC).build()
         } else {
             opcode::Accept::new(fd, std::ptr::null_mut(), std::ptr::null_mut()).flags(libc::SOCK_CLOEXEC).build()
@@ -280,10 +278,10 @@ impl Uring {
     }
 
     fn arm_receive(&mut self, id: ConnId) {
-        let can_multishot = self.machine.ring.traits.multishot_receive;
-        let conn = self.machine.conns.get_mut(id).expect("only live connections are armed");
+        let can_multishot = self.resources.ring.capabilities.multishot_receive;
+        let conn = self.resources.conns.get_mut(id).expect("only live connections are armed");
         assert!(!conn.receive_armed && !conn.closing && !conn.ended);
-        let multishot = can_multishot && !conn.greedy;
+        let multishot = can_multishot && !conn.single_shot;
         conn.receive_armed = true;
         let fd = Fd(conn.fd.as_raw_fd());
         let receive = if multishot {
@@ -299,9 +297,9 @@ impl Uring {
     }
 
     fn arm_send(&mut self, id: ConnId) {
-        let conn = self.machine.conns.get(id).expect("only live connections send");
-        let rest = conn.rest.as_ref().expect("there is a rest to send");
-        let unsent = &rest.bytes[rest.sent..];
+        let conn = self.resources.conns.get(id).expect("only live connections send");
+        let pending_send = conn.pending_send.as_ref().expect("a send is pending");
+        let unsent = &pending_send.bytes[pending_send.sent..];
         let bytes = unsent.len().min(SEND_BYTES_MAX) as u32;
         let send = opcode::Send::new(Fd(conn.fd.as_raw_fd()), unsent.as_ptr(), bytes).flags(SEND_FLAGS).build();
         self.push(send.user_data(token(op::SEND, id)), true);
@@ -319,83 +317,83 @@ impl Uring {
         let last = !cqueue::more(flags);
         match (user_data >> 56) as u8 {
             op::RECEIVE => {
-                self.requests_under_way -= usize::from(last);
+                self.requests_in_flight -= usize::from(last);
                 let id = self.conn_of(user_data);
                 self.received(id, result, flags, events);
             }
             op::SEND => {
-                self.requests_under_way -= 1;
+                self.requests_in_flight -= 1;
                 let id = self.conn_of(user_data);
                 self.sent(id, result, events);
             }
             op::ACCEPT => {
-                self.requests_under_way -= usize::from(last);
+                self.requests_in_flight -= usize::from(last);
                 self.accepted(index, result, last, events);
             }
             op::CANCEL => {
-                // ENOENT: it completed by itself, or it is between two of its receives, where nobody finds it. Anything
-                // else that names a closing connection means the request runs on; ending the stream makes it complete.
+                // ENOENT: the request already completed, or is between two receives, where a cancel cannot find it. Any other error on a
+                // closing connection means that the request is still running, and shutting down the socket completes it.
                 let gone = result >= 0 || result == -libc::ENOENT;
                 if let Some(id) = self.find(user_data)
-                    && let Some(conn) = self.machine.conns.get(id)
+                    && let Some(conn) = self.resources.conns.get(id)
                 {
                     if conn.closing && !gone {
                         // SAFETY: shutdown takes no pointers; the descriptor is open as long as its slot.
                         unsafe { libc::shutdown(conn.fd.as_raw_fd(), libc::SHUT_RDWR) };
                     } else if !conn.receive_wanted && conn.receive_armed && result < 0 {
-                        // A paused peer that sends without a break must not be able to outrun its cancel.
+                        // Retry, so that a peer that sends continuously cannot evade the pause.
                         self.cancel(op::RECEIVE, id);
                     }
                 }
             }
-            op::BELL => {
-                self.requests_under_way -= 1;
+            op::WAKE_READ => {
+                self.requests_in_flight -= 1;
                 self.woken(events);
-                self.arm_bell();
+                self.arm_wake_read();
             }
             op::WOKEN => self.woken(events),
             op::WAKE => {
                 if result < 0 {
-                    self.wake_targets[index as usize].bell.ring();
+                    self.wake_targets[index as usize].wake_fd.notify();
                 }
             }
             op @ (op::FILE_READ | op::FILE_WRITE | op::FILE_SYNC) => self.operation_completed(op, index, result, events),
-            other => unreachable!("a completion of an unknown operation {other}"),
+            other => unreachable!("completion for unknown operation {other}"),
         }
     }
 
     fn find(&self, user_data: u64) -> Option<ConnId> {
-        let id = self.machine.conns.id_at(user_data as u32)?;
+        let id = self.resources.conns.id_at(user_data as u32)?;
         let generation = (user_data >> 32) as u32 & GENERATION_MASK;
         (id.generation & GENERATION_MASK == generation).then_some(id)
     }
 
-    /// The connection a receive or send belongs to, whose slot waits for exactly this completion.
+    /// The connection of a receive or send completion. Its slot is kept until that completion arrives.
     fn conn_of(&self, user_data: u64) -> ConnId {
         self.find(user_data).expect("a slot stays until its requests are complete")
     }
 
     fn received(&mut self, id: ConnId, result: i32, flags: u32, events: &mut Vec<Event>) {
-        let machine = &mut *self.machine;
-        let conn = machine.conns.get_mut(id).expect("found a moment ago");
-        let piece = cqueue::buffer_select(flags);
+        let resources = &mut *self.resources;
+        let conn = resources.conns.get_mut(id).expect("the caller looked up the connection");
+        let slot = cqueue::buffer_select(flags);
         if !cqueue::more(flags) {
             conn.receive_armed = false;
         }
         if (conn.closing || result <= 0)
-            && let Some(piece) = piece
+            && let Some(slot) = slot
         {
-            machine.buffers.discard(piece);
+            resources.buffers.discard(slot);
         }
         if conn.closing {
             return self.finish_close(id);
         }
         match result {
             1.. => {
-                let piece = piece.expect("bytes arrive in a provided buffer");
-                // A buffer that is almost empty was the last of what had piled up; one that is half full may be a pause for breath.
-                conn.greedy &= result as u32 >= self.options.receive_buffer_bytes / 8;
-                let buffer = machine.buffers.lend(piece, result as usize);
+                let slot = slot.expect("bytes arrive in a provided buffer");
+                // A nearly empty buffer means that the socket is drained. A half-full one may be only a brief gap in a burst.
+                conn.single_shot &= result as u32 >= self.options.receive_buffer_bytes / 8;
+                let buffer = resources.buffers.lend(slot, result as usize);
                 events.push(Event::Received { conn: id, buffer });
             }
             0 => {
@@ -404,7 +402,7 @@ impl Uring {
             }
             _ => match -result {
                 libc::ENOBUFS => {
-                    machine.buffers.fell_short();
+                    resources.buffers.ran_out();
                     if !conn.starved {
                         conn.starved = true;
                         self.starved.push_back(id);
@@ -423,14 +421,14 @@ impl Uring {
     }
 
     fn sent(&mut self, id: ConnId, result: i32, events: &mut Vec<Event>) {
-        let conn = self.machine.conns.get_mut(id).expect("found a moment ago");
-        let rest = conn.rest.as_mut().expect("a send has a rest");
+        let conn = self.resources.conns.get_mut(id).expect("the caller looked up the connection");
+        let pending_send = conn.pending_send.as_mut().expect("a send completion has a pending send");
         let result = if conn.closing {
             Err(io::ErrorKind::ConnectionAborted)
         } else if result > 0 {
-            rest.sent += result as usize;
-            assert!(rest.sent <= rest.bytes.len());
-            if rest.sent < rest.bytes.len() {
+            pending_send.sent += result as usize;
+            assert!(pending_send.sent <= pending_send.bytes.len());
+            if pending_send.sent < pending_send.bytes.len() {
                 return self.arm_send(id);
             }
             Ok(())
@@ -441,8 +439,8 @@ impl Uring {
         } else {
             Err(io::Error::from_raw_os_error(-result).kind())
         };
-        let Rest { bytes, .. } = conn.rest.take().expect("seen a moment ago");
-        self.rest_bytes -= bytes.capacity();
+        let PendingSend { bytes, .. } = conn.pending_send.take().expect("checked above");
+        self.pending_send_bytes -= bytes.capacity();
         let closing = conn.closing;
         events.push(Event::SentRest { conn: id, bytes, result });
         if closing {
@@ -451,18 +449,18 @@ impl Uring {
     }
 
     fn accepted(&mut self, index: u32, result: i32, last: bool, events: &mut Vec<Event>) {
-        let accepting = &mut self.listeners[index as usize];
+        let acceptor = &mut self.listeners[index as usize];
         if last {
-            accepting.armed = false;
+            acceptor.armed = false;
         }
-        let stopping = accepting.stopping;
+        let stopping = acceptor.stopping;
         if stopping && last {
-            accepting.listener = None;
+            acceptor.listener = None;
         }
         if result >= 0 {
             // SAFETY: the kernel just opened this descriptor for us.
             let fd = unsafe { OwnedFd::from_raw_fd(result) };
-            // Also when it is to stop: whoever was let in until then is a client.
+            // A connection accepted while the listener is stopping is still served.
             if !self.dropping {
                 let id = self.begin_receiving(fd);
                 events.push(Event::Accepted { listener: ListenerId(index), conn: id });
@@ -477,21 +475,21 @@ impl Uring {
                 self.listeners[index as usize].multishot = false;
                 self.arm_accept(index as usize);
             }
-            // No descriptors, no memory: a new try at once would fail at once.
+            // Out of descriptors or memory: an immediate retry would fail too.
             _ => {
-                let again_at = MonotonicNs(self.now.monotonic.0 + ACCEPT_PAUSE.as_nanos() as u64);
-                self.listeners[index as usize].again_at = Some(again_at);
+                let retry_at = MonotonicNs(self.now.monotonic.0 + ACCEPT_PAUSE.as_nanos() as u64);
+                self.listeners[index as usize].retry_at = Some(retry_at);
             }
         }
     }
 
     fn begin_receiving(&mut self, fd: OwnedFd) -> ConnId {
-        let id = self.machine.conns.insert(Conn {
+        let id = self.resources.conns.insert(Conn {
             fd,
-            rest: None,
+            pending_send: None,
             receive_armed: false,
             receive_wanted: true,
-            greedy: true,
+            single_shot: true,
             ended: false,
             starved: false,
             closing: false,
@@ -501,27 +499,27 @@ impl Uring {
     }
 
     fn woken(&mut self, events: &mut Vec<Event>) {
-        if !self.woken_in_turn {
-            self.woken_in_turn = true;
+        if !self.woken_this_iteration {
+            self.woken_this_iteration = true;
             events.push(Event::Woken);
         }
     }
 
-    /// Closes the descriptor of a closing connection once no request names it.
+    /// Closes the descriptor of a closing connection once no request references it.
     fn finish_close(&mut self, id: ConnId) {
-        let conn = self.machine.conns.get(id).expect("closing connections keep their slot");
+        let conn = self.resources.conns.get(id).expect("closing connections keep their slot");
         assert!(conn.closing);
-        if !conn.receive_armed && conn.rest.is_none() {
-            self.machine.conns.remove(id);
+        if !conn.receive_armed && conn.pending_send.is_none() {
+            self.resources.conns.remove(id);
         }
     }
 
-    /// Lets connections that found the pool empty receive again, as many as there are buffers.
-    fn feed_starved(&mut self) {
-        for _ in 0..self.machine.buffers.offered_count() {
+    /// Resumes as many starved connections as there are offered buffers.
+    fn resume_starved(&mut self) {
+        for _ in 0..self.resources.buffers.offered_count() {
             let Some(id) = self.starved.pop_front() else { return };
-            // The name may have died meanwhile.
-            if let Some(conn) = self.machine.conns.get_mut(id) {
+            // The connection may have been closed since.
+            if let Some(conn) = self.resources.conns.get_mut(id) {
                 conn.starved = false;
                 if conn.may_arm() {
                     self.arm_receive(id);
@@ -530,22 +528,22 @@ impl Uring {
         }
     }
 
-    /// Accepts again where the pause is over. Returns when the next pause ends.
+    /// Resumes listeners whose pause has elapsed. Returns when the next pause ends.
     fn resume_accepting(&mut self) -> Option<MonotonicNs> {
-        if self.listeners.iter().all(|accepting| accepting.again_at.is_none()) {
+        if self.listeners.iter().all(|acceptor| acceptor.retry_at.is_none()) {
             return None;
         }
-        let now = Now::of_machine().monotonic;
+        let now = Now::from_system().monotonic;
         for index in 0..self.listeners.len() {
-            if self.listeners[index].again_at.is_some_and(|at| at <= now) {
+            if self.listeners[index].retry_at.is_some_and(|at| at <= now) {
                 self.arm_accept(index);
             }
         }
-        self.listeners.iter().filter_map(|accepting| accepting.again_at).min()
+        self.listeners.iter().filter_map(|acceptor| acceptor.retry_at).min()
     }
 
     fn open_conn(&self, id: ConnId) -> Option<&Conn> {
-        self.machine.conns.get(id).filter(|conn| !conn.closing)
+        self.resources.conns.get(id).filter(|conn| !conn.closing)
     }
 }
 
@@ -559,14 +557,14 @@ impl Kernel for Uring {
     type Waker = UringWaker;
 
     fn listen(&mut self, at: &Listen) -> Result<ListenerId, ListenError> {
-        let listener = Listener::open(at, false, self.options.accept_backlog, !self.has_turned)?;
+        let listener = Listener::open(at, false, self.options.accept_backlog, !self.loop_started)?;
         let index = self.listeners.len();
-        self.listeners.push(Accepting {
+        self.listeners.push(Acceptor {
             listener: Some(listener),
             armed: false,
             multishot: !self.options.without.multishot,
             stopping: false,
-            again_at: None,
+            retry_at: None,
         });
         self.arm_accept(index);
         Ok(ListenerId(index as u32))
@@ -581,25 +579,25 @@ impl Kernel for Uring {
     }
 
     fn detach(&mut self, conn: ConnId) -> Option<OwnedFd> {
-        let open = self.machine.conns.get(conn).filter(|open| !open.closing && !open.ended && open.rest.is_none())?;
+        let open = self.resources.conns.get(conn).filter(|open| !open.closing && !open.ended && open.pending_send.is_none())?;
         if open.receive_armed {
             self.pause_receive(conn);
             return None;
         }
-        self.machine.conns.remove(conn).map(|open| open.fd)
+        self.resources.conns.remove(conn).map(|open| open.fd)
     }
 
     fn close_listener(&mut self, listener: ListenerId) {
-        let accepting = &mut self.listeners[listener.0 as usize];
-        if std::mem::replace(&mut accepting.stopping, true) {
+        let acceptor = &mut self.listeners[listener.0 as usize];
+        if std::mem::replace(&mut acceptor.stopping, true) {
             return;
         }
-        accepting.again_at = None;
-        if accepting.armed {
+        acceptor.retry_at = None;
+        if acceptor.armed {
             let cancel = opcode::AsyncCancel::new(token_plain(op::ACCEPT, listener.0)).build();
             self.push_unwatched(cancel.user_data(token_plain(op::CANCEL, u32::MAX)));
         } else {
-            accepting.listener = None;
+            acceptor.listener = None;
         }
     }
 
@@ -608,82 +606,82 @@ impl Kernel for Uring {
     }
 
     fn turn(&mut self, wait: Wait, events: &mut Vec<Event>) -> io::Result<()> {
-        self.has_turned = true;
-        self.woken_in_turn = false;
-        self.machine.buffers.offer();
+        self.loop_started = true;
+        self.woken_this_iteration = false;
+        self.resources.buffers.offer();
         if !self.starved.is_empty() {
-            self.feed_starved();
+            self.resume_starved();
         }
         let accept_at = self.resume_accepting();
-        let known = !self.ready.is_empty() || self.files.has_done() || self.machine.ring.has_completions();
+        let known = !self.ready.is_empty() || self.files.has_done() || self.resources.ring.has_completions();
         let wait = if known { Wait::Poll } else { wait.no_later_than(accept_at) };
-        self.machine.ring.enter(wait, self.expected)?;
-        self.now = Now::of_machine();
+        self.resources.ring.enter(wait, self.expected)?;
+        self.now = Now::from_system();
         let events_max = events.len() + self.options.events_per_turn_max;
         events.append(&mut self.ready);
         self.files.take_done(events, events_max);
         let mut completed = 0;
         while completed < self.options.events_per_turn_max
-            && let Some(completion) = self.machine.ring.pop()
+            && let Some(completion) = self.resources.ring.pop()
         {
             self.complete(&completion, events);
             completed += 1;
         }
-        // Clients that were served together come again at about the same time, if they wait for their answers. Whoever else is waited for,
-        // a disk or another core, is alone.
-        self.expected = if self.woken_in_turn || self.files.is_busy() { 1 } else { completed as u32 / 2 };
+        // Request-response clients that were served together send again at about the same time, so batch their completions. Completions
+        // from a disk or another worker arrive singly.
+        self.expected = if self.woken_this_iteration || self.files.is_busy() { 1 } else { completed as u32 / 2 };
         Ok(())
     }
 
     fn bytes(&self, buffer: BufferId) -> &[u8] {
-        self.machine.buffers.bytes(buffer)
+        self.resources.buffers.bytes(buffer)
     }
 
     fn release(&mut self, buffer: BufferId) {
-        self.machine.buffers.release(buffer);
+        self.resources.buffers.release(buffer);
     }
 
     fn send(&mut self, conn: ConnId, bytes: &[u8]) -> Sent {
         let Some(open) = self.open_conn(conn) else { return Sent::Gone };
-        assert!(open.rest.is_none(), "a direct send would overtake the rest under way");
+        assert!(open.pending_send.is_none(), "direct send while a send is pending");
         send_now(&open.fd, bytes)
     }
 
     fn send_rest(&mut self, conn: ConnId, bytes: Vec<u8>, from: usize) {
         assert!(from <= bytes.len());
-        let open = self.machine.conns.get_mut(conn).filter(|open| !open.closing);
+        let open = self.resources.conns.get_mut(conn).filter(|open| !open.closing);
         let (Some(open), true) = (open, from < bytes.len()) else {
             let result = if from == bytes.len() { Ok(()) } else { Err(io::ErrorKind::NotConnected) };
             return self.ready.push(Event::SentRest { conn, bytes, result });
         };
-        assert!(open.rest.is_none(), "one rest at a time");
-        self.rest_bytes += bytes.capacity();
-        open.rest = Some(Rest { bytes, sent: from });
+        assert!(open.pending_send.is_none(), "a send is already pending");
+        self.pending_send_bytes += bytes.capacity();
+        open.pending_send = Some(PendingSend { bytes, sent: from });
         self.arm_send(conn);
     }
 
     fn pause_receive(&mut self, conn: ConnId) {
-        let Some(open) = self.machine.conns.get_mut(conn).filter(|open| !open.closing) else { return };
+        let Some(open) = self.resources.conns.get_mut(conn).filter(|open| !open.closing) else { return };
         let wanted = std::mem::replace(&mut open.receive_wanted, false);
-        open.greedy = true;
+        open.single_shot = true;
         if wanted && open.receive_armed {
             self.cancel(op::RECEIVE, conn);
         }
     }
 
     fn resume_receive(&mut self, conn: ConnId) {
-        let Some(open) = self.machine.conns.get_mut(conn).filter(|open| !open.closing) else { return };
+        let Some(open) = self.resources.conns.get_mut(conn).filter(|open| !open.closing) else { return };
         open.receive_wanted = true;
-        // If the cancelled receive is still under way, its completion arms the next one.
+        // If the cancelled receive is still in flight, its completion arms the next one.
         if open.may_arm() {
             self.arm_receive(conn);
         }
     }
 
     fn close(&mut self, conn: ConnId) {
-        let Some(open) = self.machine.conns.get_mut(conn).filter(|open| !open.closing) else { return };
+        let Some(open) = self.resources.conns.get_mut(conn).filter(|open| !open.closing) else { return };
         open.closing = true;
-        let (receiving, sending) = (open.receive_armed, open.rest.is_some());
+        let (receiving, sending) = (open.receive_armed, open.pending_send.is_some());
         if receiving {
             self.cancel(op::RECEIVE, conn);
         }
@@ -694,7 +692,7 @@ impl Kernel for Uring {
     }
 
     fn file(&mut self, token: u64, request: FileRequest) {
-        if !Uring::takes(&request) {
+        if !Uring::runs_on_ring(&request) {
             return self.files.begin(token, request, &mut self.ready);
         }
         if let Some(job) = self.files.admit(token, request, &mut self.ready) {
@@ -724,11 +722,11 @@ impl Kernel for Uring {
     }
 
     fn precise_now(&self) -> Now {
-        Now::of_machine()
+        Now::from_system()
     }
 
     fn entropy(&mut self) -> u64 {
-        machine_entropy()
+        os_entropy()
     }
 
     fn waker(&self) -> UringWaker {
@@ -739,10 +737,10 @@ impl Kernel for Uring {
         let target = &core.0;
         let target_fd = target.ring_fd.load(Ordering::Relaxed);
         let to_itself = Arc::ptr_eq(target, &self.shared);
-        if to_itself || target_fd < 0 || !self.machine.ring.traits.ring_messages {
-            return target.bell.ring();
+        if to_itself || target_fd < 0 || !self.resources.ring.capabilities.ring_messages {
+            return target.wake_fd.notify();
         }
-        // As many as there are cores, so a search is as good as a map.
+        // There is one entry per worker, so a linear search is fast enough.
         let known = self.wake_targets.iter().position(|known| Arc::ptr_eq(known, target));
         let index = known.unwrap_or_else(|| {
             self.wake_targets.push(Arc::clone(target));
@@ -757,10 +755,10 @@ impl Kernel for Uring {
     }
 
     fn memory_bytes(&self) -> usize {
-        self.machine.ring.memory_bytes()
-            + self.machine.buffers.memory_bytes()
-            + self.machine.conns.memory_bytes()
-            + self.rest_bytes
+        self.resources.ring.memory_bytes()
+            + self.resources.buffers.memory_bytes()
+            + self.resources.conns.memory_bytes()
+            + self.pending_send_bytes
             + self.files.memory_bytes()
     }
 }
@@ -769,39 +767,39 @@ impl Drop for Uring {
     fn drop(&mut self) {
         self.shared.ring_fd.store(-1, Ordering::Relaxed);
         self.dropping = true;
-        for accepting in &mut self.listeners {
-            accepting.stopping = true;
+        for acceptor in &mut self.listeners {
+            acceptor.stopping = true;
         }
-        let ids: Vec<ConnId> = self.machine.conns.ids().collect();
+        let ids: Vec<ConnId> = self.resources.conns.ids().collect();
         for id in ids {
             self.close(id);
         }
         let cancel = opcode::AsyncCancel2::new(CancelBuilder::any()).build();
         self.push_unwatched(cancel.user_data(token_plain(op::CANCEL, u32::MAX)));
-        // Whatever is cancelled completes at the next entry; a second is for a machine under great load.
+        // Cancelled requests complete on the next enter. The one-second limit allows for a heavily loaded machine.
         let mut events = Vec::new();
         for _ in 0..100 {
-            if self.requests_under_way == 0 || self.machine.ring.enter(Wait::AtMost(Duration::from_millis(10)), 1).is_err() {
+            if self.requests_in_flight == 0 || self.resources.ring.enter(Wait::AtMost(Duration::from_millis(10)), 1).is_err() {
                 break;
             }
-            while let Some(completion) = self.machine.ring.pop() {
-                if (completion.user_data() >> 56) as u8 == op::BELL {
-                    self.requests_under_way -= 1;
+            while let Some(completion) = self.resources.ring.pop() {
+                if (completion.user_data() >> 56) as u8 == op::WAKE_READ {
+                    self.requests_in_flight -= 1;
                 } else {
                     self.complete(&completion, &mut events);
                 }
             }
         }
-        if self.requests_under_way == 0 {
-            // SAFETY: dropped once, here; no request is under way that could write to what is freed.
-            unsafe { ManuallyDrop::drop(&mut self.machine) };
+        if self.requests_in_flight == 0 {
+            // SAFETY: dropped once, here, and no in-flight request can write to the freed memory.
+            unsafe { ManuallyDrop::drop(&mut self.resources) };
         }
-        // Else it is leaked: memory the kernel may still write to must never be used for something else.
+        // Otherwise leak it: memory that the kernel may still write to must never be reused.
     }
 }
 
 impl Wake for UringWaker {
     fn wake(&self) {
-        self.0.bell.ring();
+        self.0.wake_fd.notify();
     }
 }

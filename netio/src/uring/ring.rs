@@ -1,7 +1,7 @@
-//! The ring itself: set up with the richest flags this machine takes, entered once per turn.
+//! The ring itself: set up with the best flags that the kernel supports, and entered once per event-loop iteration.
 //!
-//! Knows nothing of connections and files. Submissions are queued by [`Ring::push`] and [`Ring::push_linked`] and never lost: what does
-//! not fit waits in a backlog and goes with a later call.
+//! It is independent of connections and files. [`Ring::push`] and [`Ring::push_linked`] never drop a submission: entries that do not fit
+//! wait in a backlog for a later call.
 
 use crate::facts::Feature;
 use crate::kernel::Wait;
@@ -12,29 +12,29 @@ use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::time::Duration;
 
-/// See the module's head.
+/// An io_uring instance with an overflow backlog for submissions.
 pub(super) struct Ring {
     ring: IoUring,
     /// What `io_uring_enter` takes as its descriptor: the registered index, or the descriptor itself.
     enter_fd: i32,
     enter_flags: u32,
     backlog: VecDeque<Queued>,
-    /// How often the kernel took a part of what was submitted.
-    cuts: u64,
-    /// What the machine has and what it lacks.
-    pub(super) traits: Traits,
+    /// How many times the kernel consumed only part of the submitted entries.
+    partial_submits: u64,
+    /// The features in use.
+    pub(super) capabilities: Capabilities,
 }
 
-/// What did not fit.
+/// A backlog entry.
 enum Queued {
     One(squeue::Entry),
-    /// Two that are submitted by one call: a link ends where a submission ends.
+    /// A pair that must be submitted in one call, because links do not span calls.
     Linked([squeue::Entry; 2]),
 }
 
-/// What was found when the ring was set up.
+/// Features detected during setup.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Traits {
+pub(super) struct Capabilities {
     pub(super) single_issuer: bool,
     pub(super) deferred_task_work: bool,
     pub(super) cooperative_task_work: bool,
@@ -46,9 +46,9 @@ pub(super) struct Traits {
     pub(super) gathering: bool,
 }
 
-/// Submissions of one turn. More are submitted in several calls.
+/// Submission queue size. An iteration with more entries needs several system calls.
 const SUBMISSIONS_MAX: u32 = 512;
-/// Completions the ring holds; beyond that the kernel keeps them in a list of its own, which costs.
+/// Completion queue size. Further completions go to the kernel's slower overflow list.
 const COMPLETIONS_MAX: u32 = 4096;
 const _: () = assert!(SUBMISSIONS_MAX <= COMPLETIONS_MAX);
 
@@ -56,9 +56,9 @@ const ENTER_GETEVENTS: u32 = 1 << 0;
 const ENTER_EXT_ARG: u32 = 1 << 3;
 const ENTER_REGISTERED_RING: u32 = 1 << 4;
 
-/// How long a wait may go on although something has completed, so that one turn serves more. Less than a client's way to and fro.
+/// How long a wait may continue after the first completion, to batch more. Less than a client round trip.
 const GATHER_US: u32 = 20;
-/// A wait that may be shorter than this has a reason to be exact.
+/// Shorter timeouts are assumed to need precision, and are not batched.
 const GATHER_WAIT_MIN: Duration = Duration::from_millis(1);
 
 /// `struct io_uring_getevents_arg`.
@@ -78,26 +78,26 @@ struct KernelTimespec {
 }
 
 impl Ring {
-    /// Sets up a ring, leaving out flag after flag until the kernel takes the rest.
+    /// Sets up a ring, dropping flags one at a time until the kernel accepts the rest.
     ///
     /// The calling thread is the only one that may use it from here on.
     pub(super) fn set_up(without: Without) -> io::Result<Ring> {
-        let mut traits = Traits {
+        let mut capabilities = Capabilities {
             single_issuer: true,
             deferred_task_work: !without.deferred_task_work,
             cooperative_task_work: true,
             submit_all: true,
-            ..Traits::default()
+            ..Capabilities::default()
         };
         let ring = loop {
-            match build(&traits) {
+            match build(&capabilities) {
                 Ok(ring) => break ring,
-                // Newest first: each of these is younger than all that stand below it.
+                // Drop the newest flag first.
                 Err(e) if e.raw_os_error() == Some(libc::EINVAL) => {
-                    if std::mem::take(&mut traits.deferred_task_work)
-                        || std::mem::take(&mut traits.single_issuer)
-                        || std::mem::take(&mut traits.cooperative_task_work)
-                        || std::mem::take(&mut traits.submit_all)
+                    if std::mem::take(&mut capabilities.deferred_task_work)
+                        || std::mem::take(&mut capabilities.single_issuer)
+                        || std::mem::take(&mut capabilities.cooperative_task_work)
+                        || std::mem::take(&mut capabilities.submit_all)
                     {
                         continue;
                     }
@@ -110,18 +110,19 @@ impl Ring {
         if !params.is_feature_ext_arg() || !params.is_feature_nodrop() || !params.is_feature_fast_poll() {
             return Err(io::Error::from_raw_os_error(libc::ENOSYS));
         }
-        traits.skip_success = params.is_feature_skip_cqe_on_success();
-        traits.gathering = params.is_feature_min_timeout() && !without.gathering;
+        capabilities.skip_success = params.is_feature_skip_cqe_on_success();
+        capabilities.gathering = params.is_feature_min_timeout() && !without.gathering;
         let mut probe = Probe::new();
         ring.submitter().register_probe(&mut probe)?;
-        traits.ring_messages = probe.is_supported(opcode::MsgRingData::CODE) && !without.ring_messages;
-        let mut ring = Ring { enter_fd: ring.as_raw_fd(), enter_flags: 0, ring, backlog: VecDeque::new(), cuts: 0, traits };
+        capabilities.ring_messages = probe.is_supported(opcode::MsgRingData::CODE) && !without.ring_messages;
+        let mut ring =
+            Ring { enter_fd: ring.as_raw_fd(), enter_flags: 0, ring, backlog: VecDeque::new(), partial_submits: 0, capabilities };
         if !without.registered_ring
             && let Ok(index) = register_ring_descriptor(ring.ring.as_raw_fd())
         {
             ring.enter_fd = index;
             ring.enter_flags = ENTER_REGISTERED_RING;
-            ring.traits.registered_ring = true;
+            ring.capabilities.registered_ring = true;
         }
         Ok(ring)
     }
@@ -137,7 +138,7 @@ impl Ring {
     /// Queues a submission for the next [`Ring::enter`].
     ///
     /// # Safety
-    /// Whatever memory the entry points to stays valid, and untouched by us, until its completion was seen.
+    /// Any memory that the entry points to must stay valid and untouched until its completion is reaped.
     pub(super) unsafe fn push(&mut self, entry: squeue::Entry) {
         // SAFETY: by this function's contract.
         if self.backlog.is_empty() && unsafe { self.ring.submission().push(&entry) }.is_ok() {
@@ -147,8 +148,8 @@ impl Ring {
         unsafe { self.queue(Queued::One(entry)) };
     }
 
-    /// Queues two submissions, the second to begin when the first was done as a whole, and to be cancelled where it was not. They are linked
-    /// as long as the kernel takes all that is submitted; where it did not, [`Ring::cuts`] has counted on.
+    /// Queues two linked submissions. The second starts after the first completes in full, and is cancelled otherwise. A partial submit can
+    /// break the link; [`Ring::partial_submits`] increases when that may have happened.
     ///
     /// # Safety
     /// As for [`Ring::push`].
@@ -157,9 +158,9 @@ impl Ring {
         unsafe { self.queue(Queued::Linked([first.flags(squeue::Flags::IO_LINK), second])) };
     }
 
-    /// How often the kernel took only a part of what was submitted, which may have parted two that were linked.
-    pub(super) fn cuts(&self) -> u64 {
-        self.cuts
+    /// How many times the kernel consumed only part of the submitted entries, which may have split a linked pair.
+    pub(super) fn partial_submits(&self) -> u64 {
+        self.partial_submits
     }
 
     /// # Safety
@@ -167,24 +168,24 @@ impl Ring {
     unsafe fn queue(&mut self, queued: Queued) {
         if self.backlog.is_empty() {
             // SAFETY: by this function's contract.
-            if unsafe { self.fits(&queued) } {
+            if unsafe { self.try_push(&queued) } {
                 return;
             }
-            // Full: let the kernel take what is there. Completions are not reaped here.
+            // The queue is full, so submit it. Completions are not reaped here.
             let count = self.queued();
             // SAFETY: by this function's contract.
-            if self.call(count, 0, 0, None).is_ok() && unsafe { self.fits(&queued) } {
+            if self.call(count, 0, 0, None).is_ok() && unsafe { self.try_push(&queued) } {
                 return;
             }
         }
         self.backlog.push_back(queued);
     }
 
-    /// Puts it into the submission queue if all of it fits.
+    /// Adds the entries to the submission queue if they all fit.
     ///
     /// # Safety
     /// As for [`Ring::push`].
-    unsafe fn fits(&mut self, queued: &Queued) -> bool {
+    unsafe fn try_push(&mut self, queued: &Queued) -> bool {
         let mut submission = self.ring.submission();
         // SAFETY: by this function's contract.
         let pushed = unsafe {
@@ -196,7 +197,7 @@ impl Ring {
         pushed.is_ok()
     }
 
-    /// Whether a completion can be had without a system call.
+    /// Whether a completion is available without a system call.
     pub(super) fn has_completions(&mut self) -> bool {
         !self.ring.completion().is_empty()
     }
@@ -206,22 +207,22 @@ impl Ring {
         self.ring.completion().next()
     }
 
-    /// Submits what is queued, lets the kernel finish what it deferred, and waits as told for the
-    /// first completion. Costs no system call when there is nothing to do and nothing to wait for.
+    /// Submits queued entries, runs deferred task work and waits for a completion according to `wait`. Makes no system call if there is
+    /// nothing to do or wait for.
     ///
-    /// Where more completions than one are `expected`, the first ends the wait only after [`GATHER_US`]; as many end it at once.
+    /// If `expected` is more than one, the wait ends as soon as that many complete, or after [`GATHER_US`] once at least one has.
     pub(super) fn enter(&mut self, wait: Wait, expected: u32) -> io::Result<()> {
         let is_short = matches!(wait, Wait::AtMost(duration) if duration < GATHER_WAIT_MIN);
-        let expected = if self.traits.gathering && !is_short { expected.max(1) } else { 1 };
+        let expected = if self.capabilities.gathering && !is_short { expected.max(1) } else { 1 };
         loop {
             let queued = self.queued();
             let wanted = if matches!(wait, Wait::Poll) { 0 } else { expected };
             let submission = self.ring.submission();
             let pending = submission.taskrun() || submission.cq_overflow();
             drop(submission);
-            // Without the flag that tells of deferred work, only a call can find out.
-            let blind = !self.traits.cooperative_task_work && !self.traits.deferred_task_work;
-            if queued == 0 && wanted == 0 && !pending && !blind {
+            // Without the taskrun flag, only a system call can detect deferred work.
+            let must_poll = !self.capabilities.cooperative_task_work && !self.capabilities.deferred_task_work;
+            if queued == 0 && wanted == 0 && !pending && !must_poll {
                 return Ok(());
             }
             let timeout = match wait {
@@ -231,12 +232,12 @@ impl Ring {
                 }),
                 Wait::Poll | Wait::Forever => None,
             };
-            // More is in the backlog: submit first, wait in the next round.
+            // With a backlog, only submit now and wait in a later pass of this loop.
             let wanted = if self.backlog.is_empty() { wanted } else { 0 };
             match self.call(queued, wanted, ENTER_GETEVENTS, timeout.as_ref()) {
                 Ok(()) => {}
                 Err(e) => match e.raw_os_error() {
-                    // Time is up, a signal came, or the kernel wants completions reaped first.
+                    // Timeout, signal, or the kernel needs completions reaped first.
                     Some(libc::ETIME | libc::EINTR | libc::EBUSY | libc::EAGAIN) => return Ok(()),
                     _ => return Err(e),
                 },
@@ -250,8 +251,8 @@ impl Ring {
 
     fn drain_backlog(&mut self) {
         while let Some(queued) = self.backlog.pop_front() {
-            // SAFETY: whoever pushed it promised for its memory.
-            if !unsafe { self.fits(&queued) } {
+            // SAFETY: the caller of `push` guaranteed that the entry's memory is valid.
+            if !unsafe { self.try_push(&queued) } {
                 return self.backlog.push_front(queued);
             }
         }
@@ -273,7 +274,7 @@ impl Ring {
         if done < 0 {
             return Err(io::Error::last_os_error());
         }
-        self.cuts += u64::from(done < i64::from(queued));
+        self.partial_submits += u64::from(done < i64::from(queued));
         Ok(())
     }
 
@@ -287,15 +288,15 @@ impl Ring {
 
 impl Drop for Ring {
     fn drop(&mut self) {
-        if self.traits.registered_ring {
+        if self.capabilities.registered_ring {
             // A registered descriptor keeps the ring alive until its thread ends.
             unregister_ring_descriptor(self.ring.as_raw_fd(), self.enter_fd);
         }
     }
 }
 
-impl Traits {
-    /// In the words of `Facts`.
+impl Capabilities {
+    /// The feature list for `Facts`.
     pub(super) fn features(&self) -> Vec<Feature> {
         let feature = |name, present, remark| Feature { name, present, remark: if present { "" } else { remark } };
         vec![
@@ -304,7 +305,7 @@ impl Traits {
             feature("cooperative task work", self.cooperative_task_work, "needs Linux 5.19; completions arrive by interrupt"),
             feature("submit all", self.submit_all, "needs Linux 5.18; a failed submission costs an extra syscall"),
             feature("registered ring", self.registered_ring, "needs Linux 5.18; each syscall looks up the ring descriptor"),
-            // Without it there is no ring at all, see `Refused`.
+            // Required: setup fails without it; see `Refused`.
             feature("provided-buffer ring", true, ""),
             feature("multishot receive", self.multishot_receive, "needs Linux 6.0; each receive is submitted separately"),
             feature("gathered waits", self.gathering, "needs Linux 6.12; a busy core wakes more often"),
@@ -313,19 +314,19 @@ impl Traits {
     }
 }
 
-fn build(traits: &Traits) -> io::Result<IoUring> {
+fn build(capabilities: &Capabilities) -> io::Result<IoUring> {
     let mut builder = IoUring::builder();
     builder.setup_cqsize(COMPLETIONS_MAX).setup_clamp();
-    if traits.single_issuer {
+    if capabilities.single_issuer {
         builder.setup_single_issuer();
     }
-    if traits.deferred_task_work {
+    if capabilities.deferred_task_work {
         builder.setup_defer_taskrun();
     }
-    if traits.cooperative_task_work {
+    if capabilities.cooperative_task_work {
         builder.setup_coop_taskrun().setup_taskrun_flag();
     }
-    if traits.submit_all {
+    if capabilities.submit_all {
         builder.setup_submit_all();
     }
     builder.build(SUBMISSIONS_MAX)
@@ -339,7 +340,7 @@ struct Update {
     data: u64,
 }
 
-/// By hand because the crate's submitter forgets the index between calls.
+/// Uses the raw system call, because the `io_uring` crate's submitter does not keep the index between calls.
 fn register_ring_descriptor(fd: RawFd) -> io::Result<i32> {
     const REGISTER_RING_FDS: libc::c_uint = 20;
     let mut update = Update { offset: u32::MAX, reserved: 0, data: fd as u64 };
@@ -354,7 +355,7 @@ fn register_ring_descriptor(fd: RawFd) -> io::Result<i32> {
 fn unregister_ring_descriptor(fd: RawFd, index: i32) {
     const UNREGISTER_RING_FDS: libc::c_uint = 21;
     let update = Update { offset: index as u32, reserved: 0, data: 0 };
-    // SAFETY: `update` is one valid entry and outlives the call. A failure leaves the entry to the thread's end.
+    // SAFETY: `update` is one valid entry and outlives the call. On failure, the ring stays registered until the thread exits.
     unsafe { libc::syscall(libc::SYS_io_uring_register, fd, UNREGISTER_RING_FDS, &raw const update, 1) };
 }
 
@@ -370,31 +371,31 @@ mod tests {
         opcode::Nop::new().build().user_data(user_data)
     }
 
-    /// A pair whose first fails, so that the second is cancelled if and only if it is linked to it.
+    /// A pair whose first entry fails, so that the second is cancelled if and only if they are linked.
     fn pair() -> [squeue::Entry; 2] {
         let no_file = io_uring::types::Fd(-1);
         [opcode::Fsync::new(no_file).build().user_data(FIRST), nop(SECOND)]
     }
 
-    /// Submits everything; returns what so many completions said to each second one of a pair.
-    fn seconds(ring: &mut Ring, mut completions: usize) -> Vec<i32> {
-        let mut seconds = Vec::new();
+    /// Submits everything, reaps `completions` completions and returns the result of each pair's second entry.
+    fn second_results(ring: &mut Ring, mut completions: usize) -> Vec<i32> {
+        let mut results = Vec::new();
         while completions > 0 {
             ring.enter(Wait::Forever, 1).unwrap();
             while let Some(completion) = ring.pop() {
                 completions -= 1;
                 match completion.user_data() {
                     FIRST => assert_eq!(completion.result(), -libc::EBADF),
-                    SECOND => seconds.push(completion.result()),
+                    SECOND => results.push(completion.result()),
                     _ => assert_eq!(completion.result(), 0),
                 }
             }
         }
-        seconds
+        results
     }
 
     #[test]
-    fn a_link_holds_where_the_queue_is_almost_full() {
+    fn link_survives_nearly_full_queue() {
         let mut ring = Ring::set_up(Without::default()).expect("this machine allows io_uring");
         let fillers = SUBMISSIONS_MAX as usize - 1;
         for _ in 0..fillers {
@@ -403,12 +404,12 @@ mod tests {
         }
         // SAFETY: they point to no memory.
         unsafe { ring.push_linked(pair()) };
-        assert_eq!(seconds(&mut ring, fillers + 2), [-libc::ECANCELED]);
-        assert_eq!(ring.cuts(), 0);
+        assert_eq!(second_results(&mut ring, fillers + 2), [-libc::ECANCELED]);
+        assert_eq!(ring.partial_submits(), 0);
     }
 
     #[test]
-    fn a_link_holds_on_its_way_through_the_backlog() {
+    fn link_survives_backlog() {
         let mut ring = Ring::set_up(Without::default()).expect("this machine allows io_uring");
         let rounds = SUBMISSIONS_MAX as usize;
         for _ in 0..rounds {
@@ -416,6 +417,6 @@ mod tests {
             let [first, second] = pair();
             ring.backlog.push_back(Queued::Linked([first.flags(squeue::Flags::IO_LINK), second]));
         }
-        assert_eq!(seconds(&mut ring, 3 * rounds), vec![-libc::ECANCELED; rounds]);
+        assert_eq!(second_results(&mut ring, 3 * rounds), vec![-libc::ECANCELED; rounds]);
     }
 }

@@ -1,19 +1,19 @@
-//! A simulated directory: the names it has, and which of them would survive a loss of power.
+//! A simulated directory: its entries, and which of them would survive a power loss.
 
 use crate::sim::rng::Rng;
 use std::collections::BTreeMap;
 
-/// Names, each with the number of what it names.
+/// Maps names to node numbers.
 pub(super) type Names = BTreeMap<String, u64>;
 
-/// See the module's head.
+/// A directory's visible and durable entries.
 #[derive(Clone, Default)]
 pub(super) struct Directory {
-    /// What everybody sees.
+    /// The visible entries.
     names: Names,
-    /// What survives anything.
+    /// The entries that survive any crash.
     durable: Names,
-    /// What was done since, in order, each with its time in requests performed.
+    /// Unsynced changes in order, each with its logical time (the disk's request count).
     pending: Vec<(u64, Change)>,
 }
 
@@ -29,44 +29,44 @@ impl Directory {
         &self.names
     }
 
-    /// Everything that a name leads to, or may lead to again after a loss of power.
+    /// Every node that an entry refers to, now or possibly after a power loss.
     pub(super) fn nodes(&self) -> impl Iterator<Item = u64> + '_ {
         let pending = self.pending.iter().filter_map(|(_, change)| if let Change::Put { node, .. } = change { Some(*node) } else { None });
         self.names.values().chain(self.durable.values()).copied().chain(pending)
     }
 
-    pub(super) fn put(&mut self, name: &str, node: u64, done: u64) {
-        self.change(done, Change::Put { name: name.to_owned(), node });
+    pub(super) fn put(&mut self, name: &str, node: u64, done_at: u64) {
+        self.change(done_at, Change::Put { name: name.to_owned(), node });
     }
 
-    pub(super) fn remove(&mut self, name: &str, done: u64) {
-        self.change(done, Change::Remove { name: name.to_owned() });
+    pub(super) fn remove(&mut self, name: &str, done_at: u64) {
+        self.change(done_at, Change::Remove { name: name.to_owned() });
     }
 
-    pub(super) fn rename(&mut self, from: &str, to: &str, done: u64) {
-        self.change(done, Change::Rename { from: from.to_owned(), to: to.to_owned() });
+    pub(super) fn rename(&mut self, from: &str, to: &str, done_at: u64) {
+        self.change(done_at, Change::Rename { from: from.to_owned(), to: to.to_owned() });
     }
 
-    fn change(&mut self, done: u64, change: Change) {
+    fn change(&mut self, done_at: u64, change: Change) {
         change.apply(&mut self.names);
-        self.pending.push((done, change));
+        self.pending.push((done_at, change));
     }
 
-    /// Makes durable what was done before `asked`.
-    pub(super) fn sync(&mut self, asked: u64) {
-        let count = self.pending.partition_point(|(done, _)| *done < asked);
-        self.settle(count);
+    /// Makes changes before logical time `submitted_at` durable.
+    pub(super) fn sync(&mut self, submitted_at: u64) {
+        let count = self.pending.partition_point(|(done_at, _)| *done_at < submitted_at);
+        self.persist(count);
     }
 
-    /// What was not made durable happened up to a moment of chance.
-    pub(super) fn lose_power(&mut self, chance: &mut Rng) {
-        let count = chance.below(self.pending.len() as u64 + 1) as usize;
-        self.settle(count);
+    /// Keeps a random prefix of the unsynced changes.
+    pub(super) fn lose_power(&mut self, rng: &mut Rng) {
+        let count = rng.below(self.pending.len() as u64 + 1) as usize;
+        self.persist(count);
         self.pending.clear();
         self.names.clone_from(&self.durable);
     }
 
-    fn settle(&mut self, count: usize) {
+    fn persist(&mut self, count: usize) {
         for (_, change) in self.pending.drain(..count) {
             change.apply(&mut self.durable);
         }
@@ -97,7 +97,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn names_survive_as_a_prefix_of_what_was_done() {
+    fn power_loss_keeps_a_prefix_of_changes() {
         let mut directory = Directory::default();
         directory.put("kept", 1, 1);
         directory.put("a.tmp", 2, 2);
@@ -105,9 +105,9 @@ mod tests {
         directory.rename("a.tmp", "a", 4);
         directory.remove("kept", 5);
         directory.put("b", 3, 6);
-        // Asked before the last change was done.
-        let mut asked_early = directory.clone();
-        asked_early.sync(5);
+        // A sync submitted before the last change.
+        let mut synced_early = directory.clone();
+        synced_early.sync(5);
         let after = |directory: &Directory| -> BTreeSet<String> {
             let outcomes = (0..100).map(|seed| {
                 let mut lost = directory.clone();
@@ -118,7 +118,7 @@ mod tests {
         };
         let of = |found: &[&str]| found.iter().map(|one| (*one).to_owned()).collect::<BTreeSet<String>>();
         assert_eq!(after(&directory), of(&["a.tmp=2 kept=1 ", "a=2 kept=1 ", "a=2 ", "a=2 b=3 "]));
-        assert_eq!(after(&asked_early), of(&["a=2 kept=1 ", "a=2 ", "a=2 b=3 "]));
+        assert_eq!(after(&synced_early), of(&["a=2 kept=1 ", "a=2 ", "a=2 b=3 "]));
         assert_eq!(directory.nodes().collect::<BTreeSet<_>>(), BTreeSet::from([1, 2, 3]));
     }
 }

@@ -1,49 +1,49 @@
-//! A simulated file: what is durable of it, and what a loss of power may take back.
+//! A simulated file: its durable contents, and the writes that a power loss may revert.
 
 use crate::sim::rng::Rng;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-/// What a device writes whole: a write that is cut off leaves each sector old or new, unless it was being written at that moment.
+/// The device's atomic write unit. A power loss leaves each sector old or new, unless that sector was being written.
 pub(super) const SECTOR_BYTES: usize = 512;
 
-/// See the module's head.
+/// A file's durable contents and unsynced writes.
 #[derive(Clone)]
 pub(super) struct File {
-    /// What survives anything.
+    /// The contents that survive any crash.
     durable: Vec<u8>,
-    /// How much of `durable` still shows: a file that was cut and grows again shows zeros.
-    kept: usize,
-    /// What was written since, by sector.
+    /// Length of the visible prefix of `durable`. A file that is truncated and then extended reads as zeros beyond it.
+    visible_bytes: usize,
+    /// Unsynced writes, by sector.
     volatile: BTreeMap<u64, Sector>,
     bytes: usize,
-    /// Held by whoever has it open.
+    /// Cloned by each open handle.
     open: Rc<()>,
 }
 
 #[derive(Clone)]
 struct Sector {
     bytes: [u8; SECTOR_BYTES],
-    /// When it was written, in requests performed.
+    /// Logical time of the write (the disk's request count).
     written: u64,
-    /// It was being written when its process died: a loss of power at that moment may leave anything in its place.
-    under_way: bool,
-    /// A sync that failed gave it up: no later one makes it durable.
-    given_up: bool,
+    /// The write was in flight when its process died. A power loss at that point may leave garbage in the sector.
+    in_flight: bool,
+    /// A failed sync dropped it, so no later sync makes it durable.
+    dropped: bool,
 }
 
 impl File {
-    /// A file of so many zeros, none of them durable.
+    /// A zero-filled file whose size is not yet durable.
     pub(super) fn new(bytes: usize) -> File {
-        File { durable: Vec::new(), kept: 0, volatile: BTreeMap::new(), bytes, open: Rc::new(()) }
+        File { durable: Vec::new(), visible_bytes: 0, volatile: BTreeMap::new(), bytes, open: Rc::new(()) }
     }
 
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// A mark that keeps the file for as long as it is held.
-    pub(super) fn hold(&self) -> Rc<()> {
+    /// Returns a reference that keeps the file alive.
+    pub(super) fn open_ref(&self) -> Rc<()> {
         Rc::clone(&self.open)
     }
 
@@ -51,19 +51,19 @@ impl File {
         Rc::strong_count(&self.open) > 1
     }
 
-    /// A copy that nobody has open.
+    /// A copy with no open handles.
     pub(super) fn copy(&self) -> File {
         File { open: Rc::new(()), ..self.clone() }
     }
 
-    /// What a reader sees from `at` on, `count` bytes or up to the end.
+    /// Reads `count` bytes at `at`, or up to the end of the file.
     pub(super) fn read(&self, at: usize, count: usize) -> Vec<u8> {
         let from = at.min(self.bytes);
         let end = at.saturating_add(count).min(self.bytes);
         let mut seen = vec![0; end - from];
-        if from < self.kept {
-            let kept = self.kept.min(end);
-            seen[..kept - from].copy_from_slice(&self.durable[from..kept]);
+        if from < self.visible_bytes {
+            let visible_bytes = self.visible_bytes.min(end);
+            seen[..visible_bytes - from].copy_from_slice(&self.durable[from..visible_bytes]);
         }
         for (number, sector) in self.volatile.range((from / SECTOR_BYTES) as u64..) {
             let starts = *number as usize * SECTOR_BYTES;
@@ -76,19 +76,19 @@ impl File {
         seen
     }
 
-    /// Writes whole sectors. `written` is the time of it, `under_way` whether its process died meanwhile.
-    pub(super) fn write(&mut self, at: usize, bytes: &[u8], written: u64, under_way: bool) {
+    /// Writes whole sectors at logical time `written`. `in_flight` is true if the process died during the write.
+    pub(super) fn write(&mut self, at: usize, bytes: &[u8], written: u64, in_flight: bool) {
         assert!(at.is_multiple_of(SECTOR_BYTES) && bytes.len().is_multiple_of(SECTOR_BYTES));
         for (index, chunk) in bytes.chunks_exact(SECTOR_BYTES).enumerate() {
             let bytes = chunk.try_into().expect("a chunk is a sector");
             let number = (at / SECTOR_BYTES + index) as u64;
-            self.volatile.insert(number, Sector { bytes, written, under_way, given_up: false });
+            self.volatile.insert(number, Sector { bytes, written, in_flight, dropped: false });
         }
         self.bytes = self.bytes.max(at + bytes.len());
     }
 
     pub(super) fn truncate(&mut self, bytes: usize) {
-        self.kept = self.kept.min(bytes);
+        self.visible_bytes = self.visible_bytes.min(bytes);
         self.volatile.split_off(&(bytes.div_ceil(SECTOR_BYTES) as u64));
         if let Some(sector) = self.volatile.get_mut(&((bytes / SECTOR_BYTES) as u64)) {
             sector.bytes[bytes % SECTOR_BYTES..].fill(0);
@@ -96,12 +96,12 @@ impl File {
         self.bytes = bytes;
     }
 
-    /// Makes the size durable, and every sector written before `asked`. What was written since stays as it is.
-    pub(super) fn sync(&mut self, asked: u64) {
-        self.settle_size();
+    /// Makes the size durable, along with every sector written before `submitted_at`. Later writes stay volatile.
+    pub(super) fn sync(&mut self, submitted_at: u64) {
+        self.persist_size();
         let volatile = std::mem::take(&mut self.volatile);
         for (number, sector) in volatile {
-            if sector.written < asked && !sector.given_up {
+            if sector.written < submitted_at && !sector.dropped {
                 self.persist(number, &sector.bytes);
             } else {
                 self.volatile.insert(number, sector);
@@ -109,81 +109,80 @@ impl File {
         }
     }
 
-    /// A sync failed: some of what was written became durable, the rest never will by a later sync.
-    pub(super) fn fail_sync(&mut self, chance: &mut Rng) {
-        self.settle_size();
+    /// Simulates a failed sync: some sectors become durable, and no later sync persists the others.
+    pub(super) fn fail_sync(&mut self, rng: &mut Rng) {
+        self.persist_size();
         let volatile = std::mem::take(&mut self.volatile);
         for (number, sector) in volatile {
-            if chance.one_in(2) {
+            if rng.one_in(2) {
                 self.persist(number, &sector.bytes);
             } else {
-                self.volatile.insert(number, Sector { given_up: true, ..sector });
+                self.volatile.insert(number, Sector { dropped: true, ..sector });
             }
         }
     }
 
-    /// Its process is gone, the machine is not: what was written stays to be read, except what a failed sync gave up, which a reader
-    /// may find as it was before.
-    pub(super) fn kill(&mut self, chance: &mut Rng) {
-        self.volatile.retain(|_, sector| !sector.given_up || chance.one_in(2));
+    /// Simulates a process kill: written data stays readable, except that sectors dropped by a failed sync may revert.
+    pub(super) fn kill(&mut self, rng: &mut Rng) {
+        self.volatile.retain(|_, sector| !sector.dropped || rng.one_in(2));
         for sector in self.volatile.values_mut() {
-            (sector.under_way, sector.given_up) = (false, false);
+            (sector.in_flight, sector.dropped) = (false, false);
         }
     }
 
-    /// Only what is durable is left, and as much of the rest as chance has it: often all or nothing, else sector by sector.
-    pub(super) fn lose_power(&mut self, chance: &mut Rng) {
-        if self.kept < self.durable.len() && chance.one_in(2) {
-            self.durable.truncate(self.kept);
+    /// Keeps the durable data and a random part of the rest: often all or nothing, otherwise sector by sector.
+    pub(super) fn lose_power(&mut self, rng: &mut Rng) {
+        if self.visible_bytes < self.durable.len() && rng.one_in(2) {
+            self.durable.truncate(self.visible_bytes);
         }
-        if self.bytes > self.durable.len() && chance.one_in(2) {
+        if self.bytes > self.durable.len() && rng.one_in(2) {
             self.durable.resize(self.bytes, 0);
         }
-        let spread = chance.below(4);
+        let spread = rng.below(4);
         for (number, sector) in std::mem::take(&mut self.volatile) {
             let survives = match spread {
                 0 => false,
                 1 => true,
-                _ => chance.one_in(2),
+                _ => rng.one_in(2),
             };
-            if sector.under_way && chance.one_in(8) {
+            if sector.in_flight && rng.one_in(8) {
                 let mut garbage = [0; SECTOR_BYTES];
-                garbage.iter_mut().for_each(|byte| *byte = chance.bits() as u8);
+                garbage.iter_mut().for_each(|byte| *byte = rng.bits() as u8);
                 self.persist(number, &garbage);
             } else if survives {
                 self.persist(number, &sector.bytes);
             }
         }
-        self.kept = self.durable.len();
+        self.visible_bytes = self.durable.len();
         self.bytes = self.durable.len();
     }
 
-    /// Flips one bit, wherever it is kept.
+    /// Flips one bit, whether durable or volatile.
     pub(super) fn flip(&mut self, at: usize, bit: u32) {
         assert!(at < self.bytes, "byte {at} is not in a file of {} bytes", self.bytes);
         let flipped = 1u8.rotate_left(bit);
         match self.volatile.get_mut(&((at / SECTOR_BYTES) as u64)) {
             Some(sector) => sector.bytes[at % SECTOR_BYTES] ^= flipped,
-            None if at < self.kept => self.durable[at] ^= flipped,
+            None if at < self.visible_bytes => self.durable[at] ^= flipped,
             None => {
                 let mut bytes: [u8; SECTOR_BYTES] = [0; SECTOR_BYTES];
                 let starts = at / SECTOR_BYTES * SECTOR_BYTES;
                 let seen = self.read(starts, SECTOR_BYTES);
                 bytes[..seen.len()].copy_from_slice(&seen);
                 bytes[at - starts] ^= flipped;
-                let sector = Sector { bytes, written: 0, under_way: false, given_up: false };
+                let sector = Sector { bytes, written: 0, in_flight: false, dropped: false };
                 self.volatile.insert((at / SECTOR_BYTES) as u64, sector);
             }
         }
     }
 
-    fn settle_size(&mut self) {
-        self.durable.truncate(self.kept);
+    fn persist_size(&mut self) {
+        self.durable.truncate(self.visible_bytes);
         self.durable.resize(self.bytes, 0);
-        self.kept = self.bytes;
+        self.visible_bytes = self.bytes;
     }
 
-    /// What lies beyond the durable size is lost with it.
+    /// Persists a sector. Bytes beyond the durable size are lost.
     fn persist(&mut self, number: u64, bytes: &[u8; SECTOR_BYTES]) {
         let at = number as usize * SECTOR_BYTES;
         let count = SECTOR_BYTES.min(self.durable.len().saturating_sub(at));
@@ -210,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_file_that_grows_again_shows_zeros() {
+    fn truncate_then_extend_reads_zeros() {
         let mut file = synced();
         file.truncate(700);
         file.truncate(1536);
@@ -224,24 +223,24 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_written_before_a_sync_was_asked_is_surely_durable() {
+    fn sync_covers_only_earlier_writes() {
         let mut file = synced();
         file.write(0, &sector(7), 5, false);
         file.write(512, &sector(8), 6, false);
         file.sync(6);
-        let mut kept = [false; 2];
+        let mut outcomes = [false; 2];
         for seed in 0..50 {
             let mut lost = file.clone();
             lost.lose_power(&mut Rng::new(seed));
             assert_eq!(lost.read(0, 512), sector(7));
             assert_eq!(lost.read(1024, 512), sector(3));
-            kept[usize::from(lost.read(512, 512) == sector(8))] = true;
+            outcomes[usize::from(lost.read(512, 512) == sector(8))] = true;
         }
-        assert_eq!(kept, [true; 2], "what was not synced sometimes survives and sometimes does not");
+        assert_eq!(outcomes, [true; 2], "unsynced data survives in some runs and not in others");
     }
 
     #[test]
-    fn garbage_appears_only_in_sectors_under_way() {
+    fn garbage_appears_only_in_sectors_being_written() {
         let mut seen = false;
         for seed in 0..200 {
             let mut file = synced();
@@ -255,12 +254,12 @@ mod tests {
     }
 
     #[test]
-    fn a_dead_process_loses_nothing_that_was_written() {
+    fn process_kill_loses_no_writes() {
         let mut file = synced();
         file.write(1536, &sector(4), 5, true);
         file.kill(&mut Rng::new(1));
         assert_eq!(file.read(0, 9999), [sector(1), sector(2), sector(3), sector(4)].concat());
-        // A later loss of power takes or keeps it whole: it is not under way any more.
+        // The write is no longer in flight, so a later power loss keeps or reverts the whole sector.
         for seed in 0..100 {
             let mut lost = file.clone();
             lost.lose_power(&mut Rng::new(seed));
@@ -270,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_failed_sync_gave_up_no_later_sync_saves() {
+    fn later_sync_does_not_repair_failed_sync() {
         let mut lost_after_sync = false;
         for seed in 0..50 {
             let mut file = synced();
@@ -285,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_is_one_bit_wherever_it_is_kept() {
+    fn flip_changes_exactly_one_bit() {
         let mut file = synced();
         file.write(512, &sector(8), 5, false);
         file.truncate(2000);

@@ -1,13 +1,13 @@
-//! A simulated disk: directories and files in memory, which outlive the kernels that wrote them.
+//! A simulated disk: in-memory directories and files that outlive the backends that wrote them.
 //!
-//! Promises, all from one seed:
-//! - What was written is seen at once, by every kernel and by the next ones, but it is *durable* only after a sync: of the file for its
-//!   bytes and its size, of the directory for its names. [`SimDisk::lose_power`] keeps what is durable and any part of the rest:
-//!   names as a prefix of what was done, sizes by chance, written sectors each on its own.
-//! - A sync covers what was done before it was asked for, and nothing else surely.
-//! - [`SimDisk::kill`] ends a process: requests under way happened wholly, in part or not at all; what was written before stays.
-//! - [`SimDisk::crash_at`] stops the disk at a request of the test's choice; from there on nothing is answered.
-//! - Faults come as often as [`DiskOptions`] says. A disk without faults keeps every promise of a real one, and no more.
+//! Behavior, all determined by one seed:
+//! - A write is immediately visible to all current and future backends, but is *durable* only after a sync: of the file for its data and
+//!   size, and of the directory for its entries. [`SimDisk::lose_power`] keeps the durable state and a random part of the rest: a prefix of
+//!   the directory changes, the old or new size, and any subset of the written sectors.
+//! - A sync is only guaranteed to cover operations that completed before it was submitted.
+//! - [`SimDisk::kill`] simulates a process kill: in-flight requests take effect fully, partly or not at all, and earlier writes remain.
+//! - [`SimDisk::crash_at`] halts the disk at a chosen request, after which nothing completes.
+//! - [`DiskOptions`] sets the fault rates. A disk without faults gives exactly the guarantees of a real one.
 
 mod directory;
 mod fault;
@@ -26,26 +26,26 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use tree::{Node, Tree};
 
-/// What direct transfers to a simulated file are aligned to.
+/// Direct I/O alignment of simulated files.
 const ALIGN_BYTES: u32 = SECTOR_BYTES as u32;
 
-/// A simulated disk. Clones are the same disk.
+/// A simulated disk. Clones share the same state.
 #[derive(Clone)]
 pub struct SimDisk(Rc<RefCell<Disk>>);
 
-/// See the module's head.
+/// The state behind a [`SimDisk`].
 struct Disk {
     options: DiskOptions,
-    chance: Rng,
+    rng: Rng,
     tree: Tree,
     /// Requests performed so far.
     clock: u64,
-    /// Locked files, each with the core that holds it.
+    /// Locked files, each with the worker that holds the lock.
     locks: BTreeMap<u64, usize>,
-    /// The request at which everything stops.
+    /// The request number at which the disk halts.
     crash_at: Option<u64>,
     crashed: bool,
-    /// What was asked for and will not be answered any more.
+    /// Requests caught by the crash, which never complete.
     halted: Vec<Job>,
 }
 
@@ -56,28 +56,28 @@ pub(super) struct Handle {
     path: PathBuf,
     bytes: u64,
     writable: bool,
-    /// Keeps the file.
+    /// Keeps the file alive.
     _open: Rc<()>,
 }
 
-/// A request on its way to the disk.
+/// A submitted request.
 pub(super) struct Job {
     pub(super) core: usize,
     pub(super) token: u64,
-    /// When it was asked for, in requests performed; set by the disk.
+    /// Logical time of submission (the disk's request count). Set by the disk.
     pub(super) begun: u64,
     pub(super) request: FileRequest,
     pub(super) handle: Option<Handle>,
 }
 
-/// What became of a [`Job`].
+/// The result of a [`Job`].
 pub(super) struct Performed {
     pub(super) token: u64,
-    pub(super) outcome: Result<Answer, FileFailure>,
+    pub(super) outcome: Result<Completion, FileFailure>,
 }
 
-/// As in [`FileDone`], but the disk knows no names of open files.
-pub(super) enum Answer {
+/// Like [`FileDone`], except that an opened file has no `FileId` yet.
+pub(super) enum Completion {
     Opened(Handle),
     Done(FileDone),
 }
@@ -89,11 +89,11 @@ impl Handle {
 }
 
 impl SimDisk {
-    /// An empty disk: a root directory, in which relative paths begin as well.
+    /// Creates a disk with only a root directory. Relative paths also start at the root.
     pub fn new(seed: u64, options: DiskOptions) -> SimDisk {
         SimDisk(Rc::new(RefCell::new(Disk {
             options,
-            chance: Rng::new(seed),
+            rng: Rng::new(seed),
             tree: Tree::new(),
             clock: 0,
             locks: BTreeMap::new(),
@@ -103,7 +103,7 @@ impl SimDisk {
         })))
     }
 
-    /// Another disk with the same contents, durable and not; no file of it is open and none is locked.
+    /// Copies the disk, including unsynced data. The copy has no open or locked files.
     pub fn copy(&self, seed: u64) -> SimDisk {
         let disk = self.0.borrow();
         let copy = SimDisk::new(seed, disk.options.clone());
@@ -112,12 +112,12 @@ impl SimDisk {
         copy
     }
 
-    /// Changes how it behaves from here on.
+    /// Changes the options for subsequent requests.
     pub fn set_options(&self, options: DiskOptions) {
         self.0.borrow_mut().options = options;
     }
 
-    /// How it behaves.
+    /// The current options.
     pub fn options(&self) -> DiskOptions {
         self.0.borrow().options.clone()
     }
@@ -127,25 +127,25 @@ impl SimDisk {
         self.0.borrow().clock
     }
 
-    /// The `count`-th request from now is the last: it happens wholly, in part or not at all, and neither it nor a later one is answered,
-    /// until the test has dropped the kernels and called [`SimDisk::kill`] or [`SimDisk::lose_power`].
+    /// Halts the disk at the `count`-th request from now, which takes effect fully, partly or not at all. Neither it nor any later request
+    /// completes until the test drops the backends and calls [`SimDisk::kill`] or [`SimDisk::lose_power`].
     pub fn crash_at(&self, count: u64) {
-        assert!(count > 0, "the first request from now is number one");
+        assert!(count > 0, "requests are counted from one");
         let disk = &mut *self.0.borrow_mut();
         disk.crash_at = Some(disk.clock + count);
     }
 
-    /// Whether the moment of [`SimDisk::crash_at`] has come.
+    /// Whether the crash point set by [`SimDisk::crash_at`] has been reached.
     pub fn crashed(&self) -> bool {
         self.0.borrow().crashed
     }
 
-    /// The process is gone: call this when all its kernels were dropped. The machine goes on.
+    /// Simulates a process kill, with the machine still running. Drop all of the process's backends first.
     pub fn kill(&self) {
         self.0.borrow_mut().kill();
     }
 
-    /// The machine is gone: call this when all kernels were dropped.
+    /// Simulates a power loss. Drop all backends first.
     pub fn lose_power(&self) {
         self.0.borrow_mut().lose_power();
     }
@@ -155,32 +155,32 @@ impl SimDisk {
         self.0.borrow().tree.files()
     }
 
-    /// What a reader of this file would see.
+    /// The file's visible contents.
     pub fn contents(&self, path: &Path) -> io::Result<Vec<u8>> {
         self.0.borrow_mut().tree.file_at(path).map(|(_, file)| file.read(0, usize::MAX))
     }
 
-    /// Damages a file by one bit.
+    /// Corrupts a file by flipping one bit.
     ///
     /// # Panics
-    /// If the file is not that long.
+    /// If `at` is beyond the end of the file.
     pub fn flip_bit(&self, path: &Path, at: u64, bit: u32) -> io::Result<()> {
         self.0.borrow_mut().tree.file_at(path).map(|(_, file)| file.flip(at as usize, bit))
     }
 
-    /// Damages a file by cutting it, or by zeros at its end.
+    /// Corrupts a file by truncating it or extending it with zeros.
     pub fn resize(&self, path: &Path, bytes: u64) -> io::Result<()> {
         self.0.borrow_mut().tree.file_at(path).map(|(_, file)| file.truncate(bytes as usize))
     }
 
-    /// Notes when a request was asked for; returns how long it takes.
+    /// Records a request's submission time and returns its latency.
     pub(super) fn begin(&self, job: &mut Job) -> u64 {
         let disk = &mut *self.0.borrow_mut();
         job.begun = disk.clock + 1;
         disk.delay_ns()
     }
 
-    /// The request takes effect. `None` once the crash has come.
+    /// Executes a request. Returns `None` once the disk has crashed.
     pub(super) fn perform(&self, job: Job) -> Option<Performed> {
         let disk = &mut *self.0.borrow_mut();
         disk.crashed |= disk.crash_at == Some(disk.clock + 1);
@@ -190,50 +190,50 @@ impl SimDisk {
         }
         let Job { core, token, begun, request, handle } = job;
         let outcome = disk.perform(core, begun, request, handle.as_ref());
-        disk.rot();
+        disk.inject_bit_rot();
         Some(Performed { token, outcome })
     }
 
-    /// The core of these requests died before they were answered.
+    /// Resolves the in-flight requests of a worker that died.
     pub(super) fn abandon(&self, jobs: impl Iterator<Item = Job>) {
         let disk = &mut *self.0.borrow_mut();
         jobs.for_each(|job| disk.abandon(job));
     }
 
-    /// The core died: it holds no lock any more.
+    /// Releases the locks of a worker that died.
     pub(super) fn unlock(&self, core: usize) {
         self.0.borrow_mut().locks.retain(|_, holder| *holder != core);
     }
 }
 
 impl Disk {
-    fn perform(&mut self, core: usize, begun: u64, request: FileRequest, handle: Option<&Handle>) -> Result<Answer, FileFailure> {
+    fn perform(&mut self, core: usize, begun: u64, request: FileRequest, handle: Option<&Handle>) -> Result<Completion, FileFailure> {
         self.clock += 1;
         let now = self.clock;
         let failed = |step, path: &Path| {
             let path = path.to_owned();
             move |cause| FileFailure { step, path: Some(path), cause, buffer: None }
         };
-        let named = || handle.expect("the kernel looked the file up");
+        let target = || handle.expect("the backend resolved the file handle");
         let done = match request {
-            FileRequest::OpenRead { path, .. } => return self.open(&path).map(Answer::Opened).map_err(failed("open", &path)),
-            FileRequest::Create { path, bytes } => return self.create(&path, bytes as usize, now).map(Answer::Opened),
-            FileRequest::Write { at, buffer, sync, .. } => match self.write(named(), at as usize, &buffer, sync) {
+            FileRequest::OpenRead { path, .. } => return self.open(&path).map(Completion::Opened).map_err(failed("open", &path)),
+            FileRequest::Create { path, bytes } => return self.create(&path, bytes as usize, now).map(Completion::Opened),
+            FileRequest::Write { at, buffer, sync, .. } => match self.write(target(), at as usize, &buffer, sync) {
                 Ok(()) => FileDone::Wrote { buffer },
                 Err(failure) => return Err(failure.with_buffer(buffer)),
             },
             FileRequest::Sync { .. } => {
-                self.sync(named(), begun)?;
+                self.sync(target(), begun)?;
                 FileDone::Synced
             }
             FileRequest::Read { at, mut buffer, .. } => {
-                let seen = self.tree.file_mut(named()).read(at as usize, buffer.len());
+                let seen = self.tree.file_mut(target()).read(at as usize, buffer.len());
                 buffer.clear();
                 buffer.extend_from_slice(&seen);
                 FileDone::Read { buffer }
             }
             FileRequest::Truncate { bytes, .. } => {
-                let handle = named();
+                let handle = target();
                 if !handle.writable {
                     return Err(failed("truncate", &handle.path)(io::Error::from_raw_os_error(libc::EINVAL)));
                 }
@@ -267,16 +267,16 @@ impl Disk {
                 FileDone::Locked
             }
         };
-        Ok(Answer::Done(done))
+        Ok(Completion::Done(done))
     }
 
     fn open(&mut self, path: &Path) -> io::Result<Handle> {
         let (node, file) = self.tree.file_at(path)?;
-        Ok(Handle { node, path: path.to_owned(), bytes: file.bytes() as u64, writable: false, _open: file.hold() })
+        Ok(Handle { node, path: path.to_owned(), bytes: file.bytes() as u64, writable: false, _open: file.open_ref() })
     }
 
     fn create(&mut self, path: &Path, bytes: usize, now: u64) -> Result<Handle, FileFailure> {
-        self.room_for(bytes).map_err(|cause| FileFailure::new("allocate space for", path, cause))?;
+        self.check_space(bytes).map_err(|cause| FileFailure::new("allocate space for", path, cause))?;
         let made = self.tree.create(path, bytes, now).and_then(|_| self.open(path));
         made.map(|handle| Handle { writable: true, ..handle }).map_err(|cause| FileFailure::new("create", path, cause))
     }
@@ -287,38 +287,38 @@ impl Disk {
             return Err(failed(libc::EBADF));
         }
         let file_bytes = self.tree.file_mut(handle).bytes();
-        if self.room_for((at + bytes.len()).saturating_sub(file_bytes)).is_err() {
+        if self.check_space((at + bytes.len()).saturating_sub(file_bytes)).is_err() {
             return Err(failed(libc::ENOSPC));
         }
-        if self.chance.one_in(self.options.write_error_one_in) {
+        if self.rng.one_in(self.options.write_error_one_in) {
             self.tear(handle, at, bytes);
             return Err(failed(libc::EIO));
         }
-        let at = self.directed(at, bytes.len(), file_bytes);
+        let at = self.write_offset(at, bytes.len(), file_bytes);
         self.tree.file_mut(handle).write(at, bytes, self.clock, false);
-        // The sync behind a write is asked for when the write is done.
+        // A write's sync is submitted after the write completes.
         if sync { self.sync(handle, self.clock + 1) } else { Ok(()) }
     }
 
-    fn sync(&mut self, handle: &Handle, asked: u64) -> Result<(), FileFailure> {
+    fn sync(&mut self, handle: &Handle, submitted_at: u64) -> Result<(), FileFailure> {
         let file = self.tree.file_mut(handle);
-        if self.chance.one_in(self.options.sync_error_one_in) {
-            file.fail_sync(&mut self.chance);
+        if self.rng.one_in(self.options.sync_error_one_in) {
+            file.fail_sync(&mut self.rng);
             return Err(FileFailure::new("sync", &handle.path, io::Error::from_raw_os_error(libc::EIO)));
         }
         if !self.options.lies {
-            file.sync(asked);
+            file.sync(submitted_at);
         }
         Ok(())
     }
 
-    fn sync_directory(&mut self, path: &Path, asked: u64) -> io::Result<()> {
+    fn sync_directory(&mut self, path: &Path, submitted_at: u64) -> io::Result<()> {
         let directory = self.tree.directory_at(path)?;
-        if self.chance.one_in(self.options.sync_error_one_in) {
+        if self.rng.one_in(self.options.sync_error_one_in) {
             return Err(io::Error::from_raw_os_error(libc::EIO));
         }
         if !self.options.lies {
-            directory.sync(asked);
+            directory.sync(submitted_at);
             self.tree.sweep();
         }
         Ok(())

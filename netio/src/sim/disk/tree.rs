@@ -1,4 +1,4 @@
-//! What is where on a simulated disk: directories and files by number, found by path.
+//! The simulated disk's file tree: numbered directory and file nodes, and path lookup.
 
 use super::Handle;
 use super::directory::Directory;
@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-/// See the module's head. The root is number zero; what nothing leads to any more is swept out.
+/// All nodes of a disk. The root is node zero. [`Tree::sweep`] removes unreachable nodes.
 #[derive(Clone)]
 pub(super) struct Tree {
     pub(super) nodes: BTreeMap<u64, Node>,
-    /// The number of the next node; none is used twice.
+    /// The next node number. Numbers are never reused.
     next: u64,
 }
 
@@ -41,7 +41,7 @@ impl Tree {
     pub(super) fn file_mut(&mut self, handle: &Handle) -> &mut File {
         match self.nodes.get_mut(&handle.node) {
             Some(Node::File(file)) => file,
-            _ => unreachable!("an open file is a file, and stays while it is open"),
+            _ => unreachable!("an open handle keeps its file node alive"),
         }
     }
 
@@ -49,18 +49,18 @@ impl Tree {
         self.nodes.values_mut().filter_map(|node| if let Node::File(file) = node { Some(file) } else { None })
     }
 
-    /// The sizes of all files.
+    /// Total size of all files.
     pub(super) fn used_bytes(&self) -> u64 {
         self.nodes.values().map(|node| if let Node::File(file) = node { file.bytes() as u64 } else { 0 }).sum()
     }
 
-    /// Every file that has a name.
+    /// Every file that has a directory entry.
     pub(super) fn files(&self) -> Vec<(PathBuf, u64)> {
         let mut found = Vec::new();
-        let mut waiting = vec![(PathBuf::from("/"), ROOT)];
-        while let Some((path, node)) = waiting.pop() {
+        let mut stack = vec![(PathBuf::from("/"), ROOT)];
+        while let Some((path, node)) = stack.pop() {
             match &self.nodes[&node] {
-                Node::Directory(directory) => waiting.extend(directory.names().iter().map(|(name, node)| (path.join(name), *node))),
+                Node::Directory(directory) => stack.extend(directory.names().iter().map(|(name, node)| (path.join(name), *node))),
                 Node::File(file) => found.push((path, file.bytes() as u64)),
             }
         }
@@ -81,7 +81,7 @@ impl Tree {
         Ok(node)
     }
 
-    /// The file of this name.
+    /// The file at this path.
     pub(super) fn file_at(&mut self, path: &Path) -> io::Result<(u64, &mut File)> {
         let node = self.find(path)?;
         match self.nodes.get_mut(&node) {
@@ -98,15 +98,15 @@ impl Tree {
         }
     }
 
-    /// The directory that holds, or would hold, this path's last name.
-    fn place<'p>(&mut self, path: &'p Path) -> io::Result<(&mut Directory, &'p str)> {
+    /// Splits a path into its parent directory and file name.
+    fn parent_and_name<'p>(&mut self, path: &'p Path) -> io::Result<(&mut Directory, &'p str)> {
         let name = path.file_name().and_then(|name| name.to_str()).ok_or(io::ErrorKind::InvalidInput)?;
         Ok((self.directory_at(path.parent().unwrap_or(Path::new("")))?, name))
     }
 
     pub(super) fn create(&mut self, path: &Path, bytes: usize, now: u64) -> io::Result<u64> {
         let number = self.next;
-        let (directory, name) = self.place(path)?;
+        let (directory, name) = self.parent_and_name(path)?;
         if directory.names().contains_key(name) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
@@ -118,10 +118,10 @@ impl Tree {
 
     pub(super) fn make_directory(&mut self, path: &Path, now: u64) -> io::Result<()> {
         let number = self.next;
-        let (directory, name) = self.place(path)?;
-        if let Some(there) = directory.names().get(name) {
-            let there = *there;
-            return if matches!(self.nodes[&there], Node::Directory(_)) { Ok(()) } else { Err(io::ErrorKind::AlreadyExists.into()) };
+        let (directory, name) = self.parent_and_name(path)?;
+        if let Some(existing) = directory.names().get(name) {
+            let existing = *existing;
+            return if matches!(self.nodes[&existing], Node::Directory(_)) { Ok(()) } else { Err(io::ErrorKind::AlreadyExists.into()) };
         }
         directory.put(name, number, now);
         self.next += 1;
@@ -129,10 +129,10 @@ impl Tree {
         Ok(())
     }
 
-    /// Both names are in one directory, as the kernel has asserted.
+    /// The backend has asserted that both paths are in the same directory.
     pub(super) fn rename(&mut self, from: &Path, to: &Path, now: u64) -> io::Result<()> {
         self.find(from)?;
-        let (directory, from) = self.place(from)?;
+        let (directory, from) = self.parent_and_name(from)?;
         let to = to.file_name().and_then(|name| name.to_str()).ok_or(io::ErrorKind::InvalidInput)?;
         directory.rename(from, to, now);
         Ok(())
@@ -143,7 +143,7 @@ impl Tree {
         if matches!(&self.nodes[&node], Node::Directory(directory) if !directory.names().is_empty()) {
             return Err(io::ErrorKind::DirectoryNotEmpty.into());
         }
-        let (directory, name) = self.place(path)?;
+        let (directory, name) = self.parent_and_name(path)?;
         directory.remove(name, now);
         Ok(())
     }
@@ -157,13 +157,13 @@ impl Tree {
         Ok(listed.collect())
     }
 
-    /// Forgets what no name leads to, now or after a loss of power, and nobody has open.
+    /// Removes nodes that are not open and are unreachable, both now and after a power loss.
     pub(super) fn sweep(&mut self) {
         let mut reached = BTreeSet::from([ROOT]);
-        let mut waiting = vec![ROOT];
-        while let Some(number) = waiting.pop() {
+        let mut stack = vec![ROOT];
+        while let Some(number) = stack.pop() {
             if let Node::Directory(directory) = &self.nodes[&number] {
-                waiting.extend(directory.nodes().filter(|node| self.nodes.contains_key(node) && reached.insert(*node)));
+                stack.extend(directory.nodes().filter(|node| self.nodes.contains_key(node) && reached.insert(*node)));
             }
         }
         self.nodes.retain(|number, node| reached.contains(number) || matches!(node, Node::File(file) if file.is_open()));
