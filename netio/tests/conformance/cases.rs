@@ -1,6 +1,6 @@
-//! The cases. Each takes a world, opens a kernel in it, and states one promise of the trait.
+//! Network test cases. Each opens a backend in a test environment and checks one guarantee of the trait.
 
-use crate::world::{Seen, World, one_connection, pattern, read_exactly, send_all, take, turn_until};
+use crate::world::{ReadResult, World, one_connection, pattern, read_exactly, send_all, take, turn_until};
 use netio::{ConnId, Event, Kernel, Listen, Options, Sent, Wait, Wake};
 use std::collections::HashMap;
 
@@ -14,25 +14,25 @@ pub(crate) fn echoes_in_order<W: World>(mut world: W) {
             Some(Event::Received { conn: from, buffer }) => {
                 assert_eq!(from, conn);
                 let bytes = take(kernel, buffer);
-                // The client reads all the time, so a socket that is full now has room in a moment.
+                // The client reads continuously, so a full socket drains quickly.
                 let mut from = 0;
                 while from < bytes.len() {
                     match kernel.send(conn, &bytes[from..]) {
                         Sent::All => from = bytes.len(),
                         Sent::Part { taken_bytes } => from += taken_bytes,
-                        Sent::Gone => panic!("the client is there"),
+                        Sent::Gone => panic!("the client is still connected"),
                     }
-                    if let Seen::Bytes(more) = world.read(&mut client) {
+                    if let ReadResult::Bytes(more) = world.read(&mut client) {
                         echoed.extend(more);
                     }
-                    world.pass();
+                    world.advance_time();
                 }
             }
             Some(other) => panic!("unexpected {other:?}"),
             None => {
                 let end = sent.len().min(written + 7_001);
                 written += world.write(&mut client, &sent[written..end]);
-                if let Seen::Bytes(more) = world.read(&mut client) {
+                if let ReadResult::Bytes(more) = world.read(&mut client) {
                     echoed.extend(more);
                 }
             }
@@ -43,7 +43,7 @@ pub(crate) fn echoes_in_order<W: World>(mut world: W) {
     assert_eq!(kernel.local_addr(conn).is_some(), kernel.peer_addr(conn).is_some());
 }
 
-/// Sends until the socket is full and hands over the rest of a large reply.
+/// Sends a large reply until the socket is full, then passes the remainder to `send_rest`.
 fn flood<K: Kernel>(kernel: &mut K, conn: ConnId, reply: Vec<u8>) {
     let mut from = 0;
     loop {
@@ -51,7 +51,7 @@ fn flood<K: Kernel>(kernel: &mut K, conn: ConnId, reply: Vec<u8>) {
             Sent::Part { taken_bytes } => from += taken_bytes,
             other => panic!("a reply of {} bytes must fill any socket, not {other:?}", reply.len()),
         }
-        // A part may have ended at a moment's full queue; nothing taken means full.
+        // A partial send may be transient. The socket is full only when it accepts nothing.
         if matches!(kernel.send(conn, &reply[from..from + 1]), Sent::Part { taken_bytes: 0 }) {
             return kernel.send_rest(conn, reply, from);
         }
@@ -59,26 +59,26 @@ fn flood<K: Kernel>(kernel: &mut K, conn: ConnId, reply: Vec<u8>) {
     }
 }
 
-pub(crate) fn big_rests_leave_whole<W: World>(mut world: W) {
+pub(crate) fn large_pending_send_arrives_intact<W: World>(mut world: W) {
     let mut kernel = world.open(Options::default());
     let (mut client, conn, _) = one_connection(&mut world, &mut kernel);
     let reply = pattern(W::FLOOD_BYTES);
     let memory_before = kernel.memory_bytes();
     flood(&mut kernel, conn, reply.clone());
-    assert!(kernel.memory_bytes() >= memory_before + reply.len(), "rests are counted");
+    assert!(kernel.memory_bytes() >= memory_before + reply.len(), "pending sends count as memory");
     let (mut seen, mut returned) = (Vec::new(), false);
-    turn_until(&mut world, &mut kernel, "the rest leaves", |world, kernel, event| {
+    turn_until(&mut world, &mut kernel, "the pending send completes", |world, kernel, event| {
         match event {
             Some(Event::SentRest { conn: to, bytes, result }) => {
                 assert_eq!((to, result), (conn, Ok(())));
                 assert_eq!(bytes.capacity(), reply.capacity());
-                assert!(kernel.memory_bytes() < memory_before + reply.len() / 2, "counted no longer");
+                assert!(kernel.memory_bytes() < memory_before + reply.len() / 2, "the returned buffer is no longer counted");
                 returned = true;
             }
             Some(other) => panic!("unexpected {other:?}"),
             None => {
                 for _ in 0..16 {
-                    if let Seen::Bytes(more) = world.read(&mut client) {
+                    if let ReadResult::Bytes(more) = world.read(&mut client) {
                         seen.extend(more);
                     }
                 }
@@ -86,22 +86,24 @@ pub(crate) fn big_rests_leave_whole<W: World>(mut world: W) {
         }
         returned && seen.len() >= reply.len()
     });
-    assert!(seen == reply, "the bytes are not those that were sent");
-    // Free for the next direct send.
+    assert!(seen == reply, "the received bytes differ from those sent");
+    // Direct sends work again.
     send_all(&mut kernel, conn, b"next");
     assert_eq!(read_exactly(&mut world, &mut kernel, &mut client, 4), b"next");
-    // A rest of nothing is complete at once.
+    // An empty send completes immediately.
     kernel.send_rest(conn, Vec::with_capacity(8), 0);
-    turn_until(&mut world, &mut kernel, "the empty rest", |_, _, event| matches!(event, Some(Event::SentRest { result: Ok(()), .. })));
+    turn_until(&mut world, &mut kernel, "the empty send completes", |_, _, event| {
+        matches!(event, Some(Event::SentRest { result: Ok(()), .. }))
+    });
 }
 
-pub(crate) fn paused_connections_push_back<W: World>(mut world: W) {
+pub(crate) fn paused_connections_apply_backpressure<W: World>(mut world: W) {
     let mut kernel = world.open(Options::default());
     let (mut client, conn, _) = one_connection(&mut world, &mut kernel);
     kernel.pause_receive(conn);
     let sent = pattern(W::FLOOD_BYTES);
     let (mut written, mut received, mut stalled) = (0, Vec::new(), 0);
-    turn_until(&mut world, &mut kernel, "the peer feels it", |world, kernel, event| {
+    turn_until(&mut world, &mut kernel, "the client stalls", |world, kernel, event| {
         match event {
             Some(Event::Received { buffer, .. }) => received.extend(take(kernel, buffer)),
             Some(other) => panic!("unexpected {other:?}"),
@@ -113,11 +115,11 @@ pub(crate) fn paused_connections_push_back<W: World>(mut world: W) {
         }
         stalled > 20
     });
-    assert!(written < sent.len(), "a paused connection took everything");
+    assert!(written < sent.len(), "a paused connection accepted all the data");
     let received_paused = received.len();
     assert!(received_paused < sent.len() / 2);
     kernel.resume_receive(conn);
-    turn_until(&mut world, &mut kernel, "all arrives", |world, kernel, event| {
+    turn_until(&mut world, &mut kernel, "all data arrives", |world, kernel, event| {
         match event {
             Some(Event::Received { buffer, .. }) => received.extend(take(kernel, buffer)),
             Some(other) => panic!("unexpected {other:?}"),
@@ -129,8 +131,8 @@ pub(crate) fn paused_connections_push_back<W: World>(mut world: W) {
         }
         received.len() == sent.len()
     });
-    assert!(received == sent, "the bytes are not those that were sent");
-    // Back and forth within one turn leaves it receiving.
+    assert!(received == sent, "the received bytes differ from those sent");
+    // Toggling within one iteration leaves receiving enabled.
     kernel.pause_receive(conn);
     kernel.resume_receive(conn);
     kernel.pause_receive(conn);
@@ -145,7 +147,7 @@ pub(crate) fn paused_connections_push_back<W: World>(mut world: W) {
     });
 }
 
-pub(crate) fn close_returns_the_rest<W: World>(mut world: W) {
+pub(crate) fn close_returns_the_pending_buffer<W: World>(mut world: W) {
     let mut kernel = world.open(Options::default());
     let (mut client, conn, _) = one_connection(&mut world, &mut kernel);
     let memory_before = kernel.memory_bytes();
@@ -154,7 +156,7 @@ pub(crate) fn close_returns_the_rest<W: World>(mut world: W) {
     kernel.turn(Wait::Poll, &mut events).unwrap();
     assert!(events.is_empty(), "unexpected {events:?}");
     kernel.close(conn);
-    turn_until(&mut world, &mut kernel, "the rest comes back", |_, _, event| match event {
+    turn_until(&mut world, &mut kernel, "the buffer is returned", |_, _, event| match event {
         Some(Event::SentRest { conn: of, bytes, result }) => {
             assert_eq!(of, conn);
             assert!(bytes.capacity() >= W::FLOOD_BYTES);
@@ -164,31 +166,31 @@ pub(crate) fn close_returns_the_rest<W: World>(mut world: W) {
         Some(other) => panic!("unexpected {other:?}"),
         None => false,
     });
-    assert!(kernel.memory_bytes() < memory_before + 4096, "the rest is counted no longer");
-    // What the socket had taken still arrives, then the end.
+    assert!(kernel.memory_bytes() < memory_before + 4096, "the returned buffer is no longer counted");
+    // Data that the socket already accepted still arrives, followed by EOF.
     let mut seen = 0;
     turn_until(&mut world, &mut kernel, "the client sees the end", |world, _, event| {
         assert!(event.is_none(), "unexpected {event:?}");
         loop {
             match world.read(&mut client) {
-                Seen::Bytes(more) => seen += more.len(),
-                Seen::Nothing => return false,
-                Seen::End => return true,
+                ReadResult::Bytes(more) => seen += more.len(),
+                ReadResult::Nothing => return false,
+                ReadResult::End => return true,
             }
         }
     });
     assert!(seen < W::FLOOD_BYTES);
-    // A rest for a dead name comes straight back.
+    // A send on a stale ID returns its buffer immediately.
     kernel.send_rest(conn, vec![1, 2, 3], 1);
     turn_until(
         &mut world,
         &mut kernel,
-        "the late rest",
+        "the late buffer is returned",
         |_, _, event| matches!(event, Some(Event::SentRest { bytes, result: Err(_), .. }) if bytes.capacity() >= 3),
     );
 }
 
-pub(crate) fn close_ends_the_peer_and_the_name<W: World>(mut world: W) {
+pub(crate) fn close_disconnects_peer_and_invalidates_id<W: World>(mut world: W) {
     let mut kernel = world.open(Options::default());
     let (mut client, conn, listener) = one_connection(&mut world, &mut kernel);
     send_all(&mut kernel, conn, b"bye");
@@ -203,14 +205,14 @@ pub(crate) fn close_ends_the_peer_and_the_name<W: World>(mut world: W) {
     turn_until(&mut world, &mut kernel, "the client sees the end", |world, _, event| {
         assert!(event.is_none(), "unexpected {event:?}");
         match world.read(&mut client) {
-            Seen::Bytes(more) => seen.extend(more),
-            Seen::Nothing => {}
-            Seen::End => return true,
+            ReadResult::Bytes(more) => seen.extend(more),
+            ReadResult::Nothing => {}
+            ReadResult::End => return true,
         }
         false
     });
     assert_eq!(seen, b"bye");
-    // The index may be used again, the name is not.
+    // The index may be reused, but the ID is not.
     let to = kernel.listener_addr(listener).unwrap();
     let _second = world.connect(to);
     turn_until(&mut world, &mut kernel, "accept again", |_, _, event| match event {
@@ -224,11 +226,11 @@ pub(crate) fn close_ends_the_peer_and_the_name<W: World>(mut world: W) {
     assert_eq!(kernel.send(conn, b"late"), Sent::Gone);
 }
 
-pub(crate) fn half_closed_peers_get_their_answer<W: World>(mut world: W) {
+pub(crate) fn half_closed_peers_get_their_reply<W: World>(mut world: W) {
     let mut kernel = world.open(Options::default());
     let (mut client, conn, _) = one_connection(&mut world, &mut kernel);
     assert_eq!(world.write(&mut client, b"last words"), 10);
-    world.finish(&mut client);
+    world.shutdown_write(&mut client);
     let (mut received, mut ends) = (Vec::new(), 0);
     turn_until(&mut world, &mut kernel, "the end arrives", |_, kernel, event| {
         match event {
@@ -247,20 +249,20 @@ pub(crate) fn half_closed_peers_get_their_answer<W: World>(mut world: W) {
     });
     assert_eq!(received, b"last words");
     send_all(&mut kernel, conn, b"answer");
-    // The end is told once, whatever the core asks for afterwards.
+    // `Ended` is reported once, even if the worker resumes receiving.
     kernel.resume_receive(conn);
     assert_eq!(read_exactly(&mut world, &mut kernel, &mut client, 6), b"answer");
     kernel.close(conn);
     turn_until(&mut world, &mut kernel, "closed", |world, _, event| {
         assert!(event.is_none(), "unexpected {event:?}");
-        world.read(&mut client) == Seen::End
+        world.read(&mut client) == ReadResult::End
     });
 }
 
 pub(crate) fn many_connections<W: World>(mut world: W) {
     const CLIENTS: usize = 200;
     let mut kernel = world.open(Options {
-        // Fewer buffers than connections that speak at once.
+        // Fewer buffers than concurrently sending connections.
         receive_buffers: 16,
         receive_buffer_bytes: 4096,
         ..Options::default()
@@ -271,42 +273,42 @@ pub(crate) fn many_connections<W: World>(mut world: W) {
     // Three generations over the same slots.
     for round in 0..3 {
         let mut clients: Vec<_> = (0..CLIENTS).map(|_| world.connect(to)).collect();
-        let mut said: HashMap<ConnId, Vec<u8>> = HashMap::new();
-        let mut answers = vec![Vec::new(); CLIENTS];
+        let mut requests: HashMap<ConnId, Vec<u8>> = HashMap::new();
+        let mut replies = vec![Vec::new(); CLIENTS];
         let mut written = vec![0; CLIENTS];
-        let word = |client: usize| format!("client {client} in round {round};").into_bytes();
-        turn_until(&mut world, &mut kernel, "everybody is answered", |world, kernel, event| {
+        let message = |client: usize| format!("client {client} in round {round};").into_bytes();
+        turn_until(&mut world, &mut kernel, "every client gets its reply", |world, kernel, event| {
             match event {
-                Some(Event::Accepted { conn, .. }) => assert!(said.insert(conn, Vec::new()).is_none()),
+                Some(Event::Accepted { conn, .. }) => assert!(requests.insert(conn, Vec::new()).is_none()),
                 Some(Event::Received { conn, buffer }) => {
                     let bytes = take(kernel, buffer);
                     send_all(kernel, conn, &bytes);
-                    said.get_mut(&conn).expect("accepted before it spoke").extend(bytes);
+                    requests.get_mut(&conn).expect("Accepted precedes Received").extend(bytes);
                 }
                 Some(other) => panic!("unexpected {other:?}"),
                 None => {
                     for (at, client) in clients.iter_mut().enumerate() {
-                        let word = word(at);
-                        if written[at] < word.len() {
-                            written[at] += world.write(client, &word[written[at]..]);
+                        let message = message(at);
+                        if written[at] < message.len() {
+                            written[at] += world.write(client, &message[written[at]..]);
                         }
-                        if let Seen::Bytes(more) = world.read(client) {
-                            answers[at].extend(more);
+                        if let ReadResult::Bytes(more) = world.read(client) {
+                            replies[at].extend(more);
                         }
                     }
                 }
             }
-            answers.iter().enumerate().all(|(at, answer)| answer.len() == word(at).len())
+            replies.iter().enumerate().all(|(at, reply)| reply.len() == message(at).len())
         });
-        for (at, answer) in answers.iter().enumerate() {
-            assert_eq!(*answer, word(at));
+        for (at, reply) in replies.iter().enumerate() {
+            assert_eq!(*reply, message(at));
         }
-        assert_eq!(said.len(), CLIENTS);
-        let indices: Vec<u32> = said.keys().map(|conn| conn.index).collect();
+        assert_eq!(requests.len(), CLIENTS);
+        let indices: Vec<u32> = requests.keys().map(|conn| conn.index).collect();
         assert!(indices.iter().all(|index| (*index as usize) < 2 * CLIENTS), "indices stay dense");
-        clients.drain(..).for_each(|client| world.vanish(client));
+        clients.drain(..).for_each(|client| world.disconnect(client));
         let mut ended = 0;
-        turn_until(&mut world, &mut kernel, "everybody left", |_, kernel, event| {
+        turn_until(&mut world, &mut kernel, "every connection ends", |_, kernel, event| {
             if let Some(Event::Ended { conn, .. }) = event {
                 kernel.close(conn);
                 ended += 1;
@@ -345,12 +347,12 @@ pub(crate) fn empty_pool_stops_receiving_until_release<W: World>(mut world: W) {
         }
         held.len() == usize::from(BUFFERS) && quiet > 20
     });
-    // From here on every buffer comes back at once, and everything arrives, in order.
+    // From here on, buffers are released immediately, and all data arrives in order.
     let mut received: HashMap<ConnId, Vec<u8>> = HashMap::new();
     for (conn, buffer) in held {
         received.entry(conn).or_default().extend(take(&mut kernel, buffer));
     }
-    turn_until(&mut world, &mut kernel, "all arrives", |world, kernel, event| {
+    turn_until(&mut world, &mut kernel, "all data arrives", |world, kernel, event| {
         match event {
             Some(Event::Received { conn, buffer }) => received.entry(conn).or_default().extend(take(kernel, buffer)),
             Some(Event::Accepted { .. }) => {}
@@ -388,7 +390,7 @@ pub(crate) fn wakes_arrive<W: World>(mut world: W) {
             scope.spawn(|| waker.wake());
         });
         wait_for_wake(&mut world, &mut sleeper);
-        // From another core; it leaves with that core's next turn.
+        // From another worker. The wakeup is submitted in that worker's next iteration.
         other.wake(&waker);
         other.turn(Wait::Poll, &mut Vec::new()).unwrap();
         wait_for_wake(&mut world, &mut sleeper);
@@ -396,7 +398,7 @@ pub(crate) fn wakes_arrive<W: World>(mut world: W) {
         sleeper.wake(&waker);
         wait_for_wake(&mut world, &mut sleeper);
     }
-    // Many at once are at least one, and not endless, even more than any queue between the two holds.
+    // A burst larger than any queue between the two yields at least one event, and finitely many.
     for _ in 0..10_000 {
         waker.wake();
     }
@@ -408,32 +410,32 @@ pub(crate) fn wakes_arrive<W: World>(mut world: W) {
     other.turn(Wait::Poll, &mut events).unwrap();
     assert!(events.is_empty(), "unexpected {events:?}");
     wait_for_wake(&mut world, &mut sleeper);
-    let mut quiet_turns = 0;
-    for _ in 0..crate::world::TURNS_MAX {
+    let mut quiet_iterations = 0;
+    for _ in 0..crate::world::ITERATIONS_MAX {
         sleeper.turn(Wait::Poll, &mut events).unwrap();
-        quiet_turns = if events.is_empty() { quiet_turns + 1 } else { 0 };
+        quiet_iterations = if events.is_empty() { quiet_iterations + 1 } else { 0 };
         events.clear();
-        if quiet_turns > 10 {
+        if quiet_iterations > 10 {
             break;
         }
-        world.pass();
+        world.advance_time();
     }
-    assert!(quiet_turns > 10, "still ringing");
-    // A core that is gone is woken in vain, harmlessly.
+    assert!(quiet_iterations > 10, "wakeups did not stop");
+    // Waking a dropped backend is harmless.
     drop(sleeper);
     waker.wake();
     other.wake(&waker);
     other.turn(Wait::Poll, &mut Vec::new()).unwrap();
 }
 
-pub(crate) fn peers_that_vanish_are_ended_or_gone<W: World>(mut world: W) {
+pub(crate) fn peer_disconnect_ends_connection_and_fails_sends<W: World>(mut world: W) {
     let mut kernel = world.open(Options::default());
     let (client, conn, listener) = one_connection(&mut world, &mut kernel);
-    // It leaves while a rest is under way and unread bytes lie in its socket: a reset.
+    // The client closes with unread data while a send is pending, which resets the connection.
     flood(&mut kernel, conn, pattern(W::FLOOD_BYTES));
-    world.vanish(client);
+    world.disconnect(client);
     let (mut returned, mut ended) = (None, false);
-    turn_until(&mut world, &mut kernel, "rest and end", |_, _, event| {
+    turn_until(&mut world, &mut kernel, "SentRest and Ended", |_, _, event| {
         match event {
             Some(Event::SentRest { result, .. }) => returned = Some(result),
             Some(Event::Ended { .. }) => ended = true,
@@ -448,7 +450,7 @@ pub(crate) fn peers_that_vanish_are_ended_or_gone<W: World>(mut world: W) {
         kernel.send(conn, b"anyone?") == Sent::Gone
     });
     kernel.close(conn);
-    // A paused connection whose peer vanished must not make turns busy, and is ended when resumed.
+    // A paused connection whose peer disconnected must not cause a busy loop, and ends when resumed.
     let to = kernel.listener_addr(listener).unwrap();
     let client = world.connect(to);
     let mut paused = None;
@@ -463,15 +465,15 @@ pub(crate) fn peers_that_vanish_are_ended_or_gone<W: World>(mut world: W) {
     let mut events = Vec::new();
     for _ in 0..3 {
         kernel.turn(Wait::Poll, &mut events).unwrap();
-        world.pass();
+        world.advance_time();
     }
     send_all(&mut kernel, paused, &[0; 10_000]);
-    world.vanish(client);
+    world.disconnect(client);
     for _ in 0..20 {
         kernel.turn(Wait::Poll, &mut events).unwrap();
-        world.pass();
+        world.advance_time();
     }
-    assert!(events.len() <= 1, "told again and again: {events:?}");
+    assert!(events.len() <= 1, "repeated events: {events:?}");
     let mut ended = events.iter().any(|event| matches!(event, Event::Ended { .. }));
     kernel.resume_receive(paused);
     turn_until(&mut world, &mut kernel, "ended when resumed", |_, _, event| {
@@ -490,12 +492,12 @@ pub(crate) fn stops_listening_and_keeps_connections<W: World>(mut world: W) {
     let mut events = Vec::new();
     for _ in 0..5 {
         kernel.turn(Wait::Poll, &mut events).unwrap();
-        world.pass();
+        world.advance_time();
     }
     assert!(events.is_empty(), "unexpected {events:?}");
     send_all(&mut kernel, conn, b"still here");
     assert_eq!(read_exactly(&mut world, &mut kernel, &mut client, 10), b"still here");
-    // The port is free again, for this kernel and for others.
+    // The port is free again, for this backend and others.
     let mut other = world.open(Options::default());
     let listener = other.listen(&Listen::Tcp(at)).unwrap();
     assert_eq!(other.listener_addr(listener), Some(at));
@@ -503,7 +505,7 @@ pub(crate) fn stops_listening_and_keeps_connections<W: World>(mut world: W) {
     turn_until(&mut world, &mut other, "accepted by the other", |_, _, event| matches!(event, Some(Event::Accepted { .. })));
 }
 
-pub(crate) fn events_of_a_turn_are_bounded<W: World>(mut world: W) {
+pub(crate) fn events_per_iteration_are_bounded<W: World>(mut world: W) {
     let mut kernel = world.open(Options { events_per_turn_max: 8, ..Options::default() });
     let at = world.address();
     let listener = kernel.listen(&Listen::Tcp(at)).unwrap();
@@ -512,22 +514,22 @@ pub(crate) fn events_of_a_turn_are_bounded<W: World>(mut world: W) {
     for client in &mut clients {
         assert_eq!(world.write(client, b"hello"), 5);
     }
-    let (mut accepted, mut heard) = (0, HashMap::new());
+    let (mut accepted, mut received_bytes) = (0, HashMap::new());
     let mut events = Vec::new();
-    for _ in 0..crate::world::TURNS_MAX {
+    for _ in 0..crate::world::ITERATIONS_MAX {
         kernel.turn(Wait::AtMost(std::time::Duration::from_millis(2)), &mut events).unwrap();
-        assert!(events.len() <= 8, "{} events in one turn", events.len());
+        assert!(events.len() <= 8, "{} events in one iteration", events.len());
         for event in events.drain(..) {
             match event {
                 Event::Accepted { .. } => accepted += 1,
-                Event::Received { conn, buffer } => *heard.entry(conn).or_insert(0) += take(&mut kernel, buffer).len(),
+                Event::Received { conn, buffer } => *received_bytes.entry(conn).or_insert(0) += take(&mut kernel, buffer).len(),
                 other => panic!("unexpected {other:?}"),
             }
         }
-        if accepted == 40 && heard.len() == 40 && heard.values().all(|bytes| *bytes == 5) {
+        if accepted == 40 && received_bytes.len() == 40 && received_bytes.values().all(|bytes| *bytes == 5) {
             return;
         }
-        world.pass();
+        world.advance_time();
     }
-    panic!("stuck: {accepted} accepted, {} heard", heard.len());
+    panic!("stuck: {accepted} accepted, {} received from", received_bytes.len());
 }

@@ -1,6 +1,6 @@
-//! Worlds on the real machine: loopback TCP, non-blocking clients.
+//! Test environments on the real OS: loopback TCP with non-blocking clients.
 
-use crate::world::{Seen, World};
+use crate::world::{ReadResult, World};
 use netio::options::Without;
 use netio::{Epoll, Kernel, Options, Uring};
 use std::fs;
@@ -23,20 +23,20 @@ impl<K> Machine<K> {
 impl<K> Drop for Machine<K> {
     fn drop(&mut self) {
         for directory in &self.directories {
-            // What is left behind is in the build's own scratch directory.
+            // Leftovers are harmless, because they are in the build's scratch directory.
             let _ = fs::remove_dir_all(directory);
         }
     }
 }
 
-/// Tells the directories of one process apart.
+/// Makes directory names unique within the process.
 static DIRECTORIES: AtomicUsize = AtomicUsize::new(0);
 
 pub(crate) fn uring() -> Machine<Uring> {
     Machine::new(|options| Uring::open(options).expect("this machine allows io_uring"))
 }
 
-/// As on the oldest kernels we run on.
+/// io_uring without optional features, as on the oldest supported kernels.
 pub(crate) fn uring_plain() -> Machine<Uring> {
     Machine::new(|mut options| {
         options.without =
@@ -76,29 +76,29 @@ impl<K: Kernel> World for Machine<K> {
         }
     }
 
-    fn read(&mut self, client: &mut TcpStream) -> Seen {
+    fn read(&mut self, client: &mut TcpStream) -> ReadResult {
         let mut bytes = vec![0; 64 * 1024];
         match client.read(&mut bytes) {
-            Ok(0) => Seen::End,
+            Ok(0) => ReadResult::End,
             Ok(count) => {
                 bytes.truncate(count);
-                Seen::Bytes(bytes)
+                ReadResult::Bytes(bytes)
             }
-            Err(e) if e.kind() == io::ErrorKind::WouldBlock => Seen::Nothing,
-            Err(_) => Seen::End,
+            Err(e) if e.kind() == io::ErrorKind::WouldBlock => ReadResult::Nothing,
+            Err(_) => ReadResult::End,
         }
     }
 
-    fn finish(&mut self, client: &mut TcpStream) {
+    fn shutdown_write(&mut self, client: &mut TcpStream) {
         client.shutdown(Shutdown::Write).unwrap();
     }
 
-    fn vanish(&mut self, client: TcpStream) {
+    fn disconnect(&mut self, client: TcpStream) {
         drop(client);
     }
 
     fn directory(&mut self) -> PathBuf {
-        // Beside the build, because a temporary directory may be a file system without direct transfers.
+        // Use the build directory, because the system's temporary directory may not support direct I/O.
         let name = format!("files-{}-{}", std::process::id(), DIRECTORIES.fetch_add(1, Ordering::Relaxed));
         let directory = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
         fs::create_dir(&directory).unwrap();
@@ -106,5 +106,5 @@ impl<K: Kernel> World for Machine<K> {
         directory
     }
 
-    fn pass(&mut self) {}
+    fn advance_time(&mut self) {}
 }

@@ -1,7 +1,7 @@
-//! The promises of `netio::Kernel`, asked of every backend with the same words.
+//! Conformance tests that run the same `netio::Kernel` cases against every backend.
 //!
-//! Cases are written once against [`world::World`]: a kernel, and clients that talk to it. Waiting is
-//! always a bounded number of turns, never a sleep.
+//! Each case is written once against [`world::World`], which provides a backend and its clients. Tests wait for a bounded number of
+//! iterations and never sleep.
 
 mod cases;
 mod disk;
@@ -21,24 +21,24 @@ macro_rules! suite {
                 cases::echoes_in_order($world);
             }
             #[test]
-            fn big_rests_leave_whole() {
-                cases::big_rests_leave_whole($world);
+            fn large_pending_send_arrives_intact() {
+                cases::large_pending_send_arrives_intact($world);
             }
             #[test]
-            fn paused_connections_push_back() {
-                cases::paused_connections_push_back($world);
+            fn paused_connections_apply_backpressure() {
+                cases::paused_connections_apply_backpressure($world);
             }
             #[test]
-            fn close_returns_the_rest() {
-                cases::close_returns_the_rest($world);
+            fn close_returns_the_pending_buffer() {
+                cases::close_returns_the_pending_buffer($world);
             }
             #[test]
-            fn close_ends_the_peer_and_the_name() {
-                cases::close_ends_the_peer_and_the_name($world);
+            fn close_disconnects_peer_and_invalidates_id() {
+                cases::close_disconnects_peer_and_invalidates_id($world);
             }
             #[test]
-            fn half_closed_peers_get_their_answer() {
-                cases::half_closed_peers_get_their_answer($world);
+            fn half_closed_peers_get_their_reply() {
+                cases::half_closed_peers_get_their_reply($world);
             }
             #[test]
             fn many_connections() {
@@ -53,44 +53,44 @@ macro_rules! suite {
                 cases::wakes_arrive($world);
             }
             #[test]
-            fn peers_that_vanish_are_ended_or_gone() {
-                cases::peers_that_vanish_are_ended_or_gone($world);
+            fn peer_disconnect_ends_connection_and_fails_sends() {
+                cases::peer_disconnect_ends_connection_and_fails_sends($world);
             }
             #[test]
             fn stops_listening_and_keeps_connections() {
                 cases::stops_listening_and_keeps_connections($world);
             }
             #[test]
-            fn events_of_a_turn_are_bounded() {
-                cases::events_of_a_turn_are_bounded($world);
+            fn events_per_iteration_are_bounded() {
+                cases::events_per_iteration_are_bounded($world);
             }
             #[test]
-            fn what_is_written_is_read_back() {
-                files::what_is_written_is_read_back($world);
+            fn written_data_is_read_back() {
+                files::written_data_is_read_back($world);
             }
             #[test]
-            fn a_file_is_made_once_and_found_again() {
-                files::a_file_is_made_once_and_found_again($world);
+            fn create_is_exclusive_and_file_persists() {
+                files::create_is_exclusive_and_file_persists($world);
             }
             #[test]
-            fn names_move_and_go() {
-                files::names_move_and_go($world);
+            fn mkdir_list_rename_and_unlink() {
+                files::mkdir_list_rename_and_unlink($world);
             }
             #[test]
             fn failures_name_step_and_file() {
                 files::failures_name_step_and_file($world);
             }
             #[test]
-            fn a_lock_excludes_until_its_kernel_is_gone() {
-                files::a_lock_excludes_until_its_kernel_is_gone($world);
+            fn lock_is_held_until_backend_is_dropped() {
+                files::lock_is_held_until_backend_is_dropped($world);
             }
             #[test]
-            fn closed_names_are_dead_and_their_requests_finish() {
-                files::closed_names_are_dead_and_their_requests_finish($world);
+            fn close_invalidates_handle_but_finishes_requests() {
+                files::close_invalidates_handle_but_finishes_requests($world);
             }
             #[test]
-            fn many_requests_are_all_answered_once() {
-                files::many_requests_are_all_answered_once($world);
+            fn concurrent_requests_each_complete_once() {
+                files::concurrent_requests_each_complete_once($world);
             }
         }
     };

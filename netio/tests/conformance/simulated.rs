@@ -1,6 +1,6 @@
-//! Worlds in the simulator, and what only the simulator promises.
+//! The simulated test environment, and tests specific to the simulator.
 
-use crate::world::{Seen, World};
+use crate::world::{ReadResult, World};
 use netio::sim::{ClientId, ClientView, Rng, Sim, SimNet, SimOptions};
 use netio::{Event, Kernel, Listen, Options, Sent, Wait};
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 pub(crate) struct Simulated(SimNet);
 
-/// A world of chance's making; the seed is in the name of the case that fails.
+/// A seeded environment. The seed is part of the test's name.
 pub(crate) fn simulated(seed: u64) -> Simulated {
     Simulated(SimNet::new(seed, SimOptions::default()))
 }
@@ -35,20 +35,20 @@ impl World for Simulated {
         self.0.client_send(*client, bytes)
     }
 
-    fn read(&mut self, client: &mut ClientId) -> Seen {
+    fn read(&mut self, client: &mut ClientId) -> ReadResult {
         let bytes = self.0.client_received(*client);
         match (bytes.is_empty(), self.0.client_view(*client)) {
-            (false, _) => Seen::Bytes(bytes),
-            (true, ClientView::Open) => Seen::Nothing,
-            (true, ClientView::Ended | ClientView::Reset) => Seen::End,
+            (false, _) => ReadResult::Bytes(bytes),
+            (true, ClientView::Open) => ReadResult::Nothing,
+            (true, ClientView::Ended | ClientView::Reset) => ReadResult::End,
         }
     }
 
-    fn finish(&mut self, client: &mut ClientId) {
+    fn shutdown_write(&mut self, client: &mut ClientId) {
         self.0.client_finish(*client);
     }
 
-    fn vanish(&mut self, client: ClientId) {
+    fn disconnect(&mut self, client: ClientId) {
         self.0.client_close(client);
     }
 
@@ -56,12 +56,12 @@ impl World for Simulated {
         PathBuf::from("/")
     }
 
-    fn pass(&mut self) {
+    fn advance_time(&mut self) {
         self.0.advance_to_next_event();
     }
 }
 
-/// Two cores, thirty clients that come, talk and go, resets now and then. What every client got, and the digest.
+/// Runs an echo workload on two workers, with occasional resets. Returns each client's received data and the digest.
 fn history(seed: u64) -> (BTreeMap<ClientId, Vec<u8>>, u64) {
     let net = SimNet::new(seed, SimOptions { reset_one_in: 400, ..SimOptions::default() });
     let at: SocketAddr = "10.0.0.1:6379".parse().unwrap();
@@ -69,7 +69,7 @@ fn history(seed: u64) -> (BTreeMap<ClientId, Vec<u8>>, u64) {
     for core in &mut cores {
         core.listen(&Listen::Tcp(at)).unwrap();
     }
-    let mut chance = Rng::new(!seed);
+    let mut rng = Rng::new(!seed);
     let mut got: BTreeMap<ClientId, Vec<u8>> = BTreeMap::new();
     let mut events = Vec::new();
     for step in 0..4_000u32 {
@@ -77,10 +77,10 @@ fn history(seed: u64) -> (BTreeMap<ClientId, Vec<u8>>, u64) {
             got.insert(net.connect(at), Vec::new());
         }
         for (client, bytes) in &mut got {
-            if chance.one_in(20) {
-                net.client_send(*client, format!("{step}:{};", chance.entropy_word()).as_bytes());
+            if rng.one_in(20) {
+                net.client_send(*client, format!("{step}:{};", rng.random_payload()).as_bytes());
             }
-            if chance.one_in(3) {
+            if rng.one_in(3) {
                 bytes.extend(net.client_received(*client));
             }
         }
@@ -108,25 +108,25 @@ fn history(seed: u64) -> (BTreeMap<ClientId, Vec<u8>>, u64) {
     (got, net.digest())
 }
 
-trait Word {
-    fn entropy_word(&mut self) -> String;
+trait RandomPayload {
+    fn random_payload(&mut self) -> String;
 }
 
-impl Word for Rng {
-    fn entropy_word(&mut self) -> String {
+impl RandomPayload for Rng {
+    fn random_payload(&mut self) -> String {
         "x".repeat(self.below(3_000) as usize)
     }
 }
 
 #[test]
-fn the_same_seed_is_the_same_history() {
+fn same_seed_gives_same_history() {
     let (first, first_digest) = history(7);
     let (again, again_digest) = history(7);
     assert_eq!(first_digest, again_digest);
     assert_eq!(first, again);
     let (_, other_digest) = history(8);
     assert_ne!(first_digest, other_digest);
-    assert!(first.values().any(|bytes| bytes.len() > 10_000), "hardly anything was said");
+    assert!(first.values().any(|bytes| bytes.len() > 10_000), "too little data was exchanged");
 }
 
 #[test]
@@ -135,18 +135,18 @@ fn ports_are_shared_within_a_process_only() {
     let at = Listen::Tcp("10.0.0.1:6379".parse().unwrap());
     let mut first = net.kernel_of(1, Options::default());
     let mut second = net.kernel_of(1, Options::default());
-    let mut stranger = net.kernel_of(2, Options::default());
+    let mut other_process = net.kernel_of(2, Options::default());
     first.listen(&at).unwrap();
     second.listen(&at).unwrap();
-    let refused = stranger.listen(&at).unwrap_err();
+    let refused = other_process.listen(&at).unwrap_err();
     assert_eq!(refused.cause.kind(), std::io::ErrorKind::AddrInUse);
     drop(first);
     second.stop_listening();
-    stranger.listen(&at).unwrap();
+    other_process.listen(&at).unwrap();
 }
 
 #[test]
-fn nobody_listening_is_a_reset() {
+fn connect_without_listener_is_reset() {
     let net = SimNet::new(1, SimOptions::default());
     let client = net.connect("10.0.0.1:1".parse().unwrap());
     assert_eq!(net.client_view(client), ClientView::Open);
@@ -156,7 +156,7 @@ fn nobody_listening_is_a_reset() {
 }
 
 #[test]
-fn connections_beyond_the_descriptors_wait() {
+fn connections_over_descriptor_limit_wait() {
     let net = SimNet::new(3, SimOptions { conns_per_core_max: 2, ..SimOptions::default() });
     let mut core = net.kernel(Options::default());
     let at: SocketAddr = "10.0.0.1:6379".parse().unwrap();
@@ -183,16 +183,16 @@ fn connections_beyond_the_descriptors_wait() {
 }
 
 #[test]
-fn a_waiting_core_is_turned_at_its_deadline() {
+fn waiting_worker_runs_at_its_deadline() {
     let net = SimNet::new(5, SimOptions::default());
     let mut core = net.kernel(Options::default());
     let before = net.now();
     core.turn(Wait::AtMost(std::time::Duration::from_millis(250)), &mut Vec::new()).unwrap();
-    assert_eq!(net.now(), before, "a turn takes no time");
+    assert_eq!(net.now(), before, "`turn` does not advance time");
     assert!(net.advance_to_next_event());
     assert_eq!(net.now().monotonic.since(before.monotonic), 250_000_000);
     assert_eq!(net.now().wall.0 - before.wall.0, 250);
-    // That was the wait. It deals with what is due, and says at its next turn, soon, how long it will wait then.
+    // The wait has ended. The worker handles what is due, and passes its next timeout in the following iteration, shortly after.
     core.turn(Wait::Forever, &mut Vec::new()).unwrap();
     assert!(net.advance_to_next_event());
     assert!(net.now().monotonic.since(before.monotonic) < 251_000_000);

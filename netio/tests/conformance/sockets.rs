@@ -1,5 +1,5 @@
-//! What only real sockets can show: places in use, files of Unix sockets, options, descriptors that run out,
-//! containers that forbid io_uring.
+//! Tests that need real sockets: addresses in use, Unix socket files, socket options, descriptor exhaustion and containers that forbid
+//! io_uring.
 
 use crate::machine::{Machine, epoll, uring};
 use crate::world::{World, one_connection, send_all, take, turn_until};
@@ -24,20 +24,20 @@ macro_rules! both {
 }
 
 both!(
-    ports_of_others_are_refused,
-    cores_share_a_port,
+    port_in_use_is_rejected,
+    workers_share_a_port,
     unix_sockets_are_shared_and_cleaned_up,
-    unix_paths_of_others_are_left_alone,
+    occupied_unix_paths_are_not_replaced,
     accepted_sockets_inherit_their_options,
-    descriptors_run_out_and_come_back,
+    accept_resumes_after_descriptor_exhaustion,
     nothing_is_leaked,
-    a_socket_of_this_process_is_a_connection,
-    a_connection_lives_on_elsewhere,
-    sockets_of_the_process_before_are_taken,
+    adopted_socket_works_as_connection,
+    detached_connection_can_be_adopted,
+    inherited_listeners_are_reused,
 );
 
-fn ports_of_others_are_refused<K: Kernel>(mut world: Machine<K>) {
-    // A socket that this crate does not know of is as good as another process'.
+fn port_in_use_is_rejected<K: Kernel>(mut world: Machine<K>) {
+    // A socket opened outside this crate stands in for another process.
     let other = TcpListener::bind("127.0.0.1:0").unwrap();
     let at = other.local_addr().unwrap();
     let mut kernel = world.open(Options::default());
@@ -46,14 +46,14 @@ fn ports_of_others_are_refused<K: Kernel>(mut world: Machine<K>) {
     assert!(refused.to_string().starts_with(&format!("cannot bind on {at}: ")), "{refused}");
     drop(other);
     kernel.listen(&Listen::Tcp(at)).unwrap();
-    // And ours is in use for others, whatever they ask for.
+    // Other processes cannot bind our port either.
     assert_eq!(TcpListener::bind(at).unwrap_err().kind(), ErrorKind::AddrInUse);
 }
 
-fn a_socket_of_this_process_is_a_connection<K: Kernel>(mut world: Machine<K>) {
+fn adopted_socket_works_as_connection<K: Kernel>(mut world: Machine<K>) {
     let mut kernel = world.open(Options::default());
     let (mut ours, theirs) = UnixStream::pair().unwrap();
-    let conn = kernel.adopt(theirs.into()).expect("there are sockets here");
+    let conn = kernel.adopt(theirs.into()).expect("the backend has real sockets");
     ours.write_all(b"hello").unwrap();
     turn_until(&mut world, &mut kernel, "receive", |_, kernel, event| {
         let Some(Event::Received { conn: from, buffer }) = event else { return false };
@@ -62,29 +62,34 @@ fn a_socket_of_this_process_is_a_connection<K: Kernel>(mut world: Machine<K>) {
         true
     });
     assert_eq!(kernel.send(conn, b"world"), Sent::All);
-    let mut answer = [0; 5];
-    ours.read_exact(&mut answer).unwrap();
-    assert_eq!(&answer, b"world");
+    let mut reply = [0; 5];
+    ours.read_exact(&mut reply).unwrap();
+    assert_eq!(&reply, b"world");
     drop(ours);
-    turn_until(&mut world, &mut kernel, "its end", |_, _, event| matches!(event, Some(Event::Ended { conn: of, .. }) if of == conn));
+    turn_until(
+        &mut world,
+        &mut kernel,
+        "the end of the stream",
+        |_, _, event| matches!(event, Some(Event::Ended { conn: of, .. }) if of == conn),
+    );
     kernel.close(conn);
 }
 
-fn a_connection_lives_on_elsewhere<K: Kernel>(mut world: Machine<K>) {
+fn detached_connection_can_be_adopted<K: Kernel>(mut world: Machine<K>) {
     let (mut one, mut other) = (world.open(Options::default()), world.open(Options::default()));
     let (mut client, conn, _) = one_connection(&mut world, &mut one);
     send_all(&mut one, conn, b"one ");
-    let (mut socket, mut heard) = (None, Vec::new());
+    let (mut socket, mut received) = (None, Vec::new());
     client.write_all(b"first").unwrap();
-    for _ in 0..crate::world::TURNS_MAX {
+    for _ in 0..crate::world::ITERATIONS_MAX {
         let mut events = Vec::new();
         one.turn(Wait::Poll, &mut events).unwrap();
         for event in events {
             let Event::Received { buffer, .. } = event else { continue };
-            heard.extend(take(&mut one, buffer));
+            received.extend(take(&mut one, buffer));
         }
-        // Not before it was heard, so that it is known who hears what.
-        if heard == b"first" {
+        // Detach only after the first message, so that it is known which backend receives each one.
+        if received == b"first" {
             socket = one.detach(conn);
         }
         if socket.is_some() {
@@ -92,23 +97,23 @@ fn a_connection_lives_on_elsewhere<K: Kernel>(mut world: Machine<K>) {
         }
     }
     client.write_all(b"second").unwrap();
-    assert_eq!(one.send(conn, b"?"), Sent::Gone, "nothing names it any more");
-    let conn = other.adopt(socket.expect("it was let go of")).expect("there are sockets here");
-    turn_until(&mut world, &mut other, "what was said since", |_, kernel, event| {
+    assert_eq!(one.send(conn, b"?"), Sent::Gone, "the old ID is invalid");
+    let conn = other.adopt(socket.expect("the connection was detached")).expect("the backend has real sockets");
+    turn_until(&mut world, &mut other, "the second message", |_, kernel, event| {
         let Some(Event::Received { conn: from, buffer }) = event else { return false };
         assert_eq!((from, &take(kernel, buffer)[..]), (conn, &b"second"[..]));
         true
     });
     assert_eq!(other.send(conn, b"other"), Sent::All);
-    let mut answers = [0; 9];
-    client.read_exact(&mut answers).unwrap();
-    assert_eq!(&answers, b"one other");
+    let mut replies = [0; 9];
+    client.read_exact(&mut replies).unwrap();
+    assert_eq!(&replies, b"one other");
 }
 
-fn sockets_of_the_process_before_are_taken<K: Kernel>(mut world: Machine<K>) {
+fn inherited_listeners_are_reused<K: Kernel>(mut world: Machine<K>) {
     let before = TcpListener::bind("127.0.0.1:0").unwrap();
     let at = Listen::Tcp(before.local_addr().unwrap());
-    // Two of its cores listened here.
+    // Two workers of the previous process listened on this address.
     netio::inherited_listeners::inherit(before.try_clone().unwrap().into());
     netio::inherited_listeners::inherit(before.into());
     let Listen::Tcp(addr) = at else { unreachable!() };
@@ -119,20 +124,20 @@ fn sockets_of_the_process_before_are_taken<K: Kernel>(mut world: Machine<K>) {
     kernel.listen(&at).unwrap();
     kernel.listen(&at).unwrap();
     assert!(!netio::inherited_listeners::is_left(&at));
-    turn_until(&mut world, &mut kernel, "who came before", |_, kernel, event| {
+    turn_until(&mut world, &mut kernel, "the queued client's data", |_, kernel, event| {
         let Some(Event::Received { buffer, .. }) = event else { return false };
         take(kernel, buffer) == b"hello"
     });
 }
 
-fn cores_share_a_port<K: Kernel>(mut world: Machine<K>) {
+fn workers_share_a_port<K: Kernel>(mut world: Machine<K>) {
     let (mut first, mut second) = (world.open(Options::default()), world.open(Options::default()));
     let listener = first.listen(&Listen::Tcp(world.address())).unwrap();
     let at = first.listener_addr(listener).unwrap();
     second.listen(&Listen::Tcp(at)).unwrap();
     let _clients: Vec<_> = (0..64).map(|_| world.connect(at)).collect();
     let mut accepted = [0, 0];
-    for _ in 0..crate::world::TURNS_MAX {
+    for _ in 0..crate::world::ITERATIONS_MAX {
         for (kernel, count) in [&mut first, &mut second].into_iter().zip(&mut accepted) {
             let mut events = Vec::new();
             kernel.turn(Wait::AtMost(std::time::Duration::from_millis(1)), &mut events).unwrap();
@@ -146,29 +151,29 @@ fn cores_share_a_port<K: Kernel>(mut world: Machine<K>) {
     assert!(accepted.iter().all(|count| *count > 0), "{accepted:?}");
 }
 
-/// A folder of this test's own.
-fn folder(name: &str) -> PathBuf {
-    let folder = std::env::temp_dir().join(format!("netio-{name}-{}-{:?}", std::process::id(), std::thread::current().id()));
-    std::fs::create_dir_all(&folder).unwrap();
-    folder
+/// Creates a directory private to this test.
+fn scratch_dir(name: &str) -> PathBuf {
+    let scratch_dir = std::env::temp_dir().join(format!("netio-{name}-{}-{:?}", std::process::id(), std::thread::current().id()));
+    std::fs::create_dir_all(&scratch_dir).unwrap();
+    scratch_dir
 }
 
 fn unix_sockets_are_shared_and_cleaned_up<K: Kernel>(mut world: Machine<K>) {
-    let folder = folder("shared");
-    let path = folder.join("socket");
+    let scratch_dir = scratch_dir("shared");
+    let path = scratch_dir.join("socket");
     // A file that a killed predecessor left behind.
     drop(UnixListener::bind(&path).unwrap());
     assert!(path.exists());
     let (mut first, mut second) = (world.open(Options::default()), world.open(Options::default()));
     let listener = first.listen(&Listen::Unix { path: path.clone(), mode: Some(0o750) }).unwrap();
-    second.listen(&Listen::Unix { path: folder.join(".").join("socket"), mode: None }).unwrap();
+    second.listen(&Listen::Unix { path: scratch_dir.join(".").join("socket"), mode: None }).unwrap();
     assert_eq!(first.listener_addr(listener), None);
     assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o750);
-    // Either core may accept; the first does not, so the second has to.
+    // Either worker may accept the connection.
     let mut client = UnixStream::connect(&path).unwrap();
     client.write_all(b"hello").unwrap();
-    let mut answered = false;
-    for _ in 0..crate::world::TURNS_MAX {
+    let mut replied = false;
+    for _ in 0..crate::world::ITERATIONS_MAX {
         for kernel in [&mut first, &mut second] {
             let mut events = Vec::new();
             kernel.turn(Wait::AtMost(std::time::Duration::from_millis(1)), &mut events).unwrap();
@@ -177,51 +182,51 @@ fn unix_sockets_are_shared_and_cleaned_up<K: Kernel>(mut world: Machine<K>) {
                     let bytes = take(kernel, buffer);
                     assert_eq!((kernel.peer_addr(conn), kernel.local_addr(conn)), (None, None));
                     assert_eq!(kernel.send(conn, &bytes), Sent::All);
-                    answered = true;
+                    replied = true;
                 }
             }
         }
-        if answered {
+        if replied {
             break;
         }
     }
-    let mut answer = [0; 5];
-    client.read_exact(&mut answer).unwrap();
-    assert_eq!(&answer, b"hello");
-    let settle = |kernel: &mut K| {
+    let mut reply = [0; 5];
+    client.read_exact(&mut reply).unwrap();
+    assert_eq!(&reply, b"hello");
+    let stop_and_drain = |kernel: &mut K| {
         kernel.stop_listening();
         for _ in 0..5 {
             kernel.turn(Wait::AtMost(std::time::Duration::from_millis(1)), &mut Vec::new()).unwrap();
         }
     };
-    settle(&mut first);
+    stop_and_drain(&mut first);
     assert!(path.exists(), "the second still listens");
     UnixStream::connect(&path).unwrap();
-    settle(&mut second);
-    assert!(!path.exists(), "nobody listens any more");
-    std::fs::remove_dir(&folder).unwrap();
+    stop_and_drain(&mut second);
+    assert!(!path.exists(), "the last listener removes the socket file");
+    std::fs::remove_dir(&scratch_dir).unwrap();
 }
 
-fn unix_paths_of_others_are_left_alone<K: Kernel>(mut world: Machine<K>) {
-    let folder = folder("others");
+fn occupied_unix_paths_are_not_replaced<K: Kernel>(mut world: Machine<K>) {
+    let scratch_dir = scratch_dir("others");
     let mut kernel = world.open(Options::default());
-    let live = folder.join("live");
+    let live = scratch_dir.join("live");
     let other = UnixListener::bind(&live).unwrap();
     let refused = kernel.listen(&Listen::Unix { path: live.clone(), mode: None }).unwrap_err();
     assert_eq!(refused.cause.kind(), ErrorKind::AddrInUse);
     assert!(refused.to_string().contains("another process listens"), "{refused}");
     UnixStream::connect(&live).unwrap();
     drop(other);
-    let file = folder.join("file");
+    let file = scratch_dir.join("file");
     std::fs::write(&file, "precious").unwrap();
     let refused = kernel.listen(&Listen::Unix { path: file.clone(), mode: None }).unwrap_err();
     assert_eq!(refused.cause.kind(), ErrorKind::AlreadyExists);
     assert_eq!(std::fs::read(&file).unwrap(), b"precious");
-    let nowhere = kernel.listen(&Listen::Unix { path: folder.join("no").join("where"), mode: None }).unwrap_err();
+    let nowhere = kernel.listen(&Listen::Unix { path: scratch_dir.join("no").join("where"), mode: None }).unwrap_err();
     assert_eq!(nowhere.cause.kind(), ErrorKind::NotFound);
-    let long = kernel.listen(&Listen::Unix { path: folder.join("x".repeat(200)), mode: None }).unwrap_err();
+    let long = kernel.listen(&Listen::Unix { path: scratch_dir.join("x".repeat(200)), mode: None }).unwrap_err();
     assert_eq!(long.cause.kind(), ErrorKind::InvalidInput);
-    std::fs::remove_dir_all(&folder).unwrap();
+    std::fs::remove_dir_all(&scratch_dir).unwrap();
 }
 
 fn accepted_sockets_inherit_their_options<K: Kernel>(mut world: Machine<K>) {
@@ -242,21 +247,20 @@ fn accepted_sockets_inherit_their_options<K: Kernel>(mut world: Machine<K>) {
     assert_eq!(kernel.local_addr(conn), kernel.listener_addr(listener));
 }
 
-/// Runs the calling test again in a process of its own, where it may change what belongs to the whole process.
-/// True in that process.
+/// Reruns the calling test in a child process, where it may change process-wide state. Returns true in the child.
 fn in_own_process() -> bool {
     const MARK: &str = "NETIO_TEST_IN_OWN_PROCESS";
     if std::env::var_os(MARK).is_some() {
         return true;
     }
-    let name = std::thread::current().name().expect("tests run in threads of their name").to_owned();
+    let name = std::thread::current().name().expect("test threads are named after their test").to_owned();
     let own = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", &name, "--nocapture", "--test-threads=1"])
         .env(MARK, "")
         .output()
         .unwrap();
-    let told = String::from_utf8_lossy(&own.stdout).into_owned() + &String::from_utf8_lossy(&own.stderr);
-    assert!(own.status.success() && told.contains("1 passed"), "{told}");
+    let output = String::from_utf8_lossy(&own.stdout).into_owned() + &String::from_utf8_lossy(&own.stderr);
+    assert!(own.status.success() && output.contains("1 passed"), "{output}");
     false
 }
 
@@ -277,12 +281,12 @@ fn use_up_descriptors(left: u64) -> Vec<File> {
     ballast
 }
 
-fn descriptors_run_out_and_come_back<K: Kernel>(mut world: Machine<K>) {
+fn accept_resumes_after_descriptor_exhaustion<K: Kernel>(mut world: Machine<K>) {
     const CLIENTS: usize = 40;
     if !in_own_process() {
         return;
     }
-    // The limit counts from the moment that accepting is asked for, so it is set before.
+    // io_uring captures the limit when the accept is submitted, so lower it first.
     drop(use_up_descriptors(1));
     let mut kernel = world.open(Options::default());
     let (mut first, first_conn, listener) = one_connection(&mut world, &mut kernel);
@@ -291,11 +295,11 @@ fn descriptors_run_out_and_come_back<K: Kernel>(mut world: Machine<K>) {
     let ballast = use_up_descriptors(5);
     let mut accepted = Vec::new();
     let mut events = Vec::new();
-    // Some are accepted, then none, and those that are here are served meanwhile.
+    // Some clients are accepted before descriptors run out. Existing connections are still served.
     for round in 0..20u8 {
         first.write_all(&[round]).unwrap();
         let mut echoed = false;
-        for _ in 0..crate::world::TURNS_MAX {
+        for _ in 0..crate::world::ITERATIONS_MAX {
             kernel.turn(Wait::Forever, &mut events).unwrap();
             for event in events.drain(..) {
                 match event {
@@ -315,7 +319,7 @@ fn descriptors_run_out_and_come_back<K: Kernel>(mut world: Machine<K>) {
         assert!(echoed);
     }
     assert!((1..CLIENTS / 2).contains(&accepted.len()), "{} accepted", accepted.len());
-    // Descriptors are there again: nobody was lost.
+    // Once descriptors are available again, every waiting client is accepted.
     drop(ballast);
     turn_until(&mut world, &mut kernel, "all are accepted", |_, _, event| {
         if let Some(Event::Accepted { conn, .. }) = event {
@@ -341,7 +345,7 @@ fn nothing_is_leaked<K: Kernel>(mut world: Machine<K>) {
         let mut kernel = world.open(Options::default());
         let (client, conn, listener) = one_connection(&mut world, &mut kernel);
         let at = kernel.listener_addr(listener).unwrap();
-        // Ends of every kind: a rest under way, paused, unread bytes, not yet accepted.
+        // Drop the backend with connections in every state: send pending, paused, unread data, not yet accepted.
         let reply = vec![7; <Machine<K> as World>::FLOOD_BYTES];
         if let Sent::Part { taken_bytes } = kernel.send(conn, &reply) {
             kernel.send_rest(conn, reply, taken_bytes);
@@ -370,21 +374,21 @@ fn nothing_is_leaked<K: Kernel>(mut world: Machine<K>) {
 }
 
 #[test]
-fn containers_that_forbid_io_uring_get_epoll_and_one_sentence() {
+fn seccomp_denial_falls_back_to_epoll_with_reason() {
     assert_eq!(netio::choose(Choice::Epoll).unwrap(), Backend::Epoll { stepped_down: None });
-    // A filter belongs to one thread, and so does the choice of this one.
+    // A seccomp filter applies to one thread, so choose the backend on that thread.
     let forbidden = std::thread::spawn(|| {
         forbid(libc::SYS_io_uring_setup);
         let refused = netio::choose(Choice::Uring).unwrap_err();
         (netio::choose(Choice::Auto).unwrap(), refused)
     });
     let (chosen, refused) = forbidden.join().unwrap();
-    let Backend::Epoll { stepped_down: Some(sentence) } = chosen else { panic!("{chosen:?} was chosen") };
-    assert!(sentence.contains("seccomp") && sentence.contains("allow io_uring_setup"), "{sentence}");
-    assert_eq!(refused.to_string(), sentence);
+    let Backend::Epoll { stepped_down: Some(message) } = chosen else { panic!("{chosen:?} was chosen") };
+    assert!(message.contains("seccomp") && message.contains("allow io_uring_setup"), "{message}");
+    assert_eq!(refused.to_string(), message);
     assert_eq!(refused.cause.raw_os_error(), Some(libc::EPERM));
-    let mut kernel = netio::Epoll::open(Options::default(), Some(sentence.clone())).unwrap();
-    assert_eq!(kernel.facts().stepped_down.as_ref(), Some(&sentence));
+    let mut kernel = netio::Epoll::open(Options::default(), Some(message.clone())).unwrap();
+    assert_eq!(kernel.facts().stepped_down.as_ref(), Some(&message));
     kernel.listen(&Listen::Tcp(SocketAddr::from(([127, 0, 0, 1], 0)))).unwrap();
 }
 
@@ -392,7 +396,7 @@ fn containers_that_forbid_io_uring_get_epoll_and_one_sentence() {
 fn forbid(call: libc::c_long) {
     let step = |code: u32, yes: u8, no: u8, value: u32| libc::sock_filter { code: code as u16, jt: yes, jf: no, k: value };
     let mut steps = [
-        // The number of the call is the first word of what the filter sees.
+        // The system call number is the first word of the filter's input.
         step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, 0),
         step(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 0, 1, call as u32),
         step(libc::BPF_RET | libc::BPF_K, 0, 0, libc::SECCOMP_RET_ERRNO | libc::EPERM as u32),

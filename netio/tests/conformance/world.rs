@@ -1,13 +1,13 @@
-//! A kernel and clients that talk to it: what a case needs to know of a backend.
+//! The test environment: a backend and its clients.
 
 use netio::{BufferId, ConnId, Event, Kernel, ListenerId, Options, Sent, Wait};
 use std::fmt::Debug;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// What a client sees when it reads.
+/// The result of a client's read.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Seen {
+pub(crate) enum ReadResult {
     Bytes(Vec<u8>),
     Nothing,
     End,
@@ -16,31 +16,31 @@ pub(crate) enum Seen {
 pub(crate) trait World {
     type Kernel: Kernel;
     type Client: Debug;
-    /// More than fits into the sockets between a kernel and a client.
+    /// More than the socket buffers between a backend and a client can hold.
     const FLOOD_BYTES: usize;
 
-    /// A kernel of this world. Several may be open at once.
+    /// Opens a backend. Several may be open at once.
     fn open(&mut self, options: Options) -> Self::Kernel;
-    /// Where a case listens: a port of the backend's choice.
+    /// A listening address whose port the backend picks.
     fn address(&mut self) -> SocketAddr;
     fn connect(&mut self, to: SocketAddr) -> Self::Client;
-    /// Writes what fits now.
+    /// Writes without blocking. Returns the number of bytes written.
     fn write(&mut self, client: &mut Self::Client, bytes: &[u8]) -> usize;
-    fn read(&mut self, client: &mut Self::Client) -> Seen;
-    /// Says that no more will be written.
-    fn finish(&mut self, client: &mut Self::Client);
-    /// Disappears without reading what is there.
-    fn vanish(&mut self, client: Self::Client);
-    /// An empty directory, gone with the world.
+    fn read(&mut self, client: &mut Self::Client) -> ReadResult;
+    /// Shuts down the client's write side.
+    fn shutdown_write(&mut self, client: &mut Self::Client);
+    /// Closes the client without reading pending data.
+    fn disconnect(&mut self, client: Self::Client);
+    /// An empty directory that is removed with the environment.
     fn directory(&mut self) -> PathBuf;
-    /// Lets time pass in worlds where it does not pass by itself.
-    fn pass(&mut self);
+    /// Advances simulated time. Does nothing on the real OS.
+    fn advance_time(&mut self);
 }
 
-/// Turns a case may take before it counts as stuck. Each waits a few milliseconds at most.
-pub(crate) const TURNS_MAX: usize = 5_000;
+/// Iterations after which a test counts as stuck. Each waits a few milliseconds at most.
+pub(crate) const ITERATIONS_MAX: usize = 5_000;
 
-/// Turns until `done` says so, handing it every event.
+/// Calls `turn` until `done` returns true. `done` receives each event, and `None` after each iteration.
 pub(crate) fn turn_until<W: World>(
     world: &mut W,
     kernel: &mut W::Kernel,
@@ -48,7 +48,7 @@ pub(crate) fn turn_until<W: World>(
     mut done: impl FnMut(&mut W, &mut W::Kernel, Option<Event>) -> bool,
 ) {
     let mut events = Vec::new();
-    for _ in 0..TURNS_MAX {
+    for _ in 0..ITERATIONS_MAX {
         kernel.turn(Wait::AtMost(std::time::Duration::from_millis(2)), &mut events).unwrap();
         let mut finished = false;
         for event in events.drain(..) {
@@ -57,7 +57,7 @@ pub(crate) fn turn_until<W: World>(
         if finished || done(world, kernel, None) {
             return;
         }
-        world.pass();
+        world.advance_time();
     }
     panic!("stuck: {what}");
 }
@@ -87,12 +87,12 @@ pub(crate) fn take<K: Kernel>(kernel: &mut K, buffer: BufferId) -> Vec<u8> {
     bytes
 }
 
-/// Reads until `count` bytes are there.
+/// Reads exactly `count` bytes.
 pub(crate) fn read_exactly<W: World>(world: &mut W, kernel: &mut W::Kernel, client: &mut W::Client, count: usize) -> Vec<u8> {
     let mut bytes = Vec::new();
     turn_until(world, kernel, "the client reads", |world, _, event| {
         assert!(event.is_none(), "unexpected {event:?}");
-        if let Seen::Bytes(more) = world.read(client) {
+        if let ReadResult::Bytes(more) = world.read(client) {
             bytes.extend(more);
         }
         bytes.len() >= count
@@ -101,19 +101,19 @@ pub(crate) fn read_exactly<W: World>(world: &mut W, kernel: &mut W::Kernel, clie
     bytes
 }
 
-/// Bytes in which every position is recognisable.
+/// A pseudorandom pattern in which misplaced bytes are detectable.
 pub(crate) fn pattern(count: usize) -> Vec<u8> {
     (0..count).map(|at| (at as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15).to_le_bytes()[7]).collect()
 }
 
-/// Sends what surely fits; a socket may still take it in parts.
+/// Sends data that is known to fit, possibly in several partial sends.
 pub(crate) fn send_all<K: Kernel>(kernel: &mut K, conn: ConnId, bytes: &[u8]) {
     let mut from = 0;
     loop {
         match kernel.send(conn, &bytes[from..]) {
             Sent::All => return,
             Sent::Part { taken_bytes: taken @ 1.. } => from += taken,
-            other => panic!("the socket has room, and is there: {other:?}"),
+            other => panic!("the socket should be open and have space: {other:?}"),
         }
     }
 }
