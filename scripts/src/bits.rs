@@ -1,12 +1,12 @@
-//! The library `bit`: operations on the lowest 32 bits of numbers, with results from -2³¹ to 2³¹ - 1.
+//! The Lua `bit` library: operations on the low 32 bits of numbers, with results from -2³¹ to 2³¹ - 1.
 
 use crate::lua::Lua;
 use crate::vm::Vm;
 
 pub(crate) fn push_table(lua: Lua, _: &Vm) {
     lua.push_table(0, 16);
-    set(lua, "tobit", |lua| answer(lua, bits(lua, 1)));
-    set(lua, "bnot", |lua| answer(lua, !bits(lua, 1)));
+    set(lua, "tobit", |lua| push_result(lua, bits(lua, 1)));
+    set(lua, "bnot", |lua| push_result(lua, !bits(lua, 1)));
     set(lua, "band", |lua| fold(lua, |left, right| left & right));
     set(lua, "bor", |lua| fold(lua, |left, right| left | right));
     set(lua, "bxor", |lua| fold(lua, |left, right| left ^ right));
@@ -15,7 +15,7 @@ pub(crate) fn push_table(lua: Lua, _: &Vm) {
     set(lua, "arshift", |lua| shift(lua, |value, count| (value as i32).wrapping_shr(count) as u32));
     set(lua, "rol", |lua| shift(lua, u32::rotate_left));
     set(lua, "ror", |lua| shift(lua, u32::rotate_right));
-    set(lua, "bswap", |lua| answer(lua, bits(lua, 1).swap_bytes()));
+    set(lua, "bswap", |lua| push_result(lua, bits(lua, 1).swap_bytes()));
     set(lua, "tohex", to_hex);
 }
 
@@ -24,30 +24,29 @@ fn set<F: Fn(Lua) -> i32 + Copy + 'static>(lua: Lua, name: &str, function: F) {
     lua.raw_set_field(-2, name);
 }
 
-fn answer(lua: Lua, value: u32) -> i32 {
+fn push_result(lua: Lua, value: u32) -> i32 {
     lua.push_number(f64::from(value as i32));
     1
 }
 
 fn fold(lua: Lua, operation: impl Fn(u32, u32) -> u32) -> i32 {
     let first = bits(lua, 1);
-    answer(lua, (2..=lua.top()).fold(first, |value, argument| operation(value, bits(lua, argument))))
+    push_result(lua, (2..=lua.top()).fold(first, |value, argument| operation(value, bits(lua, argument))))
 }
 
 fn shift(lua: Lua, operation: impl Fn(u32, u32) -> u32) -> i32 {
     let value = bits(lua, 1);
-    answer(lua, operation(value, bits(lua, 2) & 31))
+    push_result(lua, operation(value, bits(lua, 2) & 31))
 }
 
-/// The lowest 32 bits of an argument, rounded to a whole number, a half to the even one. Beyond 2⁵¹ what comes out is what the mantissa
-/// happens to hold, as ever.
+/// The low 32 bits of an argument, rounded half to even. Beyond 2⁵¹ the result is whatever the mantissa holds, as in Redis.
 fn bits(lua: Lua, argument: i32) -> u32 {
-    /// 2⁵² + 2⁵¹: added to a number, it moves the whole part into the lowest bits.
+    /// 2⁵² + 2⁵¹. Adding it moves a number's integer part into the low mantissa bits.
     const ALIGN: f64 = 6_755_399_441_055_744.0;
     (lua.check_number(argument) + ALIGN).to_bits() as u32
 }
 
-/// `bit.tohex(value [, digits])`: a negative count asks for capitals.
+/// `bit.tohex(value [, digits])`. A negative digit count selects uppercase.
 fn to_hex(lua: Lua) -> i32 {
     let mut value = bits(lua, 1);
     let count = if lua.top() < 2 { 8 } else { bits(lua, 2) as i32 };

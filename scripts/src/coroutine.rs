@@ -15,20 +15,20 @@ use crate::field::{self, Field};
 use crate::host::{Answer, Host, Pulse};
 use crate::json::JsonSettings;
 use crate::library::Registered;
-use crate::lua::{GLOBALS, Kind, Lua, Outcome, Place, REGISTRY, upvalue};
-use crate::lua_to_resp::{self, Manner};
+use crate::lua::{GLOBALS, Kind, Location, Lua, Outcome, REGISTRY, upvalue};
+use crate::lua_to_resp::{self, EncodeOptions};
 use crate::number::NumberText;
 use crate::sandbox;
 use crate::vm::Vm;
 
-/// Address space of a C stack; memory follows what is touched. The deepest that Lua lets a script go is 200 calls through C, and the
-/// widest frame there is `string.gsub`'s, with a buffer of 8 KiB: 2 MiB with all around it.
+/// Virtual size of a C stack. Only touched pages use memory. Lua allows 200 nested C calls, and the largest frame is that of `string.gsub`
+/// with its 8 KiB buffer, which comes to 2 MiB including overhead.
 const STACK_BYTES: usize = 4 << 20;
 
-/// What a buffer of a seat may keep between two runs.
-const BUFFER_KEPT_BYTES_MAX: usize = 1 << 20;
+/// Maximum buffer capacity that a coroutine retains between runs.
+const RETAINED_BUFFER_BYTES_MAX: usize = 1 << 20;
 
-/// Instructions between two questions to the host whether to go on.
+/// Number of Lua instructions between calls to [`Host::pulse`].
 pub const PULSE_INSTRUCTIONS: i32 = 10_000;
 
 /// Why a coroutine yielded.
@@ -44,9 +44,9 @@ pub(crate) enum Pause {
 /// to memory that it considers exclusively owned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Signal {
-    GoOn,
+    Continue,
     /// Exit, because the coroutine is being dropped.
-    Leave,
+    Exit,
 }
 
 /// The kind of code to run, which determines how it receives keys and arguments.
@@ -60,7 +60,7 @@ pub(crate) enum TaskKind {
     Library,
 }
 
-/// Pulses within which a library must have loaded: some 0.1 s.
+/// Time limit for loading a library, in pulses: about 0.1 s.
 const LOAD_PULSES_MAX: u32 = 1_000;
 
 /// The inputs of one script invocation.
@@ -76,16 +76,16 @@ pub(crate) struct Task {
     pub(crate) client_resp3: bool,
 }
 
-/// Words for a [`Task`]. Whoever makes one holds them until its first turn is over.
+/// Erases the lifetime of a [`Task`]'s keys or arguments. The caller must keep them alive until the first resume returns.
 #[inline]
-#[expect(clippy::unnecessary_cast, reason = "it forgets a lifetime")]
-pub(crate) fn lend(words: &[&[u8]]) -> *const [&'static [u8]] {
-    (&raw const *words) as *const [&'static [u8]]
+#[expect(clippy::unnecessary_cast, reason = "it erases a lifetime")]
+pub(crate) fn erase_lifetime(argv: &[&[u8]]) -> *const [&'static [u8]] {
+    (&raw const *argv) as *const [&'static [u8]]
 }
 
 /// A reusable C stack and Lua thread, with the state of the script running on them.
 pub(crate) struct ScriptCoroutine {
-    machine: *const Vm,
+    vm: *const Vm,
     lua: Cell<Option<Lua>>,
     stack: UnsafeCell<Option<Coroutine<Signal, Pause, ()>>>,
     yielder: Cell<*const Yielder<Signal, Pause>>,
@@ -93,90 +93,90 @@ pub(crate) struct ScriptCoroutine {
     host: Cell<Option<NonNull<dyn Host>>>,
     reply: Cell<*mut Vec<u8>>,
     /// Offset of this script's reply in the borrowed buffer.
-    reply_from: Cell<usize>,
+    reply_start: Cell<usize>,
     task: Cell<Option<Task>>,
     killed: Cell<bool>,
     resp3: Cell<bool>,
     json: Cell<JsonSettings>,
     registered: UnsafeCell<Vec<Registered>>,
     load_pulses: Cell<u32>,
-    words: UnsafeCell<Vec<&'static [u8]>>,
+    argv: UnsafeCell<Vec<&'static [u8]>>,
     numbers: UnsafeCell<Vec<NumberText>>,
-    answer: UnsafeCell<Vec<u8>>,
+    call_reply: UnsafeCell<Vec<u8>>,
 }
 
 impl ScriptCoroutine {
-    /// A free seat, or `None` where there is no memory for one.
-    pub(crate) fn make(machine: &Vm) -> Option<CoroutineOwner> {
-        let seat = CoroutineOwner::new(ScriptCoroutine {
-            machine,
+    /// Creates an idle coroutine, or returns `None` if out of memory.
+    pub(crate) fn create(vm: &Vm) -> Option<CoroutineOwner> {
+        let coroutine = CoroutineOwner::new(ScriptCoroutine {
+            vm,
             lua: Cell::new(None),
             stack: UnsafeCell::new(None),
             yielder: Cell::new(std::ptr::null()),
             host: Cell::new(None),
             reply: Cell::new(std::ptr::null_mut()),
-            reply_from: Cell::new(0),
+            reply_start: Cell::new(0),
             task: Cell::new(None),
             killed: Cell::new(false),
             resp3: Cell::new(false),
             json: Cell::new(JsonSettings::new()),
             registered: UnsafeCell::new(Vec::new()),
             load_pulses: Cell::new(0),
-            words: UnsafeCell::new(Vec::new()),
+            argv: UnsafeCell::new(Vec::new()),
             numbers: UnsafeCell::new(Vec::new()),
-            answer: UnsafeCell::new(Vec::new()),
+            call_reply: UnsafeCell::new(Vec::new()),
         });
         let stack = DefaultStack::new(STACK_BYTES).ok()?;
-        let address: *const ScriptCoroutine = &*seat;
-        let outcome = machine.lua().protect(&mut (&*seat, machine), |lua, (seat, machine)| seat.furnish(lua, machine));
+        let address: *const ScriptCoroutine = &*coroutine;
+        let outcome = vm.lua().protect(&mut (&*coroutine, vm), |lua, (coroutine, vm)| coroutine.init_thread(lua, vm));
         if outcome != Outcome::Done {
-            machine.lua().set_top(0);
+            vm.lua().set_top(0);
             return None;
         }
-        let coroutine = Coroutine::with_stack(stack, move |yielder, mut signal| {
-            while signal == Signal::GoOn {
-                // SAFETY: the seat's owner lets this closure return before the seat goes.
-                let seat = unsafe { &*address };
-                seat.yielder.set(yielder);
-                seat.perform();
+        let context = Coroutine::with_stack(stack, move |yielder, mut signal| {
+            while signal == Signal::Continue {
+                // SAFETY: the owner makes this closure return before it frees the coroutine.
+                let coroutine = unsafe { &*address };
+                coroutine.yielder.set(yielder);
+                coroutine.run();
                 signal = yielder.suspend(Pause::Done);
             }
         });
-        // SAFETY: nobody else has the seat yet.
-        unsafe { *seat.stack.get() = Some(coroutine) };
-        Some(seat)
+        // SAFETY: nothing else uses the coroutine yet.
+        unsafe { *coroutine.stack.get() = Some(context) };
+        Some(coroutine)
     }
 
-    /// Makes the Lua side: a thread with the handler of errors and the function that runs a task, ready on its stack.
+    /// Creates the Lua thread, with the error handler and the task runner on its stack.
     ///
-    /// All is made on the machine's own thread, which is protected here, and handed over.
-    fn furnish(&self, lua: Lua, machine: &Vm) {
+    /// Everything is built on the VM's main thread, which is in a protected call here, and then moved to the new thread.
+    fn init_thread(&self, lua: Lua, vm: &Vm) {
         let thread = lua.push_thread();
         lua.push_copy(-1);
-        lua.keep();
-        sandbox::push_environment(lua, machine);
+        lua.add_ref();
+        sandbox::push_environment(lua, vm);
         let (environment, globals) = (lua.top() - 1, lua.top());
         lua.push_copy(environment);
         lua.push_pointer(self);
         let names = field::push_names(lua);
-        lua.push_function(explain_error, 1 + names);
+        lua.push_function(handle_error, 1 + names);
         lua.push_pointer(self);
         let names = field::push_names(lua);
         lua.push_copy(environment);
         lua.push_copy(globals);
         lua.push_bytes(b"KEYS");
         lua.push_bytes(b"ARGV");
-        lua.push_function(perform_task, 1 + names + 4);
-        lua.give(thread, 3);
-        // What scripts load themselves has the environment, too.
+        lua.push_function(run_task, 1 + names + 4);
+        lua.move_to(thread, 3);
+        // Chunks that a script loads get the same environment.
         thread.insert(1);
         thread.insert(1);
         thread.replace(GLOBALS);
-        thread.set_hook(feel_pulse, PULSE_INSTRUCTIONS);
+        thread.set_hook(pulse_hook, PULSE_INSTRUCTIONS);
         self.lua.set(Some(thread));
     }
 
-    /// Sits a script down. It starts with the next [`take_turn`](Seat::take_turn), during which keys and arguments must be there.
+    /// Assigns a task. It starts on the next [`resume`](Self::resume), during which its keys and arguments must be alive.
     pub(crate) fn prepare(&self, task: Task) {
         self.task.set(Some(task));
         self.killed.set(false);
@@ -185,39 +185,39 @@ impl ScriptCoroutine {
         self.load_pulses.set(0);
     }
 
-    /// From here on the script can do nothing but end.
+    /// Marks the script as killed, so that it can only terminate.
     pub(crate) fn kill(&self) {
         self.killed.set(true);
     }
 
-    /// Lets the script go on until it ends or wants to wait. Without a host it must have been killed.
-    pub(crate) fn take_turn(&self, host: Option<&mut dyn Host>, reply: &mut Vec<u8>) -> Pause {
-        assert!(host.is_some() || self.killed.get(), "a script that may go on needs a host");
-        let machine = self.machine();
-        machine.enter(self);
-        // SAFETY: only the lifetime is forgotten; the loan is taken back below, before the borrow ends.
+    /// Runs the script until it finishes or suspends. `host` may be `None` only if the script was killed.
+    pub(crate) fn resume(&self, host: Option<&mut dyn Host>, reply: &mut Vec<u8>) -> Pause {
+        assert!(host.is_some() || self.killed.get(), "a script that is not killed needs a host");
+        let vm = self.vm();
+        vm.enter(self);
+        // SAFETY: only the lifetime is erased, and the pointer is cleared below, before the borrow ends.
         self.host.set(host.map(|host| unsafe { std::mem::transmute::<NonNull<dyn Host + '_>, NonNull<dyn Host>>(NonNull::from(host)) }));
         self.reply.set(reply);
-        self.reply_from.set(reply.len());
-        // SAFETY: nothing on the stack itself touches this cell, and `enter` asserts that no seat has the turn already.
-        let stack = unsafe { (*self.stack.get()).as_mut() }.expect("a seat has its stack from the start");
-        let pause = match stack.resume(Signal::GoOn) {
+        self.reply_start.set(reply.len());
+        // SAFETY: code on the coroutine's stack never touches this cell, and `enter` asserts that no coroutine is already running.
+        let stack = unsafe { (*self.stack.get()).as_mut() }.expect("the stack is set on creation");
+        let pause = match stack.resume(Signal::Continue) {
             CoroutineResult::Yield(pause) => pause,
             CoroutineResult::Return(()) => Pause::Done,
         };
         self.host.set(None);
         self.reply.set(std::ptr::null_mut());
-        machine.leave();
+        vm.leave();
         pause
     }
 
-    /// Runs one task, on the seat's own stack.
-    fn perform(&self) {
-        let lua = self.lua.get().expect("a seat has its thread from the start");
+    /// Runs one task on the coroutine's own stack.
+    fn run(&self) {
+        let lua = self.lua.get().expect("the Lua thread is set on creation");
         lua.push_copy(2);
         let outcome = lua.protected_call(0, 0, 1);
         if matches!(outcome, Outcome::OutOfMemory | Outcome::HandlerFailed) {
-            // Nobody could be asked where it happened.
+            // The error handler did not run to completion, so the location is unknown.
             let what = if outcome == Outcome::OutOfMemory { "not enough memory" } else { "error in error handling" };
             self.write_error(format!("ERR Error running script {}, {what}", String::from_utf8_lossy(self.name())).as_bytes(), None);
         }
@@ -225,65 +225,66 @@ impl ScriptCoroutine {
         if outcome == Outcome::OutOfMemory {
             lua.collect();
         }
-        // SAFETY: the script has ended; no call of its own holds these.
-        let (words, answer) = unsafe { (&mut *self.words.get(), &mut *self.answer.get()) };
-        words.clear();
-        if answer.capacity() > BUFFER_KEPT_BYTES_MAX {
-            *answer = Vec::new();
+        // SAFETY: the script has finished, so none of its calls borrows these buffers.
+        let (argv, call_reply) = unsafe { (&mut *self.argv.get(), &mut *self.call_reply.get()) };
+        argv.clear();
+        if call_reply.capacity() > RETAINED_BUFFER_BYTES_MAX {
+            *call_reply = Vec::new();
         }
     }
 
-    /// The seat whose address the running function has as its first upvalue.
+    /// The coroutine that the running function's first upvalue points to.
     fn of_upvalue<'a>(lua: Lua) -> &'a ScriptCoroutine {
-        // SAFETY: the functions that ask are made in `furnish` alone, with the address of a seat that outlives its Lua thread's use.
+        // SAFETY: the calling functions are created only in `init_thread`, with a pointer to a coroutine that outlives any use of its Lua
+        // thread.
         unsafe { &*lua.pointer::<ScriptCoroutine>(upvalue(1)) }
     }
 
-    fn machine(&self) -> &Vm {
-        // SAFETY: a machine outlives its seats: it holds the free ones, and a run holds it beside its seat.
-        unsafe { &*self.machine }
+    fn vm(&self) -> &Vm {
+        // SAFETY: the VM outlives its coroutines: it owns the idle ones, and a `Run` holds the VM along with its coroutine.
+        unsafe { &*self.vm }
     }
 
     fn task(&self) -> Task {
-        self.task.get().expect("a script that runs was given a task")
+        self.task.get().expect("a running coroutine has a task")
     }
 
     fn name(&self) -> &[u8] {
-        // SAFETY: whoever runs a script holds its name until the end.
+        // SAFETY: the caller that runs a script keeps its name alive until the script finishes.
         unsafe { &*self.task().name }
     }
 
-    /// The client's reply, as far as this script has written it.
-    #[expect(clippy::mut_from_ref, reason = "the buffer is lent to the seat for its turn, and each caller is done before the next begins")]
+    /// The client's reply buffer.
+    #[expect(clippy::mut_from_ref, reason = "the buffer is borrowed while the coroutine runs, and uses of it never overlap")]
     fn reply(&self) -> &mut Vec<u8> {
-        // SAFETY: set for the turn by `take_turn`, whose borrow lasts as long.
+        // SAFETY: set by `resume`, whose borrow lasts as long as the coroutine runs.
         unsafe { &mut *self.reply.get() }
     }
 
-    /// Replaces whatever was written by an error.
-    fn write_error(&self, text: &[u8], place: Option<&Place>) {
+    /// Replaces any partial reply with an error.
+    fn write_error(&self, text: &[u8], location: Option<&Location>) {
         let reply = self.reply();
-        reply.truncate(self.reply_from.get());
+        reply.truncate(self.reply_start.get());
         reply.push(b'-');
         lua_to_resp::write_text(reply, lua_to_resp::without_line_end(text));
-        if let Some(place) = place {
+        if let Some(location) = location {
             reply.extend_from_slice(b" script: ");
             reply.extend_from_slice(self.name());
             reply.extend_from_slice(b", on ");
-            lua_to_resp::write_text(reply, place.source());
+            lua_to_resp::write_text(reply, location.source());
             reply.push(b':');
-            reply.extend_from_slice(place.line.to_string().as_bytes());
+            reply.extend_from_slice(location.line.to_string().as_bytes());
             reply.push(b'.');
         }
         reply.extend_from_slice(b"\r\n");
     }
 
-    // What the functions that a script can call ask of its seat.
+    // Helpers for the functions that scripts can call.
 
-    /// The host, unless the script is only being ended.
-    #[expect(clippy::mut_from_ref, reason = "the host is lent to the seat for its turn, and each caller is done before the next begins")]
+    /// The host, or `None` while a dropped script is being terminated.
+    #[expect(clippy::mut_from_ref, reason = "the host is borrowed while the coroutine runs, and uses of it never overlap")]
     pub(crate) fn host(&self) -> Option<&mut dyn Host> {
-        // SAFETY: set for the turn by `take_turn`, whose borrow lasts as long.
+        // SAFETY: set by `resume`, whose borrow lasts as long as the coroutine runs.
         self.host.get().map(|host| unsafe { &mut *host.as_ptr() })
     }
 
@@ -291,21 +292,21 @@ impl ScriptCoroutine {
         self.killed.get()
     }
 
-    /// Gives the turn back until the script is resumed.
+    /// Yields until the script is resumed.
     fn suspend(&self) {
-        // SAFETY: set when the stack began, and valid as long as the stack, on which this runs.
+        // SAFETY: set when the coroutine started, and valid as long as its stack, on which this code runs.
         unsafe { &*self.yielder.get() }.suspend(Pause::Suspended);
     }
 
-    /// Runs a command and answers its reply. Raises if the script has to end.
+    /// Runs a command and returns its reply. Raises if the script is killed.
     #[inline]
-    pub(crate) fn call(&self, lua: Lua, words: &[&[u8]]) -> &[u8] {
-        // SAFETY: one call at a time: a host runs no scripts of this seat, and the reply is converted before the script goes on.
-        let answer = unsafe { &mut *self.answer.get() };
+    pub(crate) fn call(&self, lua: Lua, argv: &[&[u8]]) -> &[u8] {
+        // SAFETY: calls never overlap: a host never runs this coroutine, and the reply is converted before the script continues.
+        let call_reply = unsafe { &mut *self.call_reply.get() };
         loop {
-            answer.clear();
-            match self.host().map_or(Answer::Kill, |host| host.call(words, self.resp3.get(), answer)) {
-                Answer::Done => return answer,
+            call_reply.clear();
+            match self.host().map_or(Answer::Kill, |host| host.call(argv, self.resp3.get(), call_reply)) {
+                Answer::Done => return call_reply,
                 Answer::Later => self.suspend(),
                 Answer::Kill => self.kill(),
             }
@@ -315,29 +316,29 @@ impl ScriptCoroutine {
         }
     }
 
-    /// The list for a call's words, empty.
+    /// Clears and returns the buffer for a command's arguments.
     #[inline]
-    #[expect(clippy::mut_from_ref, reason = "one call at a time, and each empties the list first")]
-    pub(crate) fn words<'a>(&self) -> &mut Vec<&'a [u8]> {
-        // SAFETY: one call at a time. The lifetime is forgotten while the list is empty, and the words of a call are gone with the next.
-        let words = unsafe { &mut *self.words.get().cast::<Vec<&'a [u8]>>() };
-        words.clear();
+    #[expect(clippy::mut_from_ref, reason = "calls never overlap, and each clears the buffer first")]
+    pub(crate) fn argv<'a>(&self) -> &mut Vec<&'a [u8]> {
+        // SAFETY: calls never overlap. The lifetime is erased while the buffer is empty, and each call discards the previous arguments.
+        let argv = unsafe { &mut *self.argv.get().cast::<Vec<&'a [u8]>>() };
+        argv.clear();
         // SAFETY: as above.
         unsafe { (*self.numbers.get()).clear() };
-        words
+        argv
     }
 
-    /// The text of a number among at most `count_max` words, which is there until the next call.
-    pub(crate) fn number_word<'a>(&self, value: f64, count_max: usize) -> &'a [u8] {
-        // SAFETY: as for `words`; the list was emptied with them.
+    /// Formats a numeric argument of a command with at most `count_max` arguments. The text is valid until the next call.
+    pub(crate) fn number_arg<'a>(&self, value: f64, count_max: usize) -> &'a [u8] {
+        // SAFETY: as for `argv`, which also cleared this buffer.
         let numbers = unsafe { &mut *self.numbers.get() };
         if numbers.is_empty() {
             numbers.reserve(count_max);
         }
-        assert!(numbers.len() < numbers.capacity(), "a text that is lent must not move");
+        assert!(numbers.len() < numbers.capacity(), "growing the buffer would move borrowed text");
         numbers.push(NumberText::of(value));
         let text = numbers[numbers.len() - 1].as_bytes();
-        // SAFETY: the text stays where it is, as asserted, until the list is emptied for the next call.
+        // SAFETY: as asserted above, the text does not move until the buffer is cleared for the next call.
         unsafe { std::slice::from_raw_parts(text.as_ptr(), text.len()) }
     }
 
@@ -349,10 +350,10 @@ impl ScriptCoroutine {
         self.task().kind == TaskKind::Library
     }
 
-    /// What the library that is being loaded has registered.
-    #[expect(clippy::mut_from_ref, reason = "one function at a time looks at it")]
+    /// The functions registered so far by the library being loaded.
+    #[expect(clippy::mut_from_ref, reason = "only one function accesses it at a time")]
     pub(crate) fn registered(&self) -> &mut Vec<Registered> {
-        // SAFETY: as the reason says; no loan outlives the function that took it.
+        // SAFETY: only one function accesses it at a time, and no borrow outlives that function.
         unsafe { &mut *self.registered.get() }
     }
 
@@ -365,8 +366,8 @@ impl ScriptCoroutine {
 pub(crate) struct CoroutineOwner(NonNull<ScriptCoroutine>);
 
 impl CoroutineOwner {
-    fn new(seat: ScriptCoroutine) -> CoroutineOwner {
-        CoroutineOwner(NonNull::from(Box::leak(Box::new(seat))))
+    fn new(coroutine: ScriptCoroutine) -> CoroutineOwner {
+        CoroutineOwner(NonNull::from(Box::leak(Box::new(coroutine))))
     }
 }
 
@@ -375,39 +376,39 @@ impl std::ops::Deref for CoroutineOwner {
 
     #[inline]
     fn deref(&self) -> &ScriptCoroutine {
-        // SAFETY: it lives until `drop`, and only shared references to it are ever made.
+        // SAFETY: it lives until `drop`, and only shared references to it are ever created.
         unsafe { self.0.as_ref() }
     }
 }
 
 impl Drop for CoroutineOwner {
     fn drop(&mut self) {
-        // SAFETY: the seat is free, so nothing runs on the stack, and it waits to be told.
+        // SAFETY: the coroutine is idle: nothing runs on its stack, which is waiting for a signal.
         if let Some(stack) = unsafe { (*self.stack.get()).as_mut() } {
-            let end = stack.resume(Signal::Leave);
-            assert!(matches!(end, CoroutineResult::Return(())), "a seat is given up only when it is free");
+            let end = stack.resume(Signal::Exit);
+            assert!(matches!(end, CoroutineResult::Return(())), "only idle coroutines are dropped");
         }
-        // SAFETY: it came from a box in `new`, and with its stack the last other user has gone.
+        // SAFETY: it was boxed in `new`, and its stack, the last other user, has exited.
         drop(unsafe { Box::from_raw(self.0.as_ptr()) });
     }
 }
 
-/// Ends a script that has been killed, with the words that Redis has for it.
+/// Raises the same error as Redis for a killed script.
 pub(crate) fn raise_killed(lua: Lua) -> ! {
-    let loading = Vm::of(lua).seat().is_some_and(ScriptCoroutine::is_loading);
+    let loading = Vm::of(lua).coroutine().is_some_and(ScriptCoroutine::is_loading);
     lua.push_bytes(if loading { b"FUNCTION LOAD timeout" } else { b"Script killed by user with SCRIPT KILL..." });
     lua.raise()
 }
 
-/// Runs the seat's task and writes its result. Called protected, with [`explain_error`] to hear of errors.
-fn perform_task(lua: Lua) -> i32 {
-    const ENVIRONMENT: i32 = upvalue(field::UPVALUES_FREE);
-    const GLOBALS: i32 = upvalue(field::UPVALUES_FREE + 1);
-    const KEYS: i32 = upvalue(field::UPVALUES_FREE + 2);
-    const ARGV: i32 = upvalue(field::UPVALUES_FREE + 3);
-    let seat = ScriptCoroutine::of_upvalue(lua);
-    let task = seat.task();
-    // SAFETY: nothing has given the turn back yet, and whoever gave the task holds these meanwhile.
+/// Runs the coroutine's task and writes its result. Called in protected mode, with [`handle_error`] as the error handler.
+fn run_task(lua: Lua) -> i32 {
+    const ENVIRONMENT: i32 = upvalue(field::FIRST_FREE_UPVALUE);
+    const GLOBALS: i32 = upvalue(field::FIRST_FREE_UPVALUE + 1);
+    const KEYS: i32 = upvalue(field::FIRST_FREE_UPVALUE + 2);
+    const ARGV: i32 = upvalue(field::FIRST_FREE_UPVALUE + 3);
+    let coroutine = ScriptCoroutine::of_upvalue(lua);
+    let task = coroutine.task();
+    // SAFETY: the coroutine has not yielded yet, and the caller keeps these alive until it does.
     let (keys, args) = unsafe { (&*task.keys, &*task.args) };
     lua.raw_get_at(REGISTRY, task.function);
     match task.kind {
@@ -415,22 +416,22 @@ fn perform_task(lua: Lua) -> i32 {
             lua.push_copy(ENVIRONMENT);
             lua.set_environment(-2);
             lua.push_copy(KEYS);
-            push_words(lua, keys);
+            push_strings(lua, keys);
             lua.raw_set(GLOBALS);
             lua.push_copy(ARGV);
-            push_words(lua, args);
+            push_strings(lua, args);
             lua.raw_set(GLOBALS);
             lua.call(0, 1);
         }
         TaskKind::Function => {
-            // What a script left there is not for what a function loads.
+            // Chunks that a function loads must not see a previous script's `KEYS` and `ARGV`.
             for name in [KEYS, ARGV] {
                 lua.push_copy(name);
                 lua.push_nil();
                 lua.raw_set(GLOBALS);
             }
-            push_words(lua, keys);
-            push_words(lua, args);
+            push_strings(lua, keys);
+            push_strings(lua, args);
             lua.call(2, 1);
         }
         TaskKind::Library => {
@@ -440,27 +441,31 @@ fn perform_task(lua: Lua) -> i32 {
             return 0;
         }
     }
-    let manner =
-        Manner { depth: 0, client_resp3: task.client_resp3, script_resp3: seat.resp3.get(), bytes_max: seat.machine().output_bytes_max() };
-    // Lua may have asked the handler about an error that the script then caught: within `load` it inherits ours.
-    seat.reply().truncate(seat.reply_from.get());
-    lua_to_resp::write_value(lua, manner, seat.reply());
+    let options = EncodeOptions {
+        depth: 0,
+        client_resp3: task.client_resp3,
+        script_resp3: coroutine.resp3.get(),
+        bytes_max: coroutine.vm().output_bytes_max(),
+    };
+    // The handler may have written an error that the script then caught, because `load` inherits our handler.
+    coroutine.reply().truncate(coroutine.reply_start.get());
+    lua_to_resp::write_value(lua, options, coroutine.reply());
     0
 }
 
-fn push_words(lua: Lua, words: &[&[u8]]) {
-    lua.push_table(words.len(), 0);
-    for (index, word) in words.iter().enumerate() {
-        lua.push_bytes(word);
+fn push_strings(lua: Lua, strings: &[&[u8]]) {
+    lua.push_table(strings.len(), 0);
+    for (index, string) in strings.iter().enumerate() {
+        lua.push_bytes(string);
         lua.raw_set_at(-2, index as i32 + 1);
     }
 }
 
-/// Writes an error that no script caught as the reply, where Lua still knows where it happened.
-fn explain_error(lua: Lua) -> i32 {
-    let seat = ScriptCoroutine::of_upvalue(lua);
-    // An error of a function in C is told with the place that called it.
-    let place = lua.place(1).filter(|place| !place.is_c).or_else(|| lua.place(2)).filter(|_| !seat.is_loading());
+/// The error handler. Writes an uncaught error as the reply, while Lua still knows its location.
+fn handle_error(lua: Lua) -> i32 {
+    let coroutine = ScriptCoroutine::of_upvalue(lua);
+    // An error in a C function is reported at its caller's location.
+    let location = lua.location(1).filter(|location| !location.is_c).or_else(|| lua.location(2)).filter(|_| !coroutine.is_loading());
     if lua.kind(1) == Kind::Table {
         Field::Err.get(lua, 1);
     } else {
@@ -472,29 +477,29 @@ fn explain_error(lua: Lua) -> i32 {
         }
         lua.concatenate(2);
     }
-    seat.write_error(lua.bytes(-1).unwrap_or(b"ERR unknown error"), place.as_ref());
+    coroutine.write_error(lua.bytes(-1).unwrap_or(b"ERR unknown error"), location.as_ref());
     0
 }
 
-/// Asks the host whether the script goes on.
-fn feel_pulse(lua: Lua) {
-    let machine = Vm::of(lua);
-    machine.pace_collection(lua);
-    let seat = machine.seat().expect("all of Lua's code runs in a seat");
-    if seat.is_loading() {
-        seat.load_pulses.update(|pulses| pulses + 1);
-        if seat.load_pulses.get() > LOAD_PULSES_MAX {
-            seat.kill();
+/// The instruction count hook. Asks the host whether to continue, suspend or kill the script.
+fn pulse_hook(lua: Lua) {
+    let vm = Vm::of(lua);
+    vm.tune_gc(lua);
+    let coroutine = vm.coroutine().expect("Lua code runs only in a coroutine");
+    if coroutine.is_loading() {
+        coroutine.load_pulses.update(|pulses| pulses + 1);
+        if coroutine.load_pulses.get() > LOAD_PULSES_MAX {
+            coroutine.kill();
         }
     }
-    while !seat.is_killed() {
-        if seat.is_loading() {
+    while !coroutine.is_killed() {
+        if coroutine.is_loading() {
             return;
         }
-        match seat.host().map_or(Pulse::Kill, |host| host.pulse()) {
+        match coroutine.host().map_or(Pulse::Kill, |host| host.pulse()) {
             Pulse::Go => return,
-            Pulse::Suspend => seat.suspend(),
-            Pulse::Kill => seat.kill(),
+            Pulse::Suspend => coroutine.suspend(),
+            Pulse::Kill => coroutine.kill(),
         }
     }
     raise_killed(lua)

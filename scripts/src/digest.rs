@@ -1,8 +1,8 @@
-//! The name of a script: the SHA-1 of its text, in hexadecimal.
+//! Script digests: the SHA-1 of the source, in hexadecimal.
 
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
-/// Forty lower-case digits.
+/// Forty lowercase hex digits.
 pub type Digest = [u8; 40];
 
 /// The digest of `text`.

@@ -1,10 +1,10 @@
-//! The names by which a table says that it is more than a list: `{err=…}`, `{map=…}`.
+//! The field names that mark a table as a special reply type, such as `{err=…}` and `{map=…}`.
 //!
-//! Functions that convert hold these strings as upvalues, because making a string costs Lua a search for its twin.
+//! The conversion functions hold these strings as upvalues, because creating a Lua string costs an interning lookup.
 
 use crate::lua::{Lua, upvalue};
 
-/// A name, at the number of the upvalue that holds it. The first upvalue is a pointer, whose is the function's business.
+/// A field name. The discriminant is the index of its upvalue. Upvalue 1 is a pointer whose meaning depends on the function.
 #[derive(Clone, Copy)]
 pub(crate) enum Field {
     Err = 2,
@@ -19,13 +19,13 @@ pub(crate) enum Field {
     IgnoreErrorStats,
 }
 
-/// The upvalue behind the last name.
-pub(crate) const UPVALUES_FREE: i32 = Field::IgnoreErrorStats as i32 + 1;
+/// The first upvalue index after the names.
+pub(crate) const FIRST_FREE_UPVALUE: i32 = Field::IgnoreErrorStats as i32 + 1;
 
 const NAMES: [&str; 10] =
     ["err", "ok", "double", "big_number", "verbatim_string", "map", "set", "format", "string", "ignore_error_stats_update"];
 
-/// Pushes all names, to be the upvalues from the second on; answers how many.
+/// Pushes all names, to become upvalues 2 onward, and returns their count.
 pub(crate) fn push_names(lua: Lua) -> i32 {
     for name in NAMES {
         lua.push_bytes(name.as_bytes());
@@ -34,13 +34,13 @@ pub(crate) fn push_names(lua: Lua) -> i32 {
 }
 
 impl Field {
-    /// Pushes the name, inside a function that has the upvalues.
+    /// Pushes the name. The running function must have the name upvalues.
     #[inline]
     pub(crate) fn push(self, lua: Lua) {
         lua.push_copy(upvalue(self as i32));
     }
 
-    /// Pushes what the table at `index` has under the name.
+    /// Pushes this field of the table at `index`.
     #[inline]
     pub(crate) fn get(self, lua: Lua, index: i32) {
         let table = lua.absolute(index);

@@ -1,54 +1,54 @@
-//! What a script needs from the server around it: its commands, its log, its clock, its patience.
+//! The interface through which a script reaches the server: commands, logging, the clock and interruption.
 
-/// The server, as a script sees it while it runs. Lent for one [`run`](crate::Runtime::run) or [`resume`](crate::Run::resume) at a time.
+/// The server, as seen by a running script. Borrowed for one [`run`](crate::Runtime::run) or [`resume`](crate::Run::resume) at a time.
 pub trait Host {
-    /// Runs a command and appends its reply to `reply`, in RESP3 where `resp3` says so and in RESP2 otherwise.
+    /// Runs a command and appends its reply to `reply`, in RESP3 if `resp3` is set and in RESP2 otherwise.
     ///
-    /// A reply that begins with `-` is an error: `redis.call` raises it, `redis.pcall` returns it. That also holds for what the host
-    /// refuses a script (`-ERR This Redis command is not allowed from script`).
-    fn call(&mut self, words: &[&[u8]], resp3: bool, reply: &mut Vec<u8>) -> Answer;
+    /// A reply that begins with `-` is an error, which `redis.call` raises and `redis.pcall` returns. This includes commands that the host
+    /// rejects (`-ERR This Redis command is not allowed from script`).
+    fn call(&mut self, argv: &[&[u8]], resp3: bool, reply: &mut Vec<u8>) -> Answer;
 
     /// Whether the script's user may run this command; `None` if there is no such command.
-    fn permits(&mut self, words: &[&[u8]]) -> Option<bool>;
+    fn permits(&mut self, argv: &[&[u8]]) -> Option<bool>;
 
     /// Whether [`Host::permits`] returned `None` for a known command because of its argument count.
-    fn has_wrong_arity(&mut self, _words: &[&[u8]]) -> bool {
+    fn has_wrong_arity(&mut self, _argv: &[&[u8]]) -> bool {
         false
     }
 
-    /// A line that the script wrote to the server's log. Text may be anything.
+    /// Writes a script's message to the server log. `text` may contain any bytes.
     fn log(&mut self, level: Level, text: &[u8]);
 
-    /// Seconds of some clock that goes on during the script, for `os.clock`.
+    /// Seconds on a clock that advances while the script runs, for `os.clock`.
     fn clock_seconds(&mut self) -> f64;
 
-    /// Asked after every [`PULSE_INSTRUCTIONS`](crate::PULSE_INSTRUCTIONS) of the script, which take in the order of 0.1 ms.
+    /// Called every [`PULSE_INSTRUCTIONS`](crate::PULSE_INSTRUCTIONS) instructions (roughly 0.1 ms) to decide whether the script continues.
     fn pulse(&mut self) -> Pulse;
 }
 
-/// What a host makes of a script's command.
+/// The outcome of [`Host::call`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// Done; the reply is written.
+    /// The command ran and its reply is written.
     Done,
-    /// Not now. The script is suspended, and asks again with the same words when it is resumed. Nothing was written to the reply.
+    /// The command cannot run yet, and no reply was written. The script is suspended, and repeats the call when resumed.
     Later,
-    /// Neither now nor later: the script ends here, whatever it does to catch errors.
+    /// Terminate the script. It cannot catch this.
     Kill,
 }
 
-/// Whether a script goes on.
+/// Whether a running script continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pulse {
-    /// At once.
+    /// Continue.
     Go,
-    /// When it is resumed.
+    /// Suspend until resumed.
     Suspend,
-    /// Not any more: it ends here, whatever it does to catch errors.
+    /// Terminate the script. It cannot catch this.
     Kill,
 }
 
-/// How much a line in the log matters.
+/// The severity of a log message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
     /// `redis.LOG_DEBUG`

@@ -1,16 +1,16 @@
-//! The library `cjson`: values to and from JSON.
+//! The Lua `cjson` library: JSON encoding and decoding.
 //!
-//! Its settings last as long as the script that makes them. In Redis they stay for all scripts until a restart; here a script finds the
-//! same settings on every core and every day.
+//! Settings last only for the script that changes them. Redis keeps them for all scripts until a restart; here every script starts with the
+//! same settings on every worker.
 
 use crate::lua::{Kind, Lua, upvalue};
 use crate::number::NumberText;
 use crate::vm::Vm;
 
-/// Tables within tables, as far as a seat's stack carries them, whatever a script allows itself.
+/// The nesting depth that fits on a coroutine's stack. It caps the limits that a script configures.
 const DEPTH_MAX: i32 = 2_000;
 
-/// What scripts can set.
+/// The `cjson` settings that scripts can change.
 #[derive(Clone, Copy)]
 pub(crate) struct JsonSettings {
     sparse_as_object: bool,
@@ -25,10 +25,10 @@ pub(crate) struct JsonSettings {
     mark_arrays: bool,
 }
 
-/// What becomes of numbers that JSON does not have.
+/// How NaN and infinity are encoded.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Invalid {
-    Refused,
+    Rejected,
     Written,
     Null,
 }
@@ -41,7 +41,7 @@ impl JsonSettings {
             sparse_safe: 10,
             encode_depth_max: 1000,
             decode_depth_max: 1000,
-            encode_invalid: Invalid::Refused,
+            encode_invalid: Invalid::Rejected,
             decode_invalid: true,
             precision: 14,
             keep_buffer: true,
@@ -50,22 +50,22 @@ impl JsonSettings {
     }
 }
 
-/// Functions hold the machine's address and the metatable that marks a table as an array, even an empty one.
+/// The metatable that marks a table as an array, even if empty. It is each function's second upvalue, after the VM pointer.
 const ARRAY_MARK: i32 = upvalue(2);
 
-pub(crate) fn push_table(lua: Lua, machine: &Vm) {
+pub(crate) fn push_table(lua: Lua, vm: &Vm) {
     lua.push_table(0, 16);
     lua.push_table(0, 0);
-    set(lua, machine, "encode", encode);
-    set(lua, machine, "decode", decode);
-    set(lua, machine, "encode_sparse_array", encode_sparse_array);
-    set(lua, machine, "encode_max_depth", |lua| set_number(lua, 1, i32::MAX, |settings| &mut settings.encode_depth_max));
-    set(lua, machine, "decode_max_depth", |lua| set_number(lua, 1, i32::MAX, |settings| &mut settings.decode_depth_max));
-    set(lua, machine, "encode_number_precision", |lua| set_number(lua, 1, 14, |settings| &mut settings.precision));
-    set(lua, machine, "encode_keep_buffer", |lua| set_switch(lua, |settings| &mut settings.keep_buffer));
-    set(lua, machine, "decode_invalid_numbers", |lua| set_switch(lua, |settings| &mut settings.decode_invalid));
-    set(lua, machine, "decode_array_with_array_mt", |lua| set_switch(lua, |settings| &mut settings.mark_arrays));
-    set(lua, machine, "encode_invalid_numbers", encode_invalid_numbers);
+    set(lua, vm, "encode", encode);
+    set(lua, vm, "decode", decode);
+    set(lua, vm, "encode_sparse_array", encode_sparse_array);
+    set(lua, vm, "encode_max_depth", |lua| set_number(lua, 1, i32::MAX, |settings| &mut settings.encode_depth_max));
+    set(lua, vm, "decode_max_depth", |lua| set_number(lua, 1, i32::MAX, |settings| &mut settings.decode_depth_max));
+    set(lua, vm, "encode_number_precision", |lua| set_number(lua, 1, 14, |settings| &mut settings.precision));
+    set(lua, vm, "encode_keep_buffer", |lua| set_bool(lua, |settings| &mut settings.keep_buffer));
+    set(lua, vm, "decode_invalid_numbers", |lua| set_bool(lua, |settings| &mut settings.decode_invalid));
+    set(lua, vm, "decode_array_with_array_mt", |lua| set_bool(lua, |settings| &mut settings.mark_arrays));
+    set(lua, vm, "encode_invalid_numbers", encode_invalid_numbers);
     lua.raw_set_field(-2, "array_mt");
     lua.push_pointer(std::ptr::null::<u8>());
     lua.raw_set_field(-2, "null");
@@ -75,9 +75,9 @@ pub(crate) fn push_table(lua: Lua, machine: &Vm) {
     }
 }
 
-/// Sets a field of the table below the mark on top.
-fn set<F: Fn(Lua) -> i32 + Copy + 'static>(lua: Lua, machine: &Vm, name: &str, function: F) {
-    lua.push_pointer::<Vm>(machine);
+/// Adds a function to the library table, which is just below the array metatable on top of the stack.
+fn set<F: Fn(Lua) -> i32 + Copy + 'static>(lua: Lua, vm: &Vm, name: &str, function: F) {
+    lua.push_pointer::<Vm>(vm);
     lua.push_copy(-2);
     lua.push_function(function, 2);
     lua.raw_set_field(-3, name);
@@ -85,10 +85,10 @@ fn set<F: Fn(Lua) -> i32 + Copy + 'static>(lua: Lua, machine: &Vm, name: &str, f
 
 // Settings
 
-/// Changes the settings of the script that runs and answers what they are then.
+/// Updates the running script's settings and returns the new values.
 fn change(lua: Lua, arguments_max: i32, change: impl FnOnce(&mut JsonSettings)) -> JsonSettings {
     if lua.top() > arguments_max {
-        lua.refuse(arguments_max + 1, format_args!("found too many arguments"));
+        lua.arg_error(arguments_max + 1, format_args!("found too many arguments"));
     }
     let settings = Vm::of_upvalue(lua).json();
     let mut changed = settings.get();
@@ -104,19 +104,19 @@ fn is_given(lua: Lua, argument: i32) -> bool {
 fn number_between(lua: Lua, argument: i32, min: i32, max: i32) -> i32 {
     let number = lua.check_number(argument) as i64 as i32;
     if number < min || number > max {
-        lua.refuse(1, format_args!("expected integer between {min} and {max}"));
+        lua.arg_error(1, format_args!("expected integer between {min} and {max}"));
     }
     number
 }
 
-fn switch(lua: Lua, argument: i32) -> bool {
+fn bool_option(lua: Lua, argument: i32) -> bool {
     if lua.kind(argument) == Kind::Boolean {
         return lua.boolean(argument);
     }
     match lua.check_bytes(argument) {
         b"on" => true,
         b"off" => false,
-        other => lua.refuse(argument, format_args!("invalid option '{}'", other.escape_ascii())),
+        other => lua.arg_error(argument, format_args!("invalid option '{}'", other.escape_ascii())),
     }
 }
 
@@ -130,10 +130,10 @@ fn set_number(lua: Lua, min: i32, max: i32, field: fn(&mut JsonSettings) -> &mut
     1
 }
 
-fn set_switch(lua: Lua, field: fn(&mut JsonSettings) -> &mut bool) -> i32 {
+fn set_bool(lua: Lua, field: fn(&mut JsonSettings) -> &mut bool) -> i32 {
     let mut settings = change(lua, 1, |settings| {
         if is_given(lua, 1) {
-            *field(settings) = switch(lua, 1);
+            *field(settings) = bool_option(lua, 1);
         }
     });
     lua.push_boolean(*field(&mut settings));
@@ -144,7 +144,7 @@ fn set_switch(lua: Lua, field: fn(&mut JsonSettings) -> &mut bool) -> i32 {
 fn encode_sparse_array(lua: Lua) -> i32 {
     let settings = change(lua, 3, |settings| {
         if is_given(lua, 1) {
-            settings.sparse_as_object = switch(lua, 1);
+            settings.sparse_as_object = bool_option(lua, 1);
         }
         if is_given(lua, 2) {
             settings.sparse_ratio = number_between(lua, 2, 0, i32::MAX);
@@ -165,8 +165,8 @@ fn encode_invalid_numbers(lua: Lua) -> i32 {
         if is_given(lua, 1) {
             settings.encode_invalid = match lua.bytes(1) {
                 Some(b"null") => Invalid::Null,
-                _ if switch(lua, 1) => Invalid::Written,
-                _ => Invalid::Refused,
+                _ if bool_option(lua, 1) => Invalid::Written,
+                _ => Invalid::Rejected,
             };
         }
     });
@@ -182,11 +182,11 @@ fn encode_invalid_numbers(lua: Lua) -> i32 {
 /// `cjson.encode(value)`
 fn encode(lua: Lua) -> i32 {
     if lua.top() != 1 {
-        lua.refuse(1, format_args!("expected 1 argument"));
+        lua.arg_error(1, format_args!("expected 1 argument"));
     }
-    let machine = Vm::of_upvalue(lua);
-    let encoder = Encoder { lua, settings: machine.json().get(), bytes_max: machine.output_bytes_max() };
-    let out = machine.scratch();
+    let vm = Vm::of_upvalue(lua);
+    let encoder = Encoder { lua, settings: vm.json().get(), bytes_max: vm.output_bytes_max() };
+    let out = vm.scratch();
     encoder.write_value(0, out);
     lua.push_bytes(out);
     1
@@ -200,7 +200,7 @@ struct Encoder {
 }
 
 impl Encoder {
-    /// Appends the value on top, and leaves it there.
+    /// Appends the value on top of the stack without popping it.
     fn write_value(self, depth: i32, out: &mut Vec<u8>) {
         if out.len() > self.bytes_max {
             self.lua.fail(format_args!("not enough memory for a string of more than {} bytes", self.bytes_max));
@@ -212,11 +212,11 @@ impl Encoder {
             Kind::Table => self.write_table(depth + 1, out),
             Kind::Nil => out.extend_from_slice(b"null"),
             Kind::LightUserdata if self.lua.pointer::<u8>(-1).is_null() => out.extend_from_slice(b"null"),
-            _ => self.refuse(-1, "type not supported"),
+            _ => self.fail(-1, "type not supported"),
         }
     }
 
-    fn refuse(self, index: i32, reason: &str) -> ! {
+    fn fail(self, index: i32, reason: &str) -> ! {
         self.lua.fail(format_args!("Cannot serialise {}: {reason}", self.lua.kind_name(index)))
     }
 
@@ -224,7 +224,7 @@ impl Encoder {
         let number = self.lua.number(index);
         if !number.is_finite() {
             match self.settings.encode_invalid {
-                Invalid::Refused => self.refuse(index, "must not be NaN or Inf"),
+                Invalid::Rejected => self.fail(index, "must not be NaN or Inf"),
                 Invalid::Written => {}
                 Invalid::Null => return out.extend_from_slice(b"null"),
             }
@@ -254,7 +254,7 @@ impl Encoder {
         }
     }
 
-    /// Whether the table on top is an array by its metatable.
+    /// Whether the table on top has the array metatable.
     fn is_marked(self) -> bool {
         if !self.lua.push_metatable(-1) {
             return false;
@@ -264,7 +264,7 @@ impl Encoder {
         marked
     }
 
-    /// The highest key of the table on top, if all are whole numbers from 1 on and there are enough of them.
+    /// The highest key of the table on top, if all keys are positive integers and the table is not too sparse.
     fn array_length(self) -> Option<i32> {
         let (mut key_max, mut count) = (0.0_f64, 0.0);
         self.lua.push_nil();
@@ -281,7 +281,7 @@ impl Encoder {
         let settings = self.settings;
         if settings.sparse_ratio > 0 && key_max > count * f64::from(settings.sparse_ratio) && key_max > f64::from(settings.sparse_safe) {
             if !settings.sparse_as_object {
-                self.refuse(-1, "excessively sparse array");
+                self.fail(-1, "excessively sparse array");
             }
             return None;
         }
@@ -303,7 +303,7 @@ impl Encoder {
                     out.push(b'"');
                 }
                 Kind::String => write_string(out, self.lua.bytes(-2).unwrap_or_default()),
-                _ => self.refuse(-2, "table key must be a number or string"),
+                _ => self.fail(-2, "table key must be a number or string"),
             }
             out.push(b':');
             self.write_value(depth, out);
@@ -345,24 +345,24 @@ fn write_string(out: &mut Vec<u8>, text: &[u8]) {
 /// `cjson.decode(text)`
 fn decode(lua: Lua) -> i32 {
     if lua.top() != 1 {
-        lua.refuse(1, format_args!("expected 1 argument"));
+        lua.arg_error(1, format_args!("expected 1 argument"));
     }
-    let machine = Vm::of_upvalue(lua);
+    let vm = Vm::of_upvalue(lua);
     let text = lua.check_bytes(1);
     if matches!(text, [0, _, ..] | [_, 0, ..]) {
         lua.fail(format_args!("JSON parser does not support UTF-16 or UTF-32"));
     }
-    let mut decoder = Decoder { lua, text, position: 0, depth: 0, settings: machine.json().get(), string: machine.scratch() };
+    let mut decoder = Decoder { lua, text, position: 0, depth: 0, settings: vm.json().get(), string: vm.scratch() };
     let token = decoder.next();
     decoder.push_value(&token);
     let token = decoder.next();
     if token.kind != TokenKind::End {
-        decoder.refuse("the end", &token);
+        decoder.fail("the end", &token);
     }
     1
 }
 
-/// A piece of JSON, and where it begins.
+/// A JSON token and its start offset.
 struct Token {
     kind: TokenKind,
     position: usize,
@@ -414,12 +414,12 @@ struct Decoder<'a> {
 }
 
 impl Decoder<'_> {
-    fn refuse(&self, expected: &str, found: &Token) -> ! {
+    fn fail(&self, expected: &str, found: &Token) -> ! {
         let (found, position) = (found.kind.name(), found.position + 1);
         self.lua.fail(format_args!("Expected {expected} but found {found} at character {position}"))
     }
 
-    /// The byte at an offset from here; behind the text stands a zero.
+    /// The byte at `offset` from the current position, or zero past the end.
     fn byte(&self, offset: usize) -> u8 {
         self.text.get(self.position + offset).copied().unwrap_or(0)
     }
@@ -439,7 +439,7 @@ impl Decoder<'_> {
             0 => return Token { kind: TokenKind::End, position },
             first => {
                 let kind = self.next_long(first);
-                // An error in a string is told where it is, others where the token begins.
+                // Errors in a string are reported at the offending byte, and others at the start of the token.
                 let position = if matches!(kind, TokenKind::Error(_)) { self.position } else { position };
                 return Token { kind, position };
             }
@@ -510,7 +510,7 @@ impl Decoder<'_> {
         TokenKind::String
     }
 
-    /// `\uXXXX`, or two of them for a character beyond 16 bits.
+    /// Parses `\uXXXX`, or a surrogate pair.
     fn next_escape(&mut self) -> Option<char> {
         let unit = |offset| (offset..offset + 4).try_fold(0, |unit, at| Some(unit << 4 | char::from(self.byte(at)).to_digit(16)?));
         let high = unit(2)?;
@@ -534,7 +534,7 @@ impl Decoder<'_> {
             TokenKind::Null => self.lua.push_pointer(std::ptr::null::<u8>()),
             TokenKind::ObjectBegin => self.push_object(),
             TokenKind::ArrayBegin => self.push_array(),
-            _ => self.refuse("value", token),
+            _ => self.fail("value", token),
         }
     }
 
@@ -552,12 +552,12 @@ impl Decoder<'_> {
         let mut token = self.next();
         while token.kind != TokenKind::ObjectEnd {
             if token.kind != TokenKind::String {
-                self.refuse("object key string", &token);
+                self.fail("object key string", &token);
             }
             self.lua.push_bytes(self.string);
             token = self.next();
             if token.kind != TokenKind::Colon {
-                self.refuse("colon", &token);
+                self.fail("colon", &token);
             }
             token = self.next();
             self.push_value(&token);
@@ -566,10 +566,10 @@ impl Decoder<'_> {
             match token.kind {
                 TokenKind::ObjectEnd => break,
                 TokenKind::Comma => token = self.next(),
-                _ => self.refuse("comma or object end", &token),
+                _ => self.fail("comma or object end", &token),
             }
             if token.kind == TokenKind::ObjectEnd {
-                self.refuse("object key string", &token);
+                self.fail("object key string", &token);
             }
         }
         self.depth -= 1;
@@ -591,14 +591,14 @@ impl Decoder<'_> {
             match token.kind {
                 TokenKind::ArrayEnd => break,
                 TokenKind::Comma => token = self.next(),
-                _ => self.refuse("comma or array end", &token),
+                _ => self.fail("comma or array end", &token),
             }
         }
         self.depth -= 1;
     }
 }
 
-/// Whether C would read a number here that is none in JSON: with a plus, in hexadecimal, with a zero in front, infinite or none.
+/// Whether this is a number that C accepts but JSON does not: a leading plus or zero, hexadecimal, infinity or NaN.
 fn is_invalid_number(text: &[u8]) -> bool {
     let text = match text {
         [b'+', ..] => return true,
@@ -611,7 +611,7 @@ fn is_invalid_number(text: &[u8]) -> bool {
     }
 }
 
-/// The number at the front of `text` as C's `strtod` reads it, and its length; 0 if there is none.
+/// Parses a leading number like C's `strtod`. Returns the value and its length, which is 0 if there is no number.
 fn number_prefix(text: &[u8]) -> (f64, usize) {
     let sign_length = usize::from(matches!(text.first(), Some(b'+' | b'-')));
     let (sign, body) = (if text.first() == Some(&b'-') { -1.0 } else { 1.0 }, &text[sign_length..]);

@@ -13,13 +13,13 @@
 //! struct Echo;
 //!
 //! impl Host for Echo {
-//!     fn call(&mut self, words: &[&[u8]], _resp3: bool, reply: &mut Vec<u8>) -> Answer {
-//!         reply.extend_from_slice(format!("${}\r\n", words[0].len()).as_bytes());
-//!         reply.extend_from_slice(words[0]);
+//!     fn call(&mut self, argv: &[&[u8]], _resp3: bool, reply: &mut Vec<u8>) -> Answer {
+//!         reply.extend_from_slice(format!("${}\r\n", argv[0].len()).as_bytes());
+//!         reply.extend_from_slice(argv[0]);
 //!         reply.extend_from_slice(b"\r\n");
 //!         Answer::Done
 //!     }
-//!     fn permits(&mut self, _words: &[&[u8]]) -> Option<bool> {
+//!     fn permits(&mut self, _argv: &[&[u8]]) -> Option<bool> {
 //!         Some(true)
 //!     }
 //!     fn log(&mut self, _level: Level, _text: &[u8]) {}

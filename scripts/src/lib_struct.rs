@@ -6,13 +6,13 @@
 use crate::lua::Lua;
 use crate::vm::Vm;
 
-/// The widest whole number. What is beyond eight bytes holds zeros.
+/// Maximum integer size. Bytes beyond the low eight are zero.
 const INTEGER_BYTES_MAX: usize = 32;
 const ALIGNMENT_DEFAULT: usize = 8;
 
-pub(crate) fn push_table(lua: Lua, machine: &Vm) {
+pub(crate) fn push_table(lua: Lua, vm: &Vm) {
     lua.push_table(0, 4);
-    lua.push_pointer::<Vm>(machine);
+    lua.push_pointer::<Vm>(vm);
     lua.push_function(pack, 1);
     lua.raw_set_field(-2, "pack");
     lua.push_function(unpack, 0);
@@ -30,13 +30,13 @@ struct Format<'a> {
 
 impl Format<'_> {
     fn of_argument<'a>(lua: Lua) -> Format<'a> {
-        // A format ends at a zero, like every C string.
+        // As in C, the format ends at the first NUL byte.
         let text = lua.check_bytes(1);
         let end = text.iter().position(|byte| *byte == 0).unwrap_or(text.len());
         Format { rest: &text[..end], little_endian: cfg!(target_endian = "little"), alignment: 1 }
     }
 
-    /// The next option, the bytes that it takes, and those before it that align it to `position`.
+    /// Returns the next option, its size, and the padding needed to align it at `position`.
     fn next(&mut self, lua: Lua, position: usize) -> Option<(u8, usize, usize)> {
         let (option, rest) = self.rest.split_first()?;
         self.rest = rest;
@@ -74,7 +74,7 @@ impl Format<'_> {
         number as usize
     }
 
-    /// An option that stands for no data.
+    /// Applies an option that consumes no data.
     fn control(&mut self, lua: Lua, option: u8) {
         match option {
             b' ' => {}
@@ -87,7 +87,7 @@ impl Format<'_> {
                 }
                 self.alignment = alignment;
             }
-            _ => lua.refuse(1, format_args!("invalid format option '{}'", char::from(option))),
+            _ => lua.arg_error(1, format_args!("invalid format option '{}'", char::from(option))),
         }
     }
 }
@@ -95,7 +95,7 @@ impl Format<'_> {
 /// `struct.pack(format, value, …)`
 fn pack(lua: Lua) -> i32 {
     let mut format = Format::of_argument(lua);
-    // A value that is missing is told as nil, as ever.
+    // A missing value is reported as nil, as in Redis.
     lua.push_nil();
     let out = Vm::of_upvalue(lua).scratch();
     let mut argument = 1;
@@ -122,7 +122,7 @@ fn pack(lua: Lua) -> i32 {
                 let text = lua.check_bytes(argument);
                 let size = if size == 0 { text.len() } else { size };
                 if text.len() < size {
-                    lua.refuse(argument + 1, format_args!("string too short"));
+                    lua.arg_error(argument + 1, format_args!("string too short"));
                 }
                 out.extend_from_slice(&text[..size]);
                 if option == b's' {
@@ -136,7 +136,7 @@ fn pack(lua: Lua) -> i32 {
     1
 }
 
-/// Appends `size` bytes of a value whose lowest come first, with zeros for what it does not have.
+/// Appends a little-endian `value` as `size` bytes in the requested byte order, zero-extending it if needed.
 fn push_ordered(out: &mut Vec<u8>, value: &[u8], size: usize, little_endian: bool) {
     let from = out.len();
     out.extend((0..size).map(|at| value.get(at).copied().unwrap_or(0)));
@@ -145,29 +145,29 @@ fn push_ordered(out: &mut Vec<u8>, value: &[u8], size: usize, little_endian: boo
     }
 }
 
-/// `struct.unpack(format, data [, position])`: the values, and the position behind them.
+/// `struct.unpack(format, data [, position])`. Returns the values and the position after them.
 fn unpack(lua: Lua) -> i32 {
     let mut format = Format::of_argument(lua);
     let data = lua.check_bytes(2);
     let position = if lua.top() < 3 || lua.kind(3) == crate::lua::Kind::Nil { 1 } else { lua.check_number(3) as i64 };
     if position == 0 {
-        lua.refuse(3, format_args!("offset must be 1 or greater"));
+        lua.arg_error(3, format_args!("offset must be 1 or greater"));
     }
     let mut position = (position as usize).wrapping_sub(1);
     let mut count = 0;
-    let piece = |position: usize, size: usize| match data.get(position..).and_then(|rest| rest.get(..size)) {
-        Some(piece) => piece,
-        None => lua.refuse(2, format_args!("data string too short")),
+    let slice = |position: usize, size: usize| match data.get(position..).and_then(|rest| rest.get(..size)) {
+        Some(slice) => slice,
+        None => lua.arg_error(2, format_args!("data string too short")),
     };
     while let Some((option, mut size, padding)) = format.next(lua, position) {
         position = position.wrapping_add(padding);
-        let bytes = piece(position, size);
+        let bytes = slice(position, size);
         if !lua.reserve(2) {
             lua.fail(format_args!("stack overflow (too many results)"));
         }
         match option {
             b'b' | b'B' | b'h' | b'H' | b'l' | b'L' | b'T' | b'i' | b'I' => {
-                lua.push_number(whole_number(bytes, format.little_endian, option.is_ascii_lowercase()));
+                lua.push_number(read_integer(bytes, format.little_endian, option.is_ascii_lowercase()));
                 count += 1;
             }
             b'x' => {}
@@ -190,11 +190,11 @@ fn unpack(lua: Lua) -> i32 {
                     lua.pop(1);
                     count -= 1;
                 }
-                lua.push_bytes(piece(position, size));
+                lua.push_bytes(slice(position, size));
                 count += 1;
             }
             b's' => {
-                let rest = piece(position, data.len() - position);
+                let rest = slice(position, data.len() - position);
                 let Some(end) = rest.iter().position(|byte| *byte == 0) else {
                     lua.fail(format_args!("unfinished string in data"));
                 };
@@ -210,7 +210,7 @@ fn unpack(lua: Lua) -> i32 {
     count + 1
 }
 
-fn whole_number(bytes: &[u8], little_endian: bool, signed: bool) -> f64 {
+fn read_integer(bytes: &[u8], little_endian: bool, signed: bool) -> f64 {
     let add = |value: u64, byte: &u8| value << 8 | u64::from(*byte);
     let value = if little_endian { bytes.iter().rev().fold(0, add) } else { bytes.iter().fold(0, add) };
     if !signed {
@@ -226,8 +226,8 @@ fn size(lua: Lua) -> i32 {
     let mut position = 0_usize;
     while let Some((option, size, padding)) = format.next(lua, position) {
         match option {
-            b's' => lua.refuse(1, format_args!("option 's' has no fixed size")),
-            b'c' if size == 0 => lua.refuse(1, format_args!("option 'c0' has no fixed size")),
+            b's' => lua.arg_error(1, format_args!("option 's' has no fixed size")),
+            b'c' if size == 0 => lua.arg_error(1, format_args!("option 'c0' has no fixed size")),
             _ if !option.is_ascii_alphanumeric() => format.control(lua, option),
             _ => {}
         }

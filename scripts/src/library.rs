@@ -1,7 +1,7 @@
-//! Libraries of functions: named, kept with their source, called by `FCALL`.
+//! Function libraries: named, stored with their source and called with `FCALL`.
 //!
-//! A library's source is all there is to keep and to copy: loading it again gives the same functions. While it is loaded it can do nothing
-//! but register them, within a bound of instructions rather than of time, so that what loads once loads everywhere.
+//! Only a library's source needs to be persisted and replicated, because loading it again yields the same functions. During loading it can
+//! only register functions. Loading is limited by instruction count rather than time, so a library that loads once loads everywhere.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,22 +18,22 @@ pub(crate) struct FunctionBody {
     pub(crate) name: Box<[u8]>,
     description: Option<Box<[u8]>>,
     flags: Flags,
-    /// Where the registry has it; `None` once its library is gone.
+    /// Its registry reference, or `None` once its library is deleted.
     pub(crate) function: Cell<Option<i32>>,
 }
 
 impl Function {
-    /// The name that `FCALL` finds it by.
+    /// The name used with `FCALL`.
     pub fn name(&self) -> &[u8] {
         &self.0.name
     }
 
-    /// What its author says about it.
+    /// The description given at registration.
     pub fn description(&self) -> Option<&[u8]> {
         self.0.description.as_deref()
     }
 
-    /// What it declares about itself.
+    /// The flags given at registration.
     pub fn flags(&self) -> Flags {
         self.0.flags
     }
@@ -47,29 +47,29 @@ pub struct Library {
 }
 
 impl Library {
-    /// Its source, as it came, with its first line.
+    /// The original source, including the shebang line.
     pub fn code(&self) -> &[u8] {
         &self.code
     }
 
-    /// Its functions, in the order of their names.
+    /// The library's functions, sorted by name.
     pub fn functions(&self) -> &[Function] {
         &self.functions
     }
 }
 
-/// What to do with libraries that are there when others are restored.
+/// How `FUNCTION RESTORE` treats existing libraries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restore {
-    /// Keep them; one of the same name is an error.
+    /// Keep them. A name conflict is an error.
     Append,
-    /// Replace those of the same name.
+    /// Replace those with the same name.
     Replace,
-    /// Remove all.
+    /// Delete them all.
     Flush,
 }
 
-/// What a library registers while it is loaded.
+/// A function registered by a library that is being loaded.
 pub(crate) struct Registered {
     pub(crate) name: Box<[u8]>,
     pub(crate) description: Option<Box<[u8]>>,
@@ -77,11 +77,11 @@ pub(crate) struct Registered {
     pub(crate) function: i32,
 }
 
-/// All libraries of a core.
+/// All libraries of a worker.
 #[derive(Default)]
 pub(crate) struct Libraries {
     by_name: BTreeMap<Box<[u8]>, Library>,
-    /// By name in small letters: `FCALL` takes it in any case.
+    /// Keyed by lowercase name, because `FCALL` is case-insensitive.
     functions: BTreeMap<Box<[u8]>, Function>,
     code_bytes: usize,
 }
@@ -94,7 +94,7 @@ impl Libraries {
     pub(crate) fn function(&self, name: &[u8]) -> Option<Function> {
         match self.functions.get(name) {
             Some(function) => Some(function.clone()),
-            None => self.functions.get(&small(name)).cloned(),
+            None => self.functions.get(&lowercase(name)).cloned(),
         }
     }
 
@@ -106,15 +106,15 @@ impl Libraries {
         self.by_name.contains_key(name)
     }
 
-    /// The first of `registered` whose name a function of a library other than `except` has.
-    pub(crate) fn taken<'a>(&self, registered: &'a [Registered], except: &[u8]) -> Option<&'a [u8]> {
+    /// The first name in `registered` that a library other than `except` already uses.
+    pub(crate) fn name_conflict<'a>(&self, registered: &'a [Registered], except: &[u8]) -> Option<&'a [u8]> {
         let excepted = self.by_name.get(except);
         let is_other =
             |function: &Function| !excepted.is_some_and(|library| library.functions.iter().any(|own| Rc::ptr_eq(&own.0, &function.0)));
-        registered.iter().map(|registered| &*registered.name).find(|name| self.functions.get(&small(name)).is_some_and(is_other))
+        registered.iter().map(|registered| &*registered.name).find(|name| self.functions.get(&lowercase(name)).is_some_and(is_other))
     }
 
-    /// Adds a library whose names are free.
+    /// Adds a library. Its function names must be unused.
     pub(crate) fn insert(&mut self, name: &[u8], code: &[u8], registered: Vec<Registered>) {
         let functions = registered.into_iter().map(|registered| {
             Function(Rc::new(FunctionBody {
@@ -127,23 +127,23 @@ impl Libraries {
         let mut functions: Vec<Function> = functions.collect();
         functions.sort_by(|left, right| left.name().cmp(right.name()));
         for function in &functions {
-            let before = self.functions.insert(small(function.name()), function.clone());
-            assert!(before.is_none(), "a library is added after its names were found free");
+            let before = self.functions.insert(lowercase(function.name()), function.clone());
+            assert!(before.is_none(), "the caller checked for name conflicts");
         }
         self.code_bytes += code.len();
         self.by_name.insert(name.into(), Library { code: code.into(), functions });
     }
 
-    /// Removes a library and answers where the registry has its functions; `None` if there is none of this name.
+    /// Removes a library and returns its functions' registry references, or `None` if it does not exist.
     pub(crate) fn remove(&mut self, name: &[u8]) -> Option<Vec<i32>> {
         let library = self.by_name.remove(name)?;
         self.code_bytes -= library.code.len();
-        library.functions.iter().for_each(|function| drop(self.functions.remove(&small(function.name()))));
+        library.functions.iter().for_each(|function| drop(self.functions.remove(&lowercase(function.name()))));
         Some(library.functions.iter().filter_map(|function| function.0.function.take()).collect())
     }
 
-    /// Whether `others` can be added.
-    pub(crate) fn check_join(&self, others: &Libraries, restore: Restore) -> Result<(), String> {
+    /// Checks that `others` can be merged without name conflicts.
+    pub(crate) fn check_merge(&self, others: &Libraries, restore: Restore) -> Result<(), String> {
         if restore == Restore::Flush {
             return Ok(());
         }
@@ -158,34 +158,35 @@ impl Libraries {
         }
     }
 
-    /// Adds `others`, after [`check_join`](Libraries::check_join); answers where the registry has the functions that had to go.
-    pub(crate) fn join(&mut self, others: Libraries, restore: Restore) -> Vec<i32> {
-        let mut gone = if restore == Restore::Flush { std::mem::take(self).clear() } else { Vec::new() };
-        gone.extend(others.by_name.keys().filter_map(|name| self.remove(name)).flatten());
+    /// Adds `others`, which must have passed [`check_merge`](Libraries::check_merge). Returns the registry references of the removed
+    /// functions.
+    pub(crate) fn merge(&mut self, others: Libraries, restore: Restore) -> Vec<i32> {
+        let mut removed = if restore == Restore::Flush { std::mem::take(self).clear() } else { Vec::new() };
+        removed.extend(others.by_name.keys().filter_map(|name| self.remove(name)).flatten());
         self.code_bytes += others.code_bytes;
         self.by_name.extend(others.by_name);
         self.functions.extend(others.functions);
-        gone
+        removed
     }
 
-    /// Where the registry has all functions, which are gone from here.
+    /// Invalidates all functions and returns their registry references.
     pub(crate) fn clear(self) -> Vec<i32> {
         self.functions.values().filter_map(|function| function.0.function.take()).collect()
     }
 }
 
-fn small(name: &[u8]) -> Box<[u8]> {
+fn lowercase(name: &[u8]) -> Box<[u8]> {
     name.to_ascii_lowercase().into()
 }
 
 const NAME_RULE: &str = "Library names can only contain letters, numbers, or underscores(_) and must be at least one character long";
 
 pub(crate) fn check_name(name: &[u8]) -> Result<(), &'static str> {
-    let fits = !name.is_empty() && name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
-    if fits { Ok(()) } else { Err(NAME_RULE) }
+    let valid = !name.is_empty() && name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
+    if valid { Ok(()) } else { Err(NAME_RULE) }
 }
 
-/// What stands in quotes, if it does.
+/// Strips surrounding quotes, if any.
 fn unquoted(word: &[u8]) -> &[u8] {
     match word {
         [b'"', inner @ .., b'"'] | [b'\'', inner @ .., b'\''] => inner,
@@ -193,8 +194,8 @@ fn unquoted(word: &[u8]) -> &[u8] {
     }
 }
 
-/// The name that a library gives itself in its first line, and the rest of its source, which begins with that line's end.
-pub(crate) fn read_head(code: &[u8]) -> Result<(&[u8], &[u8]), String> {
+/// Parses a library's shebang line. Returns the library name and the remaining source, starting at that line's newline.
+pub(crate) fn parse_header(code: &[u8]) -> Result<(&[u8], &[u8]), String> {
     let invalid = |_| "Invalid library metadata".to_string();
     let Line { words, bytes } = shebang::split(code).ok_or("Missing library metadata")?.map_err(invalid)?;
     let mut name = None;

@@ -1,24 +1,24 @@
-//! Lua's C interface as this crate speaks it: a stack of values, functions that take and leave values there.
+//! A thin wrapper around Lua's stack-based C API.
 //!
-//! Owns no state of its own. What it promises: the calls below are the only ones this crate makes into Lua, and the argument why each is
-//! sound stands here, once. It rests on two rules that every function with a [`Lua`] at hand keeps:
+//! It has no state of its own. All of this crate's calls into Lua go through it, so the safety argument for each is made once, here. The
+//! arguments rely on two rules that every function using a [`Lua`] must follow:
 //!
-//! - **Nothing to drop.** Lua raises an error by a jump to the protected call that surrounds it, over all frames between. So no frame of
-//!   ours that calls a method marked *raises* holds a value with a destructor: buffers belong to the machine or to a seat, and frames
+//! - **No destructors.** Lua raises an error by jumping to the enclosing protected call, skipping all frames in between. A frame that calls
+//!   a method documented as *raising* must therefore not own a value with a destructor. Buffers belong to the VM or a coroutine, and frames
 //!   borrow them.
-//! - **Slots that exist.** An index names a value that is there. Lua gives a function 20 places above its arguments; whoever
-//!   needs more asks [`Lua::reserve`] first.
+//! - **Valid slots.** An index must refer to an existing value. Lua gives a function 20 slots above its arguments; call [`Lua::reserve`]
+//!   before using more.
 
 use std::ffi::{CStr, c_int, c_void};
 use std::fmt::{self, Write};
 
 use mlua_sys as ffi;
 
-/// Places for what [`Lua::protect`] runs, which builds much at a time.
+/// Stack slots reserved for functions run by [`Lua::protect`], which build many values at once.
 const PROTECTED_SLOTS: i32 = 64;
 
-/// Every result of a call, however many.
-pub(crate) const EVERY_RESULT: i32 = ffi::LUA_MULTRET;
+/// Requests all results of a call.
+pub(crate) const ALL_RESULTS: i32 = ffi::LUA_MULTRET;
 
 /// The index of the registry: a table that scripts cannot reach.
 pub(crate) const REGISTRY: i32 = ffi::LUA_REGISTRYINDEX;
@@ -26,15 +26,15 @@ pub(crate) const REGISTRY: i32 = ffi::LUA_REGISTRYINDEX;
 /// The index of the thread's own global table.
 pub(crate) const GLOBALS: i32 = ffi::LUA_GLOBALSINDEX;
 
-/// The index of a running function's upvalue, from 1 on.
+/// The index of a running function's upvalue, counting from 1.
 pub(crate) const fn upvalue(number: i32) -> i32 {
     ffi::lua_upvalueindex(number)
 }
 
-/// What a value is.
+/// A Lua type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// No value: beyond the last argument.
+    /// No value: the index is beyond the last argument.
     None,
     Nil,
     Boolean,
@@ -50,64 +50,64 @@ pub(crate) enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Done,
-    /// The error's value, or what the handler made of it, is on the stack.
+    /// A runtime error. The error value, or the handler's result, is on the stack.
     Failed,
     Syntax,
-    /// No handler was asked: there was no memory to ask it.
+    /// Allocation failed. The error handler was not called.
     OutOfMemory,
     HandlerFailed,
 }
 
-/// Where a function on the stack of calls was defined and where it stands.
-pub(crate) struct Place {
+/// The chunk and current line of a function on the call stack.
+pub(crate) struct Location {
     pub(crate) is_c: bool,
     pub(crate) line: i32,
     source: *const std::ffi::c_char,
 }
 
-impl Place {
-    /// The name of the chunk, as it was given when it was loaded. Valid as long as the function is.
+impl Location {
+    /// The name given to the chunk when it was loaded. Valid as long as the function is alive.
     pub(crate) fn source(&self) -> &[u8] {
-        // SAFETY: Lua keeps the name of a chunk as a terminated string for as long as a function of it lives, and this one runs.
+        // SAFETY: Lua keeps a chunk's name as a NUL-terminated string while any of its functions is alive, and this one is running.
         unsafe { CStr::from_ptr(self.source) }.to_bytes()
     }
 }
 
-/// One of Lua's threads, with the stack of values of the function that runs on it.
+/// A Lua thread and the value stack of the function running on it.
 #[derive(Clone, Copy)]
 pub(crate) struct Lua(*mut ffi::lua_State);
 
 impl Lua {
-    /// A new machine whose memory comes from `allocate`; `None` where it gave too little.
+    /// Creates a Lua state that allocates with `allocate`. Returns `None` if allocation fails.
     ///
     /// # Safety
-    /// `allocate` keeps the contract of `lua_Alloc` with `context`, which outlives the machine.
+    /// `allocate` must satisfy the `lua_Alloc` contract for `context`, which must outlive the state.
     pub(crate) unsafe fn open(allocate: ffi::lua_Alloc, context: *mut c_void) -> Option<Lua> {
-        // SAFETY: the caller's promise is the callee's whole demand.
+        // SAFETY: this function's contract covers everything that `lua_newstate` requires.
         let state = unsafe { ffi::lua_newstate(allocate, context) };
         (!state.is_null()).then_some(Lua(state))
     }
 
-    /// Gives back all memory of the machine.
+    /// Closes the Lua state and frees all its memory.
     ///
     /// # Safety
-    /// `self` is the machine's first thread, and nothing of the machine is used from here on.
+    /// `self` must be the main thread, and nothing in the state may be used afterwards.
     pub(crate) unsafe fn close(self) {
-        // SAFETY: the caller's promise.
+        // SAFETY: by this function's contract.
         unsafe { ffi::lua_close(self.0) }
     }
 
-    /// Values on this function's stack.
+    /// Number of values on this function's stack.
     #[inline]
     pub(crate) fn top(self) -> i32 {
         // SAFETY: `self.0` is a live thread, as for every call in this file.
         unsafe { ffi::lua_gettop(self.0) }
     }
 
-    /// Cuts the stack, or fills it with nils, to `count` values.
+    /// Truncates the stack to `count` values, or pads it with nils.
     #[inline]
     pub(crate) fn set_top(self, count: i32) {
-        // SAFETY: rule "slots that exist": `count` is within what was reserved.
+        // SAFETY: the "valid slots" rule: `count` is within the reserved space.
         unsafe { ffi::lua_settop(self.0, count) }
     }
 
@@ -116,16 +116,16 @@ impl Lua {
         self.set_top(-count - 1);
     }
 
-    /// Whether `count` more values may be pushed. Raises where memory ends.
+    /// Reserves `count` more slots and returns whether it could. Raises if out of memory.
     #[inline]
     pub(crate) fn reserve(self, count: i32) -> bool {
-        // SAFETY: a live thread; no other demand.
+        // SAFETY: requires only a live thread.
         unsafe { ffi::lua_checkstack(self.0, count) != 0 }
     }
 
     #[inline]
     pub(crate) fn kind(self, index: i32) -> Kind {
-        // SAFETY: asks about any index, also beyond the top.
+        // SAFETY: accepts any index, even beyond the top.
         match unsafe { ffi::lua_type(self.0, index) } {
             ffi::LUA_TNONE => Kind::None,
             ffi::LUA_TNIL => Kind::Nil,
@@ -139,164 +139,165 @@ impl Lua {
         }
     }
 
-    /// The word that Lua has for the kind of a value: `no value`, `nil`, `table`…
+    /// Lua's name for a value's type, such as `no value`, `nil` or `table`.
     pub(crate) fn kind_name(self, index: i32) -> &'static str {
-        // SAFETY: `lua_typename` answers a terminated constant for whatever `lua_type` answers.
+        // SAFETY: `lua_typename` returns a static NUL-terminated string for any result of `lua_type`.
         let name = unsafe { CStr::from_ptr(ffi::lua_typename(self.0, ffi::lua_type(self.0, index))) };
         name.to_str().unwrap_or("value")
     }
 
     #[inline]
     pub(crate) fn push_nil(self) {
-        // SAFETY: rule "slots that exist".
+        // SAFETY: the "valid slots" rule.
         unsafe { ffi::lua_pushnil(self.0) }
     }
 
     #[inline]
     pub(crate) fn push_boolean(self, value: bool) {
-        // SAFETY: rule "slots that exist".
+        // SAFETY: the "valid slots" rule.
         unsafe { ffi::lua_pushboolean(self.0, c_int::from(value)) }
     }
 
     #[inline]
     pub(crate) fn push_number(self, value: f64) {
-        // SAFETY: rule "slots that exist".
+        // SAFETY: the "valid slots" rule.
         unsafe { ffi::lua_pushnumber(self.0, value) }
     }
 
-    /// Raises where memory ends.
+    /// Raises if out of memory.
     #[inline]
     pub(crate) fn push_bytes(self, bytes: &[u8]) {
-        // SAFETY: rule "slots that exist"; Lua copies the bytes.
+        // SAFETY: the "valid slots" rule. Lua copies the bytes.
         unsafe { ffi::lua_pushlstring_(self.0, bytes.as_ptr().cast(), bytes.len()) }
     }
 
     #[inline]
     pub(crate) fn push_pointer<T>(self, pointer: *const T) {
-        // SAFETY: rule "slots that exist"; Lua never follows the address.
+        // SAFETY: the "valid slots" rule. Lua never dereferences the pointer.
         unsafe { ffi::lua_pushlightuserdata(self.0, pointer.cast_mut().cast()) }
     }
 
-    /// Pushes the value at `index` once more.
+    /// Pushes a copy of the value at `index`.
     #[inline]
     pub(crate) fn push_copy(self, index: i32) {
-        // SAFETY: rule "slots that exist".
+        // SAFETY: the "valid slots" rule.
         unsafe { ffi::lua_pushvalue(self.0, index) }
     }
 
-    /// Pushes `function` with the topmost `upvalues` values as its own. Raises where memory ends.
+    /// Pushes `function` as a closure over the top `upvalues` values. Raises if out of memory.
     ///
-    /// A function without data of its own is its type: so a plain Rust function can stand behind a C function that knows only the type.
+    /// `F` is zero-sized, so a C trampoline that is generic over the type can call it without storing a value.
     pub(crate) fn push_function<F: Fn(Lua) -> i32 + Copy + 'static>(self, _function: F, upvalues: i32) {
-        const { assert!(size_of::<F>() == 0, "a function item, or a closure that holds nothing") };
-        // SAFETY: rule "slots that exist"; `enter` keeps the contract of `lua_CFunction` as far as `F` keeps this file's rules.
+        const { assert!(size_of::<F>() == 0, "expected a function item or a non-capturing closure") };
+        // SAFETY: the "valid slots" rule. `enter` satisfies the `lua_CFunction` contract provided that `F` follows this module's rules.
         unsafe { ffi::lua_pushcclosure(self.0, enter::<F>, upvalues) }
     }
 
-    /// Raises where memory ends.
+    /// Raises if out of memory.
     #[inline]
     pub(crate) fn push_table(self, array_slots: usize, hash_slots: usize) {
         let slots = |count: usize| c_int::try_from(count).unwrap_or(c_int::MAX);
-        // SAFETY: rule "slots that exist".
+        // SAFETY: the "valid slots" rule.
         unsafe { ffi::lua_createtable(self.0, slots(array_slots), slots(hash_slots)) }
     }
 
-    /// Moves the top value to `index`, and what is from there on up by one.
+    /// Moves the top value to `index`, shifting the values above it up.
     #[inline]
     pub(crate) fn insert(self, index: i32) {
-        // SAFETY: rule "slots that exist".
+        // SAFETY: the "valid slots" rule.
         unsafe { ffi::lua_insert(self.0, index) }
     }
 
-    /// Pops the top value into the place `index`.
+    /// Pops the top value into slot `index`.
     #[inline]
     pub(crate) fn replace(self, index: i32) {
-        // SAFETY: rule "slots that exist".
+        // SAFETY: the "valid slots" rule.
         unsafe { ffi::lua_replace(self.0, index) }
     }
 
     #[inline]
     pub(crate) fn boolean(self, index: i32) -> bool {
-        // SAFETY: asks about any index.
+        // SAFETY: accepts any index.
         unsafe { ffi::lua_toboolean(self.0, index) != 0 }
     }
 
-    /// The value as a number: a number, or a string that reads as one; 0 otherwise.
+    /// The value as a number, converting numeric strings. Returns 0 for anything else.
     #[inline]
     pub(crate) fn number(self, index: i32) -> f64 {
-        // SAFETY: asks about any index.
+        // SAFETY: accepts any index.
         unsafe { ffi::lua_tonumber(self.0, index) }
     }
 
-    /// Whether it is a number, or a string that reads as one.
+    /// Whether the value is a number or a numeric string.
     #[inline]
     pub(crate) fn is_number(self, index: i32) -> bool {
-        // SAFETY: asks about any index.
+        // SAFETY: accepts any index.
         unsafe { ffi::lua_isnumber(self.0, index) != 0 }
     }
 
-    /// The bytes of a string; a number is turned into one in its place, which raises where memory ends. `None` for anything else.
+    /// The bytes of a string. A number is converted to a string in place, which raises if out of memory. `None` for other types.
     ///
-    /// They are valid as long as the value is somewhere on the stack: the caller sees to that.
+    /// The caller must keep the value on the stack for as long as it uses the bytes.
     #[inline]
     pub(crate) fn bytes<'a>(self, index: i32) -> Option<&'a [u8]> {
         let mut length = 0;
-        // SAFETY: asks about any index; where it answers an address, `length` bytes follow there until the string is collected.
+        // SAFETY: accepts any index. A non-null result points to `length` bytes that stay valid until the string is collected.
         unsafe {
             let start = ffi::lua_tolstring(self.0, index, &mut length);
             (!start.is_null()).then(|| std::slice::from_raw_parts(start.cast(), length))
         }
     }
 
-    /// What a light userdata points at, or null.
+    /// The pointer in a light userdata, or null.
     #[inline]
     pub(crate) fn pointer<T>(self, index: i32) -> *const T {
-        // SAFETY: asks about any index.
+        // SAFETY: accepts any index.
         unsafe { ffi::lua_touserdata(self.0, index).cast_const().cast() }
     }
 
-    /// The length of a string in bytes, or one border of a table: a number `n` with something at `n` and nothing at `n + 1`.
+    /// The length of a string in bytes, or a border of a table: an `n` such that `t[n]` is set and `t[n + 1]` is nil.
     #[inline]
     pub(crate) fn length(self, index: i32) -> usize {
-        // SAFETY: asks about any index.
+        // SAFETY: accepts any index.
         unsafe { ffi::lua_objlen(self.0, index) }
     }
 
     #[inline]
     pub(crate) fn raw_equal(self, left: i32, right: i32) -> bool {
-        // SAFETY: asks about any index.
+        // SAFETY: accepts any index.
         unsafe { ffi::lua_rawequal(self.0, left, right) != 0 }
     }
 
-    /// Pops a key and pushes what the table at `index` has there, asking no metatable.
+    /// Pops a key and pushes its value in the table at `index`, ignoring metatables.
     #[inline]
     pub(crate) fn raw_get(self, index: i32) {
-        // SAFETY: `index` holds a table: every caller made it or looked at its kind.
+        // SAFETY: `index` holds a table, which every caller either created or type-checked.
         unsafe { ffi::lua_rawget_(self.0, index) }
     }
 
-    /// Pushes what the table at `index` has at `number`, asking no metatable.
+    /// Pushes element `number` of the table at `index`, ignoring metatables.
     #[inline]
     pub(crate) fn raw_get_at(self, index: i32, number: i32) {
         // SAFETY: as for `raw_get`.
         unsafe { ffi::lua_rawgeti_(self.0, index, number) }
     }
 
-    /// Pops a value and then a key into the table at `index`, asking no metatable. Raises where memory ends, and for the keys nil and NaN.
+    /// Pops a value and then a key, and stores them in the table at `index`, ignoring metatables. Raises if out of memory or if the key is
+    /// nil or NaN.
     #[inline]
     pub(crate) fn raw_set(self, index: i32) {
         // SAFETY: as for `raw_get`.
         unsafe { ffi::lua_rawset(self.0, index) }
     }
 
-    /// Pops a value into the table at `index`, at `number`, asking no metatable. Raises where memory ends.
+    /// Pops a value into element `number` of the table at `index`, ignoring metatables. Raises if out of memory.
     #[inline]
     pub(crate) fn raw_set_at(self, index: i32, number: i32) {
         // SAFETY: as for `raw_get`.
         unsafe { ffi::lua_rawseti_(self.0, index, number) }
     }
 
-    /// Pops a value into the field `name` of the table at `index`, asking no metatable. Raises where memory ends.
+    /// Pops a value into the field `name` of the table at `index`, ignoring metatables. Raises if out of memory.
     pub(crate) fn raw_set_field(self, index: i32, name: &str) {
         let table = self.absolute(index);
         self.push_bytes(name.as_bytes());
@@ -304,21 +305,21 @@ impl Lua {
         self.raw_set(table);
     }
 
-    /// Pushes the field `name` of the table at `index`, asking no metatable. Raises where memory ends.
+    /// Pushes the field `name` of the table at `index`, ignoring metatables. Raises if out of memory.
     pub(crate) fn raw_get_field(self, index: i32, name: &str) {
         let table = self.absolute(index);
         self.push_bytes(name.as_bytes());
         self.raw_get(table);
     }
 
-    /// Pops `count` strings or numbers and pushes them as one string. Raises where memory ends.
+    /// Pops `count` strings or numbers and pushes them as one string. Raises if out of memory.
     pub(crate) fn concatenate(self, count: i32) {
-        // SAFETY: rule "slots that exist".
+        // SAFETY: the "valid slots" rule.
         unsafe { ffi::lua_concat(self.0, count) }
     }
 
-    /// Pops a key and pushes the pair after it in the table at `index`; `false`, and nothing pushed, after the last. Raises for a key that
-    /// is not there.
+    /// Pops a key and pushes the next key and value of the table at `index`. At the end, pushes nothing and returns `false`. Raises if the
+    /// key is not in the table.
     #[inline]
     pub(crate) fn next(self, index: i32) -> bool {
         // SAFETY: as for `raw_get`.
@@ -328,57 +329,58 @@ impl Lua {
     /// Pushes the metatable of a value, if it has one.
     #[inline]
     pub(crate) fn push_metatable(self, index: i32) -> bool {
-        // SAFETY: rule "slots that exist".
+        // SAFETY: the "valid slots" rule.
         unsafe { ffi::lua_getmetatable(self.0, index) != 0 }
     }
 
     /// Pops a table, or nil, that becomes the metatable of the value at `index`.
     pub(crate) fn set_metatable(self, index: i32) {
-        // SAFETY: the top is a table or nil: every caller made it or looked at its kind.
+        // SAFETY: the top is a table or nil, which every caller either created or type-checked.
         unsafe { ffi::lua_setmetatable(self.0, index) };
     }
 
-    /// Pops a table that becomes what the function at `index` has for globals.
+    /// Pops a table and makes it the environment of the function at `index`.
     #[inline]
     pub(crate) fn set_environment(self, index: i32) {
         // SAFETY: as for `set_metatable`.
         unsafe { ffi::lua_setfenv(self.0, index) };
     }
 
-    /// Calls a function with the `arguments` above it and leaves `results` in their place. Raises what the function raises.
+    /// Calls a function with the `arguments` values above it and replaces them with `results` values. Propagates errors.
     #[inline]
     pub(crate) fn call(self, arguments: i32, results: i32) {
-        // SAFETY: rule "slots that exist".
+        // SAFETY: the "valid slots" rule.
         unsafe { ffi::lua_call(self.0, arguments, results) }
     }
 
-    /// [`call`](Lua::call) that raises nothing. The function at `handler` (0 for none) is asked about an error where it happens.
+    /// Like [`call`](Lua::call), but never raises. `handler` is the index of the error handler, or 0 for none.
     #[inline]
     pub(crate) fn protected_call(self, arguments: i32, results: i32, handler: i32) -> Outcome {
-        // SAFETY: rule "slots that exist"; errors within end here.
+        // SAFETY: the "valid slots" rule. Errors do not propagate past this call.
         outcome(unsafe { ffi::lua_pcall(self.0, arguments, results, handler) })
     }
 
-    /// Runs `function` with `data` so that no error leaves it; where one was raised, its value is on the stack.
+    /// Runs `function` with `data` and catches any error, leaving the error value on the stack.
     ///
-    /// The way into the machine from outside: unlike a protected call, it needs no memory before it protects.
+    /// This is the entry point from outside the VM: unlike `protected_call`, it needs no allocation before protection starts.
     pub(crate) fn protect<T, F: Fn(Lua, &mut T) + Copy + 'static>(self, data: &mut T, _function: F) -> Outcome {
-        const { assert!(size_of::<F>() == 0, "a function item, or a closure that holds nothing") };
-        // SAFETY: `enter_protected` keeps the contract of `lua_CFunction`, and gets back the very pointer that is given here.
+        const { assert!(size_of::<F>() == 0, "expected a function item or a non-capturing closure") };
+        // SAFETY: `enter_protected` satisfies the `lua_CFunction` contract, and receives exactly the pointer passed here.
         outcome(unsafe { ffi::lua_cpcall(self.0, enter_protected::<T, F>, (&raw mut *data).cast()) })
     }
 
-    /// Compiles `text` into a function and pushes that, or a message. The string at `name` is its name in errors: `@script` for `script:1:`.
+    /// Compiles `text` and pushes the function or an error message. The string at index `name` is the chunk name: `@script` appears in
+    /// errors as `script:1:`.
     ///
-    /// Text only: compiled code could break what Lua takes for granted.
+    /// Bytecode is rejected, because it could violate Lua's internal invariants.
     pub(crate) fn load(self, text: &[u8], name: i32) -> Outcome {
         if text.first() == Some(&ffi::LUA_SIGNATURE[0]) {
             self.push_bytes(b"loading Lua bytecode is not allowed");
             return Outcome::Syntax;
         }
         let mut rest = Text { start: text.as_ptr(), length: text.len() };
-        // SAFETY: `read_once` answers the whole text and then its end; both outlive the call. Lua 5.1 holds the chunk's name by its mere
-        // address while it reads, and on the stack the string cannot be collected meanwhile.
+        // SAFETY: `read_once` yields the whole text and then EOF, and both the text and the reader state outlive the call. Lua 5.1 keeps
+        // only a raw pointer to the chunk name while parsing, and the stack slot keeps that string from being collected.
         outcome(unsafe {
             let name = ffi::lua_tolstring(self.0, name, std::ptr::null_mut());
             assert!(!name.is_null(), "a chunk has a name");
@@ -386,38 +388,38 @@ impl Lua {
         })
     }
 
-    /// Pops a value and keeps it in the registry; answers the number that finds it there. Raises where memory ends.
-    pub(crate) fn keep(self) -> i32 {
-        // SAFETY: the registry is a table; rule "slots that exist".
+    /// Pops a value into the registry and returns its reference. Raises if out of memory.
+    pub(crate) fn add_ref(self) -> i32 {
+        // SAFETY: the "valid slots" rule. The registry is a table.
         unsafe { ffi::luaL_ref(self.0, REGISTRY) }
     }
 
-    /// Forgets what [`keep`](Lua::keep) kept.
-    pub(crate) fn forget(self, number: i32) {
-        // SAFETY: `number` came from `keep`.
+    /// Releases a reference returned by [`add_ref`](Lua::add_ref).
+    pub(crate) fn unref(self, number: i32) {
+        // SAFETY: `number` came from `add_ref`.
         unsafe { ffi::luaL_unref(self.0, REGISTRY, number) }
     }
 
-    /// Pushes a new thread of this machine. Raises where memory ends.
+    /// Pushes a new thread of this VM. Raises if out of memory.
     pub(crate) fn push_thread(self) -> Lua {
-        // SAFETY: rule "slots that exist".
+        // SAFETY: the "valid slots" rule.
         Lua(unsafe { ffi::lua_newthread(self.0) })
     }
 
-    /// Moves the topmost values to another thread of the same machine.
-    pub(crate) fn give(self, other: Lua, count: i32) {
-        // SAFETY: rule "slots that exist", for both.
+    /// Moves the top `count` values to another thread of the same VM.
+    pub(crate) fn move_to(self, other: Lua, count: i32) {
+        // SAFETY: the "valid slots" rule, for both threads.
         unsafe { ffi::lua_xmove(self.0, other.0, count) }
     }
 
-    /// Calls `hook` after every `instructions` that this thread, or one made by it, executes.
+    /// Calls `hook` every `instructions` instructions on this thread and on threads that it creates.
     pub(crate) fn set_hook<F: Fn(Lua) + Copy + 'static>(self, _hook: F, instructions: i32) {
-        const { assert!(size_of::<F>() == 0, "a function item, or a closure that holds nothing") };
-        // SAFETY: `enter_hook` keeps the contract of `lua_Hook` as far as `F` keeps this file's rules.
+        const { assert!(size_of::<F>() == 0, "expected a function item or a non-capturing closure") };
+        // SAFETY: `enter_hook` satisfies the `lua_Hook` contract provided that `F` follows this module's rules.
         unsafe { ffi::lua_sethook(self.0, Some(enter_hook::<F>), ffi::LUA_MASKCOUNT, instructions) };
     }
 
-    /// Pushes what one of Lua's own libraries has as its table, after it has run `open` for it.
+    /// Opens one of Lua's standard libraries.
     pub(crate) fn open_library(self, library: Library) {
         let open = match library {
             Library::Base => ffi::luaopen_base,
@@ -425,49 +427,49 @@ impl Lua {
             Library::String => ffi::luaopen_string,
             Library::Math => ffi::luaopen_math,
         };
-        // SAFETY: these are Lua's own, called as Lua calls them: as a function with its name for an argument.
+        // SAFETY: these are Lua's own functions, called the way Lua calls them, with the library name as the argument.
         unsafe { ffi::lua_pushcclosure(self.0, open, 0) };
         self.push_bytes(library.name().as_bytes());
         self.call(1, 0);
     }
 
-    /// Runs the C function at `index` in the place of the running one, with its arguments.
+    /// Runs the C function at `index` in the current frame, with the current arguments.
     #[inline]
-    pub(crate) fn become_function(self, index: i32) -> i32 {
-        // SAFETY: `index` holds one of Lua's own functions without upvalues, which takes the running frame for its own.
+    pub(crate) fn tail_call(self, index: i32) -> i32 {
+        // SAFETY: `index` holds a built-in Lua function without upvalues, so it can use the current frame as its own.
         unsafe { ffi::lua_tocfunction(self.0, index).map_or(0, |function| function(self.0)) }
     }
 
-    /// Where the function `level` calls below the running one stands.
-    pub(crate) fn place(self, level: i32) -> Option<Place> {
-        // SAFETY: plain data; zero is a value of every field.
+    /// The location of the function `level` frames below the running one.
+    pub(crate) fn location(self, level: i32) -> Option<Location> {
+        // SAFETY: the struct is plain data, and zero is valid for every field.
         let mut record: ffi::lua_Debug = unsafe { std::mem::zeroed() };
-        // SAFETY: a record that `lua_getstack` filled is what `lua_getinfo` asks for, and then the fields for `S` and `l` are set.
+        // SAFETY: `lua_getinfo` requires a record filled by `lua_getstack`, and then sets the fields for `S` and `l`.
         unsafe {
             if ffi::lua_getstack(self.0, level, &mut record) == 0 {
                 return None;
             }
             ffi::lua_getinfo(self.0, c"Sl".as_ptr(), &mut record);
-            Some(Place { is_c: CStr::from_ptr(record.what) == c"C", line: record.currentline, source: record.source })
+            Some(Location { is_c: CStr::from_ptr(record.what) == c"C", line: record.currentline, source: record.source })
         }
     }
 
     /// Raises the top value as an error.
     pub(crate) fn raise(self) -> ! {
-        // SAFETY: rule "nothing to drop".
+        // SAFETY: the "no destructors" rule.
         unsafe { ffi::lua_error(self.0) }
     }
 
-    /// Raises a message, with the place of the Lua function that called the running one in front.
+    /// Raises `message`, prefixed with the calling Lua function's location.
     pub(crate) fn fail(self, message: fmt::Arguments<'_>) -> ! {
         // SAFETY: pushes a string.
         unsafe { ffi::luaL_where(self.0, 1) };
-        self.push_bytes(Line::of(message).as_bytes());
+        self.push_bytes(MessageBuffer::of(message).as_bytes());
         self.concatenate(2);
         self.raise()
     }
 
-    /// Raises a message about something a script named, with the place of the Lua function that called the running one in front.
+    /// Raises a message that quotes a script-supplied `subject`, prefixed with the calling Lua function's location.
     pub(crate) fn fail_about(self, before: &str, subject: &[u8], after: &str) -> ! {
         // SAFETY: pushes a string.
         unsafe { ffi::luaL_where(self.0, 1) };
@@ -478,66 +480,66 @@ impl Lua {
         self.raise()
     }
 
-    /// Raises the complaint about an argument of the running function, in Lua's words.
-    pub(crate) fn refuse(self, argument: i32, complaint: fmt::Arguments<'_>) -> ! {
-        self.push_bytes(Line::of(complaint).as_bytes());
-        // SAFETY: rule "nothing to drop"; a string of Lua ends with a zero, and it stays on the stack.
+    /// Raises Lua's standard "bad argument" error for the running function.
+    pub(crate) fn arg_error(self, argument: i32, reason: fmt::Arguments<'_>) -> ! {
+        self.push_bytes(MessageBuffer::of(reason).as_bytes());
+        // SAFETY: the "no destructors" rule. Lua strings are NUL-terminated, and this one stays on the stack.
         unsafe { ffi::luaL_argerror(self.0, argument, ffi::lua_tolstring(self.0, -1, std::ptr::null_mut())) };
         unreachable!("luaL_argerror raises")
     }
 
-    /// An argument that must be a string. Raises otherwise.
+    /// Returns a string argument. Raises if it has another type.
     #[inline]
     pub(crate) fn check_bytes<'a>(self, argument: i32) -> &'a [u8] {
         let mut length = 0;
-        // SAFETY: as for `bytes`; it answers no null.
+        // SAFETY: as for `bytes`. The result is never null.
         unsafe {
             let start = ffi::luaL_checklstring(self.0, argument, &mut length);
             std::slice::from_raw_parts(start.cast(), length)
         }
     }
 
-    /// An argument that must be a number. Raises otherwise.
+    /// Returns a numeric argument. Raises if it has another type.
     #[inline]
     pub(crate) fn check_number(self, argument: i32) -> f64 {
-        // SAFETY: rule "nothing to drop".
+        // SAFETY: the "no destructors" rule.
         unsafe { ffi::luaL_checknumber(self.0, argument) }
     }
 
-    /// An argument that must be a table. Raises otherwise.
+    /// Raises unless the argument is a table.
     #[inline]
     pub(crate) fn check_table(self, argument: i32) {
-        // SAFETY: rule "nothing to drop".
+        // SAFETY: the "no destructors" rule.
         unsafe { ffi::luaL_checktype(self.0, argument, ffi::LUA_TTABLE) }
     }
 
-    /// An argument that must be there. Raises otherwise.
+    /// Raises if the argument is missing.
     #[inline]
     pub(crate) fn check_any(self, argument: i32) {
-        // SAFETY: rule "nothing to drop".
+        // SAFETY: the "no destructors" rule.
         unsafe { ffi::luaL_checkany(self.0, argument) }
     }
 
-    /// Collects all garbage now. Takes time in proportion to what is alive.
+    /// Runs a full garbage collection. Takes time proportional to the live data.
     pub(crate) fn collect(self) {
-        // SAFETY: a live thread; no other demand.
+        // SAFETY: requires only a live thread.
         unsafe { ffi::lua_gc(self.0, ffi::LUA_GCCOLLECT, 0) };
     }
 
-    /// Sets how far memory may grow between two collections, in percent of what was alive after the last.
+    /// Sets the GC pause: how large the heap may grow between collections, as a percentage of the data live after the last one.
     pub(crate) fn set_pause(self, percent: i32) {
-        // SAFETY: a live thread; no other demand.
+        // SAFETY: requires only a live thread.
         unsafe { ffi::lua_gc(self.0, ffi::LUA_GCSETPAUSE, percent) };
     }
 
-    /// An index from the bottom, which pushing does not shift.
+    /// Converts `index` to an absolute index, which pushes do not shift.
     #[inline]
     pub(crate) fn absolute(self, index: i32) -> i32 {
         if index < 0 && index > REGISTRY { self.top() + index + 1 } else { index }
     }
 }
 
-/// Lua's own libraries that have something for scripts.
+/// The Lua standard libraries that scripts may use.
 #[derive(Clone, Copy)]
 pub(crate) enum Library {
     Base,
@@ -557,22 +559,22 @@ impl Library {
     }
 }
 
-/// Text that `lua_load` has not read.
+/// Source that `lua_load` has not read yet.
 struct Text {
     start: *const u8,
     length: usize,
 }
 
-/// A message under way, in a frame that may be jumped over.
-struct Line {
+/// A fixed-size message buffer. It has no destructor, so a Lua error can safely skip its frame.
+struct MessageBuffer {
     bytes: [u8; 512],
     length: usize,
 }
 
-impl Line {
-    /// A message that is too long is cut.
-    fn of(message: fmt::Arguments<'_>) -> Line {
-        let mut line = Line { bytes: [0; 512], length: 0 };
+impl MessageBuffer {
+    /// Formats `message`, truncating it if it is too long.
+    fn of(message: fmt::Arguments<'_>) -> MessageBuffer {
+        let mut line = MessageBuffer { bytes: [0; 512], length: 0 };
         let _ = line.write_fmt(message);
         line
     }
@@ -582,11 +584,11 @@ impl Line {
     }
 }
 
-impl Write for Line {
+impl Write for MessageBuffer {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        let room = &mut self.bytes[self.length..];
-        let count = text.len().min(room.len());
-        room[..count].copy_from_slice(&text.as_bytes()[..count]);
+        let spare = &mut self.bytes[self.length..];
+        let count = text.len().min(spare.len());
+        spare[..count].copy_from_slice(&text.as_bytes()[..count]);
         self.length += count;
         if count == text.len() { Ok(()) } else { Err(fmt::Error) }
     }
@@ -603,13 +605,13 @@ fn outcome(status: c_int) -> Outcome {
 }
 
 unsafe extern "C-unwind" fn enter<F: Fn(Lua) -> i32 + Copy + 'static>(state: *mut ffi::lua_State) -> c_int {
-    // SAFETY: `push_function` let only types without data pass, and one of them was given to it.
+    // SAFETY: `push_function` accepts only zero-sized types, and was given a value of this one.
     let function = unsafe { std::ptr::NonNull::<F>::dangling().read() };
     function(Lua(state))
 }
 
 unsafe extern "C-unwind" fn enter_protected<T, F: Fn(Lua, &mut T) + Copy + 'static>(state: *mut ffi::lua_State) -> c_int {
-    // SAFETY: as in `enter`, by `protect`, whose borrow of the data lasts until this returns.
+    // SAFETY: as in `enter`, guaranteed by `protect`, whose borrow of the data lasts until this returns.
     let (function, data) = unsafe { (std::ptr::NonNull::<F>::dangling().read(), &mut *ffi::lua_touserdata(state, 1).cast::<T>()) };
     let lua = Lua(state);
     lua.reserve(PROTECTED_SLOTS);
@@ -618,13 +620,13 @@ unsafe extern "C-unwind" fn enter_protected<T, F: Fn(Lua, &mut T) + Copy + 'stat
 }
 
 unsafe extern "C-unwind" fn enter_hook<F: Fn(Lua) + Copy + 'static>(state: *mut ffi::lua_State, _: *mut ffi::lua_Debug) {
-    // SAFETY: as in `enter`, by `set_hook`.
+    // SAFETY: as in `enter`, guaranteed by `set_hook`.
     let hook = unsafe { std::ptr::NonNull::<F>::dangling().read() };
     hook(Lua(state));
 }
 
 unsafe extern "C-unwind" fn read_once(_: *mut ffi::lua_State, text: *mut c_void, length: *mut usize) -> *const std::ffi::c_char {
-    // SAFETY: `load` passes its `Text`, alive until `lua_load` returns; Lua passes a place for the length.
+    // SAFETY: `load` passes its `Text`, which lives until `lua_load` returns, and Lua passes a valid pointer for the length.
     unsafe {
         let text = &mut *text.cast::<Text>();
         *length = std::mem::take(&mut text.length);

@@ -1,19 +1,20 @@
-//! The library `cmsgpack`: values to and from MessagePack.
+//! The Lua `cmsgpack` library: MessagePack encoding and decoding.
 //!
-//! A table is an array if its keys are 1 to n, and a map otherwise; whole numbers are integers, others the narrowest float that holds them.
+//! A table is an array if its keys are 1 to n, and a map otherwise. Integral numbers are encoded as integers, and others as the narrowest
+//! float that represents them exactly.
 
 use crate::lua::{Kind, Lua};
 use crate::vm::Vm;
 
-/// Tables deeper than this are written as nil, so that one that contains itself has an end.
+/// Deeper tables are encoded as nil, so that encoding a cyclic table terminates.
 const NESTING_MAX: usize = 16;
 
-/// Arrays and maps within each other that are read, as far as a seat's stack carries them.
+/// The decoding depth that fits on a coroutine's stack.
 const READ_NESTING_MAX: u32 = 2_000;
 
-pub(crate) fn push_table(lua: Lua, machine: &Vm) {
+pub(crate) fn push_table(lua: Lua, vm: &Vm) {
     lua.push_table(0, 8);
-    lua.push_pointer::<Vm>(machine);
+    lua.push_pointer::<Vm>(vm);
     lua.push_function(pack, 1);
     lua.raw_set_field(-2, "pack");
     for (name, value) in [
@@ -37,17 +38,17 @@ fn optional(lua: Lua, argument: i32) -> i64 {
     if matches!(lua.kind(argument), Kind::None | Kind::Nil) { 0 } else { lua.check_number(argument) as i64 }
 }
 
-/// `cmsgpack.pack(value, …)`: all values, one behind the other.
+/// `cmsgpack.pack(value, …)`. Returns the concatenated encodings.
 fn pack(lua: Lua) -> i32 {
-    let machine = Vm::of_upvalue(lua);
+    let vm = Vm::of_upvalue(lua);
     let count = lua.top();
     if count == 0 {
-        lua.refuse(0, format_args!("MessagePack pack needs input."));
+        lua.arg_error(0, format_args!("MessagePack pack needs input."));
     }
-    let out = machine.scratch();
+    let out = vm.scratch();
     for argument in 1..=count {
         lua.push_copy(argument);
-        write_value(lua, machine.output_bytes_max(), 0, out);
+        write_value(lua, vm.output_bytes_max(), 0, out);
     }
     lua.push_bytes(out);
     1
@@ -107,7 +108,7 @@ fn write_table(lua: Lua, bytes_max: usize, depth: usize, out: &mut Vec<u8>) {
     }
 }
 
-/// How many pairs the table on top has, and whether their keys are 1 to that number.
+/// Returns the number of entries in the table on top, and whether its keys are exactly 1 to that number.
 fn measure(lua: Lua) -> (usize, bool) {
     let (mut pairs, mut key_max, mut whole) = (0, 0.0_f64, true);
     lua.push_nil();
@@ -123,10 +124,10 @@ fn measure(lua: Lua) -> (usize, bool) {
 
 fn write_number(out: &mut Vec<u8>, number: f64) {
     let whole = number as i64;
-    // 2⁶³ itself is beyond, though a cast that saturates would say that it is the same.
+    // 2⁶³ is out of range, although the saturating cast makes it compare equal.
     if whole as f64 == number && number < 2.0_f64.powi(63) {
         let bytes = whole.to_be_bytes();
-        let (mark, width) = match whole {
+        let (marker, width) = match whole {
             -32..=127 => return out.push(whole as u8),
             128..=0xFF => (0xCC, 1),
             0x100..=0xFFFF => (0xCD, 2),
@@ -137,7 +138,7 @@ fn write_number(out: &mut Vec<u8>, number: f64) {
             -0x8000_0000..-0x8000 => (0xD2, 4),
             _ => (0xD3, 8),
         };
-        out.push(mark);
+        out.push(marker);
         out.extend_from_slice(&bytes[8 - width..]);
     } else if f64::from(number as f32) == number {
         out.push(0xCA);
@@ -148,18 +149,19 @@ fn write_number(out: &mut Vec<u8>, number: f64) {
     }
 }
 
-/// A length of two bytes or four, with the mark for either.
-fn write_length(out: &mut Vec<u8>, length: usize, marks: [u8; 2]) {
+/// Writes a 16-bit or 32-bit length, preceded by the matching marker.
+fn write_length(out: &mut Vec<u8>, length: usize, markers: [u8; 2]) {
     if let Ok(length) = u16::try_from(length) {
-        out.push(marks[0]);
+        out.push(markers[0]);
         out.extend_from_slice(&length.to_be_bytes());
     } else {
-        out.push(marks[1]);
+        out.push(markers[1]);
         out.extend_from_slice(&(length as u32).to_be_bytes());
     }
 }
 
-/// All values of a string, or at most `limit` from `offset` on, behind the offset of the next (-1 for none).
+/// Decodes all values in a string. With a `limit`, decodes at most that many from `offset`, and returns the next offset (-1 at the end)
+/// before them.
 fn unpack(lua: Lua, limit: Option<i64>, offset: i64) -> i32 {
     let data = lua.check_bytes(1);
     lua.set_top(1);
@@ -169,13 +171,13 @@ fn unpack(lua: Lua, limit: Option<i64>, offset: i64) -> i32 {
     let Some(mut rest) = data.get(offset as usize..) else {
         lua.fail(format_args!("Start offset {offset} greater than input length {}.", data.len()));
     };
-    // A limit of 0 from the start asks for everything, as ever.
+    // A limit of 0 at offset 0 means no limit, as in Redis.
     let limit = limit.filter(|limit| *limit != 0 || offset != 0);
     let mut count = 0;
     while !rest.is_empty() && limit.is_none_or(|limit| i64::from(count) < limit) {
         match push_value(lua, &mut rest, 0) {
             Ok(()) => count += 1,
-            Err(complaint) => lua.fail(format_args!("{complaint}")),
+            Err(reason) => lua.fail(format_args!("{reason}")),
         }
     }
     if limit.is_some() {
@@ -192,8 +194,8 @@ fn unpack(lua: Lua, limit: Option<i64>, offset: i64) -> i32 {
 const BYTES_MISSING: &str = "Missing bytes in input.";
 
 fn take<'a>(rest: &mut &'a [u8], count: usize) -> Result<&'a [u8], &'static str> {
-    let (taken, behind) = rest.split_at_checked(count).ok_or(BYTES_MISSING)?;
-    *rest = behind;
+    let (taken, remaining) = rest.split_at_checked(count).ok_or(BYTES_MISSING)?;
+    *rest = remaining;
     Ok(taken)
 }
 
@@ -206,34 +208,34 @@ fn push_value(lua: Lua, rest: &mut &[u8], depth: u32) -> Result<(), &'static str
     if depth > READ_NESTING_MAX || !lua.reserve(2) {
         lua.fail(format_args!("stack overflow (too many return values at once; use unpack_one or unpack_limit instead.)"));
     }
-    let mark = take(rest, 1)?[0];
-    match mark {
-        0x00..=0x7F => lua.push_number(f64::from(mark)),
-        0xE0..=0xFF => lua.push_number(f64::from(mark as i8)),
-        // An unsigned number is pushed as one with a sign, as ever: only the largest differ.
-        0xCC..=0xCF => lua.push_number(take_unsigned(rest, 1 << (mark - 0xCC))? as i64 as f64),
+    let marker = take(rest, 1)?[0];
+    match marker {
+        0x00..=0x7F => lua.push_number(f64::from(marker)),
+        0xE0..=0xFF => lua.push_number(f64::from(marker as i8)),
+        // Unsigned values are read as signed, as in Redis. This affects only the largest ones.
+        0xCC..=0xCF => lua.push_number(take_unsigned(rest, 1 << (marker - 0xCC))? as i64 as f64),
         0xD0..=0xD3 => {
-            let width = 1 << (mark - 0xD0);
+            let width = 1 << (marker - 0xD0);
             let unused_bits = 64 - 8 * width as u32;
             lua.push_number(((take_unsigned(rest, width)? << unused_bits) as i64 >> unused_bits) as f64);
         }
         0xC0 => lua.push_nil(),
-        0xC2 | 0xC3 => lua.push_boolean(mark == 0xC3),
+        0xC2 | 0xC3 => lua.push_boolean(marker == 0xC3),
         0xCA => lua.push_number(f64::from(f32::from_bits(take_unsigned(rest, 4)? as u32))),
         0xCB => lua.push_number(f64::from_bits(take_unsigned(rest, 8)?)),
-        0xA0..=0xBF => lua.push_bytes(take(rest, usize::from(mark & 0x1F))?),
+        0xA0..=0xBF => lua.push_bytes(take(rest, usize::from(marker & 0x1F))?),
         0xD9..=0xDB => {
-            let length = take_unsigned(rest, 1 << (mark - 0xD9))? as usize;
+            let length = take_unsigned(rest, 1 << (marker - 0xD9))? as usize;
             lua.push_bytes(take(rest, length)?);
         }
-        0x90..=0x9F => push_array(lua, rest, u64::from(mark & 0xF), depth + 1)?,
+        0x90..=0x9F => push_array(lua, rest, u64::from(marker & 0xF), depth + 1)?,
         0xDC | 0xDD => {
-            let count = take_unsigned(rest, 2 << (mark - 0xDC))?;
+            let count = take_unsigned(rest, 2 << (marker - 0xDC))?;
             push_array(lua, rest, count, depth + 1)?;
         }
-        0x80..=0x8F => push_map(lua, rest, u64::from(mark & 0xF), depth + 1)?,
+        0x80..=0x8F => push_map(lua, rest, u64::from(marker & 0xF), depth + 1)?,
         0xDE | 0xDF => {
-            let count = take_unsigned(rest, 2 << (mark - 0xDE))?;
+            let count = take_unsigned(rest, 2 << (marker - 0xDE))?;
             push_map(lua, rest, count, depth + 1)?;
         }
         _ => return Err("Bad data format in input."),

@@ -1,20 +1,20 @@
-//! Numbers as text, as Redis 7.4 writes those that a script passes to a command or returns.
+//! Formats the numbers that scripts pass to commands or return, the way Redis 7.4 does.
 
 use std::fmt::Write;
 
-/// Enough for every number that is written here.
+/// Large enough for any number formatted here.
 pub(crate) const TEXT_BYTES_MAX: usize = 32;
 
-/// A number's text, in a frame that may be jumped over.
+/// A formatted number. It has no destructor, so a Lua error can safely skip its frame.
 pub(crate) struct NumberText {
     bytes: [u8; TEXT_BYTES_MAX],
     length: usize,
 }
 
 impl NumberText {
-    /// The shortest text that reads back as `value`: whole numbers without a point, `0.1`, `1e+20`, `inf`, `-nan` never.
+    /// The shortest text that parses back to `value`, such as `3`, `0.1`, `1e+20` or `inf`. NaN never has a sign.
     pub(crate) fn of(value: f64) -> NumberText {
-        /// Beyond this, whole numbers are written like any other fraction.
+        /// Larger integers take the floating-point path.
         const WHOLE_MAX: f64 = (i64::MAX / 2) as f64;
         let mut text = NumberText { bytes: [0; TEXT_BYTES_MAX], length: 0 };
         if value.is_nan() {
@@ -31,7 +31,7 @@ impl NumberText {
         text
     }
 
-    /// The text that C's `%.*g` gives: at most `digits_max` digits, without zeros at the end.
+    /// Formats like C's `%.*g`: at most `digits_max` significant digits, without trailing zeros.
     pub(crate) fn of_precision(value: f64, digits_max: usize) -> NumberText {
         let mut text = NumberText { bytes: [0; TEXT_BYTES_MAX], length: 0 };
         if !value.is_finite() {
@@ -77,7 +77,7 @@ impl NumberText {
         text
     }
 
-    /// A whole number in decimal.
+    /// Formats an integer in decimal.
     pub(crate) fn of_integer(value: i64) -> NumberText {
         let mut text = NumberText { bytes: [0; TEXT_BYTES_MAX], length: 0 };
         text.push_integer(value);
@@ -112,7 +112,7 @@ impl NumberText {
         if value < 0.0 {
             self.push(b"-");
         }
-        // Digits times ten to the power of `scale`.
+        // The value is `digits` times ten to the power of `scale`.
         let scale = exponent - (digit_count as i32 - 1);
         let magnitude = exponent.abs();
         if scale >= 0 && magnitude < digit_count as i32 + 7 {
@@ -152,7 +152,8 @@ impl NumberText {
     }
 }
 
-/// The digits of a finite number, how many there are, and the power of ten of the first: as many as needed to read the same, or as told.
+/// Returns a finite number's digits, their count and the decimal exponent of the first. Produces `digits_max` digits, or the fewest that
+/// round-trip.
 fn split(value: f64, digits_max: Option<usize>) -> ([u8; 20], usize, i32) {
     let mut scientific = NumberText { bytes: [0; TEXT_BYTES_MAX], length: 0 };
     match digits_max {
@@ -168,7 +169,7 @@ fn split(value: f64, digits_max: Option<usize>) -> ([u8; 20], usize, i32) {
         digits[digit_count] = digit;
         digit_count += 1;
     }
-    (digits, digit_count, exponent.parse().expect("`{:e}` writes a whole exponent"))
+    (digits, digit_count, exponent.parse().expect("`{:e}` writes an integer exponent"))
 }
 
 impl Write for NumberText {
@@ -186,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_read_as_redis_writes_them() {
+    fn formatting_matches_redis() {
         let cases: [(f64, &str); 14] = [
             (3.0, "3"),
             (-0.5, "-0.5"),
@@ -209,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn precision_is_that_of_c() {
+    fn precision_matches_c_printf() {
         let cases: [(f64, usize, &str); 14] = [
             (0.0, 14, "0"),
             (100.0, 14, "100"),

@@ -6,7 +6,7 @@
 use crate::field::Field;
 use crate::lua::Lua;
 
-/// Pushes the reply at the front of `bytes` and answers what is behind it.
+/// Pushes the reply at the start of `bytes` and returns the remaining bytes.
 pub(crate) fn push_reply(lua: Lua, bytes: &[u8]) -> &[u8] {
     let (kind, line, rest) = split_line(bytes);
     match kind {
@@ -39,7 +39,7 @@ pub(crate) fn push_reply(lua: Lua, bytes: &[u8]) -> &[u8] {
     }
 }
 
-/// Pushes `{err = "CODE text"}` for an error's line without its `-`. A word alone is taken for the text, not for the code.
+/// Pushes `{err = "CODE text"}` for an error line without its `-`. A single word is treated as the text, not the code.
 pub(crate) fn push_error(lua: Lua, line: &[u8]) {
     lua.push_table(0, 1);
     Field::Err.push(lua);
@@ -52,7 +52,7 @@ pub(crate) fn push_error(lua: Lua, line: &[u8]) {
 }
 
 /// Pushes `{err = "ERR text"}`.
-pub(crate) fn push_complaint(lua: Lua, text: &str) {
+pub(crate) fn push_generic_error(lua: Lua, text: &str) {
     lua.push_table(0, 1);
     Field::Err.push(lua);
     push_prefixed(lua, text.as_bytes());
@@ -76,14 +76,14 @@ fn push_array(lua: Lua, count: usize, mut rest: &[u8]) -> &[u8] {
     rest
 }
 
-/// What only RESP3 has, and errors.
+/// Handles errors and RESP3-only types.
 #[inline(never)]
 fn push_rare<'a>(lua: Lua, kind: u8, line: &'a [u8], mut rest: &'a [u8]) -> &'a [u8] {
     reserve(lua);
     match kind {
         b'-' => {
             push_error(lua, line);
-            // The error was counted when the command gave it. The field is visible to scripts, so it is here, too.
+            // The error was already counted when the command returned it. Scripts can see this field, so it is set here too.
             Field::IgnoreErrorStats.push(lua);
             lua.push_boolean(true);
             lua.raw_set(-3);
@@ -111,7 +111,7 @@ fn push_rare<'a>(lua: Lua, kind: u8, line: &'a [u8], mut rest: &'a [u8]) -> &'a 
             lua.push_table(0, 1);
             let field = if kind == b'%' { Field::Map } else { Field::Set };
             field.push(lua);
-            // Grown as Redis grows it: the order in which `pairs` goes through it depends on that.
+            // Do not presize: the iteration order of `pairs` depends on growing the table as Redis does.
             lua.push_table(0, 0);
             for _ in 0..count {
                 rest = push_reply(lua, rest);
@@ -125,7 +125,7 @@ fn push_rare<'a>(lua: Lua, kind: u8, line: &'a [u8], mut rest: &'a [u8]) -> &'a 
             lua.raw_set(-3);
         }
         b'|' => {
-            // Notes on the reply behind them, which scripts do not see.
+            // Skip the attributes that precede the reply. Scripts do not see them.
             for _ in 0..2 * length(line).expect("attributes have a length") {
                 rest = push_reply(lua, rest);
                 lua.pop(1);
@@ -137,7 +137,7 @@ fn push_rare<'a>(lua: Lua, kind: u8, line: &'a [u8], mut rest: &'a [u8]) -> &'a 
     rest
 }
 
-/// A table with one field.
+/// Pushes a table with one field.
 fn push_single(lua: Lua, field: Field, push_value: impl Fn(Lua)) {
     lua.push_table(0, 1);
     field.push(lua);
@@ -145,22 +145,22 @@ fn push_single(lua: Lua, field: Field, push_value: impl Fn(Lua)) {
     lua.raw_set(-3);
 }
 
-/// Room for one more level of a nested reply.
+/// Reserves stack space for one more level of a nested reply.
 fn reserve(lua: Lua) {
     if !lua.reserve(8) {
         lua.fail(format_args!("a reply is nested too deeply"));
     }
 }
 
-/// The kind of a reply, the rest of its first line, and what is behind that.
+/// Splits a reply into its type byte, the rest of its first line, and the remaining bytes.
 #[inline]
 fn split_line(bytes: &[u8]) -> (u8, &[u8], &[u8]) {
     // Most lines are a few digits long: a plain loop beats a search.
-    let end = bytes.iter().position(|byte| *byte == b'\r').expect("a reply's line has an end");
+    let end = bytes.iter().position(|byte| *byte == b'\r').expect("a reply line ends with CRLF");
     (bytes[0], &bytes[1..end], &bytes[end + 2..])
 }
 
-/// `None` for `-1`: nothing there.
+/// Returns `None` for `-1`, the null length.
 #[inline]
 fn length(line: &[u8]) -> Option<usize> {
     usize::try_from(integer(line)).ok()
@@ -177,5 +177,5 @@ fn integer(line: &[u8]) -> i64 {
 }
 
 fn double(line: &[u8]) -> f64 {
-    std::str::from_utf8(line).ok().and_then(|text| text.parse().ok()).expect("a double is text that reads as one")
+    std::str::from_utf8(line).ok().and_then(|text| text.parse().ok()).expect("a double reply is a valid float")
 }

@@ -1,7 +1,7 @@
-//! A script under way, from its start to its end.
+//! The lifecycle of a script invocation.
 //!
-//! What it promises: every run ends by itself. One that is dropped while it waits is woken once more, finds that it has been killed, and
-//! goes the way of an error to its end; only then is its seat free.
+//! Every run finishes normally. A run that is dropped while suspended is killed and resumed once more, so that it exits through a Lua
+//! error. Only then is its coroutine reused.
 
 use std::fmt;
 use std::rc::Rc;
@@ -12,59 +12,59 @@ use crate::library::{Function, Registered};
 use crate::script::Script;
 use crate::vm::Vm;
 
-/// How far a script has come.
+/// The state of a script after it was started or resumed.
 #[derive(Debug)]
-#[must_use = "a script that waits is killed when it is dropped"]
+#[must_use = "a suspended script is killed when it is dropped"]
 pub enum Step {
-    /// It has ended: its reply, be it an error, is written.
+    /// The script finished, and its reply or error is written.
     Done,
-    /// It waits, and goes on where it was when it is resumed.
+    /// The script is suspended and can be resumed.
     Suspended(Run),
 }
 
-/// A script that waits. Dropping it kills the script, which then can do nothing but end.
+/// A suspended script. Dropping it kills the script.
 pub struct Run {
-    machine: Rc<Vm>,
+    vm: Rc<Vm>,
     /// `None` once the script has ended.
-    place: Option<(CoroutineOwner, Hold)>,
+    state: Option<(CoroutineOwner, RunGuard)>,
 }
 
 impl Run {
-    /// Lets the script go on until it ends or wants to wait again. See [`Runtime::run`](crate::Runtime::run).
+    /// Runs the script until it finishes or suspends again. See [`Runtime::run`](crate::Runtime::run).
     pub fn resume(mut self, host: &mut dyn Host, reply: &mut Vec<u8>) -> Step {
-        match self.seat().take_turn(Some(host), reply) {
+        match self.coroutine().resume(Some(host), reply) {
             Pause::Suspended => Step::Suspended(self),
             Pause::Done => {
-                self.leave();
+                self.finish();
                 Step::Done
             }
         }
     }
 
-    /// Sees to it that the script, when it is resumed, ends with the error of `SCRIPT KILL`.
+    /// Makes the script fail with the `SCRIPT KILL` error when it is resumed.
     pub fn kill(&mut self) {
-        self.seat().kill();
+        self.coroutine().kill();
     }
 
-    fn seat(&self) -> &ScriptCoroutine {
-        &self.place.as_ref().expect("a run that waits has its seat").0
+    fn coroutine(&self) -> &ScriptCoroutine {
+        &self.state.as_ref().expect("a suspended run has a coroutine").0
     }
 
-    fn leave(&mut self) {
-        if let Some((seat, hold)) = self.place.take() {
-            hold.release(&self.machine);
-            self.machine.seat_give(seat);
+    fn finish(&mut self) {
+        if let Some((coroutine, guard)) = self.state.take() {
+            guard.release(&self.vm);
+            self.vm.release_coroutine(coroutine);
         }
     }
 }
 
 impl Drop for Run {
     fn drop(&mut self) {
-        if let Some((seat, _)) = &self.place {
-            seat.kill();
-            let pause = seat.take_turn(None, &mut Vec::new());
-            assert_eq!(pause, Pause::Done, "a script that was killed waits for nothing");
-            self.leave();
+        if let Some((coroutine, _)) = &self.state {
+            coroutine.kill();
+            let pause = coroutine.resume(None, &mut Vec::new());
+            assert_eq!(pause, Pause::Done, "a killed script cannot suspend");
+            self.finish();
         }
     }
 }
@@ -75,57 +75,57 @@ impl fmt::Debug for Run {
     }
 }
 
-/// What must stay while a task runs: its name, and the function that is in use.
-pub(crate) enum Hold {
+/// Keeps a task's name and Lua function alive while it runs.
+pub(crate) enum RunGuard {
     Script {
         script: Script,
-        /// A function made for this run alone.
+        /// A Lua function compiled for this run only.
         extra: Option<i32>,
     },
-    Function(#[expect(dead_code, reason = "it holds the name")] Function),
+    Function(#[expect(dead_code, reason = "it keeps the name alive")] Function),
 }
 
-impl Hold {
+impl RunGuard {
     #[inline]
-    fn release(self, machine: &Vm) {
+    fn release(self, vm: &Vm) {
         match self {
-            Hold::Script { extra: Some(function), .. } => machine.forget(function),
-            Hold::Script { script, extra: None } => script.0.busy.set(false),
-            Hold::Function(_) => {}
+            RunGuard::Script { extra: Some(function), .. } => vm.unref(function),
+            RunGuard::Script { script, extra: None } => script.0.busy.set(false),
+            RunGuard::Function(_) => {}
         }
     }
 }
 
-/// Gives a task its first turn.
+/// Starts a task and runs it until it finishes or suspends.
 #[inline]
-pub(crate) fn start(machine: &Rc<Vm>, task: Task, hold: Hold, host: &mut dyn Host, reply: &mut Vec<u8>) -> Step {
-    let Some(seat) = machine.seat_take() else {
-        hold.release(machine);
+pub(crate) fn start(vm: &Rc<Vm>, task: Task, guard: RunGuard, host: &mut dyn Host, reply: &mut Vec<u8>) -> Step {
+    let Some(coroutine) = vm.acquire_coroutine() else {
+        guard.release(vm);
         reply.extend_from_slice(b"-ERR not enough memory for another script\r\n");
         return Step::Done;
     };
-    seat.prepare(task);
-    match seat.take_turn(Some(host), reply) {
+    coroutine.prepare(task);
+    match coroutine.resume(Some(host), reply) {
         Pause::Done => {
-            hold.release(machine);
-            machine.seat_give(seat);
+            guard.release(vm);
+            vm.release_coroutine(coroutine);
             Step::Done
         }
-        Pause::Suspended => Step::Suspended(Run { machine: machine.clone(), place: Some((seat, hold)) }),
+        Pause::Suspended => Step::Suspended(Run { vm: vm.clone(), state: Some((coroutine, guard)) }),
     }
 }
 
-/// Runs a library to its end; answers what it has registered, and its error.
-pub(crate) fn load(machine: &Vm, task: Task, host: &mut dyn Host) -> (Vec<Registered>, Option<String>) {
-    let Some(seat) = machine.seat_take() else {
+/// Runs a library to completion. Returns the functions it registered and its error, if any.
+pub(crate) fn load(vm: &Vm, task: Task, host: &mut dyn Host) -> (Vec<Registered>, Option<String>) {
+    let Some(coroutine) = vm.acquire_coroutine() else {
         return (Vec::new(), Some("not enough memory".to_string()));
     };
-    seat.prepare(task);
+    coroutine.prepare(task);
     let mut error = Vec::new();
-    let pause = seat.take_turn(Some(host), &mut error);
-    assert_eq!(pause, Pause::Done, "a library that loads waits for nothing");
-    let registered = std::mem::take(seat.registered());
-    machine.seat_give(seat);
+    let pause = coroutine.resume(Some(host), &mut error);
+    assert_eq!(pause, Pause::Done, "a loading library cannot suspend");
+    let registered = std::mem::take(coroutine.registered());
+    vm.release_coroutine(coroutine);
     let error = String::from_utf8_lossy(&error).trim_start_matches('-').trim_end().to_string();
     (registered, (!error.is_empty()).then_some(error))
 }

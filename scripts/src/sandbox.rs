@@ -1,77 +1,77 @@
-//! What a script finds in Lua: the globals, and the fence around them.
+//! The script sandbox: the Lua globals and their write protection.
 //!
-//! Scripts share one machine, so none may leave anything behind for the next. In Lua 5.1 nothing can be made read-only; here each table
-//! that all share is hidden behind an empty one, which answers for it and refuses to be written. The functions that go around such
-//! answers (`rawset`, `table.insert`, …) are replaced by ones that know an empty table of this kind when they see it.
+//! Scripts share one VM, so none may leave state behind for the next. Lua 5.1 has no read-only tables, so each shared table is hidden
+//! behind an empty proxy that forwards reads and rejects writes. Functions that bypass metatables (`rawset`, `table.insert`, …) are
+//! replaced with versions that recognize proxies.
 //!
-//! Also replaced is what could hold a core, or more than its share of memory, within a single call.
+//! Functions that could stall a worker or use excessive memory in a single call are replaced too.
 
 use crate::coroutine::{self, ScriptCoroutine};
 use crate::host::Host;
-use crate::lua::{EVERY_RESULT, GLOBALS, Kind, Library, Lua, Outcome, REGISTRY, upvalue};
+use crate::lua::{ALL_RESULTS, GLOBALS, Kind, Library, Lua, Outcome, REGISTRY, upvalue};
 use crate::vm::{Settings, Vm};
 use crate::{bits, json, lib_struct, msgpack, redis};
 
-/// At 1 in a metatable: its table stands for a shared one, which is at 2.
-static FENCE: u8 = 0;
-/// Where the registry has the globals that every environment begins with.
-static ORIGINALS: u8 = 0;
+/// Its address at index 1 of a metatable marks a read-only proxy. The shared table is at index 2.
+static PROXY_MARKER: u8 = 0;
+/// Registry key of the globals that every environment starts with.
+static BASE_GLOBALS: u8 = 0;
 
-/// Where the registry has the environment of libraries, and the two tables that can be behind it.
+/// Registry keys of the libraries' environment and of the two tables that can back it.
 static LIBRARIES_ENVIRONMENT: u8 = 0;
-static ONCE_LOADED: u8 = 0;
-static WHILE_LOADING: u8 = 0;
+static LOADED_GLOBALS: u8 = 0;
+static LOADING_GLOBALS: u8 = 0;
 
-/// What of Lua's own globals scripts have as it is.
+/// Lua globals that scripts get unmodified.
 const BUILTINS: &[&str] =
     &["assert", "error", "gcinfo", "getfenv", "ipairs", "rawequal", "select", "tonumber", "tostring", "type", "_VERSION"];
 
-/// Parts of a pattern that Lua follows by a call within a call; that many fit on a seat's stack.
+/// Limit on the pattern items that Lua matches recursively, so that matching fits on a coroutine's stack.
 const PATTERN_PARTS_MAX: usize = 5_000;
 
 /// Pushes the table of a library.
 type PushTable = fn(Lua, &Vm);
 
-/// Libraries of ours, by the names that Redis gives them.
+/// The libraries that this crate implements, under their Redis names.
 const LIBRARIES: [(&str, PushTable); 4] =
     [("bit", bits::push_table), ("cjson", json::push_table), ("cmsgpack", msgpack::push_table), ("struct", lib_struct::push_table)];
 
-const MODIFIED: &[u8] = b"Attempt to modify a readonly table";
+const READONLY_ERROR: &[u8] = b"Attempt to modify a readonly table";
 
-/// Fills a new machine.
-pub(crate) fn install(lua: Lua, machine: &Vm, settings: &Settings) {
+/// Installs the sandbox in a new VM.
+pub(crate) fn install(lua: Lua, vm: &Vm, settings: &Settings) {
     for library in [Library::Base, Library::Table, Library::String, Library::Math] {
         lua.open_library(library);
     }
     lua.push_table(0, 64);
-    let originals = lua.top();
+    let base_globals = lua.top();
     for name in BUILTINS {
         lua.raw_get_field(GLOBALS, name);
-        lua.raw_set_field(originals, name);
+        lua.raw_set_field(base_globals, name);
     }
-    install_functions(lua, originals);
-    install_libraries(lua, originals, machine);
+    install_functions(lua, base_globals);
+    install_libraries(lua, base_globals, vm);
     for (name, push) in LIBRARIES {
-        push(lua, machine);
-        push_fenced(lua);
-        lua.raw_set_field(originals, name);
+        push(lua, vm);
+        make_readonly(lua);
+        lua.raw_set_field(base_globals, name);
     }
-    redis::push_table(lua, machine, settings);
-    push_fenced(lua);
+    redis::push_table(lua, vm, settings);
+    make_readonly(lua);
     lua.push_copy(-1);
-    lua.raw_set_field(originals, "redis");
-    lua.raw_set_field(originals, "server");
-    lua.push_pointer(&raw const ORIGINALS);
-    lua.push_copy(originals);
+    lua.raw_set_field(base_globals, "redis");
+    lua.raw_set_field(base_globals, "server");
+    lua.push_pointer(&raw const BASE_GLOBALS);
+    lua.push_copy(base_globals);
     lua.raw_set(REGISTRY);
-    install_library_environment(lua, machine, settings);
+    install_library_environment(lua, vm, settings);
 }
 
-/// Pushes a new environment, and the table of globals behind it.
-pub(crate) fn push_environment(lua: Lua, _machine: &Vm) {
+/// Pushes a new environment proxy and the globals table behind it.
+pub(crate) fn push_environment(lua: Lua, _vm: &Vm) {
     lua.push_table(0, 64);
     let globals = lua.top();
-    lua.push_pointer(&raw const ORIGINALS);
+    lua.push_pointer(&raw const BASE_GLOBALS);
     lua.raw_get(REGISTRY);
     lua.push_nil();
     while lua.next(-2) {
@@ -85,10 +85,10 @@ pub(crate) fn push_environment(lua: Lua, _machine: &Vm) {
     lua.raw_set_field(-2, "__index");
     lua.push_copy(-1);
     lua.set_metatable(globals);
-    // The metatable that scripts see has no way to the globals themselves.
-    push_fenced(lua);
+    // The metatable that scripts see does not expose the real globals.
+    make_readonly(lua);
     lua.push_copy(globals);
-    push_fenced(lua);
+    make_readonly(lua);
     let environment = lua.top();
     lua.push_metatable(environment);
     lua.push_copy(-3);
@@ -100,57 +100,57 @@ pub(crate) fn push_environment(lua: Lua, _machine: &Vm) {
     lua.insert(globals);
 }
 
-/// Makes the environment that all libraries have. What is behind it changes: see [`switch_library_globals`].
-fn install_library_environment(lua: Lua, machine: &Vm, settings: &Settings) {
-    push_environment(lua, machine);
+/// Creates the environment shared by all libraries. [`switch_library_globals`] swaps its backing table.
+fn install_library_environment(lua: Lua, vm: &Vm, settings: &Settings) {
+    push_environment(lua, vm);
     let globals = lua.top();
     lua.push_table(0, 2);
-    redis::push_loading_table(lua, machine, settings);
-    push_missing_reported(lua);
-    push_fenced(lua);
+    redis::push_loading_table(lua, vm, settings);
+    raise_on_missing_fields(lua);
+    make_readonly(lua);
     for name in ["redis", "server"] {
         lua.push_copy(-1);
         lua.raw_set_field(globals + 1, name);
     }
     lua.pop(1);
-    push_missing_reported(lua);
-    for key in [&raw const WHILE_LOADING, &raw const ONCE_LOADED, &raw const LIBRARIES_ENVIRONMENT] {
+    raise_on_missing_fields(lua);
+    for key in [&raw const LOADING_GLOBALS, &raw const LOADED_GLOBALS, &raw const LIBRARIES_ENVIRONMENT] {
         lua.push_pointer(key);
         lua.insert(-2);
         lua.raw_set(REGISTRY);
     }
 }
 
-/// Pushes the environment of libraries.
+/// Pushes the libraries' environment.
 pub(crate) fn push_library_environment(lua: Lua) {
     lua.push_pointer(&raw const LIBRARIES_ENVIRONMENT);
     lua.raw_get(REGISTRY);
 }
 
-/// Shows libraries what they may use: while one is loaded nothing but `redis.register_function` and the log, and all of it later.
+/// Selects the globals that libraries see: only `redis.register_function` and logging while one loads, and everything afterwards.
 pub(crate) fn switch_library_globals(lua: Lua, loading: bool) {
     push_library_environment(lua);
     lua.push_metatable(-1);
-    lua.push_pointer(if loading { &raw const WHILE_LOADING } else { &raw const ONCE_LOADED });
+    lua.push_pointer(if loading { &raw const LOADING_GLOBALS } else { &raw const LOADED_GLOBALS });
     lua.raw_get(REGISTRY);
     lua.raw_set_field(-2, "__index");
     lua.pop(2);
 }
 
-/// Gives the table on top a metatable that refuses what is not there.
-fn push_missing_reported(lua: Lua) {
+/// Gives the table on top a metatable that raises on access to a missing field.
+fn raise_on_missing_fields(lua: Lua) {
     lua.push_table(0, 1);
     lua.push_function(report_missing, 0);
     lua.raw_set_field(-2, "__index");
     lua.set_metatable(-2);
 }
 
-/// Replaces the table on top by an empty one that stands for it.
-pub(crate) fn push_fenced(lua: Lua) {
+/// Replaces the table on top with a read-only proxy.
+pub(crate) fn make_readonly(lua: Lua) {
     let hidden = lua.top();
     lua.push_table(0, 0);
     lua.push_table(2, 3);
-    lua.push_pointer(&raw const FENCE);
+    lua.push_pointer(&raw const PROXY_MARKER);
     lua.raw_set_at(-2, 1);
     lua.push_copy(hidden);
     lua.raw_set_at(-2, 2);
@@ -162,20 +162,20 @@ pub(crate) fn push_fenced(lua: Lua) {
     lua.replace(hidden);
 }
 
-/// Whether the value at `index` stands for a shared table.
-fn is_fenced(lua: Lua, index: i32) -> bool {
+/// Whether the value at `index` is a read-only proxy.
+fn is_proxy(lua: Lua, index: i32) -> bool {
     if !lua.push_metatable(index) {
         return false;
     }
     lua.raw_get_at(-1, 1);
-    let fenced = lua.pointer::<u8>(-1) == &raw const FENCE;
+    let marked = lua.pointer::<u8>(-1) == &raw const PROXY_MARKER;
     lua.pop(2);
-    fenced
+    marked
 }
 
-/// Puts the hidden table into the place of the one that stands for it. Only for functions that read.
-fn see_behind(lua: Lua, index: i32) {
-    if is_fenced(lua, index) {
+/// Replaces a proxy at `index` with the shared table behind it. Only for functions that do not write.
+fn unwrap_proxy(lua: Lua, index: i32) {
+    if is_proxy(lua, index) {
         lua.push_metatable(index);
         lua.raw_get_at(-1, 2);
         lua.replace(index);
@@ -183,14 +183,14 @@ fn see_behind(lua: Lua, index: i32) {
     }
 }
 
-fn refuse_fenced(lua: Lua, index: i32) {
-    if is_fenced(lua, index) {
-        lua.push_bytes(MODIFIED);
+fn check_writable(lua: Lua, index: i32) {
+    if is_proxy(lua, index) {
+        lua.push_bytes(READONLY_ERROR);
         lua.raise();
     }
 }
 
-/// Puts `function` in front of the one with this name in the table on top, which becomes its first upvalue.
+/// Replaces the function `name` in the table on top with `function`, which gets the original as its first upvalue.
 fn wrap<F: Fn(Lua) -> i32 + Copy + 'static>(lua: Lua, name: &str, function: F) {
     lua.raw_get_field(-1, name);
     lua.push_function(function, 1);
@@ -202,75 +202,75 @@ fn set<F: Fn(Lua) -> i32 + Copy + 'static>(lua: Lua, table: i32, name: &str, fun
     lua.raw_set_field(table, name);
 }
 
-fn install_functions(lua: Lua, originals: i32) {
+fn install_functions(lua: Lua, base_globals: i32) {
     lua.push_copy(GLOBALS);
-    // `newproxy` is not here: it gives finalizers, which would run in the middle of other scripts.
+    // `newproxy` is omitted: it allows finalizers, which would run in the middle of other scripts.
     wrap(lua, "collectgarbage", collect_garbage);
     wrap(lua, "getmetatable", get_metatable);
     wrap(lua, "rawget", |lua| {
-        see_behind(lua, 1);
-        lua.become_function(upvalue(1))
+        unwrap_proxy(lua, 1);
+        lua.tail_call(upvalue(1))
     });
     for name in ["rawset", "setmetatable"] {
-        wrap(lua, name, change_first);
+        wrap(lua, name, guard_write);
     }
     wrap(lua, "setfenv", set_environment);
     for name in ["collectgarbage", "getmetatable", "rawget", "rawset", "setfenv", "setmetatable"] {
         lua.raw_get_field(-1, name);
-        lua.raw_set_field(originals, name);
+        lua.raw_set_field(base_globals, name);
     }
     lua.pop(1);
-    set(lua, originals, "load", load);
-    set(lua, originals, "loadstring", load_string);
-    set(lua, originals, "next", next);
-    lua.raw_get_field(originals, "next");
+    set(lua, base_globals, "load", load);
+    set(lua, base_globals, "loadstring", load_string);
+    set(lua, base_globals, "next", next);
+    lua.raw_get_field(base_globals, "next");
     lua.push_function(pairs, 1);
-    lua.raw_set_field(originals, "pairs");
-    set(lua, originals, "pcall", protected_call);
-    set(lua, originals, "unpack", unpack);
-    set(lua, originals, "xpcall", protected_call_with_handler);
+    lua.raw_set_field(base_globals, "pairs");
+    set(lua, base_globals, "pcall", protected_call);
+    set(lua, base_globals, "unpack", unpack);
+    set(lua, base_globals, "xpcall", protected_call_with_handler);
 }
 
-fn install_libraries(lua: Lua, originals: i32, machine: &Vm) {
+fn install_libraries(lua: Lua, base_globals: i32, vm: &Vm) {
     lua.raw_get_field(GLOBALS, "coroutine");
     wrap(lua, "resume", end_if_killed);
-    push_fenced(lua);
-    lua.raw_set_field(originals, "coroutine");
+    make_readonly(lua);
+    lua.raw_set_field(base_globals, "coroutine");
 
     lua.raw_get_field(GLOBALS, "math");
     set(lua, lua.top(), "random", random);
     set(lua, lua.top(), "randomseed", random_seed);
-    push_fenced(lua);
-    lua.raw_set_field(originals, "math");
+    make_readonly(lua);
+    lua.raw_set_field(base_globals, "math");
 
     lua.raw_get_field(GLOBALS, "table");
     for name in ["insert", "remove", "sort"] {
-        wrap(lua, name, change_first);
+        wrap(lua, name, guard_write);
     }
-    push_fenced(lua);
-    lua.raw_set_field(originals, "table");
+    make_readonly(lua);
+    lua.raw_set_field(base_globals, "table");
 
     lua.push_table(0, 1);
     set(lua, lua.top(), "clock", clock);
-    push_fenced(lua);
-    lua.raw_set_field(originals, "os");
+    make_readonly(lua);
+    lua.raw_set_field(base_globals, "os");
 
     lua.raw_get_field(GLOBALS, "string");
     for name in ["find", "gfind", "gmatch", "gsub", "match"] {
         wrap(lua, name, match_pattern);
     }
-    lua.push_pointer::<Vm>(machine);
+    lua.push_pointer::<Vm>(vm);
     lua.push_function(repeat, 1);
     lua.raw_set_field(-2, "rep");
-    // Methods of strings come from the table itself, and scripts see a metatable that leads to the fence.
+    // String methods use the real table, but the metatable that scripts see leads to the proxy.
     lua.push_copy(-1);
-    push_fenced(lua);
+    make_readonly(lua);
     lua.push_copy(-1);
-    lua.raw_set_field(originals, "string");
+    lua.raw_set_field(base_globals, "string");
     lua.push_table(0, 1);
     lua.insert(-2);
     lua.raw_set_field(-2, "__index");
-    push_fenced(lua);
+    make_readonly(lua);
     lua.push_bytes(b"");
     lua.push_metatable(-1);
     lua.push_copy(-3);
@@ -285,44 +285,44 @@ fn report_missing(lua: Lua) -> i32 {
     }
 }
 
-/// For functions that write into their first argument behind its metatable's back.
-fn change_first(lua: Lua) -> i32 {
-    refuse_fenced(lua, 1);
-    lua.become_function(upvalue(1))
+/// Wraps functions that modify their first argument while bypassing its metatable.
+fn guard_write(lua: Lua) -> i32 {
+    check_writable(lua, 1);
+    lua.tail_call(upvalue(1))
 }
 
 fn get_metatable(lua: Lua) -> i32 {
-    if lua.kind(1) == Kind::Table && is_fenced(lua, 1) {
+    if lua.kind(1) == Kind::Table && is_proxy(lua, 1) {
         lua.push_metatable(1);
         lua.raw_get_field(-1, "__metatable");
         return 1;
     }
-    lua.become_function(upvalue(1))
+    lua.tail_call(upvalue(1))
 }
 
 fn set_environment(lua: Lua) -> i32 {
     if lua.is_number(1) && lua.number(1) == 0.0 {
-        // The thread's own globals outlive the script.
+        // Level 0 is the thread's globals, which outlive the script.
         lua.fail(format_args!("'setfenv' cannot change environment of given object"));
     }
-    lua.become_function(upvalue(1))
+    lua.tail_call(upvalue(1))
 }
 
 fn collect_garbage(lua: Lua) -> i32 {
     match lua.bytes(1) {
-        // How memory is managed concerns all scripts.
+        // Ignore GC tuning, which would affect all scripts.
         Some(b"stop" | b"restart" | b"setpause" | b"setstepmul") => {
             lua.push_number(0.0);
             1
         }
-        _ => lua.become_function(upvalue(1)),
+        _ => lua.tail_call(upvalue(1)),
     }
 }
 
 fn next(lua: Lua) -> i32 {
     lua.check_table(1);
     lua.set_top(2);
-    see_behind(lua, 1);
+    unwrap_proxy(lua, 1);
     if lua.next(1) {
         return 2;
     }
@@ -360,12 +360,12 @@ fn unpack(lua: Lua) -> i32 {
     count
 }
 
-/// `pcall`, which gives the message of an error that a command raised, not its table: scripts written for Redis before 7 expect that.
+/// `pcall`. For a command error it returns the message rather than the error table, as scripts written before Redis 7 expect.
 fn protected_call(lua: Lua) -> i32 {
     lua.check_any(1);
     lua.push_boolean(true);
     lua.insert(1);
-    if lua.protected_call(lua.top() - 2, EVERY_RESULT, 0) == Outcome::Done {
+    if lua.protected_call(lua.top() - 2, ALL_RESULTS, 0) == Outcome::Done {
         return lua.top();
     }
     raise_if_killed(lua);
@@ -386,8 +386,8 @@ fn protected_call(lua: Lua) -> i32 {
 fn protected_call_with_handler(lua: Lua) -> i32 {
     lua.check_any(2);
     lua.set_top(2);
-    // Lua asks the handler within whatever raised the error. Where that was our hook there are no further hooks, so a handler of the
-    // script's own could hold the core for ever: it is not asked then.
+    // Lua calls the handler from wherever the error was raised. Inside our hook no further hooks fire, so a script's handler could block
+    // the worker forever. Skip it if the script was killed.
     lua.push_function(
         |lua| {
             if !is_killed(lua) {
@@ -400,22 +400,22 @@ fn protected_call_with_handler(lua: Lua) -> i32 {
         1,
     );
     lua.insert(1);
-    let outcome = lua.protected_call(0, EVERY_RESULT, 1);
+    let outcome = lua.protected_call(0, ALL_RESULTS, 1);
     raise_if_killed(lua);
     lua.push_boolean(outcome == Outcome::Done);
     lua.replace(1);
     lua.top()
 }
 
-/// For functions that catch errors: a script that has been killed must not go on by them.
+/// Wraps functions that catch errors, so that a killed script cannot use them to continue.
 fn end_if_killed(lua: Lua) -> i32 {
-    let results = lua.become_function(upvalue(1));
+    let results = lua.tail_call(upvalue(1));
     raise_if_killed(lua);
     results
 }
 
 fn is_killed(lua: Lua) -> bool {
-    Vm::of(lua).seat().is_some_and(ScriptCoroutine::is_killed)
+    Vm::of(lua).coroutine().is_some_and(ScriptCoroutine::is_killed)
 }
 
 fn raise_if_killed(lua: Lua) {
@@ -431,10 +431,10 @@ fn load_string(lua: Lua) -> i32 {
     finish_load(lua, lua.load(text, name))
 }
 
-/// `load(function [, name])`: the function gives the text piece by piece.
+/// `load(function [, name])`. The function returns the source in chunks.
 fn load(lua: Lua) -> i32 {
     if lua.kind(1) != Kind::Function {
-        lua.refuse(1, format_args!("function expected"));
+        lua.arg_error(1, format_args!("function expected"));
     }
     lua.set_top(2);
     if lua.kind(2) == Kind::Nil {
@@ -482,7 +482,7 @@ fn finish_load(lua: Lua, outcome: Outcome) -> i32 {
     2
 }
 
-/// For functions whose second argument is a pattern.
+/// Wraps functions whose second argument is a pattern, to limit its complexity.
 fn match_pattern(lua: Lua) -> i32 {
     if let Some(pattern) = lua.bytes(2)
         && pattern.len() > PATTERN_PARTS_MAX
@@ -490,19 +490,19 @@ fn match_pattern(lua: Lua) -> i32 {
     {
         lua.fail(format_args!("pattern too complex"));
     }
-    lua.become_function(upvalue(1))
+    lua.tail_call(upvalue(1))
 }
 
 /// `string.rep`
 fn repeat(lua: Lua) -> i32 {
-    let machine = Vm::of_upvalue(lua);
+    let vm = Vm::of_upvalue(lua);
     let part = lua.check_bytes(1);
     let count = usize::try_from(lua.check_number(2) as i64).unwrap_or(0);
     let bytes = part.len().saturating_mul(count);
-    if bytes > machine.output_bytes_max() {
+    if bytes > vm.output_bytes_max() {
         lua.fail(format_args!("not enough memory for a string of {bytes} bytes"));
     }
-    let text = machine.scratch();
+    let text = vm.scratch();
     if let [byte] = part {
         text.resize(count, *byte);
     } else if bytes > 0 {
@@ -517,27 +517,27 @@ fn repeat(lua: Lua) -> i32 {
 
 /// `math.random`
 fn random(lua: Lua) -> i32 {
-    let machine = Vm::of(lua);
-    if machine.seat().is_none() {
+    let vm = Vm::of(lua);
+    if vm.coroutine().is_none() {
         lua.fail(format_args!("math.random can only be called inside a script invocation"));
     }
-    let drawn = machine.draw();
-    let whole = |argument| f64::from(lua.check_number(argument) as i64 as i32);
+    let sample = vm.next_random();
+    let integer = |argument| f64::from(lua.check_number(argument) as i64 as i32);
     let value = match lua.top() {
-        0 => drawn,
+        0 => sample,
         1 => {
-            let to = whole(1);
+            let to = integer(1);
             if to < 1.0 {
-                lua.refuse(1, format_args!("interval is empty"));
+                lua.arg_error(1, format_args!("interval is empty"));
             }
-            (drawn * to).floor() + 1.0
+            (sample * to).floor() + 1.0
         }
         2 => {
-            let (from, to) = (whole(1), whole(2));
+            let (from, to) = (integer(1), integer(2));
             if from > to {
-                lua.refuse(2, format_args!("interval is empty"));
+                lua.arg_error(2, format_args!("interval is empty"));
             }
-            (drawn * (to - from + 1.0)).floor() + from
+            (sample * (to - from + 1.0)).floor() + from
         }
         _ => lua.fail(format_args!("wrong number of arguments")),
     };
@@ -547,17 +547,17 @@ fn random(lua: Lua) -> i32 {
 
 /// `math.randomseed`
 fn random_seed(lua: Lua) -> i32 {
-    let machine = Vm::of(lua);
-    if machine.seat().is_none() {
+    let vm = Vm::of(lua);
+    if vm.coroutine().is_none() {
         lua.fail(format_args!("math.randomseed can only be called inside a script invocation"));
     }
-    machine.seed(lua.check_number(1) as i64 as i32);
+    vm.seed(lua.check_number(1) as i64 as i32);
     0
 }
 
 /// `os.clock`
 fn clock(lua: Lua) -> i32 {
-    let seconds = Vm::of(lua).seat().and_then(|seat| seat.host()).map_or(0.0, Host::clock_seconds);
+    let seconds = Vm::of(lua).coroutine().and_then(|coroutine| coroutine.host()).map_or(0.0, Host::clock_seconds);
     lua.push_number(seconds);
     1
 }

@@ -1,6 +1,6 @@
-//! The scripts that one core knows, by digest and by text.
+//! One worker's script cache, indexed by digest and by source.
 //!
-//! `EVAL` sends the whole text every time. Finding it costs a hash and a comparison; its digest is computed once.
+//! `EVAL` sends the whole source every time. A lookup costs one hash and one comparison, and the digest is computed only once.
 
 use std::borrow::Borrow;
 use std::cell::Cell;
@@ -11,7 +11,7 @@ use std::rc::Rc;
 use crate::digest::Digest;
 use crate::shebang::Flags;
 
-/// A script that has been compiled. Cheap to clone; it stays usable when the server forgets it.
+/// A compiled script. Cheap to clone, and still usable after it is evicted from the cache.
 #[derive(Clone, Debug)]
 pub struct Script(pub(crate) Rc<Body>);
 
@@ -20,34 +20,34 @@ pub(crate) struct Body {
     pub(crate) text: Box<[u8]>,
     pub(crate) digest: Digest,
     pub(crate) flags: Flags,
-    /// Where the registry has the function; `None` once the server has forgotten the script.
+    /// The function's registry reference, or `None` once the script is evicted or flushed.
     pub(crate) function: Cell<Option<i32>>,
-    /// Whether a run of it is under way: a function has one environment, and each run needs its own.
+    /// Whether a run is using the function. A function has one environment, and each run needs its own.
     pub(crate) busy: Cell<bool>,
-    /// Kept until `SCRIPT FLUSH`, however long it is not used.
+    /// Set by `SCRIPT LOAD`: never evicted, only removed by `SCRIPT FLUSH`.
     loaded: Cell<bool>,
-    /// When it was last looked up, in lookups.
+    /// The lookup counter at its last use, for LRU eviction.
     used: Cell<u64>,
 }
 
 impl Script {
-    /// Its text, as it came.
+    /// The original source.
     pub fn text(&self) -> &[u8] {
         &self.0.text
     }
 
-    /// What `EVALSHA` finds it by.
+    /// The digest used with `EVALSHA`.
     pub fn digest(&self) -> &Digest {
         &self.0.digest
     }
 
-    /// What it declares about itself.
+    /// The flags declared in its shebang line.
     pub fn flags(&self) -> Flags {
         self.0.flags
     }
 }
 
-/// Every script that is known.
+/// The script cache.
 pub(crate) struct Scripts<S> {
     by_text: HashSet<ByText, S>,
     by_digest: HashSet<ByDigest, S>,
@@ -83,9 +83,9 @@ impl<S: BuildHasher + Clone> Scripts<S> {
         Some(script.clone())
     }
 
-    /// Adds a script that is not there yet; answers the one that had to go for it.
+    /// Adds a script that is not cached yet. Also returns the script that it evicted, if any.
     pub(crate) fn insert(&mut self, text: &[u8], digest: Digest, flags: Flags, function: i32) -> (Script, Option<Script>) {
-        let gone = (self.unloaded_count >= self.unloaded_count_max).then(|| self.remove_oldest()).flatten();
+        let evicted = (self.unloaded_count >= self.unloaded_count_max).then(|| self.remove_oldest()).flatten();
         let script = Script(Rc::new(Body {
             text: text.into(),
             digest,
@@ -98,10 +98,10 @@ impl<S: BuildHasher + Clone> Scripts<S> {
         self.unloaded_count += 1;
         self.by_text.insert(ByText(script.clone()));
         self.by_digest.insert(ByDigest(script.clone()));
-        (script, gone)
+        (script, evicted)
     }
 
-    /// Keeps a script until everything is forgotten.
+    /// Exempts a script from eviction until the cache is cleared.
     pub(crate) fn retain(&mut self, script: &Script) {
         if !script.0.loaded.replace(true) {
             self.unloaded_count -= 1;
@@ -118,7 +118,7 @@ impl<S: BuildHasher + Clone> Scripts<S> {
         self.by_text.len()
     }
 
-    /// Text and digests, without what Lua holds of them.
+    /// Memory used by sources and digests, excluding Lua's.
     pub(crate) fn bytes(&self) -> usize {
         self.by_text.iter().map(|entry| entry.0.text().len() + size_of::<Body>()).sum()
     }

@@ -1,24 +1,24 @@
-//! The first line of a script, where it begins with `#!`: `#!lua name=library flags=no-writes,allow-stale`.
+//! Parses a script's shebang line, such as `#!lua name=library flags=no-writes,allow-stale`.
 
-/// What a script says about itself, so that the server can refuse it before it runs.
+/// The flags that a script declares, which let the server reject it before it runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flags {
-    /// The script has said something at all. One that has not runs by the looser rules of before Redis 7.
+    /// The script has a flag declaration, even an empty one. Otherwise it runs under the looser rules from before Redis 7.
     pub declared: bool,
-    /// It writes nothing: it may run on replicas and by the `_RO` commands, and its writes are refused.
+    /// The script is read-only: it may run on replicas and through the `_RO` commands, and its writes are rejected.
     pub no_writes: bool,
     /// It may run when memory is full.
     pub allow_oom: bool,
     /// It may run on a replica that has lost its primary.
     pub allow_stale: bool,
-    /// It must not run on a node of a cluster.
+    /// It must not run in cluster mode.
     pub no_cluster: bool,
     /// It may use keys of several slots.
     pub allow_cross_slot_keys: bool,
 }
 
 impl Flags {
-    /// What the text of a script for `EVAL` declares; nothing, if that cannot be read.
+    /// The flags declared by an `EVAL` script, or the defaults if its shebang is invalid.
     pub fn of(text: &[u8]) -> Flags {
         read(text).map_or_else(|_| Flags::default(), |(flags, _)| flags)
     }
@@ -29,7 +29,7 @@ impl Flags {
         NAMES.into_iter().zip(flags).filter_map(|(name, set)| set.then_some(name))
     }
 
-    /// Sets the flag of this name; `false` if there is none.
+    /// Sets the named flag. Returns `false` if the name is unknown.
     pub(crate) fn set(&mut self, name: &[u8]) -> bool {
         let flags =
             [&mut self.no_writes, &mut self.allow_oom, &mut self.allow_stale, &mut self.no_cluster, &mut self.allow_cross_slot_keys];
@@ -48,11 +48,11 @@ const NAMES: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster",
 /// A `#!` line.
 pub(crate) struct Line<'a> {
     pub(crate) words: Vec<&'a [u8]>,
-    /// Its length without its end, which stays with the script, so that the script's lines keep their numbers.
+    /// The line's length without its newline, which stays in the source to preserve line numbers.
     pub(crate) bytes: usize,
 }
 
-/// The `#!` line of `text`; `None` where there is none.
+/// The `#!` line of `text`, if it has one.
 pub(crate) fn split(text: &[u8]) -> Option<Result<Line<'_>, String>> {
     text.starts_with(b"#!").then(|| {
         let bytes = text.iter().position(|byte| *byte == b'\n').ok_or_else(|| "ERR Invalid script shebang".to_string())?;
@@ -61,24 +61,24 @@ pub(crate) fn split(text: &[u8]) -> Option<Result<Line<'_>, String>> {
     })
 }
 
-/// What a script for `EVAL` declares, and how many of its bytes are not Lua.
+/// Returns an `EVAL` script's flags and the length of its shebang line.
 pub(crate) fn read(text: &[u8]) -> Result<(Flags, usize), String> {
     let Some(split) = split(text) else {
         return Ok((Flags::default(), 0));
     };
     let Line { words, bytes } = split?;
-    let said = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
+    let lossy = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
     if words[0] != b"#!lua" {
-        return Err(format!("ERR Unexpected engine in script shebang: {}", said(words[0])));
+        return Err(format!("ERR Unexpected engine in script shebang: {}", lossy(words[0])));
     }
     let mut flags = Flags { declared: true, ..Flags::default() };
     for word in &words[1..] {
         let Some(names) = word.strip_prefix(b"flags=") else {
-            return Err(format!("ERR Unknown lua shebang option: {}", said(word)));
+            return Err(format!("ERR Unknown lua shebang option: {}", lossy(word)));
         };
         for name in names.split(|byte| *byte == b',').filter(|_| !names.is_empty()) {
             if !flags.set(name) {
-                return Err(format!("ERR Unexpected flag in script shebang: {}", said(name)));
+                return Err(format!("ERR Unexpected flag in script shebang: {}", lossy(name)));
             }
         }
     }

@@ -13,17 +13,17 @@ use crate::memory::{self, Memory};
 use crate::random::Random;
 use crate::sandbox;
 
-/// Above this, memory is collected as soon as it has grown by half; below, it may grow to several times what is alive, because a
-/// collection then costs more than the memory that it finds.
-const GENEROUS_BYTES_MAX: usize = 8 << 20;
-const PAUSE_GENEROUS_PERCENT: i32 = 500;
-const PAUSE_FRUGAL_PERCENT: i32 = 150;
+/// Above this heap size, the GC runs whenever the heap has grown by half. Below it, the heap may grow to several times the live data,
+/// because a collection would cost more than the memory it frees.
+const SMALL_HEAP_BYTES_MAX: usize = 8 << 20;
+const SMALL_HEAP_PAUSE_PERCENT: i32 = 500;
+const LARGE_HEAP_PAUSE_PERCENT: i32 = 150;
 
-/// What the buffer for encoders may keep between two uses.
-const SCRATCH_KEPT_BYTES_MAX: usize = 1 << 20;
+/// Maximum capacity that the scratch buffer retains between uses.
+const RETAINED_SCRATCH_BYTES_MAX: usize = 1 << 20;
 
-/// Where the registry has the machine's address.
-static MACHINE: u8 = 0;
+/// Registry key of the VM pointer.
+static VM_KEY: u8 = 0;
 
 /// Limits and server information for a Lua runtime.
 #[derive(Clone, Debug)]
@@ -46,11 +46,11 @@ pub(crate) struct Vm {
     lua: Lua,
     /// Lua's allocator also holds a pointer to this.
     memory: Rc<Memory>,
-    seats_free: RefCell<Vec<CoroutineOwner>>,
+    idle_coroutines: RefCell<Vec<CoroutineOwner>>,
     /// The running coroutine, or null.
-    seat: Cell<*const ScriptCoroutine>,
+    coroutine: Cell<*const ScriptCoroutine>,
     scratch: UnsafeCell<Vec<u8>>,
-    frugal: Cell<bool>,
+    large_heap: Cell<bool>,
     /// RNG shared by all scripts.
     random: Cell<Random>,
 }
@@ -59,38 +59,38 @@ impl Vm {
     pub(crate) fn new(settings: &Settings, seed: u64) -> Rc<Vm> {
         let memory = Rc::new(Memory::new(settings.memory_bytes_max));
         let context: *const Memory = &*memory;
-        // SAFETY: `allocate` asks for a live `Memory`, and this one goes after the machine is closed (`drop`).
-        let lua = unsafe { Lua::open(memory::allocate, context.cast_mut().cast::<c_void>()) }.expect("memory for an empty machine");
-        let machine = Rc::new(Vm {
+        // SAFETY: `allocate` requires a live `Memory`, and this one is freed only after `drop` closes the Lua state.
+        let lua = unsafe { Lua::open(memory::allocate, context.cast_mut().cast::<c_void>()) }.expect("enough memory for an empty VM");
+        let vm = Rc::new(Vm {
             lua,
             memory,
-            seats_free: RefCell::new(Vec::new()),
-            seat: Cell::new(std::ptr::null()),
+            idle_coroutines: RefCell::new(Vec::new()),
+            coroutine: Cell::new(std::ptr::null()),
             scratch: UnsafeCell::new(Vec::new()),
-            frugal: Cell::new(false),
+            large_heap: Cell::new(false),
             random: Cell::new(Random::new(seed as i32)),
         });
-        lua.set_pause(PAUSE_GENEROUS_PERCENT);
-        let outcome = lua.protect(&mut (&*machine, settings), |lua, (machine, settings)| {
-            lua.push_pointer(&raw const MACHINE);
-            lua.push_pointer::<Vm>(*machine);
+        lua.set_pause(SMALL_HEAP_PAUSE_PERCENT);
+        let outcome = lua.protect(&mut (&*vm, settings), |lua, (vm, settings)| {
+            lua.push_pointer(&raw const VM_KEY);
+            lua.push_pointer::<Vm>(*vm);
             lua.raw_set(REGISTRY);
-            sandbox::install(lua, machine, settings);
-            // From here on the registry has the place where it notes free numbers, and forgetting needs no memory.
+            sandbox::install(lua, vm, settings);
+            // Create the registry's free list slot now, so that releasing a reference never allocates.
             lua.push_boolean(true);
-            let number = lua.keep();
-            lua.forget(number);
+            let number = lua.add_ref();
+            lua.unref(number);
         });
         assert_eq!(outcome, Outcome::Done, "memory for Lua's libraries");
-        machine
+        vm
     }
 
-    /// The next number for `math.random`, from 0 up to and without 1.
-    pub(crate) fn draw(&self) -> f64 {
+    /// The next number for `math.random`, in `[0, 1)`.
+    pub(crate) fn next_random(&self) -> f64 {
         let mut random = self.random.get();
-        let drawn = random.next();
+        let sample = random.next();
         self.random.set(random);
-        drawn
+        sample
     }
 
     /// `math.randomseed`
@@ -98,67 +98,67 @@ impl Vm {
         self.random.set(Random::new(seed));
     }
 
-    /// The first thread, for what is done outside of scripts. Only [`Lua::protect`] may be called on it.
+    /// The main thread, for work outside scripts. Only [`Lua::protect`] may be called on it.
     pub(crate) fn lua(&self) -> Lua {
         self.lua
     }
 
-    /// The machine that a thread belongs to.
+    /// The VM that a thread belongs to.
     pub(crate) fn of<'a>(lua: Lua) -> &'a Vm {
-        lua.push_pointer(&raw const MACHINE);
+        lua.push_pointer(&raw const VM_KEY);
         lua.raw_get(REGISTRY);
-        let machine = lua.pointer::<Vm>(-1);
+        let vm = lua.pointer::<Vm>(-1);
         lua.pop(1);
-        // SAFETY: `new` put it there; the machine closes its threads before it goes.
-        unsafe { &*machine }
+        // SAFETY: `new` stored the pointer, and the VM closes its threads before it is freed.
+        unsafe { &*vm }
     }
 
-    /// The machine whose address the running function has as its first upvalue.
+    /// The VM that the running function's first upvalue points to.
     #[inline]
     pub(crate) fn of_upvalue<'a>(lua: Lua) -> &'a Vm {
-        // SAFETY: the functions that ask are made in `sandbox` with that address; the machine closes its threads before it goes.
+        // SAFETY: `sandbox` creates the calling functions with that pointer, and the VM closes its threads before it is freed.
         unsafe { &*lua.pointer::<Vm>(upvalue(1)) }
     }
 
-    /// The seat whose script runs, if one does: libraries are loaded without.
+    /// The running coroutine, if any.
     #[inline]
-    pub(crate) fn seat<'a>(&self) -> Option<&'a ScriptCoroutine> {
-        // SAFETY: a seat has the turn only while `take_turn` holds it.
-        unsafe { self.seat.get().as_ref() }
+    pub(crate) fn coroutine<'a>(&self) -> Option<&'a ScriptCoroutine> {
+        // SAFETY: the pointer is set only while `ScriptCoroutine::resume` borrows the coroutine.
+        unsafe { self.coroutine.get().as_ref() }
     }
 
-    /// What the running script has set for JSON.
+    /// The running script's JSON settings.
     pub(crate) fn json<'a>(&self) -> &'a Cell<JsonSettings> {
-        self.seat().expect("all of Lua's code runs in a seat").json()
+        self.coroutine().expect("Lua code runs only in a coroutine").json()
     }
 
-    pub(crate) fn enter(&self, seat: &ScriptCoroutine) {
-        assert!(self.seat.get().is_null(), "a host runs no scripts while it serves one");
-        self.seat.set(seat);
+    pub(crate) fn enter(&self, coroutine: &ScriptCoroutine) {
+        assert!(self.coroutine.get().is_null(), "a host must not run a script from inside another");
+        self.coroutine.set(coroutine);
     }
 
     pub(crate) fn leave(&self) {
-        self.seat.set(std::ptr::null());
+        self.coroutine.set(std::ptr::null());
     }
 
-    /// A free seat; `None` where there is no memory for another.
-    pub(crate) fn seat_take(&self) -> Option<CoroutineOwner> {
-        let free = self.seats_free.borrow_mut().pop();
-        free.or_else(|| ScriptCoroutine::make(self))
+    /// Takes an idle coroutine from the pool or creates one. Returns `None` if out of memory.
+    pub(crate) fn acquire_coroutine(&self) -> Option<CoroutineOwner> {
+        let free = self.idle_coroutines.borrow_mut().pop();
+        free.or_else(|| ScriptCoroutine::create(self))
     }
 
-    /// Takes a seat back whose script has ended.
-    pub(crate) fn seat_give(&self, seat: CoroutineOwner) {
-        self.seats_free.borrow_mut().push(seat);
+    /// Returns a coroutine to the pool after its script has finished.
+    pub(crate) fn release_coroutine(&self, coroutine: CoroutineOwner) {
+        self.idle_coroutines.borrow_mut().push(coroutine);
     }
 
-    /// Compiles `text` and answers where the registry has the function, or Lua's complaint.
+    /// Compiles `text`. Returns the function's registry reference, or Lua's error message.
     pub(crate) fn compile(&self, text: &[u8], name: &[u8]) -> Result<i32, String> {
         let mut compiled = (text, name, Err(String::new()));
         let outcome = self.lua.protect(&mut compiled, |lua, (text, name, result)| {
             lua.push_bytes(name);
             *result = if lua.load(text, lua.top()) == Outcome::Done {
-                Ok(lua.keep())
+                Ok(lua.add_ref())
             } else {
                 Err(String::from_utf8_lossy(lua.bytes(-1).unwrap_or_default()).into_owned())
             };
@@ -169,39 +169,39 @@ impl Vm {
 
     pub(crate) fn switch_library_globals(&self, loading: bool) {
         let outcome = self.lua.protect(&mut { loading }, |lua, loading| sandbox::switch_library_globals(lua, *loading));
-        assert_eq!(outcome, Outcome::Done, "replacing a field takes no memory");
+        assert_eq!(outcome, Outcome::Done, "replacing a field does not allocate");
     }
 
-    /// Forgets what [`compile`](Machine::compile) kept.
-    pub(crate) fn forget(&self, function: i32) {
-        self.lua.forget(function);
+    /// Releases a reference returned by [`compile`](Vm::compile).
+    pub(crate) fn unref(&self, function: i32) {
+        self.lua.unref(function);
     }
 
     pub(crate) fn memory_used_bytes(&self) -> usize {
         self.memory.used_bytes()
     }
 
-    /// The most that a script may return, or encode into one string.
+    /// Maximum size of a script's result or of one encoded string.
     pub(crate) fn output_bytes_max(&self) -> usize {
         self.memory.used_bytes_max()
     }
 
-    /// Collects more often the more is alive.
+    /// Makes the GC run more often once the heap is large.
     #[inline]
-    pub(crate) fn pace_collection(&self, lua: Lua) {
-        let frugal = self.memory.used_bytes() > GENEROUS_BYTES_MAX;
-        if frugal != self.frugal.get() {
-            self.frugal.set(frugal);
-            lua.set_pause(if frugal { PAUSE_FRUGAL_PERCENT } else { PAUSE_GENEROUS_PERCENT });
+    pub(crate) fn tune_gc(&self, lua: Lua) {
+        let large_heap = self.memory.used_bytes() > SMALL_HEAP_BYTES_MAX;
+        if large_heap != self.large_heap.get() {
+            self.large_heap.set(large_heap);
+            lua.set_pause(if large_heap { LARGE_HEAP_PAUSE_PERCENT } else { SMALL_HEAP_PAUSE_PERCENT });
         }
     }
 
-    /// An empty buffer for a function that runs no script before it is done with it.
+    /// Clears and returns a shared buffer. The caller must not run Lua code while using it.
     #[expect(clippy::mut_from_ref, reason = "see above")]
     pub(crate) fn scratch(&self) -> &mut Vec<u8> {
-        // SAFETY: one function at a time uses it, and no other can begin before that one is done.
+        // SAFETY: only one function uses it at a time, and no other can start before that one finishes.
         let scratch = unsafe { &mut *self.scratch.get() };
-        if scratch.capacity() > SCRATCH_KEPT_BYTES_MAX {
+        if scratch.capacity() > RETAINED_SCRATCH_BYTES_MAX {
             *scratch = Vec::new();
         }
         scratch.clear();
@@ -211,8 +211,8 @@ impl Vm {
 
 impl Drop for Vm {
     fn drop(&mut self) {
-        self.seats_free.get_mut().clear();
-        // SAFETY: runs hold the machine, so all seats were free, and nothing else uses it.
+        self.idle_coroutines.get_mut().clear();
+        // SAFETY: each `Run` holds the VM, so all coroutines were idle, and nothing else uses the state.
         unsafe { self.lua.close() }
     }
 }
