@@ -1,4 +1,4 @@
-//! What scripts see and get: results, errors, the fence around what they share, waiting and being killed.
+//! Tests of script results, errors, sandboxing, suspension and killing.
 
 mod store;
 
@@ -34,7 +34,7 @@ fn results_become_replies() {
 }
 
 #[test]
-fn errors_say_where() {
+fn errors_include_their_location() {
     check(&[
         ("return redis.call('nothing')", "-ERR Unknown Redis command called from script script: SHA, on @user_script:1."),
         ("return redis.pcall('nothing')", "-ERR Unknown Redis command called from script"),
@@ -54,20 +54,20 @@ fn errors_say_where() {
 }
 
 #[test]
-fn nothing_shared_can_be_changed() {
-    let refused = "-ERR Attempt to modify a readonly table script: SHA, on @user_script:1.";
-    let refused_there = "-ERR user_script:1: Attempt to modify a readonly table script: SHA, on @user_script:1.";
+fn shared_tables_are_read_only() {
+    let readonly_error = "-ERR Attempt to modify a readonly table script: SHA, on @user_script:1.";
+    let readonly_error_with_line = "-ERR user_script:1: Attempt to modify a readonly table script: SHA, on @user_script:1.";
     check(&[
-        ("setmetatable(_G, {})", refused),
-        ("getmetatable(_G).__index = {}", refused_there),
-        ("redis = 1", refused_there),
-        ("_G = {}", refused_there),
-        ("redis.call = 1", refused_there),
-        ("redis.new = 1", refused_there),
-        ("string.rep = 1", refused_there),
-        ("getmetatable('').__index = {}", refused_there),
-        ("rawset(redis, 'call', 1)", refused),
-        ("table.insert(redis, 1)", refused),
+        ("setmetatable(_G, {})", readonly_error),
+        ("getmetatable(_G).__index = {}", readonly_error_with_line),
+        ("redis = 1", readonly_error_with_line),
+        ("_G = {}", readonly_error_with_line),
+        ("redis.call = 1", readonly_error_with_line),
+        ("redis.new = 1", readonly_error_with_line),
+        ("string.rep = 1", readonly_error_with_line),
+        ("getmetatable('').__index = {}", readonly_error_with_line),
+        ("rawset(redis, 'call', 1)", readonly_error),
+        ("table.insert(redis, 1)", readonly_error),
         ("setfenv(0, {})", "-ERR user_script:1: 'setfenv' cannot change environment of given object script: SHA, on @user_script:1."),
         ("setfenv(1, {}) x = 1 return x", ":1"),
         ("setfenv(1, {}) x = 1 return x", ":1"),
@@ -78,7 +78,7 @@ fn nothing_shared_can_be_changed() {
 }
 
 #[test]
-fn a_script_waits_wherever_it_is() {
+fn script_suspends_at_any_call_depth() {
     let mut runtime = Runtime::new(&Settings::default(), 1);
     let text = "local t = {} for i = 1, 50 do t[i] = redis.call('incr', 'n') end
         table.sort(t, function(a, b) redis.call('incr', 'compared') return a > b end)
@@ -94,20 +94,20 @@ fn a_script_waits_wherever_it_is() {
 }
 
 #[test]
-fn scripts_that_wait_beside_each_other_keep_their_own_globals() {
+fn concurrently_suspended_scripts_keep_separate_globals() {
     let mut runtime = Runtime::new(&Settings::default(), 1);
     let script = runtime.script(b"local a = redis.call('echo', KEYS[1]) return a .. KEYS[1] .. ARGV[1]").unwrap();
     let mut store = Store { delays: 1, ..Store::default() };
-    let mut waiting = Vec::new();
+    let mut suspended = Vec::new();
     for name in ["a", "b", "c", "d"] {
         let call = Call { keys: &[name.as_bytes()], args: &[b"!"], resp3: false };
-        let Step::Suspended(run) = runtime.run(&script, call, &mut store, &mut Vec::new()) else { panic!("it must wait") };
-        waiting.push((name, run));
+        let Step::Suspended(run) = runtime.run(&script, call, &mut store, &mut Vec::new()) else { panic!("the script should suspend") };
+        suspended.push((name, run));
         store = Store { delays: 1, ..Store::default() };
     }
-    waiting.swap(0, 2);
+    suspended.swap(0, 2);
     runtime.flush();
-    for (name, run) in waiting {
+    for (name, run) in suspended {
         let mut reply = Vec::new();
         assert!(matches!(run.resume(&mut Store::default(), &mut reply), Step::Done));
         assert_eq!(String::from_utf8_lossy(&reply), format!("$3\r\n{name}{name}!\r\n"));
@@ -117,7 +117,7 @@ fn scripts_that_wait_beside_each_other_keep_their_own_globals() {
 }
 
 #[test]
-fn an_endless_script_is_killed_whatever_it_catches() {
+fn endless_script_cannot_catch_a_kill() {
     let mut runtime = Runtime::new(&Settings::default(), 1);
     let killed = "ERR Script killed by user with SCRIPT KILL...";
     for text in [
@@ -141,7 +141,7 @@ fn an_endless_script_is_killed_whatever_it_catches() {
 }
 
 #[test]
-fn a_script_that_is_dropped_while_it_waits_does_nothing_more() {
+fn dropped_suspended_script_runs_no_more_commands() {
     let mut runtime = Runtime::new(&Settings::default(), 1);
     let script = runtime.script(b"pcall(redis.call, 'incr', 'n') pcall(redis.call, 'incr', 'n') return redis.call('get', 'n')").unwrap();
     let mut store = Store { delays: 1, ..Store::default() };
@@ -160,11 +160,11 @@ fn a_script_that_is_dropped_while_it_waits_does_nothing_more() {
     while let Step::Suspended(run) = late {
         late = run.resume(&mut store, &mut reply);
     }
-    assert_eq!(reply, b"$1\r\n2\r\n", "a script outlives the runtime that began it");
+    assert_eq!(reply, b"$1\r\n2\r\n", "a script outlives the runtime that started it");
 }
 
 #[test]
-fn memory_and_depth_end_in_errors() {
+fn memory_and_depth_limits_raise_errors() {
     let settings = Settings { memory_bytes_max: 8 << 20, ..Settings::default() };
     let mut runtime = Runtime::new(&settings, 1);
     let mut store = Store::default();

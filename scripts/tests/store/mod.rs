@@ -1,4 +1,4 @@
-//! A small server in memory, for scripts under test: strings, lists, hashes, sets, and `DEBUG PROTOCOL`, each as Redis replies.
+//! A small in-memory host for tests. It supports a few string, list and hash commands and `DEBUG PROTOCOL`, and replies like Redis.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ pub(crate) struct Store {
     pub(crate) lists: BTreeMap<Vec<u8>, Vec<Vec<u8>>>,
     pub(crate) hashes: BTreeMap<Vec<u8>, BTreeMap<Vec<u8>, Vec<u8>>>,
     pub(crate) logged: Vec<(Level, String)>,
-    /// Every command and every pulse is put off that often before it is served.
+    /// How many times each command and pulse is deferred before it is served.
     pub(crate) delays: usize,
     pub(crate) delayed: usize,
     pub(crate) pulses: usize,
@@ -29,10 +29,10 @@ impl Store {
         false
     }
 
-    fn answer(&mut self, words: &[&[u8]], resp3: bool) -> Vec<u8> {
-        let name = String::from_utf8_lossy(words[0]).to_lowercase();
+    fn execute(&mut self, argv: &[&[u8]], resp3: bool) -> Vec<u8> {
+        let name = String::from_utf8_lossy(argv[0]).to_lowercase();
         let null: &[u8] = if resp3 { b"_\r\n" } else { b"$-1\r\n" };
-        match (name.as_str(), &words[1..]) {
+        match (name.as_str(), &argv[1..]) {
             ("ping", []) => b"+PONG\r\n".to_vec(),
             ("echo", [text]) => bulk(text),
             ("set", [key, value]) => {
@@ -86,7 +86,7 @@ impl Store {
     }
 }
 
-/// What `DEBUG PROTOCOL` answers.
+/// The reply to `DEBUG PROTOCOL`.
 fn protocol(what: &str, resp3: bool) -> &'static [u8] {
     match (what, resp3) {
         ("double", true) => b",3.141\r\n",
@@ -113,17 +113,17 @@ fn bulk(bytes: &[u8]) -> Vec<u8> {
 }
 
 impl Host for Store {
-    fn call(&mut self, words: &[&[u8]], resp3: bool, reply: &mut Vec<u8>) -> Answer {
+    fn call(&mut self, argv: &[&[u8]], resp3: bool, reply: &mut Vec<u8>) -> Answer {
         if self.delay() {
             return Answer::Later;
         }
         self.calls += 1;
-        reply.extend(self.answer(words, resp3));
+        reply.extend(self.execute(argv, resp3));
         Answer::Done
     }
 
-    fn permits(&mut self, words: &[&[u8]]) -> Option<bool> {
-        match words[0] {
+    fn permits(&mut self, argv: &[&[u8]]) -> Option<bool> {
+        match argv[0] {
             b"set" => Some(true),
             b"hset" => Some(false),
             _ => None,
@@ -147,7 +147,7 @@ impl Host for Store {
     }
 }
 
-/// Runs a script to its end and answers its reply.
+/// Runs a script to completion and returns its reply.
 pub(crate) fn eval(runtime: &mut Runtime, store: &mut Store, text: &[u8], keys: &[&[u8]], args: &[&[u8]], resp3: bool) -> Vec<u8> {
     let mut reply = Vec::new();
     let script = match runtime.script(text) {
@@ -156,13 +156,13 @@ pub(crate) fn eval(runtime: &mut Runtime, store: &mut Store, text: &[u8], keys: 
     };
     let mut step = runtime.run(&script, Call { keys, args, resp3 }, store, &mut reply);
     while let Step::Suspended(run) = step {
-        assert!(reply.is_empty(), "nothing is told before the end");
+        assert!(reply.is_empty(), "no reply is written while the script is suspended");
         step = run.resume(store, &mut reply);
     }
     reply
 }
 
-/// Runs scripts one after another on one machine, each with what it must reply in RESP2, lines told apart by spaces.
+/// Runs scripts in order in one runtime and checks each RESP2 reply, with CRLF replaced by a space.
 pub(crate) fn check(cases: &[(&str, &str)]) {
     let mut runtime = Runtime::new(&Settings::default(), 1);
     let mut store = Store::default();
