@@ -112,13 +112,13 @@ fn add(lua: Lua, coroutine: &ScriptCoroutine) -> i32 {
     if let Err(rule) = check_name(name) {
         raise_error(lua, rule);
     }
-    if coroutine.registered().iter().any(|registered| *registered.name == *name) {
+    if coroutine.registered().iter().any(|registered| registered.name.eq_ignore_ascii_case(name)) {
         raise_error(lua, "Function already exists in the library");
     }
-    lua.push_copy(2);
-    let function = lua.add_ref();
-    // Nothing raises from here on: the description was converted to a string above, or is nil.
     let description = if lua.kind(3) == Kind::Nil { None } else { lua.bytes(3) };
+    lua.push_copy(2);
+    // Nothing raises after this, so the reference cannot leak.
+    let function = lua.add_ref();
     coroutine.registered().push(Registered { name: name.into(), description: description.map(Box::from), flags, function });
     0
 }

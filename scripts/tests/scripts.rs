@@ -209,7 +209,7 @@ fn libraries_are_loaded_called_and_replaced() {
     assert_eq!(call(&mut runtime, &mut store, "two"), "-ERR user_function:4: no script: two, on @user_function:4.");
     let function = runtime.function(b"two").unwrap();
     assert_eq!((function.description(), function.flags().names().collect::<Vec<_>>()), (Some(&b"fails"[..]), vec!["no-writes"]));
-    let cases: [(&str, &str); 12] = [
+    let cases: [(&str, &str); 13] = [
         ("return 1", "Missing library metadata"),
         ("#!lua name=x", "Invalid library metadata"),
         ("#!lua\n", "Library name was not given"),
@@ -219,6 +219,10 @@ fn libraries_are_loaded_called_and_replaced() {
         ("#!lua name=x\n", "No functions registered"),
         ("#!lua name=x\nlocal", "Error compiling function: user_function:2: '<name>' expected near '<eof>'"),
         ("#!lua name=x\nredis.register_function('one', function() end)", "Function one already exists"),
+        (
+            "#!lua name=x\nredis.register_function('y', function() end) redis.register_function('Y', function() end)",
+            "Error registering functions: ERR Function already exists in the library",
+        ),
         (
             "#!lua name=x\nredis.register_function('y', 1)",
             "Error registering functions: ERR second argument to redis.register_function must be a function",
