@@ -1,7 +1,7 @@
-//! When requests are meant to start: the schedule that knows nothing of the target.
+//! The open-loop schedule of intended request start times.
 //!
-//! A schedule is decided by rate, shape and seed alone, so a stalled target cannot slow it down. Times are nanoseconds
-//! since the pass began. Each thread owns an equal part of the rate; the parts interleave.
+//! The schedule depends only on rate, spacing and seed, so a stalled target cannot slow it down. Times are nanoseconds since the start of
+//! the pass. Each thread generates an equal share of the rate, and the threads' schedules interleave.
 
 use crate::random::Random;
 
@@ -24,18 +24,18 @@ pub(crate) struct Slope {
     pub(crate) to: f64,
     /// Warm-up at `from` before the slope begins.
     pub(crate) flat_s: f64,
-    /// How long the slope takes from `from` to `to`. Afterwards `to` holds.
+    /// Duration of the ramp from `from` to `to`. The rate then stays at `to`.
     pub(crate) slope_s: f64,
 }
 
 impl Slope {
-    /// The same rate for ever.
-    pub(crate) fn level(rate: f64) -> Slope {
+    /// A constant rate.
+    pub(crate) fn constant(rate: f64) -> Slope {
         Slope { from: rate, to: rate, flat_s: 0.0, slope_s: 0.0 }
     }
 
-    /// The second at which `events` have been due. The inverse of the integral of the rate.
-    fn second_of(&self, events: f64) -> f64 {
+    /// The time in seconds at which `events` arrivals are due: the inverse of the integral of the rate.
+    fn time_of(&self, events: f64) -> f64 {
         let flat = self.from * self.flat_s;
         if events <= flat || self.from == self.to {
             return events / self.from;
@@ -44,7 +44,7 @@ impl Slope {
         let steepness = (self.to - self.from) / self.slope_s.max(f64::MIN_POSITIVE);
         let slope = (self.from + self.to) / 2.0 * self.slope_s;
         if left <= slope {
-            // from * t + steepness / 2 * t^2 = left, in the form that does not cancel.
+            // Solves from * t + steepness / 2 * t^2 = left in a form that avoids catastrophic cancellation.
             let root = (self.from * self.from + 2.0 * steepness * left).max(0.0).sqrt();
             return self.flat_s + 2.0 * left / (self.from + root);
         }
@@ -52,14 +52,14 @@ impl Slope {
     }
 }
 
-/// One thread's schedule. Endless; who asks knows when to stop.
+/// One thread's schedule. It is infinite; the caller decides when to stop.
 #[derive(Clone, Debug)]
 pub(crate) struct Arrivals {
     slope: Slope,
     spacing: Spacing,
     random: Random,
     threads: f64,
-    /// Events of all threads that are due before the next one of this thread.
+    /// Number of arrivals, over all threads, that precede this thread's next one.
     reached: f64,
     next_ns: u64,
 }
@@ -86,7 +86,7 @@ impl Arrivals {
         self.next_ns
     }
 
-    /// Takes the next batch off the schedule.
+    /// Advances to the next batch.
     #[inline]
     pub(crate) fn advance(&mut self) {
         self.reached += match self.spacing {
@@ -97,7 +97,7 @@ impl Arrivals {
     }
 
     fn nanos(&self) -> u64 {
-        (self.slope.second_of(self.reached) * 1e9) as u64
+        (self.slope.time_of(self.reached) * 1e9) as u64
     }
 }
 
@@ -125,33 +125,33 @@ mod tests {
 
     #[test]
     fn fixed_threads_interleave_evenly() {
-        let times = all(Slope::level(1_000.0), Spacing::Fixed, 4, 1.0);
+        let times = all(Slope::constant(1_000.0), Spacing::Fixed, 4, 1.0);
         assert_eq!(times.len(), 1_000);
         assert!(times.windows(2).all(|pair| (999_998..=1_000_002).contains(&(pair[1] - pair[0]))), "{times:?}");
     }
 
     #[test]
-    fn a_long_fixed_schedule_does_not_drift() {
-        let times = all(Slope::level(333_333.0), Spacing::Fixed, 1, 3.0);
+    fn fixed_schedule_does_not_drift() {
+        let times = all(Slope::constant(333_333.0), Spacing::Fixed, 1, 3.0);
         assert_eq!(times.len(), 999_999);
         let last = *times.last().unwrap() as f64;
         assert!((last - 999_998.0 / 333_333.0 * 1e9).abs() < 2.0);
     }
 
     #[test]
-    fn poisson_keeps_the_rate_and_bunches() {
-        let times = all(Slope::level(50_000.0), Spacing::Poisson, 3, 4.0);
+    fn poisson_matches_rate_and_is_bursty() {
+        let times = all(Slope::constant(50_000.0), Spacing::Poisson, 3, 4.0);
         let expected = 200_000.0;
         assert!((times.len() as f64 - expected).abs() < 5.0 * f64::sqrt(expected), "{}", times.len());
         let gaps: Vec<f64> = times.windows(2).map(|pair| (pair[1] - pair[0]) as f64).collect();
         let mean = gaps.iter().sum::<f64>() / gaps.len() as f64;
         let short = gaps.iter().filter(|&&gap| gap < mean / 2.0).count() as f64 / gaps.len() as f64;
-        // 1 - e^-0.5 of exponential gaps are below half the mean; of even gaps none is.
+        // A fraction 1 - e^-0.5 of exponential gaps is below half the mean; no fixed gap is.
         assert!((short - 0.393).abs() < 0.02, "{short}");
     }
 
     #[test]
-    fn a_ramp_offers_its_area() {
+    fn ramp_arrivals_match_rate_integral() {
         let slope = Slope { from: 1_000.0, to: 9_000.0, flat_s: 1.0, slope_s: 4.0 };
         let times = all(slope, Spacing::Fixed, 2, 6.0);
         // 1 s at 1000, 4 s at 5000 on average, 1 s at 9000.
@@ -164,7 +164,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn time_never_goes_back(
+        fn arrival_times_are_monotonic(
             from in 1.0f64..1e6, to in 1.0f64..1e6, flat_s in 0.0f64..2.0, slope_s in 0.0f64..5.0,
             poisson: bool, seed: u64,
         ) {

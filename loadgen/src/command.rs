@@ -1,18 +1,18 @@
-//! A command in the user's own words, for what no kind of operation stands for: `LPUSH list:__key__ __data__`.
+//! A user-supplied command template (`--command`), such as `LPUSH list:__key__ __data__`.
 //!
-//! Read once, then filled in for each request. Nothing is allocated for a request but room in its buffer.
+//! The template is parsed once and filled in for each request. Encoding allocates only to grow the output buffer.
 
 use crate::request::{KeyName, Op, Payload, write_number};
 
-/// Stands for the operation's key, as memtier_benchmark writes it.
+/// Placeholder for the operation's key, as in memtier_benchmark.
 const KEY: &str = "__key__";
-/// Stands for a value of the operation's size, as memtier_benchmark writes it.
+/// Placeholder for a value of the operation's size, as in memtier_benchmark.
 const DATA: &str = "__data__";
-/// Stands for the number of the operation's key in twelve digits, as redis-benchmark writes it.
+/// Placeholder for the twelve-digit key number, as in redis-benchmark.
 const RAND_INT: &str = "__rand_int__";
 const RAND_INT_DIGITS: usize = 12;
 
-/// A command and where its key, its value and its number go.
+/// A parsed command template.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Command {
     text: String,
@@ -21,10 +21,10 @@ pub(crate) struct Command {
 
 #[derive(Clone, Debug, PartialEq)]
 enum Part {
-    /// Bytes of the request that are always the same.
+    /// Constant request bytes.
     Frame(Vec<u8>),
-    /// A word of which something is filled in.
-    Word(Vec<Piece>),
+    /// An argument that contains a placeholder.
+    Template(Vec<Piece>),
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -36,29 +36,29 @@ enum Piece {
 }
 
 impl Command {
-    /// Reads it as a shell would read its words.
+    /// Parses a template, splitting arguments with shell quoting rules.
     pub(crate) fn parse(text: &str) -> Result<Command, String> {
-        let words = shlex::split(text).ok_or_else(|| format!("unbalanced quotes in '{text}'"))?;
-        if words.first().is_none_or(String::is_empty) {
+        let args = shlex::split(text).ok_or_else(|| format!("unbalanced quotes in '{text}'"))?;
+        if args.first().is_none_or(String::is_empty) {
             return Err("no command given; example: 'LPUSH mylist __data__'".to_string());
         }
-        let mut frame = format!("*{}\r\n", words.len()).into_bytes();
+        let mut frame = format!("*{}\r\n", args.len()).into_bytes();
         let mut parts = Vec::new();
-        for word in &words {
-            let pieces = pieces(word);
+        for arg in &args {
+            let pieces = pieces(arg);
             if let [] | [Piece::Text(_)] = pieces.as_slice() {
-                frame.extend_from_slice(format!("${}\r\n{word}\r\n", word.len()).as_bytes());
+                frame.extend_from_slice(format!("${}\r\n{arg}\r\n", arg.len()).as_bytes());
             } else {
-                parts.extend([Part::Frame(std::mem::take(&mut frame)), Part::Word(pieces)]);
+                parts.extend([Part::Frame(std::mem::take(&mut frame)), Part::Template(pieces)]);
             }
         }
         parts.push(Part::Frame(frame));
         Ok(Command { text: text.to_string(), parts })
     }
 
-    /// Whether one of its words is the operation's key and nothing else: then that key decides where it goes.
-    pub(crate) fn names_key(&self) -> bool {
-        self.parts.iter().any(|part| matches!(part, Part::Word(pieces) if *pieces == [Piece::Key]))
+    /// Whether an argument is exactly `__key__`, so that the command can be routed by key.
+    pub(crate) fn has_key_argument(&self) -> bool {
+        self.parts.iter().any(|part| matches!(part, Part::Template(pieces) if *pieces == [Piece::Key]))
     }
 
     /// Appends the request of `op`, in RESP.
@@ -70,7 +70,7 @@ impl Command {
                     out.extend_from_slice(bytes);
                     continue;
                 }
-                Part::Word(pieces) => pieces,
+                Part::Template(pieces) => pieces,
             };
             let bytes_of = |piece: &Piece| match piece {
                 Piece::Text(text) => text.len(),
@@ -100,12 +100,12 @@ impl std::fmt::Display for Command {
     }
 }
 
-fn pieces(word: &str) -> Vec<Piece> {
+fn pieces(arg: &str) -> Vec<Piece> {
     let mut pieces = Vec::new();
-    let mut rest = word;
+    let mut rest = arg;
     while !rest.is_empty() {
-        let places = [(KEY, Piece::Key), (DATA, Piece::Data), (RAND_INT, Piece::RandInt)];
-        let first = places.into_iter().filter_map(|(name, piece)| Some((rest.find(name)?, name, piece))).min_by_key(|(at, ..)| *at);
+        let placeholders = [(KEY, Piece::Key), (DATA, Piece::Data), (RAND_INT, Piece::RandInt)];
+        let first = placeholders.into_iter().filter_map(|(name, piece)| Some((rest.find(name)?, name, piece))).min_by_key(|(at, ..)| *at);
         let Some((at, name, piece)) = first else {
             pieces.push(Piece::Text(rest.as_bytes().to_vec()));
             break;
@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn words_are_filled_in() {
+    fn substitutes_placeholders() {
         let payload = Payload::new(64);
         let value = std::str::from_utf8(payload.of(7, 3)).unwrap();
         assert_eq!(request("PING"), "*1\r\n$4\r\nPING\r\n");
@@ -145,17 +145,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_command_is_refused() {
+    fn rejects_invalid_templates() {
         assert!(Command::parse("GET 'a").unwrap_err().contains("quote"));
-        for nothing in ["", "  ", "''"] {
-            assert!(Command::parse(nothing).unwrap_err().contains("no command"), "'{nothing}'");
+        for empty in ["", "  ", "''"] {
+            assert!(Command::parse(empty).unwrap_err().contains("no command"), "'{empty}'");
         }
     }
 
     #[test]
-    fn a_key_among_other_text_decides_nothing() {
-        assert!(Command::parse("GET __key__").unwrap().names_key());
-        assert!(!Command::parse("GET a__key__").unwrap().names_key());
-        assert!(!Command::parse("GET a").unwrap().names_key());
+    fn embedded_key_placeholder_is_not_routable() {
+        assert!(Command::parse("GET __key__").unwrap().has_key_argument());
+        assert!(!Command::parse("GET a__key__").unwrap().has_key_argument());
+        assert!(!Command::parse("GET a").unwrap().has_key_argument());
     }
 }

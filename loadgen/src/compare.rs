@@ -1,6 +1,6 @@
-//! `bench compare`: two results side by side, each number with its ratio and a verdict.
+//! `bench compare`: shows two results side by side, with a ratio and a verdict for each metric.
 //!
-//! Results that were measured differently are refused with the list of differences: a ratio of unlike things says nothing.
+//! Results measured with different settings are not comparable, and are rejected with a list of the differences.
 
 use std::path::Path;
 
@@ -8,22 +8,22 @@ use crate::options::Compare;
 use crate::quantity::{count_text, micros_text};
 use crate::report::{FORMAT, Line, Report, Settings};
 
-/// What came out.
+/// The rendered comparison, and whether any metric regressed.
 pub(crate) struct Comparison {
     pub(crate) text: String,
     pub(crate) worse: bool,
 }
 
-/// A verdict over one number.
+/// The verdict for one metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
     Better,
     Worse,
     Same,
-    /// Too few operations lie beyond this percentile for it to say anything.
+    /// Too few samples lie above this percentile to compare it.
     TooFew,
-    /// They differ, but in one of the two the generator was the bottleneck.
-    Unsure,
+    /// The values differ, but the generator was the bottleneck in at least one run.
+    GeneratorLimited,
 }
 
 impl Verdict {
@@ -33,14 +33,14 @@ impl Verdict {
             Verdict::Worse => "worse",
             Verdict::Same => "same",
             Verdict::TooFew => "too few samples",
-            Verdict::Unsure => "generator-limited",
+            Verdict::GeneratorLimited => "generator-limited",
         }
     }
 }
 
-/// Operations beyond a percentile below which it is chance.
-const BEYOND_MIN: f64 = 10.0;
-/// Differences in latency below this are below what a generator on the same machine can tell.
+/// Minimum number of samples above a percentile for it to be significant.
+const TAIL_SAMPLES_MIN: f64 = 10.0;
+/// A generator on the same machine cannot resolve smaller latency differences.
 const LATENCY_US_MIN: f64 = 2.0;
 
 /// Reads both files and compares them.
@@ -73,7 +73,7 @@ fn read(path: &Path) -> Result<Report, String> {
     serde_json::from_value(value).map_err(|error| format!("{shown} is an incomplete result: {error}"))
 }
 
-/// Every setting in which the two differ. Seed and address may: they are what one often varies.
+/// Lists the settings that differ. Seed and address are ignored, because users often vary them.
 fn differences(before: &Report, after: &Report) -> Vec<String> {
     let fields = |settings: &Settings| -> serde_json::Map<String, serde_json::Value> {
         match serde_json::to_value(settings) {
@@ -103,7 +103,7 @@ fn differences(before: &Report, after: &Report) -> Vec<String> {
 fn compare(before: &Report, after: &Report, noise: f64) -> Comparison {
     let mut rows: Vec<[String; 6]> = vec![["operation", "what", "before", "after", "ratio", "verdict"].map(str::to_string)];
     let mut counts = Counts::default();
-    let unsure = before.generator.bottleneck || after.generator.bottleneck;
+    let generator_limited = before.generator.bottleneck || after.generator.bottleneck;
     let closed = before.settings.loop_kind == "closed";
     let mut lines: Vec<(&str, &Line, &Line)> =
         before.operations.iter().filter_map(|(name, line)| after.operations.get(name).map(|other| (name.as_str(), line, other))).collect();
@@ -111,12 +111,12 @@ fn compare(before: &Report, after: &Report, noise: f64) -> Comparison {
         lines.push(("total", &before.total, &after.total));
     }
     for (name, left, right) in lines {
-        // In an open loop the schedule decides the throughput: a higher one is no merit, a lower one is a failure.
-        let mut verdict = judge(left.throughput_ops_s, right.throughput_ops_s, noise, true);
+        // In an open loop the schedule sets the throughput: higher is no improvement, but lower is a regression.
+        let mut verdict = classify(left.throughput_ops_s, right.throughput_ops_s, noise, true);
         if verdict == Verdict::Better && !closed {
             verdict = Verdict::Same;
         }
-        verdict = counts.count(verdict, unsure);
+        verdict = counts.count(verdict, generator_limited);
         rows.push(row(name, "throughput", left.throughput_ops_s, right.throughput_ops_s, verdict, |v| format!("{}/s", count_text(v))));
         let failed = |line: &Line| (line.errors + line.unfinished) as f64;
         if failed(left) + failed(right) > 0.0 {
@@ -133,22 +133,22 @@ fn compare(before: &Report, after: &Report, noise: f64) -> Comparison {
         {
             let columns = left_times.latency_us.columns().into_iter().zip(right_times.latency_us.columns());
             for ((percentile, a), (_, b)) in columns {
-                let verdict = match beyond(percentile) {
-                    // The maximum is one operation: worth showing, not worth judging.
+                let verdict = match tail_share(percentile) {
+                    // The maximum is a single sample, so it is shown without a verdict.
                     None => Verdict::TooFew,
-                    Some(share) if (left.ops.min(right.ops) as f64) * share < BEYOND_MIN => Verdict::TooFew,
+                    Some(share) if (left.ops.min(right.ops) as f64) * share < TAIL_SAMPLES_MIN => Verdict::TooFew,
                     Some(_) if (a - b).abs() < LATENCY_US_MIN => Verdict::Same,
-                    // Tails are noisier than middles.
-                    Some(share) => judge(a, b, if share < 0.05 { noise * 2.0 } else { noise }, false),
+                    // Tail percentiles are noisier than the median.
+                    Some(share) => classify(a, b, if share < 0.05 { noise * 2.0 } else { noise }, false),
                 };
-                let verdict = counts.count(verdict, unsure);
+                let verdict = counts.count(verdict, generator_limited);
                 rows.push(row("", &format!("{which} {percentile}"), a, b, verdict, micros_text));
             }
         }
     }
     let cpu = |report: &Report| report.environment.target.cpu_us_per_op;
     if let (Some(a), Some(b)) = (cpu(before), cpu(after)) {
-        let verdict = counts.count(judge(a, b, noise, false), false);
+        let verdict = counts.count(classify(a, b, noise, false), false);
         rows.push(row("target", "CPU per operation", a, b, verdict, |us| format!("{us:.3}us")));
     }
     let mut text = columns(&rows);
@@ -167,43 +167,43 @@ fn compare(before: &Report, after: &Report, noise: f64) -> Comparison {
             text.push_str(&format!("note: {which}, the generator was the bottleneck\n"));
         }
     }
-    let Counts { better, worse, same, open } = counts;
-    text.push_str(&format!("{better} better, {worse} worse, {same} unchanged, {open} inconclusive\n"));
+    let Counts { better, worse, same, inconclusive } = counts;
+    text.push_str(&format!("{better} better, {worse} worse, {same} unchanged, {inconclusive} inconclusive\n"));
     Comparison { text, worse: worse > 0 }
 }
 
-/// How often each verdict was given.
+/// Number of metrics with each verdict.
 #[derive(Default)]
 struct Counts {
     better: u32,
     worse: u32,
     same: u32,
-    open: u32,
+    inconclusive: u32,
 }
 
 impl Counts {
-    /// Counts a verdict and returns it; a difference that cannot be trusted becomes an open question.
-    fn count(&mut self, verdict: Verdict, unsure: bool) -> Verdict {
+    /// Counts a verdict and returns it. A difference is inconclusive if a run was generator-limited.
+    fn count(&mut self, verdict: Verdict, generator_limited: bool) -> Verdict {
         let verdict = match verdict {
-            Verdict::Better | Verdict::Worse if unsure => Verdict::Unsure,
+            Verdict::Better | Verdict::Worse if generator_limited => Verdict::GeneratorLimited,
             verdict => verdict,
         };
         *match verdict {
             Verdict::Better => &mut self.better,
             Verdict::Worse => &mut self.worse,
             Verdict::Same => &mut self.same,
-            Verdict::TooFew | Verdict::Unsure => &mut self.open,
+            Verdict::TooFew | Verdict::GeneratorLimited => &mut self.inconclusive,
         } += 1;
         verdict
     }
 }
 
-/// The share of operations beyond a percentile.
-fn beyond(percentile: &str) -> Option<f64> {
+/// The fraction of operations above a percentile.
+fn tail_share(percentile: &str) -> Option<f64> {
     percentile.strip_prefix('p')?.parse::<f64>().ok().map(|percent| 1.0 - percent / 100.0)
 }
 
-fn judge(before: f64, after: f64, noise: f64, more_is_better: bool) -> Verdict {
+fn classify(before: f64, after: f64, noise: f64, more_is_better: bool) -> Verdict {
     if before <= 0.0 && after <= 0.0 {
         return Verdict::Same;
     }
@@ -275,17 +275,17 @@ mod tests {
     }
 
     #[test]
-    fn noise_and_small_numbers_are_no_verdict() {
+    fn ignores_noise_and_small_samples() {
         let comparison = compare(&example(100, 5_000), &example(103, 5_000), 0.05);
         assert!(!comparison.worse);
         assert_eq!(verdict_of(&comparison, "response p50"), "same");
         assert_eq!(verdict_of(&comparison, "response p99.99"), "too few samples");
         assert_eq!(verdict_of(&comparison, "response max"), "too few samples");
-        assert_eq!(judge(0.0, 0.0, 0.05, true), Verdict::Same);
+        assert_eq!(classify(0.0, 0.0, 0.05, true), Verdict::Same);
     }
 
     #[test]
-    fn a_generator_at_its_limit_proves_nothing() {
+    fn generator_limited_run_is_inconclusive() {
         let (fast, mut slow) = (example(100, 100_000), example(200, 100_000));
         slow.generator.bottleneck = true;
         let comparison = compare(&fast, &slow, 0.05);
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn unlike_results_are_refused_with_their_differences() {
+    fn lists_differing_settings() {
         let before = example(100, 1_000);
         let mut after = example(100, 1_000);
         assert!(differences(&before, &after).is_empty());
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_are_no_results_are_refused() {
+    fn rejects_invalid_result_files() {
         let folder = std::env::temp_dir().join(format!("corewheel-compare-{}", std::process::id()));
         std::fs::create_dir_all(&folder).unwrap();
         let file = |name: &str, text: &str| {
@@ -323,9 +323,9 @@ mod tests {
         assert!(file("c.json", "{\"format\":99}").contains("format 99"));
         assert!(file("d.json", "{\"format\":1}").contains("incomplete result"));
         assert!(read(&folder.join("none.json")).unwrap_err().contains("cannot read"));
-        let whole = folder.join("e.json");
-        std::fs::write(&whole, serde_json::to_string(&example(1, 10)).unwrap()).unwrap();
-        assert!(read(&whole).is_ok());
+        let valid = folder.join("e.json");
+        std::fs::write(&valid, serde_json::to_string(&example(1, 10)).unwrap()).unwrap();
+        assert!(read(&valid).is_ok());
         std::fs::remove_dir_all(&folder).unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! Where and against what a result was measured: without it a number means nothing.
+//! Describes the machine and the target on which a result was measured.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -25,25 +25,25 @@ pub(crate) struct Machine {
     pub(crate) kernel: String,
     pub(crate) clock: String,
     pub(crate) virtualized: bool,
-    /// Runnable threads per the last minute when the run began: others that took part.
+    /// One-minute load average at the start of the run, which reveals competing processes.
     pub(crate) load_average: f64,
 }
 
-/// The server that was measured, by its own word.
+/// The measured server, as it reports itself.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Target {
     pub(crate) address: String,
     pub(crate) protocol: String,
     pub(crate) software: String,
     pub(crate) version: String,
-    /// Nodes of a cluster.
+    /// Number of cluster nodes.
     pub(crate) nodes: usize,
-    /// CPU time the server says it used per operation while it was measured.
+    /// Server-reported CPU time per operation during the measurement.
     pub(crate) cpu_us_per_op: Option<f64>,
 }
 
 impl Target {
-    /// Software and version, as far as the target told.
+    /// Software name and version, where known.
     pub(crate) fn name(&self) -> String {
         match (self.software.as_str(), self.version.as_str()) {
             ("", _) => format!("unidentified {} server", self.protocol),
@@ -54,8 +54,8 @@ impl Target {
 }
 
 impl Machine {
-    /// Reads what the kernel says; what it does not say stays empty.
-    pub(crate) fn look() -> Machine {
+    /// Reads `/proc` and `/sys`. Unavailable fields are left empty.
+    pub(crate) fn detect() -> Machine {
         let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
         let cpuinfo = read("/proc/cpuinfo");
         let field = |name: &str| {
@@ -82,28 +82,28 @@ impl Machine {
     }
 }
 
-/// Conversations about the target itself, besides the load: one with each process it consists of.
-pub(crate) struct Witness {
-    /// The one that was named comes first.
+/// Control connections that query the target's identity and CPU time, one per server process.
+pub(crate) struct TargetProbe {
+    /// The endpoint given on the command line comes first.
     controls: Vec<Control>,
     protocol: Protocol,
 }
 
-type Facts = Vec<(String, String)>;
+type InfoFields = Vec<(String, String)>;
 
-impl Witness {
-    /// Connects. This is also where a target that is not there, or wants a password, is found out.
-    pub(crate) fn open(plan: &Plan) -> Result<Witness, String> {
-        let control = plan.greeting.open(&plan.endpoint, plan.protocol, CONNECT_TIMEOUT)?;
-        Ok(Witness { controls: vec![control], protocol: plan.protocol })
+impl TargetProbe {
+    /// Connects, and so detects an unreachable target or an authentication failure early.
+    pub(crate) fn open(plan: &Plan) -> Result<TargetProbe, String> {
+        let control = plan.handshake.open(&plan.endpoint, plan.protocol, CONNECT_TIMEOUT)?;
+        Ok(TargetProbe { controls: vec![control], protocol: plan.protocol })
     }
 
-    /// Adds the other processes of a cluster. Several nodes may be one process, which counts once.
-    pub(crate) fn join(&mut self, plan: &Plan, nodes: &[SocketAddr]) -> Result<(), String> {
-        let mut known = vec![identity(&facts(&mut self.controls[0], self.protocol)?)];
+    /// Adds the other processes of a cluster. Nodes that share a process are counted once.
+    pub(crate) fn add_nodes(&mut self, plan: &Plan, nodes: &[SocketAddr]) -> Result<(), String> {
+        let mut known = vec![identity(&fetch_info(&mut self.controls[0], self.protocol)?)];
         for &node in nodes {
-            let mut control = plan.greeting.open(&Endpoint::Tcp(node), plan.protocol, CONNECT_TIMEOUT)?;
-            let identity = identity(&facts(&mut control, self.protocol)?);
+            let mut control = plan.handshake.open(&Endpoint::Tcp(node), plan.protocol, CONNECT_TIMEOUT)?;
+            let identity = identity(&fetch_info(&mut control, self.protocol)?);
             if identity.is_some() && !known.contains(&identity) {
                 known.push(identity);
                 self.controls.push(control);
@@ -112,15 +112,15 @@ impl Witness {
         Ok(())
     }
 
-    /// Who the target says it is. A target that only speaks the data commands stays unnamed; one that demands a password
-    /// or speaks another protocol is an error.
+    /// Identifies the target. One that supports only data commands stays unidentified; one that requires a password or uses another
+    /// protocol is an error.
     pub(crate) fn target(&mut self, plan: &Plan) -> Result<Target, String> {
-        let facts = facts(&mut self.controls[0], self.protocol)?;
+        let info = fetch_info(&mut self.controls[0], self.protocol)?;
         let (software, version) = match self.protocol {
-            Protocol::Memcached => ("memcached".to_string(), find(&facts, "version")),
+            Protocol::Memcached => ("memcached".to_string(), find(&info, "version")),
             Protocol::Resp => ["corewheel", "valkey", "dragonfly", "redis"]
                 .iter()
-                .find_map(|name| find(&facts, &format!("{name}_version")).map(|version| (name.to_string(), Some(version))))
+                .find_map(|name| find(&info, &format!("{name}_version")).map(|version| (name.to_string(), Some(version))))
                 .unwrap_or_default(),
         };
         Ok(Target {
@@ -133,7 +133,7 @@ impl Witness {
         })
     }
 
-    /// CPU time all of the target has used since its start, by its own word.
+    /// Server-reported CPU time since startup, summed over all processes.
     pub(crate) fn cpu(&mut self) -> Option<Duration> {
         let names = match self.protocol {
             Protocol::Resp => ["used_cpu_sys", "used_cpu_user"],
@@ -141,30 +141,30 @@ impl Witness {
         };
         let mut sum = Duration::ZERO;
         for control in &mut self.controls {
-            let facts = facts(control, self.protocol).ok()?;
+            let info = fetch_info(control, self.protocol).ok()?;
             for name in names {
-                sum += Duration::try_from_secs_f64(find(&facts, name)?.parse().ok()?).ok()?;
+                sum += Duration::try_from_secs_f64(find(&info, name)?.parse().ok()?).ok()?;
             }
         }
         Some(sum)
     }
 
-    /// The first conversation itself, for other questions.
+    /// The first control connection, for other queries.
     pub(crate) fn control(&mut self) -> &mut Control {
         &mut self.controls[0]
     }
 }
 
-fn find(facts: &Facts, name: &str) -> Option<String> {
-    facts.iter().find(|(key, _)| key == name).map(|(_, value)| value.clone())
+fn find(info: &InfoFields, name: &str) -> Option<String> {
+    info.iter().find(|(key, _)| key == name).map(|(_, value)| value.clone())
 }
 
-/// What tells two processes apart.
-fn identity(facts: &Facts) -> Option<String> {
-    find(facts, "run_id").or_else(|| find(facts, "process_id"))
+/// An identifier that distinguishes server processes.
+fn identity(info: &InfoFields) -> Option<String> {
+    find(info, "run_id").or_else(|| find(info, "process_id"))
 }
 
-fn facts(control: &mut Control, protocol: Protocol) -> Result<Facts, String> {
+fn fetch_info(control: &mut Control, protocol: Protocol) -> Result<InfoFields, String> {
     let pair = |(key, value): (&str, &str)| (key.to_string(), value.trim().to_string());
     match protocol {
         Protocol::Memcached => {
@@ -175,7 +175,7 @@ fn facts(control: &mut Control, protocol: Protocol) -> Result<Facts, String> {
             Value::Bulk(text) | Value::Verbatim(text) => {
                 Ok(String::from_utf8_lossy(&text).lines().filter_map(|line| line.split_once(':')).map(pair).collect())
             }
-            Value::Error(text) if ["NOAUTH", "WRONGPASS", "DENIED"].iter().any(|word| text.starts_with(word)) => {
+            Value::Error(text) if ["NOAUTH", "WRONGPASS", "DENIED"].iter().any(|code| text.starts_with(code)) => {
                 Err(format!("the target requires a password ({text}); use --password-file"))
             }
             _ => Ok(Vec::new()),
@@ -183,7 +183,7 @@ fn facts(control: &mut Control, protocol: Protocol) -> Result<Facts, String> {
     }
 }
 
-/// Now, as `2026-11-21T13:04:05Z`.
+/// The current time, formatted as `2026-11-21T13:04:05Z`.
 pub(crate) fn now_utc() -> String {
     let now = UtcDateTime::now().truncate_to_second();
     now.format(&Rfc3339).unwrap_or_else(|_| now.to_string())
@@ -199,8 +199,8 @@ mod tests {
     }
 
     #[test]
-    fn the_machine_is_described() {
-        let machine = Machine::look();
+    fn detects_machine_properties() {
+        let machine = Machine::detect();
         assert!(!machine.kernel.is_empty());
         assert!(machine.cpus > 0 && machine.memory_bytes > 0);
     }

@@ -1,7 +1,7 @@
-//! Requests on their way: what each connection waits for, and what becomes of each reply.
+//! Tracks in-flight requests and matches replies to them.
 //!
-//! Owns the bookkeeping of one thread's connections and its [`Tally`]. Every request that was sent is answered, refused,
-//! redirected or lost with its connection, and each of these is counted once.
+//! Holds the state of one thread's connections and its [`Tally`]. Every request sent ends in success, an error reply, a redirection or a
+//! lost connection, and is counted exactly once.
 
 use std::collections::VecDeque;
 use std::io;
@@ -27,63 +27,63 @@ impl Clock {
     }
 }
 
-/// A request that waits for its reply.
+/// A request awaiting its reply.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pending {
     pub(crate) op: Op,
     pub(crate) intended_ns: u64,
     pub(crate) sent_ns: u64,
-    /// Compare the payload that comes back.
+    /// Whether to verify the returned payload.
     pub(crate) check: bool,
-    /// The last of its batch: the connection has room again after it.
+    /// Whether this is the last request of its batch. Its reply frees capacity on the connection.
     pub(crate) last: bool,
     pub(crate) phase: Phase,
 }
 
-/// What the next reply on a connection answers.
+/// Which part of an operation a reply belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// The operation.
-    Whole,
+    /// The operation's main request.
+    Main,
     /// The write that ends a read-modify-write.
     WriteBack,
-    /// An `ASKING` before a redirected request: not an operation.
+    /// The `ASKING` before a redirected request. Not counted as an operation.
     Asking,
 }
 
 /// A redirected request that has to be sent again.
 #[derive(Clone, Debug)]
-pub(crate) struct Again {
+pub(crate) struct Retry {
     pub(crate) pending: Pending,
-    pub(crate) there: Redirection,
-    /// The node that sent us away, for redirections that name no host.
+    pub(crate) redirection: Redirection,
+    /// The node that sent the redirection, used if the redirection has no host.
     pub(crate) from: u16,
 }
 
 /// One connection.
 #[derive(Debug, Default)]
-pub(crate) struct Line {
+pub(crate) struct Connection {
     pub(crate) node: u16,
     pub(crate) open: bool,
     pub(crate) pending: VecDeque<Pending>,
     /// Batches in flight.
     pub(crate) batches: u32,
-    /// In its node's row of connections with room.
-    listed: bool,
-    /// When it last got room: a batch sent later than this and than intended is the generator's own lateness.
-    pub(crate) room_since_ns: u64,
+    /// Whether it is in its node's `available` queue.
+    is_queued: bool,
+    /// When it last gained capacity. Any send delay after both this and the intended start is the generator's own.
+    pub(crate) available_since_ns: u64,
     /// Requests encoded and not yet handed to the port.
     pub(crate) out: Vec<u8>,
-    /// A reply of which only the beginning has come, and how long it has to be before it is looked at again.
+    /// An incomplete reply, and the length it must reach before it is parsed again.
     carry: Vec<u8>,
     carry_bytes_min: usize,
 }
 
-/// All of one thread.
+/// The connections and in-flight requests of one thread.
 pub(crate) struct Flight {
-    pub(crate) lines: Vec<Line>,
-    /// Connections with room, by node, the longest idle first.
-    pub(crate) room: Vec<VecDeque<usize>>,
+    pub(crate) connections: Vec<Connection>,
+    /// Connections with capacity for another batch, by node, longest idle first.
+    pub(crate) available: Vec<VecDeque<usize>>,
     pub(crate) tally: Tally,
     pub(crate) interval: Interval,
     /// Requests waiting for replies.
@@ -93,13 +93,13 @@ pub(crate) struct Flight {
     /// Errors since the pass began, recorded or not.
     pub(crate) errors: u64,
     /// Redirected requests; bounded by the requests in flight.
-    pub(crate) again: VecDeque<Again>,
-    /// Lines whose `out` got a write-back and must be handed to the port.
+    pub(crate) retries: VecDeque<Retry>,
+    /// Connections whose `out` holds a write-back that must be passed to the port.
     pub(crate) dirty: Vec<usize>,
-    /// Lines that closed and should be opened again.
+    /// Closed connections to reopen.
     pub(crate) closed: Vec<usize>,
     pub(crate) clock: Clock,
-    /// Operations intended before this are warm-up and leave no trace in the result.
+    /// Operations scheduled before this are warm-up and are not recorded.
     record_from_ns: u64,
     window: u32,
     protocol: Protocol,
@@ -110,7 +110,7 @@ pub(crate) struct Flight {
     burst: Burst,
 }
 
-/// Operations that share their times: recorded with one histogram step per kind.
+/// Operations with identical timestamps, recorded with one histogram update per kind.
 #[derive(Default)]
 struct Burst {
     intended_ns: u64,
@@ -119,8 +119,8 @@ struct Burst {
     total: u32,
 }
 
-/// What a [`Flight`] is told once.
-pub(crate) struct Terms {
+/// Construction parameters of a [`Flight`].
+pub(crate) struct FlightConfig {
     pub(crate) clock: Clock,
     pub(crate) record_from_ns: u64,
     pub(crate) window: u32,
@@ -132,90 +132,90 @@ pub(crate) struct Terms {
 }
 
 impl Flight {
-    pub(crate) fn new(terms: Terms) -> Flight {
+    pub(crate) fn new(config: FlightConfig) -> Flight {
         Flight {
-            lines: Vec::new(),
-            room: Vec::new(),
-            tally: Tally::new(&terms.kinds),
+            connections: Vec::new(),
+            available: Vec::new(),
+            tally: Tally::new(&config.kinds),
             interval: Interval::new(),
             waiting: 0,
             finished: 0,
             errors: 0,
-            again: VecDeque::new(),
+            retries: VecDeque::new(),
             dirty: Vec::new(),
             closed: Vec::new(),
-            clock: terms.clock,
-            record_from_ns: terms.record_from_ns,
-            window: terms.window,
-            protocol: terms.protocol,
-            encoder: terms.encoder,
-            sizes: terms.sizes,
-            cluster: terms.cluster,
-            kinds: terms.kinds,
+            clock: config.clock,
+            record_from_ns: config.record_from_ns,
+            window: config.window,
+            protocol: config.protocol,
+            encoder: config.encoder,
+            sizes: config.sizes,
+            cluster: config.cluster,
+            kinds: config.kinds,
             burst: Burst::default(),
         }
     }
 
-    /// `slot` is connected to `node` and has room.
+    /// Registers `slot` as connected to `node` and available.
     pub(crate) fn opened(&mut self, slot: usize, node: u16, now_ns: u64) {
-        self.lines.resize_with(self.lines.len().max(slot + 1), Line::default);
-        let line = &mut self.lines[slot];
-        assert!(!line.open && line.pending.is_empty());
-        line.open = true;
-        line.node = node;
-        line.room_since_ns = now_ns;
-        self.list(slot);
+        self.connections.resize_with(self.connections.len().max(slot + 1), Connection::default);
+        let connection = &mut self.connections[slot];
+        assert!(!connection.open && connection.pending.is_empty());
+        connection.open = true;
+        connection.node = node;
+        connection.available_since_ns = now_ns;
+        self.mark_available(slot);
     }
 
-    /// A connection to `node` with room for a batch, the one idle for longest. It has to be given back with
-    /// [`Flight::list`] or a batch.
+    /// Takes the longest idle connection to `node` that has capacity for a batch. It is requeued by [`Flight::mark_available`], or when a
+    /// batch completes.
     #[inline]
-    pub(crate) fn take_room(&mut self, node: u16) -> Option<usize> {
-        let room = self.room.get_mut(usize::from(node))?;
-        while let Some(slot) = room.pop_front() {
-            let line = &mut self.lines[slot];
-            line.listed = false;
-            if line.open && line.batches < self.window {
+    pub(crate) fn take_available(&mut self, node: u16) -> Option<usize> {
+        let available = self.available.get_mut(usize::from(node))?;
+        while let Some(slot) = available.pop_front() {
+            let connection = &mut self.connections[slot];
+            connection.is_queued = false;
+            if connection.open && connection.batches < self.window {
                 return Some(slot);
             }
         }
         None
     }
 
-    /// Puts `slot` back among those with room, if it has any.
+    /// Requeues `slot` as available if it has capacity.
     #[inline]
-    pub(crate) fn list(&mut self, slot: usize) {
-        let line = &mut self.lines[slot];
-        if line.open && !line.listed && line.batches < self.window {
-            line.listed = true;
-            let node = usize::from(line.node);
-            if self.room.len() <= node {
-                self.room.resize_with(node + 1, VecDeque::new);
+    pub(crate) fn mark_available(&mut self, slot: usize) {
+        let connection = &mut self.connections[slot];
+        if connection.open && !connection.is_queued && connection.batches < self.window {
+            connection.is_queued = true;
+            let node = usize::from(connection.node);
+            if self.available.len() <= node {
+                self.available.resize_with(node + 1, VecDeque::new);
             }
-            self.room[node].push_back(slot);
+            self.available[node].push_back(slot);
         }
     }
 
     /// Whether any connection at all is open.
     pub(crate) fn any_open(&self) -> bool {
-        self.lines.iter().any(|line| line.open)
+        self.connections.iter().any(|connection| connection.open)
     }
 
-    /// Gives up on everything still in flight: charged as far as the wait went.
-    pub(crate) fn give_up(&mut self, now_ns: u64) {
-        for slot in 0..self.lines.len() {
-            for pending in std::mem::take(&mut self.lines[slot].pending) {
+    /// Records everything still in flight as unfinished, with the time waited so far.
+    pub(crate) fn abandon_all(&mut self, now_ns: u64) {
+        for slot in 0..self.connections.len() {
+            for pending in std::mem::take(&mut self.connections[slot].pending) {
                 if pending.phase != Phase::Asking {
                     self.unfinished(pending.op.kind, pending.intended_ns, Some(pending.sent_ns), now_ns);
                 }
             }
         }
-        for again in std::mem::take(&mut self.again) {
-            self.unfinished(again.pending.op.kind, again.pending.intended_ns, Some(again.pending.sent_ns), now_ns);
+        for retry in std::mem::take(&mut self.retries) {
+            self.unfinished(retry.pending.op.kind, retry.pending.intended_ns, Some(retry.pending.sent_ns), now_ns);
         }
     }
 
-    /// An operation that will not be waited for any longer: its response time is at least the wait until now.
+    /// Records an abandoned operation. The wait so far is a lower bound on its response time.
     pub(crate) fn unfinished(&mut self, kind: Kind, intended_ns: u64, sent_ns: Option<u64>, now_ns: u64) {
         if intended_ns < self.record_from_ns {
             return;
@@ -228,7 +228,7 @@ impl Flight {
         }
     }
 
-    /// Reads every whole reply of `bytes`; returns how many bytes that took and how many the next reply needs.
+    /// Processes all complete replies in `bytes`. Returns the bytes consumed and the minimum length of the next reply.
     #[inline]
     fn consume(&mut self, slot: usize, bytes: &[u8], now_ns: u64) -> Result<(usize, usize), Malformed> {
         let mut at = 0;
@@ -258,43 +258,43 @@ impl Flight {
         if answer == Answer::Push {
             return Ok(());
         }
-        let line = &mut self.lines[slot];
-        let Some(pending) = line.pending.pop_front() else {
-            // More replies than requests: nothing that follows can be trusted. A target that is full says so this way.
-            if let Answer::Refused(text) = answer {
+        let connection = &mut self.connections[slot];
+        let Some(pending) = connection.pending.pop_front() else {
+            // More replies than requests: the stream is out of sync. A target at its connection limit sends such an error.
+            if let Answer::Error(text) = answer {
                 self.tally.sample(&String::from_utf8_lossy(text));
             }
-            return Err(Malformed::Unasked);
+            return Err(Malformed::Unsolicited);
         };
         self.waiting -= 1;
         if pending.phase == Phase::Asking {
             return Ok(());
         }
-        let refused = matches!(answer, Answer::Refused(_));
-        if pending.op.kind == Kind::Rmw && pending.phase == Phase::Whole && !refused {
-            self.look(&pending, answer);
+        let is_error = matches!(answer, Answer::Error(_));
+        if pending.op.kind == Kind::Rmw && pending.phase == Phase::Main && !is_error {
+            self.count_read(&pending, answer);
             self.write_back(slot, pending);
             return Ok(());
         }
         if pending.last {
-            line.batches -= 1;
-            line.room_since_ns = now_ns;
-            self.list(slot);
+            connection.batches -= 1;
+            connection.available_since_ns = now_ns;
+            self.mark_available(slot);
         }
-        if let Answer::Refused(text) = answer {
-            self.refused(slot, pending, text);
+        if let Answer::Error(text) = answer {
+            self.on_error_reply(slot, pending, text);
         } else {
-            if pending.phase == Phase::Whole {
-                self.look(&pending, answer);
+            if pending.phase == Phase::Main {
+                self.count_read(&pending, answer);
             }
             self.record(&pending, now_ns);
         }
         Ok(())
     }
 
-    /// Hits, misses and payloads.
+    /// Counts hits and misses, and verifies payloads.
     #[inline]
-    fn look(&mut self, pending: &Pending, answer: Answer<'_>) {
+    fn count_read(&mut self, pending: &Pending, answer: Answer<'_>) {
         if pending.intended_ns < self.record_from_ns {
             return;
         }
@@ -306,12 +306,12 @@ impl Flight {
                 }
             }
             (Kind::Get | Kind::Read | Kind::Rmw, Answer::Missing) => self.tally.misses += 1,
-            (Kind::Mget | Kind::Scan, answer) => self.look_many(pending, answer),
+            (Kind::Mget | Kind::Scan, answer) => self.count_multi_read(pending, answer),
             _ => {}
         }
     }
 
-    fn look_many(&mut self, pending: &Pending, answer: Answer<'_>) {
+    fn count_multi_read(&mut self, pending: &Pending, answer: Answer<'_>) {
         let mut found = 0;
         match (self.protocol, answer) {
             (Protocol::Resp, Answer::Many(bytes)) => {
@@ -331,10 +331,10 @@ impl Flight {
                 reply::memcached_values(bytes, |key, value| {
                     found += 1;
                     if pending.check {
-                        // Missing keys are left out of the reply, so each value is checked by the key it names.
-                        let right = encoder.key_name().read(key).is_some_and(|key| encoder.payload().matches(key, value, sizes));
+                        // Missing keys are omitted from the reply, so each value is verified against its own key.
+                        let is_match = encoder.key_name().read(key).is_some_and(|key| encoder.payload().matches(key, value, sizes));
                         tally.verified += 1;
-                        tally.mismatched += u64::from(!right);
+                        tally.mismatched += u64::from(!is_match);
                     }
                 });
             }
@@ -355,22 +355,22 @@ impl Flight {
     }
 
     fn write_back(&mut self, slot: usize, pending: Pending) {
-        let line = &mut self.lines[slot];
-        self.encoder.write_back(pending.op.key, pending.op.size, pending.op.ttl_ms, &mut line.out);
-        // Answers come in the order of sending, so the write-back goes to the end. If its read ended the batch, it does now.
-        line.pending.push_back(Pending { phase: Phase::WriteBack, check: false, ..pending });
+        let connection = &mut self.connections[slot];
+        self.encoder.write_back(pending.op.key, pending.op.size, pending.op.ttl_ms, &mut connection.out);
+        // Replies arrive in send order, so the write-back is queued last. It inherits `last` from its read.
+        connection.pending.push_back(Pending { phase: Phase::WriteBack, check: false, ..pending });
         self.waiting += 1;
         if self.dirty.last() != Some(&slot) {
             self.dirty.push(slot);
         }
     }
 
-    fn refused(&mut self, slot: usize, pending: Pending, text: &[u8]) {
+    fn on_error_reply(&mut self, slot: usize, pending: Pending, text: &[u8]) {
         if self.cluster
-            && let Some(there) = Redirection::read(text)
+            && let Some(redirection) = Redirection::parse(text)
         {
             self.tally.redirected += 1;
-            self.again.push_back(Again { pending, there, from: self.lines[slot].node });
+            self.retries.push_back(Retry { pending, redirection, from: self.connections[slot].node });
             return;
         }
         self.fail(&pending, &String::from_utf8_lossy(text));
@@ -427,24 +427,24 @@ impl Sink for Flight {
     #[inline]
     fn received(&mut self, slot: usize, bytes: &[u8]) -> Verdict {
         let now_ns = self.clock.nanos();
-        let line = &mut self.lines[slot];
-        let consumed = if line.carry.is_empty() {
+        let connection = &mut self.connections[slot];
+        let consumed = if connection.carry.is_empty() {
             self.consume(slot, bytes, now_ns).map(|(used, needed)| {
-                let line = &mut self.lines[slot];
-                line.carry.extend_from_slice(&bytes[used..]);
-                line.carry_bytes_min = needed;
+                let connection = &mut self.connections[slot];
+                connection.carry.extend_from_slice(&bytes[used..]);
+                connection.carry_bytes_min = needed;
             })
         } else {
-            line.carry.extend_from_slice(bytes);
-            if line.carry.len() < line.carry_bytes_min {
+            connection.carry.extend_from_slice(bytes);
+            if connection.carry.len() < connection.carry_bytes_min {
                 return Verdict::Keep;
             }
-            let mut carry = std::mem::take(&mut line.carry);
+            let mut carry = std::mem::take(&mut connection.carry);
             self.consume(slot, &carry, now_ns).map(|(used, needed)| {
                 carry.drain(..used);
-                let line = &mut self.lines[slot];
-                line.carry = carry;
-                line.carry_bytes_min = needed;
+                let connection = &mut self.connections[slot];
+                connection.carry = carry;
+                connection.carry_bytes_min = needed;
             })
         };
         match consumed {
@@ -458,13 +458,13 @@ impl Sink for Flight {
     }
 
     fn closed(&mut self, slot: usize, cause: io::Error) {
-        let line = &mut self.lines[slot];
-        line.open = false;
-        line.batches = 0;
-        line.out.clear();
-        line.carry.clear();
-        line.carry_bytes_min = 0;
-        let lost = std::mem::take(&mut line.pending);
+        let connection = &mut self.connections[slot];
+        connection.open = false;
+        connection.batches = 0;
+        connection.out.clear();
+        connection.carry.clear();
+        connection.carry_bytes_min = 0;
+        let lost = std::mem::take(&mut connection.pending);
         self.waiting -= lost.len() as u64;
         self.tally.broken += 1;
         let text = match cause.kind() {
@@ -487,7 +487,7 @@ mod tests {
     use crate::request::{KeyName, Payload};
 
     fn flight(protocol: Protocol, cluster: bool) -> Flight {
-        let mut flight = Flight::new(Terms {
+        let mut flight = Flight::new(FlightConfig {
             clock: Clock { epoch: Instant::now() },
             record_from_ns: 0,
             window: 1,
@@ -502,31 +502,31 @@ mod tests {
     }
 
     fn sent(flight: &mut Flight, kinds: &[Kind]) {
-        let slot = flight.take_room(0).expect("room");
+        let slot = flight.take_available(0).expect("a connection is available");
         let last = kinds.len() - 1;
         for (index, &kind) in kinds.iter().enumerate() {
             let op = Op { kind, key: 7, run: 2, size: 5, ttl_ms: None };
-            flight.lines[slot].pending.push_back(Pending {
+            flight.connections[slot].pending.push_back(Pending {
                 op,
                 intended_ns: 0,
                 sent_ns: 0,
                 check: true,
                 last: index == last,
-                phase: Phase::Whole,
+                phase: Phase::Main,
             });
         }
-        flight.lines[slot].batches += 1;
+        flight.connections[slot].batches += 1;
         flight.waiting += kinds.len() as u64;
     }
 
     #[test]
-    fn replies_cut_anywhere_complete_their_requests() {
+    fn handles_replies_split_at_any_byte() {
         let value = String::from_utf8(Payload::new(100).of(7, 5).to_vec()).unwrap();
         let stream = format!("$5\r\n{value}\r\n+OK\r\n$-1\r\n-ERR no\r\n$5\r\nwrong\r\n");
         for cut in 0..stream.len() {
             let mut flight = flight(Protocol::Resp, false);
             sent(&mut flight, &[Kind::Get, Kind::Set, Kind::Get, Kind::Set, Kind::Get]);
-            assert_eq!(flight.take_room(0), None, "one batch at a time");
+            assert_eq!(flight.take_available(0), None, "one batch at a time");
             assert_eq!(flight.received(0, &stream.as_bytes()[..cut]), Verdict::Keep);
             assert_eq!(flight.received(0, &stream.as_bytes()[cut..]), Verdict::Keep);
             assert_eq!((flight.waiting, flight.finished, flight.errors), (0, 4, 1));
@@ -534,57 +534,57 @@ mod tests {
             assert_eq!((tally.hits, tally.misses, tally.verified, tally.mismatched), (2, 1, 2, 1));
             assert_eq!((tally.row(Kind::Get).ops, tally.row(Kind::Set).ops, tally.row(Kind::Set).errors), (3, 1, 1));
             assert_eq!(tally.samples.len(), 2, "{:?}", tally.samples);
-            assert!(flight.take_room(0).is_some(), "room again");
+            assert!(flight.take_available(0).is_some(), "the connection is available again");
         }
     }
 
     #[test]
-    fn a_read_modify_write_is_one_operation_of_two_trips() {
+    fn read_modify_write_counts_as_one_operation() {
         let mut flight = flight(Protocol::Resp, false);
         sent(&mut flight, &[Kind::Rmw]);
         flight.received(0, b"$-1\r\n");
         assert_eq!((flight.waiting, flight.finished), (1, 0));
         assert_eq!(flight.dirty, [0]);
-        assert!(flight.lines[0].out.starts_with(b"*3\r\n$3\r\nSET\r\n$8\r\nkey:0007\r\n$5\r\n"));
+        assert!(flight.connections[0].out.starts_with(b"*3\r\n$3\r\nSET\r\n$8\r\nkey:0007\r\n$5\r\n"));
         flight.received(0, b"+OK\r\n");
         assert_eq!((flight.waiting, flight.finished), (0, 1));
         assert_eq!(flight.tally.row(Kind::Rmw).ops, 1);
     }
 
     #[test]
-    fn redirections_are_sent_again_only_in_a_cluster() {
-        let mut alone = flight(Protocol::Resp, false);
-        sent(&mut alone, &[Kind::Get]);
-        alone.received(0, b"-MOVED 1 127.0.0.1:7001\r\n");
-        assert_eq!((alone.errors, alone.again.len()), (1, 0));
+    fn redirections_are_retried_only_in_cluster_mode() {
+        let mut standalone = flight(Protocol::Resp, false);
+        sent(&mut standalone, &[Kind::Get]);
+        standalone.received(0, b"-MOVED 1 127.0.0.1:7001\r\n");
+        assert_eq!((standalone.errors, standalone.retries.len()), (1, 0));
         let mut cluster = flight(Protocol::Resp, true);
         sent(&mut cluster, &[Kind::Get]);
         cluster.received(0, b"-MOVED 1 127.0.0.1:7001\r\n");
-        assert_eq!((cluster.errors, cluster.again.len(), cluster.tally.redirected), (0, 1, 1));
+        assert_eq!((cluster.errors, cluster.retries.len(), cluster.tally.redirected), (0, 1, 1));
     }
 
     #[test]
-    fn a_broken_connection_loses_its_requests_loudly() {
+    fn broken_connection_fails_pending_requests() {
         let mut flight = flight(Protocol::Resp, false);
         sent(&mut flight, &[Kind::Get, Kind::Set]);
         flight.closed(0, io::ErrorKind::UnexpectedEof.into());
         assert_eq!((flight.waiting, flight.errors, flight.tally.broken), (0, 2, 1));
         assert_eq!(flight.tally.row(Kind::Get).errors, 1);
-        assert_eq!(flight.take_room(0), None);
+        assert_eq!(flight.take_available(0), None);
         flight.opened(0, 0, 5);
-        assert_eq!(flight.take_room(0), Some(0));
+        assert_eq!(flight.take_available(0), Some(0));
     }
 
     #[test]
-    fn nonsense_and_surplus_replies_end_the_connection() {
+    fn malformed_or_unsolicited_reply_closes_connection() {
         let mut flight = flight(Protocol::Resp, false);
-        assert_eq!(flight.received(0, b"+OK\r\n"), Verdict::Close, "nobody asked");
+        assert_eq!(flight.received(0, b"+OK\r\n"), Verdict::Close, "unsolicited reply");
         sent(&mut flight, &[Kind::Get]);
         assert_eq!(flight.received(0, b"HTTP/1.1 400 Bad Request\r\n"), Verdict::Close);
     }
 
     #[test]
-    fn several_keys_count_hits_and_misses_each() {
+    fn mget_counts_hits_and_misses_per_key() {
         let payload = Payload::new(100);
         let mut reply = b"*2\r\n$-1\r\n$5\r\n".to_vec();
         reply.extend_from_slice(payload.of(8, 5));
@@ -597,10 +597,10 @@ mod tests {
     }
 
     #[test]
-    fn what_never_came_is_charged_up_to_the_end() {
+    fn unfinished_requests_record_time_waited() {
         let mut flight = flight(Protocol::Resp, false);
         sent(&mut flight, &[Kind::Get]);
-        flight.give_up(2_000_000_000);
+        flight.abandon_all(2_000_000_000);
         let row = flight.tally.row(Kind::Get);
         assert_eq!((row.ops, row.unfinished), (0, 1));
         assert!(row.response.max() >= 1_990_000_000);

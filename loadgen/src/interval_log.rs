@@ -1,4 +1,4 @@
-//! `--hdr`: an HdrHistogram interval log, one compressed histogram a second, as the HdrHistogram tools read it.
+//! `--hdr`: writes an HdrHistogram interval log with one compressed histogram per second.
 //!
 //! Values are nanoseconds. Lines tagged `response` and `service` each hold one second of all operations.
 
@@ -35,7 +35,7 @@ mod tests {
     use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
 
     #[test]
-    fn the_log_is_read_back() {
+    fn log_round_trips() {
         let mut interval = Interval::new();
         interval.response.record_n(1_000_000, 7).unwrap();
         let intervals = [(Duration::ZERO, Duration::from_secs(1), interval)];
@@ -52,7 +52,7 @@ mod tests {
         assert_eq!(found, [("response".to_string(), 7), ("service".to_string(), 0)]);
     }
 
-    /// Base64 without a dependency: only for this test.
+    /// Decodes Base64, to avoid a dependency for this test.
     fn decode(text: &str) -> Vec<u8> {
         let digit = |byte: u8| match byte {
             b'A'..=b'Z' => byte - b'A',

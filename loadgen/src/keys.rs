@@ -1,21 +1,21 @@
-//! Which key comes next: uniform, zipf, sequential or latest, over key numbers `0..count`.
+//! Key distributions over key numbers `0..count`: uniform, zipf, sequential and latest.
 //!
-//! Zipf ranks are drawn by rejection-inversion (Hörmann and Derflinger, 1996), exact for every θ > 0 without a table
-//! and without YCSB's O(n) zeta sum, then scattered one to one over the key space, so that hot keys are not neighbours.
+//! Zipf ranks are drawn by rejection-inversion (Hörmann and Derflinger, 1996), which is exact for every θ > 0 and needs neither a table nor
+//! YCSB's O(n) zeta sum. Ranks are then permuted over the key space so that hot keys are not adjacent.
 
 use crate::random::Random;
 
-/// A distribution as asked for on the command line.
+/// A key distribution as specified on the command line.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum KeyShape {
-    /// Every key as likely as any other.
+    /// All keys are equally likely.
     Uniform,
-    /// Rank r with a chance of r^-θ over the sum of all.
+    /// Rank r has a probability proportional to r^-θ.
     Zipf {
-        /// Skew: 0.99 is YCSB's, 1.4 a very hot cache.
+        /// Skew: 0.99 is YCSB's default; 1.4 models a very hot cache.
         theta: f64,
     },
-    /// One after another, each thread in its own share of the key space, around and around.
+    /// Each thread cycles through its own share of the key space in order.
     Sequential,
     /// Zipf over age: the key inserted last is the most likely (YCSB D).
     Latest {
@@ -25,7 +25,7 @@ pub(crate) enum KeyShape {
 }
 
 impl KeyShape {
-    /// Reads `uniform`, `sequential`, `zipf`, `zipf:0.8`, `latest`, `latest:0.99`.
+    /// Parses `uniform`, `sequential`, `zipf`, `zipf:0.8`, `latest` or `latest:0.99`.
     pub(crate) fn parse(text: &str) -> Result<KeyShape, String> {
         let (name, parameter) = match text.split_once(':') {
             Some((name, parameter)) => (name, Some(parameter)),
@@ -60,7 +60,7 @@ impl std::fmt::Display for KeyShape {
     }
 }
 
-/// The skew YCSB uses where none is given.
+/// YCSB's default skew.
 pub(crate) const THETA_YCSB: f64 = 0.99;
 
 /// One thread's source of key numbers.
@@ -79,7 +79,7 @@ enum Shape {
 }
 
 impl KeySource {
-    /// Thread `thread` of `threads`. Only `Sequential` splits the key space; the others draw from all of it.
+    /// Creates the source for thread `thread` of `threads`. Only `Sequential` partitions the key space.
     ///
     /// # Panics
     /// If `count` is 0 or `thread` is not below `threads`.
@@ -92,7 +92,7 @@ impl KeySource {
             KeyShape::Latest { theta } => Shape::Latest { zipf: Zipf::new(count, theta) },
             KeyShape::Sequential => {
                 let (first, end) = share_of(count, thread, threads);
-                // More threads than keys: a thread without a share of its own walks them all.
+                // With more threads than keys, a thread with an empty share cycles through all keys.
                 let (first, end) = if first == end { (0, count) } else { (first, end) };
                 Shape::Sequential { next: first, first, end }
             }
@@ -100,12 +100,12 @@ impl KeySource {
         KeySource { shape, random }
     }
 
-    /// The next key number. `newest` is how many keys exist by now; only `Latest` looks at it.
+    /// Returns the next key number. `newest` is the current key count, used only by `Latest`.
     #[inline]
     pub(crate) fn next(&mut self, newest: u64) -> u64 {
         match &mut self.shape {
             Shape::Uniform { count } => self.random.below(*count),
-            Shape::Zipf { zipf, scatter } => scatter.place(zipf.draw(&mut self.random)),
+            Shape::Zipf { zipf, scatter } => scatter.permute(zipf.draw(&mut self.random)),
             Shape::Latest { zipf } => newest.saturating_sub(1 + zipf.draw(&mut self.random)),
             Shape::Sequential { next, first, end } => {
                 let key = *next;
@@ -116,13 +116,13 @@ impl KeySource {
     }
 }
 
-/// The part of `0..count` that belongs to `thread`: parts touch, cover all, and differ by at most one.
+/// The subrange of `0..count` for `thread`. Subranges are contiguous, cover the range and differ in length by at most one.
 pub(crate) fn share_of(count: u64, thread: u64, threads: u64) -> (u64, u64) {
     let at = |n: u64| (u128::from(count) * u128::from(n) / u128::from(threads)) as u64;
     (at(thread), at(thread + 1))
 }
 
-/// Ranks `0..count`, rank 0 the most likely. About 40 ns a draw, whatever the count.
+/// Samples ranks `0..count`, with rank 0 the most likely. A draw takes about 40 ns regardless of `count`.
 #[derive(Clone, Debug)]
 pub(crate) struct Zipf {
     theta: f64,
@@ -145,7 +145,7 @@ impl Zipf {
         zipf
     }
 
-    /// A rank, 0 first.
+    /// Draws a zero-based rank.
     #[inline]
     pub(crate) fn draw(&self, random: &mut Random) -> u64 {
         loop {
@@ -164,7 +164,7 @@ impl Zipf {
         (-self.theta * x.ln()).exp()
     }
 
-    /// ∫ x^-θ, written so that θ = 1 (a logarithm) is no special case.
+    /// ∫ x^-θ, in a form that needs no special case for θ = 1 (a logarithm).
     #[inline]
     fn integral(&self, x: f64) -> f64 {
         let log = x.ln();
@@ -173,25 +173,25 @@ impl Zipf {
 
     #[inline]
     fn inverse(&self, x: f64) -> f64 {
-        // Rounding may push the argument below -1, where the logarithm ends.
+        // Rounding may push the argument below -1, outside the logarithm's domain.
         let t = (x * (1.0 - self.theta)).max(-1.0);
         (ln1p_over(t) * x).exp()
     }
 }
 
-/// (e^x - 1) / x, also near 0.
+/// (e^x - 1) / x, accurate near 0.
 #[inline]
 fn expm1_over(x: f64) -> f64 {
     if x.abs() > 1e-8 { x.exp_m1() / x } else { 1.0 + x * 0.5 * (1.0 + x / 3.0) }
 }
 
-/// ln(1 + x) / x, also near 0.
+/// ln(1 + x) / x, accurate near 0.
 #[inline]
 fn ln1p_over(x: f64) -> f64 {
     if x.abs() > 1e-8 { x.ln_1p() / x } else { 1.0 - x * (0.5 - x / 3.0) }
 }
 
-/// A permutation of `0..count`: neighbours land far apart, nothing collides.
+/// A permutation of `0..count` that maps adjacent ranks far apart.
 #[derive(Clone, Copy, Debug)]
 struct Scatter {
     count: u64,
@@ -200,16 +200,16 @@ struct Scatter {
 
 impl Scatter {
     fn new(count: u64) -> Scatter {
-        // Any step without a common divisor permutes; one near count / φ spreads neighbours evenly.
+        // Any step coprime with `count` gives a permutation; one near count / φ spreads adjacent ranks evenly.
         let mut step = ((count as f64 * 0.618_033_988_749_895) as u64).max(1);
-        while greatest_divisor(step, count) != 1 {
+        while gcd(step, count) != 1 {
             step += 1;
         }
         Scatter { count, step: step % count.max(1) }
     }
 
     #[inline]
-    fn place(&self, rank: u64) -> u64 {
+    fn permute(&self, rank: u64) -> u64 {
         if self.count <= u64::from(u32::MAX) {
             (rank * self.step + self.count / 3) % self.count
         } else {
@@ -218,7 +218,7 @@ impl Scatter {
     }
 }
 
-fn greatest_divisor(mut a: u64, mut b: u64) -> u64 {
+fn gcd(mut a: u64, mut b: u64) -> u64 {
     while b != 0 {
         (a, b) = (b, a % b);
     }
@@ -231,7 +231,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn zipf_matches_theory_at_its_head() {
+    fn zipf_top_ranks_match_theory() {
         for (count, theta) in [(1_000u64, 0.99), (1_000, 0.5), (1_000, 1.0), (100, 1.4), (100_000, 0.99), (2, 0.99)] {
             let zipf = Zipf::new(count, theta);
             let sum: f64 = (1..=count).map(|rank| (rank as f64).powf(-theta)).sum();
@@ -245,17 +245,17 @@ mod tests {
                 if rank > count {
                     continue;
                 }
-                let chance = (rank as f64).powf(-theta) / sum;
+                let probability = (rank as f64).powf(-theta) / sum;
                 let found = f64::from(seen[rank as usize - 1]) / f64::from(draws);
-                // Five standard deviations of a binomial: a wrong sampler is far outside, a right one never is.
-                let slack = 5.0 * (chance * (1.0 - chance) / f64::from(draws)).sqrt() + 1e-6;
-                assert!((found - chance).abs() <= slack, "n={count} θ={theta} rank {rank}: {found} for {chance}");
+                // Five binomial standard deviations: a correct sampler stays within this, and an incorrect one is far outside.
+                let slack = 5.0 * (probability * (1.0 - probability) / f64::from(draws)).sqrt() + 1e-6;
+                assert!((found - probability).abs() <= slack, "n={count} θ={theta} rank {rank}: {found} for {probability}");
             }
         }
     }
 
     #[test]
-    fn one_key_is_always_that_key() {
+    fn single_key_space_always_yields_zero() {
         for shape in ["uniform", "zipf:0.99", "zipf:1", "sequential", "latest"] {
             let mut keys = KeySource::new(KeyShape::parse(shape).unwrap(), 1, 0, 1, Random::new(1, 1));
             for _ in 0..100 {
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn sequential_threads_visit_each_key_once_a_round() {
+    fn sequential_visits_each_key_once_per_cycle() {
         let mut seen = [0u8; 10];
         for thread in 0..3 {
             let (first, end) = share_of(10, thread, 3);
@@ -273,13 +273,13 @@ mod tests {
             for _ in first..end {
                 seen[keys.next(0) as usize] += 1;
             }
-            assert_eq!(keys.next(0), first, "and then starts again");
+            assert_eq!(keys.next(0), first, "wraps around");
         }
         assert_eq!(seen, [1; 10]);
     }
 
     #[test]
-    fn latest_prefers_the_newest_and_never_passes_it() {
+    fn latest_favors_newest_existing_keys() {
         let mut keys = KeySource::new(KeyShape::Latest { theta: 0.99 }, 1_000, 0, 1, Random::new(2, 2));
         let newest = 5_000;
         let mut hits = 0;
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn shapes_are_read_or_refused() {
+    fn parses_and_validates_distributions() {
         assert_eq!(KeyShape::parse("zipf"), Ok(KeyShape::Zipf { theta: 0.99 }));
         assert_eq!(KeyShape::parse("zipf:1.4"), Ok(KeyShape::Zipf { theta: 1.4 }));
         for wrong in ["zipf:0", "zipf:x", "zipf:-1", "uniform:3", "gauss"] {
@@ -306,14 +306,14 @@ mod tests {
             let scatter = Scatter::new(count);
             let mut seen = vec![false; count as usize];
             for rank in 0..count {
-                let place = scatter.place(rank) as usize;
+                let place = scatter.permute(rank) as usize;
                 prop_assert!(!seen[place]);
                 seen[place] = true;
             }
         }
 
         #[test]
-        fn every_draw_is_a_key(count in 1u64..1_000_000, theta in 0.01f64..3.0, seed: u64) {
+        fn zipf_draws_stay_in_range(count in 1u64..1_000_000, theta in 0.01f64..3.0, seed: u64) {
             let mut keys = KeySource::new(KeyShape::Zipf { theta }, count, 0, 1, Random::new(seed, 0));
             for _ in 0..200 {
                 prop_assert!(keys.next(count) < count);

@@ -1,33 +1,33 @@
-//! The search for the knee: the highest rate at which the rules still hold.
+//! Searches for the knee: the highest rate that still meets the SLO.
 //!
-//! Rates rise by a constant factor until one fails, then the gap is halved (in the logarithm) until it is narrow. A rate that
-//! fails is tried once more, so that one hiccup of the machine does not decide.
+//! The rate grows by a constant factor until a step fails, then the interval is bisected geometrically until it is narrow. A failed rate is
+//! retried once, so that a transient stall does not decide the result.
 
 use crate::report::Step;
 
-/// Stop when the lowest failing rate is within this factor of the highest that held.
+/// The search stops when the lowest failing rate is within this factor of the highest passing one.
 const GAP: f64 = 1.05;
-/// Never more tries than this.
+/// Limit on the number of steps.
 const STEPS_MAX: usize = 40;
-/// The climb takes about this many rates.
-const CLIMB: f64 = 6.0;
+/// Approximate number of steps in the growth phase.
+const GROWTH_STEPS: f64 = 6.0;
 
-/// What the search found.
-pub(crate) struct Found<T> {
-    /// Highest rate that held, and what its pass brought.
+/// The result of the search.
+pub(crate) struct SearchResult<T> {
+    /// The highest passing rate and the result of its pass.
     pub(crate) best: Option<(f64, T)>,
-    /// What the lowest rate's pass brought, for a report when nothing held.
+    /// The result at the lowest rate, reported if no rate passed.
     pub(crate) lowest: Option<T>,
     /// No rate of the ramp failed.
     pub(crate) beyond: bool,
     pub(crate) steps: Vec<Step>,
 }
 
-/// Searches `from..=to` with `try_rate`, which runs one pass and judges it.
-pub(crate) fn find<T>(from: f64, to: f64, mut try_rate: impl FnMut(f64) -> Result<(Step, T), String>) -> Result<Found<T>, String> {
+/// Searches `from..=to` with `try_rate`, which runs and evaluates one pass.
+pub(crate) fn find<T>(from: f64, to: f64, mut try_rate: impl FnMut(f64) -> Result<(Step, T), String>) -> Result<SearchResult<T>, String> {
     let (from, to) = (from.min(to), from.max(to));
-    let factor = (to / from).powf(1.0 / CLIMB).clamp(1.1, 2.0);
-    let mut found = Found { best: None, lowest: None, beyond: false, steps: Vec::new() };
+    let factor = (to / from).powf(1.0 / GROWTH_STEPS).clamp(1.1, 2.0);
+    let mut found = SearchResult { best: None, lowest: None, beyond: false, steps: Vec::new() };
     let mut failed: Option<f64> = None;
     let mut rate = from;
     while found.steps.len() < STEPS_MAX {
@@ -69,7 +69,7 @@ mod tests {
         Step { rate_ops_s: rate, throughput_ops_s: rate, response_p50_us: 1.0, response_p99_us: 1.0, met, breaches: vec![] }
     }
 
-    fn search(from: f64, to: f64, capacity: f64) -> Found<f64> {
+    fn search(from: f64, to: f64, capacity: f64) -> SearchResult<f64> {
         find(from, to, |rate| Ok((step(rate, rate <= capacity), rate))).unwrap()
     }
 
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ends_are_told() {
+    fn reports_knee_outside_range() {
         let found = search(1_000.0, 10_000.0, 1e9);
         assert!(found.beyond);
         assert_eq!(found.best.unwrap().0, 10_000.0);
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn one_hiccup_does_not_decide() {
+    fn transient_failure_is_retried() {
         let mut tries = 0;
         let found = find(1_000.0, 10_000.0, |rate| {
             tries += 1;

@@ -1,21 +1,21 @@
 //! An open-loop load generator that avoids coordinated omission.
 //!
-//! `corewheel bench` asks a server for keys on a schedule that the server cannot slow down, and counts response time from
-//! the moment a request was meant to start. It speaks RESP and memcached's text protocol, so that a server and its peers
-//! are measured the same way. The measured path shares no code with the server.
+//! `corewheel bench` sends requests on a schedule that the server cannot slow down, and measures response time from each request's intended
+//! start. It supports RESP and memcached's text protocol, so that different servers are measured the same way. The measured path shares no
+//! code with the server.
 //!
 //! ```text
-//! options ── plan ── session ── pass ── worker ─┬─ arrivals   when
-//!                       │                       ├─ source     what (workload, keys, random)
-//!                       │                       ├─ flight     to whom, and what became of it (request, reply, tally)
-//!                       │                       └─ port       bytes (ring: io_uring, poll: epoll)
+//! options ── plan ── session ── pass ── worker ─┬─ arrivals   start times
+//!                       │                       ├─ source     operations (workload, keys, random)
+//!                       │                       ├─ flight     in-flight requests (request, reply, tally)
+//!                       │                       └─ port       socket I/O (ring: io_uring, poll: epoll)
 //!                       └─ report (table, markdown, plot, interval log), knee, compare
 //! ```
 //!
-//! A pass never drops what its schedule asked for: a request that finds no connection with room waits, is sent as soon as
-//! one has room, and is charged for the wait; one that is never answered is charged up to where waiting ended.
+//! A pass never drops a scheduled request. If no connection has capacity, the request is sent as soon as one does, and the wait counts
+//! toward its response time. An unanswered request is recorded with the time waited until the pass ended.
 
-#![deny(unsafe_code)] // Allowed in `port::ring`, `port::poll` and `machine`, which talk to the kernel.
+#![deny(unsafe_code)] // Allowed in `port::ring`, `port::poll` and `machine`, which make system calls.
 
 // Replaces the print macros with versions that tolerate a closed pipe.
 #[macro_use]

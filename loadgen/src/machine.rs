@@ -1,4 +1,4 @@
-//! What the generator asks of its own machine: which CPUs it may use, where its threads run, how much CPU they spent.
+//! Operating system helpers: CPU affinity, timer slack, CPU time, the open file limit and SIGINT.
 #![allow(unsafe_code)]
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +18,7 @@ pub(crate) fn cpus_allowed() -> Vec<usize> {
     (0..libc::CPU_SETSIZE as usize).filter(|&cpu| unsafe { libc::CPU_ISSET(cpu, &set) }).collect()
 }
 
-/// Keeps the calling thread on `cpu`.
+/// Pins the calling thread to `cpu`.
 pub(crate) fn pin(cpu: usize) -> std::io::Result<()> {
     // SAFETY: `cpu` is below the set's size (checked), and the set is valid for the call.
     let failed = unsafe {
@@ -32,9 +32,9 @@ pub(crate) fn pin(cpu: usize) -> std::io::Result<()> {
     if failed { Err(std::io::Error::last_os_error()) } else { Ok(()) }
 }
 
-/// Lets the calling thread wake within a microsecond of its timeout instead of the usual 50.
-pub(crate) fn wake_precisely() {
-    // SAFETY: the call takes plain numbers. Where it is refused, wake-ups are merely later, and lateness is reported.
+/// Reduces the calling thread's timer slack from the default 50 µs, so that it wakes within a microsecond of a timeout.
+pub(crate) fn minimize_timer_slack() {
+    // SAFETY: the call takes only integers. If it fails, wake-ups are merely later, which is reported as send delay.
     unsafe { libc::prctl(libc::PR_SET_TIMERSLACK, 1usize, 0usize, 0usize, 0usize) };
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn thread_cpu() -> Duration {
     Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }
 
-/// Raises the limit on open files to what the machine allows and returns it.
+/// Raises the open file limit to the hard limit and returns it.
 pub(crate) fn files_max() -> u64 {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: `limit` is valid for both calls.
@@ -65,12 +65,12 @@ pub(crate) fn files_max() -> u64 {
 /// Set by the first SIGINT: runs end early and still report.
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
 
-/// Whether SIGINT came.
+/// Whether SIGINT was received.
 pub(crate) fn interrupted() -> bool {
     INTERRUPTED.load(Ordering::Relaxed)
 }
 
-/// From here on the first SIGINT asks for an early end; the second ends the process as usual.
+/// Installs a handler: the first SIGINT ends the run early, and the second terminates the process.
 pub(crate) fn watch_interrupt() {
     extern "C" fn on_interrupt(_: libc::c_int) {
         INTERRUPTED.store(true, Ordering::Relaxed);

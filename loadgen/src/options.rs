@@ -1,4 +1,4 @@
-//! The command line of `corewheel bench`. Words only; what they mean together is decided in `plan`.
+//! Command-line options of `corewheel bench`. Combinations of options are validated in `plan`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -24,12 +24,12 @@ pub struct Options {
     #[command(flatten)]
     pub(crate) load: Load,
     #[command(subcommand)]
-    pub(crate) other: Option<Other>,
+    pub(crate) other: Option<BenchCommand>,
 }
 
 /// Subcommands of `bench`.
 #[derive(Subcommand, Clone, Debug)]
-pub(crate) enum Other {
+pub(crate) enum BenchCommand {
     /// Compare two results written by `--json`
     #[command(after_help = COMPARE_EXAMPLES)]
     Compare(Compare),
@@ -120,7 +120,7 @@ pub(crate) struct Load {
     #[arg(long, short, visible_alias = "test-time", value_name = "TIME", value_parser = span, help_heading = PACE)]
     pub(crate) duration: Option<Duration>,
     /// How many operations to measure
-    #[arg(long, short = 'n', value_name = "COUNT", value_parser = some_count, help_heading = PACE)]
+    #[arg(long, short = 'n', value_name = "COUNT", value_parser = positive_count, help_heading = PACE)]
     pub(crate) requests: Option<u64>,
     /// Warm-up time before measuring
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = quantity::duration, help_heading = PACE)]
@@ -164,7 +164,7 @@ pub(crate) struct Load {
     #[arg(long, value_enum, ignore_case = true, help_heading = WORK)]
     pub(crate) ycsb: Option<Ycsb>,
     /// Number of keys
-    #[arg(long, short = 'k', value_name = "COUNT", default_value = "100k", value_parser = some_count, help_heading = WORK)]
+    #[arg(long, short = 'k', value_name = "COUNT", default_value = "100k", value_parser = positive_count, help_heading = WORK)]
     pub(crate) keys: u64,
     /// uniform, zipf[:THETA], sequential or latest[:THETA] [default: uniform]
     #[arg(long, value_name = "SHAPE", value_parser = KeyShape::parse, help_heading = WORK)]
@@ -220,7 +220,7 @@ const SHAPE: &str = "Connections and threads";
 const WORK: &str = "Workload";
 const RESULT: &str = "Result";
 
-/// More connections than this do not fit one address and port of a target anyway.
+/// More connections to one target address and port would exhaust the source ports.
 const CONNECTIONS_MAX: u64 = 60_000;
 
 const EXAMPLES: &str = "\
@@ -266,7 +266,7 @@ fn span(text: &str) -> Result<Duration, String> {
     Ok(duration)
 }
 
-fn some_count(text: &str) -> Result<u64, String> {
+fn positive_count(text: &str) -> Result<u64, String> {
     match quantity::count(text)? {
         0 => Err("must be at least 1".to_string()),
         count => Ok(count),
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_words_are_refused_with_what_was_meant() {
+    fn invalid_arguments_get_helpful_errors() {
         let parse = |line: &str| {
             Options::augment_args(clap::Command::new("bench"))
                 .try_get_matches_from(std::iter::once("bench").chain(line.split_whitespace()))

@@ -1,4 +1,4 @@
-//! One pass over the target: threads are connected, started together, watched, and their harvest merged.
+//! Runs one pass: connects the worker threads, starts them together, monitors them and merges their results.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
@@ -13,74 +13,74 @@ use crate::port::Io;
 use crate::port::poll::PollPort;
 use crate::port::ring::RingPort;
 use crate::tally::{Interval, Tally, histogram};
-use crate::worker::{self, Harvest};
+use crate::worker::{self, WorkerResult};
 
-/// What threads and the watcher share. Threads write, the watcher reads; nobody waits.
+/// State shared between the workers, which publish statistics, and the monitor, which reads them. Neither blocks the other.
 pub(crate) struct Shared {
-    /// End now, but properly.
+    /// Requests a graceful early stop.
     pub(crate) stop: AtomicBool,
-    pub(crate) boards: Vec<Board>,
+    pub(crate) workers: Vec<WorkerStats>,
 }
 
-/// One thread's board. Aligned so that no two share a cache line.
+/// One worker's live statistics. Aligned to avoid false sharing.
 #[derive(Default)]
 #[repr(align(128))]
-pub(crate) struct Board {
+pub(crate) struct WorkerStats {
     pub(crate) finished: AtomicU64,
     pub(crate) errors: AtomicU64,
     /// How long the oldest due request has been waiting.
     pub(crate) behind_ns: AtomicU64,
-    /// Latencies since the last ones were taken.
+    /// Latencies since the monitor last took them.
     pub(crate) interval: Mutex<Option<Box<Interval>>>,
 }
 
-/// How a pass went.
+/// The merged result of a pass.
 pub(crate) struct Outcome {
     pub(crate) tally: Tally,
-    /// The generator's own lateness, per batch.
+    /// Send delay caused by the generator itself, per batch.
     pub(crate) late: Histogram<u64>,
-    /// Of the thread that was busiest: CPU time without spinning, over wall time.
+    /// Utilization of the busiest thread: CPU time excluding spinning, divided by wall time.
     pub(crate) busy_share: f64,
     /// CPU time of all threads while measuring, without and with spinning.
     pub(crate) busy: Duration,
     pub(crate) cpu: Duration,
-    /// Share of the time in which something was due and no connection had room, of the worst thread.
+    /// Fraction of time in which a request was due but no connection had capacity, for the worst thread.
     pub(crate) blocked_share: f64,
     pub(crate) offered: u64,
-    /// What throughput is counted over.
+    /// The duration used to compute throughput.
     pub(crate) measured: Duration,
     pub(crate) io: &'static str,
     pub(crate) failures: Vec<String>,
-    /// One entry a second: start and length since the pass began, and its latencies.
+    /// One entry per second: offset from the start of the pass, length and latencies.
     pub(crate) intervals: Vec<(Duration, Duration, Interval)>,
 }
 
-/// What the watcher sees a few times a second.
-pub(crate) struct Glance<'a> {
+/// A progress snapshot, taken several times a second.
+pub(crate) struct Snapshot<'a> {
     pub(crate) elapsed: Duration,
     pub(crate) finished: u64,
     pub(crate) errors: u64,
     pub(crate) behind: Duration,
-    /// The last whole second, when there is one.
+    /// The latencies of the last second, if one just completed.
     pub(crate) interval: Option<&'a Interval>,
 }
 
-/// How often a pass is looked at.
-const GLANCE: Duration = Duration::from_millis(100);
+/// Interval between progress snapshots.
+const SNAPSHOT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Runs `pass` and returns what came of it. `watch` is called a few times a second, `at_start` once when measuring begins.
+/// Runs `pass`. Calls `watch` several times a second, and `at_start` once when measurement begins.
 pub(crate) fn run(
     plan: &Arc<Plan>,
     pass: &PassPlan,
     mut at_start: impl FnMut(),
-    mut watch: impl FnMut(Glance<'_>),
+    mut watch: impl FnMut(Snapshot<'_>),
 ) -> Result<Outcome, String> {
     let uring = match plan.io {
         Io::Epoll => false,
         Io::Uring => worker::probe::<RingPort>().map(|()| true).map_err(|error| format!("io_uring is unavailable: {error}"))?,
         Io::Auto => worker::probe::<RingPort>().is_ok(),
     };
-    let shared = Arc::new(Shared { stop: AtomicBool::new(false), boards: (0..plan.threads).map(|_| Board::default()).collect() });
+    let shared = Arc::new(Shared { stop: AtomicBool::new(false), workers: (0..plan.threads).map(|_| WorkerStats::default()).collect() });
     let (ready_send, ready) = mpsc::channel();
     let mut threads = Vec::new();
     let mut starts = Vec::new();
@@ -97,7 +97,7 @@ pub(crate) fn run(
     }
     drop(ready_send);
     for _ in 0..plan.threads {
-        // A thread that fails drops the others' start signals by returning here, and they go home.
+        // If a thread fails, returning here drops the start senders, which makes the other threads exit.
         ready.recv().map_err(|_| "a generator thread died".to_string())??;
     }
     let epoch = Instant::now();
@@ -105,12 +105,12 @@ pub(crate) fn run(
         start.send(epoch).map_err(|_| "a generator thread died".to_string())?;
     }
     let intervals = watch_until_done(&threads, pass, &shared, epoch, &mut at_start, &mut watch);
-    let mut harvests = Vec::new();
+    let mut results = Vec::new();
     for thread in threads {
-        let harvest = thread.join().map_err(|_| "a generator thread panicked".to_string())?;
-        harvests.push(harvest.ok_or("a generator thread died")?);
+        let result = thread.join().map_err(|_| "a generator thread panicked".to_string())?;
+        results.push(result.ok_or("a generator thread died")?);
     }
-    Ok(merge(pass, harvests, intervals))
+    Ok(merge(pass, results, intervals))
 }
 
 fn watch_until_done<T>(
@@ -119,7 +119,7 @@ fn watch_until_done<T>(
     shared: &Shared,
     epoch: Instant,
     at_start: &mut impl FnMut(),
-    watch: &mut impl FnMut(Glance<'_>),
+    watch: &mut impl FnMut(Snapshot<'_>),
 ) -> Vec<(Duration, Duration, Interval)> {
     let mut intervals = Vec::new();
     let mut started = false;
@@ -144,12 +144,12 @@ fn watch_until_done<T>(
             }
             taken_at = elapsed;
         }
-        let sum = |read: fn(&Board) -> &AtomicU64| shared.boards.iter().map(|board| read(board).load(Ordering::Relaxed)).sum();
-        let behind_ns = shared.boards.iter().map(|board| board.behind_ns.load(Ordering::Relaxed)).max().unwrap_or(0);
-        watch(Glance {
+        let sum = |read: fn(&WorkerStats) -> &AtomicU64| shared.workers.iter().map(|stats| read(stats).load(Ordering::Relaxed)).sum();
+        let behind_ns = shared.workers.iter().map(|stats| stats.behind_ns.load(Ordering::Relaxed)).max().unwrap_or(0);
+        watch(Snapshot {
             elapsed,
-            finished: sum(|board| &board.finished),
-            errors: sum(|board| &board.errors),
+            finished: sum(|stats| &stats.finished),
+            errors: sum(|stats| &stats.errors),
             behind: Duration::from_nanos(behind_ns),
             interval: fresh.map(|(_, _, interval)| interval),
         });
@@ -157,19 +157,20 @@ fn watch_until_done<T>(
             return intervals;
         }
         let warmup_left = pass.warmup.saturating_sub(epoch.elapsed());
-        let nap = if started || warmup_left > GLANCE { GLANCE } else { warmup_left.max(Duration::from_micros(100)) };
-        // Short passes should not wait for a glance to end.
-        let nap_end = Instant::now() + nap;
-        while Instant::now() < nap_end && !threads.iter().all(std::thread::JoinHandle::is_finished) {
-            std::thread::sleep(Duration::from_millis(5).min(nap));
+        let pause =
+            if started || warmup_left > SNAPSHOT_INTERVAL { SNAPSHOT_INTERVAL } else { warmup_left.max(Duration::from_micros(100)) };
+        // Sleep in short steps so that a short pass does not wait for the next snapshot.
+        let pause_end = Instant::now() + pause;
+        while Instant::now() < pause_end && !threads.iter().all(std::thread::JoinHandle::is_finished) {
+            std::thread::sleep(Duration::from_millis(5).min(pause));
         }
     }
 }
 
 fn take_interval(shared: &Shared) -> Option<Interval> {
     let mut all: Option<Interval> = None;
-    for board in &shared.boards {
-        let taken = board.interval.lock().ok().and_then(|mut slot| slot.take());
+    for stats in &shared.workers {
+        let taken = stats.interval.lock().ok().and_then(|mut slot| slot.take());
         if let Some(taken) = taken {
             match &mut all {
                 Some(all) => all.add(&taken),
@@ -180,7 +181,7 @@ fn take_interval(shared: &Shared) -> Option<Interval> {
     all
 }
 
-fn merge(pass: &PassPlan, harvests: Vec<Harvest>, intervals: Vec<(Duration, Duration, Interval)>) -> Outcome {
+fn merge(pass: &PassPlan, results: Vec<WorkerResult>, intervals: Vec<(Duration, Duration, Interval)>) -> Outcome {
     let share = |part: Duration, whole: Duration| part.as_secs_f64() / whole.as_secs_f64().max(1e-9);
     let mut outcome = Outcome {
         tally: Tally::new(&[]),
@@ -195,19 +196,19 @@ fn merge(pass: &PassPlan, harvests: Vec<Harvest>, intervals: Vec<(Duration, Dura
         failures: Vec::new(),
         intervals,
     };
-    for harvest in harvests {
-        outcome.tally.add(&harvest.tally);
-        outcome.late.add(&harvest.late).expect("same bounds");
-        outcome.busy_share = outcome.busy_share.max(share(harvest.busy, harvest.wall));
-        outcome.busy += harvest.busy;
-        outcome.cpu += harvest.cpu;
-        outcome.blocked_share = outcome.blocked_share.max(share(harvest.blocked, harvest.wall).min(1.0));
-        outcome.offered += harvest.offered;
-        outcome.io = harvest.io;
-        outcome.failures.extend(harvest.failure);
+    for result in results {
+        outcome.tally.add(&result.tally);
+        outcome.late.add(&result.late).expect("same bounds");
+        outcome.busy_share = outcome.busy_share.max(share(result.busy, result.wall));
+        outcome.busy += result.busy;
+        outcome.cpu += result.cpu;
+        outcome.blocked_share = outcome.blocked_share.max(share(result.blocked, result.wall).min(1.0));
+        outcome.offered += result.offered;
+        outcome.io = result.io;
+        outcome.failures.extend(result.failure);
     }
-    // From where measuring began to the last reply; an open loop offers nothing towards the end of a pass only if the
-    // schedule says so, so its whole duration counts.
+    // Measure from the end of the warm-up to the last reply. An open loop counts at least its planned duration, because an idle period at
+    // its end is part of the schedule.
     let warmup_ns = pass.warmup.as_nanos() as u64;
     let replied_ns = outcome.tally.last_ns.saturating_sub(warmup_ns);
     let planned_ns = match (pass.pace, pass.duration, pass.requests) {

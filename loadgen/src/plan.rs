@@ -1,4 +1,4 @@
-//! A run that makes sense: everything the options ask for, checked against each other, in the types the workers use.
+//! Validates the options against each other and converts them to the types that the workers use.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,48 +15,48 @@ use crate::options::Load;
 use crate::port::Io;
 use crate::request::{Encoder, KeyName, Payload, Protocol};
 use crate::source::Workload;
-use crate::target::{Endpoint, Greeting};
+use crate::target::{Endpoint, Handshake};
 use crate::workload::{Kind, Mix, Sizes, Ttls, YCSB_VALUE};
 
-/// Bytes one connection may have to hold for one batch of writes.
+/// Maximum bytes that a connection buffers for one batch of writes.
 const BATCH_BYTES_MAX: usize = 256 << 20;
-/// Threads one generator drives; more belong on another machine.
+/// Maximum threads per generator; use another machine for more.
 pub(crate) const THREADS_MAX: usize = 256;
-/// Spins for this long before an intended start: longer than a thread takes to wake up. Where the target may have to share
-/// the generator's CPUs, spinning would take away the time it is measured with.
+/// Default spin time before an intended start; longer than a thread takes to wake. Not used if the target may share the generator's CPUs,
+/// because spinning would take CPU time from it.
 const SPIN: Duration = Duration::from_micros(100);
-/// Descriptors left for everything that is not a connection.
+/// File descriptors reserved for uses other than connections.
 const FILES_SPARE: u64 = 64;
 
-/// What does not change between the passes of a run.
+/// Settings shared by all passes of a run.
 #[derive(Clone)]
 pub(crate) struct Plan {
     pub(crate) endpoint: Endpoint,
-    pub(crate) greeting: Greeting,
+    pub(crate) handshake: Handshake,
     pub(crate) protocol: Protocol,
     pub(crate) io: Io,
     pub(crate) own_target: bool,
     pub(crate) cluster: Option<Layout>,
     pub(crate) threads: usize,
-    /// CPU of each thread, if it is kept on one.
+    /// The CPU of each thread, if pinned.
     pub(crate) cpus: Vec<Option<usize>>,
     pub(crate) connections: usize,
     pub(crate) pipeline: u32,
     pub(crate) window: u32,
     pub(crate) workload: Workload,
     pub(crate) encoder: Encoder,
-    /// Every how manyth read is compared with what was written; 0 is none.
+    /// Verify every Nth read; 0 disables verification.
     pub(crate) verify_every: u32,
     /// Spin on the clock when the next start is this close.
     pub(crate) spin: Duration,
-    /// How long after its end a pass waits for what is still due or in flight.
+    /// How long a pass waits after its end for overdue and in-flight requests.
     pub(crate) drain: Duration,
 }
 
-/// One pass over the target.
+/// Settings of one pass.
 #[derive(Clone, Debug)]
 pub(crate) struct PassPlan {
-    /// Shown while it runs.
+    /// Shown in the progress line.
     pub(crate) label: String,
     pub(crate) pace: Pace,
     /// Write every key once instead of drawing from the mix.
@@ -67,27 +67,27 @@ pub(crate) struct PassPlan {
     pub(crate) requests: Option<u64>,
     pub(crate) pipeline: u32,
     pub(crate) window: u32,
-    /// Tells passes apart, so that each draws other keys.
+    /// RNG stream, so that each pass draws different keys.
     pub(crate) stream: u64,
 }
 
-/// Who decides when a request starts.
+/// What determines when a request starts.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Pace {
-    /// The reply before it: a slow target is asked less.
+    /// Closed loop: the previous reply. A slow target receives fewer requests.
     Closed,
-    /// The clock. The rate counts batches, over all threads.
+    /// Open loop: the schedule. The rate is in batches per second over all threads.
     Open(Slope, Spacing),
 }
 
 impl Plan {
-    /// Everything that can be refused without asking the target.
+    /// Builds the plan, running every check that does not need the target.
     pub(crate) fn new(load: &Load) -> Result<Plan, String> {
         let protocol = load.protocol;
         let url = url(load)?;
         let endpoint = endpoint(load, &url)?;
         endpoint.check_private(load.i_own_target)?;
-        let greeting = greeting(load, url)?;
+        let handshake = handshake(load, url)?;
         let workload = workload(load)?;
         let key_name = key_name(load, &workload)?;
         check_pace(load)?;
@@ -113,7 +113,7 @@ impl Plan {
         let command = load.command.clone();
         Ok(Plan {
             endpoint,
-            greeting,
+            handshake,
             protocol,
             io: load.io,
             own_target: load.i_own_target,
@@ -131,7 +131,7 @@ impl Plan {
         })
     }
 
-    /// Batches per second that make up `rate` operations per second.
+    /// Converts `rate` from operations per second to batches per second.
     pub(crate) fn batches(&self, rate: f64) -> f64 {
         rate / f64::from(self.pipeline)
     }
@@ -159,7 +159,7 @@ fn url(load: &Load) -> Result<Url, String> {
     Ok(Url { host: load.host.trim_matches(['[', ']']).to_owned(), port, db: load.database, ..Url::default() })
 }
 
-fn greeting(load: &Load, url: Url) -> Result<Greeting, String> {
+fn handshake(load: &Load, url: Url) -> Result<Handshake, String> {
     let password = match &load.password_file {
         None => url.password,
         Some(path) => {
@@ -186,7 +186,7 @@ fn greeting(load: &Load, url: Url) -> Result<Greeting, String> {
             }
         }
     }
-    Ok(Greeting { tls, user, password, resp3: load.resp3, database: url.db })
+    Ok(Handshake { tls, user, password, resp3: load.resp3, database: url.db })
 }
 
 fn workload(load: &Load) -> Result<Workload, String> {
@@ -214,12 +214,12 @@ fn workload(load: &Load) -> Result<Workload, String> {
     })
 }
 
-/// Digits of a key number where no length is asked for: with `key:` that makes 16 bytes.
+/// Default number of digits in a key. With `key:`, keys are 16 bytes long.
 const DIGITS: usize = 12;
 
 fn key_name(load: &Load, workload: &Workload) -> Result<KeyName, String> {
     let prefix = load.key_prefix.as_str();
-    // Inserts go on counting: one digit more than the keys need.
+    // Inserts extend the key range, so reserve one extra digit.
     let needed = (workload.keys.max(10).ilog10() + 2) as usize;
     let digits = match load.key_bytes {
         None => DIGITS.max(needed),
@@ -256,7 +256,7 @@ fn check_pace(load: &Load) -> Result<(), String> {
     Ok(())
 }
 
-/// A file that cannot be written is better known before the run than after it.
+/// Checks before the run that the output files are writable.
 fn check_outputs(load: &Load) -> Result<(), String> {
     let outputs = [&load.json, &load.markdown, &load.svg, &load.hdr];
     let standard = outputs.iter().filter(|path| path.as_deref() == Some(Path::new("-"))).count();
@@ -268,7 +268,7 @@ fn check_outputs(load: &Load) -> Result<(), String> {
         let existed = path.exists();
         std::fs::OpenOptions::new().append(true).create(true).open(path).map_err(cannot)?;
         if !existed {
-            // A run that fails leaves nothing behind that looks like a result.
+            // A failed run must not leave an empty result file.
             std::fs::remove_file(path).map_err(cannot)?;
         }
     }
@@ -277,7 +277,7 @@ fn check_outputs(load: &Load) -> Result<(), String> {
 
 fn check_kinds(load: &Load, mix: &Mix, key_name: &KeyName) -> Result<(), String> {
     for &kind in mix.kinds() {
-        if !Encoder::speaks(load.protocol, kind) {
+        if !Encoder::supports(load.protocol, kind) {
             return Err(format!("memcached's text protocol has no '{}'", kind.name()));
         }
         if kind.many() && load.cluster && !key_name.one_slot() {
@@ -293,7 +293,7 @@ fn check_kinds(load: &Load, mix: &Mix, key_name: &KeyName) -> Result<(), String>
     match (&load.command, mix.kinds().contains(&Kind::Command)) {
         (None, true) => Err("'command' in --mix needs a --command".to_string()),
         (Some(_), false) => Err("--command is never sent: give 'command' a weight in --mix, or leave --mix out".to_string()),
-        (Some(command), true) if load.cluster && !command.names_key() => {
+        (Some(command), true) if load.cluster && !command.has_key_argument() => {
             Err(format!("'{command}' has no __key__ argument and cannot be routed in cluster mode"))
         }
         _ => Ok(()),
@@ -319,30 +319,30 @@ fn threads(load: &Load) -> Result<(usize, Vec<Option<usize>>), String> {
             }
             (0..threads).map(|thread| Some(cpus[thread % cpus.len()])).collect()
         }
-        // From the top down, because servers usually take the first ones; not at all when none would be left over.
+        // Use the highest CPUs, because servers usually take the lowest. Do not pin if no CPU would be left over.
         None if allowed.len() > threads => allowed.iter().rev().take(threads).copied().map(Some).collect(),
         None => vec![None; threads],
     };
     Ok((threads, cpus))
 }
 
-/// Reads `0-3,8`.
+/// Parses a CPU list such as `0-3,8`.
 fn cpu_list(text: &str) -> Result<Vec<usize>, String> {
-    let wrong = |part: &str| format!("invalid CPU '{part}' in --cpus '{text}': expected numbers and ranges such as 1,4-7, or none");
+    let invalid = |part: &str| format!("invalid CPU '{part}' in --cpus '{text}': expected numbers and ranges such as 1,4-7, or none");
     let mut cpus = Vec::new();
     for part in text.split(',') {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let first: usize = first.trim().parse().map_err(|_| wrong(part))?;
-        let last: usize = last.trim().parse().map_err(|_| wrong(part))?;
+        let first: usize = first.trim().parse().map_err(|_| invalid(part))?;
+        let last: usize = last.trim().parse().map_err(|_| invalid(part))?;
         if first > last || last >= 4096 {
-            return Err(wrong(part));
+            return Err(invalid(part));
         }
         cpus.extend(first..=last);
     }
     Ok(cpus)
 }
 
-/// Writes `0-3,8`.
+/// Formats a CPU list such as `0-3,8`.
 pub(crate) fn cpu_text(cpus: &[usize]) -> String {
     let mut text = String::new();
     let mut index = 0;
@@ -378,7 +378,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_for_is_planned() {
+    fn builds_plan_from_options() {
         let plan = plan("--connections 10 --pipeline 4 --keys 1000 --ycsb f --cpus none --threads 2 --verify").unwrap();
         assert_eq!((plan.connections, plan.pipeline, plan.threads), (10, 4, 2));
         assert_eq!(plan.cpus, [None, None]);
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_together_is_refused() {
+    fn rejects_inconsistent_options() {
         for (line, reason) in [
             ("--connections 1 --threads 2 --cpus none", "below --threads"),
             ("--host 8.8.8.8", "--i-own-target"),
@@ -418,14 +418,14 @@ mod tests {
             ("--conections 5", "similar argument"),
             ("--protocol memcache", "similar value"),
         ] {
-            let Err(error) = plan(line) else { panic!("'{line}' was taken") };
+            let Err(error) = plan(line) else { panic!("'{line}' was accepted") };
             assert!(error.contains(reason), "{line}: {error}");
         }
         assert!(plan("--cluster --ycsb e --key-prefix {a}:").is_ok());
     }
 
     #[test]
-    fn cpus_are_read_and_written() {
+    fn parses_and_formats_cpu_lists() {
         assert_eq!(cpu_list("0-2,5"), Ok(vec![0, 1, 2, 5]));
         assert_eq!(cpu_text(&[0, 1, 2, 5]), "0-2,5");
         assert!(cpu_list("3-1").is_err());

@@ -1,4 +1,4 @@
-//! `--svg`: latency by percentile, both axes logarithmic, so that the tail takes the room it deserves.
+//! `--svg`: plots latency by percentile, with logarithmic axes so that the tail is visible.
 
 use hdrhistogram::Histogram;
 
@@ -11,12 +11,12 @@ const RIGHT: f64 = 40.0;
 const TOP: f64 = 64.0;
 const BOTTOM: f64 = 56.0;
 
-/// A drawing of the curves of `response` and `service`, with a line at `limit_us` if there is one.
+/// Plots `response` and `service`, with a horizontal line at `limit_us` if given.
 pub(crate) fn svg(title: &str, subtitle: &str, response: &Histogram<u64>, service: &Histogram<u64>, limit_us: Option<f64>) -> String {
     let curves = [("response time", "response", curve(response)), ("service time", "service", curve(service))];
     let nines = nines_shown(response.len().max(service.len()));
     let all = || curves.iter().flat_map(|(_, _, points)| points.iter().map(|&(_, us)| us)).chain(limit_us);
-    // Whole powers of ten around everything shown.
+    // Round the axis range outward to powers of ten.
     let low = all().fold(f64::MAX, f64::min).clamp(0.1, 1e9).log10().floor();
     let high = (all().fold(0.0, f64::max).max(1.0) * 1.000_001).log10().ceil().max(low + 1.0);
     let x = |nine: f64| LEFT + nine / nines * (WIDTH - LEFT - RIGHT);
@@ -114,7 +114,7 @@ fn curve(histogram: &Histogram<u64>) -> Vec<(f64, f64)> {
         .collect()
 }
 
-/// How far to the right there is data: a thousand operations know three nines.
+/// Number of nines that `count` samples can resolve: three for a thousand samples.
 fn nines_shown(count: u64) -> f64 {
     (count.max(10) as f64).log10().floor().clamp(2.0, 6.0)
 }
@@ -138,7 +138,7 @@ mod tests {
     use crate::tally::histogram;
 
     #[test]
-    fn a_plot_is_well_formed_and_inside_its_frame() {
+    fn plot_is_well_formed_and_within_bounds() {
         let mut response = histogram();
         let mut service = histogram();
         for n in 1..=10_000u64 {
@@ -154,13 +154,13 @@ mod tests {
             let (x, y) = point.split_once(',').unwrap();
             let (x, y): (f64, f64) = (x.parse().unwrap(), y.parse().unwrap());
             assert!((LEFT..=WIDTH - RIGHT).contains(&x) && (TOP - 0.1..=HEIGHT - BOTTOM + 0.1).contains(&y), "{point}");
-            assert!(x >= before.0 && y <= before.1, "percentiles never fall: {point}");
+            assert!(x >= before.0 && y <= before.1, "the curve must be monotonic: {point}");
             before = (x, y);
         }
     }
 
     #[test]
-    fn nothing_measured_is_an_empty_frame() {
+    fn empty_histograms_plot_no_points() {
         let empty = histogram();
         let svg = svg("t", "s", &empty, &empty, None);
         assert!(svg.contains("points=\"\"") && !svg.contains("NaN"));

@@ -1,7 +1,7 @@
-//! The sockets of one thread behind one trait, on io_uring or, where that is refused, on epoll.
+//! A trait for one thread's socket I/O, implemented on io_uring and, as a fallback, on epoll.
 //!
-//! A port owns descriptors and moves bytes. It knows no reply, no key and no schedule. Connections are numbered slots;
-//! a slot is used again only after [`Sink::closed`] said that nothing of it is in flight any more.
+//! A port owns descriptors and transfers bytes; it has no knowledge of replies, keys or the schedule. Connections are numbered slots. A
+//! slot may be reused only after [`Sink::closed`] reports that it has no I/O in flight.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -10,27 +10,27 @@ use std::time::Duration;
 pub(crate) mod poll;
 pub(crate) mod ring;
 
-/// How long a turn may wait when nothing has happened yet.
+/// How long [`Port::poll`] may block when no event is ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wait {
-    /// Look and return.
+    /// Do not block.
     Never,
-    /// Sleep until something happens, at most this long.
+    /// Block until an event occurs, at most this long.
     AtMost(Duration),
 }
 
-/// What a connection's bytes lead to.
+/// What to do with a connection after receiving bytes from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// Go on.
+    /// Keep it open.
     Keep,
-    /// Hang up: these are no replies.
+    /// Close it: the bytes are not valid replies.
     Close,
 }
 
-/// Who is told what happened during a turn.
+/// Receives the events of [`Port::poll`].
 pub(crate) trait Sink {
-    /// Bytes arrived on `slot`. They are gone after the call.
+    /// Bytes arrived on `slot`. They are valid only during the call.
     fn received(&mut self, slot: usize, bytes: &[u8]) -> Verdict;
     /// `slot` is closed and may be used again.
     fn closed(&mut self, slot: usize, cause: io::Error);
@@ -38,10 +38,10 @@ pub(crate) trait Sink {
 
 /// Sockets of one thread.
 pub(crate) trait Port: Sized {
-    /// Room for `slots` connections whose replies are usually below `reply_bytes`.
+    /// Creates a port for `slots` connections whose replies are usually smaller than `reply_bytes`.
     fn open(slots: usize, reply_bytes: usize) -> io::Result<Self>;
 
-    /// As reported.
+    /// The backend's name in reports.
     fn name() -> &'static str;
 
     /// Starts to receive on `fd` as `slot`.
@@ -50,15 +50,15 @@ pub(crate) trait Port: Sized {
     /// If the slot is taken.
     fn add(&mut self, slot: usize, fd: OwnedFd);
 
-    /// Sends `bytes`, in order after what was sent before, and leaves `bytes` empty. Sends begin at the next turn at the
-    /// latest. Bytes for a closed slot are dropped: its `closed` has been or will be told.
+    /// Queues `bytes` after earlier sends and leaves `bytes` empty. Sending starts no later than the next poll. Bytes for a closed slot are
+    /// dropped; [`Sink::closed`] has been or will be called for it.
     fn send(&mut self, slot: usize, bytes: &mut Vec<u8>);
 
-    /// Hangs up. [`Sink::closed`] follows in a later turn.
+    /// Closes the connection. [`Sink::closed`] follows in a later poll.
     fn close(&mut self, slot: usize, cause: io::Error);
 
-    /// Submits what is to be sent, waits as told, and reports everything that happened. Returns how much that was.
-    fn turn(&mut self, wait: Wait, sink: &mut impl Sink) -> io::Result<usize>;
+    /// Submits queued sends, blocks as `wait` allows, and passes all events to `sink`. Returns the number of events.
+    fn poll(&mut self, wait: Wait, sink: &mut impl Sink) -> io::Result<usize>;
 }
 
 /// I/O backend.
@@ -74,24 +74,24 @@ pub(crate) enum Io {
 
 #[cfg(test)]
 mod tests {
-    //! Both ports are held to the same behaviour.
+    //! Both backends run the same test.
 
     use super::*;
     use std::io::{Read, Write};
     use std::os::unix::net::UnixStream;
 
     #[derive(Default)]
-    struct Seen {
+    struct Recorder {
         bytes: Vec<Vec<u8>>,
         closed: Vec<usize>,
-        hang_up_on: Option<u8>,
+        close_on: Option<u8>,
     }
 
-    impl Sink for Seen {
+    impl Sink for Recorder {
         fn received(&mut self, slot: usize, bytes: &[u8]) -> Verdict {
             self.bytes.resize_with(self.bytes.len().max(slot + 1), Vec::new);
             self.bytes[slot].extend_from_slice(bytes);
-            if self.hang_up_on.is_some_and(|stop| bytes.contains(&stop)) { Verdict::Close } else { Verdict::Keep }
+            if self.close_on.is_some_and(|stop| bytes.contains(&stop)) { Verdict::Close } else { Verdict::Keep }
         }
 
         fn closed(&mut self, slot: usize, _: io::Error) {
@@ -99,21 +99,21 @@ mod tests {
         }
     }
 
-    const TURN: Wait = Wait::AtMost(Duration::from_secs(5));
+    const WAIT: Wait = Wait::AtMost(Duration::from_secs(5));
 
     fn pair() -> (OwnedFd, UnixStream) {
-        let (near, far) = UnixStream::pair().unwrap();
-        near.set_nonblocking(true).unwrap();
-        (near.into(), far)
+        let (local, peer) = UnixStream::pair().unwrap();
+        local.set_nonblocking(true).unwrap();
+        (local.into(), peer)
     }
 
     fn check_port<P: Port>() {
         let mut port = P::open(2, 100).unwrap();
-        let mut seen = Seen::default();
-        let (near, mut far) = pair();
-        port.add(0, near);
+        let mut seen = Recorder::default();
+        let (local, mut peer) = pair();
+        port.add(0, local);
 
-        // Out, in order, larger than any socket buffer, while the far side reads slowly.
+        // Send more than any socket buffer holds, in order, while the peer reads slowly.
         let mut big: Vec<u8> = (0..3_000_000u32).map(|n| n as u8).collect();
         let expected: Vec<u8> = big.iter().copied().chain(*b"tail").collect();
         port.send(0, &mut big);
@@ -122,67 +122,67 @@ mod tests {
         port.send(0, &mut tail);
         let reader = std::thread::spawn(move || {
             let mut got = vec![0; 3_000_004];
-            far.read_exact(&mut got).unwrap();
-            far.write_all(b"done").unwrap();
-            (far, got)
+            peer.read_exact(&mut got).unwrap();
+            peer.write_all(b"done").unwrap();
+            (peer, got)
         });
         while seen.bytes.first().is_none_or(|bytes| bytes != b"done") {
-            port.turn(TURN, &mut seen).unwrap();
+            port.poll(WAIT, &mut seen).unwrap();
         }
-        let (mut far, got) = reader.join().unwrap();
+        let (mut peer, got) = reader.join().unwrap();
         assert!(got == expected);
 
-        // In, larger than all receive buffers together.
+        // Receive more than all receive buffers together hold.
         seen.bytes[0].clear();
         let writer = std::thread::spawn(move || {
-            far.write_all(&vec![7; 9_000_000]).unwrap();
-            far
+            peer.write_all(&vec![7; 9_000_000]).unwrap();
+            peer
         });
         while seen.bytes[0].len() < 9_000_000 {
-            port.turn(TURN, &mut seen).unwrap();
+            port.poll(WAIT, &mut seen).unwrap();
         }
         assert!(seen.bytes[0].iter().all(|&byte| byte == 7));
 
-        // The far side goes: the slot is told of once and may be used again.
+        // The peer closes: this is reported once, and the slot can be reused.
         drop(writer.join().unwrap());
         while seen.closed.is_empty() {
-            port.turn(TURN, &mut seen).unwrap();
+            port.poll(WAIT, &mut seen).unwrap();
         }
         assert_eq!(seen.closed, [0]);
         port.send(0, &mut b"into the void".to_vec());
-        let (near, mut far) = pair();
-        port.add(0, near);
+        let (local, mut peer) = pair();
+        port.add(0, local);
         seen.bytes[0].clear();
-        far.write_all(b"again").unwrap();
+        peer.write_all(b"again").unwrap();
         while seen.bytes[0] != b"again" {
-            port.turn(TURN, &mut seen).unwrap();
+            port.poll(WAIT, &mut seen).unwrap();
         }
-        // The sink hangs up.
-        seen.hang_up_on = Some(b'!');
-        far.write_all(b"!").unwrap();
+        // The sink closes the connection.
+        seen.close_on = Some(b'!');
+        peer.write_all(b"!").unwrap();
         while seen.closed.len() < 2 {
-            port.turn(TURN, &mut seen).unwrap();
+            port.poll(WAIT, &mut seen).unwrap();
         }
-        assert_eq!(far.read(&mut [0; 8]).unwrap(), 0, "the far side sees the end");
-        // We hang up, with bytes still queued.
-        let (near, far) = pair();
-        port.add(1, near);
+        assert_eq!(peer.read(&mut [0; 8]).unwrap(), 0, "the peer sees EOF");
+        // Close locally with bytes still queued.
+        let (local, peer) = pair();
+        port.add(1, local);
         port.send(1, &mut vec![1; 4_000_000]);
-        port.turn(Wait::Never, &mut seen).unwrap();
+        port.poll(Wait::Never, &mut seen).unwrap();
         port.close(1, io::Error::other("enough"));
         while seen.closed.len() < 3 {
-            port.turn(TURN, &mut seen).unwrap();
+            port.poll(WAIT, &mut seen).unwrap();
         }
         assert_eq!(seen.closed, [0, 0, 1]);
-        // Nothing to do: a turn comes back by itself.
-        assert_eq!(port.turn(Wait::AtMost(Duration::from_micros(100)), &mut seen).unwrap(), 0);
-        // Dropped while bytes are on their way: nothing hangs.
-        let (near, _far) = pair();
-        port.add(1, near);
+        // An idle poll times out.
+        assert_eq!(port.poll(Wait::AtMost(Duration::from_micros(100)), &mut seen).unwrap(), 0);
+        // Dropping the port with a send in flight must not hang.
+        let (local, _far) = pair();
+        port.add(1, local);
         port.send(1, &mut vec![1; 4_000_000]);
-        port.turn(Wait::Never, &mut seen).unwrap();
+        port.poll(Wait::Never, &mut seen).unwrap();
         drop(port);
-        drop(far);
+        drop(peer);
     }
 
     #[test]
@@ -195,7 +195,7 @@ mod tests {
         // Sandboxes may forbid io_uring; then the tool itself uses epoll, which the test above covers.
         match ring::RingPort::open(1, 100) {
             Ok(_) => check_port::<ring::RingPort>(),
-            Err(refusal) => eprintln!("io_uring is refused here ({refusal}); not tested"),
+            Err(error) => eprintln!("io_uring is refused here ({error}); not tested"),
         }
     }
 }

@@ -1,21 +1,21 @@
-//! What is shown while a pass runs: one line that is redrawn in a terminal, one line a second where it is not one.
+//! Progress output: one updating line on a terminal, otherwise one line per second.
 
 use std::io::IsTerminal;
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::pass::Glance;
+use crate::pass::Snapshot;
 use crate::plan::PassPlan;
 use crate::quantity::{count_text, micros_text};
 use crate::tally::quantile_us;
 
-/// The line of one pass.
+/// The progress display of one pass.
 pub(crate) struct Progress {
     bar: Option<ProgressBar>,
     plain: bool,
     label: String,
-    whole: Option<Duration>,
+    total: Option<Duration>,
     requests: Option<u64>,
     last: (Duration, u64),
     rate: f64,
@@ -23,7 +23,7 @@ pub(crate) struct Progress {
     p99_us: f64,
 }
 
-/// Behind its schedule by less than this, a run is on time.
+/// Smaller schedule lag is not shown.
 const BEHIND_MIN: Duration = Duration::from_millis(1);
 
 impl Progress {
@@ -40,7 +40,7 @@ impl Progress {
             bar,
             plain: !quiet && !terminal,
             label: pass.label.clone(),
-            whole: pass.duration.map(|duration| duration + pass.warmup),
+            total: pass.duration.map(|duration| duration + pass.warmup),
             requests: pass.requests,
             last: (Duration::ZERO, 0),
             rate: 0.0,
@@ -49,23 +49,23 @@ impl Progress {
         }
     }
 
-    pub(crate) fn see(&mut self, glance: &Glance<'_>) {
-        let span = glance.elapsed.saturating_sub(self.last.0).as_secs_f64();
+    pub(crate) fn update(&mut self, snapshot: &Snapshot<'_>) {
+        let span = snapshot.elapsed.saturating_sub(self.last.0).as_secs_f64();
         if span >= 0.5 {
-            self.rate = glance.finished.saturating_sub(self.last.1) as f64 / span;
-            self.last = (glance.elapsed, glance.finished);
+            self.rate = snapshot.finished.saturating_sub(self.last.1) as f64 / span;
+            self.last = (snapshot.elapsed, snapshot.finished);
         }
-        if let Some(interval) = glance.interval {
+        if let Some(interval) = snapshot.interval {
             self.p50_us = quantile_us(&interval.response, 0.5);
             self.p99_us = quantile_us(&interval.response, 0.99);
         }
         if let Some(bar) = &self.bar {
-            let by_time = self.whole.map_or(0.0, |whole| glance.elapsed.as_secs_f64() / whole.as_secs_f64());
-            let by_count = self.requests.map_or(0.0, |requests| glance.finished as f64 / requests as f64);
+            let by_time = self.total.map_or(0.0, |total| snapshot.elapsed.as_secs_f64() / total.as_secs_f64());
+            let by_count = self.requests.map_or(0.0, |requests| snapshot.finished as f64 / requests as f64);
             bar.set_position((by_time.max(by_count).min(1.0) * 1_000.0) as u64);
-            bar.set_message(self.text(glance));
-        } else if self.plain && glance.interval.is_some() {
-            eprintln!("{} {:>5.1}s  {}", self.label, glance.elapsed.as_secs_f64(), self.text(glance));
+            bar.set_message(self.text(snapshot));
+        } else if self.plain && snapshot.interval.is_some() {
+            eprintln!("{} {:>5.1}s  {}", self.label, snapshot.elapsed.as_secs_f64(), self.text(snapshot));
         }
     }
 
@@ -75,16 +75,16 @@ impl Progress {
         }
     }
 
-    fn text(&self, glance: &Glance<'_>) -> String {
+    fn text(&self, snapshot: &Snapshot<'_>) -> String {
         let mut text = format!("{}/s", count_text(self.rate));
         if self.p99_us > 0.0 {
             text.push_str(&format!("  p50 {}  p99 {}", micros_text(self.p50_us), micros_text(self.p99_us)));
         }
-        if glance.behind >= BEHIND_MIN {
-            text.push_str(&format!("  behind {}", micros_text(glance.behind.as_nanos() as f64 / 1e3)));
+        if snapshot.behind >= BEHIND_MIN {
+            text.push_str(&format!("  behind {}", micros_text(snapshot.behind.as_nanos() as f64 / 1e3)));
         }
-        if glance.errors > 0 {
-            text.push_str(&format!("  {} errors", count_text(glance.errors as f64)));
+        if snapshot.errors > 0 {
+            text.push_str(&format!("  {} errors", count_text(snapshot.errors as f64)));
         }
         text
     }

@@ -1,6 +1,6 @@
-//! Numbers as people write them on a command line: `100k`, `1.5M`, `64`, `1k`, `10s`, `250us`, `0.1%`.
+//! Parses and formats quantities with units: `100k`, `1.5M`, `64`, `1k`, `10s`, `250us`, `0.1%`.
 //!
-//! Pure text to value. Every refusal says what was read and what would have been understood.
+//! Each error names the input and the accepted forms.
 
 use std::time::Duration;
 
@@ -47,7 +47,7 @@ pub(crate) fn rate(text: &str) -> Result<f64, String> {
     Ok(rate)
 }
 
-/// A span of time. A bare number is seconds.
+/// A duration. A bare number is seconds.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let (number, unit) = split(text)?;
     let nanos = match unit {
@@ -65,7 +65,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     Ok(Duration::from_nanos(nanos.round() as u64))
 }
 
-/// A share of the whole: `5%` or `0.05`.
+/// A fraction: `5%` or `0.05`.
 pub(crate) fn share(text: &str) -> Result<f64, String> {
     let share = match text.trim().strip_suffix('%') {
         Some(percent) => number(percent)? / 100.0,
@@ -85,7 +85,7 @@ pub(crate) fn number(text: &str) -> Result<f64, String> {
     }
 }
 
-/// Counts for people: `12`, `3.40k`, `1.25M`.
+/// Formats a count: `12`, `3.40k`, `1.25M`.
 pub(crate) fn count_text(value: f64) -> String {
     match value {
         v if v >= 1e9 => format!("{:.2}G", v / 1e9),
@@ -97,7 +97,7 @@ pub(crate) fn count_text(value: f64) -> String {
     }
 }
 
-/// Microseconds for people: `840ns`, `12.3us`, `1.25ms`, `2.10s`.
+/// Formats microseconds: `840ns`, `12.3us`, `1.25ms`, `2.10s`.
 pub(crate) fn micros_text(us: f64) -> String {
     match us {
         v if v >= 1e6 => format!("{:.2}s", v / 1e6),
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_people_write_is_understood() {
+    fn parses_quantities() {
         assert_eq!(count("100k"), Ok(100_000));
         assert_eq!(count("1.5M"), Ok(1_500_000));
         assert_eq!(count("1_000"), Ok(1_000));
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_refused_with_its_reason() {
+    fn rejects_invalid_quantities() {
         for (text, reason) in [
             (count("k").unwrap_err(), "start with a number"),
             (count("12q").unwrap_err(), "unit 'q'"),
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn text_for_people() {
+    fn formats_quantities() {
         assert_eq!(count_text(999.0), "999");
         assert_eq!(count_text(1_234_567.0), "1.23M");
         assert_eq!(micros_text(0.84), "840ns");

@@ -1,15 +1,15 @@
-//! Chance from a seed: the same seed gives the same requests in the same order, on any machine.
+//! A seeded RNG: the same seed gives the same request sequence on any machine.
 //!
-//! Never used for anything secret.
+//! Not for cryptographic use.
 
-/// xoshiro256++: 1 ns a number, 2^256 long, good enough for every statistic taken here.
+/// xoshiro256++: 1 ns per number, a period of about 2^256, and sufficient statistical quality for load generation.
 #[derive(Clone, Debug)]
 pub(crate) struct Random {
     state: [u64; 4],
 }
 
 impl Random {
-    /// A generator of its own for each (`seed`, `stream`): threads never share numbers.
+    /// Creates an independent generator for each (`seed`, `stream`), so that threads do not share a sequence.
     pub(crate) fn new(seed: u64, stream: u64) -> Random {
         let mut word = mix64(seed) ^ mix64(stream.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5851_f42d_4c95_7f2d);
         let mut state = [0; 4];
@@ -20,7 +20,7 @@ impl Random {
         Random { state }
     }
 
-    /// 64 even bits.
+    /// Returns 64 uniform bits.
     #[inline]
     pub(crate) fn next(&mut self) -> u64 {
         let s = &mut self.state;
@@ -35,26 +35,26 @@ impl Random {
         result
     }
 
-    /// Evenly from `0..bound`. The bias is below `bound / 2^64`.
+    /// Uniform in `0..bound`. The bias is below `bound / 2^64`.
     #[inline]
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         ((u128::from(self.next()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// Evenly from `[0, 1)`.
+    /// Uniform in `[0, 1)`.
     #[inline]
     pub(crate) fn unit(&mut self) -> f64 {
         (self.next() >> 11) as f64 * (1.0 / (1u64 << 53) as f64)
     }
 
-    /// Exponential with mean 1: the gap between two arrivals that know nothing of each other.
+    /// Exponential with mean 1: the gap between Poisson arrivals.
     #[inline]
     pub(crate) fn exponential(&mut self) -> f64 {
         -(1.0 - self.unit()).ln()
     }
 }
 
-/// Spreads a number over all 64 bits, one to one.
+/// A bijective 64-bit mixing function.
 #[inline]
 pub(crate) fn mix64(mut x: u64) -> u64 {
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -62,10 +62,10 @@ pub(crate) fn mix64(mut x: u64) -> u64 {
     x ^ (x >> 31)
 }
 
-/// Draws an index with given weights: one number and a short walk over cumulated weights.
+/// Draws a weighted index with one random number and a linear scan of cumulative weights.
 #[derive(Clone, Debug)]
 pub(crate) struct Weights {
-    /// Upper bound of each index's share of `u32`-scaled chance; the last is `SCALE`.
+    /// Cumulative weights, scaled so that the last is `SCALE`.
     bounds: Vec<u32>,
 }
 
@@ -73,7 +73,7 @@ const SCALE: u32 = 1 << 30;
 
 impl Weights {
     /// # Panics
-    /// If no weight is above 0. Parsers refuse that before.
+    /// If no weight is above 0. The parsers reject such input.
     pub(crate) fn new(weights: &[f64]) -> Weights {
         let sum: f64 = weights.iter().sum();
         assert!(sum > 0.0, "some weight is above 0");
@@ -85,7 +85,7 @@ impl Weights {
                 (reached / sum * f64::from(SCALE)).round() as u32
             })
             .collect();
-        // Rounding must not leave a gap at the top that no index owns: the last one with a weight owns the rest.
+        // Rounding must not leave a gap at the top, so the last index with a nonzero weight takes the remainder.
         let last = weights.iter().rposition(|&weight| weight > 0.0).expect("checked above");
         for bound in &mut bounds[last..] {
             *bound = SCALE;
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_seed_gives_the_same_numbers_and_streams_differ() {
+    fn sequence_depends_on_seed_and_stream() {
         let draw = |seed, stream| {
             let mut random = Random::new(seed, stream);
             [random.next(), random.next(), random.next()]
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn weights_draw_their_shares_and_never_a_zero() {
+    fn draws_follow_weights_and_skip_zero() {
         let weights = Weights::new(&[70.0, 0.0, 30.0, 0.0]);
         let mut random = Random::new(3, 3);
         let mut counts = [0u32; 4];

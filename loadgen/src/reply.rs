@@ -1,71 +1,70 @@
-//! Replies, read in place: RESP2 and RESP3, and memcached's text protocol.
+//! Zero-copy reply parsers for RESP2, RESP3 and memcached's text protocol.
 //!
-//! A parser looks at the bytes that are there and says either where the first reply ends, or how many bytes must be there
-//! before asking again makes sense. It copies nothing, allocates nothing and recurses nowhere, so a deep or endless reply
-//! costs the peer that sent it and nobody else.
+//! A parser returns either the first reply and its length, or the minimum number of bytes needed before retrying. It does not copy,
+//! allocate or recurse, so a deeply nested or endless reply affects only the connection that sent it.
 
-/// Longest reply read: one string of the largest size, and its frame.
+/// Maximum reply size: the largest string plus framing.
 pub(crate) const REPLY_BYTES_MAX: usize = crate::workload::VALUE_BYTES_MAX + (64 << 10);
-/// Longest first line of a reply: numbers, statuses and error texts.
+/// Maximum length of a reply line: numbers, statuses and error messages.
 const LINE_BYTES_MAX: usize = 64 << 10;
-/// Most elements of one reply, nested ones included.
+/// Maximum number of elements in a reply, including nested ones.
 const ELEMENTS_MAX: u64 = 16 << 20;
 
-/// What kind of answer came.
+/// The type and content of a reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Answer<'a> {
-    /// `+OK`, `STORED`, a number, true, a double: it worked, nothing to look at.
+    /// Success with nothing to inspect, such as `+OK`, `STORED`, a big number, a boolean or a double.
     Done,
     /// A number.
     Number(i64),
-    /// A value: the payload.
+    /// A value's payload.
     Value(&'a [u8]),
-    /// Nothing there: null, `END` without a value, `NOT_FOUND`.
+    /// A miss: null, `END` without a value, or `NOT_FOUND`.
     Missing,
-    /// Several answers: the bytes of the whole reply, to be walked with [`values`].
+    /// An aggregate: the bytes of the whole reply, to iterate with [`values`].
     Many(&'a [u8]),
-    /// The target refused: its text.
-    Refused(&'a [u8]),
-    /// RESP3 push: not an answer to anything.
+    /// An error reply and its message.
+    Error(&'a [u8]),
+    /// A RESP3 push, which answers no request.
     Push,
 }
 
-/// One whole reply and its length on the wire.
+/// A complete reply and its length on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Reply<'a> {
-    /// What was answered.
+    /// The reply's content.
     pub(crate) answer: Answer<'a>,
-    /// Bytes it took, the next reply begins there.
+    /// Its length, which is the offset of the next reply.
     pub(crate) bytes: usize,
 }
 
-/// A reply that is not all there yet.
+/// An incomplete reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Partial {
-    /// It makes no sense to ask again with fewer bytes than this. Always above the length looked at.
+    /// Minimum input length before parsing again. Always greater than the length just parsed.
     pub(crate) bytes_min: usize,
 }
 
-/// Why these bytes are no reply. The peer's doing: the connection is closed and counted.
+/// A protocol error by the peer. The connection is closed and counted as broken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Malformed {
-    /// The first byte of a RESP reply names no type.
+    /// The first byte of a RESP reply is not a known type.
     TypeUnknown {
-        /// That byte.
+        /// The invalid byte.
         byte: u8,
     },
-    /// A length or a number that is none.
+    /// An invalid length or integer.
     NumberBad,
-    /// A line without an end in sight.
+    /// A line exceeds the length limit.
     LineOverMax,
-    /// A string or a count of elements over what any server sends.
+    /// A string length or element count is out of range.
     LengthOverMax,
-    /// A payload that does not end where its length says.
+    /// A payload does not end at its declared length.
     EndMissing,
-    /// A memcached line that means nothing.
+    /// An unrecognized memcached line.
     LineUnknown,
-    /// A reply too many: the stream is out of step.
-    Unasked,
+    /// A reply without a request: the stream is out of sync.
+    Unsolicited,
 }
 
 impl std::fmt::Display for Malformed {
@@ -77,18 +76,18 @@ impl std::fmt::Display for Malformed {
             Malformed::LengthOverMax => write!(f, "reply exceeds the size limit"),
             Malformed::EndMissing => write!(f, "payload does not match its declared length"),
             Malformed::LineUnknown => write!(f, "invalid memcached reply"),
-            Malformed::Unasked => write!(f, "unsolicited reply"),
+            Malformed::Unsolicited => write!(f, "unsolicited reply"),
         }
     }
 }
 
-/// The first reply in `bytes`, if it is all there.
+/// The first reply in the input, if it is complete.
 pub(crate) type Parsed<'a> = Result<Result<Reply<'a>, Partial>, Malformed>;
 
-/// Reads the first RESP reply of `bytes`.
+/// Parses the first RESP reply in `bytes`.
 #[inline]
 pub(crate) fn resp(bytes: &[u8]) -> Parsed<'_> {
-    // The three replies that make up nearly every run, without the general walk.
+    // Fast paths for the most common replies.
     if let Some(b'$') = bytes.first()
         && let Some((length, at)) = short_length(bytes)
     {
@@ -107,7 +106,7 @@ pub(crate) fn resp(bytes: &[u8]) -> Parsed<'_> {
     resp_any(bytes)
 }
 
-/// Every value in a reply of several, in order; `None` for a missing one. Other answers are skipped.
+/// Calls `each` for every element of an aggregate reply, in order, with `None` for any element that is not a value.
 pub(crate) fn values(bytes: &[u8], mut each: impl FnMut(usize, Option<&[u8]>)) {
     let mut index = 0;
     let mut at = match line(bytes, 0) {
@@ -127,7 +126,7 @@ pub(crate) fn values(bytes: &[u8], mut each: impl FnMut(usize, Option<&[u8]>)) {
 
 fn resp_any(bytes: &[u8]) -> Parsed<'_> {
     let mut at = 0;
-    // Elements still to come; nesting only ever adds to it, because all that is asked is where the whole ends.
+    // Elements remaining. Nested aggregates just add to this count, because only the end of the whole reply matters.
     let mut left: u64 = 1;
     let mut elements: u64 = 0;
     let mut first: Option<Answer<'_>> = None;
@@ -145,7 +144,7 @@ fn resp_any(bytes: &[u8]) -> Parsed<'_> {
             }
             b'-' => {
                 at = body;
-                Answer::Refused(text)
+                Answer::Error(text)
             }
             b':' => {
                 at = body;
@@ -170,7 +169,7 @@ fn resp_any(bytes: &[u8]) -> Parsed<'_> {
                     }
                     at = end;
                     let payload = &bytes[body..end - 2];
-                    if kind == b'!' { Answer::Refused(payload) } else { Answer::Value(payload) }
+                    if kind == b'!' { Answer::Error(payload) } else { Answer::Value(payload) }
                 }
                 _ => return Err(Malformed::LengthOverMax),
             },
@@ -182,7 +181,7 @@ fn resp_any(bytes: &[u8]) -> Parsed<'_> {
                         let count = count as u64;
                         let more = match kind {
                             b'%' => count * 2,
-                            // An attribute goes before the reply it describes: its pairs, and that reply itself.
+                            // An attribute precedes the reply it describes, so count its pairs and that reply.
                             b'|' => count * 2 + 1,
                             _ => count,
                         };
@@ -200,14 +199,14 @@ fn resp_any(bytes: &[u8]) -> Parsed<'_> {
         };
         first.get_or_insert(answer);
     }
-    let answer = match first.expect("one element at least") {
+    let answer = match first.expect("a reply has at least one element") {
         Answer::Many(_) => Answer::Many(&bytes[..at]),
         answer => answer,
     };
     Ok(Ok(Reply { answer, bytes: at }))
 }
 
-/// The length after `$` and where its payload begins, for lengths below 10^7 that are all there.
+/// Parses a complete `$` header with a length below 10^7. Returns the length and the payload offset.
 #[inline]
 fn short_length(bytes: &[u8]) -> Option<(usize, usize)> {
     let mut length = 0usize;
@@ -223,7 +222,7 @@ fn short_length(bytes: &[u8]) -> Option<(usize, usize)> {
     None
 }
 
-/// The line from `at` without its end, and where the next begins.
+/// Returns the line at `at` without its CRLF, and the offset of the next line.
 fn line(bytes: &[u8], at: usize) -> Result<Result<(&[u8], usize), Partial>, Malformed> {
     let rest = &bytes[at.min(bytes.len())..];
     let window = &rest[..rest.len().min(LINE_BYTES_MAX)];
@@ -239,7 +238,7 @@ fn signed(text: &[u8]) -> Result<i64, Malformed> {
     std::str::from_utf8(text).ok().and_then(|text| text.parse().ok()).ok_or(Malformed::NumberBad)
 }
 
-/// Reads the first memcached text reply of `bytes`.
+/// Parses the first memcached text reply in `bytes`.
 pub(crate) fn memcached(bytes: &[u8]) -> Parsed<'_> {
     let (text, mut at) = match line(bytes, 0)? {
         Ok(found) => found,
@@ -284,14 +283,14 @@ pub(crate) fn memcached(bytes: &[u8]) -> Parsed<'_> {
                 _ => Answer::Many(&bytes[..at]),
             }
         }
-        _ if text == b"ERROR" || text.starts_with(b"CLIENT_ERROR") || text.starts_with(b"SERVER_ERROR") => Answer::Refused(text),
+        _ if text == b"ERROR" || text.starts_with(b"CLIENT_ERROR") || text.starts_with(b"SERVER_ERROR") => Answer::Error(text),
         _ if !text.is_empty() && text.iter().all(u8::is_ascii_digit) => Answer::Number(signed(text)?),
         _ => return Err(Malformed::LineUnknown),
     };
     Ok(Ok(Reply { answer, bytes: at }))
 }
 
-/// Every `(key, value)` in a memcached reply of several.
+/// Calls `each` for every `(key, value)` in a multi-value memcached reply.
 pub(crate) fn memcached_values(bytes: &[u8], mut each: impl FnMut(&[u8], &[u8])) {
     let mut at = 0;
     while let Ok(Ok((head, next))) = line(bytes, at) {
@@ -318,7 +317,7 @@ mod tests {
         (b"+OK\r\n", "Done"),
         (b"+PONG\r\n", "Done"),
         (b"+\r\n", "Done"),
-        (b"-ERR no\r\n", "Refused"),
+        (b"-ERR no\r\n", "Error"),
         (b":-12\r\n", "Number(-12)"),
         (b"$5\r\nhello\r\n", "Value"),
         (b"$0\r\n\r\n", "Value([])"),
@@ -332,7 +331,7 @@ mod tests {
         (b"#t\r\n", "Done"),
         (b",3.14\r\n", "Done"),
         (b"(3492890328409238509324850943850943825024385\r\n", "Done"),
-        (b"!5\r\nERR x\r\n", "Refused"),
+        (b"!5\r\nERR x\r\n", "Error"),
         (b"=7\r\ntxt:abc\r\n", "Value"),
         (b"~2\r\n:1\r\n:2\r\n", "Many"),
         (b"%2\r\n+a\r\n:1\r\n+b\r\n*1\r\n:2\r\n", "Many"),
@@ -348,23 +347,23 @@ mod tests {
         (b"VALUE k 0 9 77\r\nEND\r\nEND\r\r\nEND\r\n", "Value"),
         (b"VALUE a 0 1\r\nx\r\nVALUE b 0 2\r\nyz\r\nEND\r\n", "Many"),
         (b"42\r\n", "Number(42)"),
-        (b"ERROR\r\n", "Refused"),
-        (b"SERVER_ERROR out of memory storing object\r\n", "Refused"),
+        (b"ERROR\r\n", "Error"),
+        (b"SERVER_ERROR out of memory storing object\r\n", "Error"),
         (b"VERSION 1.6.18\r\n", "Done"),
     ];
 
     fn check(parse: fn(&[u8]) -> Parsed<'_>, cases: &[(&[u8], &str)]) {
         for &(bytes, expected) in cases {
             let shown = String::from_utf8_lossy(bytes);
-            let reply = parse(bytes).unwrap().unwrap_or_else(|_| panic!("{shown:?} is whole"));
+            let reply = parse(bytes).unwrap().unwrap_or_else(|_| panic!("{shown:?} is complete"));
             assert_eq!(reply.bytes, bytes.len(), "{shown:?}");
             assert!(format!("{:?}", reply.answer).starts_with(expected), "{shown:?} gave {:?}", reply.answer);
-            // Every byte split: a prefix is never taken for the whole, and asks for no more than there is to come.
+            // Every prefix is incomplete, and never requests more bytes than the reply has.
             for cut in 0..bytes.len() {
                 let partial = parse(&bytes[..cut]).unwrap().expect_err("a prefix is not a reply");
                 assert!(partial.bytes_min > cut && partial.bytes_min <= bytes.len(), "{shown:?} cut at {cut}: {partial:?}");
             }
-            // What follows is left alone.
+            // Trailing bytes are not consumed.
             let mut more = bytes.to_vec();
             more.extend_from_slice(b"+NEXT\r\n");
             assert_eq!(parse(&more).unwrap().unwrap().bytes, bytes.len(), "{shown:?}");
@@ -382,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_reply_is_refused() {
+    fn rejects_malformed_replies() {
         for (bytes, why) in [
             (&b"hello\r\n"[..], Malformed::TypeUnknown { byte: b'h' }),
             (b"$x\r\n", Malformed::NumberBad),
@@ -400,14 +399,14 @@ mod tests {
     }
 
     #[test]
-    fn nesting_costs_no_stack() {
+    fn deep_nesting_does_not_overflow_stack() {
         let mut deep = b"*1\r\n".repeat(1_000_000);
         deep.extend_from_slice(b":1\r\n");
         assert_eq!(resp(&deep).unwrap().unwrap().bytes, deep.len());
     }
 
     #[test]
-    fn several_values_are_walked() {
+    fn iterates_multi_value_replies() {
         let mut seen = Vec::new();
         values(b"*3\r\n$1\r\na\r\n$-1\r\n$2\r\nbc\r\n", |index, value| seen.push((index, value.map(<[u8]>::to_vec))));
         assert_eq!(seen, [(0, Some(b"a".to_vec())), (1, None), (2, Some(b"bc".to_vec()))]);
@@ -420,13 +419,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_answered_without_panic(bytes: Vec<u8>) {
+        fn arbitrary_bytes_do_not_panic(bytes: Vec<u8>) {
             let _ = resp(&bytes);
             let _ = memcached(&bytes);
         }
 
         #[test]
-        fn a_stream_cut_anywhere_gives_the_same_replies(
+        fn split_points_do_not_affect_parsing(
             picks in prop::collection::vec(0..RESP_CASES.len(), 1..12), cuts in prop::collection::vec(any::<prop::sample::Index>(), 0..8),
         ) {
             let stream: Vec<u8> = picks.iter().flat_map(|&pick| RESP_CASES[pick].0.to_vec()).collect();

@@ -1,6 +1,6 @@
-//! A result in the form that is kept: what `--json` writes and `compare` reads.
+//! The persisted result format, written by `--json` and read by `compare`.
 //!
-//! The shape is a promise to scripts. Fields are added, never renamed; `format` counts the promises.
+//! Scripts depend on this schema: fields may be added but never renamed. `format` is the schema version.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use crate::plan::{Pace, PassPlan, Plan};
 use crate::slo::{self, Slo};
 use crate::tally::{Row, quantile_us};
 
-/// Version of the shape.
+/// The schema version.
 pub(crate) const FORMAT: u32 = 1;
 
 /// One result.
@@ -34,20 +34,20 @@ pub(crate) struct Report {
     pub(crate) knee: Option<Knee>,
     pub(crate) generator: Generator,
     pub(crate) environment: Environment,
-    /// What a reader has to know before quoting a number.
+    /// Caveats for interpreting the numbers.
     pub(crate) notes: Vec<String>,
 }
 
-/// One kind of operation, or all of them.
+/// Statistics for one kind of operation, or for all of them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Line {
     pub(crate) ops: u64,
     pub(crate) throughput_ops_s: f64,
     pub(crate) errors: u64,
     pub(crate) unfinished: u64,
-    /// From the intended start to the reply: what a user waits.
+    /// From the intended start to the reply: the latency that a user sees.
     pub(crate) response: Times,
-    /// From the send to the reply: what the server and the path took once asked.
+    /// From the send to the reply: server and network time.
     pub(crate) service: Times,
 }
 
@@ -66,14 +66,14 @@ pub(crate) struct Latency {
     pub(crate) max: f64,
 }
 
-/// What was asked for. Two results can be compared if these agree.
+/// The run's settings. Two results are comparable if these match.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Settings {
     /// `open` or `closed`.
     pub(crate) loop_kind: String,
     /// Offered operations per second; none for a closed loop.
     pub(crate) rate_ops_s: Option<f64>,
-    /// Offered at the end, when the rate rose.
+    /// The final offered rate of a ramp.
     pub(crate) rate_end_ops_s: Option<f64>,
     pub(crate) arrivals: Option<String>,
     pub(crate) duration_s: Option<f64>,
@@ -88,7 +88,7 @@ pub(crate) struct Settings {
     #[serde(default)]
     pub(crate) tls: bool,
     pub(crate) mix: String,
-    /// What `command` in the mix stands for.
+    /// The template for `command` in the mix.
     pub(crate) command: Option<String>,
     pub(crate) keys: u64,
     pub(crate) key_bytes: usize,
@@ -99,8 +99,8 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// The mix, and what its command is.
-    pub(crate) fn asked(&self) -> String {
+    /// Formats the mix and its custom command, if any.
+    pub(crate) fn describe_mix(&self) -> String {
         match &self.command {
             Some(command) => format!("{} ({command})", self.mix),
             None => self.mix.clone(),
@@ -132,12 +132,12 @@ pub(crate) struct Verdict {
     pub(crate) breaches: Vec<String>,
 }
 
-/// The search for the highest rate that still meets the rules.
+/// The search for the highest rate that meets the SLO.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Knee {
-    /// None if even the lowest rate did not.
+    /// `None` if even the lowest rate failed.
     pub(crate) rate_ops_s: Option<f64>,
-    /// Whether the highest rate asked about still met them: the knee lies beyond.
+    /// Whether the highest rate passed, so that the knee lies above the ramp.
     pub(crate) beyond: bool,
     pub(crate) rules: String,
     pub(crate) steps: Vec<Step>,
@@ -153,11 +153,11 @@ pub(crate) struct Step {
     pub(crate) breaches: Vec<String>,
 }
 
-/// How hard the generator itself worked, and whether it held the target back.
+/// The generator's own load, and whether it was the bottleneck.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Generator {
     pub(crate) io: String,
-    /// CPUs of its threads; empty where the kernel chose.
+    /// The CPUs its threads were pinned to; empty if unpinned.
     pub(crate) cpus: String,
     /// Busiest thread: CPU time without spinning on the clock, per wall time.
     pub(crate) busy_share: f64,
@@ -165,10 +165,10 @@ pub(crate) struct Generator {
     pub(crate) cpu_us_per_op: f64,
     /// The same, spinning included.
     pub(crate) cpu_and_spin_us_per_op: f64,
-    /// Sends later than intended although a connection was free: its own fault.
+    /// Send delay while a connection was available, which is caused by the generator.
     pub(crate) late_us_p99: f64,
     pub(crate) late_us_max: f64,
-    /// Share of the time in which something was due and every connection was taken: the target's doing.
+    /// Fraction of time in which a request was due but all connections were busy, which is caused by the target.
     pub(crate) blocked_share: f64,
     pub(crate) offered_ops: u64,
     pub(crate) bottleneck: bool,
@@ -180,13 +180,13 @@ pub(crate) struct Environment {
     pub(crate) target: Target,
 }
 
-/// A thread busier than this holds the target back.
+/// A thread with higher utilization is the bottleneck.
 const BUSY_SHARE_MAX: f64 = 0.9;
-/// Blocked for longer than this, the target or the number of connections decided the result.
+/// Above this blocked fraction, the target or the connection count limited the result.
 const BLOCKED_SHARE_MAX: f64 = 0.02;
-/// More failures than this deserve a note.
+/// A higher failure rate adds a note to the report.
 const FAILED_SHARE_MAX: f64 = 0.001;
-/// Lateness below this is not worth a word, whatever the latencies are.
+/// Smaller send delays are ignored, regardless of the measured latencies.
 const LATE_US_MIN: f64 = 100.0;
 
 impl Report {
@@ -196,7 +196,7 @@ impl Report {
         let total = Line::new(&row, seconds);
         let operations = outcome.tally.rows().map(|(kind, row)| (kind.name().to_string(), Line::new(row, seconds))).collect();
         let generator = Generator::new(plan, pass, outcome, &total);
-        let breaches = slo.map(|slo| slo.breaches(judged(&row, seconds)));
+        let breaches = slo.map(|slo| slo.breaches(slo_outcome(&row, seconds)));
         let mut report = Report {
             tool: "corewheel bench".to_string(),
             version: env!("CARGO_PKG_VERSION").to_string(),
@@ -229,8 +229,8 @@ impl Report {
     }
 }
 
-/// What rules look at.
-pub(crate) fn judged(row: &Row, seconds: f64) -> slo::Outcome<'_> {
+/// The measurements that SLO rules are checked against.
+pub(crate) fn slo_outcome(row: &Row, seconds: f64) -> slo::Outcome<'_> {
     slo::Outcome {
         response: &row.response,
         ops: row.ops,
@@ -319,8 +319,8 @@ fn settings(plan: &Plan, pass: &PassPlan) -> Settings {
         in_flight: pass.window,
         threads: plan.threads,
         cluster: plan.cluster.is_some(),
-        resp3: plan.greeting.resp3,
-        tls: plan.greeting.tls.is_some(),
+        resp3: plan.handshake.resp3,
+        tls: plan.handshake.tls.is_some(),
         mix: plan.workload.mix.to_string(),
         command: plan.encoder.command().map(ToString::to_string),
         keys: plan.workload.keys,
@@ -391,7 +391,7 @@ fn per_second(count: u64, seconds: f64) -> f64 {
 pub(crate) mod tests {
     use super::*;
 
-    /// A report as a run would make it, for tests of what reads it.
+    /// A realistic report for tests of its consumers.
     pub(crate) fn example(p50_us: u64, ops: u64) -> Report {
         let mut row = Row::new();
         row.ops = ops;
@@ -451,7 +451,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn the_shape_is_the_one_promised() {
+    fn json_schema_is_stable() {
         let json = serde_json::to_value(example(100, 10_000)).unwrap();
         for line in [&json["total"], &json["operations"]["get"]] {
             assert_eq!(line["ops"], 10_000);

@@ -1,7 +1,7 @@
-//! Requests as bytes: templates made once, then filled with a key, a size and a payload. No allocation per request.
+//! Encodes requests from prebuilt templates, filling in the key, size and payload. No allocation per request.
 //!
-//! The payload of a key is a window of one shared pattern, placed by the key's number alone. So any reply can be checked
-//! against its key without remembering what was written, also across runs and across threads.
+//! A key's payload is a slice of one shared pattern, at an offset derived only from the key number. Any reply can therefore be verified
+//! against its key without tracking writes, even across runs and threads.
 
 use std::sync::Arc;
 
@@ -19,14 +19,14 @@ pub(crate) enum Protocol {
     Memcached,
 }
 
-/// One operation, drawn and not yet sent.
+/// A generated operation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Op {
-    /// What to do.
+    /// The operation type.
     pub(crate) kind: Kind,
-    /// Number of the key, or of the first of a run.
+    /// The key number, or the first of a range of consecutive keys.
     pub(crate) key: u64,
-    /// Keys in the run; 1 for most kinds.
+    /// Number of consecutive keys; 1 for most kinds.
     pub(crate) run: u32,
     /// Size of the value, for kinds that write.
     pub(crate) size: usize,
@@ -34,7 +34,7 @@ pub(crate) struct Op {
     pub(crate) ttl_ms: Option<u64>,
 }
 
-/// How key numbers become names: a prefix, then digits of a fixed width, so that every key has the same length.
+/// Formats key numbers as a prefix plus fixed-width digits, so that all keys have the same length.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyName {
     prefix: Vec<u8>,
@@ -54,7 +54,7 @@ impl KeyName {
         self.prefix.len() + self.digits
     }
 
-    /// Writes the name of key `number`. Numbers too wide for the digits lose their front; plans refuse that before.
+    /// Writes the name of key `number`. Excess leading digits are dropped; the plan rejects settings that would cause this.
     #[inline]
     pub(crate) fn write(&self, number: u64, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.prefix);
@@ -82,7 +82,7 @@ impl KeyName {
         std::str::from_utf8(digits).ok()?.parse().ok()
     }
 
-    /// The Redis Cluster slot of key `number`. `scratch` is only room to write in.
+    /// The Redis Cluster slot of key `number`. `scratch` is a reusable buffer.
     pub(crate) fn slot(&self, number: u64, scratch: &mut Vec<u8>) -> u16 {
         scratch.clear();
         self.write(number, scratch);
@@ -107,8 +107,8 @@ static PAIRS: [u8; 200] = {
     pairs
 };
 
-/// Where payloads start in the pattern: enough places that neighbours differ, few enough to stay in the L2 cache.
-const PLACES: u64 = 64 << 10;
+/// Number of payload offsets in the pattern: enough that adjacent keys differ, and few enough to fit in the L2 cache.
+const OFFSETS: u64 = 64 << 10;
 
 /// Payloads by key.
 #[derive(Clone, Debug)]
@@ -117,13 +117,12 @@ pub(crate) struct Payload {
 }
 
 impl Payload {
-    /// Enough pattern for values of up to `largest` bytes. It is the same in every run, so data written by one can be
-    /// checked by the next.
+    /// Builds the pattern for values of up to `largest` bytes. It is deterministic, so one run can verify data written by another.
     pub(crate) fn new(largest: usize) -> Payload {
         let mut random = Random::new(0x00c0_4e57_8ee1, 0);
         let alphabet = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-        let mut pattern = Vec::with_capacity(PLACES as usize + largest + 8);
-        while pattern.len() < PLACES as usize + largest {
+        let mut pattern = Vec::with_capacity(OFFSETS as usize + largest + 8);
+        while pattern.len() < OFFSETS as usize + largest {
             let mut word = random.next();
             for _ in 0..8 {
                 pattern.push(alphabet[(word & 63) as usize]);
@@ -136,8 +135,8 @@ impl Payload {
     /// The value of key `number` when it is `size` bytes long.
     #[inline]
     pub(crate) fn of(&self, number: u64, size: usize) -> &[u8] {
-        let place = (mix64(number) % PLACES) as usize;
-        &self.pattern[place..place + size]
+        let offset = (mix64(number) % OFFSETS) as usize;
+        &self.pattern[offset..offset + size]
     }
 
     /// Whether `value` is what this tool writes to key `number`, in one of `sizes`.
@@ -146,7 +145,7 @@ impl Payload {
     }
 }
 
-/// Turns operations into bytes.
+/// Encodes operations as requests.
 #[derive(Clone, Debug)]
 pub(crate) struct Encoder {
     protocol: Protocol,
@@ -165,17 +164,17 @@ pub(crate) struct Encoder {
     command: Option<Command>,
 }
 
-/// Expiry of `expire` operations where `--ttl` names none.
+/// TTL for `expire` operations when `--ttl` is not given.
 pub(crate) const EXPIRE_MS: u64 = 60_000;
 /// Prefix of counters, which must not share keys with values.
 pub(crate) const COUNTER_PREFIX: &str = "ctr:";
 
 impl Encoder {
-    /// Templates for `protocol` over keys named by `key`. `command` is what [`Kind::Command`] stands for; there are no such operations without it.
+    /// Builds the templates for `protocol`, with keys named by `key`. `command` is required for [`Kind::Command`] operations.
     pub(crate) fn new(protocol: Protocol, key: KeyName, payload: Payload, command: Option<Command>) -> Encoder {
         let counter = KeyName { prefix: COUNTER_PREFIX.as_bytes().to_vec(), digits: key.digits };
-        let head = |words: usize, verb: &str, key: &KeyName| match protocol {
-            Protocol::Resp => format!("*{words}\r\n${}\r\n{verb}\r\n${}\r\n", verb.len(), key.bytes()).into_bytes(),
+        let head = |argc: usize, verb: &str, key: &KeyName| match protocol {
+            Protocol::Resp => format!("*{argc}\r\n${}\r\n{verb}\r\n${}\r\n", verb.len(), key.bytes()).into_bytes(),
             Protocol::Memcached => format!("{} ", verb.to_ascii_lowercase()).into_bytes(),
         };
         let memcached = protocol == Protocol::Memcached;
@@ -205,18 +204,18 @@ impl Encoder {
         &self.payload
     }
 
-    /// How keys are named.
+    /// The key naming scheme.
     pub(crate) fn key_name(&self) -> &KeyName {
         &self.key
     }
 
-    /// What operations of [`Kind::Command`] ask.
+    /// The template for [`Kind::Command`] operations.
     pub(crate) fn command(&self) -> Option<&Command> {
         self.command.as_ref()
     }
 
     /// Whether `protocol` has a request for `kind`.
-    pub(crate) fn speaks(protocol: Protocol, kind: Kind) -> bool {
+    pub(crate) fn supports(protocol: Protocol, kind: Kind) -> bool {
         protocol == Protocol::Resp || !matches!(kind, Kind::Mset | Kind::Exists | Kind::Ttl | Kind::Command)
     }
 
@@ -224,17 +223,17 @@ impl Encoder {
     #[inline]
     pub(crate) fn encode(&self, op: &Op, out: &mut Vec<u8>) {
         match op.kind {
-            Kind::Get | Kind::Read | Kind::Rmw => self.one(&self.get, &self.key, op.key, out),
+            Kind::Get | Kind::Read | Kind::Rmw => self.encode_key(&self.get, &self.key, op.key, out),
             Kind::Set | Kind::Update | Kind::Insert => self.set(op.key, op.size, op.ttl_ms, out),
-            Kind::Del => self.one(&self.del, &self.key, op.key, out),
+            Kind::Del => self.encode_key(&self.del, &self.key, op.key, out),
             Kind::Incr => self.incr(op.key, out),
-            Kind::Exists => self.one(&self.exists, &self.key, op.key, out),
-            Kind::Ttl => self.one(&self.ttl, &self.key, op.key, out),
+            Kind::Exists => self.encode_key(&self.exists, &self.key, op.key, out),
+            Kind::Ttl => self.encode_key(&self.ttl, &self.key, op.key, out),
             Kind::Expire => self.expire(op.key, op.ttl_ms.unwrap_or(EXPIRE_MS), out),
             Kind::Mget | Kind::Scan => self.mget(op, out),
             Kind::Mset => self.mset(op, out),
             Kind::Command => {
-                let command = self.command.as_ref().expect("plans have checked that there is one");
+                let command = self.command.as_ref().expect("the plan requires --command for this kind");
                 command.encode(op, &self.key, &self.payload, out);
             }
             Kind::Ping => out.extend_from_slice(match self.protocol {
@@ -250,7 +249,7 @@ impl Encoder {
     }
 
     #[inline]
-    fn one(&self, head: &[u8], name: &KeyName, key: u64, out: &mut Vec<u8>) {
+    fn encode_key(&self, head: &[u8], name: &KeyName, key: u64, out: &mut Vec<u8>) {
         out.extend_from_slice(head);
         name.write(key, out);
         out.extend_from_slice(b"\r\n");
@@ -319,7 +318,7 @@ impl Encoder {
                 write_number(u64::from(op.run) + 1, out);
                 out.extend_from_slice(b"\r\n$4\r\nMGET\r\n");
                 for key in op.key..op.key + u64::from(op.run) {
-                    self.one(&self.key_head, &self.key, key, out);
+                    self.encode_key(&self.key_head, &self.key, key, out);
                 }
             }
             Protocol::Memcached => {
@@ -338,7 +337,7 @@ impl Encoder {
         write_number(u64::from(op.run) * 2 + 1, out);
         out.extend_from_slice(b"\r\n$4\r\nMSET\r\n");
         for key in op.key..op.key + u64::from(op.run) {
-            self.one(&self.key_head, &self.key, key, out);
+            self.encode_key(&self.key_head, &self.key, key, out);
             out.push(b'$');
             write_number(op.size as u64, out);
             out.extend_from_slice(b"\r\n");
@@ -348,7 +347,7 @@ impl Encoder {
     }
 }
 
-/// memcached counts expiries in seconds; rounding down would turn a short one into "never".
+/// memcached TTLs are in seconds. Rounding down would turn a short TTL into 0, which means no expiry.
 fn seconds_up(ms: u64) -> u64 {
     ms.div_ceil(1000)
 }

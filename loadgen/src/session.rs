@@ -1,4 +1,4 @@
-//! The whole life of one `bench`: check, connect, write keys, find a rate, measure, report, judge.
+//! Runs `bench` end to end: validate, connect, load keys, calibrate, measure, report and set the exit status.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -7,13 +7,13 @@ use std::time::{Duration, SystemTime};
 
 use crate::arrivals::Slope;
 use crate::cluster::Layout;
-use crate::environment::{Machine, Target, Witness};
-use crate::options::{Load, Options, Other};
+use crate::environment::{Machine, Target, TargetProbe};
+use crate::options::{BenchCommand, Load, Options};
 use crate::pass::{self, Outcome};
 use crate::plan::{Pace, PassPlan, Plan};
 use crate::progress::Progress;
 use crate::quantity::{count_text, micros_text};
-use crate::report::{Knee, Report, Step, judged};
+use crate::report::{Knee, Report, Step, slo_outcome};
 use crate::request::{COUNTER_PREFIX, Protocol};
 use crate::slo::Slo;
 use crate::tally::quantile_us;
@@ -26,29 +26,29 @@ const EXIT_USAGE: u8 = 2;
 const EXIT_SLO: u8 = 3;
 const EXIT_PAYLOAD: u8 = 4;
 
-/// Measured for this long where neither a duration nor a number of requests is given.
+/// Default duration when neither a duration nor a request count is given.
 const DURATION: Duration = Duration::from_secs(10);
-/// The closed-loop pass that finds out what 100 % is.
+/// Duration of the closed-loop pass that finds the maximum throughput.
 const CALIBRATION: Duration = Duration::from_secs(2);
-/// The share of the maximum that is offered where no rate is given.
+/// Fraction of the maximum throughput that is offered when no rate is given.
 const RATE_SHARE: f64 = 0.7;
-/// Keys are written with at least this pipeline: nothing is measured then.
+/// Pipeline depth for loading keys, which is not measured.
 const FILL_PIPELINE: u32 = 64;
-/// A step of the knee search warms up and drains no longer than this.
+/// Limits on warm-up and drain time for a step of the knee search.
 const STEP_WARMUP: Duration = Duration::from_millis(500);
 const STEP_DRAIN: Duration = Duration::from_secs(1);
-/// A step kept up with its rate if nothing was left over and it ended no later than this, as a share of its time and more.
+/// A step sustained its rate if nothing was unfinished and it overran by at most this fraction of its duration plus `OVERTIME`.
 const OVERTIME_SHARE: f64 = 0.03;
 const OVERTIME: Duration = Duration::from_millis(20);
-/// Without rules, the knee is where the p99 has grown by this factor over the first step's.
+/// Without an SLO, the knee is where p99 exceeds that of the first step by this factor.
 const KNEE_GROWTH: f64 = 10.0;
 
-/// Does what `options` ask for. Everything that goes wrong is told on standard error; the exit status says how it went.
+/// Runs `corewheel bench`. Prints errors to standard error and returns the exit status.
 pub fn run(options: Options) -> ExitCode {
-    if let Some(Other::Machines(options)) = &options.other {
+    if let Some(BenchCommand::Machines(options)) = &options.other {
         return options.run().map_or_else(|error| failed(EXIT_FAILED, &error.to_string()), |()| ExitCode::SUCCESS);
     }
-    if let Some(Other::Compare(options)) = &options.other {
+    if let Some(BenchCommand::Compare(options)) = &options.other {
         return match compare::run(options) {
             Ok(comparison) => {
                 print!("{}", comparison.text);
@@ -78,11 +78,11 @@ struct Session<'a> {
     plan: Arc<Plan>,
     machine: Machine,
     target: Target,
-    witness: Witness,
+    probe: TargetProbe,
     started: SystemTime,
 }
 
-/// A pass that was run, and the target's CPU time during it.
+/// A completed pass, and the target's CPU time during it.
 struct Measured {
     pass: PassPlan,
     outcome: Outcome,
@@ -91,20 +91,20 @@ struct Measured {
 
 impl<'a> Session<'a> {
     fn open(mut plan: Plan, load: &'a Load) -> Result<Session<'a>, String> {
-        let machine = Machine::look();
-        let mut witness = Witness::open(&plan)?;
+        let machine = Machine::detect();
+        let mut probe = TargetProbe::open(&plan)?;
         if load.cluster
-            && let Endpoint::Tcp(home) = plan.endpoint
+            && let Endpoint::Tcp(origin) = plan.endpoint
         {
-            let layout = Layout::ask(witness.control(), home)?;
+            let layout = Layout::fetch(probe.control(), origin)?;
             for &node in &layout.nodes {
                 Endpoint::Tcp(node).check_private(plan.own_target)?;
             }
-            witness.join(&plan, &layout.nodes)?;
+            probe.add_nodes(&plan, &layout.nodes)?;
             plan.cluster = Some(layout);
         }
-        let target = witness.target(&plan)?;
-        Ok(Session { load, plan: Arc::new(plan), machine, target, witness, started: SystemTime::now() })
+        let target = probe.target(&plan)?;
+        Ok(Session { load, plan: Arc::new(plan), machine, target, probe, started: SystemTime::now() })
     }
 
     fn run(mut self) -> Result<u8, String> {
@@ -137,15 +137,15 @@ impl<'a> Session<'a> {
         let prefixes = [writes.then_some(self.load.key_prefix.as_str()), kinds.contains(&Kind::Incr).then_some(COUNTER_PREFIX)];
         for prefix in prefixes.into_iter().flatten() {
             let database =
-                if self.plan.protocol == Protocol::Resp { format!(" in database {}", self.plan.greeting.database) } else { String::new() };
-            self.say(&format!("note: the benchmark's keys ({prefix}<number>) remain on the target{database}"));
+                if self.plan.protocol == Protocol::Resp { format!(" in database {}", self.plan.handshake.database) } else { String::new() };
+            self.log(&format!("note: the benchmark's keys ({prefix}<number>) remain on the target{database}"));
         }
         if kinds.contains(&Kind::Command) {
-            self.say("note: any keys written by --command remain on the target");
+            self.log("note: any keys written by --command remain on the target");
         }
     }
 
-    /// Writes every key once, as fast as the target takes it.
+    /// Writes every key once, as fast as the target allows.
     fn fill(&mut self) -> Result<(), String> {
         let pass = PassPlan {
             label: "load".to_string(),
@@ -167,7 +167,7 @@ impl<'a> Session<'a> {
             return Err(format!("{errors} of {} keys could not be written: {}", self.plan.workload.keys, tally.samples.join("; ")));
         }
         if !machine::interrupted() {
-            self.say(&format!(
+            self.log(&format!(
                 "loaded {} keys in {seconds:.2} s ({}/s)",
                 count_text(ops as f64),
                 count_text(ops as f64 / seconds.max(1e-9))
@@ -193,7 +193,7 @@ impl<'a> Session<'a> {
                 Some(rate) => rate,
                 None => self.calibrate()?,
             };
-            Pace::Open(Slope::level(self.plan.batches(rate)), self.load.arrivals)
+            Pace::Open(Slope::constant(self.plan.batches(rate)), self.load.arrivals)
         };
         self.pass(PassPlan {
             label: "bench".to_string(),
@@ -208,7 +208,7 @@ impl<'a> Session<'a> {
         })
     }
 
-    /// What the target reaches in a closed loop, and the share of it that is offered.
+    /// Measures the closed-loop maximum and returns the fraction of it to offer.
     fn calibrate(&mut self) -> Result<f64, String> {
         let pass = PassPlan {
             label: "find maximum".to_string(),
@@ -227,11 +227,11 @@ impl<'a> Session<'a> {
         if row.ops == 0 || seconds == 0.0 {
             return Err(format!("no operation succeeded: {}", measured.outcome.tally.samples.join("; ")));
         }
-        let most = row.ops as f64 / seconds;
-        let rate = (most * RATE_SHARE).max(1.0).round();
-        self.say(&format!(
+        let max_rate = row.ops as f64 / seconds;
+        let rate = (max_rate * RATE_SHARE).max(1.0).round();
+        self.log(&format!(
             "closed-loop maximum is {}/s; running open loop at {:.0}% of that, {}/s (override with --rate)",
-            count_text(most),
+            count_text(max_rate),
             RATE_SHARE * 100.0,
             count_text(rate)
         ));
@@ -252,7 +252,7 @@ impl<'a> Session<'a> {
             }
             let measured = self.pass(PassPlan {
                 label: format!("{:>6}/s", count_text(rate)),
-                pace: Pace::Open(Slope::level(self.plan.batches(rate)), self.load.arrivals),
+                pace: Pace::Open(Slope::constant(self.plan.batches(rate)), self.load.arrivals),
                 fill: false,
                 warmup: STEP_WARMUP,
                 duration: Some(self.load.step),
@@ -261,8 +261,8 @@ impl<'a> Session<'a> {
                 window: self.plan.window,
                 stream,
             })?;
-            let step = judge_step(rate, self.load.step, &measured.outcome, slo.as_ref(), &mut first_p99_us);
-            self.say(&format!(
+            let step = evaluate_step(rate, self.load.step, &measured.outcome, slo.as_ref(), &mut first_p99_us);
+            self.log(&format!(
                 "{:>8}/s offered  {:>8}/s done  response p50 {:>8}  p99 {:>8}  {}",
                 count_text(rate),
                 count_text(step.throughput_ops_s),
@@ -286,18 +286,18 @@ impl<'a> Session<'a> {
 
     fn pass(&mut self, pass: PassPlan) -> Result<Measured, String> {
         let mut progress = Progress::new(&pass, self.load.quiet);
-        let (plan, witness) = (&self.plan, &mut self.witness);
+        let (plan, probe) = (&self.plan, &mut self.probe);
         let mut before = None;
-        let outcome = pass::run(plan, &pass, || before = witness.cpu(), |glance| progress.see(&glance));
+        let outcome = pass::run(plan, &pass, || before = probe.cpu(), |snapshot| progress.update(&snapshot));
         progress.end();
         let outcome = outcome?;
-        let after = witness.cpu();
+        let after = probe.cpu();
         let target_cpu = before.zip(after).and_then(|(before, after)| after.checked_sub(before));
         Ok(Measured { pass, outcome, target_cpu })
     }
 
-    /// Says something on the way, out of the way of the result.
-    fn say(&self, text: &str) {
+    /// Prints a status message to standard error, unless `--quiet` is set.
+    fn log(&self, text: &str) {
         if !self.load.quiet {
             eprintln!("{text}");
         }
@@ -307,7 +307,7 @@ impl<'a> Session<'a> {
         let to_stdout = |path: &Option<std::path::PathBuf>| path.as_deref() == Some(Path::new("-"));
         let text = table::text(report);
         if to_stdout(&self.load.json) || to_stdout(&self.load.markdown) {
-            // Standard output belongs to what was asked for there.
+            // Keep standard output for the requested format.
             eprint!("{text}");
         } else {
             print!("{text}");
@@ -315,18 +315,18 @@ impl<'a> Session<'a> {
         if let Some(path) = &self.load.json {
             let mut json = serde_json::to_string_pretty(report).map_err(|error| error.to_string())?;
             json.push('\n');
-            put(path, json.as_bytes())?;
+            write_output(path, json.as_bytes())?;
         }
         if let Some(path) = &self.load.markdown {
-            put(path, table::markdown(report).as_bytes())?;
+            write_output(path, table::markdown(report).as_bytes())?;
         }
         if let Some(path) = &self.load.svg {
-            put(path, self.plot(report, &measured.outcome).as_bytes())?;
+            write_output(path, self.plot(report, &measured.outcome).as_bytes())?;
         }
         if let Some(path) = &self.load.hdr {
             let mut log = Vec::new();
             interval_log::write(&mut log, self.started, &measured.outcome.intervals)?;
-            put(path, &log)?;
+            write_output(path, &log)?;
         }
         Ok(())
     }
@@ -342,7 +342,7 @@ impl<'a> Session<'a> {
         let subtitle = format!(
             "{pace}, {}/s done; {}; {} connections, pipeline {}, values {}",
             count_text(report.total.throughput_ops_s),
-            settings.asked(),
+            settings.describe_mix(),
             settings.connections,
             settings.pipeline,
             settings.value_size
@@ -352,16 +352,16 @@ impl<'a> Session<'a> {
     }
 }
 
-/// As many values per batch as stay within a few MiB.
+/// The largest pipeline whose values total at most a few MiB.
 fn fill_pipeline_max(plan: &Plan) -> u32 {
     ((4 << 20) / plan.workload.sizes.largest().max(1)).clamp(1, 1024) as u32
 }
 
-fn judge_step(rate: f64, duration: Duration, outcome: &Outcome, slo: Option<&Slo>, first_p99_us: &mut Option<f64>) -> Step {
+fn evaluate_step(rate: f64, duration: Duration, outcome: &Outcome, slo: Option<&Slo>, first_p99_us: &mut Option<f64>) -> Step {
     let row = outcome.tally.total();
     let seconds = outcome.measured.as_secs_f64();
-    let judged = judged(&row, seconds);
-    let mut breaches = slo.map(|slo| slo.breaches(judged)).unwrap_or_default();
+    let metrics = slo_outcome(&row, seconds);
+    let mut breaches = slo.map(|slo| slo.breaches(metrics)).unwrap_or_default();
     let p99_us = quantile_us(&row.response, 0.99);
     if slo.is_none() {
         let first = *first_p99_us.get_or_insert(p99_us);
@@ -370,11 +370,11 @@ fn judge_step(rate: f64, duration: Duration, outcome: &Outcome, slo: Option<&Slo
         }
     }
     if row.unfinished > 0 || outcome.measured > duration.mul_f64(1.0 + OVERTIME_SHARE) + OVERTIME {
-        breaches.push(format!("only {}/s done", count_text(judged.throughput_ops_s)));
+        breaches.push(format!("only {}/s done", count_text(metrics.throughput_ops_s)));
     }
     Step {
         rate_ops_s: rate,
-        throughput_ops_s: judged.throughput_ops_s,
+        throughput_ops_s: metrics.throughput_ops_s,
         response_p50_us: quantile_us(&row.response, 0.5),
         response_p99_us: p99_us,
         met: breaches.is_empty(),
@@ -394,7 +394,7 @@ fn status(report: &Report, outcome: &Outcome) -> u8 {
     }
 }
 
-fn put(path: &Path, bytes: &[u8]) -> Result<(), String> {
+fn write_output(path: &Path, bytes: &[u8]) -> Result<(), String> {
     if path == Path::new("-") {
         print!("{}", String::from_utf8_lossy(bytes));
         return Ok(());

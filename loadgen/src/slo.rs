@@ -1,11 +1,11 @@
-//! What has to hold: `p99<1ms,p99.9<5ms,max<50ms,errors<0.1%,rate>100k`. Latencies are response times.
+//! Service-level objectives: `p99<1ms,p99.9<5ms,max<50ms,errors<0.1%,rate>100k`. Latencies are response times.
 
 use hdrhistogram::Histogram;
 
 use crate::quantity;
 use crate::tally::quantile_us;
 
-/// Rules that all have to hold.
+/// A set of rules that must all be met.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Slo {
     rules: Vec<Rule>,
@@ -13,15 +13,15 @@ pub(crate) struct Slo {
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Rule {
-    /// Below this many microseconds at this quantile; 1 is the maximum.
+    /// Upper limit on the latency at a quantile; quantile 1 is the maximum.
     Latency { quantile: f64, below_us: f64 },
-    /// Below this share of errors, lost and unfinished operations included.
+    /// Upper limit on the fraction of failed operations, including lost and unfinished ones.
     Errors { below: f64 },
     /// At least this many operations per second.
     Rate { above: f64 },
 }
 
-/// What is judged.
+/// The measurements that rules are checked against.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Outcome<'a> {
     pub(crate) response: &'a Histogram<u64>,
@@ -31,13 +31,13 @@ pub(crate) struct Outcome<'a> {
 }
 
 impl Slo {
-    /// Reads the rules.
+    /// Parses comma-separated rules.
     pub(crate) fn parse(text: &str) -> Result<Slo, String> {
         let rules: Result<Vec<Rule>, String> = text.split(',').map(|rule| Rule::parse(rule.trim())).collect();
         Ok(Slo { rules: rules? })
     }
 
-    /// Every rule that does not hold, in words. Empty if all do. A run in which nothing completed holds nothing.
+    /// Describes each violated rule. A run with no completed operation always fails.
     pub(crate) fn breaches(&self, outcome: Outcome<'_>) -> Vec<String> {
         if outcome.ops == 0 {
             return vec!["no operation completed".to_string()];
@@ -45,7 +45,7 @@ impl Slo {
         self.rules.iter().filter_map(|rule| rule.breach(outcome)).collect()
     }
 
-    /// The first latency asked for, in microseconds: where a plot draws its line.
+    /// The first latency limit in microseconds, which the plot marks with a line.
     pub(crate) fn latency_us(&self) -> Option<f64> {
         self.rules.iter().find_map(|rule| match rule {
             Rule::Latency { below_us, .. } => Some(*below_us),
@@ -67,8 +67,8 @@ impl std::fmt::Display for Slo {
 impl Rule {
     fn parse(text: &str) -> Result<Rule, String> {
         const KNOWN: &str = "examples: p99<1ms, max<10ms, errors<0.1%, rate>100k";
-        let wrong = |why: &str| format!("invalid rule '{text}': {why}; {KNOWN}");
-        let Some(at) = text.find(['<', '>']) else { return Err(wrong("missing < or >")) };
+        let invalid = |why: &str| format!("invalid rule '{text}': {why}; {KNOWN}");
+        let Some(at) = text.find(['<', '>']) else { return Err(invalid("missing < or >")) };
         let (name, sign, limit) = (text[..at].trim(), &text[at..=at], text[at + 1..].trim_start_matches('=').trim());
         let rule = match name {
             "errors" => Rule::Errors { below: quantity::share(limit)? },
@@ -77,27 +77,27 @@ impl Rule {
                 let quantile = match name {
                     "max" => 1.0,
                     _ => {
-                        let digits = name.strip_prefix('p').ok_or_else(|| wrong("unknown metric"))?;
-                        let percent = quantity::number(&digits.replace('_', ".")).map_err(|_| wrong("invalid percentile"))?;
+                        let digits = name.strip_prefix('p').ok_or_else(|| invalid("unknown metric"))?;
+                        let percent = quantity::number(&digits.replace('_', ".")).map_err(|_| invalid("invalid percentile"))?;
                         if !(percent > 0.0 && percent <= 100.0) {
-                            return Err(wrong("the percentile must be above 0 and at most 100"));
+                            return Err(invalid("the percentile must be above 0 and at most 100"));
                         }
                         percent / 100.0
                     }
                 };
                 if limit.ends_with(|last: char| last.is_ascii_digit()) {
-                    return Err(wrong("the limit needs a unit"));
+                    return Err(invalid("the limit needs a unit"));
                 }
                 let below_us = quantity::duration(limit)?.as_nanos() as f64 / 1e3;
                 if below_us == 0.0 {
-                    return Err(wrong("the latency limit must be positive"));
+                    return Err(invalid("the latency limit must be positive"));
                 }
                 Rule::Latency { quantile, below_us }
             }
         };
         let wanted = if matches!(rule, Rule::Rate { .. }) { ">" } else { "<" };
         if sign != wanted {
-            return Err(wrong(&format!("'{name}' requires the operator {wanted}")));
+            return Err(invalid(&format!("'{name}' requires the operator {wanted}")));
         }
         Ok(rule)
     }
@@ -138,7 +138,7 @@ mod tests {
     use crate::tally::histogram;
 
     #[test]
-    fn rules_are_read() {
+    fn parses_rules() {
         let slo = Slo::parse("p99<1ms, p99.9<5ms,max<=50ms,errors<0.1%,rate>100k").unwrap();
         assert_eq!(slo.rules.len(), 5);
         assert_eq!(slo.rules[0], Rule::Latency { quantile: 0.99, below_us: 1_000.0 });
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_rules_are_refused() {
+    fn rejects_invalid_rules() {
         for (text, reason) in [
             ("p99", "missing < or >"),
             ("p99>1ms", "requires the operator <"),
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn breaches_are_named() {
+    fn reports_breaches() {
         let mut response = histogram();
         response.record_n(500_000, 990).unwrap();
         response.record_n(20_000_000, 10).unwrap();

@@ -1,5 +1,5 @@
-//! The endless row of operations of one thread: kind, key, size and expiry, drawn from a seed; or the walk that writes
-//! every key once. In a cluster it also decides which node a batch goes to, and fills the batch with that node's keys.
+//! Generates one thread's operations: either an infinite seeded sequence of kinds, keys, sizes and TTLs, or a fill that writes every key
+//! once. In a cluster it also picks the node for each batch and fills the batch with that node's keys.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,7 +10,7 @@ use crate::random::Random;
 use crate::request::{KeyName, Op};
 use crate::workload::{Kind, Mix, Sizes, Ttls, YCSB_SCAN_KEYS_MAX};
 
-/// What is drawn from. Shared by all threads of a run.
+/// Workload parameters, shared by all threads of a run.
 #[derive(Clone, Debug)]
 pub(crate) struct Workload {
     pub(crate) mix: Mix,
@@ -18,10 +18,10 @@ pub(crate) struct Workload {
     pub(crate) shape: KeyShape,
     pub(crate) sizes: Sizes,
     pub(crate) ttls: Ttls,
-    /// Keys of one `mget` or `mset`.
+    /// Keys per `mget` or `mset`.
     pub(crate) scan_keys: u64,
     pub(crate) seed: u64,
-    /// Keys that exist by now: the prefilled ones and every insert.
+    /// Current number of keys: the preloaded ones plus all inserts.
     pub(crate) newest: Arc<AtomicU64>,
 }
 
@@ -32,24 +32,24 @@ pub(crate) struct Source {
     keys: KeySource,
     random: Random,
     /// Writes every key of this thread's share once, instead of drawing.
-    walk: Option<Walk>,
-    /// Drawn, but for another node: begins a later batch.
-    held: Option<Op>,
+    fill: Option<Fill>,
+    /// An operation drawn for a different node. It starts a later batch.
+    deferred: Option<Op>,
     scratch: Vec<u8>,
 }
 
-/// A cursor per node over the same share of keys; each stops only at keys of its node.
-struct Walk {
+/// One cursor per node over the same key range. Each cursor yields only the keys of its node.
+struct Fill {
     end: u64,
     cursors: Vec<u64>,
-    turn: usize,
+    next_node: usize,
 }
 
-/// Draws for one node before a batch is sent shorter than asked.
+/// Maximum draws to find a key for the batch's node before the batch is sent short.
 const TRIES_MAX: u32 = 10_000;
 
 impl Source {
-    /// Thread `thread` of `threads`, drawing. `stream` tells passes of one run apart.
+    /// Creates a random source for thread `thread` of `threads`. `stream` distinguishes the passes of a run.
     pub(crate) fn draw(workload: &Workload, name: &KeyName, thread: u64, threads: u64, stream: u64) -> Source {
         let random = |purpose: u64| Random::new(workload.seed, (stream * 4096 + thread) * 2 + purpose);
         Source {
@@ -57,27 +57,27 @@ impl Source {
             random: random(1),
             workload: workload.clone(),
             name: name.clone(),
-            walk: None,
-            held: None,
+            fill: None,
+            deferred: None,
             scratch: Vec::new(),
         }
     }
 
-    /// Thread `thread` of `threads`, writing each key of its share once.
-    pub(crate) fn walk(workload: &Workload, name: &KeyName, thread: u64, threads: u64) -> Source {
+    /// Creates a source that writes each key in the share of thread `thread` once.
+    pub(crate) fn fill(workload: &Workload, name: &KeyName, thread: u64, threads: u64) -> Source {
         let mut source = Source::draw(workload, name, thread, threads, u64::from(u32::MAX));
         let (first, end) = share_of(workload.keys, thread, threads);
-        source.walk = Some(Walk { end, cursors: vec![first], turn: 0 });
+        source.fill = Some(Fill { end, cursors: vec![first], next_node: 0 });
         source
     }
 
-    /// The first operation of the next batch and the node it goes to; `None` when a walk is over.
+    /// The first operation of the next batch and its node; `None` when a fill is complete.
     pub(crate) fn head(&mut self, layout: Option<&Layout>) -> Option<(Op, u16)> {
-        if let Some(op) = self.held.take() {
+        if let Some(op) = self.deferred.take() {
             return Some((op, self.node_of(layout, op.key)));
         }
-        if self.walk.is_some() {
-            return self.walk_head(layout);
+        if self.fill.is_some() {
+            return self.fill_head(layout);
         }
         let kind = self.workload.mix.draw(&mut self.random);
         let key = self.key(kind);
@@ -87,21 +87,21 @@ impl Source {
 
     /// One more operation for the same node, or `None` if the batch should be sent as it is.
     #[inline]
-    pub(crate) fn follow(&mut self, layout: Option<&Layout>, node: u16) -> Option<Op> {
-        if self.walk.is_some() {
-            let key = self.walk_next(layout, usize::from(node))?;
+    pub(crate) fn next_in_batch(&mut self, layout: Option<&Layout>, node: u16) -> Option<Op> {
+        if self.fill.is_some() {
+            let key = self.fill_next(layout, usize::from(node))?;
             return Some(self.op(Kind::Set, key));
         }
         let kind = self.workload.mix.draw(&mut self.random);
         let mut key = self.key(kind);
         if layout.is_some() {
-            // Drawing again until a key fits keeps each node's keys in the shares asked for.
+            // Rejection sampling preserves the requested distribution among each node's keys.
             let mut tries = 0;
             while self.node_of(layout, key) != node {
                 tries += 1;
                 if kind == Kind::Insert || tries == TRIES_MAX {
-                    // An inserted number is taken: it must be written, by whoever owns it.
-                    self.held = Some(self.op(kind, key));
+                    // An insert has consumed its key number, so it must still be sent to the node that owns it.
+                    self.deferred = Some(self.op(kind, key));
                     return None;
                 }
                 key = self.key(kind);
@@ -130,11 +130,11 @@ impl Source {
     fn op(&mut self, kind: Kind, key: u64) -> Op {
         let mut op = Op { kind, key, run: 1, size: 0, ttl_ms: None };
         if kind.many() {
-            let most = match kind {
+            let limit = match kind {
                 Kind::Scan => 1 + self.random.below(YCSB_SCAN_KEYS_MAX),
                 _ => self.workload.scan_keys,
             };
-            op.run = most.min(self.workload.keys) as u32;
+            op.run = limit.min(self.workload.keys) as u32;
             op.key = key.min(self.workload.keys - u64::from(op.run));
         }
         if kind.writes() {
@@ -146,33 +146,33 @@ impl Source {
         op
     }
 
-    fn walk_head(&mut self, layout: Option<&Layout>) -> Option<(Op, u16)> {
+    fn fill_head(&mut self, layout: Option<&Layout>) -> Option<(Op, u16)> {
         let nodes = layout.map_or(1, |layout| layout.nodes.len());
-        let walk = self.walk.as_mut().expect("a walk");
-        let first = walk.cursors[0];
-        if walk.cursors.len() < nodes {
-            // Only before the first step: every node starts where the share starts.
-            walk.cursors.resize(nodes, first);
+        let fill = self.fill.as_mut().expect("the source is in fill mode");
+        let first = fill.cursors[0];
+        if fill.cursors.len() < nodes {
+            // Only on the first call: every node's cursor starts at the beginning of the range.
+            fill.cursors.resize(nodes, first);
         }
         for _ in 0..nodes {
-            let walk = self.walk.as_mut().expect("a walk");
-            let node = walk.turn % nodes;
-            walk.turn += 1;
-            if let Some(key) = self.walk_next(layout, node) {
+            let fill = self.fill.as_mut().expect("the source is in fill mode");
+            let node = fill.next_node % nodes;
+            fill.next_node += 1;
+            if let Some(key) = self.fill_next(layout, node) {
                 return Some((self.op(Kind::Set, key), node as u16));
             }
         }
         None
     }
 
-    fn walk_next(&mut self, layout: Option<&Layout>, node: usize) -> Option<u64> {
+    fn fill_next(&mut self, layout: Option<&Layout>, node: usize) -> Option<u64> {
         loop {
-            let walk = self.walk.as_mut().expect("a walk");
-            let key = walk.cursors[node];
-            if key >= walk.end {
+            let fill = self.fill.as_mut().expect("the source is in fill mode");
+            let key = fill.cursors[node];
+            if key >= fill.end {
                 return None;
             }
-            walk.cursors[node] += 1;
+            fill.cursors[node] += 1;
             if layout.is_none() || usize::from(self.node_of(layout, key)) == node {
                 return Some(key);
             }
@@ -206,17 +206,17 @@ mod tests {
     }
 
     #[test]
-    fn a_walk_writes_every_key_once_on_its_node() {
+    fn fill_writes_each_key_once_to_its_node() {
         let layout = three_nodes();
         let name = KeyName::new("key:", 12);
         let workload = workload(Mix::ratio("1:1").unwrap(), 1_000, KeyShape::Uniform);
         for layout in [None, Some(&layout)] {
             let mut seen = [0u8; 1_000];
             for thread in 0..3 {
-                let mut source = Source::walk(&workload, &name, thread, 3);
+                let mut source = Source::fill(&workload, &name, thread, 3);
                 while let Some((op, node)) = source.head(layout) {
                     let mut batch = vec![op];
-                    batch.extend((1..16).map_while(|_| source.follow(layout, node)));
+                    batch.extend((1..16).map_while(|_| source.next_in_batch(layout, node)));
                     for op in batch {
                         assert_eq!(op.kind, Kind::Set);
                         assert_eq!(source.node_of(layout, op.key), node);
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_in_a_cluster_is_of_one_node_and_no_insert_is_lost() {
+    fn cluster_batches_use_one_node_and_keep_inserts() {
         let layout = three_nodes();
         let name = KeyName::new("key:", 12);
         let workload = workload(Ycsb::D.mix(), 500, KeyShape::Latest { theta: 0.99 });
@@ -238,7 +238,7 @@ mod tests {
         for _ in 0..2_000 {
             let (op, node) = source.head(Some(&layout)).unwrap();
             let mut batch = vec![op];
-            batch.extend((1..8).map_while(|_| source.follow(Some(&layout), node)));
+            batch.extend((1..8).map_while(|_| source.next_in_batch(Some(&layout), node)));
             for op in batch {
                 assert_eq!(source.node_of(Some(&layout), op.key), node);
                 if op.kind == Kind::Insert {
@@ -246,7 +246,7 @@ mod tests {
                 }
             }
         }
-        inserted.extend(source.held.filter(|op| op.kind == Kind::Insert).map(|op| op.key));
+        inserted.extend(source.deferred.filter(|op| op.kind == Kind::Insert).map(|op| op.key));
         inserted.sort_unstable();
         let newest = workload.newest.load(Ordering::Relaxed);
         assert_eq!(inserted, (500..newest).collect::<Vec<_>>());
@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_of_keys_stay_inside_the_key_space() {
+    fn key_ranges_stay_within_key_space() {
         let name = KeyName::new("key:", 12);
         let workload = workload(Ycsb::E.mix(), 50, KeyShape::Uniform);
         let mut source = Source::draw(&workload, &name, 0, 1, 0);
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_seed_asks_the_same() {
+    fn same_seed_gives_same_operations() {
         let name = KeyName::new("key:", 12);
         let workload = workload(Mix::ratio("1:1").unwrap(), 1_000, KeyShape::Zipf { theta: 0.9 });
         let take = |stream| {

@@ -1,9 +1,9 @@
-//! A result for people: a table in the terminal, or the same in Markdown.
+//! Renders a result as a terminal table or as Markdown.
 
 use crate::quantity::{count_text, micros_text};
 use crate::report::{Line, Report};
 
-/// The rows both forms show: kind, which time, ops, throughput, latencies.
+/// The rows of both formats: kind, response or service, ops, throughput and latencies.
 fn rows(report: &Report) -> Vec<Vec<String>> {
     let mut rows = Vec::new();
     let mut push = |name: &str, line: &Line| {
@@ -28,12 +28,12 @@ fn rows(report: &Report) -> Vec<Vec<String>> {
     rows
 }
 
-const HEADS: [&str; 10] = ["operation", "time", "ops", "throughput", "p50", "p90", "p99", "p99.9", "p99.99", "max"];
+const HEADERS: [&str; 10] = ["operation", "time", "ops", "throughput", "p50", "p90", "p99", "p99.9", "p99.99", "max"];
 
-/// For a terminal.
+/// Renders plain text.
 pub(crate) fn text(report: &Report) -> String {
     let rows = rows(report);
-    let mut widths = HEADS.map(str::len);
+    let mut widths = HEADERS.map(str::len);
     for row in &rows {
         for (width, cell) in widths.iter_mut().zip(row) {
             *width = (*width).max(cell.len());
@@ -44,7 +44,7 @@ pub(crate) fn text(report: &Report) -> String {
         let mut line = String::new();
         for (index, (cell, width)) in cells.iter().zip(widths).enumerate() {
             let gap = if index == 0 { "" } else { "  " };
-            // Names to the left, numbers to the right.
+            // Left-align names and right-align numbers.
             if index < 2 {
                 line.push_str(&format!("{gap}{cell:<width$}"));
             } else {
@@ -54,36 +54,36 @@ pub(crate) fn text(report: &Report) -> String {
         out.push_str(line.trim_end());
         out.push('\n');
     };
-    put(&HEADS.map(str::to_string));
+    put(&HEADERS.map(str::to_string));
     for row in &rows {
         put(row);
     }
     out.push('\n');
-    for line in facts(report) {
+    for line in summary(report) {
         out.push_str(&line);
         out.push('\n');
     }
     out
 }
 
-/// For a document.
+/// Renders Markdown.
 pub(crate) fn markdown(report: &Report) -> String {
     let mut out = String::new();
-    out.push_str(&format!("| {} |\n|---|---|", HEADS.join(" | ")));
-    out.push_str(&"---:|".repeat(HEADS.len() - 2));
+    out.push_str(&format!("| {} |\n|---|---|", HEADERS.join(" | ")));
+    out.push_str(&"---:|".repeat(HEADERS.len() - 2));
     out.push('\n');
     for row in rows(report) {
         out.push_str(&format!("| {} |\n", row.join(" | ")));
     }
     out.push('\n');
-    for line in facts(report) {
+    for line in summary(report) {
         out.push_str(&format!("- {line}\n"));
     }
     out
 }
 
-/// Everything worth knowing besides the table, a line each.
-fn facts(report: &Report) -> Vec<String> {
+/// The summary lines below the table.
+fn summary(report: &Report) -> Vec<String> {
     let settings = &report.settings;
     let mut lines = Vec::new();
     let pace = match (settings.rate_ops_s, settings.rate_end_ops_s, &settings.arrivals) {
@@ -100,7 +100,7 @@ fn facts(report: &Report) -> Vec<String> {
         settings.pipeline,
         settings.threads,
         if settings.threads == 1 { "" } else { "s" },
-        settings.asked(),
+        settings.describe_mix(),
         count_text(settings.keys as f64),
         settings.key_distribution,
         settings.value_size,
@@ -168,7 +168,7 @@ mod tests {
     use crate::report::tests::example;
 
     #[test]
-    fn a_table_shows_both_times_and_lines_up() {
+    fn table_is_aligned_and_shows_both_times() {
         let mut report = example(100, 10_000);
         report.operations.insert("set".into(), report.total.clone());
         report.notes.push("look here".into());
@@ -180,6 +180,6 @@ mod tests {
         assert!(lines[1..7].iter().all(|line| line.len() == lines[0].len()), "{text}");
         assert!(text.contains("note: look here"));
         let markdown = markdown(&report);
-        assert!(markdown.lines().take(8).all(|line| line.matches('|').count() == HEADS.len() + 1), "{markdown}");
+        assert!(markdown.lines().take(8).all(|line| line.matches('|').count() == HEADERS.len() + 1), "{markdown}");
     }
 }

@@ -1,36 +1,35 @@
-//! What happened: counts and latency histograms, one set per thread, merged afterwards, never averaged.
+//! Per-thread counters and latency histograms. They are merged after the run, never averaged.
 
 use hdrhistogram::Histogram;
 
 use crate::workload::{KIND_COUNT, Kind};
 
-/// Shortest latency told apart, in nanoseconds.
+/// Lowest distinguishable latency, in nanoseconds.
 const LATENCY_NS_MIN: u64 = 8;
-/// Longest latency told apart; longer ones are counted here (`saturating_record`).
+/// Highest trackable latency; larger values are clamped to it (`saturating_record`).
 const LATENCY_NS_MAX: u64 = 3_600_000_000_000;
-/// Significant digits kept: an error below 0.1 %.
+/// Significant digits, for an error below 0.1 %.
 const DIGITS: u8 = 3;
-/// Texts of errors kept per thread.
+/// Maximum error messages retained per thread.
 pub(crate) const SAMPLES_MAX: usize = 5;
 
 /// An empty histogram of nanoseconds.
 pub(crate) fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(LATENCY_NS_MIN, LATENCY_NS_MAX, DIGITS).expect("constant bounds are sound")
+    Histogram::new_with_bounds(LATENCY_NS_MIN, LATENCY_NS_MAX, DIGITS).expect("the constant bounds are valid")
 }
 
-/// One kind of operation.
+/// Statistics for one kind of operation.
 #[derive(Clone, Debug)]
 pub(crate) struct Row {
     /// Completion minus actual send, of completed operations.
     pub(crate) service: Histogram<u64>,
-    /// Completion minus intended start, of completed operations, and of those that never completed up to where the wait
-    /// was broken off.
+    /// Completion minus intended start. Unfinished operations count with the time waited until they were abandoned.
     pub(crate) response: Histogram<u64>,
     /// Completed without error.
     pub(crate) ops: u64,
-    /// Refused, or lost with their connection.
+    /// Operations that got an error reply or lost their connection.
     pub(crate) errors: u64,
-    /// Intended to start, but not completed when the run gave up waiting.
+    /// Operations that were due but incomplete when the run stopped waiting.
     pub(crate) unfinished: u64,
 }
 
@@ -66,21 +65,21 @@ impl Interval {
     }
 }
 
-/// Everything one thread counted, or all of them together.
+/// The statistics of one thread, or of all threads merged.
 #[derive(Clone, Debug)]
 pub(crate) struct Tally {
     rows: Vec<Option<Box<Row>>>,
-    /// Reads that found something, and that did not.
+    /// Read hits and misses.
     pub(crate) hits: u64,
     pub(crate) misses: u64,
-    /// Payloads compared with what was written, and how many were something else.
+    /// Payloads verified, and how many of them did not match.
     pub(crate) verified: u64,
     pub(crate) mismatched: u64,
-    /// Requests sent again because a cluster node said so.
+    /// Requests resent after a cluster redirection.
     pub(crate) redirected: u64,
     /// Connections that broke.
     pub(crate) broken: u64,
-    /// The first few errors, as the target worded them.
+    /// The first few error messages, verbatim.
     pub(crate) samples: Vec<String>,
     /// Completion of the last recorded operation.
     pub(crate) last_ns: u64,
@@ -115,9 +114,9 @@ impl Tally {
         total
     }
 
-    /// Keeps the text of an error if it is one of the first few, and new.
+    /// Retains an error message if it is new and the sample limit is not reached.
     pub(crate) fn sample(&mut self, text: &str) {
-        // Errors that differ in their numbers only (a slot, a port, a key) are one error.
+        // Errors that differ only in digits (a slot, a port, a key) are duplicates.
         let letters = |text: &str| text.chars().filter(|c| !c.is_ascii_digit()).collect::<String>();
         if self.samples.len() < SAMPLES_MAX && !self.samples.iter().any(|known| letters(known) == letters(text)) {
             self.samples.push(text.to_string());
@@ -141,7 +140,7 @@ impl Tally {
     }
 }
 
-/// The value below which `quantile` of all are, in microseconds; 0 for an empty histogram.
+/// The value at `quantile`, in microseconds; 0 for an empty histogram.
 pub(crate) fn quantile_us(histogram: &Histogram<u64>, quantile: f64) -> f64 {
     if histogram.is_empty() { 0.0 } else { histogram.value_at_quantile(quantile) as f64 / 1e3 }
 }
@@ -170,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn too_long_is_counted_not_lost() {
+    fn out_of_range_latency_is_clamped() {
         let mut histogram = histogram();
         histogram.saturating_record(u64::MAX);
         assert_eq!(histogram.len(), 1);

@@ -9,7 +9,7 @@ use client::{Connector, Stream, TlsConfig};
 use crate::control::Control;
 use crate::request::Protocol;
 
-/// How long a connection may take to be made, and to answer its first commands.
+/// Timeout for connecting and for the handshake commands.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An address to connect to.
@@ -31,14 +31,14 @@ impl std::fmt::Display for Endpoint {
 }
 
 impl Endpoint {
-    /// Looks `host` up and takes its first address.
+    /// Resolves `host` to its first address.
     pub(crate) fn resolve(host: &str, port: u16) -> Result<Endpoint, String> {
         let bare = host.trim_matches(['[', ']']);
         let mut found = (bare, port).to_socket_addrs().map_err(|error| format!("cannot resolve '{host}': {error}"))?;
         found.next().map(Endpoint::Tcp).ok_or_else(|| format!("'{host}' has no address"))
     }
 
-    /// Refuses addresses out in the world, so that a slip of the fingers cannot load a stranger's server.
+    /// Rejects public addresses, so that a typo cannot send load to someone else's server.
     pub(crate) fn check_private(&self, own_target: bool) -> Result<(), String> {
         match self {
             Endpoint::Tcp(address) if !own_target && !is_private(address.ip()) => {
@@ -59,26 +59,26 @@ impl Endpoint {
 
 /// The handshake of each connection: TLS, authentication, protocol version and database.
 #[derive(Clone, Default)]
-pub(crate) struct Greeting {
+pub(crate) struct Handshake {
     pub(crate) tls: Option<TlsConfig>,
-    /// User of `AUTH`, where the target has users.
+    /// Username for `AUTH`, if the target uses ACLs.
     pub(crate) user: Option<String>,
     /// Password of `AUTH`. Never printed, never reported.
     pub(crate) password: Option<String>,
     /// Ask for RESP3 with `HELLO 3`.
     pub(crate) resp3: bool,
-    /// Database of `SELECT`; 0 is not asked for.
+    /// Database for `SELECT`, which is skipped for 0.
     pub(crate) database: u32,
 }
 
-impl std::fmt::Debug for Greeting {
+impl std::fmt::Debug for Handshake {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Greeting {{ resp3: {}, database: {}, .. }}", self.resp3, self.database)
+        write!(f, "Handshake {{ resp3: {}, database: {}, .. }}", self.resp3, self.database)
     }
 }
 
-impl Greeting {
-    /// Connects to `endpoint` and says it all. Every refusal is an error.
+impl Handshake {
+    /// Connects to `endpoint` and performs the handshake. Fails on any error reply.
     pub(crate) fn open(&self, endpoint: &Endpoint, protocol: Protocol, timeout: Duration) -> Result<Control, String> {
         let mut control = Control::new(endpoint.connect(Connector::new(timeout, self.tls.as_ref()))?, endpoint.to_string());
         if protocol == Protocol::Memcached {
@@ -94,12 +94,12 @@ impl Greeting {
             if let Some(password) = &self.password {
                 hello.extend(["AUTH", self.user.as_deref().unwrap_or("default"), password]);
             }
-            control.must("HELLO 3", &hello)?;
+            control.expect_ok("HELLO 3", &hello)?;
         } else if !auth.is_empty() {
-            control.must("AUTH", &[&["AUTH"], auth.as_slice()].concat())?;
+            control.expect_ok("AUTH", &[&["AUTH"], auth.as_slice()].concat())?;
         }
         if self.database != 0 {
-            control.must("SELECT", &["SELECT", &self.database.to_string()])?;
+            control.expect_ok("SELECT", &["SELECT", &self.database.to_string()])?;
         }
         Ok(control)
     }
@@ -121,21 +121,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_near_addresses_are_loaded_without_a_word() {
-        for near in ["127.0.0.1", "127.9.9.9", "10.1.2.3", "172.16.0.1", "192.168.7.7", "169.254.1.1", "::1", "fd00::1", "fe80::1"] {
-            assert!(is_private(near.parse().unwrap()), "{near}");
+    fn public_addresses_require_opt_in() {
+        for private in ["127.0.0.1", "127.9.9.9", "10.1.2.3", "172.16.0.1", "192.168.7.7", "169.254.1.1", "::1", "fd00::1", "fe80::1"] {
+            assert!(is_private(private.parse().unwrap()), "{private}");
         }
-        for far in ["8.8.8.8", "172.32.0.1", "100.64.0.1", "2001:db8::1", "::ffff:8.8.8.8", "0.0.0.0"] {
-            assert!(!is_private(far.parse().unwrap()), "{far}");
-            let endpoint = Endpoint::Tcp(SocketAddr::new(far.parse().unwrap(), 6379));
+        for public in ["8.8.8.8", "172.32.0.1", "100.64.0.1", "2001:db8::1", "::ffff:8.8.8.8", "0.0.0.0"] {
+            assert!(!is_private(public.parse().unwrap()), "{public}");
+            let endpoint = Endpoint::Tcp(SocketAddr::new(public.parse().unwrap(), 6379));
             assert!(endpoint.check_private(false).unwrap_err().contains("--i-own-target"));
             assert_eq!(endpoint.check_private(true), Ok(()));
         }
     }
 
     #[test]
-    fn a_password_is_never_shown() {
-        let greeting = Greeting { password: Some("secret".into()), ..Greeting::default() };
-        assert!(!format!("{greeting:?}").contains("secret"));
+    fn debug_output_omits_password() {
+        let handshake = Handshake { password: Some("secret".into()), ..Handshake::default() };
+        assert!(!format!("{handshake:?}").contains("secret"));
     }
 }

@@ -43,10 +43,10 @@ impl<P: Port> Transport<P> {
         self.port.send(slot, bytes);
     }
 
-    /// See [`Port::turn`].
+    /// See [`Port::poll`].
     #[inline]
-    pub(crate) fn turn(&mut self, wait: Wait, sink: &mut impl Sink) -> io::Result<usize> {
-        self.port.turn(wait, &mut Decrypt { sessions: &mut self.sessions, sink })
+    pub(crate) fn poll(&mut self, wait: Wait, sink: &mut impl Sink) -> io::Result<usize> {
+        self.port.poll(wait, &mut Decrypt { sessions: &mut self.sessions, sink })
     }
 }
 

@@ -1,7 +1,7 @@
-//! One generator thread: sends what is due, reaps what came, waits for whichever is next.
+//! A generator thread: sends due requests, processes replies and waits for the next event.
 //!
-//! The schedule never waits for the target. What is due and finds no connection with room waits in the schedule itself,
-//! where it costs nothing, and is charged from its intended start. Nothing is dropped.
+//! The schedule never waits for the target. A due request that finds no available connection stays in the schedule, which needs no queue,
+//! and its response time counts from its intended start. No request is dropped.
 
 use std::io;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use hdrhistogram::Histogram;
 
 use crate::arrivals::Arrivals;
 use crate::cluster::{self, Layout};
-use crate::flight::{Again, Clock, Flight, Pending, Phase, Terms};
+use crate::flight::{Clock, Flight, FlightConfig, Pending, Phase, Retry};
 use crate::machine;
 use crate::pass::Shared;
 use crate::plan::{Pace, PassPlan, Plan};
@@ -26,27 +26,27 @@ use crate::target::{CONNECT_TIMEOUT, Endpoint};
 use crate::transport::Transport;
 use crate::workload::Kind;
 
-/// Batches begun in one turn: replies are looked at in between, so that encoding never delays reading for long.
-const BATCHES_PER_TURN_MAX: u32 = 16;
-/// Longest sleep, so that an early end is noticed.
+/// Maximum batches sent per event-loop iteration, so that encoding does not delay reading replies for long.
+const BATCHES_PER_ITERATION_MAX: u32 = 16;
+/// Maximum sleep, so that a stop request is noticed.
 const SLEEP_MAX: Duration = Duration::from_millis(50);
-/// How long a broken connection waits before it is opened again.
+/// Delay before reconnecting a broken connection.
 const REOPEN_NS: u64 = 100_000_000;
-/// Between two reopenings.
+/// Minimum gap between reconnection attempts.
 const REOPEN_GAP_NS: u64 = 1_000_000;
-/// How long a reopening may hold up the thread.
+/// Maximum time a reconnection attempt may block the thread.
 const REOPEN_TIMEOUT: Duration = Duration::from_millis(200);
-/// A run without a single connection ends after this.
-const DEAF_NS: u64 = 10_000_000_000;
-/// One look at the clock and the ring, at most.
-const SPIN_LOOK_NS_MAX: u64 = 3_000;
-/// How often the progress line and the interval log are fed.
+/// The run fails after this long without any open connection.
+const OUTAGE_NS_MAX: u64 = 10_000_000_000;
+/// Upper bound on one spin iteration, which reads the clock and polls the ring.
+const SPIN_ITERATION_NS_MAX: u64 = 3_000;
+/// How often latencies are published for the progress line and the interval log.
 const INTERVAL_NS: u64 = 1_000_000_000;
 
-/// What a thread brings back.
-pub(crate) struct Harvest {
+/// The result of one worker thread.
+pub(crate) struct WorkerResult {
     pub(crate) tally: Tally,
-    /// Send minus the later of intended start and free connection, per batch: lateness that is the generator's own.
+    /// Send delay caused by the generator, per batch: the send time minus the later of intended start and connection availability.
     pub(crate) late: Histogram<u64>,
     /// CPU time while measuring, without the time spent spinning on the clock.
     pub(crate) busy: Duration,
@@ -54,9 +54,9 @@ pub(crate) struct Harvest {
     pub(crate) cpu: Duration,
     /// Wall time while measuring.
     pub(crate) wall: Duration,
-    /// Time during which something was due and no connection had room.
+    /// Time during which a request was due but no connection had capacity.
     pub(crate) blocked: Duration,
-    /// Operations the schedule asked for, warm-up excluded.
+    /// Operations scheduled, excluding warm-up.
     pub(crate) offered: u64,
     pub(crate) io: &'static str,
     /// Why the thread ended early.
@@ -74,23 +74,23 @@ pub(crate) struct Worker<P: Port> {
     source: Source,
     layout: Option<Layout>,
     arrivals: Option<Arrivals>,
-    /// First operation of the next batch, drawn before a connection had room for it.
+    /// First operation of the next batch, drawn before a connection was available.
     head: Option<(Op, u16)>,
-    /// Operations still to be begun, of those that count; `u64::MAX` if only time ends the pass.
-    left: u64,
+    /// Recorded operations still to send; `u64::MAX` if the pass is limited only by time.
+    remaining: u64,
     /// The warm-up ends here.
     record_from_ns: u64,
-    /// Nothing is intended to start from here on.
+    /// No request is scheduled at or after this time.
     end_ns: u64,
     reads: u32,
     late: Histogram<u64>,
     blocked_since_ns: Option<u64>,
     blocked_ns: u64,
     offered: u64,
-    /// Broken connections and when to try each again, and when to try any again.
+    /// Broken connections with their retry times, and the earliest time of the next attempt on any of them.
     reopen: Vec<(usize, u64)>,
     reopen_from_ns: u64,
-    deaf_since_ns: Option<u64>,
+    outage_since_ns: Option<u64>,
     spin_ns: u64,
 }
 
@@ -102,7 +102,7 @@ pub(crate) fn run<P: Port>(
     thread: usize,
     ready: &mpsc::Sender<Result<(), String>>,
     start: &mpsc::Receiver<Instant>,
-) -> Option<Harvest> {
+) -> Option<WorkerResult> {
     let worker = Worker::<P>::connect(plan, pass, shared, thread);
     let worker = match worker {
         Ok(worker) => {
@@ -114,7 +114,7 @@ pub(crate) fn run<P: Port>(
             return None;
         }
     };
-    // The sender is dropped without a word when another thread failed to start.
+    // The sender is dropped if another thread failed to start.
     let epoch = start.recv().ok()?;
     Some(worker.run(epoch))
 }
@@ -124,7 +124,7 @@ impl<P: Port> Worker<P> {
         if let Some(cpu) = plan.cpus[thread] {
             machine::pin(cpu).map_err(|error| format!("cannot pin thread {thread} to CPU {cpu}: {error}"))?;
         }
-        machine::wake_precisely();
+        machine::minimize_timer_slack();
         let (thread_u64, threads) = (thread as u64, plan.threads as u64);
         let (first, end) = crate::keys::share_of(plan.connections as u64, thread_u64, threads);
         let slots = (end - first) as usize;
@@ -132,7 +132,7 @@ impl<P: Port> Worker<P> {
         let port = P::open(slots, reply_bytes).map_err(|error| format!("cannot open {}: {error}", P::name()))?;
         let name = plan.encoder.key_name();
         let source = match pass.fill {
-            true => Source::walk(&plan.workload, name, thread_u64, threads),
+            true => Source::fill(&plan.workload, name, thread_u64, threads),
             false => Source::draw(&plan.workload, name, thread_u64, threads, pass.stream),
         };
         let arrivals = match pass.pace {
@@ -142,7 +142,7 @@ impl<P: Port> Worker<P> {
                 Some(Arrivals::new(slope, spacing, thread_u64, threads, random))
             }
         };
-        let left = match pass.requests {
+        let remaining = match pass.requests {
             None => u64::MAX,
             Some(requests) => {
                 let (first, end) = crate::keys::share_of(requests, thread_u64, threads);
@@ -151,7 +151,7 @@ impl<P: Port> Worker<P> {
         };
         let warmup_ns = pass.warmup.as_nanos() as u64;
         let kinds = if pass.fill { vec![Kind::Set] } else { plan.workload.mix.kinds().to_vec() };
-        let flight = Flight::new(Terms {
+        let flight = Flight::new(FlightConfig {
             clock: Clock { epoch: Instant::now() },
             record_from_ns: warmup_ns,
             window: pass.window,
@@ -174,7 +174,7 @@ impl<P: Port> Worker<P> {
             source,
             arrivals,
             head: None,
-            left,
+            remaining,
             reads: 0,
             late: histogram(),
             blocked_since_ns: None,
@@ -182,11 +182,11 @@ impl<P: Port> Worker<P> {
             offered: 0,
             reopen: Vec::new(),
             reopen_from_ns: 0,
-            deaf_since_ns: None,
+            outage_since_ns: None,
             spin_ns: 0,
         };
         let nodes = worker.layout.as_ref().map_or(1, |layout| layout.nodes.len());
-        // Every node needs a connection of every thread, however few were asked for.
+        // Each thread needs a connection to every node, even if fewer connections were requested.
         for slot in 0..slots.max(nodes) {
             worker.open(slot, (slot % nodes) as u16, CONNECT_TIMEOUT, 0)?;
         }
@@ -199,16 +199,16 @@ impl<P: Port> Worker<P> {
             Some(layout) => Endpoint::Tcp(layout.nodes[usize::from(node)]),
         };
         endpoint.check_private(self.plan.own_target)?;
-        let control = self.plan.greeting.open(&endpoint, self.plan.protocol, timeout)?;
+        let control = self.plan.handshake.open(&endpoint, self.plan.protocol, timeout)?;
         self.port.add(slot, control.into_stream()?);
         self.flight.opened(slot, node, now_ns);
         Ok(())
     }
 
-    fn run(mut self, epoch: Instant) -> Harvest {
+    fn run(mut self, epoch: Instant) -> WorkerResult {
         self.flight.clock = Clock { epoch };
-        for line in &mut self.flight.lines {
-            line.room_since_ns = 0;
+        for connection in &mut self.flight.connections {
+            connection.available_since_ns = 0;
         }
         let record_from_ns = self.record_from_ns;
         let drain_ns = self.plan.drain.as_nanos() as u64;
@@ -227,20 +227,20 @@ impl<P: Port> Worker<P> {
                 stop_ns = now_ns.saturating_add(drain_ns);
             }
             self.reconnect(now_ns);
-            let begun = self.issue(now_ns);
+            let batches_sent = self.issue(now_ns);
             self.write_back();
-            if self.over(now_ns) {
+            if self.is_done(now_ns) {
                 break;
             }
             if now_ns >= stop_ns {
                 break;
             }
-            if self.deaf(now_ns) {
+            if self.outage_timed_out(now_ns) {
                 failure = Some("could not reconnect to the target for 10 s".to_string());
                 break;
             }
-            let wait = self.wait(now_ns, begun, stop_ns);
-            let events = match self.port.turn(wait, &mut self.flight) {
+            let wait = self.wait(now_ns, batches_sent, stop_ns);
+            let events = match self.port.poll(wait, &mut self.flight) {
                 Ok(events) => events,
                 Err(error) => {
                     failure = Some(format!("{} failed: {error}", P::name()));
@@ -249,9 +249,9 @@ impl<P: Port> Worker<P> {
             };
             let then_ns = now_ns;
             now_ns = self.flight.clock.nanos();
-            if wait == Wait::Never && events == 0 && begun == 0 {
-                // A longer look at the clock was the thread being taken off its CPU, which its CPU time does not contain.
-                self.spin_ns += (now_ns - then_ns).min(SPIN_LOOK_NS_MAX);
+            if wait == Wait::Never && events == 0 && batches_sent == 0 {
+                // A longer iteration means that the thread was descheduled, which its CPU time does not include.
+                self.spin_ns += (now_ns - then_ns).min(SPIN_ITERATION_NS_MAX);
                 std::hint::spin_loop();
             }
             if now_ns >= interval_at_ns {
@@ -260,12 +260,12 @@ impl<P: Port> Worker<P> {
             }
             self.publish(now_ns);
         }
-        self.settle(now_ns);
+        self.record_unfinished(now_ns);
         let (cpu_began, spin_began, began_ns) = began.unwrap_or((machine::thread_cpu(), self.spin_ns, now_ns));
         let cpu = machine::thread_cpu() - cpu_began;
         self.publish_rest();
         self.publish(now_ns);
-        Harvest {
+        WorkerResult {
             busy: cpu.saturating_sub(Duration::from_nanos(self.spin_ns - spin_began)),
             cpu,
             wall: Duration::from_nanos(now_ns - began_ns),
@@ -278,12 +278,12 @@ impl<P: Port> Worker<P> {
         }
     }
 
-    /// Begins what is due, up to a turn's worth. Returns how many batches that was.
+    /// Sends due batches, up to the per-iteration limit. Returns how many were sent.
     fn issue(&mut self, now_ns: u64) -> u32 {
-        let mut begun = self.issue_again();
+        let mut batches_sent = self.issue_retries();
         let mut blocked = false;
-        self.forget_warmup(now_ns);
-        while begun < BATCHES_PER_TURN_MAX && self.left > 0 {
+        self.skip_warmup_backlog(now_ns);
+        while batches_sent < BATCHES_PER_ITERATION_MAX && self.remaining > 0 {
             let intended_ns = match &self.arrivals {
                 Some(arrivals) if arrivals.next_ns() >= self.end_ns || arrivals.next_ns() > now_ns => break,
                 Some(arrivals) => Some(arrivals.next_ns()),
@@ -294,22 +294,22 @@ impl<P: Port> Worker<P> {
                 self.head = self.source.head(self.layout.as_ref());
             }
             let Some((op, node)) = self.head else {
-                // A walk is over.
-                self.left = 0;
+                // The fill is complete.
+                self.remaining = 0;
                 break;
             };
-            let Some(slot) = self.flight.take_room(node) else {
+            let Some(slot) = self.flight.take_available(node) else {
                 blocked = intended_ns.is_some();
                 break;
             };
             self.head = None;
             let sent_ns = self.flight.clock.nanos();
             let intended_ns = intended_ns.unwrap_or(sent_ns);
-            self.begin(slot, node, op, intended_ns, sent_ns);
+            self.send_batch(slot, node, op, intended_ns, sent_ns);
             if let Some(arrivals) = &mut self.arrivals {
                 arrivals.advance();
             }
-            begun += 1;
+            batches_sent += 1;
         }
         match (blocked, self.blocked_since_ns) {
             (true, None) => self.blocked_since_ns = Some(now_ns),
@@ -319,12 +319,12 @@ impl<P: Port> Worker<P> {
             }
             _ => {}
         }
-        begun
+        batches_sent
     }
 
-    /// What the warm-up could not send in its time is not sent at all: it would not be recorded, and measuring should not
-    /// begin with its debts.
-    fn forget_warmup(&mut self, now_ns: u64) {
+    /// Skips warm-up requests that are still unsent when the warm-up ends. They would not be recorded, and measurement should not start
+    /// with a backlog.
+    fn skip_warmup_backlog(&mut self, now_ns: u64) {
         if let Some(arrivals) = &mut self.arrivals
             && now_ns >= self.record_from_ns
         {
@@ -336,18 +336,18 @@ impl<P: Port> Worker<P> {
 
     /// Encodes and sends one batch that begins with `op`.
     #[inline]
-    fn begin(&mut self, slot: usize, node: u16, op: Op, intended_ns: u64, sent_ns: u64) {
+    fn send_batch(&mut self, slot: usize, node: u16, op: Op, intended_ns: u64, sent_ns: u64) {
         let recorded = intended_ns >= self.record_from_ns;
-        let most = if recorded { u64::from(self.pass.pipeline).min(self.left) } else { u64::from(self.pass.pipeline) };
+        let batch_size = if recorded { u64::from(self.pass.pipeline).min(self.remaining) } else { u64::from(self.pass.pipeline) };
         if recorded {
-            let room_ns = self.flight.lines[slot].room_since_ns;
-            self.late.saturating_record(sent_ns.saturating_sub(intended_ns.max(room_ns)));
+            let available_ns = self.flight.connections[slot].available_since_ns;
+            self.late.saturating_record(sent_ns.saturating_sub(intended_ns.max(available_ns)));
         }
         let mut count = 0;
         let mut next = Some(op);
-        let line = &mut self.flight.lines[slot];
+        let connection = &mut self.flight.connections[slot];
         while let Some(op) = next {
-            self.plan.encoder.encode(&op, &mut line.out);
+            self.plan.encoder.encode(&op, &mut connection.out);
             count += 1;
             let mut check = false;
             if self.plan.verify_every > 0 {
@@ -357,80 +357,80 @@ impl<P: Port> Worker<P> {
                     check = true;
                 }
             }
-            next = if count < most { self.source.follow(self.layout.as_ref(), node) } else { None };
+            next = if count < batch_size { self.source.next_in_batch(self.layout.as_ref(), node) } else { None };
             let last = next.is_none();
-            line.pending.push_back(Pending { op, intended_ns, sent_ns, check, last, phase: Phase::Whole });
+            connection.pending.push_back(Pending { op, intended_ns, sent_ns, check, last, phase: Phase::Main });
         }
-        line.batches += 1;
+        connection.batches += 1;
         self.flight.waiting += count;
-        self.port.send(slot, &mut line.out);
-        self.flight.list(slot);
+        self.port.send(slot, &mut connection.out);
+        self.flight.mark_available(slot);
         if recorded {
             self.offered += count;
-            if self.left != u64::MAX {
-                self.left -= count;
+            if self.remaining != u64::MAX {
+                self.remaining -= count;
             }
         }
     }
 
-    /// Sends redirected requests to where they were told to go.
-    fn issue_again(&mut self) -> u32 {
-        let mut begun = 0;
-        for _ in 0..self.flight.again.len() {
-            let Some(again) = self.flight.again.pop_front() else { break };
-            let node = match self.learn(&again) {
+    /// Resends redirected requests to their new node.
+    fn issue_retries(&mut self) -> u32 {
+        let mut batches_sent = 0;
+        for _ in 0..self.flight.retries.len() {
+            let Some(retry) = self.flight.retries.pop_front() else { break };
+            let node = match self.apply_redirection(&retry) {
                 Ok(node) => node,
                 Err(error) => {
-                    self.flight.fail(&again.pending, &error);
+                    self.flight.fail(&retry.pending, &error);
                     continue;
                 }
             };
-            let Some(slot) = self.flight.take_room(node) else {
-                self.flight.again.push_back(again);
+            let Some(slot) = self.flight.take_available(node) else {
+                self.flight.retries.push_back(retry);
                 continue;
             };
-            let Again { pending, there, .. } = again;
-            let line = &mut self.flight.lines[slot];
-            if there.once {
-                line.out.extend_from_slice(b"*1\r\n$6\r\nASKING\r\n");
-                line.pending.push_back(Pending { phase: Phase::Asking, last: false, ..pending });
+            let Retry { pending, redirection, .. } = retry;
+            let connection = &mut self.flight.connections[slot];
+            if redirection.is_ask {
+                connection.out.extend_from_slice(b"*1\r\n$6\r\nASKING\r\n");
+                connection.pending.push_back(Pending { phase: Phase::Asking, last: false, ..pending });
                 self.flight.waiting += 1;
             }
             if pending.phase == Phase::WriteBack {
-                self.plan.encoder.write_back(pending.op.key, pending.op.size, pending.op.ttl_ms, &mut line.out);
+                self.plan.encoder.write_back(pending.op.key, pending.op.size, pending.op.ttl_ms, &mut connection.out);
             } else {
-                self.plan.encoder.encode(&pending.op, &mut line.out);
+                self.plan.encoder.encode(&pending.op, &mut connection.out);
             }
-            line.pending.push_back(Pending { last: true, ..pending });
-            line.batches += 1;
+            connection.pending.push_back(Pending { last: true, ..pending });
+            connection.batches += 1;
             self.flight.waiting += 1;
-            self.port.send(slot, &mut line.out);
-            self.flight.list(slot);
-            begun += 1;
+            self.port.send(slot, &mut connection.out);
+            self.flight.mark_available(slot);
+            batches_sent += 1;
         }
-        begun
+        batches_sent
     }
 
-    /// Takes note of a redirection; returns the node to ask. A node never seen before gets a connection.
-    fn learn(&mut self, again: &Again) -> Result<u16, String> {
+    /// Applies a redirection and returns the destination node. Connects to the node if it is new.
+    fn apply_redirection(&mut self, retry: &Retry) -> Result<u16, String> {
         let Some(layout) = &mut self.layout else { return Err("received a redirect without --cluster".to_string()) };
-        let home = layout.nodes[usize::from(again.from)];
-        let address = cluster::address(&again.there.host, again.there.port, home)?;
+        let origin = layout.nodes[usize::from(retry.from)];
+        let address = cluster::address(&retry.redirection.host, retry.redirection.port, origin)?;
         let node = layout.node(address);
-        if !again.there.once {
-            layout.owner[usize::from(again.there.slot)] = node;
+        if !retry.redirection.is_ask {
+            layout.owner[usize::from(retry.redirection.slot)] = node;
         }
-        if !self.flight.lines.iter().any(|line| line.node == node) {
+        if !self.flight.connections.iter().any(|connection| connection.node == node) {
             let now_ns = self.flight.clock.nanos();
-            self.open(self.flight.lines.len(), node, REOPEN_TIMEOUT, now_ns)?;
+            self.open(self.flight.connections.len(), node, REOPEN_TIMEOUT, now_ns)?;
         }
         Ok(node)
     }
 
-    /// Hands write-backs that replies led to over to the port.
+    /// Passes the write-backs of read-modify-write operations to the port.
     fn write_back(&mut self) {
         while let Some(slot) = self.flight.dirty.pop() {
-            self.port.send(slot, &mut self.flight.lines[slot].out);
+            self.port.send(slot, &mut self.flight.connections[slot].out);
         }
     }
 
@@ -441,13 +441,13 @@ impl<P: Port> Worker<P> {
         if self.reopen.is_empty() {
             return;
         }
-        // One at a time, because each may block: a target that hangs up on thousands must not keep this thread from the rest.
+        // Reconnect one at a time, because each attempt may block: thousands of closed connections must not starve the others.
         if now_ns < self.reopen_from_ns {
             return;
         }
         let Some(index) = self.reopen.iter().position(|&(_, at_ns)| at_ns <= now_ns) else { return };
         let (slot, _) = self.reopen.swap_remove(index);
-        let node = self.flight.lines[slot].node;
+        let node = self.flight.connections[slot].node;
         let opened = self.open(slot, node, REOPEN_TIMEOUT, now_ns);
         let now_ns = self.flight.clock.nanos();
         self.reopen_from_ns = now_ns + REOPEN_GAP_NS;
@@ -457,34 +457,34 @@ impl<P: Port> Worker<P> {
         }
     }
 
-    /// Whether everything that should start has started and ended.
-    fn over(&self, now_ns: u64) -> bool {
+    /// Whether all scheduled requests have been sent and completed.
+    fn is_done(&self, now_ns: u64) -> bool {
         let scheduled = match &self.arrivals {
             Some(arrivals) => arrivals.next_ns() < self.end_ns,
             None => now_ns < self.end_ns,
         };
-        (self.left == 0 || !scheduled) && self.flight.waiting == 0 && self.flight.again.is_empty()
+        (self.remaining == 0 || !scheduled) && self.flight.waiting == 0 && self.flight.retries.is_empty()
     }
 
-    /// Whether nobody has listened for so long that waiting makes no sense.
-    fn deaf(&mut self, now_ns: u64) -> bool {
+    /// Whether all connections have been down for longer than `OUTAGE_NS_MAX`.
+    fn outage_timed_out(&mut self, now_ns: u64) -> bool {
         if self.reopen.is_empty() || self.flight.any_open() {
-            self.deaf_since_ns = None;
+            self.outage_since_ns = None;
             return false;
         }
-        now_ns - *self.deaf_since_ns.get_or_insert(now_ns) > DEAF_NS
+        now_ns - *self.outage_since_ns.get_or_insert(now_ns) > OUTAGE_NS_MAX
     }
 
     #[inline]
-    fn wait(&self, now_ns: u64, begun: u32, stop_ns: u64) -> Wait {
-        if begun == BATCHES_PER_TURN_MAX || !self.flight.dirty.is_empty() {
+    fn wait(&self, now_ns: u64, batches_sent: u32, stop_ns: u64) -> Wait {
+        if batches_sent == BATCHES_PER_ITERATION_MAX || !self.flight.dirty.is_empty() {
             return Wait::Never;
         }
         let mut until_ns = stop_ns.min(now_ns + SLEEP_MAX.as_nanos() as u64);
         let spin_ns = self.plan.spin.as_nanos() as u64;
         if let Some(arrivals) = &self.arrivals
             && self.blocked_since_ns.is_none()
-            && self.left > 0
+            && self.remaining > 0
             && arrivals.next_ns() < self.end_ns
         {
             let due_ns = arrivals.next_ns();
@@ -499,55 +499,55 @@ impl<P: Port> Worker<P> {
         Wait::AtMost(Duration::from_nanos(until_ns.saturating_sub(now_ns).max(1)))
     }
 
-    /// Charges what was never answered and what was never even sent.
-    fn settle(&mut self, now_ns: u64) {
+    /// Records unanswered and unsent requests as unfinished.
+    fn record_unfinished(&mut self, now_ns: u64) {
         if let Some(since_ns) = self.blocked_since_ns {
             self.blocked_ns += now_ns - since_ns;
         }
-        self.flight.give_up(now_ns);
+        self.flight.abandon_all(now_ns);
         let Some(mut arrivals) = self.arrivals.take() else { return };
-        while arrivals.next_ns() < self.end_ns.min(now_ns) && self.left > 0 {
-            let most = u64::from(self.pass.pipeline).min(self.left);
+        while arrivals.next_ns() < self.end_ns.min(now_ns) && self.remaining > 0 {
+            let batch_size = u64::from(self.pass.pipeline).min(self.remaining);
             let recorded = arrivals.next_ns() >= self.record_from_ns;
-            for _ in 0..most {
+            for _ in 0..batch_size {
                 let Some((op, _)) = self.head.take().or_else(|| self.source.head(None)) else { return };
                 self.flight.unfinished(op.kind, arrivals.next_ns(), None, now_ns);
             }
             if recorded {
-                self.offered += most;
-                if self.left != u64::MAX {
-                    self.left -= most;
+                self.offered += batch_size;
+                if self.remaining != u64::MAX {
+                    self.remaining -= batch_size;
                 }
             }
             arrivals.advance();
         }
     }
 
-    /// Feeds the progress line.
+    /// Publishes the counters for the progress line.
     #[inline]
     fn publish(&self, now_ns: u64) {
-        let board = &self.shared.boards[self.thread];
-        board.finished.store(self.flight.finished, Ordering::Relaxed);
-        board.errors.store(self.flight.errors, Ordering::Relaxed);
+        let stats = &self.shared.workers[self.thread];
+        stats.finished.store(self.flight.finished, Ordering::Relaxed);
+        stats.errors.store(self.flight.errors, Ordering::Relaxed);
         let behind_ns = match &self.arrivals {
             Some(arrivals) if arrivals.next_ns() < self.end_ns => now_ns.saturating_sub(arrivals.next_ns()),
             _ => 0,
         };
-        board.behind_ns.store(behind_ns, Ordering::Relaxed);
+        stats.behind_ns.store(behind_ns, Ordering::Relaxed);
     }
 
-    /// Hands the last second's latencies over. Never waits: what cannot be handed over now is added to the next second.
+    /// Publishes the last second's latencies without blocking. If that is not possible, they are merged into the next interval.
     fn publish_interval(&mut self) {
-        if let Ok(mut slot) = self.shared.boards[self.thread].interval.try_lock()
+        if let Ok(mut slot) = self.shared.workers[self.thread].interval.try_lock()
             && slot.is_none()
         {
             *slot = Some(Box::new(std::mem::replace(&mut self.flight.interval, Interval::new())));
         }
     }
 
-    /// Hands over what is left at the end.
+    /// Publishes the final partial interval.
     fn publish_rest(&mut self) {
-        if let Ok(mut slot) = self.shared.boards[self.thread].interval.lock() {
+        if let Ok(mut slot) = self.shared.workers[self.thread].interval.lock() {
             let rest = std::mem::replace(&mut self.flight.interval, Interval::new());
             match slot.as_mut() {
                 Some(waiting) => waiting.add(&rest),
@@ -557,7 +557,7 @@ impl<P: Port> Worker<P> {
     }
 }
 
-/// Whether this machine lets a port be opened at all.
+/// Checks whether backend `P` is available on this machine.
 pub(crate) fn probe<P: Port>() -> io::Result<()> {
     P::open(1, 64).map(drop)
 }

@@ -1,6 +1,6 @@
-//! What is asked of the target: kinds of operations and their mix, value sizes, expiries, YCSB's six workloads.
+//! Workload definitions: operation kinds and their mix, value sizes, TTLs and the six YCSB workloads.
 //!
-//! Pure data and its parsers; nothing here knows a protocol or a socket.
+//! Only data and parsers; independent of protocols and sockets.
 
 use crate::keys::{KeyShape, THETA_YCSB};
 use crate::quantity;
@@ -29,26 +29,26 @@ kinds! {
     Get "get" "Read one key.",
     Set "set" "Write one key.",
     Del "del" "Remove one key.",
-    Incr "incr" "Count up a key of its own key space (prefix `ctr:`).",
-    Mget "mget" "Read a run of `--scan-keys` keys at once.",
-    Mset "mset" "Write a run of `--scan-keys` keys at once.",
-    Exists "exists" "Ask whether a key is there.",
-    Expire "expire" "Give a key an expiry (of `--ttl`, or 60 s).",
-    Ttl "ttl" "Ask for a key's expiry.",
-    Ping "ping" "No key at all: the cost of the path.",
+    Incr "incr" "Increment a counter in a separate key space (prefix `ctr:`).",
+    Mget "mget" "Read `--scan-keys` consecutive keys at once.",
+    Mset "mset" "Write `--scan-keys` consecutive keys at once.",
+    Exists "exists" "Check whether a key exists.",
+    Expire "expire" "Set a key's TTL (from `--ttl`, or 60 s).",
+    Ttl "ttl" "Read a key's TTL.",
+    Ping "ping" "No key: measures the round-trip overhead.",
     Read "read" "YCSB: read a record.",
     Update "update" "YCSB: overwrite a record.",
-    Insert "insert" "YCSB: write a record that was not there.",
-    Scan "scan" "YCSB: read a run of 1 to 100 records, as one MGET.",
-    Rmw "read_modify_write" "YCSB: read a record, then write it; one operation, both trips.",
-    Command "command" "What `--command` says.",
+    Insert "insert" "YCSB: write a new record.",
+    Scan "scan" "YCSB: read 1 to 100 consecutive records, as one MGET.",
+    Rmw "read_modify_write" "YCSB: read a record, then write it; both round trips count as one operation.",
+    Command "command" "The command given by `--command`.",
 }
 
-/// How many kinds there are: the length of a table with a row for each.
+/// Number of kinds, for arrays indexed by kind.
 pub(crate) const KIND_COUNT: usize = Kind::ALL.len();
 
 impl Kind {
-    /// Whether a value travels to the target, or may.
+    /// Whether the operation may send a value.
     pub(crate) fn writes(self) -> bool {
         matches!(self, Kind::Set | Kind::Mset | Kind::Update | Kind::Insert | Kind::Rmw | Kind::Command)
     }
@@ -58,7 +58,7 @@ impl Kind {
         matches!(self, Kind::Mget | Kind::Mset | Kind::Scan)
     }
 
-    /// Reads a name as in `--mix`.
+    /// Parses a name as written in `--mix`.
     pub(crate) fn parse(text: &str) -> Result<Kind, String> {
         let wanted = text.trim().to_ascii_lowercase();
         let wanted = if wanted == "rmw" { "read_modify_write" } else { wanted.as_str() };
@@ -74,7 +74,7 @@ impl Kind {
     }
 }
 
-/// Kinds and how often each is drawn.
+/// Operation kinds and their weights.
 #[derive(Clone, Debug)]
 pub(crate) struct Mix {
     kinds: Vec<Kind>,
@@ -96,7 +96,7 @@ impl Mix {
         Mix { kinds: parts.iter().map(|(kind, _)| *kind).collect(), shares, weights }
     }
 
-    /// Reads `get=70,set=20,del=10`.
+    /// Parses `get=70,set=20,del=10`.
     pub(crate) fn parse(text: &str) -> Result<Mix, String> {
         let mut parts: Vec<(Kind, f64)> = Vec::new();
         for part in text.split(',') {
@@ -113,7 +113,7 @@ impl Mix {
         Ok(Mix::new(&parts))
     }
 
-    /// Reads `GET:SET`, as `9:1`.
+    /// Parses `GET:SET`, such as `9:1`.
     pub(crate) fn ratio(text: &str) -> Result<Mix, String> {
         let Some((gets, sets)) = text.split_once(':') else {
             return Err(format!("invalid ratio '{text}': expected GETS:SETS, such as 9:1"));
@@ -131,7 +131,7 @@ impl Mix {
         self.kinds[self.weights.draw(random)]
     }
 
-    /// Every kind with a chance above 0.
+    /// The kinds with a nonzero weight.
     pub(crate) fn kinds(&self) -> &[Kind] {
         &self.kinds
     }
@@ -147,7 +147,7 @@ impl std::fmt::Display for Mix {
     }
 }
 
-/// Value sizes and how often each is drawn.
+/// Value sizes and their weights.
 #[derive(Clone, Debug)]
 pub(crate) struct Sizes {
     ranges: Vec<(usize, usize)>,
@@ -155,27 +155,27 @@ pub(crate) struct Sizes {
     text: String,
 }
 
-/// Largest value this tool sends: Redis' own limit of one string.
+/// Maximum value size, which is Redis' string limit.
 pub(crate) const VALUE_BYTES_MAX: usize = 512 << 20;
 
 impl Sizes {
-    /// Reads `64`, `64:70,1k:30`, `30-300`, `30-300:80,10k:20`.
+    /// Parses `64`, `64:70,1k:30`, `30-300` or `30-300:80,10k:20`.
     pub(crate) fn parse(text: &str) -> Result<Sizes, String> {
         let mut ranges = Vec::new();
         let mut weights = Vec::new();
         for part in text.split(',') {
             let (size, weight) = part.split_once(':').unwrap_or((part, "1"));
-            let (least, most) = match size.split_once('-') {
-                Some((least, most)) => (quantity::bytes(least)?, quantity::bytes(most)?),
+            let (min, max) = match size.split_once('-') {
+                Some((min, max)) => (quantity::bytes(min)?, quantity::bytes(max)?),
                 None => (quantity::bytes(size)?, quantity::bytes(size)?),
             };
-            if least > most {
+            if min > max {
                 return Err(format!("invalid range '{size}': the minimum exceeds the maximum"));
             }
-            if most > VALUE_BYTES_MAX {
+            if max > VALUE_BYTES_MAX {
                 return Err(format!("'{size}' exceeds the maximum value size of 512m"));
             }
-            ranges.push((least, most));
+            ranges.push((min, max));
             weights.push(weight_of(weight)?);
         }
         if weights.iter().all(|&weight| weight == 0.0) {
@@ -187,18 +187,18 @@ impl Sizes {
     /// The next size in bytes.
     #[inline]
     pub(crate) fn draw(&self, random: &mut Random) -> usize {
-        let (least, most) = self.ranges[self.weights.draw(random)];
-        if least == most { least } else { least + random.below((most - least + 1) as u64) as usize }
+        let (min, max) = self.ranges[self.weights.draw(random)];
+        if min == max { min } else { min + random.below((max - min + 1) as u64) as usize }
     }
 
     /// Whether a value of this size could have been drawn.
     pub(crate) fn allows(&self, size: usize) -> bool {
-        self.ranges.iter().any(|&(least, most)| (least..=most).contains(&size))
+        self.ranges.iter().any(|&(min, max)| (min..=max).contains(&size))
     }
 
     /// The largest size that can be drawn.
     pub(crate) fn largest(&self) -> usize {
-        self.ranges.iter().map(|&(_, most)| most).max().unwrap_or(0)
+        self.ranges.iter().map(|&(_, max)| max).max().unwrap_or(0)
     }
 }
 
@@ -208,7 +208,7 @@ impl std::fmt::Display for Sizes {
     }
 }
 
-/// Which share of writes carries which expiry.
+/// TTLs and the fraction of writes that use each.
 #[derive(Clone, Debug)]
 pub(crate) struct Ttls {
     choices: Vec<Option<u64>>,
@@ -222,7 +222,7 @@ impl Ttls {
         Ttls { choices: vec![None], weights: Weights::new(&[1.0]), text: "none".to_string() }
     }
 
-    /// Reads `10s` (every write), `10s:50%`, `10s:50%,1m:10%`; what is left over does not expire.
+    /// Parses `10s` (every write), `10s:50%` or `10s:50%,1m:10%`. The remaining writes have no TTL.
     pub(crate) fn parse(text: &str) -> Result<Ttls, String> {
         let mut choices = Vec::new();
         let mut shares = Vec::new();
@@ -282,9 +282,9 @@ pub(crate) enum Ycsb {
     F,
 }
 
-/// YCSB's record: ten fields of 100 B, kept here as one string.
+/// YCSB's record size: ten fields of 100 B, stored here as one string.
 pub(crate) const YCSB_VALUE: &str = "1000";
-/// Longest run of keys of one YCSB scan.
+/// Maximum keys per YCSB scan.
 pub(crate) const YCSB_SCAN_KEYS_MAX: u64 = 100;
 
 impl Ycsb {
@@ -320,7 +320,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_are_read_and_drawn_in_their_shares() {
+    fn size_draws_follow_weights() {
         let sizes = Sizes::parse("64:70,1k:30").unwrap();
         let mut random = Random::new(1, 0);
         let draws: Vec<usize> = (0..50_000).map(|_| sizes.draw(&mut random)).collect();
@@ -332,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_of_sizes_reaches_both_ends() {
+    fn size_range_is_inclusive() {
         let sizes = Sizes::parse("3-5").unwrap();
         let mut random = Random::new(1, 0);
         let mut seen = [false; 6];
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_sizes_are_refused() {
+    fn rejects_invalid_sizes() {
         for (text, reason) in [
             ("", "start with"),
             ("64:x", "weight"),
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn ttls_leave_the_rest_without_expiry() {
+    fn remaining_writes_have_no_ttl() {
         let ttls = Ttls::parse("10s:50%,1m:10%").unwrap();
         let mut random = Random::new(4, 0);
         let draws: Vec<Option<u64>> = (0..50_000).map(|_| ttls.draw(&mut random)).collect();
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn mixes_are_read_or_refused() {
+    fn parses_and_validates_mixes() {
         let mix = Mix::parse("get=70,set=20,del=10").unwrap();
         assert_eq!(mix.kinds(), [Kind::Get, Kind::Set, Kind::Del]);
         assert_eq!(mix.to_string(), "get=70,set=20,del=10");
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn kinds_number_their_rows() {
+    fn kind_discriminants_match_row_order() {
         for (index, kind) in Kind::ALL.iter().enumerate() {
             assert_eq!(*kind as usize, index);
             assert_eq!(Kind::parse(kind.name()), Ok(*kind));

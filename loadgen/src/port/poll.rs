@@ -1,4 +1,4 @@
-//! Sockets on epoll: for containers and kernels that refuse io_uring. One read and one write call per connection and turn.
+//! The epoll backend, for containers and kernels without io_uring. Makes one read and one write call per connection per poll.
 #![allow(unsafe_code)]
 
 use std::io;
@@ -6,9 +6,9 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 
 use super::{Port, Sink, Verdict, Wait};
 
-/// Events taken in one call.
+/// Maximum events per call.
 const EVENTS_MAX: usize = 512;
-/// One read; a connection with more is read again in the next turn.
+/// Size of one read. Remaining data is read in the next poll.
 const READ_BYTES: usize = 64 << 10;
 
 pub(crate) struct PollPort {
@@ -29,10 +29,10 @@ struct Slot {
 
 impl Port for PollPort {
     fn open(slots: usize, _reply_bytes: usize) -> io::Result<PollPort> {
-        // SAFETY: the call touches no memory of ours.
+        // SAFETY: the call takes no pointers.
         let epoll = check(unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) })?;
         let mut port = PollPort {
-            // SAFETY: just opened, owned by nobody else.
+            // SAFETY: the descriptor was just opened and has no other owner.
             epoll: unsafe { OwnedFd::from_raw_fd(epoll) },
             slots: Vec::new(),
             finished: Vec::new(),
@@ -94,7 +94,7 @@ impl Port for PollPort {
         }
     }
 
-    fn turn(&mut self, wait: Wait, sink: &mut impl Sink) -> io::Result<usize> {
+    fn poll(&mut self, wait: Wait, sink: &mut impl Sink) -> io::Result<usize> {
         let count = self.wait(if self.finished.is_empty() { wait } else { Wait::Never })?;
         for index in 0..count {
             let event = self.events[index];
@@ -109,7 +109,7 @@ impl Port for PollPort {
         }
         while let Some(slot) = self.finished.pop() {
             let entry = &mut self.slots[slot];
-            // Dropping the descriptor takes it out of epoll as well.
+            // Closing the descriptor also removes it from epoll.
             entry.fd = None;
             let cause = entry.cause.take().unwrap_or_else(|| io::ErrorKind::UnexpectedEof.into());
             sink.closed(slot, cause);
@@ -130,7 +130,7 @@ impl PollPort {
             libc::epoll_pwait2(self.epoll.as_raw_fd(), self.events.as_mut_ptr(), EVENTS_MAX as i32, &raw const timeout, std::ptr::null())
         };
         if count < 0 && matches!(io::Error::last_os_error().raw_os_error(), Some(libc::ENOSYS | libc::EPERM)) {
-            // Before 5.11 there are only milliseconds: rounded down, so that a schedule is never overslept.
+            // Kernels before 5.11 support only millisecond timeouts. Round down so that no scheduled start is missed.
             // SAFETY: as above.
             count = unsafe {
                 libc::epoll_wait(self.epoll.as_raw_fd(), self.events.as_mut_ptr(), EVENTS_MAX as i32, limit.as_millis().min(1_000) as i32)
@@ -192,7 +192,7 @@ impl PollPort {
     }
 }
 
-/// Writes what the socket takes; 0 if it takes nothing now.
+/// Writes as much as the socket accepts. Returns 0 if it would block.
 fn write(fd: RawFd, bytes: &[u8]) -> io::Result<usize> {
     // SAFETY: `bytes` is valid for its length, and the descriptor is open.
     let count = unsafe { libc::send(fd, bytes.as_ptr().cast(), bytes.len(), libc::MSG_NOSIGNAL) };

@@ -1,7 +1,7 @@
-//! Sockets on io_uring: multishot receives into one ring of shared buffers, all sends of a turn in one system call.
+//! The io_uring backend: multishot receives into one shared buffer ring, with all sends of a poll submitted in one system call.
 //!
-//! The ring belongs to the thread that opened it (`SINGLE_ISSUER | DEFER_TASKRUN`), so completions are prepared only when
-//! that thread asks, and a thread that spins on the clock makes no system call until the kernel says there is something.
+//! The ring belongs to the thread that opened it (`SINGLE_ISSUER | DEFER_TASKRUN`), so completions are processed only when that thread
+//! enters the kernel. A spinning thread makes no system call until the kernel flags pending work.
 #![allow(unsafe_code)]
 
 use std::alloc::Layout;
@@ -17,22 +17,22 @@ use super::{Port, Sink, Verdict, Wait};
 
 /// All connections share one group of buffers.
 const GROUP: u16 = 0;
-/// Most receive buffers of one thread; the kernel's own limit is 32768.
+/// Maximum receive buffers per thread; the kernel's limit is 32768.
 const BUFFERS_MAX: usize = 256;
-/// Submission entries: more sends than this in one turn are submitted in several calls.
+/// Submission queue size. A poll with more sends submits them in several calls.
 const ENTRIES: u32 = 1024;
-/// Completions are drained every turn; a burst beyond this waits in the kernel, nothing is lost.
+/// Completion queue size. It is drained on every poll, and the kernel buffers any overflow.
 const COMPLETIONS: u32 = 8192;
 const RECV_BIT: u64 = 1;
 
 pub(crate) struct RingPort {
-    /// First, so that it is dropped first: afterwards nothing points into `buffers` or `slots` any more.
+    /// Declared first so that it is dropped before `buffers` and `slots`, which it points into.
     ring: IoUring,
     buffers: Buffers,
     slots: Vec<Slot>,
-    /// Slots whose receive has to be armed again at the next turn.
+    /// Slots whose receive must be rearmed in the next poll.
     unarmed: Vec<usize>,
-    /// Slots that finished closing and have not been told of.
+    /// Slots that finished closing but have not been reported to the sink.
     finished: Vec<usize>,
     completions: Vec<(u64, i32, u32)>,
 }
@@ -59,7 +59,7 @@ impl Port for RingPort {
             .setup_clamp()
             .setup_cqsize(COMPLETIONS)
             .build(ENTRIES)?;
-        // Saves a descriptor look-up per call; older kernels do without.
+        // Saves a descriptor lookup per call. Optional, because older kernels lack it.
         let _ = ring.submitter().register_ring_fd();
         let count = slots.next_power_of_two().clamp(16, BUFFERS_MAX);
         let bytes = if reply_bytes > 8 << 10 { 64 << 10 } else { 16 << 10 };
@@ -115,11 +115,11 @@ impl Port for RingPort {
         }
         entry.cause = Some(cause);
         entry.queued.clear();
-        shut(fd);
-        self.finish_if_still(slot);
+        shutdown(fd);
+        self.finish_if_idle(slot);
     }
 
-    fn turn(&mut self, wait: Wait, sink: &mut impl Sink) -> io::Result<usize> {
+    fn poll(&mut self, wait: Wait, sink: &mut impl Sink) -> io::Result<usize> {
         while let Some(slot) = self.unarmed.pop() {
             self.arm(slot);
         }
@@ -148,7 +148,7 @@ impl Port for RingPort {
 }
 
 impl RingPort {
-    /// Multishot receive came with 6.0 and is no flag of the ring: only trying it tells.
+    /// Tests for multishot receive (Linux 6.0), which has no feature flag.
     fn probe(&mut self) -> io::Result<()> {
         struct Probe(bool);
         impl Sink for Probe {
@@ -158,13 +158,13 @@ impl RingPort {
             }
             fn closed(&mut self, _: usize, _: io::Error) {}
         }
-        let (near, mut far) = std::os::unix::net::UnixStream::pair()?;
-        io::Write::write_all(&mut far, b"?")?;
+        let (local, mut peer) = std::os::unix::net::UnixStream::pair()?;
+        io::Write::write_all(&mut peer, b"?")?;
         let slot = self.slots.len();
-        self.add(slot, near.into());
+        self.add(slot, local.into());
         let mut probe = Probe(false);
         for _ in 0..8 {
-            self.turn(Wait::AtMost(Duration::from_millis(100)), &mut probe)?;
+            self.poll(Wait::AtMost(Duration::from_millis(100)), &mut probe)?;
             if self.slots[slot].fd.is_none() {
                 break;
             }
@@ -178,7 +178,7 @@ impl RingPort {
 
     fn enter(&mut self, wait: Wait) -> io::Result<()> {
         let submission = self.ring.submission();
-        let (pending, asked) = (!submission.is_empty(), submission.taskrun() || submission.cq_overflow());
+        let (pending, has_kernel_work) = (!submission.is_empty(), submission.taskrun() || submission.cq_overflow());
         drop(submission);
         let ready = !self.ring.completion().is_empty();
         let outcome = match wait {
@@ -186,13 +186,13 @@ impl RingPort {
                 let limit = types::Timespec::from(limit);
                 self.ring.submitter().submit_with_args(1, &types::SubmitArgs::new().timespec(&limit))
             }
-            _ if pending || asked => self.ring.submitter().submit_and_wait(0),
+            _ if pending || has_kernel_work => self.ring.submitter().submit_and_wait(0),
             _ => return Ok(()),
         };
         match outcome {
             Ok(_) => Ok(()),
             Err(error) => match error.raw_os_error() {
-                // Time is up, a signal came, or completions must be reaped first: all are answered by the next turn.
+                // Timeout, signal, or completions must be reaped first: the next poll handles all of these.
                 Some(libc::ETIME | libc::EINTR | libc::EBUSY | libc::EAGAIN) => Ok(()),
                 _ => Err(error),
             },
@@ -203,7 +203,7 @@ impl RingPort {
         // SAFETY: every entry pushed points only at memory owned by its slot (`sending`) or by `buffers`; both stay where
         // they are until the entry's completion has been reaped, which `Slot::in_flight` and `Slot::receiving` record.
         while unsafe { self.ring.submission().push(entry) }.is_err() {
-            // The queue is full: hand over what is there. A failure here shows again at `enter`, which reports it.
+            // The queue is full, so submit it. A failure recurs in `enter`, which reports it.
             let _ = self.ring.submitter().submit();
         }
     }
@@ -213,7 +213,7 @@ impl RingPort {
         let entry = &mut self.slots[slot];
         let Some(fd) = &entry.fd else { return };
         let left = &entry.sending[entry.sent..];
-        // A send is one entry of at most 1 GiB; what is left follows when it completes.
+        // One entry sends at most 1 GiB; the rest is sent when it completes.
         let length = left.len().min(1 << 30) as u32;
         let send = opcode::Send::new(types::Fd(fd.as_raw_fd()), left.as_ptr(), length)
             .flags(libc::MSG_NOSIGNAL | libc::MSG_WAITALL)
@@ -247,11 +247,11 @@ impl RingPort {
                     cause = Some(io::Error::new(io::ErrorKind::InvalidData, "invalid reply"));
                 }
             }
-            self.buffers.give_back(buffer);
+            self.buffers.recycle(buffer);
         }
         match result {
             0 => cause = Some(io::ErrorKind::UnexpectedEof.into()),
-            // Out of buffers: they are given back in this very turn, and the receive is armed again in the next.
+            // ENOBUFS is not fatal: buffers are recycled in this poll, and the receive is rearmed in the next.
             error if error < 0 && -error != libc::ENOBUFS => cause = Some(io::Error::from_raw_os_error(-error)),
             _ => {}
         }
@@ -260,7 +260,7 @@ impl RingPort {
         }
         if !self.slots[slot].receiving {
             if self.slots[slot].cause.is_some() {
-                self.finish_if_still(slot);
+                self.finish_if_idle(slot);
             } else {
                 self.unarmed.push(slot);
             }
@@ -272,7 +272,7 @@ impl RingPort {
         let entry = &mut self.slots[slot];
         entry.in_flight = false;
         if entry.cause.is_some() {
-            self.finish_if_still(slot);
+            self.finish_if_idle(slot);
         } else if result < 0 && result != -libc::EINTR && result != -libc::EAGAIN {
             self.close(slot, io::Error::from_raw_os_error(-result));
         } else {
@@ -288,8 +288,8 @@ impl RingPort {
         }
     }
 
-    /// A closing slot is done once the kernel holds nothing of it.
-    fn finish_if_still(&mut self, slot: usize) {
+    /// Finishes closing a slot once the kernel has no operation in flight for it.
+    fn finish_if_idle(&mut self, slot: usize) {
         let entry = &self.slots[slot];
         if entry.fd.is_some() && !entry.receiving && !entry.in_flight && !self.finished.contains(&slot) {
             self.finished.push(slot);
@@ -298,10 +298,10 @@ impl RingPort {
 }
 
 impl Drop for RingPort {
-    /// Waits until the kernel has let go of every buffer. If it does not, the buffers are leaked rather than freed.
+    /// Waits until the kernel has released every buffer. If it does not, the buffers are leaked rather than freed.
     fn drop(&mut self) {
-        struct Nobody;
-        impl Sink for Nobody {
+        struct NullSink;
+        impl Sink for NullSink {
             fn received(&mut self, _: usize, _: &[u8]) -> Verdict {
                 Verdict::Close
             }
@@ -314,7 +314,7 @@ impl Drop for RingPort {
             if self.slots.iter().all(|slot| !slot.receiving && !slot.in_flight) {
                 return;
             }
-            if self.turn(Wait::AtMost(Duration::from_millis(1)), &mut Nobody).is_err() {
+            if self.poll(Wait::AtMost(Duration::from_millis(1)), &mut NullSink).is_err() {
                 break;
             }
         }
@@ -325,13 +325,13 @@ impl Drop for RingPort {
     }
 }
 
-fn shut(fd: &OwnedFd) {
-    // SAFETY: the descriptor is open, as it is borrowed from its owner; the call touches no memory. It fails only when the
-    // peer has gone already, which is what is wanted.
+fn shutdown(fd: &OwnedFd) {
+    // SAFETY: the descriptor is open, as it is borrowed from its owner; the call touches no memory. It fails only if the peer has already
+    // disconnected, which is harmless here.
     unsafe { libc::shutdown(fd.as_raw_fd(), libc::SHUT_RDWR) };
 }
 
-/// Receive buffers and the ring through which the kernel takes them.
+/// Receive buffers and the ring that provides them to the kernel.
 struct Buffers {
     entries: NonNull<types::BufRingEntry>,
     memory: NonNull<u8>,
@@ -355,15 +355,15 @@ impl Buffers {
         let memory = NonNull::new(memory).unwrap_or_else(|| std::alloc::handle_alloc_error(memory_layout));
         let mut buffers = Buffers { entries, memory, count, bytes, tail: 0, leak: false };
         for buffer in 0..count {
-            buffers.give_back(buffer as u16);
+            buffers.recycle(buffer as u16);
         }
         buffers.publish();
         buffers
     }
 
     fn layouts(count: usize, bytes: usize) -> (Layout, Layout) {
-        let entries = Layout::from_size_align(count * size_of::<types::BufRingEntry>(), PAGE_BYTES).expect("small");
-        let memory = Layout::from_size_align(count * bytes, PAGE_BYTES).expect("small");
+        let entries = Layout::from_size_align(count * size_of::<types::BufRingEntry>(), PAGE_BYTES).expect("the size is bounded");
+        let memory = Layout::from_size_align(count * bytes, PAGE_BYTES).expect("the size is bounded");
         (entries, memory)
     }
 
@@ -372,17 +372,17 @@ impl Buffers {
         let index = usize::from(buffer);
         assert!(index < self.count && length <= self.bytes);
         // SAFETY: in bounds by the assertion; initialised since allocation; the kernel gave this buffer to us with the
-        // completion and does not write to it until `give_back`, which needs `&mut self`.
+        // completion and does not write to it until `recycle`, which needs `&mut self`.
         unsafe { std::slice::from_raw_parts(self.memory.as_ptr().add(index * self.bytes), length) }
     }
 
     #[inline]
-    fn give_back(&mut self, buffer: u16) {
+    fn recycle(&mut self, buffer: u16) {
         let index = usize::from(buffer);
         assert!(index < self.count);
         let at = usize::from(self.tail) & (self.count - 1);
         // SAFETY: `at` is below `count`, the number of entries allocated. The kernel reads an entry only once the tail has
-        // passed it, which `publish` does later. The tail overlays the first entry's unused half, which `set_*` leave be.
+        // passed it, which `publish` does later. The tail overlays the first entry's unused half, which `set_*` do not touch.
         let entry = unsafe { &mut *self.entries.as_ptr().add(at) };
         // SAFETY: in bounds of `memory` as `index < count`.
         entry.set_addr(unsafe { self.memory.as_ptr().add(index * self.bytes) } as u64);
@@ -405,7 +405,7 @@ impl Drop for Buffers {
             return;
         }
         let (entries_layout, memory_layout) = Buffers::layouts(self.count, self.bytes);
-        // SAFETY: allocated in `new` with these very layouts, and the ring that used them has been dropped before.
+        // SAFETY: allocated in `new` with the same layouts, and the ring that used them has already been dropped.
         unsafe {
             std::alloc::dealloc(self.entries.as_ptr().cast(), entries_layout);
             std::alloc::dealloc(self.memory.as_ptr(), memory_layout);
