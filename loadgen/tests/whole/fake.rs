@@ -1,39 +1,39 @@
-//! A server in threads of the test, on a free port. One thread per connection, one store for all.
+//! An in-process fake server on a free port, with one thread per connection and a shared store.
 
 use std::collections::HashMap;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
-/// What a fake answers to a request: its words in, its reply out. `None` hangs up.
-pub(crate) type Answer = dyn FnMut(&[Vec<u8>]) -> Option<Vec<u8>> + Send;
+/// Maps a request's arguments to its reply. `None` closes the connection.
+pub(crate) type Handler = dyn FnMut(&[Vec<u8>]) -> Option<Vec<u8>> + Send;
 
 /// Starts a RESP server; returns its port. It ends with the test process.
-pub(crate) fn resp(answer: impl FnMut(&[Vec<u8>]) -> Option<Vec<u8>> + Send + 'static) -> u16 {
-    serve(read_resp, Box::new(answer))
+pub(crate) fn resp(handler: impl FnMut(&[Vec<u8>]) -> Option<Vec<u8>> + Send + 'static) -> u16 {
+    serve(read_resp, Box::new(handler))
 }
 
 /// Starts a memcached server.
-pub(crate) fn memcached(answer: impl FnMut(&[Vec<u8>]) -> Option<Vec<u8>> + Send + 'static) -> u16 {
-    serve(read_memcached, Box::new(answer))
+pub(crate) fn memcached(handler: impl FnMut(&[Vec<u8>]) -> Option<Vec<u8>> + Send + 'static) -> u16 {
+    serve(read_memcached, Box::new(handler))
 }
 
 type Reader = fn(&mut BufReader<TcpStream>) -> std::io::Result<Vec<Vec<u8>>>;
 
-fn serve(read: Reader, answer: Box<Answer>) -> u16 {
+fn serve(read: Reader, handler: Box<Handler>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
-    let answer = Arc::new(Mutex::new(answer));
+    let handler = Arc::new(Mutex::new(handler));
     std::thread::spawn(move || {
         for stream in listener.incoming() {
             let Ok(stream) = stream else { return };
-            let answer = answer.clone();
+            let handler = handler.clone();
             std::thread::spawn(move || {
                 stream.set_nodelay(true).unwrap();
                 let mut writer = stream.try_clone().unwrap();
                 let mut reader = BufReader::new(stream);
-                while let Ok(words) = read(&mut reader) {
-                    let reply = (answer.lock().unwrap())(&words);
+                while let Ok(args) = read(&mut reader) {
+                    let reply = (handler.lock().unwrap())(&args);
                     match reply {
                         Some(reply) if writer.write_all(&reply).is_ok() => {}
                         _ => {
@@ -61,18 +61,18 @@ fn read_resp(reader: &mut BufReader<TcpStream>) -> std::io::Result<Vec<Vec<u8>>>
         .collect()
 }
 
-/// The words of the line; a `set` has its payload as one word more.
+/// Reads the arguments of a command line. The payload of a `set` is appended as an extra argument.
 fn read_memcached(reader: &mut BufReader<TcpStream>) -> std::io::Result<Vec<Vec<u8>>> {
     let line = line(reader)?;
-    let mut words: Vec<Vec<u8>> = line.split(|&byte| byte == b' ').map(<[u8]>::to_vec).collect();
-    if words[0] == b"set" {
-        let length: usize = String::from_utf8_lossy(&words[4]).parse().unwrap();
+    let mut args: Vec<Vec<u8>> = line.split(|&byte| byte == b' ').map(<[u8]>::to_vec).collect();
+    if args[0] == b"set" {
+        let length: usize = String::from_utf8_lossy(&args[4]).parse().unwrap();
         let mut payload = vec![0; length + 2];
         reader.read_exact(&mut payload)?;
         payload.truncate(length);
-        words.push(payload);
+        args.push(payload);
     }
-    Ok(words)
+    Ok(args)
 }
 
 fn line(reader: &mut BufReader<TcpStream>) -> std::io::Result<Vec<u8>> {
@@ -88,7 +88,7 @@ fn number(line: &[u8]) -> usize {
     String::from_utf8_lossy(&line[1..]).parse().unwrap()
 }
 
-/// Redis, as far as the generator uses it.
+/// The subset of Redis that the generator uses.
 #[derive(Default)]
 pub(crate) struct Store {
     pub(crate) values: HashMap<Vec<u8>, Vec<u8>>,
@@ -97,53 +97,53 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    pub(crate) fn resp(&mut self, words: &[Vec<u8>]) -> Vec<u8> {
-        let verb = String::from_utf8_lossy(&words[0]).into_owned();
+    pub(crate) fn resp(&mut self, args: &[Vec<u8>]) -> Vec<u8> {
+        let verb = String::from_utf8_lossy(&args[0]).into_owned();
         *self.verbs.entry(verb.clone()).or_default() += 1;
         match verb.as_str() {
             "SET" => {
-                self.expiring += u64::from(words.len() > 3);
-                self.values.insert(words[1].clone(), words[2].clone());
+                self.expiring += u64::from(args.len() > 3);
+                self.values.insert(args[1].clone(), args[2].clone());
                 b"+OK\r\n".to_vec()
             }
             "MSET" => {
-                for pair in words[1..].chunks(2) {
+                for pair in args[1..].chunks(2) {
                     self.values.insert(pair[0].clone(), pair[1].clone());
                 }
                 b"+OK\r\n".to_vec()
             }
-            "GET" => bulk(self.values.get(&words[1])),
+            "GET" => bulk(self.values.get(&args[1])),
             "MGET" => {
-                let mut reply = format!("*{}\r\n", words.len() - 1).into_bytes();
-                for key in &words[1..] {
+                let mut reply = format!("*{}\r\n", args.len() - 1).into_bytes();
+                for key in &args[1..] {
                     reply.extend(bulk(self.values.get(key)));
                 }
                 reply
             }
-            "DEL" => format!(":{}\r\n", u8::from(self.values.remove(&words[1]).is_some())).into_bytes(),
-            "EXISTS" => format!(":{}\r\n", u8::from(self.values.contains_key(&words[1]))).into_bytes(),
+            "DEL" => format!(":{}\r\n", u8::from(self.values.remove(&args[1]).is_some())).into_bytes(),
+            "EXISTS" => format!(":{}\r\n", u8::from(self.values.contains_key(&args[1]))).into_bytes(),
             "INCR" | "PEXPIRE" | "PTTL" => b":1\r\n".to_vec(),
             "PING" => b"+PONG\r\n".to_vec(),
             "HELLO" => b"%1\r\n$5\r\nproto\r\n:3\r\n".to_vec(),
-            "AUTH" if words.last().unwrap() != b"right" => b"-WRONGPASS no\r\n".to_vec(),
+            "AUTH" if args.last().unwrap() != b"right" => b"-WRONGPASS no\r\n".to_vec(),
             "AUTH" | "SELECT" => b"+OK\r\n".to_vec(),
             "INFO" => bulk(Some(&b"# Server\r\nredis_version:9.9.9\r\nused_cpu_sys:1.5\r\nused_cpu_user:2.5\r\n".to_vec())),
             _ => b"-ERR unknown command\r\n".to_vec(),
         }
     }
 
-    pub(crate) fn memcached(&mut self, words: &[Vec<u8>]) -> Vec<u8> {
-        let verb = String::from_utf8_lossy(&words[0]).into_owned();
+    pub(crate) fn memcached(&mut self, args: &[Vec<u8>]) -> Vec<u8> {
+        let verb = String::from_utf8_lossy(&args[0]).into_owned();
         *self.verbs.entry(verb.clone()).or_default() += 1;
         match verb.as_str() {
             "set" => {
-                self.expiring += u64::from(words[3] != b"0");
-                self.values.insert(words[1].clone(), words[5].clone());
+                self.expiring += u64::from(args[3] != b"0");
+                self.values.insert(args[1].clone(), args[5].clone());
                 b"STORED\r\n".to_vec()
             }
             "get" => {
                 let mut reply = Vec::new();
-                for key in &words[1..] {
+                for key in &args[1..] {
                     if let Some(value) = self.values.get(key) {
                         reply.extend(format!("VALUE {} 0 {}\r\n", String::from_utf8_lossy(key), value.len()).into_bytes());
                         reply.extend(value);
@@ -153,7 +153,7 @@ impl Store {
                 reply.extend(b"END\r\n");
                 reply
             }
-            "delete" => if self.values.remove(&words[1]).is_some() { &b"DELETED\r\n"[..] } else { b"NOT_FOUND\r\n" }.to_vec(),
+            "delete" => if self.values.remove(&args[1]).is_some() { &b"DELETED\r\n"[..] } else { b"NOT_FOUND\r\n" }.to_vec(),
             "incr" => b"7\r\n".to_vec(),
             "touch" => b"TOUCHED\r\n".to_vec(),
             "version" => b"VERSION 9.9.9\r\n".to_vec(),
@@ -170,9 +170,9 @@ fn bulk(value: Option<&Vec<u8>>) -> Vec<u8> {
     }
 }
 
-/// A store behind a RESP server, and a handle on it.
+/// Starts a RESP server backed by a store; returns its port and the store.
 pub(crate) fn resp_store() -> (u16, Arc<Mutex<Store>>) {
     let store = Arc::new(Mutex::new(Store::default()));
-    let inside = store.clone();
-    (resp(move |words| Some(inside.lock().unwrap().resp(words))), store)
+    let server_store = store.clone();
+    (resp(move |args| Some(server_store.lock().unwrap().resp(args))), store)
 }

@@ -1,8 +1,8 @@
-//! The reason this generator exists: a target that stalls for 100 ms must look like one.
+//! Checks that the results expose a 100 ms stall of the target, which is the generator's main purpose.
 //!
-//! Bounds are one-sided by design, so no slow machine can fail them: the stall covers several percent of the intended
-//! starts, which lifts the open loop's p99 and p99.9 to most of 100 ms; it touches only as many requests as there are
-//! connections once they were sent, far below one percent, which is why service time and a closed loop do not show it.
+//! The bounds are one-sided so that a slow machine cannot fail them. The stall covers several percent of the intended starts, which raises
+//! the open loop's p99 and p99.9 to most of 100 ms. It affects only one sent request per connection, far below one percent, so service time
+//! and a closed loop do not show it.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use crate::{bench, fake};
 
 const STALL: Duration = Duration::from_millis(100);
 
-/// A server that stops for [`STALL`] once, at its `at`-th request.
+/// A server that pauses once for [`STALL`], at request number `at`.
 fn stalling(at: u64) -> u16 {
     let mut count = 0;
-    fake::resp(move |words| {
-        if words[0] == b"INFO" {
+    fake::resp(move |args| {
+        if args[0] == b"INFO" {
             return Some(b"$0\r\n\r\n".to_vec());
         }
         count += 1;
@@ -28,7 +28,7 @@ fn stalling(at: u64) -> u16 {
 const LOAD: &str = "--ratio 1:0 --connections 4 --warmup 0 --spin 0";
 
 #[test]
-fn an_open_loop_shows_a_stall_that_a_closed_loop_hides() {
+fn open_loop_shows_stall_that_closed_loop_hides() {
     // 100 ms at 2000/s is 200 of 3000 intended starts.
     let open = bench(&format!("--port {} --rate 2000 --duration 1500ms {LOAD}", stalling(1_000)));
     assert_eq!(open.status, 0);
@@ -38,55 +38,55 @@ fn an_open_loop_shows_a_stall_that_a_closed_loop_hides() {
     assert!(response("p99_9") >= 50_000.0, "p99.9 {}", response("p99_9"));
     assert!(response("p99") >= 50_000.0, "p99 {}", response("p99"));
     assert!(response("max") >= 95_000.0);
-    // At most one request per connection was on its way when it stopped: 4 of 3000 are 0.13 %.
+    // At most one request per connection was in flight during the stall: 4 of 3000, or 0.13 %.
     assert!(service("p99") < response("p99"), "service {} response {}", service("p99"), response("p99"));
 
     let closed = bench(&format!("--port {} --closed --requests 3000 {LOAD}", stalling(1_000)));
     assert_eq!(closed.status, 0);
     assert_eq!(closed.number("/total/ops"), 3_000.0);
     let hidden = closed.number("/total/response/latency_us/p99");
-    assert!(hidden < 50_000.0, "the same stall, closed: p99 {hidden}");
-    assert!(closed.number("/total/response/latency_us/max") >= 95_000.0, "it did happen");
+    assert!(hidden < 50_000.0, "closed loop with the same stall: p99 {hidden}");
+    assert!(closed.number("/total/response/latency_us/max") >= 95_000.0, "the stall occurred");
 }
 
 #[test]
-fn a_warm_up_leaves_no_debts() {
-    // Answers only what follows after a second: everything the warm-up meant to send is still due when measuring begins.
+fn warmup_backlog_is_skipped() {
+    // The server stalls for the first 900 ms, so the warm-up's requests are still due when measurement begins.
     let began = std::time::Instant::now();
-    let port = fake::resp(move |words| {
-        if words[0] == b"GET" {
+    let port = fake::resp(move |args| {
+        if args[0] == b"GET" {
             std::thread::sleep(Duration::from_millis(900).saturating_sub(began.elapsed()));
         }
         Some(b"$-1\r\n".to_vec())
     });
-    let ran = bench(&format!("--port {port} --ratio 1:0 --connections 2 --warmup 500ms --rate 1000 --duration 500ms"));
-    assert_eq!(ran.number("/total/ops"), 500.0);
-    assert_eq!(ran.number("/generator/offered_ops"), 500.0);
+    let run = bench(&format!("--port {port} --ratio 1:0 --connections 2 --warmup 500ms --rate 1000 --duration 500ms"));
+    assert_eq!(run.number("/total/ops"), 500.0);
+    assert_eq!(run.number("/generator/offered_ops"), 500.0);
 }
 
 #[test]
-fn epoll_and_poisson_show_it_as_well() {
+fn stall_shows_with_epoll_and_poisson_arrivals() {
     let open = bench(&format!("--port {} --rate 2000 --duration 1500ms --io epoll --arrivals poisson --threads 2 {LOAD}", stalling(1_000)));
     assert_eq!(open.json["generator"]["io"], "epoll");
     assert!(open.number("/total/response/latency_us/p99_9") >= 50_000.0);
 }
 
 #[test]
-fn what_never_comes_back_is_charged_and_told() {
-    // Answers a hundred requests and then no more: 900 intended starts wait until the run gives up on them.
+fn unanswered_requests_are_recorded_and_reported() {
+    // The server answers only 100 requests; the other 900 wait until the run abandons them.
     let mut count = 0;
-    let port = fake::resp(move |words| {
-        if words[0] == b"INFO" {
+    let port = fake::resp(move |args| {
+        if args[0] == b"INFO" {
             return Some(b"$0\r\n\r\n".to_vec());
         }
         count += 1;
         Some(if count <= 100 { b"$-1\r\n".to_vec() } else { Vec::new() })
     });
-    let ran = bench(&format!("--port {port} --rate 1000 --duration 1s --drain 100ms --slo p50<20ms {LOAD}"));
-    assert_eq!(ran.status, 3, "the rule does not hold");
-    assert_eq!(ran.number("/total/ops"), 100.0);
-    assert_eq!(ran.number("/total/unfinished"), 900.0);
-    assert_eq!(ran.number("/generator/offered_ops"), 1_000.0);
-    assert!(ran.number("/total/response/latency_us/p90") >= 100_000.0);
-    assert!(ran.json["notes"].to_string().contains("were unfinished"));
+    let run = bench(&format!("--port {port} --rate 1000 --duration 1s --drain 100ms --slo p50<20ms {LOAD}"));
+    assert_eq!(run.status, 3, "the SLO is missed");
+    assert_eq!(run.number("/total/ops"), 100.0);
+    assert_eq!(run.number("/total/unfinished"), 900.0);
+    assert_eq!(run.number("/generator/offered_ops"), 1_000.0);
+    assert!(run.number("/total/response/latency_us/p90") >= 100_000.0);
+    assert!(run.json["notes"].to_string().contains("were unfinished"));
 }
