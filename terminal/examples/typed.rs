@@ -1,4 +1,4 @@
-//! The commands without the server that they come with: `cargo run --example typed -- cli PING`.
+//! Runs the tools without building the server: `cargo run --example typed -- cli PING`.
 
 use clap::{Parser, Subcommand};
 use std::process::ExitCode;

@@ -1,52 +1,52 @@
-//! What a command takes, as `COMMAND DOCS` tells it: written out for people, and what is still to be typed.
+//! Command arguments from `COMMAND DOCS`: renders a synopsis and determines which arguments remain to be typed.
 
 use crate::reply::{field, harmless, parts, text};
 use shards::wire::Value;
 
-/// Arguments within arguments that are read; no server nests deeper.
+/// Maximum argument nesting depth; no server nests deeper.
 const DEPTH_MAX: usize = 8;
 
-/// One argument, or several that belong together.
+/// One argument, or a group of arguments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Argument {
     name: String,
-    /// The word that comes first, like `EX`.
+    /// The leading keyword, such as `EX`.
     token: Option<String>,
     kind: Kind,
     is_optional: bool,
     is_multiple: bool,
-    /// One of several is there, more may follow.
-    is_begun: bool,
+    /// A repeatable argument that has been given at least once.
+    is_started: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 enum Kind {
-    /// Something to be typed.
+    /// A user-supplied value.
     #[default]
     Value,
     Key,
-    /// The token alone.
+    /// A keyword without a value.
     Token,
     OneOf(Vec<Argument>),
     Block(Vec<Argument>),
 }
 
 impl Argument {
-    /// The arguments of a command's documentation.
+    /// Parses the arguments in a command's documentation.
     pub(super) fn read_all(docs: &Value) -> Vec<Argument> {
-        Argument::read_within(docs, DEPTH_MAX)
+        Argument::read_nested(docs, DEPTH_MAX)
     }
 
-    fn read_within(docs: &Value, depth: usize) -> Vec<Argument> {
-        let told = field(docs, "arguments").filter(|_| depth > 0).map(parts).unwrap_or_default();
-        told.iter().map(|told| Argument::read(told, depth - 1)).collect()
+    fn read_nested(docs: &Value, depth: usize) -> Vec<Argument> {
+        let specs = field(docs, "arguments").filter(|_| depth > 0).map(parts).unwrap_or_default();
+        specs.iter().map(|spec| Argument::read(spec, depth - 1)).collect()
     }
 
-    fn read(told: &Value, depth: usize) -> Argument {
-        let get = |name: &str| field(told, name).and_then(text).map(|text| harmless(&text));
-        let flags: Vec<String> = field(told, "flags").map(parts).unwrap_or_default().iter().filter_map(text).collect();
-        let has = |flag: &str| flags.iter().any(|told| told == flag);
-        let children = Argument::read_within(told, depth);
+    fn read(spec: &Value, depth: usize) -> Argument {
+        let get = |name: &str| field(spec, name).and_then(text).map(|text| harmless(&text));
+        let flags: Vec<String> = field(spec, "flags").map(parts).unwrap_or_default().iter().filter_map(text).collect();
+        let has = |flag: &str| flags.iter().any(|each| each == flag);
+        let children = Argument::read_nested(spec, depth);
         let kind = match get("type").as_deref() {
             Some("key") => Kind::Key,
             Some("pure-token") => Kind::Token,
@@ -61,13 +61,13 @@ impl Argument {
             kind,
             is_optional: has("optional"),
             is_multiple: has("multiple"),
-            is_begun: false,
+            is_started: false,
         }
     }
 
-    /// `[EX seconds|PX milliseconds]`
+    /// Renders the argument, such as `[EX seconds|PX milliseconds]`.
     fn show(&self) -> String {
-        let join = |parts: &[Argument], between: &str| parts.iter().map(Argument::show).collect::<Vec<_>>().join(between);
+        let join = |parts: &[Argument], separator: &str| parts.iter().map(Argument::show).collect::<Vec<_>>().join(separator);
         let body = match &self.kind {
             Kind::Value | Kind::Key => self.name.clone(),
             Kind::Token => String::new(),
@@ -75,7 +75,7 @@ impl Argument {
             Kind::Block(parts) => join(parts, " "),
         };
         let mut shown = self.token.iter().cloned().chain(Some(body).filter(|body| !body.is_empty())).collect::<Vec<_>>().join(" ");
-        if self.is_begun {
+        if self.is_started {
             return format!("[{shown} ...]");
         }
         if self.is_multiple {
@@ -84,7 +84,7 @@ impl Argument {
         if self.is_optional { format!("[{shown}]") } else { shown }
     }
 
-    /// Words by which this can begin; none if anything can.
+    /// The keywords that can start this argument; empty if it starts with any value.
     fn tokens(&self) -> Vec<&str> {
         match (&self.token, &self.kind) {
             (Some(token), _) => vec![token],
@@ -94,7 +94,7 @@ impl Argument {
         }
     }
 
-    /// How many words this takes when it begins with `first`.
+    /// Number of words this argument consumes when it starts with `first`.
     fn width(&self, first: &str) -> usize {
         let token = usize::from(self.token.is_some());
         token
@@ -110,24 +110,24 @@ impl Argument {
     }
 }
 
-/// All of them, as they are written out.
+/// Renders the synopsis of `arguments`.
 pub(super) fn synopsis(arguments: &[Argument]) -> String {
     arguments.iter().map(Argument::show).collect::<Vec<_>>().join(" ")
 }
 
-/// What may still follow the `words` that were typed behind a command's name.
+/// The arguments that may still follow `words`, the input after the command name.
 pub(super) fn remaining(arguments: &[Argument], words: &[String]) -> Vec<Argument> {
     let mut left = arguments.to_vec();
     let mut at = 0;
     while at < words.len() {
         let word = &words[at];
         let begins = |argument: &Argument| argument.tokens().iter().any(|token| token.eq_ignore_ascii_case(word));
-        // A word that opens an option, or else the next thing that has to be there.
+        // Match an option keyword, or else the next positional argument.
         let found = left.iter().position(begins);
         let Some(index) = found.or_else(|| left.iter().position(|argument| argument.tokens().is_empty())) else { return Vec::new() };
         at += left[index].width(word).max(1);
         if left[index].is_multiple {
-            (left[index].is_optional, left[index].is_begun) = (true, true);
+            (left[index].is_optional, left[index].is_started) = (true, true);
             left.drain(..index);
         } else if found.is_some() {
             left.remove(index);
@@ -138,7 +138,7 @@ pub(super) fn remaining(arguments: &[Argument], words: &[String]) -> Vec<Argumen
     left
 }
 
-/// Words that may come next, out of what [`remaining`] says.
+/// The keywords that may come next, given the result of [`remaining`].
 pub(super) fn tokens_next(left: &[Argument]) -> Vec<&str> {
     let until = left.iter().position(|argument| !argument.is_optional).map_or(left.len(), |index| index + 1);
     left[..until].iter().flat_map(Argument::tokens).collect()
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_typed_is_told_no_more() {
+    fn typed_arguments_are_removed_from_hint() {
         check(&set(), "", "key value [NX|XX] [GET] [EX ex|KEEPTTL]");
         check(&set(), "k", "value [NX|XX] [GET] [EX ex|KEEPTTL]");
         check(&set(), "k v", "[NX|XX] [GET] [EX ex|KEEPTTL]");
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_repeated_stays() {
+    fn repeatable_arguments_stay_in_hint() {
         let field = Argument { kind: Kind::Block(vec![argument("field"), argument("value")]), is_multiple: true, ..argument("data") };
         let hset = [argument("key"), field];
         check(&hset, "k", "field value [field value ...]");
@@ -198,18 +198,18 @@ mod tests {
     }
 
     #[test]
-    fn words_that_may_come_next_are_offered() {
+    fn offers_next_keywords() {
         let words = |typed: &[&str]| typed.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
         assert_eq!(tokens_next(&remaining(&set(), &words(&["k"]))), Vec::<&str>::new());
         assert_eq!(tokens_next(&remaining(&set(), &words(&["k", "v", "NX"]))), ["GET", "EX", "KEEPTTL"]);
     }
 
     #[test]
-    fn documentation_is_read_in_both_protocols() {
-        let told = "*2\r\n+arguments\r\n*2\r\n*4\r\n+name\r\n+key\r\n+type\r\n+key\r\n*8\r\n+name\r\n+seconds\r\n+type\r\n+integer\r\n+token\r\n+EX\r\n+flags\r\n*1\r\n+optional\r\n";
-        let arguments = Argument::read_all(&Value::take(told.as_bytes()).unwrap().unwrap().0);
+    fn parses_docs_in_resp2_and_resp3() {
+        let spec = "*2\r\n+arguments\r\n*2\r\n*4\r\n+name\r\n+key\r\n+type\r\n+key\r\n*8\r\n+name\r\n+seconds\r\n+type\r\n+integer\r\n+token\r\n+EX\r\n+flags\r\n*1\r\n+optional\r\n";
+        let arguments = Argument::read_all(&Value::take(spec.as_bytes()).unwrap().unwrap().0);
         assert_eq!(synopsis(&arguments), "key [EX seconds]");
-        let resp3 = told.replacen("*2", "%1", 1).replace("*4", "%2").replace("*8", "%4").replace("*1", "~1");
+        let resp3 = spec.replacen("*2", "%1", 1).replace("*4", "%2").replace("*8", "%4").replace("*1", "~1");
         assert_eq!(Argument::read_all(&Value::take(resp3.as_bytes()).unwrap().unwrap().0), arguments);
     }
 }

@@ -4,7 +4,7 @@
 //! Invalid input stops the load, after every command before it has been executed.
 
 use super::confirm::{Danger, danger};
-use super::session::is_endless;
+use super::session::is_streaming;
 use crate::link::Link;
 use crate::{ToolError, reply};
 use shards::wire::{Args, Limits, Parsed, Partial, REQUEST_BYTES_MAX, Value, parse};
@@ -88,7 +88,7 @@ impl Batch {
         let mut spans = Vec::new();
         let Parsed::Request { .. } = parse(request, &Limits::OPEN, &mut spans) else { return Err("protocol error".to_owned()) };
         let head: Vec<Vec<u8>> = Args::new(request, &spans).iter_from(0).take(2).map(<[u8]>::to_ascii_uppercase).collect();
-        if is_endless(&head) || head[0].ends_with(b"UNSUBSCRIBE") || head == [&b"CLIENT"[..], b"REPLY"] {
+        if is_streaming(&head) || head[0].ends_with(b"UNSUBSCRIBE") || head == [&b"CLIENT"[..], b"REPLY"] {
             return Err("--pipe only supports commands with exactly one reply".to_owned());
         }
         if !is_confirmed && matches!(danger(&head), Some(Danger::Everything | Danger::Database | Danger::Stop)) {
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn sends_everything_before_invalid_input_and_nothing_after_it() {
+    fn stops_at_first_invalid_command() {
         for (rest, reason) in [
             ("*2\r\n$3\r\nGET\r\n", "unexpected end of input"),
             ("*x\r\nPING\n", "ERR Protocol error: invalid multibulk length"),

@@ -1,11 +1,11 @@
-//! The commands that a server has, as it tells them itself: names for completion, arguments for hints, texts for `help`.
+//! Command metadata reported by the server: names for completion, arguments for hints and text for `help`.
 
 use super::argument::{Argument, synopsis};
 use crate::reply::{field, harmless, number, pairs, parts, text};
 use shards::wire::Value;
 use std::collections::BTreeMap;
 
-/// Every command by its name in small letters; a subcommand as `config set`.
+/// Commands by lowercase name. Subcommands have the form `config set`.
 #[derive(Default)]
 pub(super) struct Catalog {
     commands: BTreeMap<String, Entry>,
@@ -18,19 +18,19 @@ pub(super) struct Entry {
     complexity: String,
     since: String,
     pub(super) arguments: Vec<Argument>,
-    keys: KeyPlaces,
+    keys: KeyPositions,
 }
 
-/// Where keys stand among the words of a request, its name included; a last place below zero counts from the end.
+/// Key positions in a request, with the command name at 0. A negative `last` counts from the end.
 #[derive(Clone, Copy, Default)]
-struct KeyPlaces {
+struct KeyPositions {
     first: i64,
     last: i64,
     step: i64,
 }
 
 impl Catalog {
-    /// Out of the replies to `COMMAND DOCS` and `COMMAND`.
+    /// Builds the catalog from the replies to `COMMAND DOCS` and `COMMAND`.
     pub(super) fn read(docs: &Value, table: &Value) -> Catalog {
         let mut catalog = Catalog::default();
         catalog.read_docs(docs);
@@ -39,66 +39,66 @@ impl Catalog {
     }
 
     fn read_docs(&mut self, docs: &Value) {
-        for (name, told) in pairs(docs) {
-            let get = |name: &str| field(told, name).and_then(text).map(|text| harmless(&text)).unwrap_or_default();
+        for (name, spec) in pairs(docs) {
+            let get = |name: &str| field(spec, name).and_then(text).map(|text| harmless(&text)).unwrap_or_default();
             let entry = self.commands.entry(name.replace('|', " ").to_lowercase()).or_default();
             (entry.summary, entry.complexity, entry.since) = (get("summary"), get("complexity"), get("since"));
-            entry.arguments = Argument::read_all(told);
-            if let Some(under) = field(told, "subcommands") {
-                self.read_docs(under);
+            entry.arguments = Argument::read_all(spec);
+            if let Some(subcommands) = field(spec, "subcommands") {
+                self.read_docs(subcommands);
             }
         }
     }
 
     fn read_table(&mut self, table: &Value) {
-        for told in parts(table) {
-            let told = parts(told);
-            let (Some(name), [_, _, _, first, last, step, rest @ ..]) = (told.first().and_then(text), told) else { continue };
+        for spec in parts(table) {
+            let spec = parts(spec);
+            let (Some(name), [_, _, _, first, last, step, rest @ ..]) = (spec.first().and_then(text), spec) else { continue };
             let entry = self.commands.entry(name.replace('|', " ").to_lowercase()).or_default();
-            let [first, last, step] = [first, last, step].map(|place| number(place).unwrap_or(0));
-            entry.keys = KeyPlaces { first, last, step };
-            if let Some(under) = rest.get(3) {
-                self.read_table(under);
+            let [first, last, step] = [first, last, step].map(|position| number(position).unwrap_or(0));
+            entry.keys = KeyPositions { first, last, step };
+            if let Some(subcommands) = rest.get(3) {
+                self.read_table(subcommands);
             }
         }
     }
 
-    /// The command that `words` begin with, and how many of them are its name.
+    /// Returns the command that `words` start with, and the number of words in its name.
     pub(super) fn find(&self, words: &[String]) -> Option<(&Entry, usize)> {
         let name = |count: usize| words.get(..count).map(|words| words.join(" ").to_lowercase());
         [2, 1].into_iter().find_map(|count| Some((self.commands.get(&name(count)?)?, count)))
     }
 
-    /// What may follow `before` in a command's name and begins with `typed`.
+    /// The command or subcommand names that can follow `before` and start with `typed`.
     pub(super) fn names(&self, before: &[String], typed: &str) -> Vec<&str> {
-        let beginning = before.iter().map(|word| word.to_lowercase() + " ").collect::<String>();
+        let prefix = before.iter().map(|word| word.to_lowercase() + " ").collect::<String>();
         let typed = typed.to_lowercase();
-        let rest = |name: &'_ String| name.strip_prefix(&beginning).is_some_and(|rest| !rest.contains(' ') && rest.starts_with(&typed));
-        self.commands.keys().filter(|name| rest(name)).map(|name| &name[beginning.len()..]).collect()
+        let rest = |name: &'_ String| name.strip_prefix(&prefix).is_some_and(|rest| !rest.contains(' ') && rest.starts_with(&typed));
+        self.commands.keys().filter(|name| rest(name)).map(|name| &name[prefix.len()..]).collect()
     }
 
-    /// What `help` says.
+    /// The output of `help` for a command.
     pub(super) fn help(&self, words: &[String]) -> Option<String> {
         let (entry, count) = self.find(words).filter(|(_, count)| *count == words.len())?;
         let name = words[..count].join(" ").to_uppercase();
         let mut text = format!("{} {}\n  {}\n", name, synopsis(&entry.arguments), entry.summary);
-        for (what, told) in [("complexity", &entry.complexity), ("since", &entry.since)] {
-            if !told.is_empty() {
-                text += &format!("  {what}: {told}\n");
+        for (label, value) in [("complexity", &entry.complexity), ("since", &entry.since)] {
+            if !value.is_empty() {
+                text += &format!("  {label}: {value}\n");
             }
         }
-        let under = self.names(words, "");
-        if !under.is_empty() {
-            text += &format!("  subcommands: {}\n", under.join(", ").to_uppercase());
+        let subcommands = self.names(words, "");
+        if !subcommands.is_empty() {
+            text += &format!("  subcommands: {}\n", subcommands.join(", ").to_uppercase());
         }
         Some(text)
     }
 }
 
 impl Entry {
-    /// Whether the word at `index` of a request is a key.
+    /// Whether the argument at `index` of a request is a key.
     pub(super) fn is_key_at(&self, index: usize) -> bool {
-        let (KeyPlaces { first, last, step }, index) = (self.keys, index as i64);
+        let (KeyPositions { first, last, step }, index) = (self.keys, index as i64);
         first > 0 && index >= first && (last < 0 || index <= last) && (index - first) % step.max(1) == 0
     }
 }
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_known_by_their_place() {
+    fn identifies_keys_by_position() {
         let catalog = catalog();
         let keys = |name: &str| (0..6).filter(|index| catalog.find(&words(name)).unwrap().0.is_key_at(*index)).collect::<Vec<_>>();
         assert_eq!(keys("get"), [1]);
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn help_tells_what_the_server_told() {
+    fn help_shows_server_docs() {
         let catalog = catalog();
         assert_eq!(catalog.help(&words("get")).unwrap(), "GET \n  Reads.\n  since: 1.0.0\n");
         assert!(catalog.help(&words("config")).unwrap().ends_with("  subcommands: SET\n"));

@@ -69,27 +69,27 @@ impl CommandCompleter {
         let Typed { before, current, .. } = typed;
         let names = self.catalog.names(before, current);
         let Some((entry, count)) = self.catalog.find(before).filter(|_| names.is_empty()) else {
-            return names.into_iter().map(|name| in_case_of(current, name)).collect();
+            return names.into_iter().map(|name| match_case(current, name)).collect();
         };
         if entry.is_key_at(before.len()) {
             return self.keys(current);
         }
         let left = remaining(&entry.arguments, &before[count..]);
-        let begins = |token: &&str| token.get(..current.len()).is_some_and(|beginning| beginning.eq_ignore_ascii_case(current));
-        tokens_next(&left).into_iter().filter(begins).map(|token| in_case_of(current, token)).collect()
+        let begins = |token: &&str| token.get(..current.len()).is_some_and(|prefix| prefix.eq_ignore_ascii_case(current));
+        tokens_next(&left).into_iter().filter(begins).map(|token| match_case(current, token)).collect()
     }
 
     /// Returns the keys with this prefix that are found within the time limit.
-    fn keys(&self, beginning: &str) -> Vec<String> {
-        let pattern = pattern_of(beginning);
+    fn keys(&self, prefix: &str) -> Vec<String> {
+        let pattern = prefix_pattern(prefix);
         let began = Instant::now();
         let mut session = self.session.borrow_mut();
         let mut keys = Vec::new();
         let mut cursor = "0".to_owned();
         while keys.len() < KEYS_MAX && began.elapsed() < SCAN_TIME_MAX {
-            let Some(reply) = session.look(&["SCAN", &cursor, "MATCH", &pattern, "COUNT", SCAN_COUNT]) else { break };
+            let Some(reply) = session.query(&["SCAN", &cursor, "MATCH", &pattern, "COUNT", SCAN_COUNT]) else { break };
             let [next, found] = parts(&reply) else { break };
-            keys.extend(parts(found).iter().filter_map(|key| if let Value::Bulk(key) = key { Some(word_of(key)) } else { None }));
+            keys.extend(parts(found).iter().filter_map(|key| if let Value::Bulk(key) = key { Some(quote_key(key)) } else { None }));
             match number(next) {
                 Some(0) | None => break,
                 Some(_) => cursor = text(next).unwrap_or_default(),
@@ -101,7 +101,7 @@ impl CommandCompleter {
         keys
     }
 
-    fn arguments_to_come(&self, line: &str) -> Option<String> {
+    fn argument_hint(&self, line: &str) -> Option<String> {
         let typed = Typed::read(line)?;
         let mut words = typed.before;
         let is_between = typed.current.is_empty();
@@ -113,18 +113,18 @@ impl CommandCompleter {
 }
 
 /// Uses upper case unless the user is typing in lower case.
-fn in_case_of(typed: &str, name: &str) -> String {
+fn match_case(typed: &str, name: &str) -> String {
     if typed.chars().any(|char| char.is_ascii_lowercase()) { name.to_lowercase() } else { name.to_uppercase() }
 }
 
 /// Builds a `SCAN` pattern, escaping glob characters in the prefix.
-fn pattern_of(beginning: &str) -> String {
-    let escaped = beginning.chars().flat_map(|char| matches!(char, '*' | '?' | '[' | ']' | '\\').then_some('\\').into_iter().chain([char]));
+fn prefix_pattern(prefix: &str) -> String {
+    let escaped = prefix.chars().flat_map(|char| matches!(char, '*' | '?' | '[' | ']' | '\\').then_some('\\').into_iter().chain([char]));
     escaped.chain(['*']).collect()
 }
 
 /// Quotes a key for the prompt.
-fn word_of(key: &[u8]) -> String {
+fn quote_key(key: &[u8]) -> String {
     let is_plain =
         |text: &&str| !text.is_empty() && !text.chars().any(|char| char.is_whitespace() || char.is_control() || "\"'|".contains(char));
     match std::str::from_utf8(key).ok().filter(is_plain) {
@@ -162,7 +162,7 @@ impl Hinter for CommandCompleter {
     type Hint = ArgumentHint;
 
     fn hint(&self, line: &str, pos: usize, _: &Context<'_>) -> Option<ArgumentHint> {
-        if pos < line.len() { None } else { self.arguments_to_come(line).map(ArgumentHint) }
+        if pos < line.len() { None } else { self.argument_hint(line).map(ArgumentHint) }
     }
 }
 
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn the_word_under_the_cursor_is_known() {
+    fn finds_argument_under_cursor() {
         check("", &[], 0, "");
         check("ge", &[], 0, "ge");
         check("GET  us", &["GET"], 5, "us");
@@ -194,11 +194,11 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_offered_as_they_have_to_be_typed() {
-        assert_eq!([word_of(b"user:1"), word_of(b"a b"), word_of(b"\xff\"")], ["user:1", "\"a b\"", "\"\\xff\\\"\""]);
+    fn completed_keys_are_quoted_and_escaped() {
+        assert_eq!([quote_key(b"user:1"), quote_key(b"a b"), quote_key(b"\xff\"")], ["user:1", "\"a b\"", "\"\\xff\\\"\""]);
         for key in [&b"a b"[..], b"\xff\"'\n", b""] {
-            assert_eq!(split_words(word_of(key).as_bytes()), Some(vec![key.to_vec()]));
+            assert_eq!(split_words(quote_key(key).as_bytes()), Some(vec![key.to_vec()]));
         }
-        assert_eq!(pattern_of("a*[b"), "a\\*\\[b*");
+        assert_eq!(prefix_pattern("a*[b"), "a\\*\\[b*");
     }
 }

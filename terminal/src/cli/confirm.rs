@@ -3,7 +3,7 @@
 /// Deleting at least this many keys needs confirmation.
 const KEYS_MANY: usize = 100;
 /// Maximum number of keys whose size is checked before a deletion.
-pub(super) const KEYS_WEIGHED_MAX: usize = 16;
+pub(super) const KEYS_MEASURED_MAX: usize = 16;
 /// Deleting at least this much data needs confirmation.
 pub(super) const BYTES_BIG: u64 = 64 << 20;
 
@@ -23,14 +23,14 @@ pub(super) enum Danger {
 }
 
 /// Classifies a command. Returns `None` if it needs no confirmation.
-pub(super) fn danger(words: &[Vec<u8>]) -> Option<Danger> {
-    let word = |index: usize| words.get(index).map(|word| word.to_ascii_uppercase()).unwrap_or_default();
-    match word(0).as_slice() {
+pub(super) fn danger(args: &[Vec<u8>]) -> Option<Danger> {
+    let arg = |index: usize| args.get(index).map(|arg| arg.to_ascii_uppercase()).unwrap_or_default();
+    match arg(0).as_slice() {
         b"FLUSHALL" => Some(Danger::Everything),
         b"FLUSHDB" => Some(Danger::Database),
-        b"SHUTDOWN" if word(1) != b"ABORT" => Some(Danger::Stop),
-        b"DEL" | b"UNLINK" if words.len() > KEYS_MANY => Some(Danger::ManyKeys(words.len() - 1)),
-        b"DEL" | b"UNLINK" if words.len() > 1 => Some(Danger::Keys),
+        b"SHUTDOWN" if arg(1) != b"ABORT" => Some(Danger::Stop),
+        b"DEL" | b"UNLINK" if args.len() > KEYS_MANY => Some(Danger::ManyKeys(args.len() - 1)),
+        b"DEL" | b"UNLINK" if args.len() > 1 => Some(Danger::Keys),
         _ => None,
     }
 }
@@ -41,12 +41,12 @@ mod tests {
 
     #[track_caller]
     fn check(line: &str, expected: Option<Danger>) {
-        let words: Vec<Vec<u8>> = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
-        assert_eq!(danger(&words), expected, "{line}");
+        let args: Vec<Vec<u8>> = line.split(' ').map(|arg| arg.as_bytes().to_vec()).collect();
+        assert_eq!(danger(&args), expected, "{line}");
     }
 
     #[test]
-    fn what_cannot_be_taken_back_is_known() {
+    fn classifies_destructive_commands() {
         check("flushall async", Some(Danger::Everything));
         check("FlushDB", Some(Danger::Database));
         check("SHUTDOWN NOSAVE", Some(Danger::Stop));

@@ -1,4 +1,4 @@
-//! Lines typed before, in a file that only its owner may read. Without a home there is none, and nothing is lost but that.
+//! Command history, in a file that only its owner can read. Without a home directory, history is not persisted.
 
 use super::secret::may_hold_secret;
 use std::fs::{self, OpenOptions};
@@ -6,46 +6,46 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// Lines that are read back.
+/// Maximum number of lines loaded.
 pub(super) const LINES_MAX: usize = 1000;
 
-/// The file. Several clients may add to it at once.
+/// The history file. Several clients may append to it concurrently.
 pub(super) struct History {
     path: Option<PathBuf>,
 }
 
 impl History {
-    /// Where the desktop's rules want state: `$XDG_STATE_HOME`, or below the home.
+    /// Uses the XDG state directory: `$XDG_STATE_HOME`, or `~/.local/state`.
     pub(super) fn of_user() -> History {
         let folder = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
         let state = folder("XDG_STATE_HOME").or_else(|| Some(folder("HOME")?.join(".local/state")));
         History { path: state.map(|state| state.join("corewheel/history")) }
     }
 
-    /// The newest lines, oldest first. A file that has grown to twice as many is cut to them.
+    /// Returns the most recent lines, oldest first. Truncates the file to them once it has more than twice as many.
     pub(super) fn load(&self) -> Vec<String> {
         let Some(path) = &self.path else { return Vec::new() };
         let text = fs::read_to_string(path).unwrap_or_default();
         let lines: Vec<String> = text.lines().map(str::to_owned).collect();
-        let kept = lines[lines.len().saturating_sub(LINES_MAX)..].to_vec();
+        let recent = lines[lines.len().saturating_sub(LINES_MAX)..].to_vec();
         if lines.len() > 2 * LINES_MAX {
             let new = path.with_extension("new");
-            // What an earlier try left. If this one fails, the file is longer than it need be.
+            // Remove any leftover from an earlier attempt. If truncation fails, the file just stays longer.
             let _ = fs::remove_file(&new);
-            let _ = append(&new, &(kept.join("\n") + "\n")).and_then(|()| fs::rename(&new, path));
+            let _ = append(&new, &(recent.join("\n") + "\n")).and_then(|()| fs::rename(&new, path));
         }
-        kept
+        recent
     }
 
-    /// Keeps a line, if it may be kept at all; says whether.
+    /// Appends a line unless it may contain a secret. Returns whether it was accepted.
     pub(super) fn add(&self, line: &str) -> bool {
         if may_hold_secret(line) {
             return false;
         }
         if let Some(path) = &self.path {
-            let made = path.parent().map_or(Ok(()), fs::create_dir_all);
-            // A history that cannot be written is no reason to bother whoever types.
-            let _ = made.and_then(|()| append(path, &format!("{line}\n")));
+            let created = path.parent().map_or(Ok(()), fs::create_dir_all);
+            // A failure to write the history is not worth interrupting the user.
+            let _ = created.and_then(|()| append(path, &format!("{line}\n")));
         }
         true
     }

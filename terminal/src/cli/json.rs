@@ -1,4 +1,4 @@
-//! Replies for programs: JSON that any tool reads. Bytes that are no text are `{"base64": "..."}`, an error among others is `{"error": "..."}`.
+//! Formats replies as JSON. Non-UTF-8 bytes become `{"base64": "..."}`, and a nested error becomes `{"error": "..."}`.
 
 use crate::info::Info;
 use crate::reply;
@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use shards::wire::Value;
 
-/// One line. What `INFO` says becomes an object.
+/// Formats a reply as one line. An `INFO` reply becomes an object.
 pub(crate) fn show(value: &Value) -> String {
     let info = reply::text(value).filter(|text| is_info(text));
     let json = match info {
@@ -17,7 +17,7 @@ pub(crate) fn show(value: &Value) -> String {
     json.expect("keys are strings") + "\n"
 }
 
-/// Sections with fields, as no other reply begins.
+/// Detects an `INFO` reply by its leading section header.
 fn is_info(text: &str) -> bool {
     text.starts_with("# ") && text.split('\n').next().is_some_and(|line| line.ends_with('\r'))
 }
@@ -26,16 +26,16 @@ struct Json<'a>(&'a Value);
 
 impl Serialize for Json<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let only = |serializer: S, name: &str, value: &str| {
+        let single_entry = |serializer: S, name: &str, value: &str| {
             let mut map = serializer.serialize_map(Some(1))?;
             map.serialize_entry(name, value)?;
             map.end()
         };
         match self.0 {
             Value::Status(text) | Value::BigNumber(text) => serializer.serialize_str(text),
-            Value::Error(text) => only(serializer, "error", text),
+            Value::Error(text) => single_entry(serializer, "error", text),
             Value::Integer(number) => serializer.serialize_i64(*number),
-            // JSON knows no infinity.
+            // JSON cannot represent infinity.
             Value::Double(text) => match text.parse::<f64>().ok().filter(|number| number.is_finite()) {
                 Some(number) => serializer.serialize_f64(number),
                 None => serializer.serialize_str(text),
@@ -44,7 +44,7 @@ impl Serialize for Json<'_> {
             Value::NullBulk | Value::NullArray | Value::Null => serializer.serialize_unit(),
             Value::Bulk(bytes) => match std::str::from_utf8(bytes) {
                 Ok(text) => serializer.serialize_str(text),
-                Err(_) => only(serializer, "base64", &STANDARD.encode(bytes)),
+                Err(_) => single_entry(serializer, "base64", &STANDARD.encode(bytes)),
             },
             Value::Verbatim(bytes) => serializer.serialize_str(&String::from_utf8_lossy(bytes.get(4..).unwrap_or_default())),
             Value::Array(parts) | Value::Set(parts) | Value::Push(parts) => serializer.collect_seq(parts.iter().map(Json)),
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_reply_is_json() {
+    fn serializes_every_reply_type() {
         check(b"*6\r\n+OK\r\n:-1\r\n$-1\r\n,1.5\r\n,inf\r\n#t\r\n", r#"["OK",-1,null,1.5,"inf",true]"#);
         check(b"%2\r\n$1\r\nb\r\n~1\r\n:1\r\n:7\r\n$2\r\n\"\n\r\n", r#"{"b":[1],"7":"\"\n"}"#);
         check(b"*2\r\n$1\r\n\xff\r\n-ERR no\r\n", r#"[{"base64":"/w=="},{"error":"ERR no"}]"#);

@@ -1,10 +1,10 @@
-//! What a typed line asks for: a request, a request whose reply goes through a shell's command, or something of the client itself.
+//! Parses a prompt line: a request, a request piped to a shell command, or a client-side command.
 
 use crate::format::read_span;
 use shards::wire::split_words;
 use std::time::Duration;
 
-/// One line, understood.
+/// A parsed line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Line {
     Nothing,
@@ -13,22 +13,22 @@ pub(super) enum Line {
     Watch(Duration, Request),
     /// `\timing`
     Timing,
-    /// `help`, or of one command
+    /// `help`, optionally with a command name
     Help(Vec<String>),
     Quit,
 }
 
-/// Words for the server, and where the reply goes.
+/// A command's arguments, and the shell command to pipe its reply to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Request {
-    pub(super) words: Vec<Vec<u8>>,
+    pub(super) args: Vec<Vec<u8>>,
     pub(super) pipe: Option<String>,
 }
 
 impl Request {
-    /// The command's name in small letters.
+    /// The lowercase command name.
     pub(super) fn name(&self) -> String {
-        String::from_utf8_lossy(self.words.first().map_or(&[][..], Vec::as_slice)).to_ascii_lowercase()
+        String::from_utf8_lossy(self.args.first().map_or(&[][..], Vec::as_slice)).to_ascii_lowercase()
     }
 }
 
@@ -45,7 +45,7 @@ impl Line {
                 let usage = || "\\watch requires an interval and a command, for example: \\watch 1s INCR visits".to_owned();
                 let (every, rest) = rest.trim().split_once([' ', '\t']).ok_or_else(usage)?;
                 let request = request(rest)?;
-                if request.words.is_empty() { Err(usage()) } else { Ok(Line::Watch(read_span(every)?, request)) }
+                if request.args.is_empty() { Err(usage()) } else { Ok(Line::Watch(read_span(every)?, request)) }
             }
             _ if first.starts_with('\\') => Err(format!("unknown command {first}; expected \\timing, \\watch, \\help or \\q")),
             _ => Ok(Line::Request(request(text)?)),
@@ -61,14 +61,14 @@ fn request(text: &str) -> Result<Request, String> {
     if pipe.as_deref() == Some("") {
         return Err("missing shell command after |; quote it to send a literal |".to_owned());
     }
-    let words = split_words(text.as_bytes()).ok_or("unbalanced quotes, or no space after a closing quote")?;
-    if words.is_empty() && pipe.is_some() {
+    let args = split_words(text.as_bytes()).ok_or("unbalanced quotes, or no space after a closing quote")?;
+    if args.is_empty() && pipe.is_some() {
         return Err("missing command before |".to_owned());
     }
-    Ok(Request { words, pipe })
+    Ok(Request { args, pipe })
 }
 
-/// Where a `|` stands alone, outside of quotes.
+/// Finds the first standalone `|` outside quotes.
 fn pipe_at(text: &str) -> Option<usize> {
     let bytes = text.as_bytes();
     let is_blank = |at: Option<usize>| at.and_then(|at| bytes.get(at)).is_none_or(u8::is_ascii_whitespace);
@@ -91,8 +91,8 @@ fn pipe_at(text: &str) -> Option<usize> {
 mod tests {
     use super::*;
 
-    fn request(words: &[&str], pipe: Option<&str>) -> Request {
-        Request { words: words.iter().map(|word| word.as_bytes().to_vec()).collect(), pipe: pipe.map(str::to_owned) }
+    fn request(args: &[&str], pipe: Option<&str>) -> Request {
+        Request { args: args.iter().map(|word| word.as_bytes().to_vec()).collect(), pipe: pipe.map(str::to_owned) }
     }
 
     #[track_caller]
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_a_request_unless_it_is_for_the_client() {
+    fn parses_requests_and_client_commands() {
         check("  ", Line::Nothing);
         check("SET k 'a b'", Line::Request(request(&["SET", "k", "a b"], None)));
         check("exit", Line::Quit);
@@ -111,14 +111,14 @@ mod tests {
     }
 
     #[test]
-    fn a_pipe_stands_alone_and_outside_of_quotes() {
+    fn pipe_must_be_standalone_and_unquoted() {
         check("GET k | jq .a | sort", Line::Request(request(&["GET", "k"], Some("jq .a | sort"))));
         check(r#"SET k "a | \" | b""#, Line::Request(request(&["SET", "k", r#"a | " | b"#], None)));
         check("SET a|b |c", Line::Request(request(&["SET", "a|b", "|c"], None)));
     }
 
     #[test]
-    fn what_makes_no_sense_is_said() {
+    fn rejects_invalid_lines() {
         for text in ["SET k \"open", "GET k |", "| sort", "\\nonsense", "\\watch", "\\watch 1s", "\\watch soon GET k"] {
             assert!(Line::parse(text).is_err(), "{text}");
         }

@@ -31,7 +31,7 @@ use rustyline::error::ReadlineError;
 use rustyline::history::MemHistory;
 use rustyline::{Config, Editor};
 use scan::Scan;
-use session::{Session, is_endless, redirection};
+use session::{Session, is_streaming, redirection};
 use shards::wire::{REQUEST_BYTES_MAX, Value, split_words};
 use std::cell::RefCell;
 use std::ffi::OsString;
@@ -123,7 +123,7 @@ pub fn run(options: CliOptions) -> ExitCode {
         } else if !options.command.is_empty() {
             client.run_arguments(&options).map(exit_code)
         } else if io::stdin().is_terminal() {
-            Repl::begin(client)?.hold()
+            Repl::new(client)?.run()
         } else {
             client.read_commands()
         }
@@ -134,16 +134,16 @@ fn seconds(text: &str) -> Result<Duration, &'static str> {
     text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()).ok_or("expected a non-negative number of seconds")
 }
 
-fn exit_code(went_well: bool) -> u8 {
-    if went_well { 0 } else { EXIT_WRONG }
+fn exit_code(succeeded: bool) -> u8 {
+    if succeeded { 0 } else { EXIT_WRONG }
 }
 
 struct Client {
     session: Rc<RefCell<Session>>,
     wait_policy: WaitPolicy,
     format: Format,
-    follows: bool,
-    is_sure: bool,
+    follows_redirects: bool,
+    skips_confirmation: bool,
 }
 
 impl Client {
@@ -154,30 +154,36 @@ impl Client {
             None if options.raw || !io::stdout().is_terminal() => Format::Raw,
             None => Format::Text,
         };
-        let (place, login) = options.target.resolve()?;
+        let (endpoint, login) = options.target.resolve()?;
         let timeout = Some(options.pipe_timeout).filter(|timeout| options.pipe && !timeout.is_zero());
         let wait_policy = WaitPolicy { timeout, ..WaitPolicy::default() };
-        let session = Session::open(place, login, options.cluster, wait_policy.clone())?;
-        Ok(Client { session: Rc::new(RefCell::new(session)), wait_policy, format, follows: options.cluster, is_sure: options.yes })
+        let session = Session::open(endpoint, login, options.cluster, wait_policy.clone())?;
+        Ok(Client {
+            session: Rc::new(RefCell::new(session)),
+            wait_policy,
+            format,
+            follows_redirects: options.cluster,
+            skips_confirmation: options.yes,
+        })
     }
 
     /// Runs the command given as arguments, applying `-x`, `--repeat` and `--interval`. Stops at the first error reply.
     fn run_arguments(&self, options: &CliOptions) -> Result<bool, ToolError> {
-        let mut request = Request { words: options.command.iter().map(|arg| arg.as_encoded_bytes().to_vec()).collect(), pipe: None };
+        let mut request = Request { args: options.command.iter().map(|arg| arg.as_encoded_bytes().to_vec()).collect(), pipe: None };
         if options.stdin_argument {
             let mut argument = Vec::new();
             io::stdin().take(REQUEST_BYTES_MAX as u64).read_to_end(&mut argument).map_err(ToolError::step("cannot read standard input"))?;
             if argument.len() == REQUEST_BYTES_MAX {
                 return Err(ToolError::Usage("-x: standard input must be smaller than 1 GiB".to_owned()));
             }
-            request.words.push(argument);
+            request.args.push(argument);
         }
         for index in 0..u64::try_from(options.repeat.unwrap_or(1)).unwrap_or(u64::MAX) {
             let succeeded = if index == 0 {
                 self.run(&request)?
             } else {
                 std::thread::sleep(options.interval);
-                self.ask(&request)?
+                self.execute(&request)?
             };
             if !succeeded {
                 return Ok(false);
@@ -186,30 +192,30 @@ impl Client {
         Ok(true)
     }
 
-    /// Requests from the standard input, a line each. Errors are told with their line, and the rest goes on.
+    /// Runs one command per line of standard input. An error reply is reported with its line number and does not stop the rest.
     fn read_commands(&self) -> Result<u8, ToolError> {
-        let mut all_well = true;
+        let mut all_succeeded = true;
         for (index, line) in io::stdin().lock().split(b'\n').enumerate() {
             let line = line.map_err(ToolError::step("cannot read standard input"))?;
-            let words = split_words(if index == 0 { client::without_bom(&line) } else { &line })
+            let args = split_words(if index == 0 { client::without_bom(&line) } else { &line })
                 .ok_or_else(|| ToolError::Usage(format!("line {}: unbalanced quotes", index + 1)))?;
-            if words.is_empty() {
+            if args.is_empty() {
                 continue;
             }
-            if !self.run(&Request { words, pipe: None })? {
+            if !self.run(&Request { args, pipe: None })? {
                 eprintln!("corewheel: error on line {}", index + 1);
-                all_well = false;
+                all_succeeded = false;
             }
         }
-        Ok(exit_code(all_well))
+        Ok(exit_code(all_succeeded))
     }
 
-    /// Asks if need be, sends, and shows what comes back; says whether it was no error.
+    /// Confirms the request if necessary, sends it and prints the reply. Returns whether it succeeded.
     fn run(&self, request: &Request) -> Result<bool, ToolError> {
-        if !self.may_run(&request.words)? {
+        if !self.confirm(&request.args)? {
             return Ok(false);
         }
-        if is_endless(&request.words) {
+        if is_streaming(&request.args) {
             if request.pipe.is_some() {
                 let what = format!(
                     "{} streams its output and cannot be piped from the prompt; pipe `corewheel cli` in your shell instead",
@@ -217,29 +223,29 @@ impl Client {
                 );
                 return Err(ToolError::Usage(what));
             }
-            return self.listen(&request.words).map(|()| true);
+            return self.stream(&request.args).map(|()| true);
         }
-        self.ask(request)
+        self.execute(request)
     }
 
-    /// Sends and shows what comes back, without any question.
-    fn ask(&self, request: &Request) -> Result<bool, ToolError> {
-        let reply = self.session.borrow_mut().call(&request.words)?;
+    /// Sends a request without confirmation and prints the reply.
+    fn execute(&self, request: &Request) -> Result<bool, ToolError> {
+        let reply = self.session.borrow_mut().call(&request.args)?;
         match &request.pipe {
             Some(command) => pipe(&reply, self.format, command)?,
             None => print(&reply, self.format)?,
         }
         let Value::Error(text) = &reply else { return Ok(true) };
-        if redirection(text).is_some() && !self.follows {
+        if redirection(text).is_some() && !self.follows_redirects {
             eprintln!("use `corewheel cli -c` to follow redirects");
         }
         Ok(false)
     }
 
-    /// Shows what comes unasked. In text, a message is its channel and what was said.
-    fn listen(&self, words: &[Vec<u8>]) -> Result<(), ToolError> {
+    /// Runs a streaming command and prints its messages. Text format shows each message's channel and payload.
+    fn stream(&self, args: &[Vec<u8>]) -> Result<(), ToolError> {
         let format = self.format;
-        self.session.borrow_mut().listen(words, |value| match (format, reply::parts(value)) {
+        self.session.borrow_mut().stream(args, |value| match (format, reply::parts(value)) {
             (Format::Text, [kind, channel, payload]) if matches!(text_of(kind).as_str(), "message" | "smessage") => {
                 print(&Value::Map(vec![channel.clone(), payload.clone()]), format)
             }
@@ -254,27 +260,27 @@ impl Client {
         })
     }
 
-    /// Whether a request that cannot be taken back is meant. Where nobody can be asked, the command line has to say so.
-    fn may_run(&self, words: &[Vec<u8>]) -> Result<bool, ToolError> {
-        let Some(danger) = danger(words).filter(|_| !self.is_sure) else { return Ok(true) };
+    /// Asks for confirmation of a destructive request. Non-interactive use requires `--yes`, except for key deletions.
+    fn confirm(&self, args: &[Vec<u8>]) -> Result<bool, ToolError> {
+        let Some(danger) = danger(args).filter(|_| !self.skips_confirmation) else { return Ok(true) };
         if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
             return match danger {
                 Danger::Keys | Danger::ManyKeys(_) => Ok(true),
                 _ => Err(ToolError::Usage(format!(
                     "{} cannot be undone and requires --yes in non-interactive mode",
-                    String::from_utf8_lossy(&words[0]).to_uppercase()
+                    String::from_utf8_lossy(&args[0]).to_uppercase()
                 ))),
             };
         }
-        let Some(question) = self.session.borrow_mut().question(danger, words) else { return Ok(true) };
-        eprintln!("{question}");
-        let mut editor = Editor::<(), MemHistory>::with_history(Config::default(), MemHistory::new()).map_err(unusable)?;
+        let Some(confirmation_prompt) = self.session.borrow_mut().confirmation_prompt(danger, args) else { return Ok(true) };
+        eprintln!("{confirmation_prompt}");
+        let mut editor = Editor::<(), MemHistory>::with_history(Config::default(), MemHistory::new()).map_err(terminal_error)?;
         let answer = editor.readline("Continue? [y/N] ").unwrap_or_default();
-        let is_meant = matches!(answer.trim().to_lowercase().as_str(), "y" | "yes");
-        if !is_meant {
+        let is_confirmed = matches!(answer.trim().to_lowercase().as_str(), "y" | "yes");
+        if !is_confirmed {
             eprintln!("cancelled");
         }
-        Ok(is_meant)
+        Ok(is_confirmed)
     }
 }
 
@@ -282,7 +288,7 @@ fn text_of(value: &Value) -> String {
     reply::text(value).unwrap_or_default()
 }
 
-fn unusable(error: ReadlineError) -> ToolError {
+fn terminal_error(error: ReadlineError) -> ToolError {
     match error {
         ReadlineError::Interrupted | ReadlineError::Eof => ToolError::Interrupted,
         error => ToolError::Machine(format!("terminal error: {error}")),

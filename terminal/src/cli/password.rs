@@ -1,6 +1,6 @@
-//! A password that is typed and not shown.
+//! A password prompt that hides its input.
 
-use super::unusable;
+use super::terminal_error;
 use crate::ToolError;
 use rustyline::completion::Completer;
 use rustyline::highlight::{CmdKind, Highlighter};
@@ -16,14 +16,14 @@ pub(crate) fn ask_password() -> Result<Vec<u8>, ToolError> {
     if !io::stdin().is_terminal() {
         return Err(ToolError::Usage("--askpass requires a terminal; use --password-file or COREWHEEL_PASSWORD".to_owned()));
     }
-    // Hidden by its colouring, so colour is needed whatever the environment says.
+    // The highlighter hides the input, so color must be enabled regardless of the environment.
     let config = Config::builder().color_mode(ColorMode::Forced).build();
-    let mut editor = Editor::<Hidden, MemHistory>::with_history(config, MemHistory::new()).map_err(unusable)?;
+    let mut editor = Editor::<Hidden, MemHistory>::with_history(config, MemHistory::new()).map_err(terminal_error)?;
     editor.set_helper(Some(Hidden));
-    editor.readline("Password: ").map(String::into_bytes).map_err(unusable)
+    editor.readline("Password: ").map(String::into_bytes).map_err(terminal_error)
 }
 
-/// Shows blanks for whatever is typed.
+/// Renders the input as spaces.
 struct Hidden;
 
 impl Helper for Hidden {}

@@ -1,4 +1,4 @@
-//! Where replies go, and what they look like there.
+//! Formats replies and writes them to standard output or a pipe.
 
 use super::{json, text};
 use crate::ToolError;
@@ -31,7 +31,7 @@ impl Format {
     }
 }
 
-/// Writes a reply to the standard output. An error goes to the standard error, so that no program takes it for data.
+/// Writes a reply to standard output. Errors go to standard error, so that scripts do not mistake them for data.
 pub(super) fn print(value: &Value, format: Format) -> Result<(), ToolError> {
     if let Value::Error(_) = value {
         eprint!("{}", text::show(value));
@@ -41,7 +41,7 @@ pub(super) fn print(value: &Value, format: Format) -> Result<(), ToolError> {
     out.write_all(&format.show(value)).and_then(|()| out.flush()).map_err(ToolError::step("cannot write to standard output"))
 }
 
-/// Gives a reply to a shell's command, as bytes unless JSON is wanted.
+/// Pipes a reply to a shell command, in raw format unless JSON was selected.
 pub(super) fn pipe(value: &Value, format: Format, command: &str) -> Result<(), ToolError> {
     if let Value::Error(_) = value {
         return print(value, format);
@@ -49,10 +49,10 @@ pub(super) fn pipe(value: &Value, format: Format, command: &str) -> Result<(), T
     let format = if format == Format::Json { format } else { Format::Raw };
     let failed = || ToolError::step(format!("cannot run `{command}`"));
     let mut child = Command::new("sh").args(["-c", command]).stdin(Stdio::piped()).spawn().map_err(failed())?;
-    let written = child.stdin.take().expect("it was asked for").write_all(&format.show(value));
+    let written = child.stdin.take().expect("stdin is piped").write_all(&format.show(value));
     child.wait().map_err(failed())?;
     match written {
-        // It had enough, as `head` does.
+        // The command stopped reading early, as `head` does.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         written => written.map_err(failed()),
     }
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn raw_is_a_line_for_each_value() {
+    fn raw_format_prints_one_value_per_line() {
         let reply = Value::take(b"*3\r\n$2\r\n\xff\n\r\n%1\r\n+a\r\n:1\r\n_\r\n").unwrap().unwrap().0;
         assert_eq!(Format::Raw.show(&reply), b"\xff\n\na\n1\n\n");
     }

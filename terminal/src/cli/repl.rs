@@ -4,8 +4,8 @@ use super::catalog::Catalog;
 use super::completion::CommandCompleter;
 use super::history::{History, LINES_MAX};
 use super::line::{Line, Request};
-use super::session::is_endless;
-use super::{Client, unusable};
+use super::session::is_streaming;
+use super::{Client, terminal_error};
 use crate::ToolError;
 use crate::format::micros;
 use rustyline::error::ReadlineError;
@@ -29,39 +29,39 @@ pub(super) struct Repl {
     editor: Editor<CommandCompleter, MemHistory>,
     history: History,
     catalog: Rc<Catalog>,
-    tells_time: bool,
+    shows_timing: bool,
 }
 
 impl Repl {
-    pub(super) fn begin(client: Client) -> Result<Repl, ToolError> {
+    pub(super) fn new(client: Client) -> Result<Repl, ToolError> {
         signal_hook::flag::register(signal_hook::consts::SIGINT, client.wait_policy.interrupted.clone())
             .map_err(ToolError::step("cannot install the SIGINT handler"))?;
         let catalog = Rc::new(catalog(&client));
-        let config = Config::builder().completion_type(CompletionType::List).max_history_size(LINES_MAX).map_err(unusable)?.build();
+        let config = Config::builder().completion_type(CompletionType::List).max_history_size(LINES_MAX).map_err(terminal_error)?.build();
         let memory = MemHistory::with_config(&config);
-        let mut editor = Editor::with_history(config, memory).map_err(unusable)?;
+        let mut editor = Editor::with_history(config, memory).map_err(terminal_error)?;
         editor.set_helper(Some(CommandCompleter { session: client.session.clone(), catalog: catalog.clone() }));
         let history = History::of_user();
         for line in history.load() {
-            editor.add_history_entry(line).map_err(unusable)?;
+            editor.add_history_entry(line).map_err(terminal_error)?;
         }
         eprintln!("connected to {}; type `help` for help", client.session.borrow().endpoint());
-        Ok(Repl { client, editor, history, catalog, tells_time: false })
+        Ok(Repl { client, editor, history, catalog, shows_timing: false })
     }
 
     /// Runs until Ctrl-D. A failed command does not end the session.
-    pub(super) fn hold(mut self) -> Result<u8, ToolError> {
+    pub(super) fn run(mut self) -> Result<u8, ToolError> {
         while let Some(typed) = self.next_line()? {
             let done = match Line::parse(&typed) {
                 Ok(Line::Quit) => break,
-                Ok(line) => self.obey(line),
-                Err(wrong) => Err(ToolError::Usage(wrong)),
+                Ok(line) => self.execute(line),
+                Err(message) => Err(ToolError::Usage(message)),
             };
             match done {
                 Ok(()) => {}
                 Err(ToolError::BrokenPipe) => break,
                 Err(ToolError::Interrupted) => eprintln!(),
-                Err(trouble) => eprintln!("{trouble}"),
+                Err(error) => eprintln!("{error}"),
             }
         }
         Ok(0)
@@ -76,31 +76,31 @@ impl Repl {
                 Ok(typed) => break typed.trim().to_owned(),
                 Err(ReadlineError::Interrupted) => {}
                 Err(ReadlineError::Eof) => return Ok(None),
-                Err(error) => return Err(unusable(error)),
+                Err(error) => return Err(terminal_error(error)),
             }
         };
         if !typed.is_empty() && self.history.add(&typed) {
-            self.editor.add_history_entry(&typed).map_err(unusable)?;
+            self.editor.add_history_entry(&typed).map_err(terminal_error)?;
         }
         Ok(Some(typed))
     }
 
-    fn obey(&mut self, line: Line) -> Result<(), ToolError> {
+    fn execute(&mut self, line: Line) -> Result<(), ToolError> {
         match line {
             Line::Nothing | Line::Quit => {}
             Line::Timing => {
-                self.tells_time = !self.tells_time;
-                eprintln!("timing is {}", if self.tells_time { "on" } else { "off" });
+                self.shows_timing = !self.shows_timing;
+                eprintln!("timing is {}", if self.shows_timing { "on" } else { "off" });
             }
-            Line::Help(words) if words.is_empty() => eprintln!("{HELP}"),
-            Line::Help(words) => match self.catalog.help(&words) {
+            Line::Help(args) if args.is_empty() => eprintln!("{HELP}"),
+            Line::Help(args) => match self.catalog.help(&args) {
                 Some(help) => eprint!("{help}"),
-                None => eprintln!("no help available for {}", words.join(" ")),
+                None => eprintln!("no help available for {}", args.join(" ")),
             },
             Line::Watch(every, request) => self.watch(every, &request)?,
             Line::Request(request) => {
                 self.client.run(&request)?;
-                if self.tells_time {
+                if self.shows_timing {
                     eprintln!("{}", micros(self.client.session.borrow().took.as_micros() as f64));
                 }
             }
@@ -110,14 +110,14 @@ impl Repl {
 
     /// Repeats a request until Ctrl-C. A destructive command is confirmed once.
     fn watch(&self, every: Duration, request: &Request) -> Result<(), ToolError> {
-        if is_endless(&request.words) {
+        if is_streaming(&request.args) {
             return Err(ToolError::Usage(format!("{} streams its output and cannot be repeated", request.name().to_uppercase())));
         }
-        if !self.client.may_run(&request.words)? {
+        if !self.client.confirm(&request.args)? {
             return Ok(());
         }
         loop {
-            self.client.ask(request)?;
+            self.client.execute(request)?;
             self.client.wait_policy.wait(every)?;
         }
     }
@@ -126,7 +126,7 @@ impl Repl {
 /// Fetches command metadata for hints. Empty if the server is too old or the user lacks permission.
 fn catalog(client: &Client) -> Catalog {
     let mut session = client.session.borrow_mut();
-    let docs = session.look(&["COMMAND", "DOCS"]).unwrap_or(Value::Null);
-    let table = session.look(&["COMMAND"]).unwrap_or(Value::Null);
+    let docs = session.query(&["COMMAND", "DOCS"]).unwrap_or(Value::Null);
+    let table = session.query(&["COMMAND"]).unwrap_or(Value::Null);
     Catalog::read(&docs, &table)
 }

@@ -1,20 +1,20 @@
-//! Which lines are not kept in the history, because a password may stand in them.
+//! Detects lines that may contain a password and must be excluded from the history.
 
 use shards::wire::split_words;
 
-/// Words behind which, or beside which, secrets stand.
-const TELLING: [&str; 6] = ["auth", "auth2", "setuser", "requirepass", "masterauth", "masteruser"];
+/// Keywords that indicate a secret.
+const SECRET_KEYWORDS: [&str; 6] = ["auth", "auth2", "setuser", "requirepass", "masterauth", "masteruser"];
 
-/// Whether `line` may hold a secret. It is better to forget one line too many.
+/// Whether `line` may contain a secret. Errs on the side of excluding a line.
 pub(super) fn may_hold_secret(line: &str) -> bool {
-    let is_telling = |word: &str| {
+    let is_keyword = |word: &str| {
         let word = word.to_ascii_lowercase();
-        TELLING.contains(&word.as_str()) || word.contains("password") || word.ends_with("-pass")
+        SECRET_KEYWORDS.contains(&word.as_str()) || word.contains("password") || word.ends_with("-pass")
     };
     match split_words(line.as_bytes()) {
-        Some(words) => words.iter().any(|word| is_telling(&String::from_utf8_lossy(word))),
-        // With a quote left open nobody knows where words end.
-        None => TELLING.iter().any(|telling| line.to_ascii_lowercase().contains(telling)),
+        Some(words) => words.iter().any(|word| is_keyword(&String::from_utf8_lossy(word))),
+        // An unbalanced quote prevents tokenizing, so search the whole line.
+        None => SECRET_KEYWORDS.iter().any(|keyword| line.to_ascii_lowercase().contains(keyword)),
     }
 }
 
@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_with_secrets_are_known() {
+    fn detects_lines_with_secrets() {
         for line in [
             "AUTH hunter2",
             "  auth me hunter2",

@@ -2,7 +2,7 @@
 //!
 //! A request that was in flight when the connection failed is never resent, because it may have been executed.
 
-use super::confirm::{BYTES_BIG, Danger, KEYS_WEIGHED_MAX};
+use super::confirm::{BYTES_BIG, Danger, KEYS_MEASURED_MAX};
 use crate::format::{bytes, count};
 use crate::info::Info;
 use crate::link::{Link, WaitPolicy};
@@ -13,38 +13,46 @@ use shards::wire::Value;
 use std::time::{Duration, Instant};
 
 const NAME: &str = "corewheel-cli";
-/// Nodes that point at each other are asked so often.
+/// Maximum redirects per request, in case nodes redirect to each other.
 const REDIRECTIONS_MAX: usize = 5;
-/// Between two tries to reach a server that has gone.
-const CONNECT_AGAIN: Duration = Duration::from_secs(1);
+/// Delay between reconnection attempts.
+const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 
-/// The conversation.
+/// The client's connection and session state.
 pub(super) struct Session {
     endpoint: Endpoint,
     login: Login,
-    follows: bool,
+    follows_redirects: bool,
     wait_policy: WaitPolicy,
     link: Option<Link>,
-    /// Whether the server was out of reach when it was last wanted.
-    is_away: bool,
-    /// From the last request to its reply.
+    /// Whether the last connection attempt failed.
+    is_disconnected: bool,
+    /// Round-trip time of the last request.
     pub(super) took: Duration,
-    /// Between `MULTI` and `EXEC`, where only what the user types may be sent.
+    /// Between `MULTI` and `EXEC`, when only the user's commands may be sent.
     pub(super) is_in_transaction: bool,
 }
 
 impl Session {
-    /// Begins with a connection, so that a wrong address is told at once.
-    pub(super) fn open(endpoint: Endpoint, login: Login, follows: bool, wait_policy: WaitPolicy) -> Result<Session, ToolError> {
-        let mut session =
-            Session { endpoint, login, follows, wait_policy, link: None, is_away: false, took: Duration::ZERO, is_in_transaction: false };
+    /// Connects immediately, so that a wrong address fails early.
+    pub(super) fn open(endpoint: Endpoint, login: Login, follows_redirects: bool, wait_policy: WaitPolicy) -> Result<Session, ToolError> {
+        let mut session = Session {
+            endpoint,
+            login,
+            follows_redirects,
+            wait_policy,
+            link: None,
+            is_disconnected: false,
+            took: Duration::ZERO,
+            is_in_transaction: false,
+        };
         session.link()?;
         Ok(session)
     }
 
-    /// What stands before the cursor: where, which database, whether in a transaction.
+    /// The prompt: endpoint, database and transaction state.
     pub(super) fn prompt(&self) -> String {
-        let endpoint = if self.is_away { format!("{} (not connected)", self.endpoint) } else { self.endpoint.to_string() };
+        let endpoint = if self.is_disconnected { format!("{} (not connected)", self.endpoint) } else { self.endpoint.to_string() };
         let db = if self.login.db > 0 { format!("[{}]", self.login.db) } else { String::new() };
         format!("{endpoint}{db}{}> ", if self.is_in_transaction { "(tx)" } else { "" })
     }
@@ -53,7 +61,7 @@ impl Session {
         &self.endpoint
     }
 
-    /// The connection; a new one where there is none, or where the server has hung up meanwhile.
+    /// Returns the connection, reconnecting if there is none or the server has closed it.
     pub(super) fn link(&mut self) -> Result<&mut Link, ToolError> {
         if self.link.as_mut().is_some_and(Link::is_closed) {
             self.link = None;
@@ -64,45 +72,45 @@ impl Session {
             }
         }
         if self.link.is_none() {
-            self.is_away = true;
+            self.is_disconnected = true;
             self.link = Some(Link::connect(&self.endpoint, &self.login, NAME, self.wait_policy.clone())?);
-            self.is_away = false;
+            self.is_disconnected = false;
         }
-        Ok(self.link.as_mut().expect("it was just made"))
+        Ok(self.link.as_mut().expect("connected above"))
     }
 
-    /// A request and its reply, which may be an error.
-    pub(super) fn call(&mut self, words: &[Vec<u8>]) -> Result<Value, ToolError> {
+    /// Sends a request and returns its reply, which may be an error.
+    pub(super) fn call(&mut self, args: &[Vec<u8>]) -> Result<Value, ToolError> {
         let began = Instant::now();
-        let mut value = self.call_here(words)?;
+        let mut value = self.call_current_node(args)?;
         for _ in 0..REDIRECTIONS_MAX {
             let Value::Error(text) = &value else { break };
-            let Some((asks, to)) = redirection(text).filter(|_| self.follows) else { break };
+            let Some((is_ask, to)) = redirection(text).filter(|_| self.follows_redirects) else { break };
             let Some(endpoint) = self.endpoint.redirected(to) else { break };
-            value = if asks {
-                // For this one request: the slot has not moved yet.
+            value = if is_ask {
+                // ASK applies to this request only: the slot has not moved yet.
                 let mut link = Link::connect(&endpoint, &Login { db: 0, ..self.login.clone() }, NAME, self.wait_policy.clone())?;
                 link.ask("ASKING")?;
-                link.call(words)?
+                link.call(args)?
             } else {
                 self.endpoint = endpoint;
                 self.link = None;
-                self.call_here(words)?
+                self.call_current_node(args)?
             };
         }
         self.took = began.elapsed();
-        self.remember(words, &value);
+        self.track_state(args, &value);
         Ok(value)
     }
 
-    fn call_here(&mut self, words: &[Vec<u8>]) -> Result<Value, ToolError> {
-        let name = words[0].to_ascii_lowercase();
+    fn call_current_node(&mut self, args: &[Vec<u8>]) -> Result<Value, ToolError> {
+        let name = args[0].to_ascii_lowercase();
         let is_unsubscribing = name.ends_with(b"unsubscribe");
         let link = self.link()?;
-        let answer = link.send(words).and_then(|()| {
+        let answer = link.send(args).and_then(|()| {
             loop {
                 match link.next()? {
-                    // News that client-side caching asked for, between replies.
+                    // Client-side caching invalidations can arrive between replies.
                     Value::Push(parts) if !is_unsubscribing => eprint!("{}", super::text::show(&Value::Push(parts))),
                     reply => return Ok(reply),
                 }
@@ -113,10 +121,10 @@ impl Session {
                 self.link = None;
                 Ok(Value::Status("OK".to_owned()))
             }
-            Err(trouble) => {
+            Err(error) => {
                 self.link = None;
                 self.is_in_transaction = false;
-                Err(match trouble {
+                Err(match error {
                     ToolError::Unreachable(why) => {
                         ToolError::Unreachable(format!("{why}; the command may have been executed and was not retried"))
                     }
@@ -127,21 +135,21 @@ impl Session {
         }
     }
 
-    /// What has to be said again on the next connection.
-    fn remember(&mut self, words: &[Vec<u8>], reply: &Value) {
+    /// Tracks the session state to restore after a reconnect.
+    fn track_state(&mut self, args: &[Vec<u8>], reply: &Value) {
         if let Value::Error(_) = reply {
             return;
         }
-        match (words[0].to_ascii_lowercase().as_slice(), &words[1..]) {
+        match (args[0].to_ascii_lowercase().as_slice(), &args[1..]) {
             (b"select", [db]) if !self.is_in_transaction => {
                 self.login.db = std::str::from_utf8(db).ok().and_then(|db| db.parse().ok()).unwrap_or(0);
             }
-            (b"auth", who) => {
-                if let [user, _] = who {
+            (b"auth", credentials) => {
+                if let [user, _] = credentials {
                     self.login.user = Some(String::from_utf8_lossy(user).into_owned());
                 }
-                self.login.password = who.last().cloned();
-                // Now RESP3 can be agreed on.
+                self.login.password = credentials.last().cloned();
+                // Reconnect to negotiate RESP3 with the new credentials.
                 self.link = None;
             }
             (b"reset", _) => {
@@ -155,60 +163,64 @@ impl Session {
         }
     }
 
-    /// Sends a request that has no end, and hands on what comes until somebody presses Ctrl-C. Once it has worked, a server that goes is
-    /// waited for and asked again.
-    pub(super) fn listen(&mut self, words: &[Vec<u8>], mut heard: impl FnMut(&Value) -> Result<(), ToolError>) -> Result<(), ToolError> {
-        let mut has_heard = false;
+    /// Sends a streaming command and passes on its messages until Ctrl-C. Once a message has arrived, a lost connection is reopened and the
+    /// command is resent.
+    pub(super) fn stream(
+        &mut self,
+        args: &[Vec<u8>],
+        mut on_message: impl FnMut(&Value) -> Result<(), ToolError>,
+    ) -> Result<(), ToolError> {
+        let mut has_received = false;
         loop {
-            let ended = self.listen_once(words, &mut |value| {
-                has_heard = true;
-                heard(value)
+            let result = self.stream_once(args, &mut |value| {
+                has_received = true;
+                on_message(value)
             });
-            // Whatever this connection still wants to tell is told to nobody.
+            // Discard any messages still pending on this connection.
             self.link = None;
-            match ended {
-                Err(ToolError::Unreachable(why)) if has_heard => {
+            match result {
+                Err(ToolError::Unreachable(why)) if has_received => {
                     eprintln!("{why}; reconnecting");
-                    self.wait_policy.wait(CONNECT_AGAIN)?;
+                    self.wait_policy.wait(RECONNECT_DELAY)?;
                 }
-                ended => return ended,
+                result => return result,
             }
         }
     }
 
-    fn listen_once(&mut self, words: &[Vec<u8>], heard: &mut dyn FnMut(&Value) -> Result<(), ToolError>) -> Result<(), ToolError> {
+    fn stream_once(&mut self, args: &[Vec<u8>], on_message: &mut dyn FnMut(&Value) -> Result<(), ToolError>) -> Result<(), ToolError> {
         let link = self.link()?;
-        link.send(words)?;
+        link.send(args)?;
         loop {
             let value = link.next()?;
-            heard(&value)?;
+            on_message(&value)?;
             if let Value::Error(_) = value {
                 return Ok(());
             }
         }
     }
 
-    /// Something of our own, between what the user types; nothing where that would be in the way.
-    pub(super) fn look(&mut self, words: &[&str]) -> Option<Value> {
+    /// Runs an internal query between the user's commands. Returns `None` inside a transaction or on any error.
+    pub(super) fn query(&mut self, args: &[&str]) -> Option<Value> {
         if self.is_in_transaction {
             return None;
         }
-        let words: Vec<Vec<u8>> = words.iter().map(|word| word.as_bytes().to_vec()).collect();
-        self.call(&words).ok().filter(|reply| !matches!(reply, Value::Error(_)))
+        let args: Vec<Vec<u8>> = args.iter().map(|word| word.as_bytes().to_vec()).collect();
+        self.call(&args).ok().filter(|reply| !matches!(reply, Value::Error(_)))
     }
 
-    /// What to ask before a dangerous request, with what would be lost; `None` if it is not worth a question.
-    pub(super) fn question(&mut self, danger: Danger, words: &[Vec<u8>]) -> Option<String> {
+    /// The confirmation prompt for a destructive request, stating what would be lost; `None` if no confirmation is needed.
+    pub(super) fn confirmation_prompt(&mut self, danger: Danger, args: &[Vec<u8>]) -> Option<String> {
         let endpoint = self.endpoint.clone();
         Some(match danger {
             Danger::Everything => {
-                let info = self.look(&["INFO", "keyspace"]).and_then(|told| reply::text(&told)).unwrap_or_default();
+                let info = self.query(&["INFO", "keyspace"]).and_then(|value| reply::text(&value)).unwrap_or_default();
                 let info = Info::parse(&info);
                 let keys: Vec<f64> = info.numbered("db").filter_map(|(_, row)| row.number("keys")).collect();
                 format!("This deletes all {} keys in {} databases on {endpoint}.", count(keys.iter().sum()), keys.len())
             }
             Danger::Database => {
-                let keys = self.look(&["DBSIZE"]).and_then(|told| reply::number(&told));
+                let keys = self.query(&["DBSIZE"]).and_then(|value| reply::number(&value));
                 let keys = keys.map_or_else(|| "all keys".to_owned(), |keys| format!("all {} keys", count(keys as f64)));
                 format!("This deletes {keys} in database {} on {endpoint}.", self.login.db)
             }
@@ -218,11 +230,11 @@ impl Session {
                 if self.is_in_transaction {
                     return None;
                 }
-                let weigh = |key: &Vec<u8>| {
-                    let words = [b"MEMORY".to_vec(), b"USAGE".to_vec(), key.clone()];
-                    self.call(&words).ok().as_ref().and_then(reply::number).unwrap_or(0) as u64
+                let memory_usage = |key: &Vec<u8>| {
+                    let args = [b"MEMORY".to_vec(), b"USAGE".to_vec(), key.clone()];
+                    self.call(&args).ok().as_ref().and_then(reply::number).unwrap_or(0) as u64
                 };
-                let total: u64 = words[1..].iter().take(KEYS_WEIGHED_MAX).map(weigh).sum();
+                let total: u64 = args[1..].iter().take(KEYS_MEASURED_MAX).map(memory_usage).sum();
                 if total < BYTES_BIG {
                     return None;
                 }
@@ -232,20 +244,20 @@ impl Session {
     }
 }
 
-/// Whether a request has no end: what follows is news.
-pub(super) fn is_endless(words: &[Vec<u8>]) -> bool {
-    matches!(words[0].to_ascii_lowercase().as_slice(), b"subscribe" | b"psubscribe" | b"ssubscribe" | b"monitor")
+/// Whether a command streams messages indefinitely.
+pub(super) fn is_streaming(args: &[Vec<u8>]) -> bool {
+    matches!(args[0].to_ascii_lowercase().as_slice(), b"subscribe" | b"psubscribe" | b"ssubscribe" | b"monitor")
 }
 
-/// Where `MOVED` or `ASK` sends, and whether it is only asked.
+/// Parses a `MOVED` or `ASK` error. Returns whether it is `ASK`, and the destination address.
 pub(super) fn redirection(error: &str) -> Option<(bool, &str)> {
-    let mut words = error.split(' ');
-    let asks = match words.next()? {
+    let mut args = error.split(' ');
+    let is_ask = match args.next()? {
         "MOVED" => false,
         "ASK" => true,
         _ => return None,
     };
-    Some((asks, words.nth(1)?))
+    Some((is_ask, args.nth(1)?))
 }
 
 #[cfg(test)]
@@ -253,7 +265,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn redirections_are_known() {
+    fn parses_redirections() {
         assert_eq!(redirection("MOVED 866 127.0.0.1:6480"), Some((false, "127.0.0.1:6480")));
         assert_eq!(redirection("ASK 866 :6480"), Some((true, ":6480")));
         assert_eq!(redirection("ERR MOVED 1 2"), None);

@@ -1,24 +1,24 @@
-//! Replies for people: strings apart from numbers, maps as columns, JSON as JSON, and of bytes that are no text the beginning.
+//! Formats replies as text: strings are quoted, maps are aligned in columns, JSON is pretty-printed and binary data is truncated.
 //!
-//! Nothing that came from a server reaches the terminal as a control character.
+//! Control characters from the server never reach the terminal.
 
 use crate::format;
 use crate::reply::harmless;
 use shards::wire::Value;
 
-/// Keys of a map stand in a column up to this width.
+/// Maximum width of the key column of a map.
 const KEY_WIDTH_MAX: usize = 32;
-/// Bytes shown of what is no text.
+/// Maximum bytes of binary data shown.
 const BINARY_BYTES_SHOWN: usize = 256;
 
-/// A reply as lines, with an end to the last.
+/// Formats a reply, with a trailing newline.
 pub(super) fn show(value: &Value) -> String {
     let mut text = match value {
         Value::Bulk(bytes) => document(bytes).unwrap_or_else(|| string(bytes)),
         Value::Verbatim(bytes) => {
             String::from_utf8_lossy(bytes.get(4..).unwrap_or_default()).lines().map(|line| harmless(line) + "\n").collect()
         }
-        other => inside(other, 0),
+        other => nested(other, 0),
     };
     if !text.ends_with('\n') {
         text.push('\n');
@@ -26,7 +26,7 @@ pub(super) fn show(value: &Value) -> String {
     text
 }
 
-/// What is shown as it is, because quotes would only hide its lines: a JSON object or list, or text of several lines.
+/// Formats a JSON object or array, or multi-line text, without quotes, which would hide its line structure.
 fn document(bytes: &[u8]) -> Option<String> {
     if let Some(json) = json(bytes) {
         return serde_json::to_string_pretty(&json).ok();
@@ -36,14 +36,14 @@ fn document(bytes: &[u8]) -> Option<String> {
     (is_plain && text.trim_end().contains('\n')).then(|| text.replace('\r', ""))
 }
 
-/// An object or a list; a number or a word is a string as any other.
+/// Parses a JSON object or array. JSON scalars are treated as ordinary strings.
 fn json(bytes: &[u8]) -> Option<serde_json::Value> {
     let begins = bytes.trim_ascii_start().first().is_some_and(|first| matches!(first, b'{' | b'['));
     serde_json::from_slice(bytes).ok().filter(|_| begins)
 }
 
-/// A value that begins `indent` columns from the left; further lines are moved there, and the last has no end.
-fn inside(value: &Value, indent: usize) -> String {
+/// Formats a value that starts at column `indent`. Continuation lines are indented to match, and there is no trailing newline.
+fn nested(value: &Value, indent: usize) -> String {
     match value {
         Value::Status(text) | Value::Double(text) | Value::BigNumber(text) => harmless(text),
         Value::Error(text) => format!("(error) {}", harmless(text)),
@@ -72,21 +72,21 @@ fn inside(value: &Value, indent: usize) -> String {
 }
 
 fn lines<'a>(indent: usize, parts: impl Iterator<Item = (String, &'a Value)>) -> String {
-    let shown: Vec<String> = parts.map(|(mark, part)| mark.clone() + &inside(part, indent + mark.chars().count())).collect();
+    let shown: Vec<String> = parts.map(|(mark, part)| mark.clone() + &nested(part, indent + mark.chars().count())).collect();
     shown.join(&format!("\n{}", " ".repeat(indent)))
 }
 
-/// Names need no quotes: what stands left is a key.
+/// Formats a map key. Simple keys need no quotes.
 fn key(value: &Value) -> String {
     match value {
         Value::Bulk(bytes) if !bytes.is_empty() && bytes.iter().all(|byte| byte.is_ascii_graphic() && *byte != b'"') => {
             String::from_utf8_lossy(bytes).into_owned()
         }
-        other => inside(other, 0),
+        other => nested(other, 0),
     }
 }
 
-/// In quotes, so that `"7"` and 7 can be told apart.
+/// Quotes a string, to distinguish `"7"` from 7.
 fn string(bytes: &[u8]) -> String {
     let Ok(text) = std::str::from_utf8(bytes) else {
         let shown = &bytes[..bytes.len().min(BINARY_BYTES_SHOWN)];
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_are_told_from_numbers() {
+    fn distinguishes_strings_from_numbers() {
         check(b"+OK\r\n", "OK\n");
         check(b":7\r\n", "7\n");
         check(b"$1\r\n7\r\n", "\"7\"\n");
@@ -125,14 +125,14 @@ mod tests {
     }
 
     #[test]
-    fn documents_stand_as_they_are() {
+    fn documents_are_not_quoted() {
         check(b"$13\r\n{\"a\":[1,2.5]}\r\n", "{\n  \"a\": [\n    1,\n    2.5\n  ]\n}\n");
         check(b"$8\r\na\r\nb\nc d\r\n", "a\nb\nc d\n");
         check(b"=8\r\ntxt:a\x1bb\n\r\n", "a\u{fffd}b\n");
     }
 
     #[test]
-    fn bytes_that_are_no_text_say_so() {
+    fn binary_data_is_labeled_and_truncated() {
         check(b"$2\r\n\xff\x00\r\n", "\"\\xff\\x00\" (binary, 2 B)\n");
         let long = [b"$2048\r\n".to_vec(), vec![0xff; 2048], b"\r\n".to_vec()].concat();
         let shown = show(&Value::take(&long).unwrap().unwrap().0);
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_nested_can_be_read() {
+    fn nested_replies_are_indented() {
         check(b"%2\r\n$4\r\nname\r\n$3\r\nAda\r\n$2\r\nid\r\n:7\r\n", "name  \"Ada\"\nid    7\n");
         check(b"*2\r\n*2\r\n$1\r\na\r\n:1\r\n*0\r\n", "1) 1) \"a\"\n   2) 1\n2) (empty list)\n");
         check(b"%1\r\n$1\r\nk\r\n~2\r\n:1\r\n$2\r\n{}\r\n", "k  - 1\n   - {}\n");
